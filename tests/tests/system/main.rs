@@ -2,6 +2,7 @@
 
 mod acl;
 mod acl_federation;
+mod acl_lifecycle;
 mod audit;
 mod auto_encrypt;
 mod bad_input;
@@ -22,9 +23,11 @@ mod golden_http;
 mod host;
 mod hostile_corpus;
 mod identity;
+mod limits;
 mod logins;
 mod mesh_resources;
 mod metrics;
+mod operations;
 mod packages;
 mod primary;
 mod probes;

@@ -1,0 +1,1 @@
+//! ACL bootstrap, replication and readiness across restores, restarts and datacenters.

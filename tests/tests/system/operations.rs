@@ -1,0 +1,1 @@
+//! Day-to-day operation of an agent: signals, logs, connections and recursors.
