@@ -87,7 +87,7 @@ impl Settings {
         }
         Identity {
             texts: names.into_iter().map(|name| (name, Str::default())).collect(),
-            ..Identity::default()
+            lists: self.details.then(|| (Str::new_static("entity_tags"), Vec::new())).into_iter().collect(),
         }
     }
 
@@ -143,6 +143,11 @@ pub(crate) async fn identify(s: &Settings, bearer: &str, fetch: &dyn Fetch) -> R
             // Only those that the method names are known.
             if let Some(value) = known.texts.get_mut(format!("entity_tags.{}", text(tag, "Key")).as_str()) {
                 *value = Str::new(text(tag, "Value"));
+                known
+                    .lists
+                    .entry(Str::new_static("entity_tags"))
+                    .or_default()
+                    .push(Str::new(text(tag, "Key")));
             }
         }
     }

@@ -61,6 +61,11 @@ impl Mappings {
             };
             known.lists.insert(list_name(name), list);
         }
+        // For selectors such as `"nomad_service" in value`: the names of the claims that are present.
+        for (group, mappings) in [("value", &self.values), ("list", &self.lists)] {
+            let present = mappings.iter().filter(|(claim, _)| find(claims, claim).is_some());
+            known.lists.insert(Str::new_static(group), present.map(|(_, name)| Str::new(name)).collect());
+        }
         Ok(known)
     }
 }

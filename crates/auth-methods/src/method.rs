@@ -163,6 +163,7 @@ impl Method {
             Self::Jwt(_) | Self::Oidc(_) => match name.split_once('.') {
                 Some(("value", _)) => Some(Shape::Text),
                 Some(("list", _)) => Some(Shape::List),
+                None if matches!(name, "value" | "list") => Some(Shape::List),
                 _ => None,
             },
             Self::Kubernetes(_) | Self::Aws(_) => self.blank().shape(name),

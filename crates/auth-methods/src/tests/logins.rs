@@ -60,6 +60,34 @@ async fn a_token_gets_what_the_rules_give() {
 }
 
 #[tokio::test]
+async fn selectors_test_whether_a_claim_is_present() {
+    let (server, signer) = (Server::default(), Signer::new("k"));
+    let config = json!({
+        "JWTValidationPubKeys": [signer.pem()],
+        "ClaimMappings": {"svc": "nomad_service"},
+        "ListClaimMappings": {"groups": "groups"},
+    });
+    server.method("jwt", &config).await.unwrap();
+    for (selector, name) in [
+        (r#""nomad_service" in value"#, "service"),
+        (r#""nomad_service" not in value"#, "task"),
+        ("list contains groups and value is empty", "user"),
+    ] {
+        server.rule(selector, "service", name).await.unwrap();
+    }
+    for (claims, wanted) in [
+        (json!({"exp": NOW, "svc": ""}), &["service"][..]),
+        (json!({"exp": NOW, "nomad_service": "unmapped"}), &["task"]),
+        (json!({"exp": NOW, "groups": []}), &["task", "user"]),
+    ] {
+        let token = server.login(&signer.token(&claims)).await.unwrap();
+        let mut services: Vec<_> = token.grants.services.iter().map(|s| s.service.as_str()).collect();
+        services.sort_unstable();
+        assert_eq!(services, wanted, "{claims}");
+    }
+}
+
+#[tokio::test]
 async fn the_method_says_where_and_how_long_a_token_counts() {
     let (server, signer) = (Server::default(), Signer::new("k"));
     let config = json!({"JWTValidationPubKeys": [signer.pem()], "ClaimMappings": {"sub": "name"}});
