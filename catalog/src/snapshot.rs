@@ -10,6 +10,7 @@
 mod parts;
 mod reader;
 mod record;
+mod verify;
 mod walk;
 mod writer;
 
@@ -17,6 +18,7 @@ pub(crate) use parts::{Part, Parts, Rows, Sink};
 pub(crate) use record::Record;
 
 pub use reader::restore;
+pub use verify::Verifier;
 pub use walk::{Seen, walk};
 pub use writer::Writer;
 

@@ -1,13 +1,8 @@
 //! Looking into a snapshot without building its state.
 
-use super::{
-    SnapshotError,
-    reader::{open, read_frame},
-    record::Record,
-};
+use super::{SnapshotError, reader::read_records, record::Record};
 use serde_json::{Value, json};
 use std::io::Read;
-use types::codec;
 
 /// A record, as `snapshot inspect` and `snapshot decode` show it.
 #[derive(Debug)]
@@ -42,31 +37,12 @@ impl Seen<'_> {
 ///
 /// # Errors
 /// Damaged, truncated or unknown input; what was shown before stands.
-pub fn walk(mut input: impl Read, mut each: impl FnMut(&Seen<'_>)) -> Result<(), SnapshotError> {
-    open(&mut input)?;
-    let (mut payload, mut records) = (Vec::new(), 0u64);
-    loop {
-        read_frame(&mut input, &mut payload)?;
-        let mut rest = payload.as_slice();
-        while !rest.is_empty() {
-            let (length, tail) =
-                rest.split_first_chunk::<4>().ok_or(SnapshotError::Damaged("a record has no length"))?;
-            let length = u32::from_le_bytes(*length);
-            let (bytes, tail) = usize::try_from(length)
-                .ok()
-                .and_then(|n| tail.split_at_checked(n))
-                .ok_or(SnapshotError::Damaged("a record is longer than its frame"))?;
-            let record: Record = codec::decode(bytes)?;
-            if let Record::End { records: expected } = record {
-                if expected != records {
-                    return Err(SnapshotError::Damaged("records are missing"));
-                }
-                return Ok(());
-            }
+pub fn walk(input: impl Read, mut each: impl FnMut(&Seen<'_>)) -> Result<(), SnapshotError> {
+    read_records(input, &mut |record, bytes| {
+        if !matches!(record, Record::End { .. }) {
             let key = if let Record::Kv(entry) = &record { Some(entry.key.as_str()) } else { None };
-            each(&Seen { kind: record.kind(), bytes: u64::from(length) + 4, key, record: &record });
-            records += 1;
-            rest = tail;
+            each(&Seen { kind: record.kind(), bytes, key, record: &record });
         }
-    }
+        Ok(())
+    })
 }

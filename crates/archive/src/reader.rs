@@ -9,6 +9,8 @@ use std::io::{self, Read, Write};
 const META_BYTES_MAX: u64 = 1 << 20;
 /// Most bytes of the list of checksums.
 const SUMS_BYTES_MAX: u64 = 64 << 10;
+/// Most bytes after the last file; `tar` pads to 10 KiB by default.
+const PADDING_BYTES_MAX: u64 = 4 << 20;
 /// Bytes that are handed on at a time.
 const BUFFER_BYTES: usize = 64 << 10;
 
@@ -50,8 +52,11 @@ pub fn read(input: impl Read, limits: Limits, mut state: impl Write) -> Result<M
         }
     }
     // The compressed stream has a checksum of its own, behind the last file.
-    io::copy(&mut tar.into_inner(), &mut io::sink())
+    let padding = io::copy(&mut tar.into_inner().take(PADDING_BYTES_MAX + 1), &mut io::sink())
         .map_err(|e| ArchiveError::of_read(e, "after its files"))?;
+    if padding > PADDING_BYTES_MAX {
+        return Err(ArchiveError::Tar(format!("more than {PADDING_BYTES_MAX} bytes follow its last file")));
+    }
     let meta_json = meta.ok_or(ArchiveError::Missing(META))?;
     let (state_sum, size) = state_sum.ok_or(ArchiveError::Missing(STATE))?;
     let sums = sums.ok_or(ArchiveError::Missing(SUMS))?;

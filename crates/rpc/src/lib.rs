@@ -34,6 +34,7 @@ mod shared;
 pub mod tunnel;
 
 pub use access::{AccessConfig, AccessMeter, DownPolicy};
+pub use catalog::snapshot::Verifier as SnapshotVerifier;
 pub use consensus::{Consensus, Leadership};
 pub use current::{Course, Pace};
 pub use datacenters::Datacenters;

@@ -10,10 +10,11 @@ use archive::Limits;
 use bytes::{Buf, Bytes};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
+use rpc::SnapshotVerifier;
 use runtime::BoxFuture;
 use std::{
     fs::File,
-    io::{self, Read, Seek, Write},
+    io::{self, Read, Seek},
     time::Duration,
 };
 use tokio::sync::mpsc;
@@ -101,17 +102,13 @@ pub(crate) fn restore<'a>(ctx: &'a Ctx<'a>, body: Incoming) -> BoxFuture<'a, Res
 async fn receive(mut body: Incoming) -> Result<File, HttpError> {
     let (pieces, arrived) = mpsc::channel(AHEAD);
     let verified = tokio::task::spawn_blocking(move || {
-        let mut file = tempfile::tempfile()?;
-        let mut writer = io::BufWriter::new(&mut file);
-        let meta = archive::read(
-            Arrived { pieces: arrived, now: Bytes::new() },
-            Limits { state_bytes_max: STATE_BYTES_MAX },
-            &mut writer,
-        );
-        writer.flush()?;
-        drop(writer);
+        let mut state = SnapshotVerifier::new(io::BufWriter::new(tempfile::tempfile()?));
+        let limits = Limits { state_bytes_max: STATE_BYTES_MAX };
+        archive::read(Arrived { pieces: arrived, now: Bytes::new() }, limits, &mut state)
+            .map_err(io::Error::other)?;
+        let mut file = state.finish().map_err(io::Error::other)?.into_inner()?;
         file.rewind()?;
-        Ok::<_, io::Error>(meta.map(|_meta| file))
+        Ok::<_, io::Error>(file)
     });
     loop {
         let frame = match tokio::time::timeout(SILENCE_MAX, body.frame()).await {
@@ -133,8 +130,7 @@ async fn receive(mut body: Incoming) -> Result<File, HttpError> {
     drop(pieces);
     let told = |e: &dyn std::fmt::Display| HttpError::internal(format!("failed to read snapshot file: {e}"));
     match verified.await {
-        Ok(Ok(Ok(file))) => Ok(file),
-        Ok(Ok(Err(e))) => Err(told(&e)),
+        Ok(Ok(file)) => Ok(file),
         Ok(Err(e)) => Err(told(&e)),
         Err(e) => Err(told(&e)),
     }
