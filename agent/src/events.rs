@@ -4,7 +4,7 @@ use crate::{base::Base, remote_exec::RemoteExec};
 use checks::LocalState;
 use gossip_driver::GossipHandle;
 use parking_lot::Mutex;
-use regex::{Regex, RegexBuilder};
+use pattern::Regex;
 use rpc::Service;
 use std::{collections::VecDeque, sync::Arc};
 use tokio::sync::{Notify, futures::OwnedNotified};
@@ -12,8 +12,6 @@ use types::{Str, codec, event::UserEvent, record::NodeService};
 
 /// Events that are kept.
 const KEPT: usize = 256;
-/// Largest compiled filter, bytes: events come from the network.
-const FILTER_BYTES_MAX: usize = 1 << 20;
 /// Events of this name carry commands to run, and are no matter of the list.
 const REMOTE_EXEC: &str = "_rexec";
 
@@ -46,16 +44,12 @@ impl Events {
     }
 }
 
-fn compile(pattern: &str) -> Result<Regex, regex::Error> {
-    RegexBuilder::new(pattern).size_limit(FILTER_BYTES_MAX).build()
-}
-
 /// What is wrong with an event, as its sender is told.
 pub(crate) fn check(event: &UserEvent) -> Result<(), String> {
     for (what, filter) in
         [("node", &event.node_filter), ("service", &event.service_filter), ("tag", &event.tag_filter)]
     {
-        compile(filter).map_err(|e| format!("Invalid {what} filter: {e}"))?;
+        Regex::new(filter).map_err(|e| format!("Invalid {what} filter: {e}"))?;
     }
     if !event.tag_filter.is_empty() && event.service_filter.is_empty() {
         return Err("Cannot provide tag filter without service filter".to_owned());
@@ -71,7 +65,7 @@ pub(crate) fn check(event: &UserEvent) -> Result<(), String> {
 
 /// Whether an event is meant for the node `name` with these services. A filter that does not compile excludes everybody.
 fn is_for<'a>(event: &UserEvent, name: &str, mut services: impl Iterator<Item = &'a NodeService>) -> bool {
-    let fits = |pattern: &str, text: &str| compile(pattern).is_ok_and(|re| re.is_match(text));
+    let fits = |pattern: &str, text: &str| Regex::new(pattern).is_ok_and(|re| re.is_match(text));
     if event.version > types::event::VERSION {
         return false;
     }
@@ -81,7 +75,7 @@ fn is_for<'a>(event: &UserEvent, name: &str, mut services: impl Iterator<Item = 
     if event.service_filter.is_empty() {
         return true;
     }
-    let (Ok(service), Ok(tag)) = (compile(&event.service_filter), compile(&event.tag_filter)) else {
+    let (Ok(service), Ok(tag)) = (Regex::new(&event.service_filter), Regex::new(&event.tag_filter)) else {
         return false;
     };
     services.any(|s| {

@@ -20,6 +20,7 @@ mod apply;
 mod catalog;
 mod changes;
 mod owners;
+mod prepare;
 mod query;
 mod restore;
 mod scope;
@@ -33,6 +34,7 @@ mod usage;
 
 pub use self::catalog::{check_tenancy, row_tenancy};
 pub use changes::{ApplyCtx, ChangeSet};
+pub use prepare::prepare;
 pub use query::{run_query, run_services_filtered, sort_near};
 pub use scope::Scope;
 pub use store::{Store, Whole, kv::cut_keys};

@@ -134,7 +134,8 @@ impl Store {
         let acl = if self.acl.is_untouched() { FIRST } else { 2 };
         let mut entries = self.entries.iter().flat_map(|(_, t)| t.list(Some(EntryKind::ServiceIntentions)));
         let entries = if entries.any(|entry| entry.format() > FIRST) { 2 } else { FIRST };
-        partitions.max(acl).max(entries).max(restore.map_or(FIRST, |head| of_snapshot(head)))
+        let tables = partitions.max(acl).max(entries).max(self.queries.format());
+        tables.max(restore.map_or(FIRST, |head| of_snapshot(head)))
     }
 
     /// Index in the log of the last command applied.
@@ -342,10 +343,11 @@ impl Store {
                 self.coordinates.update(index, rows, exists, changes);
                 CommandResponse::Ok
             }
-            Command::PreparedQuerySet { query, create } => {
+            Command::PreparedQuerySet { query, create } | Command::PreparedQueryRe2Set { query, create } => {
+                let re2_only = matches!(command, Command::PreparedQueryRe2Set { .. });
                 let sessions = &self.sessions;
                 let there = |id: &Str| sessions.read(&Tenancy::default(), |t| t.get(id).is_some());
-                answer(self.queries.set(index, query, *create, there, changes))
+                answer(self.queries.set(index, query, *create, re2_only, there, changes))
             }
             Command::PreparedQueryDelete { id } => answer(self.queries.delete(index, id, changes)),
             Command::Batch(_) => CommandResponse::Refused("a batch cannot hold another batch".into()),
@@ -614,6 +616,7 @@ impl Store {
             }
             Record::PreparedQueryTable { index } => self.queries.index = index,
             Record::PreparedQuery(query) => self.queries.restore(query),
+            Record::PreparedQueryRe2(id) => self.queries.mark_re2_only(id),
             Record::VipTable { extinct } => self.vips.extinct = extinct,
             Record::Vip { scope, name, number, by_instances, by_entries, manual, index } => {
                 let manual_index = self.row_index();

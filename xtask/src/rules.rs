@@ -12,18 +12,19 @@ use std::{
 const PURE: &[(&str, &[&str])] = &[
     ("types", &[]),
     ("faults", &[]),
-    ("filter", &["types"]),
+    ("pattern", &[]),
+    ("filter", &["types", "pattern"]),
     ("central", &["types"]),
     ("envoy", &[]),
     ("mesh", &["types", "central", "connect-ca", "entries", "envoy"]),
     ("api", &["types", "central"]),
     ("dns", &["types"]),
     ("connect-ca", &["types"]),
-    ("catalog", &["types", "central", "faults"]),
+    ("catalog", &["pattern", "types", "central", "faults"]),
     ("gossip", &["types", "faults"]),
     ("local", &["types", "api", "filter"]),
-    ("entries", &["types", "api", "filter"]),
-    ("config", &["types", "api", "entries", "syntax"]),
+    ("entries", &["pattern", "types", "api", "filter"]),
+    ("config", &["pattern", "types", "api", "entries", "syntax"]),
     ("syntax", &[]),
     ("acl", &["types", "api", "syntax", "catalog"]),
     ("archive", &[]),
@@ -72,8 +73,11 @@ const SHELLS: &[(&str, &[&str])] = &[
     ("authority", &["types", "acl", "catalog", "connect-ca", "rpc", "runtime"]),
     ("gateway", &["current", "runtime"]),
     ("api-client", &["types", "runtime", "tls"]),
-    ("gateway-process", &["api", "api-client", "config", "current", "gateway", "runtime", "telemetry"]),
-    ("proxy", &["api-client", "connect-ca", "runtime", "telemetry"]),
+    (
+        "gateway-process",
+        &["pattern", "api", "api-client", "config", "current", "gateway", "runtime", "telemetry"],
+    ),
+    ("proxy", &["pattern", "api-client", "connect-ca", "runtime", "telemetry"]),
     (
         "cli",
         &[
@@ -86,6 +90,7 @@ const SHELLS: &[(&str, &[&str])] = &[
             "gateway",
             "gateway-process",
             "mesh",
+            "pattern",
             "proxy",
             "runtime",
             "telemetry",
@@ -104,8 +109,13 @@ const TOP: &[&str] = &["praetor", "tests", "praetor-fuzz", "bench", "jepsen-lite
 const OUTSIDE: &[&str] = &["tests", "bench", "jepsen-lite", "xtask"];
 
 /// Libraries that only these crates may name.
-const WRAPPED: &[(&str, &[&str])] =
-    &[("openraft", &["raft"]), ("foca", &["gossip"]), ("bincode", &["types"])];
+const WRAPPED: &[(&str, &[&str])] = &[
+    ("openraft", &["raft"]),
+    ("foca", &["gossip"]),
+    ("bincode", &["types"]),
+    ("regex", &["tests"]),
+    ("regex-automata", &["pattern"]),
+];
 
 /// Looks at everything and prints what is wrong.
 ///

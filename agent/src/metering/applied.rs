@@ -55,7 +55,7 @@ fn timer_of(command: &Command) -> Option<usize> {
         Command::SessionCreate(_) => 10,
         Command::SessionDestroy { .. } => 11,
         Command::ReapTombstones { .. } => 12,
-        Command::PreparedQuerySet { .. } => 13,
+        Command::PreparedQuerySet { .. } | Command::PreparedQueryRe2Set { .. } => 13,
         Command::PreparedQueryDelete { .. } => 14,
         Command::CoordinateUpdates(_) => 15,
         Command::AutopilotSet { .. } => 16,

@@ -63,7 +63,9 @@ impl Kinds {
             Command::Deregister(_) => 2,
             Command::Txn { .. } => 3,
             Command::SessionCreate(_) | Command::SessionDestroy { .. } => 4,
-            Command::PreparedQuerySet { .. } | Command::PreparedQueryDelete { .. } => 6,
+            Command::PreparedQuerySet { .. }
+            | Command::PreparedQueryRe2Set { .. }
+            | Command::PreparedQueryDelete { .. } => 6,
             Command::ConfigEntrySet { .. } | Command::ConfigEntryDelete { .. } | Command::EntryChange(_) => 7,
             Command::FederationStateSet { .. } | Command::FederationStateDelete { .. } => 8,
             Command::ReapTombstones { .. } => 9,

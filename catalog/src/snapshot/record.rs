@@ -198,4 +198,6 @@ pub(crate) enum Record {
     AclRole(Arc<AclRole>),
     AuthMethod(Arc<AuthMethod>),
     BindingRule(Arc<BindingRule>),
+    /// ID of a query template whose regular expression earlier releases cannot compile. Needs format 3.
+    PreparedQueryRe2(Str),
 }

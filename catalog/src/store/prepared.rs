@@ -11,6 +11,7 @@ use imbl::OrdMap;
 use std::sync::Arc;
 use types::{
     Str,
+    command::Command,
     names::fold,
     prepared::{NAME_MAX, PreparedQuery},
     query::QueryResult,
@@ -29,6 +30,8 @@ pub(crate) struct QueryTable {
     templates: OrdMap<Str, Str>,
     /// Compiled expressions of templates, by id.
     expressions: OrdMap<Str, Expression>,
+    /// Templates whose expression needs format 3, by id.
+    re2_only: OrdMap<Str, ()>,
     /// Queries by session.
     sessions: OrdMap<(Str, Str), ()>,
     /// Last change.
@@ -82,11 +85,20 @@ impl QueryTable {
         if !query.session.is_empty() {
             self.sessions.insert((query.session.clone(), query.id.clone()), ());
         }
-        // One that cannot be compiled was not taken.
-        if let Ok(Some(expression)) = template::compile(&query) {
+        if let Some(expression) = Expression::of(&query) {
             self.expressions.insert(query.id.clone(), expression);
         }
         self.rows.insert(query.id.clone(), query);
+    }
+
+    /// Records that releases before format 3 cannot compile the expression of this template.
+    pub fn mark_re2_only(&mut self, id: Str) {
+        self.re2_only.insert(id, ());
+    }
+
+    /// The lowest format that can hold this table.
+    pub fn format(&self) -> u8 {
+        if self.re2_only.is_empty() { types::format::FIRST } else { 3 }
     }
 
     fn take_out(&mut self, id: &str) -> Option<Arc<PreparedQuery>> {
@@ -97,6 +109,7 @@ impl QueryTable {
             names.remove(&name);
         }
         self.expressions.remove(id);
+        self.re2_only.remove(id);
         self.sessions.remove(&(query.session.clone(), query.id.clone()));
         Some(query)
     }
@@ -122,6 +135,7 @@ impl QueryTable {
         index: u64,
         query: &PreparedQuery,
         create: bool,
+        re2_only: bool,
         session_exists: impl FnOnce(&Str) -> bool,
         changes: &mut ChangeSet,
     ) -> Result<(), Str> {
@@ -143,12 +157,17 @@ impl QueryTable {
         if !query.session.is_empty() && !session_exists(&query.session) {
             return Err(failed(format!("invalid session {:?}", query.session.as_str())));
         }
-        template::check(query).map_err(|why| failed(format!("failed compiling template: {why}")))?;
+        if !re2_only {
+            template::check_legacy(query).map_err(bad_template)?;
+        }
         let create = old.map_or(index, |q| q.index.create);
         let mut row = query.clone();
         row.index = RaftIndex { create, modify: index };
         self.take_out(&query.id);
         self.restore(Arc::new(row));
+        if re2_only {
+            self.mark_re2_only(query.id.clone());
+        }
         self.index = index;
         changes.touch(Whole::PreparedQueries);
         Ok(())
@@ -170,8 +189,26 @@ impl QueryTable {
         if self.index > 0 {
             parts.head(Record::PreparedQueryTable { index: self.index });
             parts.rows(&self.rows, |_, query| Record::PreparedQuery(query.clone()));
+            parts.rows(&self.re2_only, |id, ()| Record::PreparedQueryRe2(id.clone()));
         }
     }
+}
+
+/// Validates a query, and returns the command of the lowest format that stores it.
+///
+/// # Errors
+/// The text that clients see.
+pub(crate) fn command(query: Box<PreparedQuery>, create: bool) -> Result<Command, Str> {
+    template::check(&query).map_err(bad_template)?;
+    Ok(if Expression::of(&query).is_none() || pattern::legacy::accepts(&query.template.regexp) {
+        Command::PreparedQuerySet { query, create }
+    } else {
+        Command::PreparedQueryRe2Set { query, create }
+    })
+}
+
+fn bad_template(why: String) -> Str {
+    failed(format!("failed compiling template: {why}"))
 }
 
 trait NameKey {

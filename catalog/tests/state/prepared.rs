@@ -165,3 +165,33 @@ fn filters_order_and_limit() {
     broken.limit = 1;
     assert!(!run(&w, broken).error.is_empty(), "what cannot be read is refused");
 }
+
+fn with_regexp(regexp: &str) -> PreparedQuery {
+    let mut q = template("1", "geo-");
+    (q.template.regexp, q.service.service) = (regexp.into(), "${match(1)}".into());
+    q
+}
+
+#[test]
+fn a_template_needs_format_3_only_if_earlier_releases_cannot_compile_it() {
+    let mut w = World::default();
+    for (regexp, format) in [(r"^geo-(\w+)", 1), (r"^geo-(\w{1,32})", 3), (r"\Qgeo-\E(db)", 3), ("-(db)", 1)]
+    {
+        let command = Command::PreparedQuerySet { query: Box::new(with_regexp(regexp)), create: true };
+        let command = catalog::prepare(command).unwrap();
+        assert_eq!(command.facts().format, format, "{regexp}");
+        assert_eq!(w.apply(command), CommandResponse::Ok);
+        let saved: Vec<u8> = catalog::snapshot::Writer::new(w.store.clone()).flatten().collect();
+        w.store = catalog::snapshot::restore(saved.as_slice()).unwrap();
+        assert_eq!(w.store.format(), format, "{regexp}");
+        assert_eq!(run(&w, named("geo-dbé")).query.unwrap().service.service, "db");
+    }
+}
+
+#[test]
+fn templates_in_the_log_of_earlier_releases_apply_as_they_did() {
+    let mut w = World::default();
+    assert!(set(&mut w, with_regexp(r"(\w{1,32})")).unwrap_err().contains("Bad Regexp"));
+    set(&mut w, with_regexp("(?x) geo- (.+)")).unwrap();
+    assert_eq!(run(&w, named("geo-db")).query.unwrap().service.service, "db");
+}

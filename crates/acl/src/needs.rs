@@ -327,7 +327,7 @@ pub fn check(store: &Store, caller: &Caller, command: &Command) -> Result<(), Re
         }
         Command::NamespaceSet(row) => namespace(caller, &Tenancy::new(&row.partition, &row.name))?,
         Command::NamespaceDelete { partition, name } => namespace(caller, &Tenancy::new(partition, name))?,
-        Command::PreparedQuerySet { query, .. } => {
+        Command::PreparedQuerySet { query, .. } | Command::PreparedQueryRe2Set { query, .. } => {
             let stored = store.prepared_query(&query.id);
             for query in stored.map(|q| &**q).into_iter().chain([&**query]) {
                 prepared(caller, query)?;

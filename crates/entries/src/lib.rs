@@ -8,7 +8,6 @@
 
 mod decide;
 pub mod intentions;
-mod pattern;
 mod pem;
 mod rules;
 

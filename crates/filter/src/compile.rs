@@ -20,6 +20,9 @@ pub(crate) enum Condition {
 /// Finds the field of a path, or says why there is none.
 pub(crate) type Resolve<'a> = dyn Fn(&[String]) -> Result<(Vec<Step>, Type), FilterError> + 'a;
 
+/// Compiles the regular expressions of one filter against a shared budget.
+pub(crate) type CompileRegex<'a> = dyn FnMut(&str) -> Result<pattern::Regex, pattern::Error> + 'a;
+
 /// One step from a record to a field.
 #[derive(Debug)]
 pub(crate) enum Step {
@@ -30,22 +33,21 @@ pub(crate) enum Step {
 }
 
 impl Condition {
-    /// `regex_bytes`: how large each regular expression may become.
     pub fn compile(
         expression: &Expression,
         resolve: &Resolve<'_>,
-        regex_bytes: usize,
+        regex: &mut CompileRegex<'_>,
     ) -> Result<Self, FilterError> {
-        let all = |list: &[Expression]| -> Result<Vec<Self>, FilterError> {
-            list.iter().map(|e| Self::compile(e, resolve, regex_bytes)).collect()
+        let mut all = |list: &[Expression]| -> Result<Vec<Self>, FilterError> {
+            list.iter().map(|e| Self::compile(e, resolve, regex)).collect()
         };
         Ok(match expression {
-            Expression::Not(inner) => Self::Not(Box::new(Self::compile(inner, resolve, regex_bytes)?)),
+            Expression::Not(inner) => Self::Not(Box::new(Self::compile(inner, resolve, regex)?)),
             Expression::And(list) => Self::And(all(list)?),
             Expression::Or(list) => Self::Or(all(list)?),
             Expression::Match { path, operator, negated, value } => {
                 let (steps, field) = resolve(path)?;
-                let test = Test::new(*operator, field, value, *negated, path, regex_bytes)?;
+                let test = Test::new(*operator, field, value, *negated, path, regex)?;
                 Self::Match { path: steps, test, negated: *negated }
             }
         })

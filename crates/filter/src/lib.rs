@@ -23,15 +23,14 @@ pub use rows::apply_to;
 pub use schema::{Record, Selectable};
 
 use compile::{Condition, Resolve, resolve};
+use pattern::{Budget, Dialect, Regex};
 use std::{fmt, marker::PhantomData};
 
 /// Longest expression, bytes.
 pub const EXPRESSION_BYTES_MAX: usize = 128 << 10;
 /// Deepest nesting of parentheses and `not`.
 pub const NESTING_MAX: usize = 64;
-/// Largest compiled regular expression, bytes.
-pub const REGEX_BYTES_MAX: usize = 1 << 20;
-/// Most regular expressions of an expression. They share 16 times what one may take.
+/// Most regular expressions in a filter.
 pub const REGEXES_MAX: usize = 512;
 
 /// Why an expression was refused. `Display` is what follows `Failed to create boolean expression evaluator: `.
@@ -76,8 +75,8 @@ pub enum FilterError {
         wanted: &'static str,
     },
     /// Not a regular expression, or too large a one.
-    #[error("Failed to compile regular expression {0:?}")]
-    Regex(String),
+    #[error("Failed to compile regular expression {0:?}: {1}")]
+    Regex(String, pattern::Error),
 }
 
 /// A compiled expression over records of type `T`.
@@ -99,19 +98,39 @@ impl<T: Selectable> Filter<T> {
     /// # Errors
     /// Syntax, unknown selectors, operators that do not fit, values of the wrong type, bad regular expressions.
     pub fn compile(expression: &str) -> Result<Self, FilterError> {
-        Self::resolved(expression, &|path| resolve(path, T::schema()))
+        Self::resolved(expression, Dialect::Stored, &mut Budget::default(), &|path| {
+            resolve(path, T::schema())
+        })
+    }
+
+    /// Validates an expression that is about to be stored. Its regular expressions must be RE2, and fit both the limit of one
+    /// filter and `shared`.
+    ///
+    /// # Errors
+    /// As [`Filter::compile`].
+    pub fn validate(expression: &str, shared: &mut Budget) -> Result<(), FilterError> {
+        shared
+            .lend(|budget| {
+                Self::resolved(expression, Dialect::Re2, budget, &|path| resolve(path, T::schema()))
+            })
+            .map(drop)
     }
 }
 
 impl<T: Record> Filter<T> {
-    fn resolved(expression: &str, resolve: &Resolve<'_>) -> Result<Self, FilterError> {
+    fn resolved(
+        expression: &str,
+        dialect: Dialect,
+        budget: &mut Budget,
+        resolve: &Resolve<'_>,
+    ) -> Result<Self, FilterError> {
         let parsed = parse::parse(expression)?;
         let regexes = parsed.regexes();
         if regexes > REGEXES_MAX {
             return Err(FilterError::TooManyRegexes);
         }
-        let regex_bytes = (16 * REGEX_BYTES_MAX / regexes.max(1)).min(REGEX_BYTES_MAX);
-        let condition = Condition::compile(&parsed, resolve, regex_bytes)?;
+        let condition =
+            Condition::compile(&parsed, resolve, &mut |text| Regex::within(text, dialect, budget))?;
         Ok(Self { condition, record: PhantomData })
     }
 

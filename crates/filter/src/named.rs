@@ -5,6 +5,7 @@ use crate::{
     compile::Step,
     schema::{Record, Type, View},
 };
+use pattern::{Budget, Dialect};
 use std::collections::BTreeMap;
 use types::{Str, record::Map};
 
@@ -49,7 +50,7 @@ impl Filter<Named> {
     /// # Errors
     /// As [`Filter::compile`]; a name without a shape is an unknown selector.
     pub fn over_names(expression: &str, shape: impl Fn(&str) -> Option<Shape>) -> Result<Self, FilterError> {
-        Self::resolved(expression, &|path| {
+        Self::resolved(expression, Dialect::Stored, &mut Budget::default(), &|path| {
             let name = path.join(".");
             let (place, field) = match shape(&name) {
                 Some(Shape::Text) => (0, Type::Text),

@@ -1,7 +1,7 @@
 //! One comparison of a field with a value.
 
-use crate::{FilterError, parse::Operator, schema::Type, schema::View};
-use regex::{Regex, RegexBuilder};
+use crate::{FilterError, compile::CompileRegex, parse::Operator, schema::Type, schema::View};
+use pattern::Regex;
 
 /// What is asked of a field, with the value converted to the field's type.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ impl Test {
         value: &str,
         negated: bool,
         path: &[String],
-        regex_bytes: usize,
+        regex: &mut CompileRegex<'_>,
     ) -> Result<Self, FilterError> {
         let refuse = || FilterError::Operator { operator: operator.text(negated), selector: path.join(".") };
         let wrong = |wanted| FilterError::Value { value: value.to_owned(), selector: path.join("."), wanted };
@@ -37,12 +37,9 @@ impl Test {
             (Operator::Empty, Type::List | Type::Map | Type::AddressMap | Type::Structs(_)) => {
                 Ok(Self::Empty)
             }
-            (Operator::Matches, Type::Text | Type::Address) => RegexBuilder::new(value)
-                .size_limit(regex_bytes)
-                .dfa_size_limit(regex_bytes)
-                .build()
+            (Operator::Matches, Type::Text | Type::Address) => regex(value)
                 .map(Self::Matches)
-                .map_err(|_e| FilterError::Regex(value.to_owned())),
+                .map_err(|why| FilterError::Regex(value[..value.floor_char_boundary(200)].to_owned(), why)),
             _ => Err(refuse()),
         }
     }

@@ -292,7 +292,11 @@ fn bounds_are_errors() {
     let many = Filter::<Node>::compile(&regexes(REGEXES_MAX + 1));
     assert_eq!(many.unwrap_err(), FilterError::TooManyRegexes);
     let bomb = "Node matches `(((a{100}){100}){100})`";
-    assert!(matches!(Filter::<Node>::compile(bomb).unwrap_err(), FilterError::Regex(_)));
+    assert!(matches!(Filter::<Node>::compile(bomb).unwrap_err(), FilterError::Regex(..)));
+    let large = |n| vec![r"Node matches `\pL{63}`"; n].join(" or ");
+    assert!(Filter::<Node>::compile(&large(1)).is_ok());
+    let shared = Filter::<Node>::compile(&large(3)).unwrap_err();
+    assert!(matches!(shared, FilterError::Regex(_, pattern::Error::TooLarge)), "{shared}");
 }
 
 #[test]

@@ -107,7 +107,7 @@ fn example(text: &str) -> &str {
 /// Whether a name in quotes, which may be a regular expression, is that of an interface.
 fn names_an_interface(template: &str, interfaces: &[IfAddr]) -> bool {
     let quoted = template.split(['"', '`']).skip(1).step_by(2);
-    let known = |name: &str| match regex::Regex::new(name) {
+    let known = |name: &str| match pattern::Regex::new(name) {
         Ok(pattern) => interfaces.iter().any(|i| pattern.is_match(&i.name)),
         Err(_) => false,
     };

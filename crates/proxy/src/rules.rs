@@ -1,6 +1,6 @@
 //! Who may come in, as Envoy's access rules say it.
 
-use regex::Regex;
+use pattern::Regex;
 use serde_json::Value as Json;
 
 /// Rules about the identities of callers.
@@ -64,7 +64,7 @@ impl Rule {
                 if regex.is_empty() {
                     return Err("a rule does not say who is meant".to_owned());
                 }
-                Regex::new(&format!("^(?:{regex})$")).map(Self::Name).map_err(|e| e.to_string())
+                Regex::anchored(regex).map(Self::Name).map_err(|e| e.to_string())
             }
             _ => Err(format!("a rule is not known: {value}")),
         }

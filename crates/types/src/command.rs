@@ -373,6 +373,13 @@ pub enum Command {
     /// Changes a configuration entry as `ConfigEntrySet` and `ConfigEntryDelete` do, but looks at the entries of all owners: these
     /// may name each other, and those of a namespace obey its partition's.
     EntryChange(Box<EntryChange>),
+    /// `PreparedQuerySet` for a template whose regular expression earlier releases cannot compile. The leader has validated it.
+    PreparedQueryRe2Set {
+        /// The query.
+        query: Box<PreparedQuery>,
+        /// Whether it may be new.
+        create: bool,
+    },
 }
 
 /// A change of a configuration entry.
@@ -444,6 +451,7 @@ impl Command {
             | Self::NamespaceSet(_)
             | Self::NamespaceDelete { .. }
             | Self::ManualVips { .. } => local(FIRST),
+            Self::PreparedQueryRe2Set { .. } => local(3),
             Self::PartitionWithoutGossipSet(_) => local(2),
             Self::Acl(command) => Facts { writer: command.writer(), global: command.is_global(), format: 2 },
             Self::EntryChange(change) => match &**change {

@@ -2,15 +2,16 @@
 //!
 //! `$${` stands for `${`. Within the braces: a variable, `match(N)`, a number, or a text in quotes.
 
-use regex::{Regex, RegexBuilder};
-use std::{cell::Cell, collections::BTreeMap};
+use pattern::{Dialect, Regex};
+use std::{
+    cell::Cell,
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+};
 use types::{
     Str,
     prepared::{NAME_PREFIX_MATCH, PreparedQuery},
 };
-
-/// Largest compiled expression, bytes: it lies in the state of every server.
-const REGEXP_BYTES_MAX: usize = 1 << 20;
 
 /// Most bytes that all texts of one template may become.
 const MADE_BYTES_MAX: usize = 1 << 18;
@@ -18,14 +19,35 @@ const MADE_BYTES_MAX: usize = 1 << 18;
 /// Characters of a text that an error repeats.
 const SHOWN_MAX: usize = 200;
 
-/// A compiled expression of a template; equal when the text is.
+/// The regular expression of a template. It is compiled on first use, not while the log is applied or a snapshot is loaded.
 #[derive(Clone, Debug)]
-pub(super) struct Expression(Regex);
+pub(super) struct Expression {
+    text: Str,
+    compiled: Arc<OnceLock<Result<Regex, pattern::Error>>>,
+}
 
 impl PartialEq for Expression {
     fn eq(&self, other: &Self) -> bool {
-        self.0.as_str() == other.0.as_str()
+        self.text == other.text
     }
+}
+
+impl Expression {
+    /// The expression of a template, if it has one.
+    pub(super) fn of(query: &PreparedQuery) -> Option<Self> {
+        let text = &query.template.regexp;
+        (query.is_template() && !text.is_empty())
+            .then(|| Self { text: text.clone(), compiled: Arc::default() })
+    }
+
+    fn groups<'t>(&self, name: &'t str) -> Result<Vec<&'t str>, String> {
+        let compiled = self.compiled.get_or_init(|| Regex::capturing(&self.text, Dialect::Stored));
+        compiled.as_ref().map(|regex| regex.captures(name)).map_err(bad_regexp)
+    }
+}
+
+fn bad_regexp(error: impl std::fmt::Display) -> String {
+    format!("Bad Regexp: {error}")
 }
 
 /// What variables stand for.
@@ -40,28 +62,32 @@ struct Values<'a> {
     left: Cell<usize>,
 }
 
-/// What is wrong with a template, in words; a query that is none is fine.
+/// Validates a template before it is proposed; a query that is none is fine.
 ///
 /// # Errors
-/// The text.
+/// What is wrong with it.
 pub(super) fn check(query: &PreparedQuery) -> Result<(), String> {
+    check_with(query, |text, name| Regex::capturing(text, Dialect::Re2).map(|regex| regex.captures(name)))
+}
+
+/// Validates a template of a format 1 log entry, with the result that every release has for it.
+///
+/// # Errors
+/// What is wrong with it.
+pub(super) fn check_legacy(query: &PreparedQuery) -> Result<(), String> {
+    check_with(query, |text, name| pattern::legacy::compile(text).map(|regex| regex.captures(name)))
+}
+
+fn check_with<'q>(
+    query: &'q PreparedQuery,
+    groups: impl FnOnce(&str, &'q str) -> Result<Vec<&'q str>, pattern::Error>,
+) -> Result<(), String> {
     if query.template.kind.is_empty() {
         return Ok(());
     }
-    let expression = compile(query)?;
-    render(query, expression.as_ref(), &query.name, "").map(drop)
-}
-
-/// The expression of a template, if it has one.
-///
-/// # Errors
-/// Why it is none.
-pub(super) fn compile(query: &PreparedQuery) -> Result<Option<Expression>, String> {
-    if !query.is_template() || query.template.regexp.is_empty() {
-        return Ok(None);
-    }
-    let compiled = RegexBuilder::new(&query.template.regexp).size_limit(REGEXP_BYTES_MAX).build();
-    compiled.map(|re| Some(Expression(re))).map_err(|e| format!("Bad Regexp: {e}"))
+    let groups =
+        Expression::of(query).map(|e| groups(&e.text, &query.name)).transpose().map_err(bad_regexp)?;
+    substitute(query, groups.unwrap_or_default(), &query.name, "").map(drop)
 }
 
 /// The query that a template makes for `name`.
@@ -74,11 +100,19 @@ pub(super) fn render(
     name: &str,
     segment: &str,
 ) -> Result<PreparedQuery, String> {
+    let groups = expression.map(|e| e.groups(name)).transpose()?;
+    substitute(template, groups.unwrap_or_default(), name, segment)
+}
+
+fn substitute(
+    template: &PreparedQuery,
+    groups: Vec<&str>,
+    name: &str,
+    segment: &str,
+) -> Result<PreparedQuery, String> {
     if template.template.kind != NAME_PREFIX_MATCH {
         return Err(format!("Bad Template.Type '{}'", template.template.kind));
     }
-    let found = expression.and_then(|re| re.0.captures(name));
-    let groups = found.iter().flat_map(|c| c.iter().map(|g| g.map_or("", |g| g.as_str()))).collect();
     // The prefix fits but for letter case; its length may differ where case changes it.
     let suffix = name.get(template.name.len()..).unwrap_or("");
     let left = Cell::new(MADE_BYTES_MAX);
@@ -254,7 +288,7 @@ mod tests {
 
     fn made(service: &str, regexp: &str, name: &str) -> Result<String, String> {
         let template = template(service, regexp);
-        render(&template, compile(&template)?.as_ref(), name, "seg")
+        render(&template, Expression::of(&template).as_ref(), name, "seg")
             .map(|q| format!("{} {}", q.service.service, q.service.tags.unwrap_or_default().join(",")))
     }
 

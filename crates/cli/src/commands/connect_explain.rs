@@ -10,7 +10,7 @@ use api_client::{
     Path,
     blocking::{Client, Params},
 };
-use regex::Regex;
+use pattern::Regex;
 use serde_json::Value as Json;
 
 pub(super) static COMMAND: Command = Command {
@@ -355,7 +355,7 @@ fn intention(found: &Json, allowed: bool, protocol: &str, call: &Call<'_>) -> St
 fn fits(http: &Json, call: &Call<'_>) -> bool {
     let path = match (text(http, "PathExact"), text(http, "PathPrefix"), text(http, "PathRegex")) {
         ("", "", "") => true,
-        ("", "", regex) => Regex::new(&format!("^(?:{regex})$")).is_ok_and(|r| r.is_match(call.path)),
+        ("", "", regex) => Regex::anchored(regex).is_ok_and(|r| r.is_match(call.path)),
         ("", prefix, _) => call.path.starts_with(prefix),
         (exact, ..) => call.path == exact,
     };

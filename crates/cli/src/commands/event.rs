@@ -36,7 +36,7 @@ pub(super) fn check_filters(flags: &Parsed) -> Outcome {
         return Err(Failure::new("Cannot provide tag filter without service filter."));
     }
     for name in ["node", "service", "tag"] {
-        if let Err(e) = regex::Regex::new(flags.text(name)) {
+        if let Err(e) = pattern::Regex::new(flags.text(name)) {
             return Err(Failure::new(format!("Failed to compile {name} filter regexp: {e}")));
         }
     }

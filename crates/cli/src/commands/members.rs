@@ -65,7 +65,7 @@ impl Member {
 
 fn run(session: &mut Session<'_, '_>) -> Outcome {
     let pattern = session.flags.given("status").unwrap_or(".*");
-    let status = regex::Regex::new(pattern)
+    let status = pattern::Regex::new(pattern)
         .map_err(|e| Failure::new(format!("Failed to compile status regexp: {e}")))?;
     let filter = session.filter()?;
     let client = session.client()?;

@@ -59,7 +59,7 @@ fn version_and_keygen() {
         let ran = run(args);
         assert_eq!(ran.code, 0);
         let pattern = r"^\S+ v\S+\n(?s:.*)Protocol 2 spoken by default, understands 2 to 3";
-        assert!(regex::Regex::new(pattern).unwrap().is_match(&ran.out), "{}", ran.out);
+        assert!(pattern::Regex::new(pattern).unwrap().is_match(&ran.out), "{}", ran.out);
         assert!(ran.out.contains("1.21.4") && ran.out.contains(env!("CARGO_PKG_VERSION")));
     }
     assert_eq!((product("/usr/bin/praetor"), product("/usr/local/bin/consul")), ("Praetor", "Consul"));

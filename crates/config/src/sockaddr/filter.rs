@@ -2,7 +2,7 @@
 
 use super::{IfAddr, blocks, is_forwardable, is_private};
 use crate::settings::Cidr;
-use regex::Regex;
+use pattern::Regex;
 use std::{cmp::Ordering, net::IpAddr};
 
 /// The addresses that `selector` with `param` matches (`keep`) or does not match.

@@ -1,11 +1,18 @@
 //! Regular expressions in entries. Envoy refuses a route or listener with one that it cannot read, and goes on with the old one.
 
 use super::{Checked, quote};
-use crate::pattern;
+use pattern::Budget;
 use types::{
     Str,
     entry::{EntryBody, HttpMatch, IntentionSource, RouteHttpMatch},
 };
+
+/// Largest total size of the regular expressions in one config entry.
+const ENTRY_REGEX_SIZE_MAX: u64 = 1_000_000;
+
+pub(super) fn entry_budget() -> Budget {
+    Budget::new(ENTRY_REGEX_SIZE_MAX)
+}
 
 /// Looks at all of an entry.
 pub(crate) fn check(body: &EntryBody) -> Checked {
@@ -26,7 +33,7 @@ pub(crate) fn check(body: &EntryBody) -> Checked {
 }
 
 fn one(place: impl FnOnce() -> String, regex: &Str) -> Checked {
-    pattern::check(regex).map_err(|why| {
+    pattern::check(regex, &mut Budget::default()).map_err(|why| {
         format!("{} {} is no regular expression that Envoy reads: {why}", place(), quote(regex)).into()
     })
 }

@@ -11,6 +11,7 @@ const SUBSET_NAME_MAX: usize = 63;
 
 pub(super) fn check(name: &str, b: &ServiceResolver) -> Checked {
     named(name)?;
+    let mut budget = super::patterns::entry_budget();
     for (subset, s) in &b.subsets {
         ensure(is_subset_name(subset), || {
             format!(
@@ -20,7 +21,7 @@ pub(super) fn check(name: &str, b: &ServiceResolver) -> Checked {
             )
         })?;
         if !s.filter.is_empty() {
-            filter::Filter::<CheckServiceNode>::compile(&s.filter)
+            filter::Filter::<CheckServiceNode>::validate(&s.filter, &mut budget)
                 .map_err(|e| format!("Filter for subset {} is not a valid expression: {e}", quote(subset)))?;
         }
     }

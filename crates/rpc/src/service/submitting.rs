@@ -44,6 +44,7 @@ impl Service {
             let attempt = if leadership.is_leader {
                 match self.permitted(server, &token, command.clone()) {
                     Ok((command, caller)) => {
+                        let command = catalog::prepare(command).map_err(RequestError::Refused)?;
                         server.consensus.propose(command).await.map(|done| shown_to(caller.as_ref(), done))
                     }
                     Err(Refused::Error(e)) => Err(e),
