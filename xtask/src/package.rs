@@ -19,7 +19,7 @@ use std::{
 };
 
 const HELP: &str = "usage: cargo xtask package [--profile NAME] [--program FILE] [--out DIR]
-  --profile  how the program is built; dist (the default) takes many minutes
+  --profile  how the program is built; release (the default) takes many minutes
   --program  a program that is there already, in place of building one
   --out      where the packages go; target/package by default";
 
@@ -37,7 +37,7 @@ impl Options {
     /// # Errors
     /// Arguments that are not known, or lack their value.
     pub(crate) fn parse(mut args: impl Iterator<Item = String>) -> Result<Self> {
-        let mut options = Self { profile: "dist".to_owned(), program: None, out: None };
+        let mut options = Self { profile: "release".to_owned(), program: None, out: None };
         while let Some(name) = args.next() {
             if !["--profile", "--program", "--out"].contains(&&*name) {
                 bail!("unknown argument {name}\n{HELP}");
@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn arguments_are_named_when_they_are_wrong() {
-        assert_eq!(parse(&[]).unwrap().profile, "dist");
+        assert_eq!(parse(&[]).unwrap().profile, "release");
         assert_eq!(parse(&["--out", "x", "--profile", "dev"]).unwrap().out, Some("x".into()));
         assert!(parse(&["--fast"]).unwrap_err().to_string().starts_with("unknown argument --fast\nusage"));
         assert!(parse(&["--out"]).unwrap_err().to_string().starts_with("--out needs a value\n"));
