@@ -11,6 +11,7 @@ use jepsen_lite::{
     run::Plan,
     workload,
 };
+use std::io::Write as _;
 use std::{thread, time::Duration};
 
 /// Each nemesis meets the workload that says most about it. The rows run side by side, since they mostly wait.
@@ -64,7 +65,9 @@ fn promises_hold_under_attack() -> Result<()> {
                     ensure!(outcomes.ok as u64 > 10 * seconds, "only {} calls were answered", outcomes.ok);
                     failed += usize::from(!outcomes.passed());
                 }
-                Tried::NotHere(why) => println!("{name} {}: skipped: {why}", nemesis.name()),
+                Tried::NotHere(why) => {
+                    writeln!(std::io::stdout(), "SKIPPED: {name} {}: {why}", nemesis.name())?
+                }
             }
         }
     }

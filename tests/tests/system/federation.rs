@@ -217,7 +217,9 @@ fn leaf(world: &World, client: &str, service: &str) -> Result<PathBuf> {
 /// A service of dc2 is reached from dc1 and dc3 through the gateways, both sides showing leaves of their own datacenter's authority.
 fn service(world: &mut World) -> Result<()> {
     if Command::new("openssl").arg("version").output().is_err() {
-        println!("no openssl here, the way to services is not tried");
+        crate::clients::agent::skipped(
+            "openssl is not installed, so mesh traffic through the gateways is not tested",
+        );
         return Ok(());
     }
     let at = format!("{}:9443", world.ip(2, 8)?);
