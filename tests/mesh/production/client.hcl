@@ -1,0 +1,4 @@
+# For the proxies on this host.
+ports {
+  grpc = 8502
+}
