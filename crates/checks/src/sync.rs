@@ -311,7 +311,7 @@ impl Loop {
                 }
                 Err(e @ RequestError::PermissionDenied(_)) => {
                     for op in now {
-                        if let Err(e) = self.without_node(op, e.clone()).await {
+                        if let Err(e) = self.retry_denied(op, e.clone()).await {
                             failed = Some(e);
                         }
                     }
@@ -336,21 +336,33 @@ impl Loop {
 
     async fn single(&self, op: &Operation) -> Result<(), RequestError> {
         match self.submit(std::slice::from_ref(op)).await {
-            Err(e @ RequestError::PermissionDenied(_)) => self.without_node(op, e).await,
+            Err(e @ RequestError::PermissionDenied(_)) => self.retry_denied(op, e).await,
             other => other,
         }
     }
 
     /// A token for a service alone may not change the node's row, which the leader has made of what gossip tells when this agent has
     /// no token of its own. Then the service goes on that row as it is.
-    async fn without_node(&self, op: &Operation, error: RequestError) -> Result<(), RequestError> {
-        if let Command::Register(r) = op.command()
-            && (r.service.is_some() || !r.checks.is_empty())
-        {
-            let mut register = r.clone();
-            register.skip_node_update = true;
-            let command = Command::Register(register);
-            match self.inner.ports.submit.submit(None, &self.inner.token_of(op), command).await {
+    ///
+    /// A deregistration that the agent token may not write is retried with the token of the registration.
+    async fn retry_denied(&self, op: &Operation, error: RequestError) -> Result<(), RequestError> {
+        let retry = match op.command() {
+            Command::Register(r) if r.service.is_some() || !r.checks.is_empty() => {
+                let mut register = r.clone();
+                register.skip_node_update = true;
+                Some(Command::Register(register))
+            }
+            removal @ Command::Deregister(_) if !op.token().is_empty() => Some(removal.clone()),
+            _ => None,
+        };
+        if let Some(command) = retry {
+            match self
+                .inner
+                .ports
+                .submit
+                .submit(None, &self.inner.given_or_default(op.token()), command)
+                .await
+            {
                 Ok(_) => {
                     self.inner.registry.lock().acknowledge(op);
                     report(op.command());
