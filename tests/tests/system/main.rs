@@ -11,6 +11,7 @@ mod clients;
 mod commands;
 mod conformance_go;
 mod core;
+mod deployments;
 mod far_servers;
 mod federation;
 mod files;

@@ -1,0 +1,49 @@
+//! Scripted deployments from `tests/mesh/`, in which many features meet.
+
+use crate::clients::{
+    agent::{installed, skipped},
+    mesh::envoy,
+};
+use anyhow::{Result, ensure};
+use std::{
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+};
+use tests::process::{binary, clean_command};
+
+fn run(script: &str, programs: &[PathBuf]) -> Result<()> {
+    let isolation =
+        Command::new("unshare").args(["--net", "--pid", "--fork", "--mount-proc", "ip", "link"]).output();
+    if !isolation.is_ok_and(|out| out.status.success()) {
+        skipped(&format!("{script} needs root, namespaces and iproute2"));
+        return Ok(());
+    }
+    let Some(envoy) = envoy() else { return Ok(()) };
+    let mut command = clean_command(Path::new("python3"));
+    command.arg("-B").arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("mesh").join(script));
+    let out = command.arg(binary()?).arg(envoy).args(programs).stdin(Stdio::null()).output()?;
+    ensure!(out.status.success(), "{}", String::from_utf8_lossy(&[out.stdout, out.stderr].concat()));
+    Ok(())
+}
+
+#[test]
+fn two_datacenters_work_with_every_security_feature_on() -> Result<()> {
+    if !(installed("dig", "-v") && installed("curl", "--version") && installed("openssl", "version")) {
+        return Ok(());
+    }
+    run("production.py", &[])
+}
+
+#[test]
+fn nomad_runs_a_job_with_a_sidecar() -> Result<()> {
+    let find =
+        |dirs: &str, name: &str| std::env::split_paths(dirs).map(|d| d.join(name)).find(|p| p.is_file());
+    let path = std::env::var("PATH")?;
+    match (find(&path, "nomad"), find(&path, "iptables"), find("/usr/lib/cni:/opt/cni/bin", "bridge")) {
+        (Some(nomad), Some(_), Some(_)) => run("nomad_job.py", &[nomad]),
+        _ => {
+            skipped("Nomad, iptables or the CNI plugins are not installed");
+            Ok(())
+        }
+    }
+}
