@@ -47,7 +47,12 @@ pub(crate) async fn answer(
         let status = if parts.method == Method::OPTIONS { StatusCode::OK } else { StatusCode::BAD_REQUEST };
         return plain_response(Reply::new(status, Content::None, ""), None);
     }
-    let Ok(decoded) = decode_path(path, config.allow_unprintable) else {
+    // Earlier releases stored names with control characters, which must stay removable.
+    let removes = parts.method == Method::DELETE
+        || ["/v1/agent/service/deregister/", "/v1/agent/check/deregister/"]
+            .iter()
+            .any(|p| path.starts_with(p));
+    let Ok(decoded) = decode_path(path, config.allow_unprintable || removes) else {
         return plain_response(Reply::new(StatusCode::BAD_REQUEST, Content::None, ""), None);
     };
     if let Some(cleaned) = clean(path) {
