@@ -165,12 +165,13 @@ impl OperatorPort for Agent {
                 return Ok(vec![keyring_of(&self.gossip.lan, &own, false, &op).await]);
             }
             // Servers are in the pool that all datacenters share, and know the others.
+            // This lookup comes first: once a pool has changed, no error may replace the results.
+            let mut others = self.service.datacenters().await?;
+            others.retain(|dc| !dc.eq_ignore_ascii_case(&own));
             let mut out = self.keyring_at(None, &own, &token, op.clone()).await;
-            let others =
-                self.service.datacenters().await?.into_iter().filter(|dc| !dc.eq_ignore_ascii_case(&own));
-            for datacenter in others {
-                out.extend(self.keyring_at(Some(&datacenter), &datacenter, &token, op.clone()).await);
-            }
+            // Concurrently, so that the timeouts of unreachable datacenters do not add up.
+            let remote = others.iter().map(|dc| self.keyring_at(Some(dc), dc, &token, op.clone()));
+            out.extend(futures_util::future::join_all(remote).await.into_iter().flatten());
             Ok(out)
         })
     }

@@ -16,8 +16,9 @@ pub(super) static COMMAND: Command = Command {
     about: "Manages encryption keys used for gossip messages. Gossip encryption is\n\
             optional. Where it is on, every agent holds one or more keys, encrypts with\n\
             the primary one and reads with all. To change keys: -install the new one,\n\
-            -use it, -remove the old one. All agents of the datacenter take part, and\n\
-            the command succeeds only if all of them did.",
+            -use it, -remove the old one. All agents of all datacenters take part. If\n\
+            any of them fails, the command shows the result for each datacenter and\n\
+            exits with 1; it is safe to repeat.",
     flags: &[
         Flag::new("install", Kind::Text, "Install this key on every agent."),
         Flag::new("use", Kind::Text, "Make this installed key the primary one."),
@@ -45,6 +46,8 @@ struct Ring {
     primary_keys: Option<BTreeMap<String, u64>>,
     #[serde(default)]
     num_nodes: u64,
+    #[serde(default)]
+    error: String,
 }
 
 fn run(session: &mut Session<'_, '_>) -> Outcome {
@@ -96,20 +99,28 @@ fn run(session: &mut Session<'_, '_>) -> Outcome {
         let what = if list { "encryption keys" } else { "primary encryption keys" };
         session.io.say(format!("==> Gathering installed {what}..."));
         let rings = rings(&client, query).map_err(Failure::request("error"))?;
-        for ring in rings {
-            show(session, &ring, list_primary);
+        for ring in &rings {
+            show(session, ring, list_primary);
         }
-        Ok(())
+        let failed = rings.iter().filter(|ring| !ring.error.is_empty());
+        let errors: Vec<_> =
+            failed.map(|ring| format!("{} error: {}", pool_name(ring), ring.error)).collect();
+        if errors.is_empty() { Ok(()) } else { Err(Failure::new(errors.join("\n"))) }
     }
 }
 
 fn rings(client: &Client, query: Params) -> Result<Vec<Ring>, ClientError> {
-    let found: Option<Vec<Ring>> = client.get("/v1/operator/keyring", query)?.json()?;
+    let found: Option<Vec<Ring>> =
+        client.get("/v1/operator/keyring", query.with_some("partial", "true"))?.json()?;
     Ok(found.unwrap_or_default())
 }
 
+fn pool_name(ring: &Ring) -> String {
+    if ring.wan { "WAN".to_owned() } else { format!("{} (LAN)", ring.datacenter) }
+}
+
 fn show(session: &mut Session<'_, '_>, ring: &Ring, primary: bool) {
-    let pool = if ring.wan { "WAN".to_owned() } else { format!("{} (LAN)", ring.datacenter) };
+    let pool = pool_name(ring);
     let segment = if ring.segment.is_empty() { String::new() } else { format!(" [{}]", ring.segment) };
     session.io.say(format!("\n{pool}{segment}:"));
     for (node, message) in ring.messages.iter().flatten() {

@@ -65,7 +65,7 @@ fn keyring_shows_pools() {
     let rings = r#"[{"WAN":true,"Datacenter":"dc1","Segment":"","Messages":{"n1.dc1":"odd"},"Keys":{"K1":1},"PrimaryKeys":{"K1":1},"NumNodes":1},
       {"WAN":false,"Datacenter":"dc1","Segment":"","Keys":{"K1":2,"K2":3},"PrimaryKeys":{"K2":3},"NumNodes":3}]"#;
     let fake = Fake::start(&[
-        ("GET /v1/operator/keyring", 200, rings),
+        ("GET /v1/operator/keyring?partial=true", 200, rings),
         ("POST /v1/operator/keyring?relay-factor=2", 200, ""),
         ("DELETE /v1/operator/keyring", 500, "1 error occurred:\n\t* x\n"),
     ]);

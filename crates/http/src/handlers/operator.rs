@@ -87,8 +87,14 @@ pub(crate) fn keyring<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result
         };
         let pools = ctx.agent().keyring(op, local_only, ctx.token()).await?;
         let errors = pool_errors(&pools);
-        if !errors.is_empty() {
-            return Err(HttpError::internal(error_list(errors.iter())));
+        let some_succeeded = pools.iter().any(|p| p.error.is_empty());
+        let lists_partial = list && some_succeeded && ctx.params.has("partial");
+        if !errors.is_empty() && !lists_partial {
+            let mut message = error_list(errors.iter());
+            if some_succeeded {
+                message.push_str(&pool_results(&pools));
+            }
+            return Err(HttpError::internal(message));
         }
         if !list {
             return Ok(Reply::empty());
@@ -133,11 +139,22 @@ fn local_only(ctx: &Ctx<'_>) -> Result<bool, HttpError> {
 fn pool_errors(pools: &[KeyringPool]) -> Vec<String> {
     let mut out = Vec::new();
     for p in pools.iter().filter(|p| !p.error.is_empty()) {
-        out.push(match p.wan {
-            true => format!("WAN error: {}", p.error),
-            false => format!("{} (LAN) error: {}", p.datacenter, p.error),
-        });
+        out.push(format!("{} error: {}", pool_name(p), p.error));
         out.extend(p.messages.iter().map(|(node, text)| format!("{node}: {text}")));
+    }
+    out
+}
+
+fn pool_name(p: &KeyringPool) -> String {
+    if p.wan { "WAN".to_owned() } else { format!("{} (LAN)", p.datacenter) }
+}
+
+/// Where an operation took effect. It names no keys, because error messages end up in logs.
+fn pool_results(pools: &[KeyringPool]) -> String {
+    let mut out = "Result by pool:\n".to_owned();
+    for p in pools {
+        let result = if p.error.is_empty() { "succeeded" } else { "failed" };
+        out.push_str(&format!("\t{}: {result}\n", pool_name(p)));
     }
     out
 }
@@ -147,6 +164,9 @@ fn pool(p: &KeyringPool) -> Value {
         "WAN": p.wan, "Datacenter": p.datacenter, "Segment": "", "Keys": p.keys, "PrimaryKeys": p.primary_keys,
         "NumNodes": p.num_nodes,
     });
+    if !p.error.is_empty() {
+        v["Error"] = json!(p.error);
+    }
     if !p.messages.is_empty() {
         v["Messages"] = json!(p.messages);
     }
