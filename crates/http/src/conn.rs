@@ -12,7 +12,11 @@ use hyper::{
 };
 use hyper_util::rt::TokioIo;
 use runtime::Shutdown;
-use std::{convert::Infallible, net::IpAddr, panic::AssertUnwindSafe, pin::pin, sync::Arc};
+use std::{convert::Infallible, net::IpAddr, panic::AssertUnwindSafe, pin::pin, sync::Arc, time::Duration};
+
+/// How long input is discarded before a connection closes. Closing with unread input resets the connection, and a client that
+/// is still sending would miss the response.
+const LINGER: Duration = Duration::from_secs(2);
 
 /// To a client that greets as if this were HTTPS: it shows an answer of plain text, and load balancers say what it was.
 fn not_http() -> Response<ReplyBody> {
@@ -28,7 +32,7 @@ fn not_http() -> Response<ReplyBody> {
 pub(crate) async fn drive(shared: Arc<Shared>, io: Box<dyn Io>, peer: Option<IpAddr>, shutdown: Shutdown) {
     let header_read_timeout = shared.config.load().header_read_timeout;
     let stop = shutdown.clone();
-    let (io, line) = Heads::new(io);
+    let (mut io, line) = Heads::new(io);
     let timer = PatientTimer::default();
     let of_requests = timer.clone();
     let service = service_fn(move |mut request: Request<Incoming>| {
@@ -49,6 +53,7 @@ pub(crate) async fn drive(shared: Arc<Shared>, io: Box<dyn Io>, peer: Option<IpA
                 tracing::error!("a request handler panicked");
                 let mut r = Response::new(ReplyBody::Bytes("internal error".into()));
                 *r.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
+                r.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
                 r
             }))
         }
@@ -57,17 +62,25 @@ pub(crate) async fn drive(shared: Arc<Shared>, io: Box<dyn Io>, peer: Option<IpA
         .timer(timer)
         .header_read_timeout(header_read_timeout)
         .title_case_headers(true)
-        .serve_connection(TokioIo::new(io), service);
-    let mut connection = pin!(connection);
-    let ended = tokio::select! {
-        ended = connection.as_mut() => ended,
-        () = shutdown.wait() => {
-            connection.as_mut().graceful_shutdown();
-            connection.await
+        .serve_connection(TokioIo::new(&mut io), service);
+    let ended = {
+        let mut connection = pin!(connection);
+        tokio::select! {
+            ended = connection.as_mut() => ended,
+            () = shutdown.wait() => {
+                connection.as_mut().graceful_shutdown();
+                connection.await
+            }
         }
     };
     if let Err(e) = ended {
         // Clients go away in all kinds of ways; none of them is our trouble.
         tracing::trace!(error = %e, ?peer, "HTTP connection ended");
+    } else if let Some(io) = io.unfinished() {
+        let mut sink = tokio::io::sink();
+        tokio::select! {
+            _ = tokio::time::timeout(LINGER, tokio::io::copy(io, &mut sink)) => {}
+            () = shutdown.wait() => {}
+        }
     }
 }

@@ -3,7 +3,7 @@
 use crate::{
     HttpConfig,
     audit::Audited,
-    body::read_body,
+    body::RequestBody,
     context::Ctx,
     error::HttpError,
     handlers::{explained, must_exist},
@@ -19,7 +19,7 @@ use crate::{
     ui,
 };
 use acl::Permission;
-use http::{HeaderValue, Method, Request, Response, StatusCode, request::Parts};
+use http::{HeaderValue, Method, Request, Response, StatusCode, header, request::Parts};
 use hyper::body::Incoming;
 use runtime::Shutdown;
 use std::{borrow::Cow, net::IpAddr, sync::Arc};
@@ -35,17 +35,82 @@ pub(crate) async fn answer(
     stop: &Shutdown,
 ) -> Response<ReplyBody> {
     let config = shared.config.load_full();
+    let begun = Instant::now();
     let (mut parts, body) = request.into_parts();
+    let mut body = RequestBody::Unread(body);
     if may_wait(&parts) {
         take_over(&mut parts);
         timer.rest();
     }
-    let (path, query) = heads::Target::of(&parts);
-    let path = ui::api_below(&config, path).unwrap_or(path);
+    let routed = route(shared, &config, &parts, &mut body, peer, begun, stop).await;
+    shared.request_log.record(&parts, peer, begun, routed.status(), routed.error());
+    if !body.is_consumed() {
+        Box::pin(body.discard(&parts.headers)).await;
+    }
+    let mut response = match routed {
+        Routed::Other(response) => response,
+        Routed::Api(reply, wants) => {
+            // What held the request's headers has room for those of the answer.
+            let mut headers = std::mem::take(&mut parts.headers);
+            headers.clear();
+            api_response(reply, wants, &config, headers)
+        }
+    };
+    if !body.is_consumed() {
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    response
+}
+
+/// The result of a request.
+enum Routed {
+    /// From an API endpoint, before encoding.
+    Api(Reply, Wants),
+    /// A redirect, a file of the UI, a profile or an unknown path.
+    Other(Response<ReplyBody>),
+}
+
+impl Routed {
+    fn empty(status: StatusCode) -> Self {
+        Self::Other(plain_response(Reply::new(status, Content::None, ""), None))
+    }
+
+    fn status(&self) -> StatusCode {
+        match self {
+            Self::Api(reply, _) => reply.status,
+            Self::Other(response) => response.status(),
+        }
+    }
+
+    /// The error message, possibly empty. `None` also where the status is a result, as for a missing key or a critical service.
+    fn error(&self) -> Option<&[u8]> {
+        let message = match self {
+            Self::Api(reply, _) => reply.error()?,
+            Self::Other(response) => match response.body() {
+                ReplyBody::Bytes(message) if response.status().as_u16() >= 400 => message,
+                _ => return None,
+            },
+        };
+        (!message.is_empty() || self.status() != StatusCode::NOT_FOUND).then_some(&message[..])
+    }
+}
+
+/// Finds the endpoint and runs it.
+async fn route(
+    shared: &Arc<Shared>,
+    config: &HttpConfig,
+    parts: &Parts,
+    body: &mut RequestBody,
+    peer: Option<IpAddr>,
+    begun: Instant,
+    stop: &Shutdown,
+) -> Routed {
+    let (path, query) = heads::Target::of(parts);
+    let path = ui::api_below(config, path).unwrap_or(path);
     if !path.starts_with('/') {
         // `OPTIONS *` asks whether somebody is there; nothing else asks for no path.
         let status = if parts.method == Method::OPTIONS { StatusCode::OK } else { StatusCode::BAD_REQUEST };
-        return plain_response(Reply::new(status, Content::None, ""), None);
+        return Routed::empty(status);
     }
     // Earlier releases stored names with control characters, which must stay removable.
     let removes = parts.method == Method::DELETE
@@ -53,23 +118,26 @@ pub(crate) async fn answer(
             .iter()
             .any(|p| path.starts_with(p));
     let Ok(decoded) = decode_path(path, config.allow_unprintable || removes) else {
-        return plain_response(Reply::new(StatusCode::BAD_REQUEST, Content::None, ""), None);
+        return Routed::empty(StatusCode::BAD_REQUEST);
     };
     if let Some(cleaned) = clean(path) {
-        return redirect(&parts.method, &cleaned, query);
+        return Routed::Other(redirect(&parts.method, &cleaned, query));
     }
     let (place, tail) = match shared.router.find(path) {
         Target::Place { place, tail } => (place, tail),
-        Target::AddSlash => return redirect(&parts.method, &format!("{path}/"), query),
+        Target::AddSlash => return Routed::Other(redirect(&parts.method, &format!("{path}/"), query)),
         Target::Profile(name) => {
             let query = query.unwrap_or("");
             let params = Params::parse(query).unwrap_or_default();
-            let ctx = Ctx::new(shared, &config, &parts, peer, name, params);
-            return Box::pin(ui::profiling(&ctx, &decoded, query, stop)).await;
+            let ctx = Ctx::new(shared, config, parts, peer, name, params);
+            return Routed::Other(Box::pin(ui::profiling(&ctx, &decoded, query, stop)).await);
         }
-        Target::None => return Box::pin(ui::outside_the_api(&config, path, &decoded, &parts.headers)).await,
+        Target::None => {
+            return Routed::Other(
+                Box::pin(ui::outside_the_api(config, path, &decoded, &parts.headers)).await,
+            );
+        }
     };
-    let begun = Instant::now();
     let tail = unescape(tail);
     let (route, tail) = place.answering(&tail);
     let mut wants = Wants { pretty: config.dev_mode, gzip: accepts_gzip(&parts.headers) };
@@ -77,13 +145,15 @@ pub(crate) async fn answer(
         Err(_bad) => Reply::new(StatusCode::INTERNAL_SERVER_ERROR, Content::Text, ""),
         Ok(params) => {
             wants.pretty |= params.has("pretty");
-            let mut ctx = Ctx::new(shared, &config, &parts, peer, tail, params);
+            let mut ctx = Ctx::new(shared, config, parts, peer, tail, params);
             let audited = match shared.agent.audits() {
                 true => Some(Box::new(Box::pin(Audited::begin(&ctx, &decoded)).await)),
                 false => None,
             };
             let mut reply = respond(&mut ctx, (place, route), &decoded, body, (wants, begun), stop).await;
-            if reply.status == StatusCode::FORBIDDEN && config.acl_enabled {
+            // A shortened message no longer names the resource that an explanation would be about.
+            let shortened = reply.shorten_error();
+            if reply.status == StatusCode::FORBIDDEN && config.acl_enabled && !shortened {
                 reply = Box::pin(explained(&ctx, reply)).await;
             }
             if let Some(audited) = audited {
@@ -94,10 +164,7 @@ pub(crate) async fn answer(
     };
     let counted = place.route;
     shared.agent.request_done(counted.pattern, counted.rules.load, parts.method.as_str(), begun.elapsed());
-    // What held the request's headers has room for those of the answer.
-    let mut headers = std::mem::take(&mut parts.headers);
-    headers.clear();
-    api_response(reply, wants, &config, headers)
+    Routed::Api(reply, wants)
 }
 
 /// Whether a request is one of those that are answered when something changes.
@@ -127,7 +194,7 @@ async fn respond(
     ctx: &mut Ctx<'_>,
     (place, route): (&Place, &'static Route),
     path: &str,
-    body: Incoming,
+    body: &mut RequestBody,
     (wants, begun): (Wants, Instant),
     stop: &Shutdown,
 ) -> Reply {
@@ -182,12 +249,15 @@ async fn respond(
                     (ctx.config.txn_max_req_len.max(ctx.config.kv_max_value_size), Some(TXN_LIMIT_PAGE))
                 }
             };
-            match read_body(body, max, ctx.config.body_read_timeout, see).await {
+            match body.read(max, ctx.config.body_read_timeout, see).await {
                 Ok(body) => stoppable(f(ctx, body), stop, ctx.method).await,
                 Err(e) => Err(e),
             }
         }
-        Handler::Upload(f) => f(ctx, body).await,
+        Handler::Upload(f) => match body.take() {
+            Ok(stream) => f(ctx, stream).await.inspect(|_| *body = RequestBody::Consumed),
+            Err(e) => Err(e),
+        },
         Handler::NotBuilt(what) => Err(HttpError::not_built(what)),
     };
     handled.unwrap_or_else(Reply::from)

@@ -3,7 +3,33 @@
 use crate::port::PortError;
 use api::decode::DecodeError;
 use http::StatusCode;
+use std::borrow::Cow;
 use types::RequestError;
+
+/// Bytes kept of one line of an error message.
+const ERROR_LINE_BYTES_MAX: usize = 900;
+/// Bytes kept of a whole error message.
+const ERROR_BYTES_MAX: usize = 8000;
+
+/// An error message cut to its limits; `None` if it is within them.
+pub(crate) fn bounded(message: &str) -> Option<String> {
+    let lines = message.split_inclusive('\n');
+    if message.len() <= ERROR_BYTES_MAX && lines.clone().all(|line| line.len() <= ERROR_LINE_BYTES_MAX) {
+        return None;
+    }
+    let lines: String = lines.map(|line| elide(line, ERROR_LINE_BYTES_MAX)).collect();
+    Some(elide(&lines, ERROR_BYTES_MAX).into_owned())
+}
+
+/// Keeps at most `max` bytes, from both ends: the reason for an error often follows the input that it quotes.
+pub(crate) fn elide(text: &str, max: usize) -> Cow<'_, str> {
+    if text.len() <= max {
+        return Cow::Borrowed(text);
+    }
+    let head = (0..=max / 2).rev().find_map(|end| text.get(..end)).unwrap_or_default();
+    let tail = (text.len() - max / 2..text.len()).find_map(|start| text.get(start..)).unwrap_or_default();
+    Cow::Owned(format!("{head}[{} bytes omitted]{tail}", text.len() - head.len() - tail.len()))
+}
 
 /// A failed request: what the client is told.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -102,5 +128,17 @@ mod tests {
         assert_eq!(status(RequestError::PermissionDenied("ACL not found".into())), 403);
         assert_eq!(HttpError::not_built("sessions").text, "not built yet: sessions");
         assert_eq!(HttpError::from(PortError::NotFound("x".into())).status.as_u16(), 404);
+    }
+
+    #[test]
+    fn long_messages_keep_both_ends_of_each_line() {
+        assert_eq!(bounded("short\nlines\n"), None);
+        assert_eq!(elide("aééééb", 4), "a[8 bytes omitted]b");
+        let long = "é".repeat(200_000);
+        let short = bounded(&format!("name {long} is invalid\ntag {long} is too long")).unwrap();
+        assert!(
+            short.len() < 2000 && short.contains(" is invalid\ntag é") && short.ends_with(" is too long")
+        );
+        assert!(bounded(&"line\n".repeat(100_000)).unwrap().len() < 8192);
     }
 }

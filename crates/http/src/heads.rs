@@ -79,6 +79,11 @@ impl<I> Heads<I> {
         (Self { io, line: line.clone(), held: Vec::new(), given: 0, whole: false }, line)
     }
 
+    /// The transport, if the client may still be sending a request body.
+    pub(crate) fn unfinished(&mut self) -> Option<&mut I> {
+        matches!(self.line.0.lock().next, Next::Body(_) | Next::Anything).then_some(&mut self.io)
+    }
+
     fn give(&mut self, buf: &mut ReadBuf<'_>) {
         let rest = &self.held[self.given..];
         let n = rest.len().min(buf.remaining());

@@ -1,6 +1,6 @@
 //! Answers before they become HTTP responses.
 
-use crate::error::HttpError;
+use crate::error::{HttpError, bounded};
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, StatusCode};
 use hyper::body::{Body, Frame, SizeHint};
@@ -92,6 +92,23 @@ impl Reply {
             self.extra.push((HeaderName::from_static(name), v));
         }
         self
+    }
+    /// The message, if this is an error.
+    pub(crate) fn error(&self) -> Option<&Bytes> {
+        match &self.body {
+            ReplyBody::Bytes(text) if self.status.as_u16() >= 400 && self.content == Content::Text => {
+                Some(text)
+            }
+            _ => None,
+        }
+    }
+    /// Bounds an error message, which may quote input of any size. Returns whether it was too long.
+    pub(crate) fn shorten_error(&mut self) -> bool {
+        let Some(short) = self.error().and_then(|text| bounded(&String::from_utf8_lossy(text))) else {
+            return false;
+        };
+        (self.body, self.gzip) = (ReplyBody::Bytes(short.into()), None);
+        true
     }
     /// Replaces the status.
     pub(crate) fn status(mut self, status: StatusCode) -> Self {

@@ -8,6 +8,7 @@ use crate::{
     handlers::Explanations,
     limit::ClientLimit,
     port::AgentPort,
+    request_log::RequestLog,
     route::Router,
 };
 use arc_swap::ArcSwap;
@@ -36,6 +37,7 @@ pub(crate) struct Shared {
     pub(crate) refusals: tls::Refusals<Option<IpAddr>>,
     /// Refusals that were explained lately.
     pub(crate) explanations: Explanations,
+    pub(crate) request_log: RequestLog,
     /// Refreshers of the agent's cache.
     pub(crate) tasks: Tasks,
 }
@@ -72,6 +74,7 @@ impl HttpServer {
             clients: Arc::default(),
             refusals: tls::Refusals::default(),
             explanations: Explanations::default(),
+            request_log: RequestLog::default(),
             connections: Arc::new(Semaphore::new(config.max_conns.clamp(1, Semaphore::MAX_PERMITS))),
             tasks: Tasks::new(Shutdown::new()),
             config: ArcSwap::from_pointee(config),

@@ -2,7 +2,7 @@
 
 use crate::{
     context::Ctx,
-    error::HttpError,
+    error::{HttpError, bounded},
     options::{Family, query_options},
     reply::Reply,
 };
@@ -51,7 +51,7 @@ async fn write(ctx: &Ctx<'_>, ops: Vec<TxnOp>) -> Result<Reply, HttpError> {
     let command = Command::Txn { datacenter: home.into(), ops };
     let (_index, answer) = ctx.server.submit.submit(datacenter.as_deref(), &ctx.token(), command).await?;
     match answer {
-        CommandResponse::Txn(answer) => Ok(show(&answer, None)),
+        CommandResponse::Txn(answer) => Ok(show(*answer, None)),
         _ => Err(RequestError::Malformed("transaction expected".into()).into()),
     }
 }
@@ -62,7 +62,7 @@ async fn read(ctx: &Ctx<'_>, ops: Vec<TxnOp>) -> Result<Reply, HttpError> {
     let mistakes = types::txn::mistakes(&ops);
     if !mistakes.is_empty() {
         let answer = TxnAnswer { errors: mistakes, ..TxnAnswer::default() };
-        return Ok(show(&answer, Some(&QueryMeta::default())));
+        return Ok(show(answer, Some(&QueryMeta::default())));
     }
     let query = Query::Txn(TxnRead(ops));
     let response = match ctx.server.query.query_now(&query, &options) {
@@ -75,14 +75,19 @@ async fn read(ctx: &Ctx<'_>, ops: Vec<TxnOp>) -> Result<Reply, HttpError> {
         ..response.meta
     };
     match response.result {
-        QueryResult::Txn(answer) => Ok(show(&answer, Some(&meta))),
+        QueryResult::Txn(answer) => Ok(show(answer, Some(&meta))),
         _ => Err(RequestError::Malformed("transaction expected".into()).into()),
     }
 }
 
-fn show(answer: &TxnAnswer, meta: Option<&QueryMeta>) -> Reply {
+fn show(mut answer: TxnAnswer, meta: Option<&QueryMeta>) -> Reply {
+    for (_, message) in &mut answer.errors {
+        if let Some(short) = bounded(message) {
+            *message = short.into();
+        }
+    }
     let mut out = Vec::new();
-    api::encode::txn_answer(&mut out, answer, meta);
+    api::encode::txn_answer(&mut out, &answer, meta);
     let status = if answer.errors.is_empty() { StatusCode::OK } else { StatusCode::CONFLICT };
     let reply = Reply::json(out).status(status);
     let Some(meta) = meta else { return reply };
