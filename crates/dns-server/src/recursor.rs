@@ -14,6 +14,8 @@ use tokio::{
     time::timeout,
 };
 
+/// The TC flag, in the third byte of a message.
+const TRUNCATED: u8 = 0x02;
 const DNS_PORT: u16 = 53;
 const REPLY_BYTES_MAX: usize = 65_535;
 /// Records taken from one reply to a host name question.
@@ -69,41 +71,55 @@ pub(crate) async fn forward(
     config: &DnsConfig,
     seed: u64,
 ) -> Option<Vec<u8>> {
-    const TRUNCATED: u8 = 0x02;
     let mut rng = SmallRng::seed_from_u64(seed);
     for to in order(config, &mut rng) {
         match exchange(net, packet, transport, to, config.recursor_timeout, rng.random()).await {
-            Ok(reply) => {
-                let code = reply[3] & 0x0f;
-                if code == rcode::NOERROR || code == rcode::NXDOMAIN || reply[2] & TRUNCATED != 0 {
-                    return Some(reply);
-                }
-                tracing::debug!(recursor = %to, code, "recursor gave no answer");
-            }
+            Ok(reply) if is_conclusive(&reply) || reply[2] & TRUNCATED != 0 => return Some(reply),
+            Ok(reply) => tracing::debug!(recursor = %to, code = reply[3] & 0x0f, "recursor gave no answer"),
             Err(error) => tracing::debug!(recursor = %to, %error, "recursor failed"),
         }
     }
     None
 }
 
-/// IPv4 addresses and aliases of a host name, from the first recursor that answers at all.
+/// Whether the response code makes it unnecessary to ask another recursor.
+fn is_conclusive(reply: &[u8]) -> bool {
+    matches!(reply[3] & 0x0f, rcode::NOERROR | rcode::NXDOMAIN)
+}
+
+/// IPv4 addresses and aliases of a host name, from the first recursor with a conclusive answer. A truncated answer is
+/// requested again over TCP, and used only if no recursor has a complete one.
 pub(crate) async fn addresses(net: &dyn Net, host: &Name, config: &DnsConfig, seed: u64) -> Vec<OwnedRecord> {
     let mut rng = SmallRng::seed_from_u64(seed);
     // One question, recursion desired, type A, class IN.
     let mut packet = vec![0, 0, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
     packet.extend_from_slice(host.wire());
     packet.extend_from_slice(&[0, 1, 0, 1]);
+    let mut partial = Vec::new();
     for to in order(config, &mut rng) {
-        match exchange(net, &packet, Transport::Udp, to, config.recursor_timeout, rng.random()).await {
-            Ok(reply) => return records(&reply),
+        let id = rng.random();
+        let ask = |transport| exchange(net, &packet, transport, to, config.recursor_timeout, id);
+        let mut result = ask(Transport::Udp).await;
+        if let Ok(reply) = &result
+            && reply[2] & TRUNCATED != 0
+        {
+            if partial.is_empty() {
+                partial = records(reply).unwrap_or_default();
+            }
+            result = ask(Transport::Tcp).await;
+        }
+        match result.map(|reply| records(&reply)) {
+            Ok(Some(found)) => return found,
+            Ok(None) => tracing::debug!(recursor = %to, "recursor gave no answer"),
             Err(error) => tracing::debug!(recursor = %to, %error, "recursor failed"),
         }
     }
-    Vec::new()
+    partial
 }
 
-fn records(reply: &[u8]) -> Vec<OwnedRecord> {
-    let Ok(message) = Message::from_vec(reply) else { return Vec::new() };
+/// `None` if the reply is a failure or malformed.
+fn records(reply: &[u8]) -> Option<Vec<OwnedRecord>> {
+    let message = Message::from_vec(reply).ok().filter(|_| is_conclusive(reply))?;
     let name = |n: &hickory_proto::rr::Name| Name::from_labels(n.iter());
     let record = |r: &hickory_proto::rr::Record| {
         let data = match &r.data {
@@ -114,7 +130,7 @@ fn records(reply: &[u8]) -> Vec<OwnedRecord> {
         };
         Some(OwnedRecord { owner: name(&r.name)?, ttl: r.ttl, data })
     };
-    message.answers.iter().filter_map(record).take(RECORDS_MAX).collect()
+    Some(message.answers.iter().filter_map(record).take(RECORDS_MAX).collect())
 }
 
 /// One question, one reply, under a fresh id; the reply carries the id of `packet`.

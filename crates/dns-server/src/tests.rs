@@ -234,3 +234,45 @@ async fn recursor_addresses() {
     let error = crate::resolve_recursors(&["not a host"]).await.unwrap_err();
     assert!(error.to_string().starts_with("Invalid recursor address: "), "{error}");
 }
+
+/// A recursor whose UDP replies have these flags and this answer count, but no records. Over TCP it answers 192.0.2.2.
+async fn faulty_recursor(tasks: &Tasks, flags: u16, answers: u8) -> SocketAddr {
+    let (udp, tcp) = loop {
+        let tcp = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        if let Ok(udp) = UdpSocket::bind(tcp.local_addr().unwrap()).await {
+            break (udp, tcp);
+        }
+    };
+    let addr = udp.local_addr().unwrap();
+    tasks.spawn("faulty recursor", async move {
+        let mut buf = [0; 512];
+        let (n, from) = udp.recv_from(&mut buf).await.unwrap();
+        buf[2..4].copy_from_slice(&(0x8180 | flags).to_be_bytes());
+        buf[7] = answers;
+        udp.send_to(&buf[..n], from).await.unwrap();
+        let (mut stream, _) = tcp.accept().await.unwrap();
+        let mut reply = vec![0; usize::from(stream.read_u16().await.unwrap())];
+        stream.read_exact(&mut reply).await.unwrap();
+        (reply[2], reply[7]) = (0x81, 1);
+        reply.extend_from_slice(&[0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 60, 0, 4, 192, 0, 2, 2]);
+        stream.write_all(&framed(&reply)).await.unwrap();
+    });
+    addr
+}
+
+#[tokio::test]
+async fn external_services_resolve_past_a_failing_recursor() {
+    let w = World::new().await;
+    for (what, flags, answers, expected) in [
+        ("SERVFAIL", 2, 0, Some("192.0.2.1")),
+        ("REFUSED", 5, 0, Some("192.0.2.1")),
+        ("malformed", 0, 1, Some("192.0.2.1")),
+        ("truncated", 0x200, 0, Some("192.0.2.2")),
+        ("NXDOMAIN", 3, 0, None),
+    ] {
+        let recursors = vec![faulty_recursor(&w.tasks, flags, answers).await, recursor().await];
+        w.config.store(Arc::new(DnsConfig { recursors, ..DnsConfig::default() }));
+        let address = w.ask("ext.service.consul").await.answers.get(1).map(|r| r.data.to_string());
+        assert_eq!(address.as_deref(), expected, "{what}");
+    }
+}
