@@ -54,9 +54,8 @@ pub(super) fn of(i: &IfAddr, name: &str) -> Result<String, String> {
         "last_usable" => address(if room { last - 1 } else { last }, width).to_string(),
         "mask_bits" => i.bits.to_string(),
         "name" => i.name.clone(),
-        "netmask" if v4 => address(mask(i.bits, width), width).to_string(),
-        "netmask" => format!("{:032x}", mask(i.bits, width)),
-        "network" => string(&IfAddr { ip: address(first, width), ..i.clone() }),
+        "netmask" => address(mask(i.bits, width), width).to_string(),
+        "network" => address(first, width).to_string(),
         "octets" => {
             let bytes = n.to_be_bytes();
             let texts: Vec<String> = bytes[16 - width as usize / 8..].iter().map(u8::to_string).collect();
@@ -104,10 +103,9 @@ pub(super) fn math(i: &IfAddr, operation: &str, value: &str) -> Result<IfAddr, S
     Ok(match operation {
         "address" => IfAddr { ip: address(moved(n, signed()?), width), ..i.clone() },
         "network" => {
-            let by = signed()?;
-            // A negative number counts back from the end of the network.
-            let base = if by < 0 { last.wrapping_add(1) & all } else { first };
-            IfAddr { ip: address(moved(base, by), width), ..i.clone() }
+            // The offset wraps within the network, so a negative one counts back from its end.
+            let host = moved(0, signed()?) & (last - first);
+            IfAddr { ip: address(first | host, width), ..i.clone() }
         }
         "mask" => {
             let bits = value.parse::<u8>().ok().filter(|b| u32::from(*b) <= width);

@@ -13,7 +13,14 @@ pub(super) fn select(
     keep: bool,
 ) -> Result<Vec<IfAddr>, String> {
     let matches = matcher(selector, param)?;
-    Ok(list.iter().filter(|i| matches(i) == keep).cloned().collect())
+    let mut selected: Vec<_> = list.iter().filter(|i| matches(i) == keep).cloned().collect();
+    if matches!(selector.to_lowercase().as_str(), "network" | "rfc" | "rfcs") {
+        // Alternatives are listed in order of preference.
+        let alternatives =
+            param.split('|').map(|one| matcher(selector, one)).collect::<Result<Vec<_>, _>>()?;
+        selected.sort_by_key(|i| alternatives.iter().position(|matches| matches(i)));
+    }
+    Ok(selected)
 }
 
 type Matcher = Box<dyn Fn(&IfAddr) -> bool>;
@@ -24,7 +31,7 @@ fn matcher(selector: &str, param: &str) -> Result<Matcher, String> {
     Ok(match selector.to_lowercase().as_str() {
         "address" => {
             let r = regex()?;
-            Box::new(move |i| r.is_match(&i.ip.to_string()))
+            Box::new(move |i| r.is_match(&i.ip.to_string()) || r.is_match(&super::attr::string(i)))
         }
         "name" => {
             let r = regex()?;
@@ -35,10 +42,7 @@ fn matcher(selector: &str, param: &str) -> Result<Matcher, String> {
             let r = regex()?;
             Box::new(move |_| r.is_match("0"))
         }
-        "flag" | "flags" => {
-            let flags = param.split('|').map(|f| flag(f.trim())).collect::<Result<Vec<_>, _>>()?;
-            Box::new(move |i| flags.iter().all(|f| f(i)))
-        }
+        "flag" | "flags" => flags(param)?,
         "network" => {
             let nets = param
                 .split('|')
@@ -81,6 +85,30 @@ fn matcher(selector: &str, param: &str) -> Result<Matcher, String> {
         }
         other => return Err(format!("invalid filter selector: {other:?}")),
     })
+}
+
+/// Flags joined by `|`, as go-sockaddr reads them: the interface has all of the interface flags, or the address has any of
+/// the address properties. `loopback` and `multicast` are both.
+fn flags(names: &str) -> Result<Matcher, String> {
+    let (mut interface, mut address) = (Vec::new(), Vec::<fn(&IfAddr) -> bool>::new());
+    for name in names.split('|').map(str::trim) {
+        let has = flag(name)?;
+        match name.to_lowercase().as_str() {
+            "broadcast" | "down" | "point-to-point" | "up" => interface.push(has),
+            "loopback" => {
+                interface.push(has);
+                address.push(|i| i.ip.is_loopback());
+            }
+            "multicast" => {
+                interface.push(has);
+                address.push(|i| i.ip.is_multicast());
+            }
+            _ => address.push(has),
+        }
+    }
+    Ok(Box::new(move |i| {
+        (!interface.is_empty() && interface.iter().all(|has| has(i))) || address.iter().any(|has| has(i))
+    }))
 }
 
 /// Whether an address has the flag of that name.
@@ -156,8 +184,10 @@ impl Order {
             "default" => b.default_route.cmp(&a.default_route),
             "name" => a.name.cmp(&b.name),
             "private" => is_private(b.ip).cmp(&is_private(a.ip)),
-            // The largest network first, families apart: a floating /32 comes after the machine's own address.
-            "size" => a.ip.is_ipv6().cmp(&b.ip.is_ipv6()).then(a.bits.cmp(&b.bits)),
+            // Sizes compare only within a family; IPv4 comes first in either direction.
+            "size" if a.ip.is_ipv6() != b.ip.is_ipv6() => return a.ip.is_ipv6().cmp(&b.ip.is_ipv6()),
+            // The largest network first: a floating /32 comes after the machine's own address.
+            "size" => a.bits.cmp(&b.bits),
             "type" => a.ip.is_ipv6().cmp(&b.ip.is_ipv6()),
             _ => Ordering::Equal,
         };

@@ -107,6 +107,23 @@ fn the_machines_own_address_comes_before_a_floating_one() {
 }
 
 #[test]
+fn alternatives_and_offsets_follow_go_sockaddr() {
+    for (pipeline, expected) in [
+        (r#"include "flags" "forwardable|loopback" | include "name" "lo|eth1""#, "127.0.0.1 ::1 192.168.7.9"),
+        (r#"include "flags" "up|loopback""#, "127.0.0.1 ::1"),
+        (r#"include "flags" "up|point-to-point""#, ""),
+        (r#"exclude "flags" "loopback|link-local unicast" | include "type" "ipv6""#, "2a00:1450::5"),
+        (r#"include "network" "10.0.0.0/8|192.168.0.0/16""#, "10.1.2.3 192.168.7.9"),
+        (r#"include "address" "/16$""#, "10.1.2.3"),
+        (r#"include "name" "eth" | sort "-size" | limit 1"#, "192.168.7.9"),
+        (r#"include "name" "eth1" | math "network" "+257""#, "192.168.7.1"),
+        (r#"include "name" "eth1" | math "network" "-257""#, "192.168.7.255"),
+    ] {
+        assert_eq!(ok(&format!(r#"{{{{ . | {pipeline} | join "address" " " }}}}"#)), expected, "{pipeline}");
+    }
+}
+
+#[test]
 fn attributes() {
     let of = |name: &str| {
         ok(&format!(
@@ -120,7 +137,7 @@ fn attributes() {
     assert_eq!(of("octets"), "192 168 7 9");
     assert_eq!(of("size"), "256");
     assert_eq!(of("uint32"), "3232237321");
-    assert_eq!(of("network"), "192.168.7.0/24");
+    assert_eq!(of("network"), "192.168.7.0");
     assert_eq!(of("type"), "IPv4");
     assert_eq!(of("flags"), "up|broadcast|multicast");
 }
