@@ -333,7 +333,7 @@ pub(super) fn watches(r: &Reader<'_>) -> Vec<WatchDefinition> {
         .collect()
 }
 
-/// The rules of definitions: of a service with `kind` and of all checks; a sidecar block is not looked at here.
+/// The rules of definitions: of a service with `kind` and of all checks; of a sidecar block only the locality.
 pub(super) fn validate(c: &RuntimeConfig) -> Result<(), ConfigError> {
     for s in &c.services {
         validate_service(s).map_err(rule)?;
@@ -348,6 +348,9 @@ fn validate_service(s: &ServiceDefinition) -> Result<(), String> {
     let name = crate::quote(&s.name);
     if !s.kind.is_empty() {
         validate::definition(s).map_err(|e| format!("service {name}: {e}"))?;
+    }
+    for locality in s.locality.iter().chain(s.sidecar.iter().flat_map(|sidecar| &sidecar.locality)) {
+        validate::locality(locality).map_err(|e| format!("service {name}: locality is invalid: {e}"))?;
     }
     for check in &s.checks {
         validate::check(check)
