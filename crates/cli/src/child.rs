@@ -1,10 +1,11 @@
 //! Programs that commands start: `watch`, `lock`.
 
 use crate::{Env, text::os_words};
-use rustix::process::{Pid, Signal};
+use rustix::process::{Pid, Signal, WaitOptions};
 use std::{
     io,
     process::{ExitStatus, Stdio},
+    task::Poll,
     time::Duration,
 };
 use tokio::{
@@ -12,6 +13,9 @@ use tokio::{
     process::{Child, Command},
     signal::unix::{Signal as Listener, SignalKind, signal},
 };
+
+/// Interval at which a terminated process group is checked for remaining members.
+const GROUP_POLL: Duration = Duration::from_millis(20);
 
 /// How a child reads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -58,8 +62,8 @@ impl Running {
             Stdin::Ours => Stdio::inherit(),
             Stdin::Bytes(_) => Stdio::piped(),
         });
-        // A child in the background may not read from a terminal: one that reads stays in our group.
-        let own_group = stdin != Stdin::Ours;
+        // A child in the background may not read from a terminal: where there is one, a child that reads stays in our group.
+        let own_group = stdin != Stdin::Ours || std::fs::File::open("/dev/tty").is_err();
         if own_group {
             command.process_group(0);
         }
@@ -110,14 +114,52 @@ impl Running {
         }
     }
 
-    /// SIGTERM, then SIGKILL after `grace`; how it ended.
+    /// SIGTERM, then SIGKILL after `grace`; how it ended. It waits for the whole process group, because a shell exits before
+    /// the programs that it started.
     pub(crate) async fn end(&mut self, grace: Duration) -> Result<(), String> {
+        // Adopts orphans, whose zombies would otherwise stay in the group. If that fails, the wait is merely longer.
+        let _ = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
         self.send(Signal::TERM);
-        if let Ok(ended) = tokio::time::timeout(grace, self.wait()).await {
-            return ended;
+        if tokio::time::timeout(grace, self.wait_for_group()).await.is_err() {
+            self.send(Signal::KILL);
+            if let Some(group) = self.group.filter(|_| self.own_group) {
+                // Its last member may just have exited.
+                let _ = rustix::process::kill_process_group(group, Signal::KILL);
+            }
         }
-        self.send(Signal::KILL);
         self.wait().await
+    }
+
+    async fn wait_for_group(&mut self) {
+        // The exit status stays available.
+        let _ = self.child.wait().await;
+        let Some(group) = self.group.filter(|_| self.own_group) else { return };
+        while rustix::process::test_kill_process_group(group).is_ok() {
+            if !matches!(rustix::process::waitpgid(group, WaitOptions::NOHANG), Ok(Some(_))) {
+                tokio::time::sleep(GROUP_POLL).await;
+            }
+        }
+    }
+
+    /// Starts a watchdog for the child; `None` on a system without a shell.
+    pub(crate) fn watchdog(&self) -> Option<Watchdog> {
+        let pid = self.group?.as_raw_nonzero();
+        let target = if self.own_group { -pid } else { pid };
+        let mut command = Command::new("/bin/sh");
+        command.arg("-c").arg(format!("read -r line; kill -s KILL -- {target}")).process_group(0);
+        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok().map(Watchdog)
+    }
+}
+
+/// Kills a child if this process dies without a chance to do so, as on SIGKILL. It waits for the end of a pipe from this
+/// process; unlike a parent-death signal, that reaches the whole process group.
+pub(crate) struct Watchdog(Child);
+
+impl Watchdog {
+    /// Stops the watchdog without triggering it.
+    pub(crate) async fn disarm(mut self) {
+        // A supervisor may have stopped it already.
+        let _ = self.0.kill().await;
     }
 }
 
@@ -144,23 +186,38 @@ fn describe(status: ExitStatus) -> String {
     }
 }
 
-/// SIGINT and SIGTERM, from now on.
-pub(crate) struct Signals {
-    interrupt: Listener,
-    terminate: Listener,
-}
+/// The signals that would end this process, from now on.
+pub(crate) struct Signals(Vec<(Signal, Listener)>);
 
 impl Signals {
     pub(crate) fn new() -> Result<Self, String> {
-        let listen = |kind| signal(kind).map_err(|e| format!("cannot listen for signals: {e}"));
-        Ok(Self { interrupt: listen(SignalKind::interrupt())?, terminate: listen(SignalKind::terminate())? })
+        // A signal that the parent set to be ignored, as nohup does, stays ignored.
+        let ignored = ignored_signals().unwrap_or(0);
+        let others = [Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2, Signal::ALARM];
+        let others = others.into_iter().filter(|which| ignored & (1 << (which.as_raw() - 1)) == 0);
+        let listen = |which: Signal| Ok((which, signal(SignalKind::from_raw(which.as_raw()))?));
+        let listeners: io::Result<_> =
+            [Signal::INT, Signal::TERM].into_iter().chain(others).map(listen).collect();
+        listeners.map(Self).map_err(|e| format!("cannot listen for signals: {e}"))
     }
 
-    /// The next one. Cancel safe.
+    /// Waits for the next one, and returns the signal that stops a child: SIGINT as it is, SIGTERM for the others, which a
+    /// child may take as a request to reload. Cancel safe.
     pub(crate) async fn next(&mut self) -> Signal {
-        tokio::select! {
-            _ = self.interrupt.recv() => Signal::INT,
-            _ = self.terminate.recv() => Signal::TERM,
-        }
+        std::future::poll_fn(|cx| {
+            for (which, listener) in &mut self.0 {
+                if listener.poll_recv(cx).is_ready() {
+                    return Poll::Ready(if *which == Signal::INT { Signal::INT } else { Signal::TERM });
+                }
+            }
+            Poll::Pending
+        })
+        .await
     }
+}
+
+/// The mask of ignored signals (proc(5)).
+fn ignored_signals() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    u64::from_str_radix(status.lines().find_map(|line| line.strip_prefix("SigIgn:"))?.trim(), 16).ok()
 }

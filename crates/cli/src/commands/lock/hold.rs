@@ -24,6 +24,7 @@ pub(super) async fn hold(
             return false;
         }
     };
+    let watchdog = child.watchdog();
     let (ended, why) = tokio::select! {
         ended = child.wait() => (Some(ended), "Child terminated, releasing lock"),
         () = lost(kv, claim, wanted.retries) => (None, "Lock lost, killing child"),
@@ -39,6 +40,9 @@ pub(super) async fn hold(
             ended
         }
     };
+    if let Some(watchdog) = watchdog {
+        watchdog.disarm().await;
+    }
     if let Err(e) = &ended {
         session.io.warn(format!("Error running handler: {e}"));
     }
