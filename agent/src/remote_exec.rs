@@ -169,15 +169,13 @@ async fn execute(answers: &Answers<'_>, job: Job) -> Result<i32, String> {
     // It holds the writing ends of the pipe.
     drop(command);
     let mut group = Group(child);
-    let output = pipe::Receiver::from_owned_fd(reader.into()).map_err(|e| e.to_string())?;
-    let mut storing = std::pin::pin!(store_output(answers, output));
+    let mut output = pipe::Receiver::from_owned_fd(reader.into()).map_err(|e| e.to_string())?;
+    store_output(answers, &mut output, &mut group).await;
+    // Output that was not stored is discarded, so that the program does not block.
+    let mut sink = tokio::io::sink();
     let status = tokio::select! {
-        status = group.0.wait() => {
-            // The rest of what it printed; what it left behind may hold the pipe open.
-            let _ = tokio::time::timeout(LATE, storing).await;
-            status
-        }
-        () = &mut storing => group.0.wait().await,
+        status = group.0.wait() => status,
+        _ = tokio::io::copy(&mut output, &mut sink) => group.0.wait().await,
     };
     let status = status.map_err(|e| e.to_string())?;
     Ok(status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0)))
@@ -208,14 +206,16 @@ fn prepare(job: Job) -> Result<(Process, Option<tempfile::TempPath>), String> {
     }
 }
 
-/// Tells output as it comes, until it ends or cannot be told any more; the rest is read and dropped, so that the program goes on.
-async fn store_output(answers: &Answers<'_>, mut output: pipe::Receiver) {
+/// Stores output as it comes, until it ends, the program exits or a write fails.
+async fn store_output(answers: &Answers<'_>, output: &mut pipe::Receiver, program: &mut Group) {
+    /// The most that a program can leave in a pipe (the default of `fs.pipe-max-size`).
+    const PIPE_BYTES_MAX: u64 = 1 << 20;
     let (mut part, mut number) = (Vec::with_capacity(PART_BYTES), 0);
     loop {
         let full = async {
             while part.len() < PART_BYTES {
                 let room = (PART_BYTES - part.len()) as u64;
-                match (&mut output).take(room).read_buf(&mut part).await {
+                match (&mut *output).take(room).read_buf(&mut part).await {
                     Ok(0) | Err(_) => return true,
                     Ok(_) => {}
                 }
@@ -223,16 +223,21 @@ async fn store_output(answers: &Answers<'_>, mut output: pipe::Receiver) {
             false
         };
         let ended = tokio::time::timeout(TOLD_AFTER, full).await.unwrap_or(false);
-        if !part.is_empty() {
-            let told =
-                answers.put(&format!("out/{number:05x}"), Bytes::from(std::mem::take(&mut part))).await;
+        let exited = !matches!(program.0.try_wait(), Ok(None));
+        if exited {
+            // A background process may hold the pipe open. Only reading has a timeout: slow writes must not lose output.
+            let _ =
+                tokio::time::timeout(LATE, (&mut *output).take(PIPE_BYTES_MAX).read_to_end(&mut part)).await;
+        }
+        for chunk in part.chunks(PART_BYTES) {
+            let told = answers.put(&format!("out/{number:05x}"), Bytes::copy_from_slice(chunk)).await;
             number += 1;
             if told.is_err() || number == PARTS_MAX {
-                let _ = tokio::io::copy(&mut output, &mut tokio::io::sink()).await;
                 return;
             }
         }
-        if ended {
+        part.clear();
+        if ended || exited {
             return;
         }
     }
