@@ -36,6 +36,11 @@ impl Agent {
     pub async fn reload_config(&self) -> Result<(), String> {
         // One at a time: two reloads at once would mix.
         let _turn = self.reloading.turn.lock().await;
+        // First, so that log rotation also works while the configuration is invalid.
+        self.base.world.logs.reopen();
+        if let Some(audit) = &self.base.world.audit {
+            audit.reopen();
+        }
         let (mut new, warnings) = (self.reloading.read)()?;
         let watches =
             config::watch::parse_all(&new.watches).map_err(|e| format!("Failed reloading watches: {e}"))?;

@@ -87,8 +87,12 @@ fn own_name() -> &'static str {
 }
 
 fn say(text: &str, error: bool) {
-    // Nobody may be reading any more; then there is nobody to tell.
-    let _ = if error { writeln!(io::stderr(), "{text}") } else { writeln!(io::stdout(), "{text}") };
+    if error {
+        telemetry::logs::print_error(text);
+    } else {
+        // Nobody may be reading any more; then there is nobody to tell.
+        let _ = writeln!(io::stdout(), "{text}");
+    }
 }
 
 fn start_logs(config: &RuntimeConfig, level: Level) -> Result<Logs, telemetry::logs::LogError> {

@@ -9,7 +9,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
         mpsc::{Receiver, SyncSender, sync_channel},
     },
     thread,
@@ -65,6 +65,7 @@ enum Job {
 pub struct Audit {
     jobs: SyncSender<Job>,
     lost: Arc<AtomicU64>,
+    reopen: Arc<AtomicBool>,
 }
 
 impl Audit {
@@ -77,12 +78,13 @@ impl Audit {
             sinks.iter().map(|sink| Output::new(sink, clock.unix_ms())).collect::<Result<_, _>>()?;
         let (jobs, inbox) = sync_channel(BACKLOG);
         let lost = Arc::new(AtomicU64::new(0));
-        let mut writer = Writer { outputs, clock, lost: lost.clone(), told_ms: None };
+        let reopen = Arc::new(AtomicBool::new(false));
+        let mut writer = Writer { outputs, clock, lost: lost.clone(), reopen: reopen.clone(), told_ms: None };
         thread::Builder::new()
             .name("audit-writer".into())
             .spawn(move || writer.run(&inbox))
             .map_err(AuditError::Thread)?;
-        Ok(Self { jobs, lost })
+        Ok(Self { jobs, lost, reopen })
     }
 
     /// Hands over a record without its newline. It is lost when too many wait.
@@ -90,6 +92,11 @@ impl Audit {
         if self.jobs.try_send(Job::Record(record)).is_err() {
             self.lost.fetch_add(1, Ordering::Relaxed);
         }
+    }
+
+    /// Reopens the files before the next record is written.
+    pub fn reopen(&self) {
+        self.reopen.store(true, Ordering::Relaxed);
     }
 
     /// Waits until every record so far is written.
@@ -106,6 +113,7 @@ struct Writer {
     outputs: Vec<Output>,
     clock: Arc<dyn WallClock>,
     lost: Arc<AtomicU64>,
+    reopen: Arc<AtomicBool>,
     told_ms: Option<u64>,
 }
 
@@ -133,6 +141,9 @@ impl Writer {
 
     fn write(&mut self, batch: &str, records: u64) {
         let now_ms = self.clock.unix_ms();
+        if self.reopen.swap(false, Ordering::Relaxed) {
+            self.outputs.iter_mut().filter_map(|output| output.file.as_mut()).for_each(RotatedFile::reopen);
+        }
         let mut why = None;
         for output in &mut self.outputs {
             if let Err(error) = output.write(batch.as_bytes(), now_ms) {

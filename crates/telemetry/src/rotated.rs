@@ -80,6 +80,14 @@ impl RotatedFile {
         Ok(())
     }
 
+    /// Opens the file by its name again, after a tool such as logrotate has moved it. On an error the old file stays in use.
+    pub(crate) fn reopen(&mut self) {
+        match open(&self.live, self.rotation.mode).and_then(|file| Ok((file.metadata()?.len(), file))) {
+            Ok(opened) => (self.bytes, self.file) = opened,
+            Err(error) => tracing::error!(path = %self.live.display(), %error, "cannot reopen the log file"),
+        }
+    }
+
     /// Begins a new file; the old one is then named `<name>-<nanoseconds><ext>`.
     fn rotate(&mut self, now_ms: u64) -> io::Result<()> {
         let target = free(&self.path, now_ms);
@@ -87,7 +95,12 @@ impl RotatedFile {
             self.file = open(&target, self.rotation.mode)?;
             self.live = target;
         } else {
-            fs::rename(&self.path, target)?;
+            // Another program may have moved or removed it.
+            if let Err(e) = fs::rename(&self.path, target)
+                && e.kind() != ErrorKind::NotFound
+            {
+                return Err(e);
+            }
             self.file = open(&self.path, self.rotation.mode)?;
         }
         (self.bytes, self.since_ms) = (0, now_ms);
@@ -213,5 +226,15 @@ mod tests {
         let rotation = Rotation { bytes: 0, ..ROTATION };
         RotatedFile::open(path.clone(), rotation, 0).unwrap().write(b"after\n", 0).unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), "before\nafter\n");
+    }
+
+    #[test]
+    fn rotation_continues_after_the_file_was_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("a.log");
+        let mut f = RotatedFile::open(path.clone(), ROTATION, 0).unwrap();
+        fs::remove_file(&path).unwrap();
+        f.write(b"late\n", 70_000).unwrap();
+        assert_eq!(fs::read_to_string(&path).unwrap(), "late\n");
     }
 }

@@ -40,6 +40,16 @@ impl FromStr for Level {
 }
 
 impl Level {
+    /// The syslog severity (RFC 5424).
+    pub(super) fn severity(self) -> u8 {
+        match self {
+            Self::Trace | Self::Debug => 7,
+            Self::Info => 6,
+            Self::Warn => 4,
+            Self::Error => 3,
+        }
+    }
+
     pub(super) const ALL: [Self; 5] = [Self::Trace, Self::Debug, Self::Info, Self::Warn, Self::Error];
 
     pub(super) fn of(level: tracing::Level) -> Self {

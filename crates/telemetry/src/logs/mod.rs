@@ -6,6 +6,7 @@
 
 mod fields;
 mod file;
+mod journal;
 mod layer;
 mod level;
 mod line;
@@ -17,6 +18,7 @@ mod tests;
 mod writer;
 
 pub use file::FileConfig;
+pub use journal::print_error;
 pub use layer::LogLayer;
 pub use level::{Level, UnknownLevel};
 pub use monitor::{LogStream, TooManyStreams};
@@ -104,6 +106,11 @@ impl Logs {
     /// Follows the log from now on, from `level` upwards, as text or JSON lines. A reader that falls 512 lines behind loses lines.
     pub fn subscribe(&self, level: Level, json: bool) -> Result<LogStream, TooManyStreams> {
         Shared::subscribe(&self.0, level, json)
+    }
+
+    /// Reopens the log file before the next line is written.
+    pub fn reopen(&self) {
+        self.0.writer.reopen();
     }
 
     /// Waits until everything logged so far is written.

@@ -1,6 +1,6 @@
 //! The local syslog socket.
 
-use super::{Level, LogError};
+use super::{Level, LogError, print_error};
 use std::{io, os::unix::net::UnixDatagram, str::FromStr, thread, time::Duration};
 use thiserror::Error;
 
@@ -64,7 +64,14 @@ impl Syslog {
             match open() {
                 Ok(socket) => return Ok(Self { socket, facility }),
                 Err(e) if attempt >= ATTEMPTS => return Err(LogError::Syslog(e)),
-                Err(_) => thread::sleep(PAUSE),
+                Err(e) => {
+                    print_error(&format!(
+                        "==> Syslog setup error: enable_syslog is set, but none of {} accepts a connection: {e}; \
+                         retrying in {PAUSE:?} (attempt {attempt} of {ATTEMPTS})",
+                        SOCKETS.join(", ")
+                    ));
+                    thread::sleep(PAUSE);
+                }
             }
             attempt += 1;
         }
@@ -84,13 +91,7 @@ impl Syslog {
 
 /// The daemon stamps the time; the priority is facility and severity.
 fn packet(facility: Facility, level: Level, message: &str) -> String {
-    let severity = match level {
-        Level::Trace | Level::Debug => 7,
-        Level::Info => 6,
-        Level::Warn => 4,
-        Level::Error => 3,
-    };
-    let priority = facility.0 * 8 + severity;
+    let priority = facility.0 * 8 + level.severity();
     format!("<{priority}>consul[{}]: {} {message}", std::process::id(), level.bracketed())
 }
 

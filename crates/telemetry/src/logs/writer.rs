@@ -1,13 +1,13 @@
 //! The thread that writes.
 
-use super::{Level, LogConfig, LogError, syslog::Syslog};
+use super::{Level, LogConfig, LogError, journal, syslog::Syslog};
 use crate::rotated::RotatedFile;
 use runtime::WallClock;
 use std::{
     io::{self, Write},
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
         mpsc::{Receiver, SyncSender, sync_channel},
     },
     thread,
@@ -26,6 +26,7 @@ enum Job {
 pub(super) struct Writer {
     jobs: SyncSender<Job>,
     lost: Arc<AtomicU64>,
+    reopen: Arc<AtomicBool>,
 }
 
 impl Writer {
@@ -40,18 +41,31 @@ impl Writer {
         let syslog = config.syslog.map(Syslog::connect).transpose()?;
         let (jobs, inbox) = sync_channel(BACKLOG);
         let lost = Arc::new(AtomicU64::new(0));
-        let sinks = Sinks { stdout: config.stdout, file, syslog, clock, lost: Arc::clone(&lost) };
+        let reopen = Arc::new(AtomicBool::new(false));
+        let sinks = Sinks {
+            stdout: config.stdout,
+            journal: journal::is_connected(io::stdout()),
+            file,
+            syslog,
+            clock,
+            lost: Arc::clone(&lost),
+            reopen: Arc::clone(&reopen),
+        };
         thread::Builder::new()
             .name("log-writer".into())
             .spawn(move || sinks.run(&inbox))
             .map_err(LogError::Thread)?;
-        Ok(Self { jobs, lost })
+        Ok(Self { jobs, lost, reopen })
     }
 
     pub(super) fn send(&self, level: Level, line: Arc<str>, syslog: Option<String>) {
         if self.jobs.try_send(Job::Line { level, line, syslog }).is_err() {
             self.lost.fetch_add(1, Ordering::Relaxed);
         }
+    }
+
+    pub(super) fn reopen(&self) {
+        self.reopen.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn flush(&self) {
@@ -65,22 +79,25 @@ impl Writer {
 
 struct Sinks {
     stdout: bool,
+    /// Stdout leads to journald, so its lines carry a priority.
+    journal: bool,
     file: Option<RotatedFile>,
     syslog: Option<Syslog>,
     clock: Arc<dyn WallClock>,
     lost: Arc<AtomicU64>,
+    reopen: Arc<AtomicBool>,
 }
 
 impl Sinks {
     fn run(mut self, inbox: &Receiver<Job>) {
         while let Ok(first) = inbox.recv() {
-            let mut batch = String::new();
+            let mut batch = Vec::new();
             let mut waiting = Vec::new();
             // Everything that has queued up meanwhile goes out in one write.
             for job in std::iter::once(first).chain(inbox.try_iter().take(256)) {
                 match job {
                     Job::Line { level, line, syslog } => {
-                        batch.push_str(&line);
+                        batch.push((level, line));
                         if let (Some(sink), Some(text)) = (&mut self.syslog, syslog) {
                             sink.send(level, &text);
                         }
@@ -90,7 +107,10 @@ impl Sinks {
             }
             let lost = self.lost.swap(0, Ordering::Relaxed);
             if lost > 0 {
-                batch.push_str(&format!("{lost} log lines were lost: the output is too slow\n"));
+                batch.push((
+                    Level::Warn,
+                    format!("{lost} log lines were lost: the output is too slow\n").into(),
+                ));
             }
             self.write(&batch);
             for done in waiting {
@@ -101,13 +121,20 @@ impl Sinks {
     }
 
     /// There is nobody to tell about a failing log output, so errors end here.
-    fn write(&mut self, batch: &str) {
+    fn write(&mut self, batch: &[(Level, Arc<str>)]) {
         if self.stdout {
+            let text: String = match self.journal {
+                true => batch.iter().map(|(level, line)| journal::prefixed(*level, line)).collect(),
+                false => batch.iter().map(|(_, line)| &**line).collect(),
+            };
             let mut out = io::stdout().lock();
-            let _ = out.write_all(batch.as_bytes()).and_then(|()| out.flush());
+            let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
         }
         if let Some(file) = &mut self.file {
-            for line in batch.split_inclusive('\n') {
+            if self.reopen.swap(false, Ordering::Relaxed) {
+                file.reopen();
+            }
+            for (_, line) in batch {
                 let _ = file.write(line.as_bytes(), self.clock.unix_ms());
             }
         }
