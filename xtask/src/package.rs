@@ -21,7 +21,8 @@ use std::{
 const HELP: &str = "usage: cargo xtask package [--profile NAME] [--program FILE] [--out DIR]
   --profile  how the program is built; release (the default) takes many minutes
   --program  a program that is there already, in place of building one
-  --out      where the packages go; target/package by default";
+  --out      where the packages go; target/package by default
+DEBFULLNAME and DEBEMAIL name the maintainer of the Debian package; the default is the author of the commit.";
 
 /// What was asked for.
 #[derive(Debug)]
@@ -59,6 +60,8 @@ struct Parts<'a> {
     root: &'a Path,
     /// Of the packages.
     version: String,
+    /// Name and address for the Debian package.
+    maintainer: String,
     program: Program,
     /// Licences of the libraries within.
     notices: String,
@@ -71,6 +74,7 @@ struct Parts<'a> {
 /// # Errors
 /// A tool is missing or fails, or the program is none that can be packaged.
 pub(crate) fn package(root: &Path, options: Options) -> Result<()> {
+    let maintainer = debian::maintainer(root)?;
     let program = match options.program {
         Some(path) => path,
         None => build::build(root, &options.profile)?,
@@ -78,6 +82,7 @@ pub(crate) fn package(root: &Path, options: Options) -> Result<()> {
     let parts = Parts {
         root,
         version: env!("CARGO_PKG_VERSION").to_owned(),
+        maintainer,
         program: Program::read(&program)?,
         notices: notices::collect(root)?,
         time: commit_time(root)?,

@@ -1,7 +1,7 @@
 //! The Debian package.
 
 use super::{Parts, Tree, output};
-use anyhow::Result;
+use anyhow::{Context, Result, ensure};
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -41,13 +41,42 @@ pub(super) fn make(parts: &Parts<'_>, out: &Path) -> Result<PathBuf> {
     Ok(file)
 }
 
+/// The `Maintainer` field: `DEBFULLNAME` and `DEBEMAIL`, by default the author of the commit.
+pub(super) fn maintainer(root: &Path) -> Result<String> {
+    let variable = |name| std::env::var(name).ok().filter(|value| !value.trim().is_empty());
+    let author = |format: &str| {
+        output(Command::new("git").args(["log", "-1", &format!("--format={format}")]).current_dir(root))
+            .context("without a git checkout, set DEBFULLNAME and DEBEMAIL to the package maintainer")
+    };
+    mailbox(variable("DEBFULLNAME"), variable("DEBEMAIL"), author)
+}
+
+/// `Name <address>`, as Debian Policy 5.6.2 requires. `email` may have that form itself.
+fn mailbox(
+    name: Option<String>,
+    email: Option<String>,
+    author: impl Fn(&str) -> Result<String>,
+) -> Result<String> {
+    let email = email.map_or_else(|| author("%aE"), Ok)?;
+    let (name, address) = match email.trim().strip_suffix('>').and_then(|rest| rest.split_once('<')) {
+        Some((included, address)) => (name.or_else(|| Some(included.to_owned())), address),
+        None => (name, email.trim()),
+    };
+    let name = name.map_or_else(|| author("%aN"), Ok)?;
+    let name = name.trim();
+    let plain = |text: &str| !text.is_empty() && !text.contains(['<', '>', '\n']);
+    ensure!(plain(name), "invalid maintainer name {name:?}: set DEBFULLNAME");
+    ensure!(plain(address) && address.contains('@'), "invalid maintainer address {address:?}: set DEBEMAIL");
+    Ok(format!("{name} <{address}>"))
+}
+
 fn control(parts: &Parts<'_>, size_kib: u64) -> String {
     let libgcc = if parts.program.libgcc { ", libgcc-s1" } else { "" };
     format!(
         "Package: praetor
 Version: {}
 Architecture: {}
-Maintainer: The Praetor project
+Maintainer: {}
 Section: net
 Priority: optional
 Installed-Size: {size_kib}
@@ -62,6 +91,7 @@ Description: service discovery and mesh agent that speaks Consul's interfaces
 ",
         parts.version,
         parts.program.machine.debian(),
+        parts.maintainer,
         parts.program.glibc,
     )
 }
@@ -86,4 +116,22 @@ fn du(dir: &Path) -> Result<u64> {
         sum += if meta.is_dir() { du(&entry.path())? } else { meta.len().div_ceil(1024) };
     }
     Ok(sum)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_maintainer_has_a_name_and_an_address() {
+        let author =
+            |format: &str| Ok(if format == "%aN" { "Author\n" } else { "a@example.com\n" }.to_owned());
+        let field = |name: Option<&str>, email: Option<&str>| {
+            mailbox(name.map(Into::into), email.map(Into::into), author)
+        };
+        assert_eq!(field(None, None).unwrap(), "Author <a@example.com>");
+        assert_eq!(field(Some("Ops"), Some("o@example.com")).unwrap(), "Ops <o@example.com>");
+        assert_eq!(field(None, Some("Ops <o@example.com>")).unwrap(), "Ops <o@example.com>");
+        assert!(field(None, Some("ops")).unwrap_err().to_string().ends_with("set DEBEMAIL"));
+    }
 }
