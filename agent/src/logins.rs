@@ -5,7 +5,7 @@ use auth_methods::{Answer, Deps, Fetch, Logins, Request, State};
 use checks::{Caller, Environment};
 use rpc::{Query as _, Service, Submit as _};
 use runtime::BoxFuture;
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, process::Stdio, sync::Arc, time::Duration};
 use types::{
     RequestError, SecretToken, Str, Tenancy,
     acl::{AclAnswer, AclCommand, AclQuery},
@@ -112,11 +112,23 @@ pub(crate) fn aws_bearer_token(asked: &cli::AwsLogin) -> Result<String, String> 
     let machine = auth_methods::Machine {
         variable: &|name| std::env::var(name).ok(),
         file: &|path| Some(types::text::decode(&std::fs::read(path).ok()?).ok()?.into_owned()),
+        process: &credential_process,
         fetch: &web,
         near: &near,
         now_ms: i64::try_from(runtime::WallClock::unix_ms(&runtime::SystemClock)).unwrap_or_default(),
     };
     runtime.block_on(asked.bearer_token(&machine))
+}
+
+/// Runs the `credential_process` of an AWS profile. It may prompt the user on stdin and stderr.
+fn credential_process(line: &str) -> Result<String, String> {
+    let mut command = std::process::Command::new("/bin/sh");
+    command.args(["-c", line]).stdin(Stdio::inherit()).stderr(Stdio::inherit());
+    let output = command.output().map_err(|e| e.to_string())?;
+    if !output.status.success() {
+        return Err(output.status.to_string());
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 /// Asks over HTTP as checks do: through the proxies of the environment, and by the authorities that the host trusts.
@@ -144,8 +156,9 @@ impl Fetch for Web {
                 timeout: PATIENCE,
                 ..CheckDefinition::default()
             };
-            let checks::Whole { status, content_type, body } = caller.whole(&asked, ANSWER_BYTES_MAX).await?;
-            Ok(Answer { status, content_type, body })
+            let checks::Whole { status, content_type, location, body } =
+                caller.whole(&asked, ANSWER_BYTES_MAX).await?;
+            Ok(Answer { status, content_type, location, body })
         })
     }
 }

@@ -4,8 +4,11 @@
 //! What is sent on is written by whoever logs in. So it goes to nobody but AWS, or the place that the operator names; it asks
 //! nothing but who they are; and the answer counts only in the form that AWS has for it.
 
+mod credentials;
+mod endpoints;
 mod login;
 mod machine;
+mod profiles;
 mod sign;
 mod signed;
 

@@ -39,6 +39,22 @@ impl Mappings {
         self.values.keys().chain(self.lists.keys()).any(|claim| find(claims, claim).is_none())
     }
 
+    /// The identity from an incomplete set of claims. A missing claim is unknown rather than empty, so that a selector such as
+    /// `guests not in list.groups` does not match.
+    ///
+    /// # Errors
+    /// As [`Self::identity`].
+    pub(crate) fn partial_identity(&self, claims: &Object<String, Value>) -> Result<Identity, String> {
+        let mut present = self.clone();
+        for map in [&mut present.values, &mut present.lists] {
+            map.retain(|claim, _| find(claims, claim).is_some());
+        }
+        let mut known = present.identity(claims)?;
+        // Which claims exist is unknown, too.
+        known.lists.retain(|name, _| name.starts_with("list."));
+        Ok(known)
+    }
+
     /// What claims tell. One that is not there is empty.
     ///
     /// # Errors

@@ -11,6 +11,7 @@ pub(crate) enum Slot<'a> {
     Texts(&'a mut Vec<String>),
     Map(&'a mut BTreeMap<String, String>),
     Flag(&'a mut bool),
+    OptionalFlag(&'a mut Option<bool>),
     Whole(&'a mut i64),
     /// Nanoseconds, as a number or in Go's notation.
     Duration(&'a mut i64),
@@ -24,6 +25,7 @@ impl Slot<'_> {
             (Self::Text(to), Value::String(text)) => to.clone_from(text),
             (Self::Secret(to), Value::String(text)) => **to = SecretToken::new(text),
             (Self::Flag(to), Value::Bool(flag)) => **to = *flag,
+            (Self::OptionalFlag(to), Value::Bool(flag)) => **to = Some(*flag),
             (Self::Whole(to) | Self::Duration(to), Value::Number(n)) => {
                 **to = n.as_i64().ok_or_else(|| wrong(name, "int", value))?;
             }
@@ -44,7 +46,7 @@ impl Slot<'_> {
                 **to = items.iter().map(one).collect::<Result<_, String>>()?;
             }
             (Self::Text(_) | Self::Secret(_), _) => return Err(wrong(name, "string", value)),
-            (Self::Flag(_), _) => return Err(wrong(name, "bool", value)),
+            (Self::Flag(_) | Self::OptionalFlag(_), _) => return Err(wrong(name, "bool", value)),
             (Self::Whole(_), _) => return Err(wrong(name, "int", value)),
             (Self::Duration(_), _) => return Err(wrong(name, "time.Duration", value)),
             (Self::Texts(_), _) => {

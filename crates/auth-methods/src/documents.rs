@@ -10,18 +10,33 @@ use lru::LruCache;
 use parking_lot::Mutex;
 use serde_json::Value;
 use std::{num::NonZeroUsize, sync::Arc, time::Duration};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
+use url::Url;
 
 /// Documents that are kept.
 const KEPT: NonZeroUsize = NonZeroUsize::new(256).unwrap();
-/// How long: a key that was withdrawn counts no longer than this.
+/// How long: while the provider answers, a key that was withdrawn counts no longer than this.
 const AGE_MAX: Duration = Duration::from_secs(300);
 /// How soon one is asked for again because it lacks the key that signed a token.
 const AGE_MIN: Duration = Duration::from_secs(10);
+/// How long a cached document stays in use while its provider is unavailable.
+const STALE_MAX: Duration = Duration::from_secs(24 * 3600);
+/// Timeout of a refresh while a cached document exists. Discovery and keys must both fit into the timeout of a login.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(5);
+/// Pause after a failed refresh.
+const REFRESH_BACKOFF: Duration = Duration::from_secs(30);
+/// Redirects followed for one document.
+const REDIRECTS_MAX: usize = 5;
 
-type Read = Option<(Instant, Arc<Value>)>;
+struct Cached {
+    document: Arc<Value>,
+    fetched: Instant,
+    /// The last failed refresh since then.
+    failed: Option<Instant>,
+}
+
 /// Who comes while it is read waits for it.
-type Entry = Arc<tokio::sync::Mutex<Read>>;
+type Entry = Arc<tokio::sync::Mutex<Option<Cached>>>;
 
 /// Documents by URL and authorities.
 pub(crate) struct Documents {
@@ -39,34 +54,60 @@ impl Documents {
         &*self.fetch
     }
 
-    /// A document that is not older than `age`.
+    /// A document that is not older than `age`, or the cached one while the provider is unavailable. An age of zero bypasses the cache.
     ///
     /// # Errors
     /// It cannot be read.
     pub(crate) async fn get(&self, place: &Place, age: Duration) -> Result<Arc<Value>, String> {
         let key = (place.url.clone(), place.authorities.clone());
         let entry = self.kept.lock().get_or_insert(key, Entry::default).clone();
-        let mut read = entry.lock().await;
-        if let Some((at, document)) = &*read
-            && at.elapsed() < age
-        {
-            return Ok(document.clone());
-        }
-        let request = Request {
-            method: "GET",
-            url: place.url.clone(),
-            authorities: place.authorities.clone(),
-            ..Request::default()
-        };
-        let answer = self.fetch.fetch(request).await?;
-        if answer.status != 200 {
-            return Err(format!("{} answers {}: {}", place.url, answer.status, quoted(&answer.body)));
-        }
-        let document: Value =
-            serde_json::from_str(&answer.body).map_err(|e| format!("{} sends no JSON: {e}", place.url))?;
-        let document = Arc::new(document);
-        *read = Some((Instant::now(), document.clone()));
+        let mut entry = entry.lock().await;
+        let document =
+            match entry.as_mut().filter(|cached| !age.is_zero() && cached.fetched.elapsed() < STALE_MAX) {
+                None => self.download(place).await?,
+                Some(cached) => {
+                    let backing_off = cached.failed.is_some_and(|at| at.elapsed() < age.min(REFRESH_BACKOFF));
+                    if cached.fetched.elapsed() < age || backing_off {
+                        return Ok(cached.document.clone());
+                    }
+                    let refreshed = timeout(REFRESH_TIMEOUT, self.download(place)).await;
+                    match refreshed.unwrap_or_else(|_elapsed| Err(format!("{} timed out", shown(&place.url))))
+                    {
+                        Ok(document) => document,
+                        Err(error) => {
+                            tracing::warn!(
+                                error,
+                                "identity provider is unavailable; using its cached keys and metadata"
+                            );
+                            cached.failed = Some(Instant::now());
+                            return Ok(cached.document.clone());
+                        }
+                    }
+                }
+            };
+        *entry = Some(Cached { document: document.clone(), fetched: Instant::now(), failed: None });
         Ok(document)
+    }
+
+    async fn download(&self, place: &Place) -> Result<Arc<Value>, String> {
+        let (mut url, name) = (place.url.clone(), shown(&place.url));
+        for _ in 0..=REDIRECTS_MAX {
+            let authorities = place.authorities.clone();
+            let request = Request { method: "GET", url: url.clone(), authorities, ..Request::default() };
+            let answer = self.fetch.fetch(request).await?;
+            match answer.status {
+                200 => {
+                    let document = serde_json::from_str(&answer.body);
+                    return document.map(Arc::new).map_err(|e| format!("{name} sends no JSON: {e}"));
+                }
+                301..=303 | 307 | 308 if !answer.location.is_empty() => {
+                    url = redirect_target(&url, &answer.location)
+                        .ok_or_else(|| format!("{name} redirects to a location that is not an https URL"))?;
+                }
+                status => return Err(format!("{name} answers {status}: {}", quoted(&answer.body))),
+            }
+        }
+        Err(format!("{name} redirects more than {REDIRECTS_MAX} times"))
     }
 
     /// What a provider says of itself (OpenID Connect Discovery 1.0).
@@ -138,4 +179,17 @@ impl Documents {
         let keys = self.keys(source, Duration::ZERO).await;
         keys.map(|_| ()).map_err(|e| format!("error checking {setting}: {e}"))
     }
+}
+
+/// Where a redirect leads, if it is safe to follow: to https, or within the host of a plain http URL.
+fn redirect_target(from: &str, location: &str) -> Option<String> {
+    let from = Url::parse(from).ok()?;
+    let to = from.join(location).ok()?;
+    let same_host = to.scheme() == from.scheme() && to.host() == from.host();
+    (to.scheme() == "https" || same_host).then(|| to.into())
+}
+
+/// A URL without credentials and query, for messages.
+fn shown(url: &str) -> String {
+    Url::parse(url).map_or_else(|_| url.to_owned(), |url| url.origin().ascii_serialization() + url.path())
 }

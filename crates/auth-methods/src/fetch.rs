@@ -24,6 +24,8 @@ pub struct Answer {
     pub status: u16,
     /// `Content-Type`.
     pub content_type: String,
+    /// `Location`, empty without one.
+    pub location: String,
     /// What came, in UTF-8.
     pub body: String,
 }

@@ -192,6 +192,7 @@ impl Logins {
             redirect_uri: start.redirect_uri.to_string(),
             client_nonce: start.client_nonce.expose().to_owned(),
             nonce,
+            verifier: oidc.pkce.then(|| oidc::verifier(self.random.lock().random())),
             meta: start.meta,
         };
         let (name, now_ms) = (full_name(&method), self.clock.unix_ms());

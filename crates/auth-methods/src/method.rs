@@ -57,6 +57,8 @@ pub(crate) struct Oidc {
     pub(crate) redirects: Vec<String>,
     pub(crate) scopes: Vec<String>,
     pub(crate) acr_values: Vec<String>,
+    /// Use PKCE (RFC 7636).
+    pub(crate) pkce: bool,
     /// Log which claims came.
     pub(crate) verbose: bool,
     pub(crate) expected: Expected,
@@ -87,6 +89,7 @@ struct Claimed {
     redirects: Vec<String>,
     scopes: Vec<String>,
     acr_values: Vec<String>,
+    pkce: Option<bool>,
     verbose: bool,
     expected: Expected,
     mappings: Mappings,
@@ -194,6 +197,7 @@ fn claimed(config: &Value) -> Result<Claimed, String> {
             ("AllowedRedirectURIs", Slot::Texts(&mut c.redirects)),
             ("OIDCScopes", Slot::Texts(&mut c.scopes)),
             ("OIDCACRValues", Slot::Texts(&mut c.acr_values)),
+            ("OIDCClientUsePKCE", Slot::OptionalFlag(&mut c.pkce)),
             ("VerboseOIDCLogging", Slot::Flag(&mut c.verbose)),
         ],
     )?;
@@ -236,6 +240,7 @@ impl Claimed {
                 ("AllowedRedirectURIs", !self.redirects.is_empty()),
                 ("OIDCScopes", !self.scopes.is_empty()),
                 ("OIDCACRValues", !self.acr_values.is_empty()),
+                ("OIDCClientUsePKCE", self.pkce == Some(true)),
                 ("VerboseOIDCLogging", self.verbose),
             ],
         )?;
@@ -289,6 +294,7 @@ impl Claimed {
             redirects: self.redirects,
             scopes: self.scopes,
             acr_values: self.acr_values,
+            pkce: self.pkce.unwrap_or(true),
             verbose: self.verbose,
             expected: self.expected,
             mappings: self.mappings,

@@ -15,6 +15,7 @@ use crate::{
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use ring::{
     aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey},
+    digest::{SHA256, digest},
     hmac,
 };
 use serde_json::{Map as Object, Value, json};
@@ -38,7 +39,19 @@ pub(crate) struct Begun {
     pub(crate) client_nonce: String,
     /// What only an ID token for this login has.
     pub(crate) nonce: String,
+    /// The PKCE code verifier; `None` if the provider got no challenge.
+    pub(crate) verifier: Option<String>,
     pub(crate) meta: Map,
+}
+
+/// A PKCE code verifier (RFC 7636, section 4.1).
+pub(crate) fn verifier(random: [u8; 32]) -> String {
+    BASE64.encode(random)
+}
+
+/// Its `S256` code challenge.
+pub(crate) fn challenge(verifier: &str) -> String {
+    BASE64.encode(digest(&SHA256, verifier.as_bytes()))
 }
 
 /// Seals and opens states of one method.
@@ -57,11 +70,12 @@ impl Seal {
     }
 
     fn close(&self, begun: &Begun, random: [u8; NONCE_LEN], now_ms: u64) -> Option<String> {
-        let Begun { redirect_uri, client_nonce, nonce, meta } = begun;
+        let Begun { redirect_uri, client_nonce, nonce, verifier, meta } = begun;
         let meta: Object<String, Value> =
             meta.iter().map(|(k, v)| (k.to_string(), Value::from(v.as_str()))).collect();
-        let mut sealed =
-            json!([redirect_uri, client_nonce, nonce, meta, now_ms + AWAY_MAX_MS]).to_string().into_bytes();
+        let mut sealed = json!([redirect_uri, client_nonce, nonce, meta, now_ms + AWAY_MAX_MS, verifier])
+            .to_string()
+            .into_bytes();
         let method = Aad::from(self.method.as_bytes());
         self.key.seal_in_place_append_tag(Nonce::assume_unique_for_key(random), method, &mut sealed).ok()?;
         let whole = [&random[..], &sealed].concat();
@@ -80,6 +94,7 @@ impl Seal {
             redirect_uri: text(0)?,
             client_nonce: text(1)?,
             nonce: text(2)?,
+            verifier: text(5),
             meta: meta.map(|(k, v)| (Str::new(k), Str::new(v.as_str().unwrap_or_default()))).collect(),
         })
     }
@@ -120,6 +135,11 @@ pub(crate) async fn begin(
         .append_pair("state", &state);
     if !oidc.acr_values.is_empty() {
         query.append_pair("acr_values", &oidc.acr_values.join(" "));
+    }
+    if let Some(verifier) = &begun.verifier {
+        query
+            .append_pair("code_challenge", &challenge(verifier))
+            .append_pair("code_challenge_method", "S256");
     }
     drop(query);
     Ok(url.into())
@@ -175,17 +195,30 @@ pub(crate) async fn identify(
     if !bound.is_empty() && !is_for(&claims, bound) {
         return Err("error validating claims: aud claim does not match any bound audience".to_owned());
     }
+    let mut complete = true;
     if oidc.mappings.lacks(&claims) {
-        let more = user_info(oidc, documents, &provider, &tokens, claims.get("sub")).await?;
-        for (name, value) in more {
-            claims.entry(name).or_insert(value);
+        match user_info(oidc, documents, &provider, &tokens).await {
+            Ok(None) => {}
+            // It may be about somebody else (section 5.3.2).
+            Ok(Some(more)) if more.get("sub") != claims.get("sub") => {
+                return Err("userinfo is about somebody else".to_owned());
+            }
+            Ok(Some(more)) => {
+                for (name, value) in more {
+                    claims.entry(name).or_insert(value);
+                }
+            }
+            Err(error) => {
+                tracing::warn!(error, "OIDC userinfo is unavailable; using only the claims of the ID token");
+                complete = false;
+            }
         }
     }
     if oidc.verbose {
         let names: Vec<_> = claims.keys().collect();
         tracing::debug!(?names, "claims of somebody who logs in");
     }
-    oidc.mappings.identity(&claims)
+    if complete { oidc.mappings.identity(&claims) } else { oidc.mappings.partial_identity(&claims) }
 }
 
 /// The request by which a code becomes tokens.
@@ -195,6 +228,9 @@ fn exchange_request(oidc: &Oidc, begun: &Begun, code: &str, provider: &Value) ->
     form.append_pair("grant_type", "authorization_code")
         .append_pair("code", code)
         .append_pair("redirect_uri", &begun.redirect_uri);
+    if let Some(verifier) = &begun.verifier {
+        form.append_pair("code_verifier", verifier);
+    }
     let mut headers = vec![
         ("Content-Type".to_owned(), "application/x-www-form-urlencoded".to_owned()),
         ("Accept".to_owned(), "application/json".to_owned()),
@@ -237,17 +273,16 @@ async fn exchange(
     read.map_err(|_e| failed("the provider sends no JSON".to_owned()))
 }
 
-/// What the provider tells of somebody beside the ID token.
+/// What the provider tells of somebody beside the ID token; `None` if it has no userinfo endpoint.
 async fn user_info(
     oidc: &Oidc,
     documents: &Documents,
     provider: &Value,
     tokens: &Value,
-    subject: Option<&Value>,
-) -> Result<Object<String, Value>, String> {
+) -> Result<Option<Object<String, Value>>, String> {
     let (Some(url), Some(access)) = (provider["userinfo_endpoint"].as_str(), tokens["access_token"].as_str())
     else {
-        return Ok(Object::new());
+        return Ok(None);
     };
     let Place { authorities, .. } = oidc.provider.clone();
     let headers = vec![
@@ -258,14 +293,7 @@ async fn user_info(
     let answer =
         documents.fetch().fetch(request).await.map_err(|e| format!("error reading userinfo: {e}"))?;
     match serde_json::from_str(&answer.body) {
-        Ok(Value::Object(claims)) if answer.status == 200 => {
-            // It may be about somebody else (section 5.3.2).
-            if claims.get("sub") == subject {
-                Ok(claims)
-            } else {
-                Err("userinfo is about somebody else".to_owned())
-            }
-        }
+        Ok(Value::Object(claims)) if answer.status == 200 => Ok(Some(claims)),
         _ => Err(format!("error reading userinfo: the provider answers {}", answer.status)),
     }
 }
@@ -282,6 +310,7 @@ mod tests {
             redirect_uri: "http://x/".into(),
             client_nonce: "c".into(),
             nonce: "n".into(),
+            verifier: Some("v".into()),
             meta: [("pod".into(), "p1".into())].into(),
         };
         let state = secret("s").close(&begun, [7; NONCE_LEN], 1000).unwrap();
@@ -303,6 +332,15 @@ mod tests {
         assert_eq!(secret("s").close(&long, [7; NONCE_LEN], 1000), None);
     }
 
+    /// The example of RFC 7636, appendix B.
+    #[test]
+    fn the_pkce_challenge_is_s256() {
+        assert_eq!(
+            challenge("dBjftJeZ4CVP-mB92K27uhbUJU1p1r_wW1gFWFOEjXk"),
+            "E9Melhoa2OwvFrEMTJguCHaoeK1t8URWbuGJSstw-cM"
+        );
+    }
+
     fn oidc(secret: &str) -> Oidc {
         Oidc {
             provider: Place::default(),
@@ -311,6 +349,7 @@ mod tests {
             redirects: Vec::new(),
             scopes: Vec::new(),
             acr_values: Vec::new(),
+            pkce: true,
             verbose: false,
             expected: Expected::default(),
             mappings: Default::default(),

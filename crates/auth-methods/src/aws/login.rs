@@ -1,6 +1,8 @@
 //! The other side of `aws-iam`: what somebody logs in with whose keys are from AWS.
 
 use super::{
+    credentials,
+    endpoints::{self, Endpoint},
     find,
     machine::Machine,
     parse,
@@ -14,9 +16,6 @@ use serde_json::{Map, Value, json};
 use url::Url;
 
 const WHO_AM_I: &str = "Action=GetCallerIdentity&Version=2011-06-15";
-/// IAM has one place for all regions, and its signatures name this one.
-const IAM: &str = "https://iam.amazonaws.com/";
-const IAM_REGION: &str = "us-east-1";
 
 /// What is asked for on the command line. Empty texts mean what the machine is set to.
 #[derive(Clone, Default)]
@@ -37,18 +36,10 @@ pub struct AwsLogin {
     pub include_entity: bool,
 }
 
-/// Where STS is in a region.
-pub(super) fn sts_of(region: &str) -> String {
-    match region {
-        "" => "https://sts.amazonaws.com/".to_owned(),
-        region => format!("https://sts.{region}.amazonaws.com/"),
-    }
-}
-
 impl AwsLogin {
-    async fn keys(&self, machine: &Machine<'_>) -> Result<Keys, String> {
+    async fn keys(&self, machine: &Machine<'_>, sts: &Endpoint) -> Result<Keys, String> {
         match (self.access_key_id.is_empty(), self.secret_access_key.is_empty()) {
-            (true, true) => machine.keys().await,
+            (true, true) => credentials::resolve(machine, sts).await,
             (false, false) => Ok(Keys {
                 id: self.access_key_id.clone(),
                 secret: self.secret_access_key.clone(),
@@ -64,15 +55,17 @@ impl AwsLogin {
     /// # Errors
     /// Where no keys are found, or AWS does not say who they belong to.
     pub async fn bearer_token(&self, machine: &Machine<'_>) -> Result<String, String> {
-        let keys = self.keys(machine).await?;
         let region = if self.region.is_empty() { machine.region() } else { self.region.clone() };
-        let endpoint = if self.sts_endpoint.is_empty() { sts_of(&region) } else { self.sts_endpoint.clone() };
-        let sts = Url::parse(&endpoint)
+        let mut endpoint = endpoints::sts(&region);
+        if !self.sts_endpoint.is_empty() {
+            endpoint.url.clone_from(&self.sts_endpoint);
+        }
+        let sts = Url::parse(&endpoint.url)
             .ok()
             .filter(|url| url.has_host() && url.path() == "/")
-            .ok_or_else(|| format!("{endpoint:?} is no URL of a host"))?;
-        let region = if region.is_empty() { IAM_REGION } else { &region };
-        let of_sts = Scope { region, service: "sts", unix_ms: machine.now_ms };
+            .ok_or_else(|| format!("{:?} is no URL of a host", endpoint.url))?;
+        let keys = self.keys(machine, &endpoint).await?;
+        let of_sts = Scope { region: &endpoint.region, service: "sts", unix_ms: machine.now_ms };
         let mut headers = Vec::new();
         if !self.server_id.is_empty() {
             headers.push((SERVER_ID.to_owned(), self.server_id.clone()));
@@ -80,8 +73,9 @@ impl AwsLogin {
         if self.include_entity {
             let question = signed_form(&keys, of_sts, &sts, Vec::new(), WHO_AM_I);
             let form = about(&machine.fetch.fetch(question).await?.body)?;
-            let of_iam = Scope { region: IAM_REGION, service: "iam", unix_ms: machine.now_ms };
-            let iam = Url::parse(IAM).map_err(|e| e.to_string())?;
+            let endpoint = endpoints::iam(&region);
+            let of_iam = Scope { region: &endpoint.region, service: "iam", unix_ms: machine.now_ms };
+            let iam = Url::parse(&endpoint.url).map_err(|e| e.to_string())?;
             let question = signed_form(&keys, of_iam, &iam, headers.clone(), &form);
             for (part, value) in [
                 ("Method", question.method.to_owned()),

@@ -1,5 +1,6 @@
 //! Requests that somebody has signed for AWS (Signature Version 4), and the bounds within which they are sent on.
 
+use super::endpoints::is_service_host;
 use crate::fetch::Request;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::Value;
@@ -174,22 +175,10 @@ impl Signed {
     }
 }
 
-/// Whether a URL leads to AWS itself. Its customers have names below `amazonaws.com`, too, but none in the place of a region.
+/// Whether a URL leads to AWS itself.
 fn is_of_aws(url: &Url, hosts: &[&str]) -> bool {
     let Some(Host::Domain(host)) = url.host() else { return false };
-    let Some(name) = host.strip_suffix(".amazonaws.com") else { return false };
-    let (service, region) =
-        name.split_once('.').map_or((name, None), |(service, region)| (service, Some(region)));
-    let is_region = |region: &str| {
-        let number = region.rsplit('-').next().unwrap_or_default();
-        let is_letter = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
-        region == "us-gov"
-            || (region.contains('-') && region.bytes().all(is_letter) && number.parse::<u8>().is_ok())
-    };
-    url.scheme() == "https"
-        && url.port().is_none()
-        && hosts.contains(&service)
-        && region.is_none_or(is_region)
+    url.scheme() == "https" && url.port().is_none() && is_service_host(host, hosts)
 }
 
 #[cfg(test)]
@@ -202,6 +191,10 @@ mod tests {
             ("https://sts.amazonaws.com/", true),
             ("https://sts.eu-central-1.amazonaws.com/", true),
             ("https://sts-fips.us-gov-west-1.amazonaws.com/", true),
+            ("https://sts.cn-north-1.amazonaws.com.cn/", true),
+            ("https://sts.eu-west-1.amazonaws.com.cn/", false),
+            ("https://sts.s3-us-west-2.amazonaws.com/", false),
+            ("https://sts.s3-external-1.amazonaws.com/", false),
             ("https://sts.s3.amazonaws.com/", false),
             ("https://sts.bucket.s3-1.amazonaws.com/", false),
             ("https://sts.amazonaws.com.example/", false),

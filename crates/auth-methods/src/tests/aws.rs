@@ -8,15 +8,15 @@ use std::{collections::BTreeMap, path::Path};
 const STS: &str = "https://sts.eu-west-1.amazonaws.com/";
 const IAM: &str = "https://iam.amazonaws.com/";
 
-fn identity(web: &Web) {
+fn identity(web: &Web, sts: &str, iam: &str) {
     let told = "<Arn>arn:aws:sts::123:assumed-role/Web/session</Arn><UserId>AROA1:session</UserId><Account>123</Account>";
     let xml = format!(
         "<GetCallerIdentityResponse><GetCallerIdentityResult>{told}</GetCallerIdentityResult></GetCallerIdentityResponse>"
     );
-    web.on(&format!("POST {STS}"), (200, "text/xml", xml));
+    web.on(&format!("POST {sts}"), (200, "text/xml", xml));
     let role = "<Role><Arn>arn:aws:iam::123:role/shop/Web</Arn><RoleId>AROA1</RoleId></Role>";
     let xml = format!("<GetRoleResponse><GetRoleResult>{role}</GetRoleResult></GetRoleResponse>");
-    web.on(&format!("POST {IAM}"), (200, "text/xml", xml));
+    web.on(&format!("POST {iam}"), (200, "text/xml", xml));
 }
 
 /// Signs in with what a machine has: variables of its environment, and files.
@@ -25,6 +25,7 @@ async fn bearer(web: &Web, asked: &AwsLogin, has: &Value, files: &Value) -> Resu
     let machine = Machine {
         variable: &|name| text(has, name),
         file: &|path: &Path| text(files, &path.display().to_string()),
+        process: &|line| text(files, line).ok_or_else(|| "exit status: 127".to_owned()),
         fetch: web,
         near: web,
         now_ms: NOW * 1000,
@@ -39,7 +40,7 @@ fn keys_in_environment() -> Value {
 #[tokio::test]
 async fn a_server_knows_who_signed() {
     let server = Server::default();
-    identity(&server.web);
+    identity(&server.web, STS, IAM);
     let config = json!({
         "BoundIAMPrincipalARNs": ["arn:aws:iam::123:role/shop/*"], "EnableIAMEntityDetails": true, "ServerIDHeaderValue": "dc1",
     });
@@ -104,4 +105,112 @@ async fn keys_are_found_where_the_tools_of_aws_look() {
     let half = AwsLogin { access_key_id: "AKID".into(), ..AwsLogin::default() };
     let why = bearer(&web, &half, &none, &files).await.unwrap_err();
     assert_eq!(why, "-aws-access-key-id needs -aws-secret-access-key");
+}
+
+#[tokio::test]
+async fn each_partition_has_its_own_endpoints() {
+    for (region, sts, iam, iam_region) in [
+        (
+            "cn-northwest-1",
+            "sts.cn-northwest-1.amazonaws.com.cn",
+            "iam.cn-north-1.amazonaws.com.cn",
+            "cn-north-1",
+        ),
+        ("us-gov-east-1", "sts.us-gov-east-1.amazonaws.com", "iam.us-gov.amazonaws.com", "us-gov-west-1"),
+        ("us-iso-west-1", "sts.us-iso-west-1.c2s.ic.gov", "iam.us-iso-east-1.c2s.ic.gov", "us-iso-east-1"),
+        ("aws-global", "sts.amazonaws.com", "iam.amazonaws.com", "us-east-1"),
+    ] {
+        let server = Server::default();
+        identity(&server.web, &format!("https://{sts}/"), &format!("https://{iam}/"));
+        let config =
+            json!({"BoundIAMPrincipalARNs": ["arn:aws:iam::123:role/*"], "EnableIAMEntityDetails": true});
+        server.method("aws-iam", &config).await.unwrap();
+        server.rule("", "service", "web").await.unwrap();
+        let asked = AwsLogin { region: region.into(), include_entity: true, ..AwsLogin::default() };
+        let made = bearer(&server.web, &asked, &keys_in_environment(), &json!({})).await.unwrap();
+        server.login(&made).await.unwrap();
+        let headers = server.web.asked().pop().unwrap().headers;
+        assert!(
+            headers.iter().any(|(_, value)| value.contains(&format!("/{iam_region}/iam/"))),
+            "{headers:?}"
+        );
+    }
+}
+
+const CONFIG: &str = "
+[default] # a comment
+AWS_ACCESS_KEY_ID = static # a comment
+aws_secret_access_key = s
+s3 =
+  aws_access_key_id = nested
+[profile overridden]
+aws_access_key_id = config
+[profile process]
+credential_process = helper --json
+[profile  role]
+role_arn = deploy
+source_profile = process
+external_id = shop
+region = eu-west-1
+[profile sso]
+sso_session = corp
+sso_account_id = 123
+sso_role_name = Dev
+[sso-session corp]
+sso_region = eu-west-1
+[profile loop]
+role_arn = deploy
+source_profile = loop
+[profile mfa]
+role_arn = deploy
+mfa_serial = device
+[profile broken]
+credential_process = missing
+";
+
+#[tokio::test]
+async fn profiles_of_the_config_file_provide_credentials() {
+    let web = Web::default();
+    let keys =
+        "<Credentials><AccessKeyId>assumed</AccessKeyId><SecretAccessKey>s</SecretAccessKey></Credentials>";
+    let xml = format!("<AssumeRoleResponse><AssumeRoleResult>{keys}</AssumeRoleResult></AssumeRoleResponse>");
+    web.on(&format!("POST {STS}"), (200, "text/xml", xml));
+    web.on_json(
+        "GET https://portal.sso.eu-west-1.amazonaws.com/federation/credentials?account_id=123&role_name=Dev",
+        &json!({"roleCredentials": {"accessKeyId": "federated", "secretAccessKey": "s"}}),
+    );
+    let files = json!({
+        "/h/.aws/config": CONFIG.replace('\n', "\r\n"),
+        "/h/.aws/credentials": "[overridden]\naws_access_key_id = credentials\naws_secret_access_key = s",
+        "/h/.aws/sso/cache/ee0bfd2552fbd840c02cc48b6e823320543c450f.json": r#"{"accessToken": "t"}"#,
+        "helper --json": r#"{"Version": 1, "AccessKeyId": "printed", "SecretAccessKey": "s"}"#,
+    });
+    let login = async |profile: &str| {
+        bearer(&web, &AwsLogin::default(), &json!({"HOME": "/h", "AWS_PROFILE": profile}), &files).await
+    };
+    for (profile, key) in [
+        ("", "static"),
+        ("overridden", "credentials"),
+        ("process", "printed"),
+        ("sso", "federated"),
+        ("role", "assumed"),
+    ] {
+        assert_eq!(signed_by(&login(profile).await.unwrap()).0, key);
+    }
+    let assume = web.asked().pop().unwrap();
+    assert_eq!(
+        assume.body,
+        "Action=AssumeRole&Version=2011-06-15&RoleArn=deploy&RoleSessionName=praetor&ExternalId=shop"
+    );
+    assert!(assume.headers.iter().any(|(_, value)| value.contains("Credential=printed/")));
+    for (profile, error) in [
+        ("loop", "source_profile forms a loop"),
+        ("mfa", "mfa_serial is not supported"),
+        ("broken", "credential_process failed"),
+        ("typo", "no profile \"typo\""),
+    ] {
+        let why = login(profile).await.unwrap_err();
+        assert!(why.contains(error), "{why}");
+    }
+    assert!(web.asked().is_empty(), "a broken profile does not fall back to the instance's role");
 }

@@ -137,7 +137,70 @@ async fn published_keys_are_kept_for_a_while_and_asked_for_again() {
     server.login(&by(&old)).await.unwrap_err();
     tokio::time::advance(Duration::from_secs(301)).await;
     server.web.on(&format!("GET {url}"), (500, "text/plain", "out of\norder".into()));
+    server.login(&by(&new)).await.unwrap();
+    server.login(&by(&new)).await.unwrap();
+    server.login(&by(&old)).await.unwrap_err();
+    assert_eq!(server.web.asked().len(), 1, "a failed refresh is not repeated at once");
+    server.method("jwt", &json!({"JWKSURL": url, "JWKSCACert": "ca"})).await.unwrap_err();
+    tokio::time::advance(Duration::from_secs(24 * 3600)).await;
     assert_eq!(server.login(&by(&new)).await.unwrap_err(), format!("{url} answers 500: out of order"));
+}
+
+#[tokio::test]
+async fn redirects_are_followed_to_https_only() {
+    let (server, signer) = (Server::default(), Signer::new("k"));
+    let url = "https://idp.test/keys";
+    let config = json!({"JWKSURL": url, "JWKSCACert": "ca"});
+    for target in ["https://cdn.test/k", "http://idp.test/k"] {
+        server.web.on_json(&format!("GET {target}"), &json!({"keys": [signer.jwk()]}));
+    }
+    server.web.redirect(url, "/moved");
+    server.web.redirect("https://idp.test/moved", "https://cdn.test/k");
+    server.method("jwt", &config).await.unwrap();
+    assert!(server.web.asked().iter().all(|r| r.authorities == "ca"));
+    for (target, error) in [("http://idp.test/k", "not an https URL"), (url, "more than 5 times")] {
+        server.web.redirect(url, target);
+        let why = server.method("jwt", &config).await.unwrap_err();
+        assert!(why.ends_with(error), "{why}");
+    }
+}
+
+#[tokio::test]
+async fn userinfo_and_pkce_are_optional() {
+    let (server, signer) = (Server::default(), Signer::new("k"));
+    provider(&server, &signer);
+    let config = json!({
+        "OIDCDiscoveryURL": IDP, "OIDCClientID": "me", "OIDCClientSecret": "s", "OIDCClientUsePKCE": false,
+        "AllowedRedirectURIs": ["http://ui/"],
+        "ClaimMappings": {"sub": "name", "team": "team"}, "ListClaimMappings": {"groups": "groups"},
+    });
+    server.method("oidc", &config).await.unwrap();
+    server.rule("value.name == bob", "service", "bob").await.unwrap();
+    server.rule("guests not in list.groups", "service", "staff").await.unwrap();
+    server.rule("value.team != guests", "service", "team").await.unwrap();
+    let start = OidcStart {
+        method: "m".into(),
+        redirect_uri: "http://ui/".into(),
+        client_nonce: types::SecretToken::new("mine"),
+        ..OidcStart::default()
+    };
+    let Ok(LoginAnswer::Url(url)) = server.ask(LoginRequest::OidcStart(Box::new(start))).await else {
+        panic!()
+    };
+    let query: std::collections::BTreeMap<String, String> =
+        url::Url::parse(&url).unwrap().query_pairs().into_owned().collect();
+    let claims = json!({"iss": IDP, "aud": "me", "exp": NOW, "sub": "bob", "nonce": query["nonce"]});
+    server.web.on_json(
+        &format!("POST {IDP}/token"),
+        &json!({"access_token": "a", "id_token": signer.token(&claims)}),
+    );
+    server.web.on(&format!("GET {IDP}/me"), (403, "text/plain", String::new()));
+    let made =
+        token(server.ask(LoginRequest::OidcReturn(Box::new(back(&query["state"])))).await.unwrap()).unwrap();
+    let services: Vec<_> = made.grants.services.iter().map(|s| s.service.as_str()).collect();
+    assert_eq!(services, ["bob"], "rules on unknown claims do not match");
+    assert!(!query.contains_key("code_challenge"));
+    assert!(server.web.asked().iter().all(|r| !r.body.contains("code_verifier")));
 }
 
 const IDP: &str = "https://idp.test";
@@ -240,8 +303,11 @@ async fn somebody_comes_back_from_a_provider() {
     assert_eq!(made.grants.services[0].service, "bob");
     let asked = server.web.asked();
     let exchange = asked.iter().find(|r| r.method == "POST").unwrap();
+    let (form, verifier) = exchange.body.split_once("&code_verifier=").unwrap();
+    assert_eq!((verifier.len(), &*query["code_challenge_method"]), (43, "S256"));
+    assert_eq!(crate::oidc::challenge(verifier), query["code_challenge"]);
     assert_eq!(
-        exchange.body,
+        form,
         "grant_type=authorization_code&code=c0de&redirect_uri=http%3A%2F%2Fui%2Foidc%2Fcallback"
     );
     let secret = format!("Basic {}", STANDARD.encode("me:s%2B3"));

@@ -64,8 +64,12 @@ pub struct Web {
 impl Web {
     pub fn on(&self, what: &str, answer: (u16, &str, String)) {
         let (status, content_type, body) = answer;
-        let answer = Answer { status, content_type: content_type.to_owned(), body };
+        let answer = Answer { status, content_type: content_type.to_owned(), body, ..Answer::default() };
         self.answers.lock().insert(what.to_owned(), answer);
+    }
+    pub fn redirect(&self, from: &str, to: &str) {
+        let answer = Answer { status: 302, location: to.to_owned(), ..Answer::default() };
+        self.answers.lock().insert(format!("GET {from}"), answer);
     }
     pub fn on_json(&self, what: &str, body: &Value) {
         self.on(what, (200, "application/json", body.to_string()));

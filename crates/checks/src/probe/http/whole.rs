@@ -13,6 +13,8 @@ pub struct Whole {
     pub status: u16,
     /// `Content-Type`, empty without one.
     pub content_type: String,
+    /// `Location`, empty without one.
+    pub location: String,
     /// What came.
     pub body: String,
 }
@@ -37,9 +39,11 @@ impl Caller {
                 }
             }
             let body = String::from_utf8(kept).map_err(|_e| "the answer is no text in UTF-8")?;
-            let content_type = head.headers.get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
-            let content_type = content_type.unwrap_or_default().to_owned();
-            Ok(Whole { status: head.status.as_u16(), content_type, body })
+            let text =
+                |name| head.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+            let (content_type, location) =
+                (text(header::CONTENT_TYPE).to_owned(), text(header::LOCATION).to_owned());
+            Ok(Whole { status: head.status.as_u16(), content_type, location, body })
         };
         let wait = if c.timeout.is_zero() { TIMEOUT } else { c.timeout };
         let answer = timeout(wait, asked).await;

@@ -1,0 +1,186 @@
+//! The AWS credential provider chain. A source that is configured but fails ends the search, because the next one would log
+//! in as a different principal.
+
+use super::{
+    endpoints::{self, Endpoint},
+    find,
+    machine::{Machine, keys_in},
+    parse,
+    profiles::{Profiles, Section},
+    sign::{Keys, Scope, hex, signed_form},
+    text,
+};
+use crate::fetch::{Request, quoted};
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use serde_json::Value;
+use url::{Url, form_urlencoded::Serializer};
+
+/// Most roles assumed one after another through `source_profile`.
+const ROLE_CHAIN_MAX: usize = 8;
+
+/// Finds credentials in the environment, the shared files, the container or the instance. Roles are assumed at `sts`.
+pub(super) async fn resolve(machine: &Machine<'_>, sts: &Endpoint) -> Result<Keys, String> {
+    if let Some(keys) = machine.keys_of_environment() {
+        return Ok(keys);
+    }
+    let chain = Chain { machine, sts, profiles: machine.profiles() };
+    let name = machine.profile_name();
+    let profile = chain.profiles.profile(&name);
+    if let Some(file) = machine.first_set(&["AWS_WEB_IDENTITY_TOKEN_FILE"])
+        && profile.is_none_or(|profile| profile.get("role_arn").is_none())
+    {
+        let session = machine.first_set(&["AWS_ROLE_SESSION_NAME"]);
+        return chain.web_identity(&file, &machine.variable("AWS_ROLE_ARN"), session.as_deref()).await;
+    }
+    if (profile.is_some() || name != "default")
+        && let Some(keys) = chain.profile(&name, 0).await.map_err(|e| format!("AWS profile {name:?}: {e}"))?
+    {
+        return Ok(keys);
+    }
+    match machine.keys_of_container().await? {
+        Some(keys) => Ok(keys),
+        None => machine.keys_of_machine().await,
+    }
+}
+
+struct Chain<'a> {
+    machine: &'a Machine<'a>,
+    sts: &'a Endpoint,
+    profiles: Profiles,
+}
+
+impl Chain<'_> {
+    /// The credentials of a profile that is `depth` links down a chain of roles; `None` if it configures none.
+    async fn profile(&self, name: &str, depth: usize) -> Result<Option<Keys>, String> {
+        let profile = self
+            .profiles
+            .profile(name)
+            .ok_or_else(|| format!("no profile {name:?} in the config or credentials file"))?;
+        let key_id = profile.get("aws_access_key_id");
+        // Static keys end a chain, so that a profile can be its own source.
+        let keys = if let Some(role) = profile.get("role_arn").filter(|_| depth == 0 || key_id.is_none()) {
+            self.role(profile, role, depth).await?
+        } else if let Some(id) = key_id {
+            Keys {
+                id: id.to_owned(),
+                secret: profile.require("aws_secret_access_key")?.to_owned(),
+                session: profile.get("aws_session_token").unwrap_or_default().to_owned(),
+            }
+        } else if let Some(account) = profile.get("sso_account_id") {
+            self.sso(profile, account).await?
+        } else if let Some(line) = profile.get("credential_process") {
+            let output =
+                (self.machine.process)(line).map_err(|e| format!("credential_process failed: {e}"))?;
+            let output: Value = serde_json::from_str(&output).unwrap_or_default();
+            keys_in(&output, ["AccessKeyId", "SecretAccessKey", "SessionToken"])
+                .filter(|_| output["Version"] == 1)
+                .ok_or("credential_process must print JSON with Version 1, AccessKeyId and SecretAccessKey")?
+        } else {
+            return refuse_interactive(profile, "login_session").map(|()| None);
+        };
+        Ok(Some(keys))
+    }
+
+    async fn role(&self, profile: &Section, role: &str, depth: usize) -> Result<Keys, String> {
+        let session = profile.get("role_session_name");
+        if let Some(file) = profile.get("web_identity_token_file") {
+            return self.web_identity(file, role, session).await;
+        }
+        refuse_interactive(profile, "mfa_serial")?;
+        if depth >= ROLE_CHAIN_MAX {
+            return Err(format!(
+                "source_profile forms a loop or a chain of more than {ROLE_CHAIN_MAX} roles"
+            ));
+        }
+        let source = match (profile.get("source_profile"), profile.get("credential_source")) {
+            (Some(source), None) => Box::pin(self.profile(source, depth + 1)).await?,
+            (None, Some("Environment")) => self.machine.keys_of_environment(),
+            (None, Some("EcsContainer")) => self.machine.keys_of_container().await?,
+            (None, Some("Ec2InstanceMetadata")) => Some(self.machine.keys_of_machine().await?),
+            (None, Some(other)) => return Err(format!("unknown credential_source {other:?}")),
+            _ => return Err("role_arn needs either source_profile or credential_source".to_owned()),
+        };
+        let source = source.ok_or_else(|| format!("the source of role {role} has no credentials"))?;
+        let action = "AssumeRole";
+        let form = role_form(action, role, session, profile.get("external_id").map(|id| ("ExternalId", id)));
+        let scope = Scope { region: &self.sts.region, service: "sts", unix_ms: self.machine.now_ms };
+        let url = self.url("AWS_ENDPOINT_URL_STS", &self.sts.url)?;
+        self.assume(action, role, signed_form(&source, scope, &url, Vec::new(), &form)).await
+    }
+
+    async fn web_identity(&self, file: &str, role: &str, session: Option<&str>) -> Result<Keys, String> {
+        let token = (self.machine.file)(file.as_ref())
+            .ok_or_else(|| format!("cannot read the web identity token file {file}"))?;
+        let action = "AssumeRoleWithWebIdentity";
+        let request = Request {
+            method: "POST",
+            url: self.url("AWS_ENDPOINT_URL_STS", &self.sts.url)?.into(),
+            headers: vec![("Content-Type".to_owned(), "application/x-www-form-urlencoded".to_owned())],
+            body: role_form(action, role, session, Some(("WebIdentityToken", token.trim()))),
+            ..Request::default()
+        };
+        self.assume(action, role, request).await
+    }
+
+    async fn assume(&self, action: &str, role: &str, request: Request) -> Result<Keys, String> {
+        let answer = self.machine.fetch.fetch(request).await?;
+        let document = parse(&answer.body)?;
+        let (response, result) = (format!("{action}Response"), format!("{action}Result"));
+        let found = find(document.root(), &[&response, &result, "Credentials"]).ok_or_else(|| {
+            let code = find(document.root(), &["ErrorResponse", "Error"]).map_or("", |e| text(e, "Code"));
+            format!("cannot assume role {role}: STS answers {} {}", answer.status, quoted(code))
+        })?;
+        let [id, secret, session] =
+            ["AccessKeyId", "SecretAccessKey", "SessionToken"].map(|name| text(found, name).to_owned());
+        Ok(Keys { id, secret, session })
+    }
+
+    /// Exchanges the token that `aws sso login` has cached.
+    async fn sso(&self, profile: &Section, account: &str) -> Result<Keys, String> {
+        let (session, cache_key) = match profile.get("sso_session") {
+            Some(name) => {
+                (self.profiles.sso_session(name).ok_or_else(|| format!("no sso-session {name:?}"))?, name)
+            }
+            None => (profile, profile.require("sso_start_url")?),
+        };
+        let hash = hex(digest(&SHA1_FOR_LEGACY_USE_ONLY, cache_key.as_bytes()).as_ref());
+        let path = format!("{}/.aws/sso/cache/{hash}.json", self.machine.variable("HOME"));
+        let cached: Value =
+            serde_json::from_str(&(self.machine.file)(path.as_ref()).unwrap_or_default()).unwrap_or_default();
+        let token = cached["accessToken"].as_str().ok_or("no cached SSO token: run `aws sso login`")?;
+        let portal = endpoints::regional("portal.sso", session.require("sso_region")?);
+        let mut url = self.url("AWS_ENDPOINT_URL_SSO", &portal)?;
+        url.set_path("/federation/credentials");
+        url.query_pairs_mut()
+            .append_pair("account_id", account)
+            .append_pair("role_name", profile.require("sso_role_name")?);
+        let headers = vec![("x-amz-sso_bearer_token".to_owned(), token.to_owned())];
+        let request = Request { method: "GET", url: url.into(), headers, ..Request::default() };
+        let answer = self.machine.fetch.fetch(request).await?;
+        let body: Value = serde_json::from_str(&answer.body).unwrap_or_default();
+        keys_in(&body["roleCredentials"], ["accessKeyId", "secretAccessKey", "sessionToken"])
+            .ok_or_else(|| format!("SSO answers {}: run `aws sso login`", answer.status))
+    }
+
+    /// A service's URL, unless the environment overrides it.
+    fn url(&self, variable: &str, default: &str) -> Result<Url, String> {
+        let url =
+            self.machine.first_set(&[variable, "AWS_ENDPOINT_URL"]).unwrap_or_else(|| default.to_owned());
+        Url::parse(&url).map_err(|e| format!("invalid AWS endpoint {url:?}: {e}"))
+    }
+}
+
+fn refuse_interactive(profile: &Section, setting: &str) -> Result<(), String> {
+    match profile.get(setting) {
+        Some(_) => Err(format!("{setting} is not supported: use `aws configure export-credentials`")),
+        None => Ok(()),
+    }
+}
+
+fn role_form(action: &str, role: &str, session: Option<&str>, extra: Option<(&str, &str)>) -> String {
+    Serializer::new(String::new())
+        .extend_pairs([("Action", action), ("Version", "2011-06-15"), ("RoleArn", role)])
+        .append_pair("RoleSessionName", session.unwrap_or("praetor"))
+        .extend_pairs(extra)
+        .finish()
+}
