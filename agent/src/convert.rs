@@ -300,11 +300,12 @@ pub fn allows_by_default(config: &RuntimeConfig) -> bool {
 }
 
 /// Settings of the service that proxies are configured by.
-pub fn xds(config: &RuntimeConfig) -> XdsConfig {
+pub fn xds(config: &RuntimeConfig, system_roots: Str) -> XdsConfig {
     XdsConfig {
         surroundings: Surroundings {
             datacenter: config.node.datacenter.0.clone(),
             default_allow: allows_by_default(config),
+            system_roots,
             domains: [&config.dns.domain, &config.dns.alt_domain]
                 .into_iter()
                 .map(|domain| Str::new(domain.trim_matches('.')))

@@ -68,7 +68,11 @@ pub(crate) fn start_xds(agent: &Arc<Agent>, listeners: Vec<GrpcListener>) -> Xds
     let config = base.config.load();
     let seed = base.world.seed.fork("proxies").next_u64();
     let (query, clock) = (agent.service.clone(), base.world.clock.clone());
-    let xds = Xds::new(convert::xds(&config), query, agent.clone(), clock, &base.tasks, seed);
+    let [file, directories] = ["SSL_CERT_FILE", "SSL_CERT_DIR"].map(|name| std::env::var(name).ok());
+    let host = tls::HostAuthorities::at(file.as_deref(), directories.as_deref());
+    // Only Envoy needs them, and it connects over gRPC.
+    let roots = if listeners.is_empty() { String::new() } else { host.pem() };
+    let xds = Xds::new(convert::xds(&config, roots.into()), query, agent.clone(), clock, &base.tasks, seed);
     for listener in listeners {
         base.tasks.spawn_critical("grpc", xds.clone().serve(listener));
     }

@@ -1,5 +1,6 @@
 //! What the configuration of a proxy depends on.
 
+use crate::configure::Version;
 use std::{cell::RefCell, collections::HashSet, net::IpAddr, sync::Arc};
 use types::{
     DatacenterName, NodeName, Str, Tenancy,
@@ -71,11 +72,16 @@ pub trait Known {
 pub(crate) struct Asking<'a> {
     known: &'a dyn Known,
     asked: RefCell<HashSet<Ask>>,
+    version: Option<Version>,
 }
 
 impl<'a> Asking<'a> {
-    pub(crate) fn new(known: &'a dyn Known) -> Self {
-        Self { known, asked: RefCell::default() }
+    pub(crate) fn new(known: &'a dyn Known, version: Option<Version>) -> Self {
+        Self { known, asked: RefCell::default(), version }
+    }
+    /// Whether the proxy reports this Envoy version or a later one.
+    pub(crate) fn envoy_since(&self, version: Version) -> bool {
+        self.version >= Some(version)
     }
     pub(crate) fn into_asked(self) -> HashSet<Ask> {
         self.asked.into_inner()

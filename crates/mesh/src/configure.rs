@@ -15,7 +15,7 @@ use types::{
 };
 
 /// What does not depend on the proxy.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Surroundings {
     /// Own datacenter.
     pub datacenter: Str,
@@ -23,6 +23,8 @@ pub struct Surroundings {
     pub default_allow: bool,
     /// Domains of DNS names, without a dot at their end.
     pub domains: Vec<Str>,
+    /// The CA certificates that the agent's host trusts, as PEM.
+    pub system_roots: Str,
 }
 
 /// Version of an Envoy: major, minor, patch.
@@ -60,7 +62,7 @@ pub struct Configured {
 
 /// Makes the configuration of a proxy from what is known.
 pub fn configure(around: &Surroundings, proxy: &Proxy, known: &dyn Known) -> Configured {
-    let asking = Asking::new(known);
+    let asking = Asking::new(known, proxy.version);
     let mut out = Configured::default();
     if let Some(registered) = registered(&asking, proxy) {
         out.service = Some(central::merge::configured_by(&registered).unwrap_or(&registered.service).into());

@@ -85,10 +85,16 @@ impl HostAuthorities {
     pub fn roots(&self) -> Arc<RootCertStore> {
         Arc::clone(self.0.read.get_or_init(|| Arc::new(self.0.load())))
     }
+
+    /// Reads the host's CA files into one PEM bundle for another program. Empty if the host has none.
+    pub fn pem(&self) -> String {
+        let parses = |der: &&Vec<u8>| RootCertStore::empty().add(der.as_slice().into()).is_ok();
+        self.0.read_files().iter().filter(parses).map(|der| connect_ca::pem("CERTIFICATE", der)).collect()
+    }
 }
 
 impl Places {
-    fn load(&self) -> RootCertStore {
+    fn read_files(&self) -> BTreeSet<Vec<u8>> {
         let mut found = BTreeSet::new();
         if let Some(pem) = self.files.iter().find_map(|file| load::read(file).ok()) {
             found.extend(certificates(&pem));
@@ -97,9 +103,13 @@ impl Places {
             // What cannot be read is trusted by nobody else either.
             found.extend(load::read(&file).ok().iter().flat_map(|pem| certificates(pem)));
         }
+        found
+    }
+
+    fn load(&self) -> RootCertStore {
         let mut store = RootCertStore::empty();
         // Bundles hold certificates that only other software can use; those are left out.
-        store.add_parsable_certificates(found.into_iter().map(CertificateDer::from));
+        store.add_parsable_certificates(self.read_files().into_iter().map(CertificateDer::from));
         if store.is_empty() {
             store.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
         }
@@ -152,6 +162,7 @@ mod tests {
         let directories = format!("{}:{}:/nowhere", a.display(), b.display());
         let found = HostAuthorities::at(bundle.to_str(), Some(&directories));
         assert_eq!(found.roots().len(), 3);
+        assert_eq!(certificates(found.pem().as_bytes()).len(), 3);
         fs::write(b.join("four.crt"), authority(4)).unwrap();
         assert_eq!(found.roots().len(), 3, "they are kept");
         assert_eq!(found.again().roots().len(), 4);
