@@ -21,6 +21,8 @@ use types::{
 };
 
 const CLUSTER: &str = "11111111-2222-3333-4444-555555555555";
+/// Stands for the CAs of the host.
+const SYSTEM_ROOTS: &str = "SYSTEM ROOTS";
 
 fn dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/mesh")
@@ -113,8 +115,12 @@ impl World {
 
     /// The configuration of a proxy on the node `web`.
     fn configured(&self, id: &str) -> Result<Resources> {
-        let around =
-            Surroundings { datacenter: "dc1".into(), default_allow: true, domains: vec!["consul".into()] };
+        let around = Surroundings {
+            datacenter: "dc1".into(),
+            default_allow: true,
+            domains: vec!["consul".into()],
+            system_roots: SYSTEM_ROOTS.into(),
+        };
         let proxy = Proxy {
             node: "web".into(),
             id: id.into(),
@@ -354,7 +360,9 @@ fn envoy_takes_recorded_configurations() -> Result<()> {
         });
         let path = scratch.path().join(format!("{name}.json"));
         let etc = scratch.path().display().to_string();
-        std::fs::write(&path, bootstrap.to_string().replace("/etc/", &format!("{etc}/")))?;
+        let roots = json!(std::fs::read_to_string(scratch.path().join("ca.pem"))?).to_string();
+        let bootstrap = bootstrap.to_string().replace(&json!(SYSTEM_ROOTS).to_string(), &roots);
+        std::fs::write(&path, bootstrap.replace("/etc/", &format!("{etc}/")))?;
         let out = Process::new(&envoy)
             .args(["--mode", "validate", "--log-level", "error", "-c"])
             .arg(&path)
