@@ -43,7 +43,8 @@ impl Formats {
         if seen.len() > SEEN_MAX {
             seen.clear();
         }
-        for m in members.iter().filter(|m| m.tag("role") == "consul" && m.tag("dc") == datacenter) {
+        let servers = || members.iter().filter(|m| m.tag("role") == "consul" && m.tag("dc") == datacenter);
+        for m in servers() {
             let Ok(id) = m.tag("id").parse::<raft::ServerId>() else { continue };
             let now = Seen {
                 name: m.name.clone(),
@@ -55,9 +56,11 @@ impl Formats {
             seen.insert(id.0, now);
         }
         drop(seen);
-        let says = |m: &Member| m.tag("dc") == datacenter && !m.tag(STRICT_TAG).is_empty();
-        let strict = members.iter().any(|m| m.status != MemberStatus::Left && says(m));
-        self.1.send_if_modified(|before| std::mem::replace(before, strict) != strict);
+        let present = servers().filter(|m| m.status != MemberStatus::Left);
+        // Without any server the last policy stays, or an outage would open the mesh.
+        if let Some(strict) = present.map(|m| !m.tag(STRICT_TAG).is_empty()).max() {
+            self.1.send_if_modified(|before| std::mem::replace(before, strict) != strict);
+        }
     }
 
     /// Why something that needs `format` may not be written, if one of the servers `ids` could not apply it. One that was never
@@ -182,6 +185,8 @@ mod tests {
         let heard = formats.1.subscribe();
         formats.hear(&[strict.clone(), server(2, None, MemberStatus::Alive)], "dc1");
         assert!(*heard.borrow());
+        formats.hear(&[Member { status: MemberStatus::Left, ..strict.clone() }], "dc1");
+        assert!(*heard.borrow(), "the policy outlives the last server");
         assert!(!shown(strict).tags.contains_key(STRICT_TAG));
         formats.hear(&[server(2, None, MemberStatus::Alive)], "dc1");
         assert!(!*heard.borrow());

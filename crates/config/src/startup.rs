@@ -38,6 +38,10 @@ pub fn check(c: &RuntimeConfig) -> Result<(), String> {
     if !matches!(c.acl.default_policy.as_str(), "allow" | "deny") {
         return Err(failed(format!("Unsupported default ACL policy: {}", c.acl.default_policy)));
     }
+    let policy = c.connect.default_intention_policy.as_str();
+    if !matches!(policy, "" | "allow" | "deny") {
+        return Err(format!("default_intention_policy must be \"allow\" or \"deny\", not {policy:?}"));
+    }
     if !matches!(c.acl.down_policy.as_str(), "allow" | "deny" | "extend-cache" | "async-cache") {
         return Err(failed(format!("Unsupported down ACL policy: {}", c.acl.down_policy)));
     }
