@@ -296,7 +296,7 @@ pub fn federation(config: &RuntimeConfig) -> federation::Settings {
 /// Whether services may connect where no intention says anything, as far as this agent's files decide it.
 pub fn allows_by_default(config: &RuntimeConfig) -> bool {
     let (policy, acl) = (&config.connect.default_intention_policy, &config.acl);
-    entries::allowed_by_default(policy, acl.enabled, &acl.default_policy)
+    entries::allowed_by_default(policy, &acl.default_policy)
 }
 
 /// Settings of the service that proxies are configured by.

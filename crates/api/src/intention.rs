@@ -5,7 +5,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Map as Object, Value as Json, json};
 use types::{
     Str,
-    entry::{ConfigEntry, EntryBody, IntentionSource, Sink, Value},
+    entry::{ConfigEntry, EntryBody, IntentionJwt, IntentionSource, Sink, Value},
     record::Map,
 };
 
@@ -26,16 +26,64 @@ pub struct IntentionBody {
     pub destination: Str,
     /// Metadata.
     pub meta: Map,
+    /// The JWT requirement, which belongs to the entry of the destination.
+    pub jwt: Option<IntentionJwt>,
     /// What it says.
     pub says: IntentionSource,
 }
 
-/// Reads an intention. Keys that it does not have are passed over: whatever was read may be written back.
+/// Fields of an intention whose value is a string.
+const TEXT_FIELDS: [&str; 9] = [
+    "ID",
+    "SourcePartition",
+    "SourceNS",
+    "SourceName",
+    "SourcePeer",
+    "SourceSamenessGroup",
+    "DestinationPartition",
+    "DestinationNS",
+    "DestinationName",
+];
+/// The other fields, including the read-only and obsolete ones that clients send back.
+const OTHER_FIELDS: [&str; 14] = [
+    "Action",
+    "Permissions",
+    "Description",
+    "SourceType",
+    "Meta",
+    "JWT",
+    "Precedence",
+    "CreatedAt",
+    "UpdatedAt",
+    "Hash",
+    "CreateIndex",
+    "ModifyIndex",
+    "DefaultAddr",
+    "DefaultPort",
+];
+
+/// Refuses what would otherwise be ignored: a misspelled `SourceNS` would allow another service.
+fn check_fields(fields: &Object<String, Json>) -> Result<(), EntryError> {
+    for (key, value) in fields {
+        let is = |name: &&str| name.eq_ignore_ascii_case(key);
+        if TEXT_FIELDS.iter().any(is) {
+            if !value.is_string() && !value.is_null() {
+                return Err(EntryError::Types(vec![format!("'{key}' expected type 'string'")]));
+            }
+        } else if !OTHER_FIELDS.iter().any(is) {
+            return Err(EntryError::Keys(vec![format!("unknown field \"{key:.100}\"")]));
+        }
+    }
+    Ok(())
+}
+
+/// Reads an intention. Whatever the API returns can be written back.
 ///
 /// # Errors
-/// A value cannot be what its field is.
+/// A field is unknown or has the wrong type.
 pub fn decode(value: &Json) -> Result<IntentionBody, EntryError> {
     let Json::Object(fields) = value else { return Err(EntryError::NotAnObject("slice")) };
+    check_fields(fields)?;
     let field = |name: &str| {
         let found = fields.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value);
         found.filter(|value| !value.is_null())
@@ -47,6 +95,7 @@ pub fn decode(value: &Json) -> Result<IntentionBody, EntryError> {
         ("Permissions", "Permissions"),
         ("Description", "Description"),
         ("SourceType", "Type"),
+        ("SourceSamenessGroup", "SamenessGroup"),
     ] {
         if let Some(value) = field(from) {
             source.insert(to.to_owned(), value.clone());
@@ -54,7 +103,7 @@ pub fn decode(value: &Json) -> Result<IntentionBody, EntryError> {
     }
     let meta = field("Meta").cloned().unwrap_or_else(|| json!({}));
     let read = entry::decode(
-        &json!({ "Kind": "service-intentions", "Name": "*", "Sources": [source], "Meta": meta }),
+        &json!({ "Kind": "service-intentions", "Name": "*", "Sources": [source], "Meta": meta, "JWT": field("JWT") }),
     )?;
     let EntryBody::ServiceIntentions(body) = read.body else { return Err(EntryError::NoKind) };
     Ok(IntentionBody {
@@ -65,6 +114,7 @@ pub fn decode(value: &Json) -> Result<IntentionBody, EntryError> {
         peer: text("SourcePeer"),
         destination: text("DestinationName"),
         meta: read.meta,
+        jwt: body.jwt.filter(|jwt| !jwt.providers.is_empty()),
         says: body.sources.into_iter().next().unwrap_or_default(),
     })
 }

@@ -1,5 +1,6 @@
 //! Which intention decides about a connection.
 
+use crate::intentions::Intention;
 use types::{
     Tenancy,
     entry::{ConfigEntry, EntryBody, IntentionSource},
@@ -14,14 +15,10 @@ pub struct Decision {
     pub text: String,
 }
 
-/// Whether connections are allowed that no intention is about: `policy` is `default_intention_policy`, which leaves it to access control when
-/// it is empty.
-pub fn allowed_by_default(policy: &str, acl_enabled: bool, acl_default_policy: &str) -> bool {
-    match policy {
-        "allow" => true,
-        "deny" => false,
-        _ => !acl_enabled || acl_default_policy == "allow",
-    }
+/// Whether connections that match no intention are allowed. An empty `default_intention_policy` falls back to `acl.default_policy`,
+/// even while ACLs are disabled.
+pub fn allowed_by_default(policy: &str, acl_default_policy: &str) -> bool {
+    policy == "allow" || (policy.is_empty() && acl_default_policy == "allow")
 }
 
 /// Whether what an intention says of its source holds for a service, given the owner of the destination.
@@ -36,7 +33,7 @@ pub(crate) fn is_about(source: &IntentionSource, destination: &Tenancy, service:
 /// The decision of the intention that counts most among those of `entries` (which are for the destination or for all) whose
 /// source is the service `source` or any; `None` when there is none.
 ///
-/// Permissions look at requests, so a connection alone is never allowed by them.
+/// Permissions and JWT requirements look at requests, so a connection alone is never allowed by them.
 pub fn decide<'a>(
     entries: impl IntoIterator<Item = &'a ConfigEntry>,
     source: (&Tenancy, &str),
@@ -45,23 +42,26 @@ pub fn decide<'a>(
     for entry in entries {
         let EntryBody::ServiceIntentions(intentions) = &entry.body else { continue };
         for s in intentions.sources.iter().filter(|s| is_about(s, &entry.tenancy, source)) {
-            if best.is_none_or(|(_, b)| s.precedence > b.precedence) {
+            // Ties are broken by name, as in `intentions::all`.
+            if best.is_none_or(|(_, b)| (s.precedence, &b.name) > (b.precedence, &s.name)) {
                 best = Some((entry, s));
             }
         }
     }
     let (entry, s) = best?;
+    let intention = Intention { entry, source: s };
     let place = |owner: &Tenancy, name: &str| match owner.partition() {
         "default" => format!("{}/{name}", owner.namespace()),
         partition => format!("{partition}/{}/{name}", owner.namespace()),
     };
     let (layer, does) = match s.permissions.len() {
+        0 if intention.depends_on_request() => ("L7", "JWT required".to_owned()),
         0 => ("L4", format!("Action: {}", s.action.to_ascii_uppercase())),
         1 => ("L7", "Permissions: 1".to_owned()),
         n => ("L7", format!("Permissions: {n}")),
     };
     Some(Decision {
-        allowed: s.permissions.is_empty() && s.action == "allow",
+        allowed: intention.allows_connection(),
         text: format!(
             "Matched {layer} intention: {} => {} (Precedence: {}, {does})",
             place(&s.owner(&entry.tenancy), &s.name),
@@ -78,6 +78,12 @@ mod tests {
     fn entry(name: &str, sources: serde_json::Value) -> ConfigEntry {
         let value = serde_json::json!({"Kind": "service-intentions", "Name": name, "Sources": sources});
         crate::read(&value).unwrap()
+    }
+
+    #[test]
+    fn the_default_falls_back_to_the_acl_policy() {
+        assert!(allowed_by_default("", "allow") && allowed_by_default("allow", "deny"));
+        assert!(!allowed_by_default("", "deny") && !allowed_by_default("deny", "allow"));
     }
 
     #[test]

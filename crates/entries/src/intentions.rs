@@ -3,11 +3,14 @@
 //! An intention that was made by the older API has an id, times and metadata of its own. It keeps them until somebody writes it in
 //! another way, and can be changed by its id while all others of its destination are of that kind.
 
-use crate::{Refusal, decide::is_about, finish, rules::patterns};
-use std::{cmp::Reverse, sync::Arc};
+pub(crate) mod admission;
+pub mod jwks;
+
+use crate::{Refusal, decide::is_about, finish};
+use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 use types::{
     Str, Tenancy,
-    entry::{ConfigEntry, EntryBody, EntryKind, IntentionSource, ServiceIntentions},
+    entry::{ConfigEntry, EntryBody, EntryKind, IntentionJwt, IntentionSource, ServiceIntentions},
     record::Map,
     validate::error_list,
 };
@@ -47,7 +50,19 @@ pub fn all(entries: &[Arc<ConfigEntry>]) -> Vec<Intention<'_>> {
     out
 }
 
-impl Intention<'_> {
+impl<'a> Intention<'a> {
+    /// The JWT that its entry requires of every request, if any.
+    pub fn jwt(&self) -> Option<&'a IntentionJwt> {
+        body(self.entry)?.jwt.as_ref().filter(|jwt| !jwt.providers.is_empty())
+    }
+    /// Whether it decides per HTTP request, by permissions or a JWT.
+    pub fn depends_on_request(&self) -> bool {
+        !self.source.permissions.is_empty() || (self.source.action == "allow" && self.jwt().is_some())
+    }
+    /// Whether it allows a connection whose requests are not inspected.
+    pub fn allows_connection(&self) -> bool {
+        self.source.action == "allow" && !self.depends_on_request()
+    }
     /// Whether it may decide about connections from a service.
     pub fn is_from(&self, owner: &Tenancy, name: &str) -> bool {
         is_about(self.source, &self.entry.tenancy, (owner, name))
@@ -124,7 +139,8 @@ impl Pair {
 /// Changes the sources of an entry; one without any goes.
 fn edited(mut entry: ConfigEntry, edit: impl FnOnce(&mut Vec<IntentionSource>)) -> Result<Change, Refusal> {
     let EntryBody::ServiceIntentions(body) = &mut entry.body else { return Ok(Change::None) };
-    let before = body.sources.clone();
+    let key = |s: &IntentionSource| [&s.peer, &s.partition, &s.namespace, &s.name].map(Str::clone);
+    let before: BTreeMap<_, _> = body.sources.iter().map(|s| (key(s), s.clone())).collect();
     edit(&mut body.sources);
     if body.sources.is_empty() {
         return Ok(Change::Delete);
@@ -132,8 +148,8 @@ fn edited(mut entry: ConfigEntry, edit: impl FnOnce(&mut Vec<IntentionSource>)) 
     finish(&mut entry)?;
     // A bad expression that was stored long ago must not keep anybody from being denied.
     let new = self::body(&entry).into_iter().flat_map(|b| b.sources.iter().enumerate());
-    for (i, source) in new.filter(|(_, source)| !before.contains(source)) {
-        patterns::check_source(i, source)?;
+    for (i, source) in new.filter(|(_, source)| before.get(&key(source)) != Some(*source)) {
+        admission::check_source(i, source)?;
     }
     Ok(Change::Set(Box::new(entry)))
 }
@@ -157,11 +173,22 @@ pub fn upsert(
     }
     edited(pair.entry(stored), |sources| {
         let wanted = pair.says(wanted);
-        match sources.iter_mut().find(|s| pair.is(s)) {
-            Some(old) => *old = wanted,
-            None => sources.push(wanted),
-        }
+        let place = sources.iter().position(|s| pair.is(s)).unwrap_or(sources.len());
+        // A stored entry may spell one source in several ways.
+        sources.retain(|s| !pair.is(s));
+        sources.insert(place, wanted);
     })
+}
+
+/// Checks the JWT requirement that was sent with a single intention, which cannot change that of its entry.
+///
+/// # Errors
+/// It differs from the stored one, so it would not be enforced.
+pub fn check_jwt_unchanged(stored: Option<&ConfigEntry>, sent: Option<&IntentionJwt>) -> Result<(), Refusal> {
+    match sent.is_none() || sent == stored.and_then(body).and_then(|b| b.jwt.as_ref()) {
+        true => Ok(()),
+        false => Err("JWT cannot be changed on this endpoint. Use config entries instead".into()),
+    }
 }
 
 /// Removes the intention about two services, if there is one.
@@ -316,7 +343,7 @@ mod tests {
         if let EntryBody::ServiceIntentions(body) = &mut stored.body {
             body.sources[0].permissions = permission("/a(b").permissions;
         }
-        assert!(!patterns::is_readable(&body(&stored).unwrap().sources[0]));
+        assert!(!crate::is_readable(&body(&stored).unwrap().sources[0]));
         let both = set(upsert(Some(&stored), &pair("api", "db"), &says("deny"), &none));
         assert_eq!(remove(Some(&stored), &pair("web", "db")), Ok(Change::Delete));
         let wrong = upsert(Some(&both), &pair("shop", "db"), &permission("/c["), &none).unwrap_err();

@@ -1,11 +1,21 @@
 //! jwt-provider.
 
 use super::{Checked, all_of, ensure, named, quote};
+use crate::intentions::{admission::is_header_name, jwks::KeySet};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use types::entry::{JsonWebKeySet, JwtLocation, JwtProvider, KeySetCluster, LocalKeySet, RemoteKeySet};
+use types::entry::{
+    JsonWebKeySet, JwtLocation, JwtProvider, KeySetCluster, LocalKeySet, Nanos, RemoteKeySet,
+};
 
 /// Difference of clocks that is tolerated if none is given.
 const CLOCK_SKEW_SECONDS: i64 = 30;
+
+/// Longest issuer, in bytes. It is repeated in each RBAC rule that requires a token.
+const ISSUER_MAX: usize = 1024;
+/// Longest timeout, retry interval or cache duration of a JWKS server, in hours: ten years.
+const JWKS_DURATION_HOURS_MAX: i64 = 87_600;
+/// Most verified tokens that a provider caches, and the bound on its other counts.
+const COUNT_MAX: i64 = i32::MAX as i64;
 
 const DISCOVERY_TYPES: [&str; 5] = ["STRICT_DNS", "STATIC", "LOGICAL_DNS", "EDS", "ORIGINAL_DST"];
 
@@ -22,6 +32,38 @@ pub(super) fn check(name: &str, b: &JwtProvider) -> Checked {
     all_of(&errors)?;
     ensure(b.forwarding.as_ref().is_none_or(|f| !f.header_name.is_empty()), || {
         "Header name required for forwarding config".to_owned()
+    })?;
+    ensure(b.issuer.len() <= ISSUER_MAX, || format!("Issuer exceeds maximum length {ISSUER_MAX}"))?;
+    check_headers(b)?;
+    check_count("ClockSkewSeconds", b.clock_skew_seconds)?;
+    check_count("CacheConfig.Size", b.cache_config.as_ref().map_or(0, |c| c.size))?;
+    KeySet::of(b).map(drop)
+}
+
+fn check_headers(b: &JwtProvider) -> Checked {
+    // Envoy removes these headers, and cannot route a request without `Host`.
+    let check_name = |place: &str, name: &str| {
+        ensure(is_header_name(name) && !name.eq_ignore_ascii_case("host"), || {
+            format!("{place} must be a valid header name other than Host")
+        })
+    };
+    for (i, header) in b.locations.iter().enumerate().filter_map(|(i, l)| Some((i, l.header.as_ref()?))) {
+        check_name(&format!("Locations[{i}].Header.Name"), &header.name)?;
+        ensure(!header.value_prefix.contains(char::is_control), || {
+            format!("Locations[{i}].Header.ValuePrefix contains a control character")
+        })?;
+    }
+    b.forwarding.iter().try_for_each(|f| check_name("Forwarding.HeaderName", &f.header_name))
+}
+
+fn check_count(key: &str, count: i64) -> Checked {
+    ensure((0..=COUNT_MAX).contains(&count), || format!("{key} must be between 0 and {COUNT_MAX}"))
+}
+
+/// Zero selects the default.
+fn check_duration(key: &str, Nanos(ns): Nanos) -> Checked {
+    ensure(ns == 0 || (1_000_000..=JWKS_DURATION_HOURS_MAX * 3_600_000_000_000).contains(&ns), || {
+        format!("{key} must be between 1ms and {JWKS_DURATION_HOURS_MAX}h")
     })
 }
 
@@ -47,10 +89,15 @@ fn check_remote(remote: &RemoteKeySet) -> Checked {
     ensure(is_request_uri(&remote.uri), || {
         format!("Remote JWKS URI is invalid: parse {}: invalid URI for request", quote(&remote.uri))
     })?;
+    check_count("RequestTimeoutMs", remote.request_timeout_ms)?;
+    check_count("RetryPolicy.NumRetries", remote.retry_policy.as_ref().map_or(0, |r| r.num_retries))?;
+    check_duration("CacheDuration", remote.cache_duration)?;
     if let Some(back_off) = remote.retry_policy.as_ref().and_then(|r| r.back_off.as_ref()) {
         ensure(back_off.max_interval.0 == 0 || back_off.max_interval >= back_off.base_interval, || {
             "retry policy backoff's MaxInterval should be greater or equal to BaseInterval".to_owned()
         })?;
+        check_duration("RetryPolicyBackOff.BaseInterval", back_off.base_interval)?;
+        check_duration("RetryPolicyBackOff.MaxInterval", back_off.max_interval)?;
     }
     remote.cluster.as_ref().map_or(Ok(()), check_cluster)
 }
@@ -65,6 +112,7 @@ fn is_request_uri(uri: &str) -> bool {
 }
 
 fn check_cluster(c: &KeySetCluster) -> Checked {
+    check_duration("JWKSCluster.ConnectTimeout", c.connect_timeout)?;
     let word = c.discovery_type.as_str();
     ensure(word.is_empty() || DISCOVERY_TYPES.contains(&word), || {
         format!("unsupported jwks cluster discovery type: {}", quote(word))

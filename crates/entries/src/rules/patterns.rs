@@ -17,9 +17,7 @@ pub(super) fn entry_budget() -> Budget {
 /// Looks at all of an entry.
 pub(crate) fn check(body: &EntryBody) -> Checked {
     match body {
-        EntryBody::ServiceIntentions(b) => {
-            b.sources.iter().enumerate().try_for_each(|(i, source)| check_source(i, source))
-        }
+        EntryBody::ServiceIntentions(b) => crate::intentions::admission::check(b),
         EntryBody::ServiceRouter(b) => b.routes.iter().enumerate().try_for_each(|(i, route)| {
             let http = route.matches.as_ref().and_then(|m| m.http.as_ref());
             http.map_or(Ok(()), |http| check_route(&format!("Route[{i}]"), http))

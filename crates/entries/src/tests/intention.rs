@@ -1,6 +1,7 @@
 //! Who may call, and by which proof.
 
 use super::*;
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 
 #[test]
 fn intentions() {
@@ -115,7 +116,7 @@ fn jwt_providers() {
         v.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
         keys(json!({"Remote": v}))
     };
-    let local = json!({"Local": {"JWKS": "e30="}});
+    let local = json!({"Local": {"Filename": "keys.json"}});
     let located =
         |fields: Value| entry("jwt-provider", json!({"JSONWebKeySet": local, "Locations": [fields]}));
     let cluster = |fields: Value| remote(json!({"JWKSCluster": fields}));
@@ -154,4 +155,50 @@ fn jwt_providers() {
     let ok = read(&entry("jwt-provider", json!({"JSONWebKeySet": local}))).unwrap();
     let EntryBody::JwtProvider(b) = &ok.body else { panic!("another kind") };
     assert_eq!(b.clock_skew_seconds, 30);
+}
+
+#[test]
+fn what_envoy_cannot_enforce_is_refused() {
+    let provider = |key: &str, value: Value| {
+        let mut fields = json!({"JSONWebKeySet": {"Local": {"Filename": "keys.json"}}});
+        fields[key] = value;
+        entry("jwt-provider", fields)
+    };
+    let remote = |key: &str, value: Value| {
+        let mut fields = json!({"URI": "https://example.com/keys"});
+        fields[key] = value;
+        provider("JSONWebKeySet", json!({"Remote": fields}))
+    };
+    let tls = |fields: Value| remote("JWKSCluster", json!({"TLSCertificates": fields}));
+    let sources = |sources: Value| entry("service-intentions", json!({"Sources": sources}));
+    let permission = |key: &str, value: Value| {
+        sources(json!([{"Name": "web", "Permissions": [{"Action": "allow", key: value}]}]))
+    };
+    let off_curve = STANDARD.encode(r#"{"keys": [{"kty": "EC", "x": "AQ", "y": "AQ"}]}"#);
+    for (entry, reason) in [
+        (provider("JSONWebKeySet", json!({"Local": {"JWKS": "e30="}})), "no valid RSA, EC, OKP or oct"),
+        (provider("Forwarding", json!({"HeaderName": ":path"})), "Forwarding.HeaderName"),
+        (provider("CacheConfig", json!({"Size": -1})), "CacheConfig.Size"),
+        (remote("URI", json!("ftp://example.com")), "http or https"),
+        (remote("URI", json!("https://example.com:70000")), "invalid port"),
+        (remote("URI", json!("https://a_b.example.com")), "invalid host name"),
+        (provider("JSONWebKeySet", json!({"Local": {"JWKS": off_curve}})), "no valid RSA, EC"),
+        (remote("CacheDuration", json!("1ns")), "CacheDuration"),
+        (remote("JWKSCluster", json!({"DiscoveryType": "EDS"})), "cannot resolve example.com"),
+        (tls(json!({"TrustedCA": {"InlineString": "x"}})), "not a PEM certificate"),
+        (tls(json!({"CaCertificateProviderInstance": {"InstanceName": "x"}})), "use TrustedCA"),
+        (permission("HTTP", json!({"Header": [{"Name": "a\nb", "Present": true}]})), "Header[0].Name"),
+        (permission("JWT", json!({})), "HTTP is required"),
+        (
+            permission("JWT", json!({"Providers": [{"Name": "p", "VerifyClaims": [{"Path": [""]}]}]})),
+            "VerifyClaims[0].Path",
+        ),
+        (
+            sources(json!([{"Name": "web", "Action": "deny"}, {"Name": "Web", "Action": "allow"}])),
+            "more than once",
+        ),
+    ] {
+        let refusal = read(&entry).unwrap_err().to_string();
+        assert!(refusal.contains(reason), "{entry}: {refusal}");
+    }
 }

@@ -15,7 +15,7 @@ use api::{decode::first_value, intention::IntentionBody};
 use bytes::Bytes;
 use entries::{
     Refusal, decide,
-    intentions::{self, Change, Intention, Legacy, Pair},
+    intentions::{self, Change, Intention, Legacy, Pair, check_jwt_unchanged},
 };
 use filter::{Filter, Named, Shape};
 use http::StatusCode;
@@ -338,7 +338,10 @@ pub(crate) fn set_exact<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
         if !said.id.is_empty() {
             return Err(HttpError::internal("ID must not be specified"));
         }
-        let wanted = |stored: Option<&ConfigEntry>| intentions::upsert(stored, &pair, &said.says, &said.meta);
+        let wanted = |stored: Option<&ConfigEntry>| {
+            check_jwt_unchanged(stored, said.jwt.as_ref())?;
+            intentions::upsert(stored, &pair, &said.says, &said.meta)
+        };
         change(ctx, &pair.tenancy, &pair.destination, wanted).await.map_err(bare)?;
         Ok(Reply::bool(true))
     })
@@ -377,8 +380,7 @@ pub(super) async fn decided(
 pub(super) fn allowed_by_default(ctx: &Ctx<'_>) -> bool {
     let config = ctx.config;
     let policy = config.default_intention_policy.as_str();
-    entries::allowed_by_default(policy, config.acl_enabled, &config.acl_default_policy)
-        && !ctx.agent().is_strict()
+    entries::allowed_by_default(policy, &config.acl_default_policy) && !ctx.agent().is_strict()
 }
 
 pub(crate) fn check<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
@@ -402,8 +404,8 @@ fn about(ctx: &Ctx<'_>, said: &IntentionBody) -> Pair {
     Pair { tenancy: owner(&said.to), from: owner(&said.from), peer: Str::default(), source, destination }
 }
 
-fn legacy(said: IntentionBody) -> IntentionSource {
-    IntentionSource { legacy_meta: said.meta, ..said.says }
+fn legacy(said: &IntentionBody) -> IntentionSource {
+    IntentionSource { legacy_meta: said.meta.clone(), ..said.says.clone() }
 }
 
 fn now(ctx: &Ctx<'_>) -> String {
@@ -421,9 +423,13 @@ pub(crate) fn create<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
             return Err(HttpError::internal("ID must be empty when creating a new intention"));
         }
         let (id, now, pair) = (ctx.agent().fresh_id(), now(ctx), about(ctx, &said));
-        let wanted = legacy(said);
+        let wanted = legacy(&said);
         let new = Legacy { id: &id, wanted: &wanted, now: &now };
-        change(ctx, &pair.tenancy, &pair.destination, |stored| new.create(stored, &pair)).await?;
+        let create = |stored: Option<&ConfigEntry>| {
+            check_jwt_unchanged(stored, said.jwt.as_ref())?;
+            new.create(stored, &pair)
+        };
+        change(ctx, &pair.tenancy, &pair.destination, create).await?;
         Ok(id_reply(&id))
     })
 }
@@ -461,10 +467,13 @@ pub(crate) fn update<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
         let said = said(&body, |e| HttpError::bad_request(format!("Request decode failed: {e}")))?;
         let known = known(ctx, &id, "modify").await?;
         let (pair, now) = (about(ctx, &said), now(ctx));
-        let wanted = legacy(said);
+        let wanted = legacy(&said);
         let changed = Legacy { id: &id, wanted: &wanted, now: &now };
         let update = |stored: Option<&ConfigEntry>| match stored {
-            Some(stored) => changed.update(stored, &pair),
+            Some(stored) => {
+                check_jwt_unchanged(Some(stored), said.jwt.as_ref())?;
+                changed.update(stored, &pair)
+            }
             None => Err(Refusal::from(format!("Cannot modify non-existent intention: '{id}'"))),
         };
         change(ctx, &known.tenancy, &known.destination, update).await?;

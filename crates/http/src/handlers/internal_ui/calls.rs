@@ -53,10 +53,13 @@ impl Mesh {
         for row in rows.iter().filter(|row| row.service.kind == ServiceKind::ConnectProxy) {
             let Some(proxy) = row.service.proxy.as_deref() else { continue };
             let own = fold(&proxy.destination_service_name);
+            let tenancy = &row.service.tenancy;
             let named = |u: &&types::record::Upstream| {
                 matches!(u.destination_type.as_str(), "" | "service")
                     && u.destination_name != ANY
                     && u.destination_peer.is_empty()
+                    // These intentions do not apply to a service of another namespace.
+                    && tenancy.named(&u.destination_partition, &u.destination_namespace) == *tenancy
             };
             for upstream in proxy.upstreams.iter().filter(named) {
                 calls.insert((own.clone(), fold(&upstream.destination_name)), REGISTERED);
@@ -112,9 +115,9 @@ impl Mesh {
                 exact: false,
                 source: Str::default(),
             },
-            Some(Intention { entry, source: by }) => Verdict {
-                allowed: by.permissions.is_empty() && by.action == "allow",
-                by_requests: !by.permissions.is_empty(),
+            Some(intention @ Intention { entry, source: by }) => Verdict {
+                allowed: intention.allows_connection(),
+                by_requests: intention.depends_on_request(),
                 exact: by.name != ANY && entry.name != ANY,
                 source: Str::from(format!("{} → {}", by.name, entry.name)),
             },
