@@ -7,8 +7,8 @@ use crate::{
     ask::Asking,
     configure::{Surroundings, bodies},
     http::filter,
-    jwt,
-    rbac::{Deciding, Providers},
+    jwt::{self, Providers},
+    rbac::Deciding,
     resources::{Kind, Resources, typed},
 };
 use entries::intentions;
@@ -57,7 +57,7 @@ impl Guard {
             EntryBody::ServiceIntentions(body) => Some(&**body),
             _ => None,
         });
-        let wanted = jwt::wanted(each);
+        let mut wanted = jwt::wanted(each.filter(|_| http));
         let stored = match wanted.is_empty() {
             true => None,
             false => Some(asking.shared(tenancy, EntryKind::JwtProvider)?),
@@ -68,18 +68,17 @@ impl Guard {
                 _ => None,
             })
         });
-        let of_name = |name: &&Str| {
-            let found = stored.iter().flatten().find(|(stored, _)| fold(stored) == fold(name));
-            found.map(|(_, provider)| ((*name).clone(), *provider))
-        };
-        let providers: Providers<'_> = wanted.iter().filter_map(of_name).collect();
+        let mut providers = Providers::new(asking.envoy_since(jwt::SOURCED_METADATA_SINCE));
+        // A namespace's own provider comes first and hides the partition's.
+        for (name, provider) in stored.into_iter().flatten().filter(|(name, _)| wanted.remove(&fold(name))) {
+            if let Err(why) = providers.add(name, provider, &around.system_roots, out) {
+                let why = format!("its tokens are not accepted: {why}");
+                out.refused.push((Kind::Cluster, format!("jwt-provider {name}").into(), why));
+            }
+        }
         let default_allow = around.default_allow;
         let deciding = Deciding { trust_domain, default_allow, http, providers: &providers };
-        for (name, cluster) in providers.iter().filter_map(|(name, p)| jwt::cluster(name, p)) {
-            out.add(Kind::Cluster, &name, &cluster);
-        }
-        let tokens = (http && !providers.is_empty()).then(|| jwt::filter(&providers));
-        Some(Self { rules: deciding.rules(&intentions::all(found)), tokens })
+        Some(Self { rules: deciding.rules(&intentions::all(found)), tokens: providers.filter() })
     }
 
     /// The filter of a service whose requests are not looked at.

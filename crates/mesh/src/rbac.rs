@@ -3,18 +3,21 @@
 //! What the rules decide is what `entries::decide` decides, which a test holds for any intentions. The action of a filter is the opposite of the
 //! default: by default everything is denied and the filter lists who is allowed, or the reverse.
 
-use crate::{jwt, resources::some};
+mod condition;
+mod first_match;
+
+pub(crate) use condition::Condition;
+
+use crate::{jwt::Providers, resources::some};
+use condition::{PERMISSIONS, PRINCIPALS, object};
 use entries::intentions::Intention;
+use first_match::{Rule, first_match};
 use serde_json::{Map, Value as Json, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use types::{
     Str, Tenancy,
-    entry::{EntryBody, IntentionHeaderMatch, IntentionHttp, IntentionJwt, IntentionPermission, JwtProvider},
-    names::fold,
+    entry::{IntentionHeaderMatch, IntentionHttp, IntentionPermission},
 };
-
-/// Issuers of tokens by name.
-pub(crate) type Providers<'a> = BTreeMap<Str, &'a JwtProvider>;
 
 /// What intentions are looked at with.
 pub(crate) struct Deciding<'a> {
@@ -27,15 +30,17 @@ pub(crate) struct Deciding<'a> {
 }
 
 /// Whom an intention is about. `*` is any name, and any namespace of a partition.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Caller {
     owner: Tenancy,
     name: Str,
 }
 
 impl Caller {
-    /// Whether the other is this one, or one of those that this one stands for.
-    fn covers(&self, other: &Self) -> bool {
-        self.owner.covers(&other.owner) && (self.name == "*" || self.name == other.name)
+    /// The wildcards that include this caller: its namespace and its partition.
+    fn wildcards(&self) -> BTreeSet<Self> {
+        let owners = [self.owner.clone(), self.owner.named("", "*")];
+        owners.map(|owner| Self { owner, name: Str::new_static("*") }).into()
     }
 }
 
@@ -59,21 +64,9 @@ fn component(name: &str) -> String {
     }
 }
 
-fn not(wrapper: &str, of: &Json) -> Json {
-    json!({ wrapper: of })
-}
-
-/// All of some conditions, for permissions (`rules`) or principals (`ids`).
-fn all_of(list: &str, mut conditions: Vec<Json>) -> Json {
-    match conditions.len() {
-        1 => conditions.remove(0),
-        _ => json!({ format!("and_{list}"): { list: conditions } }),
-    }
-}
-
 impl Deciding<'_> {
     /// Everybody with the identity of such a caller.
-    fn principal(&self, caller: &Caller) -> Json {
+    fn principal(&self, caller: &Caller) -> Condition {
         let partition = match caller.owner.partition() {
             "default" => String::new(),
             name => format!("/ap/{}", component(name)),
@@ -84,101 +77,116 @@ impl Deciding<'_> {
             component(caller.owner.namespace()),
             component(&caller.name)
         );
-        json!({ "authenticated": { "principal_name": { "safe_regex": { "regex": regex } } } })
+        Condition::matcher(
+            json!({ "authenticated": { "principal_name": { "safe_regex": { "regex": regex } } } }),
+        )
+    }
+
+    /// Pairs each intention with the callers that it decides: its source, minus the sources with higher precedence.
+    fn effective<'i>(&self, intentions: &[Intention<'i>]) -> Vec<(Intention<'i>, Condition)> {
+        let (mut seen, mut out) = (BTreeSet::new(), Vec::new());
+        let mut exceptions = BTreeMap::<Caller, Vec<Condition>>::new();
+        // What services of peers may do needs what their authority signed with, which nobody knows yet.
+        for intention in intentions.iter().filter(|i| i.source.peer.is_empty()) {
+            let Intention { entry, source } = intention;
+            // Other letters are percent-encoded in certificates, where their case matters.
+            let name = source.name.to_ascii_lowercase().into();
+            let caller = Caller { owner: source.owner(&entry.tenancy), name };
+            let wildcards = caller.wildcards();
+            if seen.contains(&caller) || !seen.is_disjoint(&wildcards) {
+                continue;
+            }
+            let own = self.principal(&caller);
+            let others = exceptions.remove(&caller).unwrap_or_default();
+            for wildcard in wildcards {
+                exceptions.entry(wildcard).or_default().push(!own.clone());
+            }
+            seen.insert(caller);
+            out.push((*intention, Condition::all([own].into_iter().chain(others.into_iter().rev()))));
+        }
+        out
     }
 
     /// The rules of a filter in front of the destination of these intentions, those that count most first.
     pub(crate) fn rules(&self, intentions: &[Intention<'_>]) -> Json {
-        let mut seen = Vec::<Caller>::new();
-        let mut certain = Vec::new();
         let mut policies = Map::new();
-        for Intention { entry, source } in intentions {
-            let caller = Caller { owner: source.owner(&entry.tenancy), name: fold(&source.name) };
-            // What services of peers may do needs what their authority signed with, which nobody knows yet.
-            if !source.peer.is_empty() || seen.iter().any(|other| other.covers(&caller)) {
+        let mut add = |name: &str, callers: Condition, requests: Condition| {
+            let (callers, requests) =
+                (callers.alternatives(&PRINCIPALS), requests.alternatives(&PERMISSIONS));
+            if !callers.is_empty() && !requests.is_empty() {
+                let policy = object([("permissions", requests.into()), ("principals", callers.into())]);
+                policies.insert(format!("consul-intentions-{name}"), policy);
+            }
+        };
+        let mut layer4 = Vec::new();
+        // For each entry, its JWT requirement and the callers whose decision follows from that alone.
+        let mut by_token = BTreeMap::new();
+        for (place, (intention, mut callers)) in self.effective(intentions).into_iter().enumerate() {
+            let Intention { entry, source } = intention;
+            if !(self.http && intention.depends_on_request() && entries::is_readable(source)) {
+                if intention.allows_connection() != self.default_allow {
+                    layer4.push(callers);
+                }
                 continue;
             }
-            let place = seen.len();
-            let others = seen.iter().rev().filter(|other| caller.covers(other));
-            let others = others.map(|other| not("not_id", &self.principal(other)));
-            let principal = all_of("ids", std::iter::once(self.principal(&caller)).chain(others).collect());
-            seen.push(caller);
-            let tokens = match &entry.body {
-                EntryBody::ServiceIntentions(body) => body.jwt.as_ref(),
-                _ => None,
-            };
-            let readable = entries::is_readable(source);
-            if self.http && !source.permissions.is_empty() && readable {
-                let rules = self.permissions(&source.permissions);
-                if !rules.is_empty() {
-                    let principal = self.with_tokens(principal, tokens.filter(|_| !self.default_allow));
-                    let policy = json!({ "permissions": rules, "principals": [principal] });
-                    policies.insert(format!("consul-intentions-layer7-{place}"), policy);
-                }
-            } else {
-                // Where requests cannot be looked at, nobody passes who would have to be.
-                let blind = !readable || !self.http && (tokens.is_some() || !source.permissions.is_empty());
-                let allow = source.action == "allow" && !blind;
-                match tokens.filter(|_| self.http) {
-                    Some(tokens) if allow => certain.push(match self.default_allow {
-                        false => self.with_tokens(principal, Some(tokens)),
-                        true => {
-                            let lacks = not("not_id", &jwt::requirement("ids", tokens, self.providers));
-                            all_of("ids", vec![principal, lacks])
-                        }
-                    }),
-                    _ if allow != self.default_allow => certain.push(principal),
-                    _ => {}
+            if let Some(jwt) = intention.jwt() {
+                let (token, group) = by_token
+                    .entry(&entry.name)
+                    .or_insert_with(|| (self.providers.requirement(jwt), Vec::new()));
+                if self.default_allow || source.permissions.is_empty() {
+                    group.push(callers.clone());
+                } else {
+                    callers = Condition::all([callers, token.clone()]);
                 }
             }
+            add(&format!("layer7-{place}"), callers, self.permissions(&source.permissions));
         }
-        if !certain.is_empty() {
-            let policy = json!({ "permissions": [{ "any": true }], "principals": certain });
-            policies.insert("consul-intentions-layer4".into(), policy);
-        }
-        some(json!({
-            "action": if self.default_allow { "DENY".into() } else { Json::Null },
-            "policies": if policies.is_empty() { Json::Null } else { Json::Object(policies) },
-        }))
+        layer4.extend(by_token.into_values().map(|(token, group)| {
+            Condition::all([Condition::any(group), if self.default_allow { !token } else { token }])
+        }));
+        add("layer4", Condition::any(layer4), Condition::Constant(true));
+        some(object([
+            ("action", if self.default_allow { "DENY".into() } else { Json::Null }),
+            ("policies", if policies.is_empty() { Json::Null } else { Json::Object(policies) }),
+        ]))
     }
 
-    fn with_tokens(&self, principal: Json, tokens: Option<&IntentionJwt>) -> Json {
-        match tokens {
-            None => principal,
-            Some(tokens) => all_of("ids", vec![principal, jwt::requirement("ids", tokens, self.providers)]),
-        }
-    }
-
-    /// The permissions that differ from the default; the first that fits a request counts.
-    fn permissions(&self, permissions: &[IntentionPermission]) -> Vec<Json> {
-        let (mut before, mut out) = (Vec::<Json>::new(), Vec::new());
+    /// The requests for which the first matching permission differs from the default.
+    fn permissions(&self, permissions: &[IntentionPermission]) -> Condition {
+        let mut rules = Vec::new();
         for permission in permissions {
-            let matches = permission.http.as_ref().map_or_else(|| json!({ "any": true }), request);
-            let tokens = permission.jwt.as_ref().map(|jwt| jwt::requirement("rules", jwt, self.providers));
-            let allow = permission.action == "allow";
-            let own = match (&tokens, allow, self.default_allow) {
-                (None, ..) if allow == self.default_allow => None,
-                (None, ..) => Some(matches.clone()),
-                // Allowed with a token alone: without it the request is refused.
-                (Some(tokens), true, true) => {
-                    Some(all_of("rules", vec![matches.clone(), not("not_rule", tokens)]))
-                }
-                (Some(_), false, false) => None,
-                (Some(tokens), ..) => Some(all_of("rules", vec![matches.clone(), tokens.clone()])),
+            let (http, allow) = (permission.http.as_ref(), permission.action == "allow");
+            let mut push = |matches: Condition, allow: bool| {
+                let scope = http.map(scope).unwrap_or_default();
+                rules.push(Rule { matches, result: allow != self.default_allow, scope });
             };
-            if let Some(own) = own {
-                let earlier = before.iter().rev().map(|rule| not("not_rule", rule));
-                out.push(all_of("rules", std::iter::once(own).chain(earlier).collect()));
+            let matches = http.map_or(Condition::Constant(true), |http| request(http, allow));
+            let jwt = permission.jwt.as_ref().filter(|jwt| !jwt.providers.is_empty());
+            match jwt.map(|jwt| self.providers.requirement(jwt)) {
+                // Without the token, the request must not fall through to a broader permission.
+                Some(token) if allow => {
+                    push(Condition::all([matches.clone(), !token]), false);
+                    push(matches, true);
+                }
+                Some(token) if self.default_allow => push(Condition::all([matches, token]), false),
+                _ => push(matches, allow),
             }
-            before.push(matches);
         }
-        out
+        first_match(rules)
+    }
+}
+
+/// The paths that a permission can match, as a prefix. An exact path ends with NUL, which no request contains.
+fn scope(http: &IntentionHttp) -> String {
+    match http.path_exact.as_str() {
+        "" => http.path_prefix.to_string(),
+        exact => format!("{exact}\0"),
     }
 }
 
 /// Requests that a permission is about.
-fn request(http: &IntentionHttp) -> Json {
-    let path = |matcher: Json| json!({ "url_path": { "path": matcher } });
+fn request(http: &IntentionHttp, allow: bool) -> Condition {
+    let path = |matcher: Json| Condition::matcher(json!({ "url_path": { "path": matcher } }));
     let mut out = Vec::new();
     if !http.path_exact.is_empty() {
         out.push(path(json!({ "exact": http.path_exact.as_str() })));
@@ -187,19 +195,17 @@ fn request(http: &IntentionHttp) -> Json {
     } else if !http.path_regex.is_empty() {
         out.push(path(json!({ "safe_regex": { "regex": http.path_regex.as_str() } })));
     }
-    out.extend(http.header.iter().map(|h| json!({ "header": header(h) })));
+    out.extend(http.header.iter().map(|h| header(h, allow)));
     if !http.methods.is_empty() {
         let regex = http.methods.join("|");
-        out.push(json!({ "header": {
-            "name": ":method", "string_match": { "safe_regex": { "regex": regex } } } }));
+        out.push(Condition::matcher(json!({ "header": {
+            "name": ":method", "string_match": { "safe_regex": { "regex": regex } } } })));
     }
-    match out.is_empty() {
-        true => json!({ "any": true }),
-        false => all_of("rules", out),
-    }
+    Condition::all(out)
 }
 
-fn header(h: &IntentionHeaderMatch) -> Json {
+/// Envoy's `invert_match` on a value never matches a missing header. That fails closed in an `allow`; a `deny` needs a true negation.
+fn header(h: &IntentionHeaderMatch, allow: bool) -> Condition {
     let texts =
         [("exact", &h.exact), ("prefix", &h.prefix), ("suffix", &h.suffix), ("contains", &h.contains)];
     let found = texts.into_iter().find(|(_, text)| !text.is_empty());
@@ -209,12 +215,14 @@ fn header(h: &IntentionHeaderMatch) -> Json {
         None if !h.regex.is_empty() => Some(json!({ "safe_regex": { "regex": h.regex.as_str() } })),
         None => None,
     };
-    some(json!({
-        "name": h.name.as_str(),
-        "present_match": if matcher.is_none() { Json::Bool(true) } else { Json::Null },
+    let condition = Condition::matcher(json!({ "header": some(json!({
+        // Envoy stores `Host` under its HTTP/2 name.
+        "name": if h.name.eq_ignore_ascii_case("host") { ":authority" } else { h.name.as_str() },
+        "present_match": matcher.is_none().then_some(true),
         "string_match": matcher,
-        "invert_match": if h.invert { Json::Bool(true) } else { Json::Null },
-    }))
+        "invert_match": (h.invert && allow).then_some(true),
+    })) }));
+    if h.invert && !allow { !condition } else { condition }
 }
 
 #[cfg(test)]

@@ -133,11 +133,14 @@ fn simplify_rules(rules: &mut Json) {
 fn is_plain(rule: &Json) -> bool {
     let Some((kind, of)) = rule.as_object().and_then(|rule| rule.iter().next()) else { return false };
     match kind.as_str() {
-        "any" | "metadata" => true,
+        "any" | "metadata" | "sourced_metadata" => true,
         "and_rules" | "or_rules" => of["rules"].as_array().is_some_and(|all| all.iter().all(is_plain)),
         "not_rule" => is_plain(of),
         "url_path" => of["path"].get("safe_regex").is_none(),
-        "header" => of["name"] == ":method",
+        "header" => {
+            let regex = of["string_match"]["safe_regex"]["regex"].as_str().unwrap_or_default();
+            of["name"] == ":method" && regex.bytes().all(|b| b.is_ascii_uppercase() || b == b'|')
+        }
         _ => false,
     }
 }

@@ -1,13 +1,18 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a failing test panics")]
 
 use super::*;
+use crate::resources::Resources;
 use connect_ca::SpiffeId;
 use proptest::{collection::vec, prelude::*};
 use regex::Regex;
-use std::sync::Arc;
-use types::entry::ConfigEntry;
+use std::{cell::RefCell, sync::Arc};
+use types::entry::{ConfigEntry, EntryBody, JsonWebKeySet, JwtProvider, LocalKeySet};
 
 const TRUST: &str = "11111111-2222-3333-4444-555555555555.consul";
+
+thread_local! {
+    static COMPILED: RefCell<BTreeMap<String, Regex>> = RefCell::default();
+}
 
 /// A request, or a connection when it has no path.
 struct Call<'a> {
@@ -31,11 +36,16 @@ fn holds(rule: &Json, call: &Call<'_>) -> bool {
         "any" => true,
         "and_ids" => all(&of["ids"]),
         "and_rules" => all(&of["rules"]),
+        "or_ids" => of["ids"].as_array().unwrap().iter().any(|rule| holds(rule, call)),
+        "or_rules" => of["rules"].as_array().unwrap().iter().any(|rule| holds(rule, call)),
+        // No call of these tests has a token.
+        "metadata" => false,
         "not_id" | "not_rule" => !holds(of, call),
         "authenticated" => {
             let regex = of["principal_name"]["safe_regex"]["regex"].as_str().unwrap();
             let uri = SpiffeId::service(TRUST, call.from.0, "dc1", call.from.1).to_string();
-            Regex::new(&format!("^(?:{regex})$")).unwrap().is_match(&uri)
+            let compile = || Regex::new(&format!("^(?:{regex})$")).unwrap();
+            COMPILED.with_borrow_mut(|all| all.entry(regex.to_owned()).or_insert_with(compile).is_match(&uri))
         }
         "url_path" => {
             let path = call.path.unwrap();
@@ -49,7 +59,13 @@ fn holds(rule: &Json, call: &Call<'_>) -> bool {
 }
 
 fn rules(entries: &[Arc<ConfigEntry>], default_allow: bool, http: bool) -> Json {
-    let providers = Providers::new();
+    let local = Some(LocalKeySet { filename: "keys.json".into(), ..LocalKeySet::default() });
+    let okta = JwtProvider {
+        json_web_key_set: Some(JsonWebKeySet { local, remote: None }),
+        ..JwtProvider::default()
+    };
+    let mut providers = Providers::new(false);
+    providers.add("okta", &okta, "", &mut Resources::default()).unwrap();
     let deciding = Deciding { trust_domain: TRUST, default_allow, http, providers: &providers };
     deciding.rules(&entries::intentions::all(entries))
 }
@@ -67,16 +83,18 @@ fn source() -> impl Strategy<Value = Json> {
         json!({ "Action": action, "HTTP": { how: PATHS[path] } })
     });
     let owner = (0..OWNERS.len(), any::<bool>());
-    (name, owner, action(), vec(permission, 0..4)).prop_map(|(name, (owner, all), action, permissions)| {
-        let (partition, namespace) = OWNERS[owner];
-        let namespace = if all && name == "*" { "*" } else { namespace };
-        let mut out = json!({ "Name": name, "Namespace": namespace, "Partition": partition });
-        match permissions.len() {
-            0 => out["Action"] = action.into(),
-            _ => out["Permissions"] = permissions.into(),
-        }
-        out
-    })
+    (name, owner, action(), prop_oneof![1 => Just(Vec::new()), 3 => vec(permission, 1..12)]).prop_map(
+        |(name, (owner, all), action, permissions)| {
+            let (partition, namespace) = OWNERS[owner];
+            let namespace = if all && name == "*" { "*" } else { namespace };
+            let mut out = json!({ "Name": name, "Namespace": namespace, "Partition": partition });
+            match permissions.len() {
+                0 => out["Action"] = action.into(),
+                _ => out["Permissions"] = permissions.into(),
+            }
+            out
+        },
+    )
 }
 
 /// Intentions for `db` and for all; those for all have no permissions.
@@ -178,5 +196,39 @@ fn whoever_cannot_be_judged_is_denied() {
         assert!(!rules.to_string().contains("/a(b"), "a proxy would refuse all of it");
         let may = |name| allows(&rules, &Call { from: (&here, name), path: Some("/admin") });
         assert!(!may("web") && may("api"));
+    }
+}
+
+fn with_permissions(permissions: Json, jwt: Json) -> [Arc<ConfigEntry>; 1] {
+    let source = object([("Name", "web".into()), ("Permissions", permissions)]);
+    let body = json!({ "Kind": "service-intentions", "Name": "db", "JWT": jwt, "Sources": [source] });
+    [Arc::new(entries::read(&body).unwrap())]
+}
+
+#[test]
+fn the_jwt_of_an_entry_applies_beside_permissions() {
+    let permissions = json!([{ "Action": "allow", "HTTP": { "PathPrefix": "/x" } }]);
+    for provider in ["okta", "unusable"] {
+        let entries = with_permissions(permissions.clone(), json!({ "Providers": [{ "Name": provider }] }));
+        for (default, path) in [(true, "/x"), (true, "/other"), (false, "/x")] {
+            let call = Call { from: (&Tenancy::default(), "web"), path: Some(path) };
+            assert!(!allows(&rules(&entries, default, true), &call), "{provider} {default} {path}");
+        }
+    }
+}
+
+#[test]
+fn rules_grow_with_the_number_of_permissions() {
+    // Regular expressions may all overlap, so their order has to be kept.
+    for (kind, actions, most) in [
+        ("PathRegex", ["allow", "allow"], 1),
+        ("PathExact", ["deny", "allow"], 1),
+        ("PathRegex", ["deny", "allow"], 4),
+    ] {
+        let permission = |i: usize| json!({ "Action": actions[i % 2], "HTTP": { kind: format!("/{i}") } });
+        let rules = rules(&with_permissions((0..2000).map(permission).collect(), Json::Null), false, true);
+        let matchers = rules.to_string().matches("url_path").count();
+        assert!((1000..=most * 2000).contains(&matchers), "{kind} {actions:?}: {matchers}");
+        envoy::encode("envoy.config.rbac.v3.RBAC", &rules).unwrap();
     }
 }

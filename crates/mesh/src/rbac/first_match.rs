@@ -1,0 +1,77 @@
+//! Turns an ordered list of rules into one condition, since RBAC policies have no order.
+//!
+//! Negating all earlier rules in each rule takes quadratic space, and nesting them exceeds protobuf's recursion limit. Instead, rules are
+//! grouped into runs with the same result, and the runs are split in halves. For n rules in r runs the size is O(n log r) and the depth O(log r).
+
+use super::condition::Condition;
+use std::{
+    collections::BTreeSet,
+    ops::Bound::{Included, Unbounded},
+};
+
+/// One rule of the list.
+pub(super) struct Rule {
+    pub(super) matches: Condition,
+    pub(super) result: bool,
+    /// Two rules can match the same request only if the scope of one is a prefix of the other's.
+    pub(super) scope: String,
+}
+
+/// The result of the first rule that matches, or false if none does.
+pub(super) fn first_match(rules: Vec<Rule>) -> Condition {
+    // A rule that overlaps no earlier rule with the opposite result can move to the front, which leaves few runs.
+    let mut earlier = [Scopes::default(), Scopes::default()];
+    let (mut ordered, rest): (Vec<_>, Vec<_>) = rules.into_iter().partition(|rule| {
+        earlier[usize::from(rule.result)].insert(&rule.scope);
+        !earlier[usize::from(!rule.result)].overlaps(&rule.scope)
+    });
+    ordered.sort_by_key(|rule| !rule.result);
+    ordered.extend(rest);
+    let runs: Vec<_> = ordered.chunk_by(|a, b| a.result == b.result).collect();
+    combine(&runs, false, true)
+}
+
+/// Alternating between a disjunction and its dual lets each half merge into the enclosing set, which halves the depth.
+fn combine(runs: &[&[Rule]], default: bool, disjunction: bool) -> Condition {
+    let any_with = |runs: &[&[Rule]], result: bool| {
+        let rules = runs.iter().copied().flatten().filter(|rule| rule.result == result);
+        Condition::any(rules.map(|rule| rule.matches.clone()))
+    };
+    if runs.len() <= 1 {
+        return if default { !any_with(runs, false) } else { any_with(runs, true) };
+    }
+    let (front, back) = runs.split_at(runs.len() / 2);
+    let (first, then) = (combine(front, !disjunction, disjunction), combine(back, default, !disjunction));
+    match disjunction {
+        true => Condition::any([first, Condition::all([!any_with(front, false), then])]),
+        false => Condition::all([first, Condition::any([any_with(front, true), then])]),
+    }
+}
+
+/// A set of scopes in which none is a prefix of another.
+#[derive(Default)]
+struct Scopes(BTreeSet<String>);
+
+impl Scopes {
+    fn covers(&self, scope: &str) -> bool {
+        let previous = self.0.range::<str, _>((Unbounded, Included(scope))).next_back();
+        previous.is_some_and(|previous| scope.starts_with(previous))
+    }
+
+    fn first_within(&self, scope: &str) -> Option<&String> {
+        self.0.range::<str, _>((Included(scope), Unbounded)).next().filter(|next| next.starts_with(scope))
+    }
+
+    fn overlaps(&self, scope: &str) -> bool {
+        self.covers(scope) || self.first_within(scope).is_some()
+    }
+
+    fn insert(&mut self, scope: &str) {
+        if !self.covers(scope) {
+            while let Some(narrower) = self.first_within(scope).cloned() {
+                self.0.remove(&narrower);
+            }
+            self.0.insert(scope.to_owned());
+        }
+    }
+}
