@@ -215,13 +215,14 @@ fn follow(client: &Client, call: &Call<'_>) -> Result<Vec<Step>, Failure> {
 
 /// What intentions say of a call to a service.
 fn judge(client: &Client, protocol: &str, call: &Call<'_>) -> Result<Step, Failure> {
-    let (source, destination) = (call.source, call.destination);
+    let destination = call.destination;
     let about = destination.owner().with("by", "destination").with("name", destination.name);
     let intentions = read(client, "/v1/connect/intentions/match", about)?;
-    let about = Params::new().with("source", source.whole()).with("destination", destination.whole());
-    let allowed = read(client, "/v1/connect/intentions/check", about)?["Allowed"] == true;
+    // No intention can name the partition `*`, so this source gets the default policy.
+    let about = Params::new().with("source", "*/*/*").with("destination", destination.whole());
+    let default_allow = read(client, "/v1/connect/intentions/check", about)?["Allowed"] == true;
     let found = intentions.as_object().and_then(|o| o.values().next()).unwrap_or(&Json::Null);
-    Ok(intention(found, allowed, protocol, call))
+    Ok(intention(found, default_allow, protocol, call))
 }
 
 /// Whether the proxies of the source have the destination as an upstream, and in which datacenter, `""` for their own.
@@ -296,7 +297,7 @@ fn of_gateway(exposed: &Json, bound: Option<&Json>, call: &Call<'_>) -> Step {
 }
 
 /// What the intention says that counts most; `found` has those of the destination in that order.
-fn intention(found: &Json, allowed: bool, protocol: &str, call: &Call<'_>) -> Step {
+fn intention(found: &Json, default_allow: bool, protocol: &str, call: &Call<'_>) -> Step {
     let about = "intention";
     let is = |i: &&Json| {
         let (namespace, name) = (or_default(text(i, "SourceNS")), text(i, "SourceName"));
@@ -309,7 +310,7 @@ fn intention(found: &Json, allowed: bool, protocol: &str, call: &Call<'_>) -> St
     let Some(first) = list(found).iter().find(is) else {
         let near = call.source.partition;
         let both = format!("{} and {}", call.source.shown(near), call.destination.shown(near));
-        return match allowed {
+        return match default_allow {
             true => Step::good(about, format!("none is about {both}, and what nobody forbids is allowed")),
             false => Step::bad(about, format!("none is about {both}, and what nobody allows is denied")),
         };
@@ -324,40 +325,62 @@ fn intention(found: &Json, allowed: bool, protocol: &str, call: &Call<'_>) -> St
         service.shown(call.source.partition)
     };
     let name = format!("{} => {} (precedence {})", side("Source"), side("Destination"), first["Precedence"]);
-    let permissions = list(&first["Permissions"]);
-    if permissions.is_empty() {
-        return match text(first, "Action") {
-            "allow" => Step::good(about, format!("{name} allows it")),
-            _ => Step::bad(about, format!("{name} denies it")),
-        };
+    match text(first, "Action") {
+        "deny" => return Step::bad(about, format!("{name} denies it")),
+        "allow" if !requires_jwt(first) => return Step::good(about, format!("{name} allows it")),
+        _ => {}
     }
     if !matches!(protocol, "http" | "http2" | "grpc") {
         let why = format!("{name} looks at requests, but the protocol is {protocol}: nobody is let in");
         return Step::bad(about, why);
     }
-    let request = format!("{} {}", call.method, call.path);
-    for (i, permission) in permissions.iter().enumerate() {
-        if fits(&permission["HTTP"], call) {
-            let headers =
-                if list(&permission["HTTP"]["Header"]).is_empty() { "" } else { ", if the headers fit" };
-            let place = i + 1;
-            return match text(permission, "Action") {
-                "allow" => Step::good(about, format!("{name}, permission {place} allows {request}{headers}")),
-                _ => Step::bad(about, format!("{name}, permission {place} denies {request}{headers}")),
-            };
+    let (allowed, why) = per_request(first, default_allow, call);
+    Step { about, stops: !allowed, text: format!("{name}{why}") }
+}
+
+fn requires_jwt(of: &Json) -> bool {
+    !list(&of["JWT"]["Providers"]).is_empty()
+}
+
+/// The decision of an L7 intention, and the reason. The request is taken to have no headers and the JWT that it needs; permissions
+/// that could decide otherwise are named.
+fn per_request(intention: &Json, default_allow: bool, call: &Call<'_>) -> (bool, String) {
+    let with_jwt = |required: bool| if required { " with a valid JWT" } else { "" };
+    let permissions = list(&intention["Permissions"]);
+    if permissions.is_empty() {
+        return (true, format!(" allows it{}", with_jwt(true)));
+    }
+    let (request, mut others) = (format!("{} {}", call.method, call.path), String::new());
+    for (permission, place) in permissions.iter().zip(1..).filter(|(p, _)| fits(&p["HTTP"], call)) {
+        let allow = text(permission, "Action") == "allow";
+        let does = format!("permission {place} {}", if allow { "allows" } else { "denies" });
+        let headers = list(&permission["HTTP"]["Header"]);
+        if !headers.iter().all(|h| h["Invert"] == true && (!allow || h["Present"] == true)) {
+            others += &format!("; {does} it if the headers match");
+        } else if !allow && default_allow && requires_jwt(permission) {
+            others += &format!("; {does} it if the JWT matches");
+        } else {
+            let jwt = with_jwt(allow && (requires_jwt(intention) || requires_jwt(permission)));
+            let bare = if headers.is_empty() { "" } else { " without headers" };
+            return (allow, format!(", {does} {request}{bare}{jwt}{others}"));
         }
     }
-    // What no permission is about is decided as if there were no intention.
-    Step { about, stops: !allowed, text: format!("{name}: no permission is about {request}") }
+    let does = if default_allow { "allows" } else { "denies" };
+    let jwt = with_jwt(default_allow && requires_jwt(intention));
+    (
+        default_allow,
+        format!(": no permission is about {request}, and the default policy {does} it{jwt}{others}"),
+    )
 }
 
 /// Whether path and method of a request are those of a match. Its headers and parameters are not known here.
 fn fits(http: &Json, call: &Call<'_>) -> bool {
+    let asked = call.path.split_once('?').map_or(call.path, |(path, _query)| path);
     let path = match (text(http, "PathExact"), text(http, "PathPrefix"), text(http, "PathRegex")) {
         ("", "", "") => true,
-        ("", "", regex) => Regex::anchored(regex).is_ok_and(|r| r.is_match(call.path)),
-        ("", prefix, _) => call.path.starts_with(prefix),
-        (exact, ..) => call.path == exact,
+        ("", "", regex) => Regex::anchored(regex).is_ok_and(|r| r.is_match(asked)),
+        ("", prefix, _) => asked.starts_with(prefix),
+        (exact, ..) => asked == exact,
     };
     let methods = list(&http["Methods"]);
     path && (methods.is_empty() || methods.iter().any(|m| m == call.method))
