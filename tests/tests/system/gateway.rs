@@ -212,7 +212,7 @@ fn tls_client(gateway: SocketAddr, name: &str) -> Result<StreamOwned<ClientConne
 
 /// Mesh certificates carry no DNS names; what is tested is that the bytes pass.
 #[derive(Debug)]
-struct Anyone;
+pub(crate) struct Anyone;
 
 mod anyone {
     use super::Anyone;

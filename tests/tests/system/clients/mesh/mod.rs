@@ -1,5 +1,6 @@
 //! Proxies of the mesh, configured by an agent and judged by what reaches whom: real Envoys, and the built-in one.
 
+mod access;
 mod cases;
 mod faults;
 mod owners;
@@ -180,10 +181,16 @@ struct Mesh {
     admins: Vec<u16>,
 }
 
+/// The CA bundle of an agent's host, if a test puts one into its directory.
+const SYSTEM_ROOTS: &str = "system-roots.pem";
+
 fn start_agent(dir: &Path) -> Result<Child> {
     let log = File::options().create(true).append(true).open(dir.join("log"))?;
     let mut command = clean_command(&binary()?);
     command.arg("agent").arg("-config-file").arg(dir.join("agent.hcl")).current_dir(dir);
+    if dir.join(SYSTEM_ROOTS).exists() {
+        command.env("SSL_CERT_FILE", SYSTEM_ROOTS);
+    }
     command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
     Child::start(&mut command)
 }
@@ -324,8 +331,14 @@ impl Mesh {
 
     /// Runs the built-in proxy.
     fn built_in(&mut self, name: &str, args: &[&str]) -> Result<()> {
+        self.built_in_of("", name, args)
+    }
+
+    /// Runs the built-in proxy of a service in a namespace.
+    fn built_in_of(&mut self, namespace: &str, name: &str, args: &[&str]) -> Result<()> {
         let log = File::create(self.dir.path().join(name))?;
         let mut command = clean_command(&binary()?);
+        command.env("CONSUL_NAMESPACE", namespace);
         command.args(["connect", "proxy"]).args(args).env("CONSUL_HTTP_ADDR", self.http.to_string());
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         self.proxies.push((name.to_owned(), Child::start(&mut command)?));

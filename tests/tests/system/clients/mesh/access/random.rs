@@ -1,0 +1,96 @@
+//! Random intentions, compared with the model wherever they are enforced or reported. `PRAETOR_SEED` replays a run.
+
+#![allow(clippy::print_stdout, reason = "a test prints its seed")]
+
+use super::{
+    model::{CALLERS, PROVIDERS},
+    *,
+};
+use rand::SeedableRng as _;
+use rand_chacha::ChaCha8Rng;
+
+const ROUNDS: usize = 25;
+/// Requests of each caller in each round.
+const REQUESTS: usize = 12;
+
+#[test]
+fn decisions_match_the_model_with_default_allow() -> Result<()> {
+    seeded("", true)
+}
+
+#[test]
+fn decisions_match_the_model_with_default_deny() -> Result<()> {
+    seeded("acl { default_policy = \"deny\" }", false)
+}
+
+fn seeded(config: &str, default: bool) -> Result<()> {
+    let Some(envoy) = envoy() else { return Ok(()) };
+    let seed =
+        std::env::var("PRAETOR_SEED").map_or_else(|_| Ok(rand::random()), |seed| seed.parse::<u64>())?;
+    println!("PRAETOR_SEED={seed}");
+    run(start(envoy, config)?, default, &mut ChaCha8Rng::seed_from_u64(seed))
+        .with_context(|| format!("replay with PRAETOR_SEED={seed}"))
+}
+
+fn run(mut mesh: Mesh, default: bool, random: &mut ChaCha8Rng) -> Result<()> {
+    mesh.put("/v1/partition", &json!({ "Name": "far" }))?;
+    for name in PROVIDERS {
+        mesh.config(provider(name, &json!({ "Local": { "JWKS": STANDARD.encode(key_set(name)) } })))?;
+    }
+    let (http, tcp) = (behind_envoy(&mut mesh, "api")?, behind_envoy(&mut mesh, "db")?);
+    let built_in = register(&mesh, "api-2", "api")?;
+    mesh.built_in_of("shop", "api-2", &["-sidecar-for", "api-2"])?;
+    let callers =
+        CALLERS.map(|service| Caller::new(&mesh, service)).into_iter().collect::<Result<Vec<_>>>()?;
+    for round in 0..ROUNDS {
+        let [any, db, mut api] = ["*", "db", "api"].map(|name| model::entry(random, name, name == "api"));
+        // Under either default, one of these sources shows in Envoy's configuration.
+        let marker = format!("round-{round}-");
+        let markers =
+            ["allow", "deny"].map(|action| json!({ "Name": format!("{marker}{action}"), "Action": action }));
+        api["Sources"].as_array_mut().context("no sources")?.extend(markers);
+        [&any, &db, &api].into_iter().try_for_each(|entry| mesh.config(entry.clone()))?;
+        applied(&mesh, &marker)?;
+        for caller in &callers {
+            let service = caller.service;
+            for request in (0..REQUESTS).map(|_| model::request(random)) {
+                let expected =
+                    if model::allows([&api, &any], default, service, Some(&request)) { 200 } else { 403 };
+                let status = caller.send(http, &request)?;
+                ensure!(
+                    status == expected,
+                    "round {round}: {status}, expected {expected}, for {service:?} {request:?}\n{api}\n{any}"
+                );
+            }
+            for (name, entry, port) in [("db", &db, tcp), ("api", &api, built_in)] {
+                let expected = model::allows([entry, &any], default, service, None);
+                let what =
+                    format!("round {round}: {service:?} may connect to {name}: {expected}\n{entry}\n{any}\n");
+                let answers = reported(&mesh, service, name)?;
+                ensure!(answers == [expected; 2], "{what}check and authorize say {answers:?}");
+                mesh.until(
+                    &what,
+                    || caller.send(port, &plain("/", None)),
+                    |status| status.is_ok() == expected,
+                )
+                .map(drop)?;
+            }
+        }
+    }
+    let stats = get(mesh.admins[0], "/stats?filter=deprecated_feature_use", "x").1;
+    ensure!(stats.contains("runtime.deprecated_feature_use: 0"), "{}", mesh.log("api"));
+    Ok(())
+}
+
+/// The answers of the check and authorize endpoints.
+fn reported(mesh: &Mesh, [partition, namespace, name]: Service, target: &str) -> Result<[Value; 2]> {
+    let source = format!("{partition}/{namespace}/{}", encode_component(name));
+    let check =
+        read(mesh, &format!("/v1/connect/intentions/check?source={source}&destination=shop/{target}"))?;
+    let uri =
+        connect_ca::SpiffeId::service("x.consul", &types::Tenancy::new(partition, namespace), "dc1", name);
+    let body = json!({ "Target": target, "ClientCertURI": uri.to_string() }).to_string();
+    let answer = call(mesh.http, "POST", "/v1/agent/connect/authorize?ns=shop", &body, "").body;
+    let answer: Value = serde_json::from_str(&answer).context(answer)?;
+    Ok([check["Allowed"].clone(), answer["Authorized"].clone()])
+}
