@@ -34,6 +34,8 @@ export class Failure extends Error {
     super(`${what}: ${status ? `${status} ` : ''}${text}${grant && `\nThis rule would permit it: ${grant}`}`);
     this.status = status;
     this.text = text;
+    /** The token that was sent has expired or was deleted. */
+    this.expired = false;
   }
 }
 
@@ -63,9 +65,10 @@ export function remember(who, stay = false) {
   localStorage.removeItem(TOKEN);
   if (who) (stay ? localStorage : sessionStorage).setItem(TOKEN, JSON.stringify(who));
   rights.clear();
+  setExpired('');
 }
 
-/** Tells `connection` when `condition` is another. */
+/** Emits `connection` when `condition` changes, and `login` when `expired` does. */
 export const events = new EventTarget();
 const changed = () => events.dispatchEvent(new Event('connection'));
 
@@ -176,9 +179,38 @@ export async function ask(path, { params = {}, method = 'GET', body, signal, tok
     const why = JSON.parse(answer.headers.get('X-Praetor-Denied') || '{}');
     const failure = new Failure(what, answer.status, (await answer.text().catch(() => '')).trim() || answer.statusText, why.Grant);
     if (LEADERLESS.test(failure.text)) reached(dc, failure);
+    if (secret && token === undefined && unknownToken(failure) && (await hasExpired(secret))) Object.assign(failure, { expired: true, message: EXPIRED });
     throw failure;
   }
   return answer;
+}
+
+export const EXPIRED = 'Your token has expired or was deleted. Log in again.';
+
+/** @param {unknown} error */
+const unknownToken = (error) => error instanceof Failure && error.status === 403 && error.text.includes('ACL not found');
+
+/** The last secret that the agent reported as unknown. */
+let expiredSecret = '';
+
+/** Whether the token of the current login has expired or was deleted. */
+export const expired = () => login()?.SecretID === expiredSecret;
+
+/** @param {string} secret `''` if the login is valid again */
+function setExpired(secret) {
+  if (expiredSecret === secret) return;
+  expiredSecret = secret;
+  events.dispatchEvent(new Event('login'));
+}
+
+/**
+ * Looks the token up in the local datacenter: `ACL not found` may also refer to another token, or come from a datacenter where this one is not valid.
+ * @param {string} secret @returns {Promise<boolean>}
+ */
+async function hasExpired(secret) {
+  const gone = await ask('acl/token/self', { token: secret, params: { dc: undefined, ns: undefined, partition: undefined } }).then(() => false, unknownToken);
+  if (gone) setExpired(secret);
+  return gone;
 }
 
 /**

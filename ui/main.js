@@ -2,7 +2,7 @@
 /** The frame around all pages: where one is, who one is, and whether the agent answers. */
 
 import { encode, encodeKey, go, href, link, parse } from './address.js';
-import { Failure, ask, condition, events, login, may, passes, read, remember, root, scope, settings } from './api.js';
+import { EXPIRED, Failure, ask, condition, events, expired, login, may, passes, read, remember, root, scope, settings } from './api.js';
 import { confirmed, dialog, field, h, input, replace, select, time, trouble } from './dom.js';
 
 /**
@@ -100,6 +100,7 @@ async function open(retry) {
   const own = (current = new AbortController());
   frame(name);
   owners(name);
+  if (expired()) return showExpired();
   const page = pages[name];
   if (!page) return arrived(0), replace(view, h('h1', null, 'There is no such page'), h('p', null, link('services', 'Services')));
   // What is left can no longer be used, and what comes may take its time.
@@ -147,12 +148,33 @@ function frame(name) {
     if (needs) may(needs, 'read').then((can) => (entry.hidden = !can));
     return entry;
   }));
-  const who = login();
-  replace(user, settings.ACLsEnabled && (who
-    ? [h('span', { title: who.AccessorID }, who.Description || `token ${who.AccessorID.slice(-8)}`), who.ExpirationTime && h('small', null, 'ends ', time(who.ExpirationTime)),
-       h('button', { type: 'button', click: () => leave(() => (remember(null), open())) }, 'Log out')]
-    : h('button', { type: 'button', click: ask_for_token }, 'Log in')));
+  account();
 }
+
+/** Shows who is logged in. */
+function account() {
+  const who = login();
+  const logIn = h('button', { type: 'button', click: ask_for_token }, 'Log in');
+  const logOut = h('button', { type: 'button', click: () => leave(() => (remember(null), open())) }, 'Log out');
+  if (expired()) return replace(user, logIn, logOut);
+  replace(user, settings.ACLsEnabled && (who
+    ? [h('span', { title: who.AccessorID }, who.Description || `token ${who.AccessorID.slice(-8)}`), who.ExpirationTime && h('small', null, 'ends ', time(who.ExpirationTime)), logOut]
+    : logIn));
+}
+
+/** Replaces the page, whose advice on permissions would mislead, with the way to log in again. */
+function showExpired() {
+  current?.abort();
+  arrived(0);
+  replace(view, h('h1', null, 'Log in'), h('p', null, 'Log in with a new token, or log out to continue anonymously.'), h('p', null, h('button.main', { type: 'button', click: ask_for_token }, 'Log in')));
+}
+
+events.addEventListener('login', () => {
+  account();
+  tick();
+  // Unsaved input stays, so that it can be saved after the next login.
+  if (expired() && !unsaved()) showExpired();
+});
 
 function ask_for_token() {
   dialog('Log in', (close) => {
@@ -165,10 +187,11 @@ function ask_for_token() {
       event.preventDefault();
       try {
         const found = await (await ask('acl/token/self', { token: secret.value.trim(), params: { dc: '' } })).json();
+        const resumes = expired() && unsaved();
         remember({ SecretID: secret.value.trim(), AccessorID: found.AccessorID, Description: found.Description, ExpirationTime: found.ExpirationTime }, stay.checked);
         close();
         frame(parse()[0]);
-        leave(open);
+        if (!resumes) leave(open);
       } catch (error) {
         const wrong = error instanceof Failure && error.status === 403;
         replace(note, trouble(wrong ? 'The agent does not know this token.' : error));
@@ -323,7 +346,7 @@ function tick() {
   if (state.firstChild?.textContent !== text) replace(state, h('span', null, text), waited);
   // Not read out each second.
   waited.textContent = gone ? ` for ${Math.round((Date.now() - gone) / 1000)} s; trying again` : '';
-  const why = [error && !gone && error.message, old && `What you see was read at ${new Date(old).toLocaleTimeString()}.`].filter(Boolean).join('\n');
+  const why = [expired() && EXPIRED, error && !gone && error.message, old && `What you see was read at ${new Date(old).toLocaleTimeString()}.`].filter(Boolean).join('\n');
   if (outage.textContent !== why) outage.textContent = why;
   outage.hidden = !why;
   state.classList.toggle('gone', Boolean(gone || error));

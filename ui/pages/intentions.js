@@ -7,7 +7,7 @@ import { confirmed, field, h, input, list, overtaken, replace, select, trouble }
 
 /** @typedef {{ SourceName: string, SourceNS: string, SourcePartition?: string, SourcePeer?: string, DestinationName: string, Action: string, Permissions?: any[], Precedence: number, Description?: string }} Intention */
 /** @typedef {{ Name: string, Namespace?: string, Partition?: string, Peer?: string }} Service */
-/** @typedef {Service & { Action?: string, Permissions?: any[], Description?: string }} Source as it stands in the entry of the destination */
+/** @typedef {Service & { Action?: string, Permissions?: any[], Description?: string, LegacyID?: string, LegacyMeta?: object }} Source as it stands in the entry of the destination */
 /** @typedef {Service & { Kind: string, Sources: Source[], ModifyIndex: number }} Entry */
 
 /** The owner of names that say none. */
@@ -54,7 +54,7 @@ async function stored(caller, to, signal) {
     if (error instanceof Failure && error.status === 404) return { Kind: 'service-intentions', Name, Namespace, Partition, Sources: [], ModifyIndex: 0 };
     throw error;
   });
-  const meant = (/** @type {Source} */ s) => s.Name === source.Name && (s.Peer || '') === source.Peer && (s.Namespace || Namespace) === source.Namespace && (Boolean(source.Peer) || (s.Partition || Partition) === source.Partition);
+  const meant = (/** @type {Source} */ s) => s.Name.toLowerCase() === source.Name.toLowerCase() && (s.Peer || '') === source.Peer && (s.Namespace || Namespace) === source.Namespace && (Boolean(source.Peer) || (s.Partition || Partition) === source.Partition);
   return { entry, old: entry.Sources.find(meant) ?? null };
 }
 
@@ -86,6 +86,17 @@ async function change(caller, to, seen, next) {
   throw new Error(`Others change the intentions for ${to} all the time. Nothing was saved.`);
 }
 
+/** Allows or denies a call, and keeps the rest of its intention. @param {string} caller @param {string} to @param {'allow' | 'deny'} Action */
+export async function setAction(caller, to, Action) {
+  const { old } = await stored(caller, to);
+  if (old?.Permissions) throw new Error(`${caller} → ${to} now has permissions. Edit the intention instead.`);
+  const body = { Action, Description: old?.Description };
+  // Only the endpoint by ID keeps the ID and metadata of a legacy intention.
+  await (old?.LegacyID
+    ? ask(`connect/intentions/${old.LegacyID}`, { method: 'PUT', body: { ...body, SourceName: caller, DestinationName: to, Meta: old.LegacyMeta } })
+    : ask('connect/intentions/exact', { method: 'PUT', params: { source: caller, destination: to }, body }));
+}
+
 /** @param {Intention} i */
 const word = (i) => (i.Permissions ? 'app-aware' : i.Action);
 
@@ -106,8 +117,7 @@ async function all({ signal, again }) {
   });
   live('connect/intentions', {}, (found, filtered) => rows.show(found, filtered), (error) => replace(note, trouble(error)), signal);
   const deny = h('button', { type: 'button', click: () => confirmed('Deny by default?', 'No service may call another unless an intention about the two, or about one of them, allows it. It counts for new connections at once.', 'Deny by default', async () => {
-    const { old } = await stored('*', '*');
-    if (await change('*', '*', old, { Action: 'deny', Permissions: undefined })) throw new Error('Somebody changed * → * meanwhile. Try again.');
+    await setAction('*', '*', 'deny');
     again();
   }) }, 'Deny by default');
   return {
@@ -145,7 +155,7 @@ async function edit({ signal, again }, id) {
   const example = shownPermission([{ Action: 'allow', HTTP: { PathPrefix: '/', Methods: ['GET'] } }]);
   permissions.placeholder = example;
   permissions.value = old?.Permissions ? shownPermission(old.Permissions) : old ? '' : example;
-  const rules = field('Permissions', permissions, 'JSON. The first one that fits a request decides; what none fits is denied. Both services have to speak HTTP.');
+  const rules = field('Permissions', permissions, 'JSON. The first one that fits a request decides; the default policy decides the others. Both services have to speak HTTP.');
   const look = () => (rules.hidden = action.value !== 'permissions');
   action.addEventListener('change', look);
   look();

@@ -180,7 +180,7 @@ async function tree(folder, { signal, again }) {
     keys.show(await names(folder, deep, signal));
   } catch (error) {
     if (!(error instanceof Failure)) throw error;
-    replace(note, trouble(error), error.status === 403 && h('p', null, 'A token may list a folder with ', h('code', null, `key_prefix "${folder}" { policy = "list" }`), '. You can still open a key or folder by its name, with the field at the top.'));
+    replace(note, trouble(error), error.status === 403 && !error.expired && h('p', null, 'A token may list a folder with ', h('code', null, `key_prefix "${folder}" { policy = "list" }`), '. You can still open a key or folder by its name, with the field at the top.'));
   }
   const can = await may('key', 'write', folder);
   const remove = guarded(note, async () => {

@@ -2,9 +2,10 @@
 /** One service: its instances, who calls it, its rules and routes. */
 
 import { encode, go, link, node, service } from '../address.js';
-import { ask, live, may, read, scope, settings } from '../api.js';
+import { live, may, read, scope, settings } from '../api.js';
 import { around, elsewhere, known } from '../metrics.js';
 import { confirmed, copy, facts, h, mark, replace, svg, table, time, trouble, worse } from '../dom.js';
+import { setAction } from './intentions.js';
 
 /** @typedef {{ CheckID: string, Name: string, Status: string, Output: string, Notes: string, Type: string, ServiceID: string }} Check */
 /** @typedef {{ Node: { Node: string, Address: string }, Service: any, Checks: Check[] }} Instance */
@@ -107,7 +108,7 @@ async function deciding({ Source, Destination }) {
   const found = await read('connect/intentions/match', { by: 'destination', name: Destination });
   // The first that fits counts.
   const rule = (Object.values(found)[0] || []).find((/** @type {any} */ i) =>
-    !i.SourcePeer && ['*', scope.namespace || 'default'].includes(i.SourceNS) && ['*', Source.toLowerCase()].includes(i.SourceName.toLowerCase()));
+    !i.SourcePeer && i.SourcePartition === i.DestinationPartition && ['*', scope.namespace || 'default'].includes(i.SourceNS) && ['*', Source.toLowerCase()].includes(i.SourceName.toLowerCase()));
   return rule ? `${rule.SourceName} → ${rule.DestinationName}` : '';
 }
 
@@ -122,13 +123,13 @@ export function decision(call, done) {
     type: 'button', click: change, 'aria-label': `${call.Source} calls ${call.Destination}: ${word}. Change`, title: call.Intention ? `decided by ${call.Intention}` : call.Intention === '' ? 'no intention is about it' : 'what decides, and how to change it',
   }, h('span', { 'aria-hidden': 'true' }, call.ByRequests ? '≡ ' : call.Allowed ? '→ ' : '✕ '), word);
   async function change() {
-    if (call.ByRequests) return go(`intentions/${encode(`${call.Source}:${call.Destination}`)}`);
     const next = call.Allowed ? 'deny' : 'allow';
     const by = call.Intention ?? (await deciding(call).catch(() => undefined));
+    if (call.ByRequests) return go(`intentions/${encode(by ? by.replace(' → ', ':') : `${call.Source}:${call.Destination}`)}`);
     const why = by ? ` by the intention ${by}` : by === '' ? ', as nothing else is said' : '';
     const text = `${call.Source} is ${word} to call ${call.Destination}${why}. An intention about the two changes that at once.`;
     confirmed(`${next === 'allow' ? 'Allow' : 'Deny'} this call?`, text, next === 'allow' ? 'Allow' : 'Deny', async () => {
-      await ask('connect/intentions/exact', { method: 'PUT', params: { source: call.Source, destination: call.Destination }, body: { Action: next } });
+      await setAction(call.Source, call.Destination, next);
       done();
     });
   }

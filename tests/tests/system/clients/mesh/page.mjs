@@ -259,6 +259,41 @@ await sees('Coins 5.0 a day');
 await picture('provider');
 await accessible('provider');
 
+// The button on a call changes the action and nothing else, also in a legacy intention.
+const legacy = { SourceName: 'orders', DestinationName: 'payments', Action: 'allow', Description: 'reviewed', Meta: { team: 'billing' } };
+const { ID } = await (await fetch(new URL('v1/connect/intentions', OPEN), { method: 'POST', body: JSON.stringify(legacy) })).json();
+await put('connect/intentions/exact?source=shop&destination=orders', { Action: 'allow', Description: 'reviewed' });
+for (const [source, destination, id, meta] of [['orders', 'payments', ID, legacy.Meta], ['shop', 'orders']]) {
+  const url = new URL(`v1/connect/intentions/exact?source=${source}&destination=${destination}`, OPEN);
+  await goto('services/orders');
+  await click(`[aria-label^="${source} calls ${destination}: allowed"]`);
+  await click('dialog .danger');
+  await page.waitForSelector(`[aria-label^="${source} calls ${destination}: denied"]`);
+  const now = await (await fetch(url)).json();
+  assert.deepEqual([now.Action, now.Description, now.ID, now.Meta], ['deny', 'reviewed', id, meta]);
+  await fetch(url, { method: 'DELETE' });
+}
+
+// A deleted token is reported, on a page that loads and on one with unsaved input, which survives the next login.
+for (const unsaved of [false, true]) {
+  const token = await (await put('acl/token', { Description: 'short-lived', Policies: [{ Name: 'global-management' }] }, CLOSED, ROOT)).json();
+  await goto('nodes', CLOSED);
+  await button('Log out');
+  await login(token.SecretID);
+  await sees('short-lived');
+  await goto('acls/policies/create', CLOSED);
+  if (unsaved) await page.locator('input[name=name]').fill('typed-before');
+  await fetch(new URL(`v1/acl/token/${token.AccessorID}`, CLOSED), { method: 'DELETE', headers: { 'X-Consul-Token': ROOT } });
+  await (unsaved ? click('main button.main') : goto('kv', CLOSED));
+  await sees('Your token has expired or was deleted');
+  assert.doesNotMatch(await text(), /A token may list|a token needs/);
+  await accessible('expired');
+  await login(ROOT);
+  await page.waitForSelector('.user span');
+}
+await click('main button.main');
+await sees('typed-before');
+
 const people = { page, goto, sees, click, button, put, text, picture, accessible, until, OPEN, CLOSED, ROOT };
 await outages(people);
 await editing(people);
