@@ -3,7 +3,7 @@
 use crate::{base::Base, connections::Connections};
 use connect_ca::{Identity, KeyPair, SpiffeId, key_pem, leaf_csr};
 use rand::Rng as _;
-use rpc::{Follower, Pace, Pool, Query, ServerList, Service, Told};
+use rpc::{Follower, Pace, Pool, Query, ServerList, Service, Told, message::Enrolled};
 use runtime::{RngSeed, Tasks, WallClock};
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
@@ -12,7 +12,7 @@ use std::{
 };
 use tls::{Learned, Tls};
 use types::{
-    DatacenterName, SecretToken, Str, Tenancy,
+    DatacenterName, RequestError, SecretToken, Str, Tenancy,
     query::{Consistency, Query as Read, QueryOptions, QueryResponse, QueryResult},
 };
 
@@ -48,10 +48,12 @@ struct Applicant {
     tls: Arc<Tls>,
     /// Its times.
     clock: Arc<dyn WallClock>,
+    /// Source of the agent token, which can change between attempts.
+    base: Arc<Base>,
 }
 
 /// Starts what `auto_encrypt` asks of this agent.
-pub(crate) fn start(base: &Base, connections: &Connections, service: &Arc<Service>) {
+pub(crate) fn start(base: &Arc<Base>, connections: &Connections, service: &Arc<Service>) {
     let config = base.config.load();
     if config.auto_encrypt.tls {
         let applicant = Applicant {
@@ -64,6 +66,7 @@ pub(crate) fn start(base: &Base, connections: &Connections, service: &Arc<Servic
             pool: connections.pool.clone(),
             tls: base.tls.clone(),
             clock: base.world.clock.clone(),
+            base: base.clone(),
         };
         applicant.start(base.world.seed, &base.tasks);
     }
@@ -119,6 +122,18 @@ impl Applicant {
         }
     }
 
+    /// Sends the signing request with the agent token, which needs `node:write` where the servers enforce ACLs.
+    async fn request(&self, server: SocketAddr, csr: Str) -> Result<Enrolled, RequestError> {
+        // Servers of format 1 cannot decode a request with a token, so an agent without ACLs sends it only when it has to.
+        if !self.base.config.load().acl.enabled {
+            match self.pool.enroll(server, &SecretToken::default(), csr.clone()).await {
+                Err(RequestError::PermissionDenied(_)) => {}
+                answer => return answer,
+            }
+        }
+        self.pool.enroll(server, &self.base.tokens.agent(), csr).await
+    }
+
     /// Validity of the certificate that is now in use.
     async fn apply(&self, server: SocketAddr) -> Result<(i64, i64), String> {
         let key = KeyPair::generate().map_err(|e| e.to_string())?;
@@ -135,7 +150,7 @@ impl Applicant {
         let own = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
         let addresses: Vec<IpAddr> = own.into_iter().chain(self.addresses.iter().copied()).collect();
         let csr = leaf_csr(&key, &id, &names, &addresses).map_err(|e| e.to_string())?;
-        let asked = tokio::time::timeout(LIMIT, self.pool.enroll(server, Str::from(csr))).await;
+        let asked = tokio::time::timeout(LIMIT, self.request(server, Str::from(csr))).await;
         let enrolled = match asked {
             Ok(Ok(enrolled)) => enrolled,
             Ok(Err(e)) => {
@@ -197,7 +212,7 @@ mod tests {
     use super::*;
     use rpc::Script;
     use runtime::{Shutdown, TestClock};
-    use types::{RequestError, ca::CaRoots};
+    use types::ca::CaRoots;
 
     #[tokio::test(start_paused = true)]
     async fn roots_are_followed_through_failures_and_a_restored_state() {

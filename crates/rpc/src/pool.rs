@@ -2,6 +2,7 @@
 
 use crate::{
     conn::Conn,
+    envelope::{Body, Envelope},
     message::{Answer, Enrolled, Request, Response},
     tunnel::Tunnels,
 };
@@ -177,7 +178,12 @@ impl Pool {
     ///
     /// # Errors
     /// Those of the server, or [`RequestError::Transport`].
-    pub async fn enroll(&self, to: SocketAddr, csr: Str) -> Result<Enrolled, RequestError> {
+    pub async fn enroll(
+        &self,
+        to: SocketAddr,
+        token: &types::SecretToken,
+        csr: Str,
+    ) -> Result<Enrolled, RequestError> {
         let opened = match Conn::connect_to_enroll(&*self.net, &self.tls, self.local, to).await {
             Ok(tunnel) => Conn::start(tunnel, &self.tasks, || {}).await,
             Err(e) => Err(e),
@@ -186,7 +192,8 @@ impl Pool {
             text: Str::from(format!("failed to connect to {to}: {e}")),
             sent: false,
         })?;
-        match conn.call(&Request::Enroll { csr }).await? {
+        let request = Request::from(Envelope::new(None, token, Body::Enroll { csr }));
+        match conn.call(&request).await? {
             Response::Enrolled(enrolled) => Ok(enrolled),
             _ => Err(RequestError::Malformed("certificate expected".into())),
         }
