@@ -255,7 +255,8 @@ impl CertificateAuthority {
         let signer = stored.signer().map_err(refused)?;
         let (_, serial) = self.serial().await?;
         let signing = Signing { serial, now: unix_s(&*self.clock), ttl: settings.intermediate_ttl };
-        let pem = signer.intermediate(&csr, signing).map_err(refused)?;
+        let domain = trust_domain(&stored.config.cluster_id);
+        let pem = signer.intermediate(&csr, &domain, signing).map_err(refused)?;
         tracing::info!("signed the certificate authority of a secondary datacenter");
         Ok(Str::from(pem))
     }

@@ -99,7 +99,7 @@ mod tests {
         let key = KeyPair::generate().unwrap();
         let csr = Csr::parse(&intermediate_csr(&key, "c1", "y").unwrap()).unwrap();
         let signing = Signing { serial: 7, now: NOW, ttl: Duration::from_secs(YEAR.unsigned_abs()) };
-        let pem = by.intermediate(&csr, signing).unwrap();
+        let pem = by.intermediate(&csr, "c1.consul", signing).unwrap();
         let root = &primary.roots.iter().find(|r| r.active).unwrap().root_cert;
         let (signer, state) = take_intermediate(&pem, &key, "c1.consul", root, NOW).unwrap();
         let roots = local_roots(primary, &pem, signer.key_id());

@@ -3,10 +3,11 @@
 use crate::{agent::AgentCertError, key_text};
 use rcgen::{
     CertificateParams, DistinguishedName, DnType, DnValue, Issuer, KeyIdMethod, KeyPair, PublicKeyData as _,
+    SigningKey as _,
 };
 use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 use x509_parser::{
-    asn1_rs::Tag,
+    asn1_rs::{Any, BitString, Sequence, Tag, ToDer as _},
     prelude::{FromDer as _, ParsedExtension, X509Certificate, X509Name},
 };
 
@@ -41,6 +42,37 @@ impl Authority {
     pub(crate) fn is_named_by(&self, der: &[u8]) -> bool {
         X509Certificate::from_der(der).is_ok_and(|(_, cert)| cert.issuer().as_raw() == self.subject)
     }
+
+    /// Signs the version 3 certificate `der` again, with this CA's name as its issuer and `subject` if given, both byte for byte.
+    /// `rcgen` keeps one value for each attribute type, which loses part of a name such as `DC=example,DC=com`.
+    pub(crate) fn reissue(&self, der: &[u8], subject: Option<&[u8]>) -> Option<Vec<u8>> {
+        let [body, algorithm, _signature] = elements(der)?[..] else { return None };
+        let mut fields = elements(body)?;
+        // RFC 5280, section 4.1.
+        let [_version, _serial, _algorithm, issuer, _validity, name, ..] = &mut fields[..] else {
+            return None;
+        };
+        *issuer = &self.subject;
+        *name = subject.unwrap_or(name);
+        let body = sequence(&fields)?;
+        let signature = self.issuer.key().sign(&body).ok()?;
+        sequence(&[&body, algorithm, &BitString::new(0, &signature).to_der_vec().ok()?])
+    }
+}
+
+/// The encoded elements of a DER sequence.
+fn elements(der: &[u8]) -> Option<Vec<&[u8]>> {
+    let (mut rest, mut all) = (Any::from_der(der).ok()?.1.data, Vec::new());
+    while !rest.is_empty() {
+        let (after, _) = Any::from_der(rest).ok()?;
+        all.push(rest.get(..rest.len() - after.len())?);
+        rest = after;
+    }
+    Some(all)
+}
+
+fn sequence(elements: &[&[u8]]) -> Option<Vec<u8>> {
+    Sequence::new(elements.concat().into()).to_der_vec().ok()
 }
 
 /// The name in the signature library's words. It must come out as the same bytes, so each text keeps its kind.

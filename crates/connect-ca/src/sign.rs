@@ -6,7 +6,7 @@ use crate::{
     config::KeyKind,
     csr::{Csr, PublicKey},
     facts::CertFacts,
-    issuer::{Authority, name},
+    issuer::Authority,
     key_text::pem,
     root::{BACKDATE_S, CaError, colon_hex, key_kind, unix_time},
     spiffe::{Identity, SpiffeId},
@@ -57,6 +57,8 @@ pub struct Signer {
     key_id: String,
     id: Option<SpiffeId>,
     kind: KeyKind,
+    /// Its path length constraint is 0.
+    leaves_only: bool,
 }
 
 impl std::fmt::Debug for Signer {
@@ -83,7 +85,10 @@ impl Signer {
         let key_id = key_id_of(&der)?;
         let id = facts.uris.iter().find_map(|uri| SpiffeId::parse(uri).ok());
         let kind = key_kind(&der)?;
-        Ok(Self { authority, facts, key_id, id, kind })
+        let (_, cert) = X509Certificate::from_der(&der).map_err(|_der| not_a_certificate())?;
+        let leaves_only =
+            matches!(cert.basic_constraints(), Ok(Some(c)) if c.value.path_len_constraint == Some(0));
+        Ok(Self { authority, facts, key_id, id, kind, leaves_only })
     }
 
     /// Its key id, pairs of hexadecimal digits.
@@ -144,15 +149,15 @@ impl Signer {
         })
     }
 
-    /// Signs an intermediate authority of the same trust domain, in PEM.
+    /// Signs an intermediate CA of the cluster's `trust_domain`, in PEM. An operator's root need not name the trust domain itself.
     ///
     /// # Errors
     /// [`CaError::Config`] when something else was asked for; the text is for the one who asks.
-    pub fn intermediate(&self, csr: &Csr, signing: Signing) -> Result<String, CaError> {
-        let own = self.id.as_ref().map(|id| id.trust_domain.as_str()).unwrap_or_default();
-        if csr.id.who != Identity::Signing || csr.id.trust_domain != own {
+    pub fn intermediate(&self, csr: &Csr, trust_domain: &str, signing: Signing) -> Result<String, CaError> {
+        self.check_path_length()?;
+        if csr.id.who != Identity::Signing || csr.id.trust_domain != trust_domain {
             return Err(CaError::Config(format!(
-                "the intermediate authority must be of the trust domain {own}, the request is for {}",
+                "the intermediate authority must be of the trust domain {trust_domain}, the request is for {}",
                 csr.id
             )));
         }
@@ -174,21 +179,36 @@ impl Signer {
                 "the old root has expired, nothing can be cross-signed with it".into(),
             ));
         }
+        self.check_path_length()?;
         let bytes = der(root_pem)?;
         let (_, cert) = X509Certificate::from_der(&bytes).map_err(|_der| not_a_certificate())?;
         let odd = || CaError::Config("the new root cannot be cross-signed: its key is of an odd kind".into());
         let key = PublicKey::read(cert.public_key()).ok_or_else(odd)?;
         let ttl = Duration::from_secs(CROSS_SIGNED_S.unsigned_abs());
         let mut params = self.frame(&key, Signing { serial, now, ttl })?;
-        params.distinguished_name =
-            name(cert.subject()).map_err(|e| CaError::Config(format!("the new root: {e}")))?;
         params.key_identifier_method = KeyIdMethod::PreSpecified(raw_key_id(&cert));
         for uri in CertFacts::read(&bytes).map_err(|e| CaError::Config(e.to_string()))?.uris {
             params.subject_alt_names.push(SanType::URI(uri.try_into()?));
         }
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = CA_USAGES.to_vec();
-        self.sign(&params, &key)
+        let made = params.signed_by(&key, &self.authority.issuer)?;
+        self.with_exact_names(made.der(), Some(cert.subject().as_raw()))
+    }
+
+    /// Refuses to sign a CA whose certificates every TLS peer would reject.
+    fn check_path_length(&self) -> Result<(), CaError> {
+        if self.leaves_only {
+            return Err(CaError::Config(
+                "the root certificate has the constraint pathlen:0 and cannot sign another CA".into(),
+            ));
+        }
+        Ok(())
+    }
+
+    fn with_exact_names(&self, der: &[u8], subject: Option<&[u8]>) -> Result<String, CaError> {
+        let der = self.authority.reissue(der, subject);
+        Ok(pem("CERTIFICATE", &der.ok_or_else(|| CaError::Config(AgentCertError::CaName.to_string()))?))
     }
 
     /// What all have; nothing outlives its authority.
@@ -207,7 +227,7 @@ impl Signer {
     fn sign(&self, params: &CertificateParams, key: &PublicKey) -> Result<String, CaError> {
         let made = params.signed_by(key, &self.authority.issuer)?;
         if !self.authority.is_named_by(made.der()) {
-            return Err(CaError::Config(AgentCertError::CaName.to_string()));
+            return self.with_exact_names(made.der(), None);
         }
         Ok(pem("CERTIFICATE", made.der()))
     }

@@ -99,7 +99,7 @@ fn an_intermediate_signs_for_its_own_datacenter() {
     let key = KeyPair::generate().unwrap();
     let csr = Csr::parse(&intermediate_csr(&key, ID, "xyz").unwrap()).unwrap();
     let year = Signing { ttl: Duration::from_secs(8760 * 3600), ..signing(2) };
-    let cert_pem = by.intermediate(&csr, year).unwrap();
+    let cert_pem = by.intermediate(&csr, DOMAIN, year).unwrap();
     let root = ca.roots[0].root_cert.as_str();
     let (below, state) = take_intermediate(&cert_pem, &key, DOMAIN, root, NOW).unwrap();
     assert!(!format!("{below:?}{state:?}").contains("PRIVATE"));
@@ -119,9 +119,14 @@ fn an_intermediate_signs_for_its_own_datacenter() {
     let foreign = super::tests::ca();
     assert!(take_intermediate(&cert_pem, &key, DOMAIN, &foreign.roots[0].root_cert, NOW).is_err());
     let foreign = Csr::parse(&intermediate_csr(&key, "other", "xyz").unwrap()).unwrap();
-    assert!(by.intermediate(&foreign, year).unwrap_err().to_string().contains("must be of the trust domain"));
+    assert!(
+        by.intermediate(&foreign, DOMAIN, year)
+            .unwrap_err()
+            .to_string()
+            .contains("must be of the trust domain")
+    );
     let no_authority = Csr::parse(&leaf_csr(&key, &web(), &[], &[]).unwrap()).unwrap();
-    assert!(by.intermediate(&no_authority, year).is_err());
+    assert!(by.intermediate(&no_authority, DOMAIN, year).is_err());
 }
 
 #[test]
@@ -178,4 +183,36 @@ fn settings_say_whether_the_root_changes() {
     assert_eq!(make(serde_json::json!({"PrivateKey": again})).unwrap().0.signing_key_id, root.signing_key_id);
     let words = make(serde_json::json!({"PrivateKeyBits": 521})).unwrap_err().to_string();
     assert!(words.contains("not built yet") && words.contains("521"), "{words}");
+}
+
+/// A root as an operator makes it: without a trust domain, and with an attribute type twice in its name.
+fn operator_root(constraint: rcgen::BasicConstraints) -> (String, Signer) {
+    let key = KeyPair::generate().unwrap();
+    let mut params = rcgen::CertificateParams::default();
+    params.is_ca = rcgen::IsCa::Ca(constraint);
+    params.distinguished_name.push(rcgen::DnType::OrganizationalUnitName, "Platform");
+    params.distinguished_name.push(rcgen::DnType::CustomDnType(vec![2, 5, 4, 11]), "Security");
+    let pem = params.self_signed(&key).unwrap().pem();
+    let signer = Signer::read(&pem, &key.serialize_pem()).unwrap();
+    (pem, signer)
+}
+
+#[test]
+fn an_operators_root_signs_intermediates_and_is_cross_signed() {
+    let (root, by) = operator_root(rcgen::BasicConstraints::Unconstrained);
+    let key = KeyPair::generate().unwrap();
+    let csr = Csr::parse(&intermediate_csr(&key, ID, "xyz").unwrap()).unwrap();
+    let intermediate = by.intermediate(&csr, DOMAIN, signing(2)).unwrap();
+    take_intermediate(&intermediate, &key, DOMAIN, &root, NOW).unwrap();
+    assert!(by.intermediate(&csr, "other.consul", signing(3)).is_err());
+
+    let old = ca();
+    let cross = signer(&old).cross_sign(&root, 4, NOW).unwrap();
+    verify_chain(&(leaf(&by, 5).cert_pem + &cross), [old.roots[0].root_cert.as_str()], NOW).unwrap();
+
+    let (_, constrained) = operator_root(rcgen::BasicConstraints::Constrained(0));
+    for refused in [constrained.intermediate(&csr, DOMAIN, signing(6)), constrained.cross_sign(&root, 7, NOW)]
+    {
+        assert!(refused.unwrap_err().to_string().contains("pathlen:0"));
+    }
 }
