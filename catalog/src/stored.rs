@@ -88,6 +88,10 @@ impl Store {
     pub fn server_secret(&self) -> &SecretToken {
         self.acl.server_secret()
     }
+    /// Whether any global token is stored. In a secondary datacenter, that means that tokens have been replicated.
+    pub fn has_global_tokens(&self) -> bool {
+        self.acl.has_global_tokens()
+    }
     /// Index at which the first management token was made, or access control was reset; 0 = never.
     pub fn bootstrapped_at(&self) -> u64 {
         self.acl.bootstrapped_at()

@@ -26,6 +26,8 @@ use types::{
 pub(crate) struct AclTable {
     /// By accessor.
     tokens: OrdMap<Str, Arc<AclToken>>,
+    /// How many of them are global.
+    global_tokens: usize,
     /// Secret to accessor.
     secrets: OrdMap<Str, Str>,
     /// End and accessor.
@@ -74,6 +76,10 @@ impl AclTable {
     /// Index at which the first management token was made, or access control was reset; 0 = never.
     pub fn bootstrapped_at(&self) -> u64 {
         self.state.bootstrapped
+    }
+
+    pub fn has_global_tokens(&self) -> bool {
+        self.global_tokens > 0
     }
 
     pub fn index(&self, topic: &AclTopic) -> u64 {
@@ -157,10 +163,12 @@ impl AclTable {
             self.expiries.insert((at, row.accessor.clone()), ());
         }
         self.secrets.insert(Str::new(row.secret.expose()), row.accessor.clone());
+        self.global_tokens += usize::from(!row.local);
         self.tokens.insert(row.accessor.clone(), row);
     }
     fn take_token(&mut self, accessor: &str) -> Option<Arc<AclToken>> {
         let row = self.tokens.remove(accessor)?;
+        self.global_tokens -= usize::from(!row.local);
         self.secrets.remove(row.secret.expose());
         if let Some(at) = row.expires_at_ms {
             self.expiries.remove(&(at, row.accessor.clone()));

@@ -87,10 +87,22 @@ struct Known {
     caller: Caller,
 }
 
+/// A token that the primary datacenter resolved for this server.
+#[derive(Clone)]
+pub(crate) struct PrimaryToken {
+    pub token: Arc<AclToken>,
+    pub caller: Caller,
+    pub resolved_at: tokio::time::Instant,
+}
+
 /// Decides for one agent.
 pub struct Access {
     config: AccessConfig,
     datacenter: Str,
+    /// Whether this is a secondary datacenter.
+    pub(crate) secondary: bool,
+    /// By secret. They count only until tokens have been replicated.
+    pub(crate) primary_tokens: Mutex<LruCache<Str, PrimaryToken>>,
     /// Token of what this agent's server does for itself; it never leaves the process.
     own: SecretToken,
     everything: Arc<Authorizer>,
@@ -100,13 +112,15 @@ pub struct Access {
 }
 
 impl Access {
-    pub(crate) fn new(config: AccessConfig, datacenter: &str, seed: RngSeed) -> Self {
+    pub(crate) fn new(config: AccessConfig, datacenter: &str, primary: &str, seed: RngSeed) -> Self {
         let mut own = [0u8; 32];
         seed.fork("own token").fill_bytes(&mut own);
         let own: String = own.iter().map(|b| format!("{b:02x}")).collect();
         Self {
             config,
             datacenter: Str::new(datacenter),
+            secondary: !primary.is_empty() && !primary.eq_ignore_ascii_case(datacenter),
+            primary_tokens: Mutex::new(LruCache::new(TOKENS_KEPT)),
             own: SecretToken::new(own),
             everything: Arc::new(Authorizer::allow_all()),
             known: std::array::from_fn(|_| Mutex::new(LruCache::new(TOKENS_KEPT))),
@@ -132,6 +146,16 @@ impl Access {
     /// Who may do everything.
     pub(crate) fn trusted(&self) -> Caller {
         Caller::named(Str::new_static(SERVER), self.everything.clone())
+    }
+
+    /// Whether only the primary datacenter can resolve this token, because tokens have not been replicated yet.
+    pub(crate) fn needs_primary(&self, store: &Store, token: &SecretToken) -> bool {
+        self.secondary
+            && self.config.enabled
+            && !store.has_global_tokens()
+            && *token != self.own
+            && token != store.server_secret()
+            && store.acl_token_by_secret(token.expose()).is_none()
     }
 
     /// Who sent a request with this token, as the state says.
@@ -171,7 +195,17 @@ impl Access {
             meter.resolve.start()
         });
         let Some(row) = store.acl_token_by_secret(secret).filter(|row| !row.is_expired(now_ms)) else {
-            return Err(if store.bootstrapped_at() > 0 { not_found() } else { not_bootstrapped() });
+            if self.needs_primary(store, token)
+                && let Some(known) = self.primary_tokens.lock().get(secret)
+                && !known.token.is_expired(now_ms)
+            {
+                return Ok(known.caller.clone());
+            }
+            return Err(if self.secondary || store.bootstrapped_at() > 0 {
+                not_found()
+            } else {
+                not_bootstrapped()
+            });
         };
         let caller = Caller::of(&row, self.rules_of(store, &row, (policies, roles)));
         let expires = row.is_expired(u64::MAX);

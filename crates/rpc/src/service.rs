@@ -8,6 +8,7 @@ mod login;
 mod operator;
 mod own;
 mod permitting;
+mod primary_tokens;
 mod reading;
 mod remote;
 mod routing;
@@ -114,7 +115,7 @@ impl Service {
         seed: RngSeed,
     ) -> Arc<Self> {
         Arc::new(Self {
-            access: Access::new(config.access.clone(), &config.datacenter, seed),
+            access: Access::new(config.access.clone(), &config.datacenter, &config.primary, seed),
             config,
             server,
             servers,

@@ -38,6 +38,9 @@ impl Service {
             return Ok(access.trusted());
         }
         if let Some(server) = &self.server {
+            if self.needs_primary(server, token) {
+                Box::pin(self.resolve_in_primary(token)).await;
+            }
             return access.caller(&server.hub.load(), token, server.clock.unix_ms());
         }
         let known = self.learned.0.lock().get(token.expose()).cloned();

@@ -62,7 +62,7 @@ impl Service {
             && let AclCommand::Bootstrap { reset, .. } = &mut **change
         {
             open = true;
-            *reset = self.reset.get().and_then(|allowed| allowed(store.bootstrapped_at()));
+            *reset = self.permit_bootstrap(&store)?;
         }
         let mut asking = None;
         if !open {
@@ -74,6 +74,24 @@ impl Service {
             objects::prepare(change, now)?;
         }
         Ok((command, asking))
+    }
+
+    /// Decides whether ACLs may be bootstrapped, and returns the reset index that an operator supplied.
+    fn permit_bootstrap(&self, store: &Store) -> Result<Option<u64>, RequestError> {
+        if self.access.secondary {
+            return Err(RequestError::Refused(Str::from(format!(
+                "ACL support disabled: ACLs can be bootstrapped only in the primary datacenter, {}",
+                self.config.primary
+            ))));
+        }
+        let done = store.bootstrapped_at();
+        match self.reset.get().and_then(|allowed| allowed(done)) {
+            // Refused before it enters the log, where it could land behind a restore that reopens the bootstrap.
+            None if done > 0 => Err(RequestError::Refused(Str::from(format!(
+                "Permission denied: ACL bootstrap no longer allowed (reset index: {done})"
+            )))),
+            reset => Ok(reset),
+        }
     }
 
     /// Refuses a request whose token lacks what it needs. Reads and writes of the state decide by themselves.

@@ -84,6 +84,9 @@ impl Service {
                 Ok(None) if Self::passes_on(server, &options) => {
                     return Box::pin(self.read_from_leader(server, query, options));
                 }
+                Ok(None) if self.needs_primary(server, &options.token) => {
+                    return Box::pin(self.query_with_primary_token(server, query, options));
+                }
                 Ok(None) => return Box::pin(self.query_own(server, query, options)),
                 Ok(remote) => remote,
                 Err(e) => return Box::pin(std::future::ready(Err(e))),
@@ -204,7 +207,10 @@ impl Service {
     /// The local state, if it is fresh enough for these options without waiting.
     pub(super) fn readable_now(&self, options: &QueryOptions) -> Option<&ServerSide> {
         let server = self.server.as_ref()?;
-        if options.min_index > 0 || !self.is_own(options.datacenter.as_deref()) {
+        if options.min_index > 0
+            || !self.is_own(options.datacenter.as_deref())
+            || self.needs_primary(server, &options.token)
+        {
             return None;
         }
         match options.consistency {

@@ -142,8 +142,26 @@ impl Service {
         Ok(())
     }
 
-    /// Answers here what is to be answered here, each request in a future of its own size.
+    /// Answers on this server, once the token is resolved. Reads and writes resolve it themselves.
     fn answer<'a>(
+        &'a self,
+        server: &'a ServerSide,
+        envelope: Envelope,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Answer> {
+        if matches!(envelope.body, Body::Query { .. } | Body::Submit { .. })
+            || !self.needs_primary(server, &envelope.token)
+        {
+            return self.dispatch(server, envelope, deadline);
+        }
+        Box::pin(async move {
+            self.resolve_in_primary(&envelope.token).await;
+            self.dispatch(server, envelope, deadline).await
+        })
+    }
+
+    /// Answers here what is to be answered here, each request in a future of its own size.
+    fn dispatch<'a>(
         &'a self,
         server: &'a ServerSide,
         Envelope { datacenter, token, body }: Envelope,

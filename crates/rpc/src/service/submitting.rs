@@ -42,6 +42,9 @@ impl Service {
         loop {
             let leadership = server.consensus.leadership();
             let attempt = if leadership.is_leader {
+                if self.needs_primary(server, &token) {
+                    Box::pin(self.resolve_in_primary(&token)).await;
+                }
                 match self.permitted(server, &token, command.clone()) {
                     Ok((command, caller)) => {
                         let command = catalog::prepare(command).map_err(RequestError::Refused)?;

@@ -1,16 +1,17 @@
 //! Every request of the server port, by what the token permits.
 
 use crate::{
-    AccessConfig, Submit as _,
+    AccessConfig, Query as _, Submit as _,
     envelope::{Body, Envelope},
     facts::{Needs, tests::samples},
     server::Handler as _,
-    service::world::World,
+    service::world::{World, put},
 };
 use types::{
     RequestError, SecretToken, Str,
     acl::{AclCommand, AclGrants, AclLink, AclPolicy, AclToken, TokenWrite},
     command::{Command, Writer},
+    query::{Query, QueryOptions},
 };
 
 fn uuid(n: u8) -> Str {
@@ -65,4 +66,28 @@ async fn nothing_is_done_or_told_without_its_permission() {
             assert_eq!(denied, own || (!open && who != "all"), "{name} by {who}: {answer:?}");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_secondary_without_replicated_tokens_resolves_them_in_the_primary() {
+    let (world, [all, other]) = secured().await;
+    let (primary, follower) = (&world.dc1(0).service, &world.dc2(1).service);
+    let change = async |command| primary.submit(None, &all, Command::Acl(Box::new(command))).await.unwrap();
+    let write = async |token, key| follower.submit(None, token, put(key, 0)).await;
+    write(&other, "other").await.unwrap();
+    assert!(matches!(write(&other, "a").await, Err(RequestError::PermissionDenied(_))));
+    write(&all, "a").await.unwrap();
+    let options = QueryOptions { token: all.clone(), ..QueryOptions::default() };
+    follower.query(Query::Autopilot, options).await.unwrap();
+
+    let local = SecretToken::new(uuid(6));
+    let token = AclToken { accessor: uuid(7), secret: local.clone(), local: true, ..AclToken::default() };
+    change(AclCommand::TokenSet(Box::new(TokenWrite { token, ..TokenWrite::default() }))).await;
+    change(AclCommand::TokenDelete { accessor: uuid(5) }).await;
+    assert_eq!(write(&local, "other").await, Err(acl::not_found()));
+    assert_eq!(write(&other, "other").await, Err(acl::not_found()));
+
+    world.servers["dc1"].iter().for_each(|server| world.kill(server));
+    write(&all, "a").await.unwrap();
+    assert_eq!(write(&other, "other").await, Err(acl::not_found()));
 }

@@ -1,0 +1,90 @@
+//! Until tokens have been replicated, the servers of a secondary datacenter resolve them in the primary.
+//!
+//! This is how an operator sets the first replication token with the primary's management token.
+
+use super::{ServerSide, Service, routing::unexpected};
+use crate::{
+    access::{DownPolicy, PrimaryToken},
+    envelope::Envelope,
+    message::Response,
+};
+use acl::{Caller, not_found};
+use std::sync::Arc;
+use tokio::time::Instant;
+use types::{
+    RequestError, SecretToken, Str,
+    acl::{AclAnswer, AclQuery},
+    query::{Query, QueryOptions, QueryResponse, QueryResult},
+};
+
+impl Service {
+    /// Whether [`Self::resolve_in_primary`] has to run before a request with this token is authorized.
+    pub(super) fn needs_primary(&self, server: &ServerSide, token: &SecretToken) -> bool {
+        self.access.secondary && self.access.needs_primary(&server.hub.load(), token)
+    }
+
+    /// Refreshes the cached permissions of a token. A token that the primary never confirmed is refused, whatever the down policy.
+    pub(super) async fn resolve_in_primary(&self, token: &SecretToken) {
+        let (config, cache, secret) = (self.access.config(), &self.access.primary_tokens, token.expose());
+        if cache.lock().get(secret).is_some_and(|known| known.resolved_at.elapsed() < config.ttl) {
+            return;
+        }
+        let resolved_at = Instant::now();
+        match self.ask_primary(Query::Acl(AclQuery::Resolve), token).await.map(|answer| answer.result) {
+            Ok(QueryResult::Acl(AclAnswer::Resolved(Some(resolved)))) if !resolved.token.local => {
+                let caller = Caller::of(&resolved.token, Arc::new(self.access.authorizer(&resolved)));
+                cache
+                    .lock()
+                    .put(Str::new(secret), PrimaryToken { token: resolved.token, caller, resolved_at });
+            }
+            Ok(_) | Err(RequestError::PermissionDenied(_)) => drop(cache.lock().pop(secret)),
+            Err(error) => {
+                tracing::debug!(%error, "failed to resolve a token in the primary datacenter");
+                if config.down_policy == DownPolicy::Deny {
+                    cache.lock().pop(secret);
+                }
+            }
+        }
+    }
+
+    /// Answers a read whose token has to be resolved in the primary.
+    pub(super) async fn query_with_primary_token(
+        &self,
+        server: &ServerSide,
+        query: Query,
+        options: QueryOptions,
+    ) -> Result<QueryResponse, RequestError> {
+        // The sender takes this datacenter for the primary. Two that name each other must not forward for ever.
+        if options.datacenter.is_some() && matches!(query, Query::Acl(AclQuery::Resolve)) {
+            return Err(not_found());
+        }
+        let (token, blocks) = (options.token.clone(), options.min_index > 0);
+        let check = || self.access.caller(&server.hub.load(), &token, server.clock.unix_ms());
+        self.resolve_in_primary(&token).await;
+        if matches!(query, Query::Acl(AclQuery::Own | AclQuery::Resolve)) {
+            check()?;
+            return self.ask_primary(query, &token).await;
+        }
+        let response = self.query_own(server, query, options).await?;
+        // The token may have been deleted during the wait.
+        if blocks && self.needs_primary(server, &token) {
+            self.resolve_in_primary(&token).await;
+            check()?;
+        }
+        Ok(response)
+    }
+
+    async fn ask_primary(&self, query: Query, token: &SecretToken) -> Result<QueryResponse, RequestError> {
+        let primary = &self.config.primary;
+        let remote = self.place(Some(primary))?.ok_or(RequestError::NoPathToDatacenter)?;
+        let options = QueryOptions {
+            datacenter: Some(primary.clone()),
+            token: token.clone(),
+            ..QueryOptions::default()
+        };
+        match self.ask_remote(&remote, Envelope::read(query, options)).await? {
+            Response::Query(response) => Ok(response),
+            other => Err(unexpected(&other)),
+        }
+    }
+}
