@@ -71,7 +71,7 @@ fn bind_http(
     for listener in bind_all("HTTPS", &config.net.https, config, &mut unix)? {
         http.push(HttpListener::Secure(Box::new(plain(listener)), tls.clone()));
     }
-    if !config.net.https.is_empty() && !tls.has_https() {
+    if !config.net.https.is_empty() && !tls.has_https() && !config.auto_encrypt.tls {
         tracing::warn!(
             "ports.https is set, but tls.https has no cert_file and key_file: every HTTPS connection will be refused"
         );

@@ -13,7 +13,7 @@ use types::{SecretToken, Str};
 /// Where messages say that a certificate comes from.
 const SOURCE: &str = "auto_encrypt";
 
-/// What an agent learned; it counts for `internal_rpc` alone. All texts are PEM.
+/// What an agent learned; the CAs count for `internal_rpc` alone. All texts are PEM.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Learned {
     /// Authorities of servers, beside those of the files.

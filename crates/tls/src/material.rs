@@ -90,8 +90,10 @@ struct Loaded {
 }
 
 impl Loaded {
-    fn read(part: &Part) -> Result<Self, LoadError> {
-        Self::read_with(part, &Learned::default(), false)
+    /// An API listener. With `auto_cert` it falls back to the `auto_encrypt` certificate; it always trusts only its configured CAs.
+    fn read(part: &Part, learned: &Learned, learns: bool, auto_cert: bool) -> Result<Self, LoadError> {
+        let own = learned.own.clone().filter(|_| auto_cert);
+        Self::read_with(part, &Learned { own, ..Learned::default() }, learns)
     }
 
     fn read_with(part: &Part, learned: &Learned, learns: bool) -> Result<Self, LoadError> {
@@ -176,14 +178,16 @@ impl Material {
         let names = settings.verify_server_hostname || learned.verify_server_hostname;
         let (rpc, https, grpc) = (
             Loaded::read_with(&settings.internal_rpc, learned, settings.learns)?,
-            Loaded::read(&settings.https)?,
-            Loaded::read(&settings.grpc)?,
+            Loaded::read(&settings.https, learned, settings.learns, true)?,
+            Loaded::read(&settings.grpc, learned, settings.learns, settings.grpc_auto_cert)?,
         );
         let mut own = Vec::new();
         for (part, loaded) in
             [(&settings.internal_rpc, &rpc), (&settings.https, &https), (&settings.grpc, &grpc)]
         {
-            own.extend(loaded.own.as_ref().map(|o| OwnCertificate {
+            // The `auto_encrypt` certificate is listed once.
+            let listed = part.name == settings.internal_rpc.name || part.cert_file.is_some();
+            own.extend(loaded.own.as_ref().filter(|_| listed).map(|o| OwnCertificate {
                 part: part.name,
                 file: o.file.clone(),
                 names: o.facts.shown(),

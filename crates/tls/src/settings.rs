@@ -43,6 +43,8 @@ pub struct Settings {
     pub domain: String,
     /// The servers give this client its certificate (`auto_encrypt.tls`), see [`crate::Learned`].
     pub learns: bool,
+    /// The gRPC port may use that certificate (`tls.grpc.use_auto_cert`).
+    pub grpc_auto_cert: bool,
     /// Clients without a certificate may ask this server for one (`auto_encrypt.allow_tls`).
     pub enrolls: bool,
     /// Mesh gateways lead to this server (`connect.enable_mesh_gateway_wan_federation`): who comes with TLS may come from

@@ -426,12 +426,18 @@ async fn a_client_without_a_certificate_asks_and_then_shows_what_it_got() {
     let text = |name: &str| types::Str::from(std::fs::read_to_string(files.path(name)).unwrap());
     let key = types::SecretToken::new(text("b-client-key.pem"));
     let own = Some((text("b-client.pem"), key));
-    client.learn(Learned { own, server_authorities: told.authorities, ..Learned::default() }).unwrap();
+    client
+        .learn(Learned { own: own.clone(), server_authorities: told.authorities, ..Learned::default() })
+        .unwrap();
     assert!(meet(&server, &client).await.0.is_err(), "the server does not know that authority yet");
     let authorities = vec![text("b.pem")];
     server.learn(Learned { client_authorities: authorities, ..Learned::default() }).unwrap();
     assert!(meet(&server, &client).await.0.unwrap().not_server.is_some());
     assert_eq!(client.own()[0].file.display().to_string(), "auto_encrypt");
+    assert!(client.has_https() && client.material().grpc.is_none());
+    let with_grpc = tls(Settings { grpc_auto_cert: true, ..learns });
+    with_grpc.learn(Learned { own, ..Learned::default() }).unwrap();
+    assert!(with_grpc.material().grpc.is_some());
     client.reload().unwrap();
     assert_eq!(client.own().len(), 1, "a reload forgets nothing");
     let bad = client

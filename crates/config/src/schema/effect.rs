@@ -39,7 +39,6 @@ pub const NO_EFFECT_YET: &[&str] = &[
     "telemetry.circonus_submission_interval",
     "telemetry.circonus_submission_url",
     "telemetry.disable_per_tenancy_usage_metrics",
-    "tls.grpc.use_auto_cert",
     "use_streaming_backend",
     "xds",
 ];
