@@ -61,9 +61,15 @@ pub async fn blocking_query(
             return Ok(found);
         }
         let (result, index) = (&found.result, found.index);
-        // An empty list would say that there is nothing.
-        if *begun_with.get_or_insert(found.rights) != found.rights && found.filtered && is_empty(result) {
-            return Err(RequestError::PermissionDenied(Str::new_static(RIGHTS_CHANGED)));
+        // An empty list would say that there is nothing. Any change of any policy gives the permissions a new id, so only the
+        // answer under the earlier ones tells whether this token lost access.
+        let earlier = begun_with.get_or_insert_with(|| caller.rights.clone());
+        if earlier.id() != found.rights && found.filtered && is_empty(result) {
+            let earlier = Caller { rights: earlier.clone(), ..caller.clone() };
+            if matches!(&*hub.shared().run(&store, query, options, &earlier), Ok(seen) if !is_empty(&seen.result))
+            {
+                return Err(RequestError::PermissionDenied(Str::new_static(RIGHTS_CHANGED)));
+            }
         }
         // A thing that stays absent keeps its watchers asleep although the table's index moves.
         let absent = is_absent(result);

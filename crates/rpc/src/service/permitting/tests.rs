@@ -8,9 +8,9 @@ use crate::{
     service::world::{World, put},
 };
 use types::{
-    RequestError, SecretToken, Str,
+    RequestError, SecretToken, Str, Tenancy,
     acl::{AclCommand, AclGrants, AclLink, AclPolicy, AclToken, TokenWrite},
-    command::{Command, Writer},
+    command::{Command, KvOp, Writer},
     query::{Query, QueryOptions},
 };
 
@@ -90,4 +90,24 @@ async fn a_secondary_without_replicated_tokens_resolves_them_in_the_primary() {
     world.servers["dc1"].iter().for_each(|server| world.kill(server));
     write(&all, "a").await.unwrap();
     assert_eq!(write(&other, "other").await, Err(acl::not_found()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_blocking_query_is_refused_only_when_its_own_token_lost_access() {
+    let delete = Command::Kv { tenancy: Tenancy::default(), op: KvOp::Delete { key: "other".into() } };
+    for (policy, write, refused) in [(8, delete, false), (4, put("hidden", 1), true)] {
+        let (world, [all, other]) = secured().await;
+        let service = &world.dc1(0).service;
+        service.submit(None, &all, put("hidden", 0)).await.unwrap();
+        let (min_index, _) = service.submit(None, &all, put("other", 0)).await.unwrap();
+        let list = Query::KvList { tenancy: Tenancy::default(), prefix: Str::default() };
+        let waiting =
+            service.query(list, QueryOptions { token: other, min_index, ..QueryOptions::default() });
+        let policy = Box::new(AclPolicy { id: uuid(policy), name: "empty".into(), ..AclPolicy::default() });
+        let change = Command::Acl(Box::new(AclCommand::PolicySet { policy, create: true }));
+        let (answer, done) =
+            tokio::join!(waiting, service.submit(None, &all, Command::Batch(vec![change, write])));
+        done.unwrap();
+        assert_eq!(answer.is_err(), refused, "{answer:?}");
+    }
 }
