@@ -212,8 +212,8 @@ impl RaftHandle {
     /// the end even if the future is dropped.
     ///
     /// # Errors
-    /// `NotLeader`, `Overloaded`, `ShuttingDown`, `Refused`: certainly not applied. `Unknown`: leadership was lost or the time was up
-    /// while it was in flight.
+    /// `NotLeader`, `Overloaded`, `ShuttingDown`, `Refused`: certainly not applied. `Unknown`: leadership was lost while it was in
+    /// flight, or no quorum stored it in time.
     pub fn propose(&self, command: Command) -> BoxFuture<'_, Result<(u64, CommandResponse), RequestError>> {
         Box::pin(async move {
             let shared = &self.shared;
@@ -227,11 +227,22 @@ impl RaftHandle {
             let Ok(_permit) = shared.proposals.try_acquire() else { return Err(RequestError::Overloaded) };
             let proposal = Proposal { proposed_at_ms: shared.clock.unix_ms(), command };
             let bytes = proposal.encode().map_err(|e| RequestError::Malformed(e.to_string().into()))?;
-            let (responder, answer) = ProgressResponder::complete_only();
+            let (responder, mut committed, mut answer) = ProgressResponder::new();
             if shared.raft.client_write_ff(Data(bytes.into()), Some(responder)).await.is_err() {
                 return Err(RequestError::ShuttingDown);
             }
-            match timeout(shared.propose_limit, answer).await {
+            let outcome = loop {
+                let outcome = timeout(shared.propose_limit, &mut answer).await;
+                // The limit is for reaching a quorum. A committed entry will be applied, however long that takes, and the only
+                // voter needs nobody else to commit.
+                if outcome.is_err() && committed.try_recv().is_ok() {
+                    break Ok(answer.await);
+                }
+                if outcome.is_ok() || shared.read_point_now().is_none() {
+                    break outcome;
+                }
+            };
+            match outcome {
                 Ok(Ok(Ok(done))) => Ok((done.log_id.index, done.data)),
                 Ok(Ok(Err(ClientWriteError::ForwardToLeader(_)))) => Err(RequestError::NotLeader),
                 // Discarded on a change of leader, consensus ended, or no answer in time: it may be in the log of others.

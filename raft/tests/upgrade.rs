@@ -197,3 +197,26 @@ async fn a_newer_snapshot_is_neither_installed_nor_started_from() {
     let refused = start(&net, newer as u8 + 1, &files[newer], 1).await.err().unwrap();
     assert!(matches!(refused, StartError::Newer { .. }), "{refused}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn a_write_that_is_slow_to_apply_reports_its_outcome() {
+    const LIMIT: Duration = Duration::from_millis(10);
+    struct Slow;
+    impl Observer for Slow {
+        fn published(&self, _: Arc<Store>, _: &ChangeSet) {
+            tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(sleep(LIMIT * 10)));
+        }
+        fn replaced(&self, _: Arc<Store>) {}
+    }
+    let config =
+        RaftConfig { propose_limit: LIMIT, multiplier: 1, ..RaftConfig::new(ServerId(1), peer(1), None) };
+    let (net, tasks) = (Arc::new(Net::default()), Tasks::new(Shutdown::new()));
+    let server =
+        RaftHandle::start(config, net, Arc::new(Slow), Arc::new(SystemClock), RngSeed::fixed(1), tasks);
+    let server = server.await.unwrap();
+    server.bootstrap([(ServerId(1), peer(1))].into()).await.unwrap();
+    until("it does not lead", || server.has_taken_over()).await;
+    let (index, _) = server.propose(set("a")).await.unwrap();
+    assert_eq!(server.state().index(), index);
+    server.shutdown().await;
+}
