@@ -6,20 +6,24 @@ use gossip_driver::GossipHandle;
 use parking_lot::Mutex;
 use pattern::Regex;
 use rpc::Service;
-use std::{collections::VecDeque, sync::Arc};
-use tokio::sync::{Notify, futures::OwnedNotified};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
+use tokio::sync::{Notify, futures::OwnedNotified, watch};
 use types::{Str, codec, event::UserEvent, record::NodeService};
 
 /// Events that are kept.
 const KEPT: usize = 256;
 /// Events of this name carry commands to run, and are no matter of the list.
 const REMOTE_EXEC: &str = "_rexec";
+/// How long an agent waits for its own event, which gossip drops when its queue is full.
+const OWN_EVENT_WAIT: Duration = Duration::from_secs(2);
 
 /// The latest events that were meant for this agent.
 #[derive(Default)]
 pub struct Events {
     kept: Mutex<VecDeque<Arc<UserEvent>>>,
     arrived: Arc<Notify>,
+    /// Highest Lamport time of the events that were processed, whether or not they were kept.
+    processed: watch::Sender<Option<u64>>,
 }
 
 impl Events {
@@ -31,6 +35,13 @@ impl Events {
     /// Resolves when an event is kept after this call.
     pub fn arrival(&self) -> OwnedNotified {
         self.arrived.clone().notified_owned()
+    }
+
+    /// Waits until the event that this agent fired at `ltime` is listed, or was filtered out.
+    pub(crate) async fn wait_processed(&self, ltime: u64) {
+        let mut processed = self.processed.subscribe();
+        // The event has been broadcast either way.
+        let _ = tokio::time::timeout(OWN_EVENT_WAIT, processed.wait_for(|at| *at >= Some(ltime))).await;
     }
 
     fn keep(&self, event: UserEvent) {
@@ -84,17 +95,17 @@ fn is_for<'a>(event: &UserEvent, name: &str, mut services: impl Iterator<Item = 
     })
 }
 
-/// Tells all agents of the datacenter of `lan`.
+/// Tells all agents of the datacenter of `lan`, and returns the Lamport time of the event.
 ///
 /// # Errors
 /// The text for the sender; nothing was sent then.
-pub(crate) fn fire(lan: &GossipHandle, event: &UserEvent) -> Result<(), String> {
+pub(crate) fn fire(lan: &GossipHandle, event: &UserEvent) -> Result<u64, String> {
     check(event)?;
     // The name travels outside, the time is gossip's.
     let inner = UserEvent { name: Str::default(), ltime: 0, ..event.clone() };
     let bytes = codec::encode(&inner).map_err(|e| format!("error broadcasting event: {e}"))?;
     let ltime = lan.fire(event.name.clone(), bytes.into());
-    ltime.map(|_time| ()).map_err(|e| format!("error broadcasting event: {e}"))
+    ltime.map_err(|e| format!("error broadcasting event: {e}"))
 }
 
 /// Where events that gossip brings go.
@@ -154,7 +165,9 @@ pub(crate) fn start(
                 () = shutdown.wait() => return,
                 told = arriving.recv() => match told { Some(told) => told, None => return },
             };
+            let ltime = Some(told.ltime);
             arrivals.take(told);
+            arrivals.events.processed.send_modify(|at| *at = ltime.max(*at));
         }
     });
 }

@@ -23,7 +23,10 @@ impl NetworkPort for Agent {
         Box::pin(async move {
             let failed = |text: String| PortError::Failed(Str::from(text));
             match datacenter {
-                None => events::fire(&self.gossip.lan, &event).map_err(failed)?,
+                None => {
+                    let ltime = events::fire(&self.gossip.lan, &event).map_err(failed)?;
+                    self.events.wait_processed(ltime).await;
+                }
                 Some(dc) => {
                     events::check(&event).map_err(failed)?;
                     self.service.desk(Some(&dc), &token, DeskRequest::Fire(event.clone())).await?;
