@@ -161,8 +161,9 @@ impl RaftConsensus {
         self.addresses.formats.refuse(format, others.map(|s| (s.id.0, s.peer.name.clone())))
     }
 
-    /// `Some(term)` while this server leads.
-    pub fn terms(&self, tasks: &Tasks) -> watch::Receiver<Option<u64>> {
+    /// `Some(term)` while this server leads. It notifies again after a snapshot restore, so that the duties start over.
+    pub fn terms(&self, hub: &ViewHub, tasks: &Tasks) -> watch::Receiver<Option<u64>> {
+        let mut restored = hub.replacements();
         let mut from = self.leadership.subscribe();
         let (tx, rx) = watch::channel(None);
         let shutdown = tasks.shutdown().clone();
@@ -177,6 +178,7 @@ impl RaftConsensus {
                     () = shutdown.wait() => return,
                     // Nobody listens any more.
                     () = tx.closed() => return,
+                    Ok(()) = restored.changed() => tx.send_modify(|_same| {}),
                     changed = from.changed() => if changed.is_err() { return },
                 }
             }

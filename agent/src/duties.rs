@@ -26,10 +26,11 @@ pub(crate) fn start(
             query: own.clone(),
             members: Arc::new(move || members.members()),
             member_events,
-            leadership: consensus.terms(tasks),
+            leadership: consensus.terms(&server.hub, tasks),
             membership: consensus.clone(),
             memory: server.pilot.clone(),
             renewals: requests.renewals.clone(),
+            readiness: requests.readiness.clone(),
             steady: base.steady.clone(),
             clock: clock.clone(),
             seed: base.world.seed,
@@ -37,7 +38,7 @@ pub(crate) fn start(
         },
     );
     if let Some(authority) = &requests.authority {
-        let leadership = consensus.terms(tasks);
+        let leadership = consensus.terms(&server.hub, tasks);
         Upkeep::start(authority.clone(), own.clone(), own.clone(), leadership, tasks);
     }
     federation::start(
@@ -46,7 +47,7 @@ pub(crate) fn start(
             submit: own.clone(),
             query: own.clone(),
             datacenters: connections.datacenters.clone(),
-            leadership: consensus.terms(tasks),
+            leadership: consensus.terms(&server.hub, tasks),
             clock: clock.clone(),
             seed: base.world.seed,
             tasks: tasks.clone(),

@@ -32,6 +32,7 @@ mod metering;
 pub mod offline;
 mod ports;
 mod programs;
+mod readiness;
 mod recovery;
 mod reload;
 mod remote_exec;

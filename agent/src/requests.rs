@@ -2,7 +2,7 @@
 
 use crate::{base::Base, connections::Connections, convert, data_dir::read_text, metering, server::Server};
 use authority::CertificateAuthority;
-use rpc::{Query, Renewals, ServerSide, Service, Submit};
+use rpc::{Query, Readiness, Renewals, ServerSide, Service, Submit};
 use runtime::Listener;
 use std::{path::Path, sync::Arc};
 
@@ -30,6 +30,7 @@ pub(crate) struct Requests {
     /// The certificate authority, on a server.
     pub(crate) authority: Option<Arc<CertificateAuthority>>,
     pub(crate) renewals: Arc<Renewals>,
+    pub(crate) readiness: Arc<Readiness>,
 }
 
 impl Requests {
@@ -47,11 +48,14 @@ impl Requests {
             CertificateAuthority::new(convert::authority(&config), deps)
         });
         let renewals = Arc::<Renewals>::default();
+        let readiness = Arc::<Readiness>::default();
         let side = server.zip(authority.clone()).map(|(server, authority)| ServerSide {
             hub: server.hub.clone(),
             consensus: server.consensus.clone(),
             authority,
             renewals: renewals.clone(),
+            readiness: readiness.clone(),
+            initial_management: !config.acl.tokens.initial_management.is_empty(),
             clock: clock.clone(),
         });
         let Connections { pool, servers, datacenters, tunnels, .. } = connections;
@@ -74,6 +78,6 @@ impl Requests {
                 federation::follow::follow(dialer.clone(), Arc::new(service.own()), &base.tasks);
             }
         }
-        Self { service, query, submit, authority, renewals }
+        Self { service, query, submit, authority, renewals, readiness }
     }
 }

@@ -16,6 +16,7 @@ use crate::{
     listeners::Listeners,
     local_state, logins, members,
     metering::ApiMeter,
+    readiness,
     reload::{Reloader, Reloading},
     requests::Requests,
     server::Server,
@@ -43,7 +44,7 @@ impl Agent {
         let connections = Connections::new(&base)?;
         let server = Server::start(&base, &connections).await?;
         let requests = Requests::start(&base, &connections, server.as_ref(), listeners.rpc);
-        let service = requests.service.clone();
+        let (service, readiness) = (requests.service.clone(), requests.readiness.clone());
 
         let (gossip, member_events) = GossipPools::start(&base, &connections, &service).await?;
         enroll::start(&base, &connections, &service);
@@ -120,6 +121,9 @@ impl Agent {
         coordinates::start(base, gossip, &connections.datacenters, service);
         gauges::start(&agent.gauges);
         certificates::start(base, agent.server.as_ref());
+        if let Some(server) = &agent.server {
+            readiness::start(base, server, &connections.pool, readiness);
+        }
         joining::start(base, gossip, agent.server.as_ref(), &connections.pool, &agent.milestones.joined)
             .await;
         Ok(agent)

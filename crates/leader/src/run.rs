@@ -11,7 +11,7 @@ use crate::{
     stability::Memory,
 };
 use rand::RngCore;
-use rpc::{Query, Renewals, Submit};
+use rpc::{Query, Readiness, Renewals, Submit};
 use runtime::{RngSeed, Tasks, WallClock};
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -121,7 +121,7 @@ pub struct Deps {
     pub members: Arc<dyn Members>,
     /// Its changes; the sender drops events when it is full and sends [`MemberEvent::Resync`] afterwards.
     pub member_events: mpsc::Receiver<MemberEvent>,
-    /// `Some(term)` while this server leads.
+    /// `Some(term)` while this server leads. A notification with the same term means that a snapshot was restored.
     pub leadership: watch::Receiver<Option<u64>>,
     /// The Raft configuration.
     pub membership: Arc<dyn Membership>,
@@ -129,6 +129,8 @@ pub struct Deps {
     pub memory: Arc<Memory>,
     /// Renewals of sessions.
     pub renewals: Arc<Renewals>,
+    /// Told when the state is initialized.
+    pub readiness: Arc<Readiness>,
     /// Time that does not jump, the one that proposals carry: keys live by it.
     pub steady: Arc<dyn WallClock>,
     /// Wall time, for certificates.
@@ -156,14 +158,21 @@ async fn run(config: LeaderConfig, deps: Deps) {
     let Deps { submit, query, members, mut member_events, mut leadership, .. } = deps;
     let (membership, renewals, clock, seed, tasks) =
         (deps.membership, deps.renewals, deps.clock, deps.seed, deps.tasks);
-    let (steady, memory) = (deps.steady, deps.memory);
+    let (steady, memory, readiness) = (deps.steady, deps.memory, deps.readiness);
+    let mut led = None;
     let stop = tasks.shutdown().clone();
     let mut rng = seed.fork("leader");
     loop {
         let leads = *leadership.borrow_and_update();
+        let before = std::mem::replace(&mut led, leads);
+        if let Some(term) = before.filter(|_| before != leads) {
+            tracing::info!(term, "cluster leadership lost");
+        }
         if let Some(term) = leads {
-            tracing::info!(term, "cluster leadership acquired");
-            memory.clear();
+            if before != leads {
+                tracing::info!(term, "cluster leadership acquired");
+                memory.clear();
+            }
             let mut duties = Duties {
                 config: &config,
                 submit: submit.as_ref(),
@@ -173,6 +182,7 @@ async fn run(config: LeaderConfig, deps: Deps) {
                 clock: clock.as_ref(),
                 rng: &mut rng,
                 memory: &memory,
+                readiness: &readiness,
                 mistakes: BTreeSet::new(),
                 missing: BTreeMap::new(),
                 samples: VecDeque::new(),
@@ -189,13 +199,12 @@ async fn run(config: LeaderConfig, deps: Deps) {
             // Dropping the duties midway is harmless: a write that was sent runs to its end by itself, and whoever leads
             // next begins with a full pass.
             tokio::select! {
-                biased;
-                () = stop.wait() => return,
-                changed = leadership.changed() => if changed.is_err() { return },
-                () = duties.run(&mut member_events) => {}
-                () = expiry.run() => {}
+                            biased;
+                            () = stop.wait() => return,
+                            changed = leadership.changed() => if changed.is_err() { return },
+                            () = duties.run(&mut member_events) => {}
+                            () = expiry.run() => {}
             }
-            tracing::info!(term, "cluster leadership lost");
         } else {
             tokio::select! {
                 biased;
@@ -232,6 +241,7 @@ struct Duties<'a, R> {
     clock: &'a dyn WallClock,
     rng: &'a mut R,
     memory: &'a Memory,
+    readiness: &'a Readiness,
     /// Those already logged.
     mistakes: BTreeSet<String>,
     /// Nodes with a gossip check but without a member, and for how many passes.
@@ -312,7 +322,7 @@ impl<R: RngCore> Duties<'_, R> {
         Ok(answer?.result)
     }
 
-    /// What must be true before anything else: the state is current, settings and the authority exist.
+    /// What must be true before anything else: the state is current, and settings, ACLs, the CA and the servers' nodes exist.
     async fn establish(&mut self) -> Result<(), Halt> {
         // A restore that another leader had begun is not gone on with.
         let (index, _) = self.write(Command::RestoreAbort).await?;
@@ -345,7 +355,14 @@ impl<R: RngCore> Duties<'_, R> {
                 Err(error) => tracing::error!(%error, "failed to initialize the certificate authority"),
             }
         }
-        self.bootstrap_entries().await
+        self.bootstrap_entries().await?;
+        let mut servers = Nodes::new();
+        for member in self.members.members().iter().filter(|m| m.server().is_some()) {
+            servers.entry(member.tenancy()).or_default().insert(fold(&member.name), Gone::Unknown);
+        }
+        self.settle(servers).await?;
+        self.readiness.set_initialized(index);
+        Ok(())
     }
 
     /// Stores what access control needs: the secret by which servers know each other, and the configured management token. Servers

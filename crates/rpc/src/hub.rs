@@ -27,6 +27,7 @@ pub struct ViewHub {
     watchers: Arc<Mutex<Watchers>>,
     applied: watch::Sender<u64>,
     restores: AtomicU64,
+    replaced: watch::Sender<()>,
     shared: SharedRuns,
 }
 
@@ -62,6 +63,7 @@ impl ViewHub {
             watchers: Arc::default(),
             applied,
             restores: AtomicU64::new(0),
+            replaced: watch::Sender::default(),
             shared: SharedRuns::default(),
         }
     }
@@ -112,8 +114,14 @@ impl ViewHub {
         let index = store.index();
         self.current.store(store);
         self.restores.fetch_add(1, Ordering::Release);
+        self.replaced.send_replace(());
         self.applied.send_replace(index);
         self.watchers.lock().by_topic.values().flat_map(|list| list.values()).for_each(|n| n.notify_one());
+    }
+
+    /// Notifies each time the state is replaced as a whole.
+    pub fn replacements(&self) -> watch::Receiver<()> {
+        self.replaced.subscribe()
     }
 
     /// Joins the watchers of `topics`; `None` when there are too many.

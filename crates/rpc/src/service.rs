@@ -28,6 +28,7 @@ use crate::{
     message::{FederationView, Response, StatusAnswer},
     pool::Pool,
     ports,
+    readiness::Readiness,
     renewals::Renewals,
     report::AutopilotReport,
     servers::ServerList,
@@ -77,6 +78,10 @@ pub struct ServerSide {
     pub authority: Arc<dyn ports::Authority>,
     /// Renewals of sessions, which count while this server leads.
     pub renewals: Arc<Renewals>,
+    /// Whether this server may report a leader.
+    pub readiness: Arc<Readiness>,
+    /// Whether `acl.tokens.initial_management` is set, which takes the place of an ACL bootstrap.
+    pub initial_management: bool,
     /// Wall time, for the names of archives.
     pub clock: Arc<dyn WallClock>,
 }

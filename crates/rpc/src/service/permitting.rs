@@ -62,7 +62,7 @@ impl Service {
             && let AclCommand::Bootstrap { reset, .. } = &mut **change
         {
             open = true;
-            *reset = self.permit_bootstrap(&store)?;
+            *reset = self.permit_bootstrap(server, &store)?;
         }
         let mut asking = None;
         if !open {
@@ -77,7 +77,7 @@ impl Service {
     }
 
     /// Decides whether ACLs may be bootstrapped, and returns the reset index that an operator supplied.
-    fn permit_bootstrap(&self, store: &Store) -> Result<Option<u64>, RequestError> {
+    fn permit_bootstrap(&self, server: &ServerSide, store: &Store) -> Result<Option<u64>, RequestError> {
         if self.access.secondary {
             return Err(RequestError::Refused(Str::from(format!(
                 "ACL support disabled: ACLs can be bootstrapped only in the primary datacenter, {}",
@@ -85,6 +85,10 @@ impl Service {
             ))));
         }
         let done = store.bootstrapped_at();
+        if done == 0 && server.initial_management {
+            // The leader is about to store the configured token; the request is retried and then refused.
+            return Err(RequestError::NoLeader);
+        }
         match self.reset.get().and_then(|allowed| allowed(done)) {
             // Refused before it enters the log, where it could land behind a restore that reopens the bootstrap.
             None if done > 0 => Err(RequestError::Refused(Str::from(format!(

@@ -190,7 +190,7 @@ impl Service {
                 // A server that lost the majority with its leader may wait for both for ever.
                 let known = consensus.leadership();
                 let leads = known.is_leader || consensus.last_contact() < 2 * self.config.hold;
-                let leader = known.leader.filter(|_| leads);
+                let leader = known.leader.filter(|_| leads && server.readiness.is_ready());
                 now(Ok(Response::Status(StatusAnswer { leader, peers: consensus.peers() })))
             }
             Body::Datacenters => now(Ok(Response::Datacenters(self.datacenters.by_distance()))),

@@ -71,6 +71,12 @@ impl Service {
             };
             match attempt {
                 Ok((_, CommandResponse::Refused(text))) => return Err(RequestError::Refused(text)),
+                Ok(done) if leadership.is_leader && matches!(command, Command::RestoreCommit { .. }) => {
+                    // The snapshot may lack the management token, the CA or this node. It is restored even if the wait times out.
+                    let initialized = server.readiness.initialized_after(done.0);
+                    let _ = Box::pin(tokio::time::timeout(self.config.hold, initialized)).await;
+                    return Ok(done);
+                }
                 Ok(done) => return Ok(done),
                 Err(e) if e.outcome() == types::Outcome::Unknown => return Err(RequestError::Unknown),
                 Err(e) if e.is_transient() => Box::pin(self.wait_for_leader(deadline)).await?,

@@ -295,8 +295,12 @@ impl World {
             consensus: consensus.clone(),
             authority: Arc::new(Authority(datacenter.into())),
             renewals: Arc::new(Renewals::default()),
+            readiness: Arc::default(),
+            initial_management: false,
             clock,
         };
+        side.readiness.set_initialized(u64::MAX);
+        side.readiness.set_ready();
         let pool = Pool::new(self.wire.clone(), tls.clone(), None, tasks.clone());
         let servers = Arc::new(ServerList::new(seed));
         let service = Service::new(

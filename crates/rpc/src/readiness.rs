@@ -1,0 +1,34 @@
+//! Whether a server has what clients rely on once it reports a leader.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::watch;
+
+/// Progress of a server's start, and of the initialization that its leader duties run after each election and each restore.
+#[derive(Default, Debug)]
+pub struct Readiness {
+    /// Log index at which the last completed initialization began.
+    initialized: watch::Sender<u64>,
+    ready: AtomicBool,
+}
+
+impl Readiness {
+    /// Records that the initialization which began at log index `index` is complete.
+    pub fn set_initialized(&self, index: u64) {
+        self.initialized.send_replace(index);
+    }
+
+    /// Waits for an initialization on this server that began after log index `index`. Cancel safe.
+    pub async fn initialized_after(&self, index: u64) {
+        // The sender lives as long as self, so this cannot fail.
+        let _ = self.initialized.subscribe().wait_for(|at| *at > index).await;
+    }
+
+    /// Lets the server report its leader. This is never taken back, so it does not delay a failover.
+    pub fn set_ready(&self) {
+        self.ready.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn is_ready(&self) -> bool {
+        self.ready.load(Ordering::Acquire)
+    }
+}
