@@ -454,6 +454,8 @@ impl Store {
                 (QueryResult::Executed(Box::new(executed)), self.queries.index)
             }
             Query::Acl(query) => self.acl.read(query),
+            Query::Usage => self.read_usage(),
+            Query::Overview { tenancy } => self.read_overview(tenancy),
             Query::CaRoots => self.authority.read_roots(),
             Query::CaConfig => self.authority.read_config(),
             Query::Autopilot => self.autopilot.read(),

@@ -320,7 +320,8 @@ pub fn topics_of(query: &Query, narrowed: bool) -> SmallVec<[Topic; 2]> {
             smallvec![Topic::NodeSessions(tenancy.clone(), node.folded())]
         }
         Query::Acl(query) => AclTopic::of(query).into_iter().map(Topic::Acl).collect(),
-        Query::ByAddress { .. } => smallvec![Topic::Addresses],
+        Query::ByAddress { .. } | Query::Usage => smallvec![Topic::Addresses],
+        Query::Overview { .. } => smallvec![Topic::Addresses, Whole::Checks.into()],
         Query::VirtualIp { tenancy, peer, service } => {
             smallvec![Topic::VirtualIp(Scope::new(tenancy, peer), fold(service))]
         }

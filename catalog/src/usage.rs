@@ -1,10 +1,13 @@
-//! How much there is of everything, for metrics.
+//! How much there is of everything, for metrics and operators.
 
-use crate::store::{Store, nodes::ServiceTable};
+use crate::store::{Store, Whole, nodes::ServiceTable};
 use std::collections::BTreeMap;
 use types::{
+    PeerName, Tenancy,
     entry::EntryKind,
+    query::{Query, QueryResult},
     record::{NodeService, ServiceKind},
+    summary::{HealthOverview, ServiceUsage},
 };
 
 /// Counts of one datacenter, over all partitions and namespaces; what was imported from peers is theirs to count.
@@ -63,6 +66,40 @@ impl Store {
         let sessions = self.sessions.iter().flat_map(|(_, table)| table.rows().values());
         new.ttl_sessions = sessions.filter(|session| session.ttl_ns > 0).count();
         new
+    }
+
+    /// Answers [`Query::Usage`].
+    pub(crate) fn read_usage(&self) -> (QueryResult, u64) {
+        let nodes = self.catalog.nodes.iter().filter(|(scope, _)| scope.peer.is_local());
+        let mut usage = ServiceUsage {
+            nodes: nodes.map(|(_, table)| table.rows.len() as u64).sum(),
+            ..ServiceUsage::default()
+        };
+        let tables = self.catalog.services.iter().filter(|(scope, _)| scope.peer.is_local());
+        for group in tables.flat_map(|(_, table)| table.groups.values()) {
+            usage.services += u64::from(!group.instances.is_empty());
+            group.instances.values().for_each(|instance| usage.add(&instance.service));
+        }
+        (QueryResult::Usage(Box::new(usage)), self.catalog.rows_index)
+    }
+
+    /// Answers [`Query::Overview`].
+    pub(crate) fn read_overview(&self, tenancy: &Tenancy) -> (QueryResult, u64) {
+        let parts = [
+            Query::Nodes { tenancy: tenancy.clone(), peer: PeerName::default() },
+            Query::Instances { tenancy: tenancy.clone() },
+            Query::ChecksInState { tenancy: tenancy.clone(), peer: PeerName::default(), state: "any".into() },
+        ];
+        let overview = match parts.map(|query| self.answer(&query, &[]).0) {
+            [
+                QueryResult::Nodes(nodes),
+                QueryResult::ServiceHealth(instances),
+                QueryResult::Checks(checks),
+            ] => HealthOverview::of(&nodes, &instances, &checks),
+            _ => HealthOverview::default(),
+        };
+        let index = self.catalog.rows_index.max(self.topic_index(&Whole::Checks.into()));
+        (QueryResult::Overview(Box::new(overview)), index)
     }
 
     fn count_instances(&self) -> Usage {

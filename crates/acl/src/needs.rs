@@ -60,6 +60,8 @@ pub fn need(query: &Query, lists_keys: bool) -> Need {
             Need::Named(Permission::named(Service, Read, tenancy, gateway))
         }
         Query::Autopilot
+        | Query::Usage
+        | Query::Overview { .. }
         | Query::FederationStates
         | Query::FederationState { .. }
         | Query::AllConfigEntries => operator(Read),
@@ -266,6 +268,8 @@ pub(crate) fn keep(caller: &Caller, query: &Query, result: &mut QueryResult) -> 
         | QueryResult::ConfigEntries(_)
         | QueryResult::FederationStates(_)
         | QueryResult::FederationState(_)
+        | QueryResult::Usage(_)
+        | QueryResult::Overview(_)
         | QueryResult::Deadlines(_) => false,
     })
 }

@@ -22,6 +22,7 @@ pub mod net;
 pub mod prepared;
 pub mod query;
 pub mod record;
+pub mod summary;
 pub mod text;
 pub mod txn;
 pub mod validate;

@@ -324,6 +324,13 @@ pub enum Query {
         /// Owner.
         tenancy: Tenancy,
     },
+    /// Counts of nodes and services over all partitions and namespaces. Needs format 3.
+    Usage,
+    /// Counts of nodes, instances and checks by health state. Needs format 3.
+    Overview {
+        /// Owner.
+        tenancy: Tenancy,
+    },
 }
 
 /// Which intentions a service is looked for in.
@@ -520,6 +527,8 @@ pub enum QueryResult {
     Acl(AclAnswer),
     Chain(Box<ChainParts>),
     Failing(Vec<FailingCheck>),
+    Usage(Box<crate::summary::ServiceUsage>),
+    Overview(Box<crate::summary::HealthOverview>),
 }
 
 /// A check that does not pass.

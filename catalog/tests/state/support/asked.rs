@@ -31,6 +31,7 @@ pub fn queries() -> Vec<Query> {
         Query::Partitions { name: None },
         Query::Partitions { name: Some("p".into()) },
         Query::PartitionDetails { name: None },
+        Query::Usage,
         Query::Namespaces { partition: "p".into(), name: None },
         Query::Namespaces { partition: "default".into(), name: Some("team".into()) },
         Query::ByAddress { address: [10, 0, 0, 1].into() },
@@ -103,6 +104,7 @@ pub fn queries() -> Vec<Query> {
             out.push(Query::Intentions { tenancy: t(), about, names: vec!["web".into(), "db".into()] });
         }
         out.push(Query::Failing { tenancy: t() });
+        out.push(Query::Overview { tenancy: t() });
         out.push(Query::Sessions { tenancy: t() });
         for id in SESSIONS {
             out.push(Query::Session { tenancy: t(), id: id.into() });

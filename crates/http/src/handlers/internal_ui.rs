@@ -3,7 +3,10 @@
 //! No public contract in Consul, and read by other people's dashboards all the same. `mesh` is our own page's: services and calls in few bytes.
 
 mod calls;
+mod overview;
 mod summary;
+
+pub(crate) use overview::overview;
 
 use super::{
     common::{ask, unexpected, with_meta},
@@ -32,7 +35,7 @@ use types::{
     entry::{ConfigEntry, EntryKind},
     names::fold,
     query::{Query, QueryMeta, QueryOptions, QueryResponse, QueryResult},
-    record::{CheckServiceNode, HealthCheck, Node, NodeService, status},
+    record::{CheckServiceNode, HealthCheck, Node, NodeService},
 };
 
 type Answer<'a> = BoxFuture<'a, Result<Reply, HttpError>>;
@@ -181,94 +184,6 @@ pub(crate) fn nodes<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
 
 pub(crate) fn node<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
     Box::pin(async move { nodes_of(ctx, Some(ctx.required_tail("Missing node name")?)).await })
-}
-
-/// How many there are in each state.
-#[derive(Default)]
-struct Count {
-    total: u64,
-    passing: u64,
-    warning: u64,
-    critical: u64,
-}
-
-impl Count {
-    fn add(&mut self, state: &str) {
-        self.total += 1;
-        match state {
-            status::PASSING => self.passing += 1,
-            status::WARNING => self.warning += 1,
-            _ => self.critical += 1,
-        }
-    }
-    fn write(&self, name: &str, out: &mut Vec<u8>) {
-        let mut o = Object::open(out);
-        if !name.is_empty() {
-            api::encode::string(o.dynamic("Name"), name);
-        }
-        for (key, n) in [
-            ("Total", self.total),
-            ("Passing", self.passing),
-            ("Warning", self.warning),
-            ("Critical", self.critical),
-        ] {
-            api::encode::u64(o.dynamic(key), n);
-        }
-        o.close();
-    }
-}
-
-/// The worst state of some checks.
-fn worst<'a>(checks: impl Iterator<Item = &'a Arc<HealthCheck>>) -> &'static str {
-    let place = |check: &Arc<HealthCheck>| match check.status.as_str() {
-        status::PASSING => 0,
-        status::WARNING => 1,
-        _ => 2,
-    };
-    [status::PASSING, status::WARNING, status::CRITICAL][checks.map(place).max().unwrap_or(0)]
-}
-
-pub(crate) fn overview<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
-    Box::pin(async move {
-        // There is no index in the answer, so nothing to wait for.
-        let options = QueryOptions { min_index: 0, ..query_options(ctx, Family::Other)? };
-        let (rows, _) = instances(ctx, &options).await?;
-        let checks = Query::ChecksInState { tenancy: ctx.tenancy(), peer: peer(ctx), state: "any".into() };
-        let QueryResult::Checks(checks) = ask(ctx, checks, &options).await?.result else {
-            return Err(unexpected());
-        };
-        let query = Query::Nodes { tenancy: ctx.tenancy(), peer: peer(ctx) };
-        let QueryResult::Nodes(nodes) = ask(ctx, query, &options).await?.result else {
-            return Err(unexpected());
-        };
-        let mut of_nodes = BTreeMap::<&str, Vec<&Arc<HealthCheck>>>::new();
-        for check in checks.iter().filter(|check| check.service_id.is_empty()) {
-            of_nodes.entry(&check.node).or_default().push(check);
-        }
-        let (mut all_nodes, mut services, mut by_name) =
-            (Count::default(), BTreeMap::<&str, Count>::new(), BTreeMap::<&str, Count>::new());
-        for node in &nodes {
-            all_nodes.add(worst(of_nodes.get(node.name.as_str()).into_iter().flatten().copied()));
-        }
-        for row in &rows {
-            services.entry(&row.service.service).or_default().add(worst(row.checks.iter()));
-        }
-        for check in &checks {
-            by_name.entry(&check.name).or_default().add(&check.status);
-        }
-        let mut out = Vec::new();
-        let mut o = Object::open(&mut out);
-        let mut list = Array::open(o.dynamic("Nodes"));
-        all_nodes.write("", list.item());
-        list.close();
-        for (key, counts) in [("Services", &services), ("Checks", &by_name)] {
-            let mut list = Array::open(o.dynamic(key));
-            counts.iter().for_each(|(name, count)| count.write(name, list.item()));
-            list.close();
-        }
-        o.close();
-        Ok(Reply::json(out))
-    })
 }
 
 pub(crate) fn gateway_services<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {

@@ -1,4 +1,4 @@
-//! `/v1/operator/usage`: how much of everything there is, counted from the catalog's own answers.
+//! `/v1/operator/usage`: how much of everything there is.
 
 use crate::{
     context::Ctx,
@@ -13,57 +13,24 @@ use serde_json::{Map, Value, json};
 use types::{
     DatacenterName, PeerName, RequestError, ServiceName, Str, Tenancy,
     query::{Consistency, Query, QueryMeta, QueryOptions, QueryResponse, QueryResult, ServiceLookup},
-    record::{NodeService, ServiceKind},
+    summary::ServiceUsage as Usage,
 };
 
 /// Services asked for at a time.
 const ASKED_AT_ONCE: usize = 16;
-/// The servers' own service: nobody is billed for it.
-const OWN_SERVICE: &str = "consul";
 
-/// Counts of one datacenter.
-#[derive(Default, PartialEq, Eq, Debug)]
-struct Usage {
-    nodes: u64,
-    services: u64,
-    instances: u64,
-    billable: u64,
-    native: u64,
-    proxies: u64,
-    mesh_gateways: u64,
-    terminating_gateways: u64,
-    ingress_gateways: u64,
-    api_gateways: u64,
-}
-
-impl Usage {
-    fn add(&mut self, s: &NodeService) {
-        self.instances += 1;
-        self.native += u64::from(s.connect.native);
-        match s.kind {
-            ServiceKind::Typical => self.billable += u64::from(s.service.as_str() != OWN_SERVICE),
-            ServiceKind::ConnectProxy => self.proxies += 1,
-            ServiceKind::MeshGateway => self.mesh_gateways += 1,
-            ServiceKind::TerminatingGateway => self.terminating_gateways += 1,
-            ServiceKind::IngressGateway => self.ingress_gateways += 1,
-            ServiceKind::ApiGateway => self.api_gateways += 1,
-            ServiceKind::Other(_) => {}
-        }
-    }
-
-    fn json(&self) -> Value {
-        json!({
-            "Services": self.services,
-            "ServiceInstances": self.instances,
-            "ConnectServiceInstances": {
-                "api-gateway": self.api_gateways, "connect-native": self.native, "connect-proxy": self.proxies,
-                "ingress-gateway": self.ingress_gateways, "mesh-gateway": self.mesh_gateways,
-                "terminating-gateway": self.terminating_gateways,
-            },
-            "BillableServiceInstances": self.billable,
-            "Nodes": self.nodes,
-        })
-    }
+fn to_json(usage: &Usage) -> Value {
+    json!({
+        "Services": usage.services,
+        "ServiceInstances": usage.instances,
+        "ConnectServiceInstances": {
+            "api-gateway": usage.api_gateways, "connect-native": usage.native, "connect-proxy": usage.proxies,
+            "ingress-gateway": usage.ingress_gateways, "mesh-gateway": usage.mesh_gateways,
+            "terminating-gateway": usage.terminating_gateways,
+        },
+        "BillableServiceInstances": usage.billable,
+        "Nodes": usage.nodes,
+    })
 }
 
 pub(crate) fn usage<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
@@ -75,7 +42,7 @@ pub(crate) fn usage<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<
         let all = if ctx.params.has("global") { ctx.agent().datacenters().await? } else { Vec::new() };
         let (first, mut meta) = count(ctx, &options).await?;
         let asked = options.datacenter.as_ref().map_or(ctx.config.datacenter.as_str(), |dc| dc.as_str());
-        let mut usage = Map::from_iter([(asked.to_owned(), first.json())]);
+        let mut usage = Map::from_iter([(asked.to_owned(), to_json(&first))]);
         for dc in all.iter().filter(|dc| ***dc != *asked) {
             let own = dc.eq_ignore_ascii_case(&ctx.config.datacenter);
             let there = QueryOptions {
@@ -84,7 +51,7 @@ pub(crate) fn usage<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<
                 ..options.clone()
             };
             let (counts, its) = count(ctx, &there).await?;
-            usage.insert(dc.to_string(), counts.json());
+            usage.insert(dc.to_string(), to_json(&counts));
             meta.known_leader &= its.known_leader;
             meta.last_contact = meta.last_contact.max(its.last_contact);
             meta.filtered_by_acls |= its.filtered_by_acls;
@@ -108,8 +75,25 @@ pub(crate) fn usage<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<
     })
 }
 
-/// Counts one datacenter. A blocking caller waits for the services to change; the rest is then read as it is.
+/// Counts one datacenter.
 async fn count(ctx: &Ctx<'_>, options: &QueryOptions) -> Result<(Usage, QueryMeta), HttpError> {
+    match ctx.server.query.query(Query::Usage, options.clone()).await {
+        Ok(QueryResponse { meta, result: QueryResult::Usage(usage) }) => Ok((*usage, meta)),
+        Ok(_) => Err(unexpected()),
+        // Servers before format 3 do not know the query. Reading autopilot's settings needs the same permission.
+        Err(RequestError::Malformed(_)) => {
+            ctx.server
+                .query
+                .query(Query::Autopilot, QueryOptions { min_index: 0, ..options.clone() })
+                .await?;
+            count_visible(ctx, options).await
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Counts the rows that the token may read. A blocking caller waits for the services to change; the rest is then read as it is.
+async fn count_visible(ctx: &Ctx<'_>, options: &QueryOptions) -> Result<(Usage, QueryMeta), HttpError> {
     let (tenancy, peer) = (Tenancy::default(), PeerName::default());
     let query = Query::Services { tenancy: tenancy.clone(), peer: peer.clone() };
     let QueryResponse { mut meta, result: QueryResult::Services(names) } =
@@ -150,7 +134,7 @@ fn unexpected() -> HttpError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use types::record::ServiceConnect;
+    use types::record::{NodeService, ServiceConnect, ServiceKind};
 
     #[test]
     fn instances_count_by_kind_and_only_ordinary_ones_are_billed() {
