@@ -2,6 +2,7 @@
 //!
 //! Links hold ids. What was removed since is left out when a row is read, so removing a policy touches no token.
 
+mod lookup;
 mod read;
 mod write;
 
@@ -10,6 +11,7 @@ use crate::{
     topic::AclTopic,
 };
 use imbl::OrdMap;
+use lookup::Lookup;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use types::{
@@ -29,14 +31,14 @@ pub(crate) struct AclTable {
     /// How many of them are global.
     global_tokens: usize,
     /// Secret to accessor.
-    secrets: OrdMap<Str, Str>,
+    secrets: Lookup<Str>,
     /// End and accessor.
     expiries: OrdMap<(u64, Str), ()>,
     /// By id; built-in ones only if they were changed.
     policies: OrdMap<Str, Arc<AclPolicy>>,
-    policy_names: OrdMap<(Tenancy, Str), Str>,
+    policy_names: Lookup<(Tenancy, Str)>,
     roles: OrdMap<Str, Arc<AclRole>>,
-    role_names: OrdMap<(Tenancy, Str), Str>,
+    role_names: Lookup<(Tenancy, Str)>,
     methods: OrdMap<(Tenancy, Str), Arc<AuthMethod>>,
     rules: OrdMap<Str, Arc<BindingRule>>,
     pub state: AclState,
@@ -169,7 +171,7 @@ impl AclTable {
     fn take_token(&mut self, accessor: &str) -> Option<Arc<AclToken>> {
         let row = self.tokens.remove(accessor)?;
         self.global_tokens -= usize::from(!row.local);
-        self.secrets.remove(row.secret.expose());
+        self.secrets.remove(&Str::new(row.secret.expose()), accessor);
         if let Some(at) = row.expires_at_ms {
             self.expiries.remove(&(at, row.accessor.clone()));
         }
@@ -183,7 +185,7 @@ impl AclTable {
     }
     fn take_policy(&mut self, id: &str) -> Option<Arc<AclPolicy>> {
         let row = self.policies.remove(id)?;
-        self.policy_names.remove(&(row.tenancy.clone(), row.name.clone()));
+        self.policy_names.remove(&(row.tenancy.clone(), row.name.clone()), id);
         Some(row)
     }
     /// The same for a role.
@@ -194,7 +196,7 @@ impl AclTable {
     }
     fn take_role(&mut self, id: &str) -> Option<Arc<AclRole>> {
         let row = self.roles.remove(id)?;
-        self.role_names.remove(&(row.tenancy.clone(), row.name.clone()));
+        self.role_names.remove(&(row.tenancy.clone(), row.name.clone()), id);
         Some(row)
     }
     /// The same for an auth method.

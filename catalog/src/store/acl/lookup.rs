@@ -1,0 +1,35 @@
+//! Index from a name or a secret to the id of its row.
+
+use imbl::OrdMap;
+use smallvec::SmallVec;
+use std::borrow::Borrow;
+use types::Str;
+
+/// Keys are unique in the primary datacenter, but two rows can share one while replication replaces or renames them. Keeping every
+/// holder makes the index a function of the rows, whatever the order of the changes.
+#[derive(Clone, Default, PartialEq, Debug)]
+pub(super) struct Lookup<K: Ord + Clone>(OrdMap<K, SmallVec<[Str; 1]>>);
+
+impl<K: Ord + Clone> Lookup<K> {
+    /// The highest id that holds the key.
+    pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&Str>
+    where
+        K: Borrow<Q>,
+    {
+        self.0.get(key)?.last()
+    }
+
+    pub fn insert(&mut self, key: K, id: Str) {
+        let ids = self.0.entry(key).or_default();
+        ids.push(id);
+        ids.sort();
+    }
+
+    pub fn remove(&mut self, key: &K, id: &str) {
+        let Some(ids) = self.0.get_mut(key) else { return };
+        ids.retain(|held| held.as_str() != id);
+        if ids.is_empty() {
+            self.0.remove(key);
+        }
+    }
+}
