@@ -125,6 +125,7 @@ pub fn tls(config: &RuntimeConfig) -> tls::Settings {
         server_name: tls::server_name(&config.node.datacenter, &config.dns.domain),
         domain: config.dns.domain.to_string(),
         learns: config.auto_encrypt.tls,
+        grpc_auto_cert: config.tls.grpc.use_auto_cert,
         enrolls: config.auto_encrypt.allow_tls,
         federates: config.server && config.connect.mesh_gateway_wan_federation,
     }
