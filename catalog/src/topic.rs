@@ -127,7 +127,10 @@ impl AclTopic {
             AclQuery::Token { accessor } => {
                 smallvec![Self::Token(accessor.clone()), Self::Policies, Self::Roles]
             }
-            AclQuery::Tokens { .. } | AclQuery::Replica { .. } => {
+            AclQuery::Tokens { .. }
+            | AclQuery::Replica { .. }
+            | AclQuery::ReplicaSummary { .. }
+            | AclQuery::ReplicaRows { .. } => {
                 smallvec![Self::Tokens, Self::Policies, Self::Roles]
             }
             // Who asks so never waits.

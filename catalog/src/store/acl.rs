@@ -2,6 +2,7 @@
 //!
 //! Links hold ids. What was removed since is left out when a row is read, so removing a policy touches no token.
 
+mod digests;
 mod lookup;
 mod read;
 mod write;
@@ -10,6 +11,7 @@ use crate::{
     snapshot::{Parts, Record},
     topic::AclTopic,
 };
+use digests::Digests;
 use imbl::OrdMap;
 use lookup::Lookup;
 use serde::{Deserialize, Serialize};
@@ -18,7 +20,7 @@ use types::{
     SecretToken, Str, Tenancy,
     acl::{
         ANONYMOUS, ANONYMOUS_SECRET, AclPolicy, AclRole, AclToken, AuthMethod, BindingRule,
-        GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY, builtin,
+        GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY, ReplicaKey, builtin,
     },
     record::RaftIndex,
 };
@@ -41,6 +43,7 @@ pub(crate) struct AclTable {
     role_names: Lookup<(Tenancy, Str)>,
     methods: OrdMap<(Tenancy, Str), Arc<AuthMethod>>,
     rules: OrdMap<Str, Arc<BindingRule>>,
+    digests: Digests,
     pub state: AclState,
 }
 
@@ -165,12 +168,21 @@ impl AclTable {
             self.expiries.insert((at, row.accessor.clone()), ());
         }
         self.secrets.insert(Str::new(row.secret.expose()), row.accessor.clone());
-        self.global_tokens += usize::from(!row.local);
+        if !row.local {
+            self.global_tokens += 1;
+            self.digests.insert(
+                ReplicaKey::Token(row.accessor.clone()),
+                &AclToken { index: RaftIndex::default(), ..AclToken::clone(&row) },
+            );
+        }
         self.tokens.insert(row.accessor.clone(), row);
     }
     fn take_token(&mut self, accessor: &str) -> Option<Arc<AclToken>> {
         let row = self.tokens.remove(accessor)?;
-        self.global_tokens -= usize::from(!row.local);
+        if !row.local {
+            self.global_tokens -= 1;
+            self.digests.remove(&ReplicaKey::Token(row.accessor.clone()));
+        }
         self.secrets.remove(&Str::new(row.secret.expose()), accessor);
         if let Some(at) = row.expires_at_ms {
             self.expiries.remove(&(at, row.accessor.clone()));
@@ -181,10 +193,15 @@ impl AclTable {
     pub fn put_policy(&mut self, row: Arc<AclPolicy>) {
         self.take_policy(&row.id.clone());
         self.policy_names.insert((row.tenancy.clone(), row.name.clone()), row.id.clone());
+        self.digests.insert(
+            ReplicaKey::Policy(row.id.clone()),
+            &AclPolicy { index: RaftIndex::default(), ..AclPolicy::clone(&row) },
+        );
         self.policies.insert(row.id.clone(), row);
     }
     fn take_policy(&mut self, id: &str) -> Option<Arc<AclPolicy>> {
         let row = self.policies.remove(id)?;
+        self.digests.remove(&ReplicaKey::Policy(row.id.clone()));
         self.policy_names.remove(&(row.tenancy.clone(), row.name.clone()), id);
         Some(row)
     }
@@ -192,10 +209,15 @@ impl AclTable {
     pub fn put_role(&mut self, row: Arc<AclRole>) {
         self.take_role(&row.id.clone());
         self.role_names.insert((row.tenancy.clone(), row.name.clone()), row.id.clone());
+        self.digests.insert(
+            ReplicaKey::Role(row.id.clone()),
+            &AclRole { index: RaftIndex::default(), ..AclRole::clone(&row) },
+        );
         self.roles.insert(row.id.clone(), row);
     }
     fn take_role(&mut self, id: &str) -> Option<Arc<AclRole>> {
         let row = self.roles.remove(id)?;
+        self.digests.remove(&ReplicaKey::Role(row.id.clone()));
         self.role_names.remove(&(row.tenancy.clone(), row.name.clone()), id);
         Some(row)
     }

@@ -93,6 +93,9 @@ pub fn need(query: &Query, lists_keys: bool) -> Need {
         Query::Deadlines { .. } => Need::Server,
         Query::Acl(query) => match query {
             AclQuery::Own | AclQuery::Resolve => Need::Rows,
+            AclQuery::ReplicaSummary { .. } | AclQuery::ReplicaRows { .. } => {
+                Need::Named(Permission::of(Acl, Write))
+            }
             AclQuery::Expired { .. } => Need::Server,
             AclQuery::Token { .. }
             | AclQuery::Tokens { .. }

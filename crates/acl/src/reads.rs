@@ -63,6 +63,11 @@ pub fn run(
         let (result, index) = run_query(store, query, node_meta);
         return Ok((result, index, false));
     }
+    if matches!(query, Query::Acl(AclQuery::ReplicaSummary { .. }))
+        && !caller.rights.has(&Permission::of(Resource::Acl, Level::Write))
+    {
+        return run(store, &Query::Acl(AclQuery::Replica { tokens: true }), node_meta, caller);
+    }
     need(query, caller.rights.lists_keys()).check(caller)?;
     match query {
         Query::Services { .. } => Ok(services(store, query, node_meta, caller, &mut |_| true)),
@@ -250,6 +255,7 @@ pub(crate) fn hide_secrets(caller: &Caller, query: &Query, answer: &mut AclAnswe
         | AclAnswer::AuthMethods(_)
         | AclAnswer::BindingRules(_)
         | AclAnswer::Resolved(_)
+        | AclAnswer::ReplicaSummary(_)
         | AclAnswer::Expired(_) => {}
     }
 }

@@ -2,6 +2,7 @@
 //! configuration like that of the primary.
 
 use crate::{
+    acl::AclReplicator,
     replicate::{Kind, same_instances, told},
     status::Status,
 };
@@ -181,6 +182,11 @@ impl Duties {
     }
 
     async fn take_over(&self, kind: Kind, remote: &QueryResult) -> Result<(), RequestError> {
+        if let QueryResult::Acl(remote) = remote {
+            let (query, submit) = (&*self.deps.query, &*self.deps.submit);
+            let (primary, token) = (&self.settings.primary, &self.settings.token);
+            return AclReplicator { query, submit, primary, token }.sync(remote).await;
+        }
         let local = self.ask(kind.query()).await?;
         let commands = kind.plan(&local.result, remote).ok_or_else(|| {
             RequestError::Malformed("the primary datacenter answered another question".into())

@@ -10,6 +10,7 @@
 //! Nothing here looks into what it carries, and it refuses to know HTTP, gossip and Raft themselves. Start with
 //! [`duties::start`] and [`dial::Dialer::open`].
 
+mod acl;
 pub mod dial;
 pub mod duties;
 pub mod follow;

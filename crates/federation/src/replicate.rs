@@ -1,9 +1,9 @@
 //! What a secondary datacenter has to change to be like the primary one. Pure.
 
+use serde::Serialize;
 use std::{collections::BTreeMap, sync::Arc};
 use types::{
-    Str,
-    acl::{AclAnswer, AclCommand, AclPolicy, AclQuery, AclReplica, AclRole, AclToken, HIDDEN},
+    acl::AclQuery,
     command::Command,
     entry::ConfigEntry,
     query::{Query, QueryResult},
@@ -12,6 +12,8 @@ use types::{
 
 /// Rows in one command, so that no entry of the log is too large.
 const ROWS_MAX: usize = 128;
+/// A command ends with the row that takes it past this size, bytes.
+pub(crate) const ENTRY_BYTES: usize = 512 << 10;
 
 /// What is replicated.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -37,16 +39,17 @@ impl Kind {
         }
     }
 
-    /// Everything of the kind.
+    /// What is watched in the primary: all rows, or for ACLs their digests.
     pub fn query(self) -> Query {
         match self {
             Self::ConfigEntries => Query::AllConfigEntries,
             Self::FederationStates => Query::FederationStates,
-            Self::Acl => Query::Acl(AclQuery::Replica { tokens: true }),
+            Self::Acl => Query::Acl(AclQuery::ReplicaSummary { known: BTreeMap::new() }),
         }
     }
 
-    /// Commands that make `local` like `remote`; `None` when an answer is not of this kind.
+    /// Commands that make `local` like `remote`; `None` when an answer is not of this kind, and for ACLs, which take
+    /// several queries.
     pub fn plan(self, local: &QueryResult, remote: &QueryResult) -> Option<Vec<Command>> {
         match (self, local, remote) {
             (Self::ConfigEntries, QueryResult::ConfigEntries(local), QueryResult::ConfigEntries(remote)) => {
@@ -57,11 +60,6 @@ impl Kind {
                 QueryResult::FederationStates(local),
                 QueryResult::FederationStates(remote),
             ) => Some(states(local, remote)),
-            (
-                Self::Acl,
-                QueryResult::Acl(AclAnswer::Replica(local)),
-                QueryResult::Acl(AclAnswer::Replica(remote)),
-            ) => Some(acl(local, remote)),
             _ => None,
         }
     }
@@ -104,56 +102,34 @@ fn states(local: &[Arc<FederationState>], remote: &[Arc<FederationState>]) -> Ve
     batches(set, delete, |set, delete| Command::ReplicateFederationStates { set, delete })
 }
 
-/// What differs between two lists: rows to store, and keys to remove.
-fn difference<R: Clone + PartialEq>(
-    ours: &[R],
-    theirs: &[R],
-    key: impl Fn(&R) -> &Str,
-    content: impl Fn(&R) -> R,
-) -> (Vec<R>, Vec<Str>) {
-    let here: BTreeMap<_, _> = ours.iter().map(|row| (key(row), row)).collect();
-    let there: BTreeMap<_, _> = theirs.iter().map(|row| (key(row), row)).collect();
-    let differs = |(k, row): &(&&Str, &&R)| here.get(**k).is_none_or(|own| content(own) != content(row));
-    let set = there.iter().filter(differs).map(|(_, row)| R::clone(row)).collect();
-    (set, here.into_keys().filter(|k| !there.contains_key(*k)).cloned().collect())
-}
-
-fn acl(local: &AclReplica, remote: &AclReplica) -> Vec<Command> {
-    let index = RaftIndex::default;
-    let policy = |p: &AclPolicy| AclPolicy { index: index(), ..p.clone() };
-    let role = |r: &AclRole| AclRole { index: index(), ..r.clone() };
-    let token = |t: &AclToken| AclToken { index: index(), ..t.clone() };
-    let command = |replica| Command::Acl(Box::new(AclCommand::Replicate(Box::new(replica))));
-    let (set, gone) = difference(&local.policies, &remote.policies, |p| &p.id, policy);
-    let mut commands = batches(set, gone, |policies, policies_gone| {
-        command(AclReplica { policies, policies_gone, ..AclReplica::default() })
-    });
-    let (set, gone) = difference(&local.roles, &remote.roles, |r| &r.id, role);
-    commands.extend(batches(set, gone, |roles, roles_gone| {
-        command(AclReplica { roles, roles_gone, ..AclReplica::default() })
-    }));
-    // Who may not see secrets is shown none, and a token without its secret is worth nothing.
-    if remote.tokens.iter().any(|t| t.secret.expose() == HIDDEN) {
-        return commands;
-    }
-    let (set, gone) = difference(&local.tokens, &remote.tokens, |t| &t.accessor, token);
-    commands.extend(batches(set, gone, |tokens, tokens_gone| {
-        command(AclReplica { tokens, tokens_gone, ..AclReplica::default() })
-    }));
-    commands
-}
-
-fn batches<S, D>(set: Vec<S>, delete: Vec<D>, command: impl Fn(Vec<S>, Vec<D>) -> Command) -> Vec<Command> {
+/// Packs rows into commands of bounded size.
+pub(crate) fn batches<S: Serialize, D>(
+    set: Vec<S>,
+    delete: Vec<D>,
+    command: impl Fn(Vec<S>, Vec<D>) -> Command,
+) -> Vec<Command> {
     let (mut set, mut delete) = (set.into_iter(), delete.into_iter());
     let mut commands = Vec::new();
     loop {
-        let some: Vec<S> = set.by_ref().take(ROWS_MAX).collect();
-        let gone: Vec<D> = delete.by_ref().take(ROWS_MAX - some.len()).collect();
+        let (mut some, mut bytes) = (Vec::new(), 0);
+        while some.len() < ROWS_MAX
+            && bytes < ENTRY_BYTES
+            && let Some(row) = set.next()
+        {
+            bytes += encoded_size(&row);
+            some.push(row);
+        }
+        let room = if set.len() == 0 { ROWS_MAX - some.len() } else { 0 };
+        let gone: Vec<D> = delete.by_ref().take(room).collect();
         if some.is_empty() && gone.is_empty() {
             return commands;
         }
         commands.push(command(some, gone));
     }
+}
+
+pub(crate) fn encoded_size(value: &impl Serialize) -> usize {
+    types::codec::encode(value).map_or(0, |bytes| bytes.len())
 }
 
 /// The gateways as they are told to the other datacenters: indexes belong to the datacenter that counts them.
@@ -185,43 +161,7 @@ pub fn same_instances(a: &[CheckServiceNode], b: &[CheckServiceNode]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use types::{SecretToken, entry::EntryKind, record::HealthCheck};
-
-    #[test]
-    fn access_control_comes_in_an_order_in_which_tokens_have_their_policies() {
-        let policy =
-            |id: &str, rules: &str| AclPolicy { id: id.into(), rules: rules.into(), ..AclPolicy::default() };
-        let token = |accessor: &str, secret: &str| AclToken {
-            accessor: accessor.into(),
-            secret: SecretToken::new(secret),
-            ..AclToken::default()
-        };
-        let remote = AclReplica {
-            policies: vec![policy("a", "new"), policy("b", "")],
-            tokens: vec![token("t", "s")],
-            ..AclReplica::default()
-        };
-        let local = AclReplica {
-            policies: vec![policy("a", "old"), policy("c", "")],
-            tokens: vec![token("u", "s")],
-            ..AclReplica::default()
-        };
-        let set = |replica| Command::Acl(Box::new(AclCommand::Replicate(Box::new(replica))));
-        let policies = AclReplica {
-            policies: remote.policies.clone(),
-            policies_gone: vec!["c".into()],
-            ..AclReplica::default()
-        };
-        let tokens = AclReplica {
-            tokens: remote.tokens.clone(),
-            tokens_gone: vec!["u".into()],
-            ..AclReplica::default()
-        };
-        assert_eq!(acl(&local, &remote), [set(policies.clone()), set(tokens)]);
-        assert!(acl(&remote, &remote).is_empty());
-        let hidden = AclReplica { tokens: vec![token("t", HIDDEN)], ..remote };
-        assert_eq!(acl(&local, &hidden), [set(policies)]);
-    }
+    use types::{Str, entry::EntryKind, record::HealthCheck};
 
     fn entry(kind: EntryKind, name: &str) -> ConfigEntry {
         ConfigEntry::new(kind, name)

@@ -10,7 +10,7 @@ use crate::{
     record::RaftIndex,
 };
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 /// Accessor of the token that requests without one have.
 pub const ANONYMOUS: &str = "00000000-0000-0000-0000-000000000002";
@@ -391,6 +391,48 @@ pub struct AclReplica {
     pub tokens_gone: Vec<Str>,
 }
 
+impl AclReplica {
+    /// Adds a row to remove.
+    pub fn remove(&mut self, key: ReplicaKey) {
+        match key {
+            ReplicaKey::Policy(id) => self.policies_gone.push(id),
+            ReplicaKey::Role(id) => self.roles_gone.push(id),
+            ReplicaKey::Token(accessor) => self.tokens_gone.push(accessor),
+        }
+    }
+
+    /// Number of rows to remove.
+    pub fn removals(&self) -> usize {
+        self.policies_gone.len() + self.roles_gone.len() + self.tokens_gone.len()
+    }
+
+    /// Modify indexes of the rows to store.
+    pub fn indexes(&self) -> impl Iterator<Item = u64> {
+        let (policies, roles) = (self.policies.iter().map(|p| p.index), self.roles.iter().map(|r| r.index));
+        policies.chain(roles).chain(self.tokens.iter().map(|t| t.index)).map(|index| index.modify)
+    }
+}
+
+/// Identifies a replicated row. A row sorts after those that it can link to.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+pub enum ReplicaKey {
+    /// A policy, by id.
+    Policy(Str),
+    /// A role, by id.
+    Role(Str),
+    /// A global token, by accessor.
+    Token(Str),
+}
+
+/// Digests of the replicated rows, which are spread over 256 buckets by their ids.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ReplicaSummary {
+    /// Digest of every bucket; 0 for an empty one.
+    pub buckets: BTreeMap<u8, u128>,
+    /// Digests of all rows of the first buckets that differ, as many buckets as fit in a page.
+    pub listed: BTreeMap<u8, Vec<(ReplicaKey, u128)>>,
+}
+
 /// A question about access control.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum AclQuery {
@@ -478,6 +520,17 @@ pub enum AclQuery {
         /// The moment.
         now_ms: u64,
     },
+    /// Digests of the replicated rows. Needs format 3. Digests cover secrets, so a token without `acl:write` gets the answer of
+    /// `Replica` instead.
+    ReplicaSummary {
+        /// Digests of buckets as the sender has them. The rows of those that differ are listed.
+        known: BTreeMap<u8, u128>,
+    },
+    /// Replicated rows, as [`AclAnswer::Replica`]: the first of `keys`, as many as fit in a page. Needs format 3.
+    ReplicaRows {
+        /// The rows. Those that do not exist are answered as removed.
+        keys: Vec<ReplicaKey>,
+    },
 }
 
 /// Rows of an answer about access control.
@@ -493,6 +546,7 @@ pub enum AclAnswer {
     Resolved(Option<Box<Resolved>>),
     Replica(Box<AclReplica>),
     Expired(Vec<Str>),
+    ReplicaSummary(Box<ReplicaSummary>),
 }
 
 /// A token with all that decides what it permits.

@@ -355,6 +355,7 @@ impl Query {
                 tenancy: tenancy.clone(),
                 kind: Some(EntryKind::ServiceIntentions),
             }),
+            Self::Acl(AclQuery::ReplicaSummary { .. }) => Some(Self::Acl(AclQuery::Replica { tokens: true })),
             Self::Merged(query) => Some(Self::clone(query)),
             // Without proxies and gateways.
             Self::Instances { tenancy } => {

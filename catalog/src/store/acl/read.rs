@@ -7,10 +7,13 @@ use types::{
     Str,
     acl::{
         ANONYMOUS, AclAnswer, AclGrants, AclLink, AclPolicy, AclQuery, AclReplica, AclRole, AclToken,
-        Resolved,
+        ReplicaKey, Resolved,
     },
     query::QueryResult,
 };
+
+/// A page of replicated rows ends with the row that takes it past this size, bytes.
+const REPLICA_PAGE_BYTES: usize = 1 << 20;
 
 impl AclTable {
     /// Answers [`types::query::Query::Acl`]. What depends on who asks is answered with nothing.
@@ -67,6 +70,10 @@ impl AclTable {
                 AclAnswer::BindingRules(rows)
             }
             AclQuery::Replica { tokens } => AclAnswer::Replica(Box::new(self.replica(*tokens))),
+            AclQuery::ReplicaSummary { known } => {
+                AclAnswer::ReplicaSummary(Box::new(self.digests.summary(known)))
+            }
+            AclQuery::ReplicaRows { keys } => AclAnswer::Replica(Box::new(self.replica_page(keys))),
             AclQuery::Expired { now_ms } => {
                 let over = self.expiries.keys().take_while(|(at, _)| at <= now_ms);
                 AclAnswer::Expired(over.map(|(_, accessor)| accessor.clone()).collect())
@@ -109,6 +116,31 @@ impl AclTable {
         let ids: BTreeSet<&Str> = token.grants.policies.iter().chain(of_roles).map(|link| &link.id).collect();
         let policies = ids.into_iter().filter_map(|id| self.policy(id)).collect();
         Resolved { token, roles, policies }
+    }
+
+    fn replica_page(&self, keys: &[ReplicaKey]) -> AclReplica {
+        fn add<R: Clone + serde::Serialize>(rows: &mut Vec<R>, row: &Arc<R>) -> usize {
+            rows.push(R::clone(row));
+            types::codec::encode(row).map_or(0, |bytes| bytes.len())
+        }
+        let (mut page, mut bytes) = (AclReplica::default(), 0);
+        for key in keys {
+            let added = match key {
+                ReplicaKey::Policy(id) => self.policies.get(id).map(|row| add(&mut page.policies, row)),
+                ReplicaKey::Role(id) => self.roles.get(id).map(|row| add(&mut page.roles, row)),
+                ReplicaKey::Token(id) => {
+                    self.tokens.get(id).filter(|row| !row.local).map(|row| add(&mut page.tokens, row))
+                }
+            };
+            match added {
+                Some(size) => bytes += size,
+                None => page.remove(key.clone()),
+            }
+            if bytes >= REPLICA_PAGE_BYTES {
+                break;
+            }
+        }
+        page
     }
 
     fn replica(&self, tokens: bool) -> AclReplica {

@@ -148,6 +148,8 @@ fn about_access() -> Vec<Query> {
         AclQuery::AuthMethods { tenancy: t() },
         AclQuery::BindingRules { tenancy: t(), auth_method: none() },
         AclQuery::Replica { tokens: true },
+        AclQuery::ReplicaSummary { known: (0..=u8::MAX).map(|bucket| (bucket, 0)).collect() },
+        AclQuery::ReplicaRows { keys: vec![types::acl::ReplicaKey::Token(types::acl::ANONYMOUS.into())] },
         AclQuery::Expired { now_ms: 25 },
     ];
     for id in IDS {

@@ -560,7 +560,10 @@ pub(crate) fn show(read: &Read, response: &QueryResponse) -> Reply {
         AclAnswer::Roles(rows) => e::acl_roles(&mut out, rows),
         AclAnswer::AuthMethods(rows) => e::auth_methods(&mut out, rows),
         AclAnswer::BindingRules(rows) => e::binding_rules(&mut out, rows),
-        AclAnswer::Resolved(_) | AclAnswer::Replica(_) | AclAnswer::Expired(_) => {
+        AclAnswer::Resolved(_)
+        | AclAnswer::Replica(_)
+        | AclAnswer::ReplicaSummary(_)
+        | AclAnswer::Expired(_) => {
             return read.unfit(response);
         }
     }

@@ -1,0 +1,66 @@
+//! Digests of the replicated rows, by which a secondary datacenter finds what changed.
+//!
+//! They are derived from the rows and not stored. Datacenters compare them, so the choice of bucket and digest is part of format 3.
+
+use imbl::OrdMap;
+use serde::Serialize;
+use sha2::{Digest as _, Sha256};
+use std::collections::BTreeMap;
+use types::{
+    acl::{ReplicaKey, ReplicaSummary},
+    codec,
+};
+
+/// A summary lists no further bucket once it has this many rows, about 1 MiB.
+const SUMMARY_PAGE_ROWS: usize = 16_384;
+
+#[derive(Clone, Default, PartialEq, Debug)]
+pub(super) struct Digests(OrdMap<u8, Bucket>);
+
+#[derive(Clone, Default, PartialEq, Debug)]
+struct Bucket {
+    /// Wrapping sum of the rows' digests.
+    sum: u128,
+    rows: OrdMap<ReplicaKey, u128>,
+}
+
+fn bucket_of((ReplicaKey::Policy(id) | ReplicaKey::Role(id) | ReplicaKey::Token(id)): &ReplicaKey) -> u8 {
+    crc32fast::hash(id.as_bytes()).to_le_bytes()[0]
+}
+
+impl Digests {
+    /// Records a row. Its Raft indexes must be cleared, since they differ between datacenters.
+    pub fn insert(&mut self, key: ReplicaKey, row: &impl Serialize) {
+        // The row was decoded from the same form, so it can be encoded.
+        let hash = Sha256::digest(codec::encode(row).unwrap_or_default());
+        let digest = hash.iter().take(16).fold(0, |digest, byte| (digest << 8) | u128::from(*byte));
+        let bucket = self.0.entry(bucket_of(&key)).or_default();
+        let old = bucket.rows.insert(key, digest).unwrap_or(0);
+        bucket.sum = bucket.sum.wrapping_sub(old).wrapping_add(digest);
+    }
+
+    pub fn remove(&mut self, key: &ReplicaKey) {
+        let number = bucket_of(key);
+        let Some(bucket) = self.0.get_mut(&number) else { return };
+        bucket.sum = bucket.sum.wrapping_sub(bucket.rows.remove(key).unwrap_or(0));
+        if bucket.rows.is_empty() {
+            self.0.remove(&number);
+        }
+    }
+
+    pub fn summary(&self, known: &BTreeMap<u8, u128>) -> ReplicaSummary {
+        let (mut summary, mut listed) = (ReplicaSummary::default(), 0);
+        for number in 0..=u8::MAX {
+            let bucket = self.0.get(&number);
+            let sum = bucket.map_or(0, |bucket| bucket.sum);
+            summary.buckets.insert(number, sum);
+            if listed < SUMMARY_PAGE_ROWS && known.get(&number).is_some_and(|known| *known != sum) {
+                let rows = bucket.into_iter().flat_map(|bucket| &bucket.rows);
+                let rows: Vec<_> = rows.map(|(key, digest)| (key.clone(), *digest)).collect();
+                listed += rows.len();
+                summary.listed.insert(number, rows);
+            }
+        }
+        summary
+    }
+}
