@@ -120,6 +120,12 @@ pub fn rewrite(s: &mut Settings, warnings: &mut Vec<String>) {
     }
     one_service_block(s);
     walk(s, &mut String::new(), schema::TOP, warnings);
+    if matches!(s.get("acl.enable_token_replication"), Some(Value::Bool(false))) {
+        warnings.push(
+            "The 'acl.enable_token_replication = false' setting is accepted but has no effect yet."
+                .to_owned(),
+        );
+    }
     for path in schema::NO_EFFECT_YET {
         if s.get(path).is_some_and(|v| !is_empty(v)) {
             warnings.push(format!("The '{path}' setting is accepted but has no effect yet."));

@@ -4,7 +4,6 @@
 
 /// Dotted paths; a stanza stands for all keys in it.
 pub const NO_EFFECT_YET: &[&str] = &[
-    "acl.enable_token_replication",
     "acl.role_ttl",
     "advertise_reconnect_timeout",
     "audit.rpc_enabled",
