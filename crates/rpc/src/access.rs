@@ -12,7 +12,10 @@ use rand::RngCore as _;
 use runtime::RngSeed;
 use std::{
     num::NonZeroUsize,
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 use telemetry::{Counter, Sample};
@@ -103,6 +106,8 @@ pub struct Access {
     pub(crate) secondary: bool,
     /// By secret. They count only until tokens have been replicated.
     pub(crate) primary_tokens: Mutex<LruCache<Str, PrimaryToken>>,
+    /// Whether the last attempt to resolve a token there got no answer.
+    pub(crate) primary_unreachable: AtomicBool,
     /// Token of what this agent's server does for itself; it never leaves the process.
     own: SecretToken,
     everything: Arc<Authorizer>,
@@ -121,6 +126,7 @@ impl Access {
             datacenter: Str::new(datacenter),
             secondary: !primary.is_empty() && !primary.eq_ignore_ascii_case(datacenter),
             primary_tokens: Mutex::new(LruCache::new(TOKENS_KEPT)),
+            primary_unreachable: AtomicBool::new(false),
             own: SecretToken::new(own),
             everything: Arc::new(Authorizer::allow_all()),
             known: std::array::from_fn(|_| Mutex::new(LruCache::new(TOKENS_KEPT))),
@@ -200,6 +206,11 @@ impl Access {
                 && !known.token.is_expired(now_ms)
             {
                 return Ok(known.caller.clone());
+            }
+            if self.needs_primary(store, token) && self.primary_unreachable.load(Ordering::Relaxed) {
+                return Err(RequestError::PermissionDenied(Str::new_static(
+                    "ACL tokens have not been replicated yet and the primary datacenter is unreachable: ACL not found",
+                )));
             }
             return Err(if self.secondary || store.bootstrapped_at() > 0 {
                 not_found()

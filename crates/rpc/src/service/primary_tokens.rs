@@ -9,7 +9,7 @@ use crate::{
     message::Response,
 };
 use acl::{Caller, not_found};
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 use tokio::time::Instant;
 use types::{
     RequestError, SecretToken, Str,
@@ -30,7 +30,10 @@ impl Service {
             return;
         }
         let resolved_at = Instant::now();
-        match self.ask_primary(Query::Acl(AclQuery::Resolve), token).await.map(|answer| answer.result) {
+        let answer = self.ask_primary(Query::Acl(AclQuery::Resolve), token).await;
+        let answered = matches!(answer, Ok(_) | Err(RequestError::PermissionDenied(_)));
+        self.access.primary_unreachable.store(!answered, Ordering::Relaxed);
+        match answer.map(|answer| answer.result) {
             Ok(QueryResult::Acl(AclAnswer::Resolved(Some(resolved)))) if !resolved.token.local => {
                 let caller = Caller::of(&resolved.token, Arc::new(self.access.authorizer(&resolved)));
                 cache

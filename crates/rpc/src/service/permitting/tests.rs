@@ -89,7 +89,9 @@ async fn a_secondary_without_replicated_tokens_resolves_them_in_the_primary() {
 
     world.servers["dc1"].iter().for_each(|server| world.kill(server));
     write(&all, "a").await.unwrap();
-    assert_eq!(write(&other, "other").await, Err(acl::not_found()));
+    assert!(
+        write(&other, "other").await.unwrap_err().to_string().contains("primary datacenter is unreachable")
+    );
 }
 
 #[tokio::test(start_paused = true)]
