@@ -4,6 +4,7 @@ use crate::{
     authorizer::{Authorizer, Defaults},
     rules::{self, Rule, Zone},
 };
+use std::collections::BTreeMap;
 use types::{
     Str, Tenancy,
     acl::{AclGrants, Resolved, builtin},
@@ -25,6 +26,7 @@ pub struct Source {
 pub fn sources(resolved: &Resolved, datacenter: &str, mut broken: impl FnMut(&str, &str)) -> Vec<Source> {
     let mut out = Vec::new();
     let token = &resolved.token;
+    let policies: BTreeMap<_, _> = resolved.policies.iter().map(|policy| (&policy.id, policy)).collect();
     let roles = resolved.roles.iter().map(|role| (role.name.clone(), &role.grants, &role.tenancy));
     for (role, grants, tenancy) in
         std::iter::once((Str::default(), &token.grants, &token.tenancy)).chain(roles)
@@ -33,7 +35,7 @@ pub fn sources(resolved: &Resolved, datacenter: &str, mut broken: impl FnMut(&st
             datacenters.is_empty() || datacenters.iter().any(|dc| dc.eq_ignore_ascii_case(datacenter))
         };
         for link in &grants.policies {
-            let Some(policy) = resolved.policies.iter().find(|p| p.id == link.id) else { continue };
+            let Some(policy) = policies.get(&link.id) else { continue };
             if !counts(&policy.datacenters) {
                 continue;
             }

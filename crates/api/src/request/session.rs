@@ -71,11 +71,8 @@ pub fn session(body: &[u8]) -> Result<SessionRequest, DecodeError> {
         (None, None) => vec![Str::new_static(SERF_HEALTH)],
         (Some(list), None) | (None, Some(list)) => list,
         (Some(mut list), Some(more)) => {
-            for id in more {
-                if !list.contains(&id) {
-                    list.push(id);
-                }
-            }
+            let mut seen: std::collections::BTreeSet<Str> = list.iter().cloned().collect();
+            list.extend(more.into_iter().filter(|id| seen.insert(id.clone())));
             list
         }
     };

@@ -199,20 +199,23 @@ fn list(c: &mut Cursor<'_>, depth: usize) -> Result<Data, SyntaxError> {
 #[derive(Default)]
 struct ObjectBuilder {
     members: Vec<Member>,
-    index: HashMap<String, usize>,
+    /// Position of each key, and whether its value is a list of blocks.
+    index: HashMap<String, (usize, bool)>,
 }
 
 impl ObjectBuilder {
     /// Adds a key; answers it when its value replaces another one.
     fn add(&mut self, new: Member) -> Option<String> {
-        let Some(&at) = self.index.get(&new.key) else {
-            self.index.insert(new.key.clone(), self.members.len());
+        let is_blocks = matches!(&new.value.data, Data::List(list) if are_objects(list));
+        let Some((at, was_blocks)) = self.index.get_mut(&new.key) else {
+            self.index.insert(new.key.clone(), (self.members.len(), is_blocks));
             self.members.push(new);
             return None;
         };
-        let old = &mut self.members[at];
+        let old = &mut self.members[*at];
+        let joins = std::mem::replace(was_blocks, is_blocks) && is_blocks;
         match (&mut old.value.data, new.value.data) {
-            (Data::List(a), Data::List(b)) if are_objects(a) && are_objects(&b) => {
+            (Data::List(a), Data::List(b)) if joins => {
                 a.extend(b);
                 None
             }
