@@ -5,8 +5,10 @@
 
 mod compile;
 mod hash;
+mod index;
 
-pub use compile::compile;
+pub use compile::{CHAIN_BYTES_MAX, SHARES_MAX, Size, Validator, compile, trace};
+pub use index::EntryIndex;
 
 use std::collections::BTreeMap;
 use types::{

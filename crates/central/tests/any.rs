@@ -107,6 +107,20 @@ fn holds_together(chain: &Chain) {
 
 proptest! {
     #[test]
+    fn the_validator_agrees_with_the_compiler(entries in entries()) {
+        let (tenancy, overrides) = (Tenancy::default(), Overrides::default());
+        let index = central::chain::EntryIndex::new(&entries);
+        let (view, indexed) = (View::new(&entries, &tenancy), View::new(&index, &tenancy));
+        let mut validator = central::chain::Validator::default();
+        for service in NAMES {
+            let request = Request { service, datacenter: "", trust_domain: "", overrides: &overrides };
+            let compiled = compile(&view, &request).map(drop);
+            prop_assert_eq!(validator.size(&indexed, service).is_some(), compiled.is_ok());
+            prop_assert_eq!(validator.check(&indexed, service), compiled);
+        }
+    }
+
+    #[test]
     fn chains_end_and_hold_together(entries in entries(), protocol in prop_oneof![Just(""), Just("tcp"), Just("grpc")]) {
         let (tenancy, overrides) = (Tenancy::default(), Overrides { protocol: protocol.into(), ..Default::default() });
         let view = View::new(&entries, &tenancy);

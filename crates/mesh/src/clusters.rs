@@ -77,7 +77,7 @@ impl Clusters<'_> {
         let QueryResult::Chain(parts) = &*answer else { return None };
         let datacenter = if datacenter.is_empty() { &self.around.datacenter } else { datacenter };
         let request = Request { service, datacenter, trust_domain: &parts.trust_domain, overrides };
-        Some(compile(&View::new(&parts.entries, owner), &request))
+        Some(compile(&View::new(&central::chain::EntryIndex::new(&parts.entries), owner), &request))
     }
 
     /// Adds a cluster for each place that a chain leads to.

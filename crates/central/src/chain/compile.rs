@@ -1,11 +1,15 @@
 //! Follows the entries of a chain.
 
+mod validate;
+
+pub use validate::{CHAIN_BYTES_MAX, Size, Validator};
+
 use super::{CONNECT_TIMEOUT_NS, Chain, Node, Request, Resolver, Routed, Shared, Target, hash::mark};
 use crate::{
     names::server_name,
     view::{View, is_http},
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use types::{
     Str, Tenancy,
     entry::{
@@ -19,22 +23,21 @@ use types::{
 /// stays bounded.
 const STEPS_MAX: usize = 64;
 /// Most shares that a splitter has once those within it are resolved: each has at least a hundredth of a percent.
-const SHARES_MAX: usize = 10_000;
+pub const SHARES_MAX: usize = 10_000;
 
 /// Compiles the chain of a service.
 ///
 /// # Errors
 /// Entries that do not fit together, in the words that clients see.
 pub fn compile(view: &View<'_>, request: &Request<'_>) -> Result<Chain, String> {
-    let compiler = Compiler {
-        view,
-        request,
-        natural: view.protocol(request.service),
-        changed: false,
-        nodes: BTreeMap::new(),
-        targets: BTreeMap::new(),
-    };
-    compiler.compile()
+    Compiler::new(view, request).compile()
+}
+
+/// Looks up every entry that [`compile`] depends on, without expanding nested splitters.
+pub fn trace(view: &View<'_>, service: &str) {
+    let request = Request { service, datacenter: "", trust_domain: "", overrides: &Default::default() };
+    // An invalid chain fails in `compile` too, after the same lookups.
+    let _ = Compiler::new(view, &request).start();
 }
 
 /// A chain on its way.
@@ -50,7 +53,7 @@ struct Compiler<'v, 'a> {
 }
 
 /// A place before it is known what is there.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Place {
     owner: Tenancy,
     service: Str,
@@ -60,6 +63,11 @@ struct Place {
 }
 
 impl Place {
+    /// The failover that applies to its subset.
+    fn failover<'r>(&self, resolver: Option<&'r ServiceResolver>) -> Option<&'r Failover> {
+        resolver.and_then(|r| r.failover.get(&self.subset).or_else(|| r.failover.get("*")))
+    }
+
     /// Another place, named relative to this one.
     fn to(&self, owner: Tenancy, service: &str, subset: &Str, datacenter: &Str, peer: &Str) -> Self {
         let mut out = self.clone();
@@ -85,7 +93,20 @@ impl Place {
     }
 }
 
-impl<'a> Compiler<'_, 'a> {
+impl<'v, 'a> Compiler<'v, 'a> {
+    fn new(view: &'v View<'a>, request: &'v Request<'v>) -> Self {
+        let natural = view.protocol(request.service);
+        Self { view, request, natural, changed: false, nodes: BTreeMap::new(), targets: BTreeMap::new() }
+    }
+
+    /// Adds all nodes and returns the key of the first.
+    fn start(&mut self) -> Result<Str, String> {
+        match self.view.router(self.request.service) {
+            Some(router) => self.route(&router.routes),
+            None => self.split_or_resolve(self.view.tenancy(), self.request.service, &mut Vec::new()),
+        }
+    }
+
     fn compile(mut self) -> Result<Chain, String> {
         let (view, request) = (self.view, self.request);
         let wanted = &request.overrides.protocol;
@@ -93,10 +114,10 @@ impl<'a> Compiler<'_, 'a> {
         self.changed = protocol != self.natural;
         // Who speaks no HTTP cannot follow routes and splits that are there for those who do.
         let plain = !is_http(protocol) && is_http(self.natural);
-        let start = match view.router(request.service).filter(|_| !plain) {
-            Some(router) => self.route(&router.routes)?,
-            None if plain => self.resolve(self.place(view.tenancy(), request.service, ""))?,
-            None => self.split_or_resolve(view.tenancy(), request.service, &mut Vec::new())?,
+        let start = if plain {
+            self.resolve(self.place(view.tenancy(), request.service, ""))?
+        } else {
+            self.start()?
         };
         self.flatten()?;
         self.forget_unused(&start);
@@ -191,13 +212,11 @@ impl<'a> Compiler<'_, 'a> {
         let (here, own) = (self.view.tenancy(), self.request.service);
         let mut out = Vec::with_capacity(routes.len() + 1);
         for route in routes {
-            let to = route.destination.as_ref();
-            let service = to.map(|d| d.service.as_str()).filter(|s| !s.is_empty()).unwrap_or(own);
-            let owner =
-                to.map_or_else(|| here.clone(), |d| self.view.owner(here, &d.namespace, &d.partition));
-            let next = match to.map_or("", |d| d.service_subset.as_str()) {
-                "" => self.split_or_resolve(&owner, service, &mut Vec::new())?,
-                subset => self.resolve(self.place(&owner, service, subset))?,
+            let next = match self.destination(route) {
+                to if to.subset.is_empty() => {
+                    self.split_or_resolve(&to.owner, &to.service, &mut Vec::new())?
+                }
+                to => self.resolve(to)?,
             };
             out.push(Routed { route: route.clone(), next });
         }
@@ -206,6 +225,22 @@ impl<'a> Compiler<'_, 'a> {
         let key = Self::key("router", here, own);
         self.nodes.insert(key.clone(), Node::Router(out));
         Ok(key)
+    }
+
+    /// The destination of a route.
+    fn destination(&self, route: &Route) -> Place {
+        let (here, own) = (self.view.tenancy(), self.request.service);
+        let Some(to) = &route.destination else { return self.place(here, own, "") };
+        let service = if to.service.is_empty() { own } else { to.service.as_str() };
+        self.place(&self.view.owner(here, &to.namespace, &to.partition), service, &to.service_subset)
+    }
+
+    /// The destination of a split, and whether a splitter there applies.
+    fn share(&self, owner: &Tenancy, service: &str, split: &Split) -> (Place, bool) {
+        let to = if split.service.is_empty() { service } else { split.service.as_str() };
+        let its = self.view.owner(owner, &split.namespace, &split.partition);
+        let nests = split.service_subset.is_empty() && (its != *owner || fold(to) != fold(service));
+        (self.place(&its, to, &split.service_subset), nests)
     }
 
     /// The route of what no other one takes.
@@ -250,15 +285,12 @@ impl<'a> Compiler<'_, 'a> {
         }
         self.join(owner, service)?;
         self.advanced()?;
-        splitting.push(own.clone());
+        splitting.push(own);
         let mut splits = Vec::with_capacity(splitter.splits.len());
         for split in &splitter.splits {
-            let to = if split.service.is_empty() { service } else { split.service.as_str() };
-            let its = self.view.owner(owner, &split.namespace, &split.partition);
-            let next = if split.service_subset.is_empty() && (&its, fold(to)) != (&own.0, own.1.clone()) {
-                self.split_or_resolve(&its, to, splitting)?
-            } else {
-                self.resolve(self.place(&its, to, &split.service_subset))?
+            let next = match self.share(owner, service, split) {
+                (to, true) => self.split_or_resolve(&to.owner, &to.service, splitting)?,
+                (to, false) => self.resolve(to)?,
             };
             splits.push(Shared { split: split.clone(), weight: split.weight, next });
         }
@@ -294,6 +326,7 @@ impl<'a> Compiler<'_, 'a> {
         }
         let Some(Node::Splitter { splits, .. }) = self.nodes.get(key) else { return Ok(()) };
         let mut out = Vec::<Part>::new();
+        let mut positions = BTreeMap::new();
         for split in splits {
             self.parts(&split.next, flat)?;
             let whole = Part {
@@ -306,7 +339,8 @@ impl<'a> Compiler<'_, 'a> {
                 None => vec![whole],
             };
             for part in inner {
-                match out.iter_mut().find(|known| known.is_way_of(&part)) {
+                let at = *positions.entry(part.key()).or_insert(out.len());
+                match out.get_mut(at) {
                     Some(known) => known.fraction += part.fraction,
                     None => out.push(part),
                 }
@@ -330,12 +364,12 @@ impl<'a> Compiler<'_, 'a> {
         if self.nodes.contains_key(&key) {
             return Ok(key);
         }
-        let failover = resolver.and_then(|r| r.failover.get(&place.subset).or_else(|| r.failover.get("*")));
-        let mut others = Vec::new();
+        let failover = place.failover(resolver);
+        let (mut others, mut seen) = (Vec::new(), BTreeSet::new());
         for other in failover.map(|f| self.places(&place, f)).unwrap_or_default() {
             let (other, resolver) = self.find(other)?;
             let (id, _) = self.target(&other, resolver);
-            if id != target && !others.contains(&id) {
+            if id != target && seen.insert(id.clone()) {
                 others.push(id);
             }
         }
@@ -521,10 +555,10 @@ impl Part {
         Self { split, fraction: self.fraction * inner.fraction, next: inner.next.clone() }
     }
 
-    /// Whether requests of both are treated alike.
-    fn is_way_of(&self, other: &Self) -> bool {
-        let headers = |s: &Split| (s.request_headers.clone(), s.response_headers.clone());
-        self.next == other.next && headers(&self.split) == headers(&other.split)
+    /// Equal for shares whose requests are treated alike.
+    fn key(&self) -> impl Ord + use<> {
+        let headers = [&self.split.request_headers, &self.split.response_headers];
+        (self.next.clone(), headers.map(|h| h.clone().map(|h| (h.add, h.set, h.remove))))
     }
 
     fn into_share(self) -> Shared {
@@ -540,6 +574,7 @@ fn both(first: Option<&HeaderModifiers>, last: Option<&HeaderModifiers>) -> Opti
     let mut out = first.clone();
     out.add.extend(last.add.iter().map(|(k, v)| (k.clone(), v.clone())));
     out.set.extend(last.set.iter().map(|(k, v)| (k.clone(), v.clone())));
-    out.remove.extend(last.remove.iter().filter(|name| !first.remove.contains(name)).cloned());
+    let removed: BTreeSet<&Str> = first.remove.iter().collect();
+    out.remove.extend(last.remove.iter().filter(|name| !removed.contains(name)).cloned());
     Some(out)
 }

@@ -63,7 +63,7 @@ pub(crate) fn show(read: &Read, response: &QueryResponse) -> Reply {
         trust_domain: &parts.trust_domain,
         overrides: &compile_for.overrides,
     };
-    match compile(&View::new(&parts.entries, tenancy), &request) {
+    match compile(&View::new(&central::chain::EntryIndex::new(&parts.entries), tenancy), &request) {
         Ok(chain) => {
             let mut out = Vec::with_capacity(1024);
             api::chain::encode(&mut out, &chain, parts.addresses.as_ref());

@@ -1,0 +1,122 @@
+//! Validates and measures chains without building them.
+//!
+//! One write can affect thousands of chains that share splitters and resolvers. Each of those is visited once.
+
+use super::{Compiler, Place, SHARES_MAX, STEPS_MAX, compile};
+use crate::{View, chain::Request};
+use std::collections::{BTreeMap, BTreeSet};
+use types::{Str, Tenancy, entry::Split, names::fold};
+
+/// Largest estimated size of a chain with all splitters expanded under each route, in bytes. Applies to new writes only.
+pub const CHAIN_BYTES_MAX: usize = 8 << 20;
+/// Estimated size of a destination or a header modification, without its text.
+const ITEM_BYTES: usize = 64;
+
+/// Size of a chain with nested splitters expanded, before equal shares are merged.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Size {
+    /// Shares of the largest splitter.
+    pub shares: usize,
+    /// Estimated size of all destinations and their header modifications.
+    pub bytes: usize,
+    /// Deepest nesting of splitters.
+    depth: usize,
+}
+
+/// Validates chains of one unchanging set of entries.
+#[derive(Default)]
+pub struct Validator {
+    splitters: BTreeMap<(Tenancy, Str), Size>,
+    resolvers: BTreeSet<Place>,
+}
+
+impl Validator {
+    /// Succeeds exactly when [`compile`] does.
+    ///
+    /// # Errors
+    /// The error of [`compile`].
+    pub fn check(&mut self, view: &View<'_>, service: &str) -> Result<(), String> {
+        if self.size(view, service).is_some_and(|size| size.shares <= SHARES_MAX && size.depth <= STEPS_MAX) {
+            return Ok(());
+        }
+        let request = Request { service, datacenter: "", trust_domain: "", overrides: &Default::default() };
+        compile(view, &request).map(drop)
+    }
+
+    /// Measures the chain of a service; `None` if it is invalid.
+    pub fn size(&mut self, view: &View<'_>, service: &str) -> Option<Size> {
+        let request = Request { service, datacenter: "", trust_domain: "", overrides: &Default::default() };
+        let (compiler, here) = (Compiler::new(view, &request), view.tenancy());
+        let mut total = self.splitter(&compiler, here, service, 0)?;
+        let Some(router) = view.router(service) else { return Some(total) };
+        compiler.advanced().ok()?;
+        for route in &router.routes {
+            let size = match compiler.destination(route) {
+                place if place.subset.is_empty() => {
+                    self.splitter(&compiler, &place.owner, &place.service, 0)?
+                }
+                place => self.resolver(&compiler, place)?,
+            };
+            total.shares = total.shares.max(size.shares);
+            total.depth = total.depth.max(size.depth);
+            total.bytes = total.bytes.saturating_add(size.bytes);
+        }
+        Some(total)
+    }
+
+    fn splitter(
+        &mut self,
+        compiler: &Compiler<'_, '_>,
+        owner: &Tenancy,
+        service: &str,
+        depth: usize,
+    ) -> Option<Size> {
+        let Some(splitter) = compiler.view.of(owner).splitter(service) else {
+            return self.resolver(compiler, compiler.place(owner, service, ""));
+        };
+        // From here on the chain has the splitter's protocol, so the result holds for every chain.
+        compiler.join(owner, service).and_then(|()| compiler.advanced()).ok()?;
+        let key = (owner.clone(), fold(service));
+        if let Some(size) = self.splitters.get(&key) {
+            return Some(*size);
+        }
+        // This also ends cycles.
+        if depth >= STEPS_MAX {
+            return None;
+        }
+        let mut total = Size { depth: 1, ..Size::default() };
+        for split in &splitter.splits {
+            let size = match compiler.share(owner, service, split) {
+                (place, true) => self.splitter(compiler, &place.owner, &place.service, depth + 1)?,
+                (place, false) => self.resolver(compiler, place)?,
+            };
+            let headers = header_bytes(split).saturating_mul(size.shares);
+            total.shares = total.shares.saturating_add(size.shares);
+            total.depth = total.depth.max(size.depth + 1);
+            total.bytes = total.bytes.saturating_add(size.bytes).saturating_add(headers);
+        }
+        self.splitters.insert(key, total);
+        Some(total)
+    }
+
+    fn resolver(&mut self, compiler: &Compiler<'_, '_>, place: Place) -> Option<Size> {
+        let bytes = ITEM_BYTES + place.service.len();
+        let (place, resolver) = compiler.find(place).ok()?;
+        if resolver.is_some() && !self.resolvers.contains(&place) {
+            for other in place.failover(resolver).map(|f| compiler.places(&place, f)).unwrap_or_default() {
+                compiler.find(other).ok()?;
+            }
+            self.resolvers.insert(place);
+        }
+        Some(Size { shares: 1, bytes, depth: 0 })
+    }
+}
+
+fn header_bytes(split: &Split) -> usize {
+    let modifiers = split.request_headers.iter().chain(&split.response_headers);
+    let texts = modifiers.flat_map(|m| {
+        let written = m.add.iter().chain(&m.set).map(|(name, value)| name.len() + value.len());
+        written.chain(m.remove.iter().map(Str::len))
+    });
+    texts.map(|len| ITEM_BYTES + len).sum()
+}

@@ -1,0 +1,27 @@
+//! Lookup in a list of entries.
+
+use crate::view::Entries;
+use std::{collections::BTreeMap, sync::Arc};
+use types::{
+    Tenancy,
+    entry::{ConfigEntry, EntryKey, EntryKind},
+};
+
+/// Entries by owner, kind and name. A chain looks up several entries per destination, too many for a linear search.
+#[derive(Default, Debug)]
+pub struct EntryIndex(BTreeMap<(Tenancy, EntryKey), Arc<ConfigEntry>>);
+
+impl EntryIndex {
+    /// Indexes entries; of two with the same key, the first counts.
+    pub fn new(entries: &[Arc<ConfigEntry>]) -> Self {
+        Self(
+            entries.iter().rev().map(|entry| ((entry.tenancy.clone(), entry.key()), entry.clone())).collect(),
+        )
+    }
+}
+
+impl Entries for EntryIndex {
+    fn entry(&self, owner: &Tenancy, kind: EntryKind, name: &str) -> Option<&ConfigEntry> {
+        self.0.get(&(owner.clone(), EntryKey::new(kind, name))).map(Arc::as_ref)
+    }
+}
