@@ -7,6 +7,7 @@
 
 mod address;
 mod check;
+pub mod limits;
 mod metadata;
 mod owner;
 mod service;
@@ -120,6 +121,15 @@ pub enum Violation {
     CheckStatus,
     #[error("Invalid check status: '{0}'")]
     CheckUpdateStatus(Str),
+
+    #[error("{field} is too long: {len} bytes (limit: {max})")]
+    NameLength { field: &'static str, len: usize, max: usize },
+    #[error("{field} contains the control character {found:?}")]
+    NameControl { field: &'static str, found: char },
+    #[error("Too many {what}: {count} (limit: {max})")]
+    TooMany { what: &'static str, count: usize, max: usize },
+    #[error("Upstreams[{index}]: local bind port {port} is the port of the proxy's public listener")]
+    UpstreamOnPublicPort { index: usize, port: i64 },
 }
 
 /// What is wrong with one pair of metadata.

@@ -84,6 +84,7 @@ pub(crate) fn register<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Resul
         if !register.peer.is_local() {
             return Err(HttpError::internal("cannot register requests with PeerName in them"));
         }
+        types::validate::limits::register(&register).map_err(|e| HttpError::bad_request(e.to_string()))?;
         if register.tenancy.is_default() {
             register.tenancy = ctx.tenancy();
         }
