@@ -47,7 +47,7 @@ impl xds::Agent for Agent {
     }
 
     fn registrations(&self) -> watch::Receiver<u64> {
-        self.local.changed()
+        self.local.registrations()
     }
 
     fn strict(&self) -> watch::Receiver<bool> {

@@ -27,10 +27,13 @@ impl RegistryPort for Agent {
         self.local.checks_in(owner).as_ref().clone()
     }
     fn service(&self, owner: &Tenancy, id: &str) -> Option<Arc<NodeService>> {
-        self.local.services_in(owner).get(id).cloned()
+        self.local.service(&Key::new(owner, id))
+    }
+    fn check(&self, owner: &Tenancy, id: &str) -> Option<Arc<HealthCheck>> {
+        self.local.check(&Key::new(owner, id))
     }
     fn services_changed(&self) -> BoxFuture<'static, ()> {
-        let mut changed = self.local.changed();
+        let mut changed = self.local.registrations();
         changed.mark_unchanged();
         Box::pin(async move {
             // An error means that the agent ends, which ends the wait too.

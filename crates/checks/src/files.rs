@@ -1,7 +1,10 @@
 //! Definitions of files, and what was persisted, at start and reload.
 
-use crate::{inner::Inner, store::remove};
-use local::{Change, Key, LocalError, Registry, Source, file_name};
+use crate::{
+    inner::Inner,
+    store::{Store, remove},
+};
+use local::{Change, Key, LocalError, PersistedPorts, PersistedService, Registry, Source, file_name};
 use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
@@ -27,13 +30,40 @@ fn failed(what: &str, quoted: impl std::fmt::Display, e: &LocalError) -> LocalEr
 
 /// Makes the registry hold exactly `files` beside what came over HTTP: all of it, or, when a definition is refused, nothing.
 /// Checks that stay keep their state.
-pub(crate) async fn load(inner: &Arc<Inner>, files: &FileDefinitions) -> Result<(), LocalError> {
+pub(crate) async fn reload(inner: &Arc<Inner>, files: FileDefinitions) -> Result<(), LocalError> {
+    load(inner, files, &PersistedPorts::default(), &[]).await
+}
+
+/// Loads the files, then the persisted registrations.
+pub(crate) async fn start(inner: &Arc<Inner>, files: FileDefinitions) -> Result<(), LocalError> {
+    let Some(store) = inner.store() else { return reload(inner, files).await };
+    let services = store.services().await.map_err(unreadable)?;
+    let port = |p: &PersistedService| (Key::new(&p.service.tenancy, &p.service.id), p.service.port);
+    let restoring: Vec<_> = services.into_iter().map(|(_, p)| port(&p)).collect();
+    load(inner, files, &store.ports().await.map_err(unreadable)?, &restoring).await?;
+    restore(inner, store).await
+}
+
+fn unreadable(e: std::io::Error) -> LocalError {
+    LocalError::Internal(Str::from(format!("failed to read persisted registrations: {e}")))
+}
+
+async fn load(
+    inner: &Arc<Inner>,
+    mut files: FileDefinitions,
+    saved: &PersistedPorts,
+    restoring: &[(Key, i64)],
+) -> Result<(), LocalError> {
     let change = inner.register(|registry, now| {
+        registry
+            .assign_sidecar_ports(&mut files.services, saved, restoring)
+            .map_err(|(name, e)| failed("service", format_args!("{name:?}"), &e))?;
         let mut next = registry.clone();
-        let change = replace(&mut next, files, now)?;
+        let change = replace(&mut next, &files, now)?;
         *registry = next;
         Ok(change)
     })?;
+    inner.persist_ports().await;
     // What a file defines wins over what was registered before under the same id: that form is removed.
     inner.persist(&change).await
 }
@@ -41,7 +71,6 @@ pub(crate) async fn load(inner: &Arc<Inner>, files: &FileDefinitions) -> Result<
 fn replace(next: &mut Registry, files: &FileDefinitions, now_ms: u64) -> Result<Change, LocalError> {
     let none = SecretToken::default();
     let mut all = Change::default();
-    next.release_file_sidecar_ports();
     for d in &files.services {
         let change = next
             .register_service(d, Source::File, false, &none, now_ms)
@@ -61,11 +90,7 @@ fn replace(next: &mut Registry, files: &FileDefinitions, now_ms: u64) -> Result<
 }
 
 /// Takes back what was registered over HTTP before the agent stopped.
-pub(crate) async fn restore(inner: &Arc<Inner>) -> Result<(), LocalError> {
-    let Some(store) = inner.store() else { return Ok(()) };
-    let unreadable = |e: std::io::Error| {
-        LocalError::Internal(Str::from(format!("failed to read persisted registrations: {e}")))
-    };
+async fn restore(inner: &Arc<Inner>, store: &Store) -> Result<(), LocalError> {
     for (path, mut p) in store.services().await.map_err(unreadable)? {
         let Some(path) = at_home(inner, path, &mut p.service.tenancy, &p.service.id).await else { continue };
         let taken = inner.change(|r| r.restore_service(p));

@@ -3,7 +3,7 @@
 use crate::{
     Environment, LocalConfig,
     probe::Prober,
-    runner::Runners,
+    runner::{Aliases, Runners},
     store::{Folder, Store, bytes_of},
     sync::SyncSignal,
     views::{RegistryView, Views},
@@ -51,6 +51,9 @@ pub(crate) struct Inner {
     pub(crate) prober: Prober,
     pub(crate) signal: SyncSignal,
     pub(crate) changed: watch::Sender<u64>,
+    /// Like `changed`, without check results.
+    pub(crate) registrations: watch::Sender<u64>,
+    pub(crate) aliases: Aliases,
     revision: AtomicU64,
     views: Views,
     rng: Mutex<ChaCha8Rng>,
@@ -69,6 +72,8 @@ impl Inner {
             runners: Runners::default(),
             signal: SyncSignal::default(),
             changed: watch::Sender::new(0),
+            registrations: watch::Sender::new(0),
+            aliases: Aliases::default(),
             revision: AtomicU64::new(0),
             views: Views::default(),
             rng: Mutex::new(ports.seed.fork("checks")),
@@ -98,14 +103,22 @@ impl Inner {
     pub(crate) fn change<T>(&self, f: impl FnOnce(&mut Registry) -> T) -> T {
         let mut registry = self.registry.lock();
         let out = f(&mut registry);
-        self.publish(&registry);
+        self.publish(&mut registry);
         out
     }
 
-    fn publish(&self, registry: &Registry) {
+    fn publish(&self, registry: &mut Registry) {
+        if self.publish_health(registry) {
+            self.registrations.send_replace(registry.revision());
+        }
+    }
+
+    /// Wakes whatever depends on check results; returns whether the revision moved.
+    fn publish_health(&self, registry: &mut Registry) -> bool {
         let revision = registry.revision();
         self.revision.store(revision, Ordering::Release);
-        self.changed.send_if_modified(|seen| std::mem::replace(seen, revision) != revision);
+        self.aliases.wake(&registry.take_touched());
+        self.changed.send_if_modified(|seen| std::mem::replace(seen, revision) != revision)
     }
 
     /// Changes the registry and, in the same breath, the runners, so that both always agree.
@@ -117,7 +130,7 @@ impl Inner {
         let mut registry = self.registry.lock();
         let change = f(&mut registry, now)?;
         self.apply_runners(&registry, &change);
-        self.publish(&registry);
+        self.publish(&mut registry);
         Ok(change)
     }
 
@@ -155,6 +168,16 @@ impl Inner {
             store.put(Folder::States, key, None).await.map_err(failed)?;
         }
         Ok(())
+    }
+
+    /// Saves the ports of the sidecars that files define.
+    pub(crate) async fn persist_ports(&self) {
+        let Some(store) = &self.store else { return };
+        let _order = self.disk.lock().await;
+        let ports = self.registry.lock().file_sidecar_ports();
+        if let Err(error) = store.put_ports(&ports).await {
+            tracing::warn!(%error, "cannot save sidecar ports; they may change at the next start");
+        }
     }
 
     /// Keeps the last result of a TTL check.
@@ -201,7 +224,10 @@ impl Inner {
     /// Changes a check, and logs its status when that is new or the first; `critical` is the text for the worst one.
     fn update(&self, key: &Key, critical: &'static str, f: impl FnOnce(&mut Registry) -> bool) {
         let row = |r: &Registry| r.check(key).map(|c| Arc::clone(&c.row));
-        let (before, changed, after) = self.change(|r| (row(r), f(r), row(r)));
+        let mut registry = self.registry.lock();
+        let (before, changed, after) = (row(&registry), f(&mut registry), row(&registry));
+        self.publish_health(&mut registry);
+        drop(registry);
         if !changed {
             return;
         }

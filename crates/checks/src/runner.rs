@@ -3,6 +3,8 @@
 mod alias;
 mod ttl;
 
+pub(crate) use alias::Aliases;
+
 use crate::inner::Inner;
 use local::{Key, ProbeKind};
 use parking_lot::Mutex;

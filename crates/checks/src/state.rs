@@ -39,8 +39,7 @@ impl LocalState {
         };
         let tasks = ports.tasks.clone();
         let inner = Arc::new(Inner::new(config, ports, store));
-        files::load(&inner, &files).await?;
-        files::restore(&inner).await?;
+        files::start(&inner, files).await?;
         tasks.spawn_critical("anti-entropy", sync::run(Arc::clone(&inner)));
         Ok(Self { inner })
     }
@@ -198,6 +197,18 @@ impl LocalState {
     pub fn checks_in(&self, tenancy: &Tenancy) -> Arc<BTreeMap<Str, Arc<HealthCheck>>> {
         self.inner.view().checks(tenancy)
     }
+    /// One service.
+    pub fn service(&self, key: &Key) -> Option<Arc<NodeService>> {
+        self.inner.registry.lock().service(key).map(|s| Arc::clone(&s.row))
+    }
+    /// One check.
+    pub fn check(&self, key: &Key) -> Option<Arc<HealthCheck>> {
+        self.inner.registry.lock().check(key).map(|c| Arc::clone(&c.row))
+    }
+    /// Like [`Self::changed`], but check results do not move it.
+    pub fn registrations(&self) -> watch::Receiver<u64> {
+        self.inner.registrations.subscribe()
+    }
     /// What the proxy of a service opens for its checks.
     pub fn exposed(&self, service: impl Into<Key>) -> Vec<ExposePath> {
         self.inner.registry.lock().exposed(&service.into())
@@ -240,7 +251,7 @@ impl LocalState {
     /// A definition is refused, with the text of [`Self::start`]; everything stays as it was.
     pub async fn reload(&self, files: FileDefinitions) -> Result<(), LocalError> {
         self.pause();
-        let loaded = files::load(&self.inner, &files).await;
+        let loaded = files::reload(&self.inner, files).await;
         self.resume();
         loaded?;
         self.inner.signal.round().await;

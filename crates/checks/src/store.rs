@@ -1,6 +1,8 @@
 //! API registrations on disk: one file each under `services/`, `checks/` and `checks/state/`.
 
-use local::{Key, PersistedCheck, PersistedCheckState, PersistedService, Registry, file_name};
+use local::{
+    Key, PersistedCheck, PersistedCheckState, PersistedPorts, PersistedService, Registry, file_name,
+};
 use std::{
     io,
     path::{Path, PathBuf},
@@ -10,6 +12,8 @@ use tokio::{fs, io::AsyncWriteExt as _};
 /// Largest file that is read back, bytes.
 const FILE_SIZE_MAX: u64 = 4 << 20;
 const TEMPORARY_SUFFIX: &str = ".tmp";
+/// Ports of the sidecars that files define.
+const PORTS_FILE: &str = "sidecar-ports.json";
 
 /// The directories. Writes go through one owner at a time (the caller's lock).
 #[derive(Clone, Debug)]
@@ -54,6 +58,24 @@ impl Store {
             Some(bytes) => write(&path, &bytes).await,
             None => remove(&path).await,
         }
+    }
+
+    /// The saved sidecar ports; none if the file is missing or damaged.
+    pub(crate) async fn ports(&self) -> io::Result<PersistedPorts> {
+        let path = self.root.join(PORTS_FILE);
+        let bytes = match fs::read(&path).await {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(PersistedPorts::default()),
+            read => read?,
+        };
+        Ok(parse(vec![(path, bytes)], PersistedPorts::from_bytes).pop().unwrap_or_default().1)
+    }
+
+    pub(crate) async fn put_ports(&self, ports: &PersistedPorts) -> io::Result<()> {
+        let path = self.root.join(PORTS_FILE);
+        if ports.ports.is_empty() {
+            return remove(&path).await;
+        }
+        write(&path, &ports.to_bytes().map_err(io::Error::other)?).await
     }
 
     async fn read_all(&self, folder: Folder) -> io::Result<Vec<(PathBuf, Vec<u8>)>> {

@@ -151,6 +151,10 @@ pub trait RegistryPort: Send + Sync + 'static {
     fn checks(&self, owner: &Tenancy) -> BTreeMap<Str, Arc<HealthCheck>>;
     /// One service.
     fn service(&self, owner: &Tenancy, id: &str) -> Option<Arc<NodeService>>;
+    /// One check.
+    fn check(&self, owner: &Tenancy, id: &str) -> Option<Arc<HealthCheck>> {
+        self.checks(owner).remove(id)
+    }
     /// Resolves when any local service changed after this call. Cancel safe; may resolve for no reason.
     fn services_changed(&self) -> BoxFuture<'static, ()>;
     /// Validates, expands and registers a service with its checks and sidecar; answers when it is stored, after an attempt to sync.

@@ -21,6 +21,7 @@ impl Registry {
         self.compare_node(remote.node.as_deref());
         self.compare_services(remote);
         self.compare_checks(remote);
+        self.find_pending();
     }
 
     fn compare_node(&mut self, remote: Option<&Node>) {
@@ -95,6 +96,7 @@ impl Registry {
         self.gone_checks.retain(|key, _| seen.contains(key));
         if !std::mem::replace(&mut self.compared, true) {
             self.checks.values_mut().for_each(|c| c.is_unknown = false);
+            self.index.touched.all = true;
             self.revision += 1;
         }
     }
@@ -105,6 +107,7 @@ impl Registry {
         self.node_sync = sync;
         self.services.values_mut().for_each(|s| s.sync = sync);
         self.checks.values_mut().for_each(|c| c.sync = sync);
+        self.find_pending();
     }
 }
 

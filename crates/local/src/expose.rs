@@ -158,6 +158,7 @@ impl Registry {
             }
             Arc::make_mut(&mut entry.row).exposed_port = port;
             entry.sync = Sync { in_sync: false, version };
+            self.index.pending_checks.insert(key.clone());
             self.revision += 1;
             if !change.restart.contains(&key) {
                 change.restart.push(key);

@@ -45,14 +45,7 @@ impl Registry {
     /// Health of one instance.
     pub fn aggregated(&self, key: &Key) -> Option<AggregatedHealth> {
         let service = Arc::clone(&self.service(key)?.row);
-        let checks: Vec<_> = self
-            .checks()
-            .filter(|(k, c)| {
-                c.row.service_id.is_empty()
-                    || (k.tenancy == key.tenancy && c.row.service_id.as_str() == key.id)
-            })
-            .map(|(_, c)| Arc::clone(&c.row))
-            .collect();
+        let checks: Vec<_> = self.checks_affecting(key).map(|(_, c)| Arc::clone(&c.row)).collect();
         let status = aggregate_status(checks.iter().map(Arc::as_ref));
         Some(AggregatedHealth { status, service, checks })
     }

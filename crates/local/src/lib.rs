@@ -14,11 +14,13 @@ mod error;
 mod expose;
 mod hash;
 mod health;
+mod index;
 mod interval;
 mod key;
 mod output;
 mod persist;
 mod plan;
+mod ports;
 mod probe;
 mod register;
 mod registry;
@@ -31,11 +33,13 @@ pub use duration::go_duration;
 pub use error::LocalError;
 pub use hash::{content_hash, service_hash};
 pub use health::{AggregatedHealth, aggregate_status};
+pub use index::Touched;
 pub use interval::{full_sync_delay, full_sync_interval};
 pub use key::{Key, Source};
 pub use output::{tail_output, truncate_ttl_output, ttl_expired_output};
 pub use persist::{
-    PERSIST_VERSION, PersistError, PersistedCheck, PersistedCheckState, PersistedService, file_name,
+    PERSIST_VERSION, PersistError, PersistedCheck, PersistedCheckState, PersistedPorts, PersistedService,
+    file_name,
 };
 pub use plan::{Operation, plan, register_node};
 pub use probe::ProbeKind;

@@ -75,6 +75,13 @@ pub struct PersistedCheckState {
     pub expires_ms: u64,
 }
 
+/// Ports of the sidecars that files define: `sidecar-ports.json`.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct PersistedPorts {
+    /// Each sidecar with its port.
+    pub ports: Vec<(Key, i64)>,
+}
+
 macro_rules! form {
     ($t:ty) => {
         impl $t {
@@ -98,6 +105,7 @@ macro_rules! form {
 form!(PersistedService);
 form!(PersistedCheck);
 form!(PersistedCheckState);
+form!(PersistedPorts);
 
 fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, PersistError> {
     let VersionOnly { version } = serde_json::from_slice(bytes)?;
@@ -161,7 +169,7 @@ impl Registry {
             is_sidecar: p.is_sidecar,
             sync,
         };
-        self.services.insert(key.clone(), entry);
+        self.insert_service(key.clone(), entry);
         self.revision += 1;
         Ok(Some(Change { services: vec![key], ..Change::default() }))
     }
@@ -204,7 +212,7 @@ impl Registry {
             deferred_until_ms: None,
             sync,
         };
-        self.checks.insert(key.clone(), entry);
+        self.insert_check(key.clone(), entry);
         self.revision += 1;
         let restart = if runs { vec![key.clone()] } else { Vec::new() };
         Ok(Some(Change { checks: vec![key], restart, ..Change::default() }))

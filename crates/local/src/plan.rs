@@ -1,7 +1,7 @@
 //! What must be written so that the catalog has what this agent has.
 
 use crate::{Key, Registry, registry::NodeIdentity};
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 use types::{
     SecretToken, ServiceId,
     command::{Command, Deregister, Register},
@@ -13,8 +13,12 @@ use types::{
 #[derive(Clone, PartialEq, Debug)]
 enum Covers {
     Node(u64),
-    Service { service: Option<(Key, u64)>, checks: Vec<(Key, u64)> },
-    GoneService(Key),
+    Service {
+        service: Option<(Key, u64)>,
+        checks: Vec<(Key, u64)>,
+    },
+    /// A service, and the checks that the catalog removes with it.
+    GoneService(Key, Vec<Key>),
     GoneCheck(Key),
 }
 
@@ -82,21 +86,21 @@ impl Registry {
                 command: Command::Register(Box::new(register_node(node))),
             });
         }
+        let mut removed_with = BTreeMap::<&Key, Vec<Key>>::new();
+        for (check, gone) in &self.gone_checks {
+            if let Some(service) = &gone.with_service {
+                removed_with.entry(service).or_default().push(check.clone());
+            }
+        }
         for (key, token) in &self.gone_services {
-            out.push(self.removal(Covers::GoneService(key.clone()), key, token, true));
+            let checks = removed_with.remove(key).unwrap_or_default();
+            out.push(self.removal(Covers::GoneService(key.clone(), checks), key, token, true));
         }
         let mut covered = std::collections::BTreeSet::new();
-        for (key, s) in self.services.iter().filter(|(_, s)| !s.sync.in_sync) {
-            let checks: Vec<_> = self
-                .checks
-                .iter()
-                .filter(|(k, c)| {
-                    !c.sync.in_sync
-                        && c.token == s.token
-                        && k.tenancy == key.tenancy
-                        && c.row.service_id.as_str() == key.id
-                })
-                .collect();
+        for (key, s) in self.index.pending_services.iter().filter_map(|key| self.services.get_key_value(key))
+        {
+            let checks = self.checks_of(key).into_iter().filter_map(|key| self.checks.get_key_value(&key));
+            let checks: Vec<_> = checks.filter(|(_, c)| !c.sync.in_sync && c.token == s.token).collect();
             let mut register = register_node(node);
             register.skip_node_update = true;
             register.service = Some(Box::new(s.row.as_ref().clone()));
@@ -117,7 +121,9 @@ impl Registry {
             }
             out.push(self.removal(Covers::GoneCheck(key.clone()), key, &gone.token, false));
         }
-        for (key, c) in self.checks.iter().filter(|(k, c)| !c.sync.in_sync && !covered.contains(*k)) {
+        for (key, c) in
+            self.index.pending_checks.difference(&covered).filter_map(|key| self.checks.get_key_value(key))
+        {
             let mut register = register_node(node);
             register.skip_node_update = true;
             register.checks = vec![c.row.as_ref().clone()];
@@ -158,20 +164,27 @@ impl Registry {
                     && s.sync.version == *version
                 {
                     s.sync.in_sync = true;
+                    self.index.pending_services.remove(key);
                 }
                 for (key, version) in checks {
                     let Some(c) = self.checks.get_mut(key) else { continue };
                     if c.sync.version == *version {
                         c.sync.in_sync = true;
+                        self.index.pending_checks.remove(key);
                         if let Some(due) = c.deferred_until_ms.take() {
                             self.deferred.remove(&(due, key.clone()));
                         }
                     }
                 }
             }
-            Covers::GoneService(key) => {
+            Covers::GoneService(key, checks) => {
                 self.gone_services.remove(key);
-                self.gone_checks.retain(|_, gone| gone.with_service.as_ref() != Some(key));
+                for check in checks {
+                    if self.gone_checks.get(check).is_some_and(|gone| gone.with_service.as_ref() == Some(key))
+                    {
+                        self.gone_checks.remove(check);
+                    }
+                }
             }
             Covers::GoneCheck(key) => {
                 self.gone_checks.remove(key);

@@ -12,7 +12,7 @@ use types::{
     SecretToken, Str,
     definition::{CheckDefinition, ServiceDefinition},
     record::{HealthCheck, NODE_MAINTENANCE, NodeService, SERVICE_MAINTENANCE_PREFIX, status::CRITICAL},
-    validate,
+    validate::{self, limits},
 };
 
 /// Note of a node in maintenance without a reason.
@@ -108,6 +108,7 @@ impl Registry {
         is_sidecar: bool,
     ) -> Result<Prepared, LocalError> {
         let row = service_row(d)?;
+        limits::service(&row, d.checks.len()).map_err(|e| rules::bad("", e))?;
         let several = d.checks.len() > 1;
         let mut checks = Vec::with_capacity(d.checks.len());
         for (n, c) in d.checks.iter().enumerate() {
@@ -120,6 +121,7 @@ impl Registry {
                 Str::from(format!("service:{}", row.id))
             };
             let check = check_row(&self.settings.node.name, c, id.clone(), Some(&row), Place::Service);
+            limits::check(&check).map_err(|e| rules::bad("", e))?;
             checks.push((Key::new(&row.tenancy, &id), c.clone(), check));
         }
         let token = if d.token.is_empty() { token } else { &d.token };
@@ -166,10 +168,11 @@ impl Registry {
                 if now != *entry.row {
                     entry.row = Arc::new(now);
                     entry.sync = Sync { in_sync: false, version };
+                    self.index.pending_checks.insert(check);
                 }
             }
         }
-        let old = self.services.insert(
+        let old = self.insert_service(
             key.clone(),
             ServiceEntry { row: row.clone(), source, token: p.token.clone(), is_sidecar: p.is_sidecar, sync },
         );
@@ -194,7 +197,7 @@ impl Registry {
         change: &mut Change,
     ) {
         let version = self.next_version();
-        let old = self.checks.remove(&key);
+        let old = self.remove_check(&key);
         let mut critical_since_ms = (row.status == CRITICAL).then_some(now_ms);
         let mut sync = Sync { in_sync: false, version };
         let mut deferred_until_ms = None;
@@ -227,7 +230,7 @@ impl Registry {
             _ => Thresholds::new(definition.as_ref().unwrap_or(&CheckDefinition::default())),
         };
         self.gone_checks.remove(&key);
-        self.checks.insert(
+        self.insert_check(
             key.clone(),
             CheckEntry {
                 row: Arc::new(row),
@@ -266,7 +269,7 @@ impl Registry {
     }
 
     fn drop_service(&mut self, key: &Key, change: &mut Change) {
-        let Some(entry) = self.services.remove(key) else { return };
+        let Some(entry) = self.remove_service(key) else { return };
         for check in self.checks_of(key) {
             // The catalog drops the checks with their service, unless it has an older form of the check elsewhere.
             let unsynced = self.checks.get(&check).is_some_and(|c| !c.sync.in_sync);
@@ -279,20 +282,12 @@ impl Registry {
     }
 
     fn drop_check(&mut self, key: &Key, with_service: Option<Key>) {
-        let Some(entry) = self.checks.remove(key) else { return };
+        let Some(entry) = self.remove_check(key) else { return };
         if let Some(due) = entry.deferred_until_ms {
             self.deferred.remove(&(due, key.clone()));
         }
         self.free_port(entry.row.exposed_port);
         self.gone_checks.insert(key.clone(), GoneCheck { token: entry.token, with_service });
-    }
-
-    pub(crate) fn checks_of(&self, service: &Key) -> Vec<Key> {
-        self.checks
-            .iter()
-            .filter(|(k, c)| k.tenancy == service.tenancy && c.row.service_id.as_str() == service.id)
-            .map(|(k, _)| k.clone())
-            .collect()
     }
 
     /// Registers or replaces one check, of the node or of the service that it names.
@@ -332,6 +327,7 @@ impl Registry {
         self.full(0, 1)?;
         let place = if source == Source::File { Place::File } else { Place::Api };
         let row = check_row(&self.settings.node.name, c, id.clone(), service.as_deref(), place);
+        limits::check(&row).map_err(|e| rules::bad("", e))?;
         let token = if c.token.is_empty() { token } else { &c.token };
         let mut change = Change::default();
         let key = Key::new(&c.tenancy, id);
@@ -447,22 +443,5 @@ impl Registry {
         }
         self.revision += 1;
         change
-    }
-
-    /// Frees the ports of sidecars that came from files, so that a reload assigns them in file order again.
-    pub fn release_file_sidecar_ports(&mut self) {
-        let Some(range) = self.settings.sidecar_ports.clone() else { return };
-        let mut changed = false;
-        for s in self.services.values_mut() {
-            let in_range = u16::try_from(s.row.port).is_ok_and(|p| range.contains(&p));
-            if s.source == Source::File && s.is_sidecar && in_range {
-                Arc::make_mut(&mut s.row).port = 0;
-                s.sync.in_sync = false;
-                changed = true;
-            }
-        }
-        if changed {
-            self.revision += 1;
-        }
     }
 }

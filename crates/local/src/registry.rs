@@ -1,6 +1,6 @@
 //! What is registered on this agent.
 
-use crate::{Key, LocalError, ProbeKind, Source, Thresholds, expose::Exposure};
+use crate::{Key, LocalError, ProbeKind, Source, Thresholds, expose::Exposure, index::Index};
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::RangeInclusive,
@@ -134,6 +134,7 @@ pub struct Registry {
     pub(crate) gone_checks: BTreeMap<Key, GoneCheck>,
     pub(crate) deferred: BTreeSet<(u64, Key)>,
     pub(crate) exposure: Exposure,
+    pub(crate) index: Index,
     pub(crate) node_sync: Sync,
     /// Since the start, somebody has looked at what the catalog has.
     pub(crate) compared: bool,
@@ -152,6 +153,7 @@ impl Registry {
             gone_checks: BTreeMap::new(),
             deferred: BTreeSet::new(),
             exposure: Exposure::default(),
+            index: Index::default(),
             node_sync: Sync::default(),
             compared: false,
             version: 0,
@@ -217,7 +219,9 @@ impl Registry {
         let output = if self.settings.discard_output { "" } else { output };
         let interval = self.settings.update_interval;
         let Some(entry) = self.checks.get_mut(key) else { return false };
-        entry.is_unknown = false;
+        if std::mem::take(&mut entry.is_unknown) {
+            self.index.touched.check(key, entry);
+        }
         if status == CRITICAL {
             entry.critical_since_ms.get_or_insert(now_ms);
         } else {
@@ -227,6 +231,7 @@ impl Registry {
         if same_status && entry.row.output == output {
             return false;
         }
+        self.index.touched.check(key, entry);
         let row = Arc::make_mut(&mut entry.row);
         row.status = Str::new(status);
         row.output = Str::new(output);
@@ -242,6 +247,7 @@ impl Registry {
                 self.deferred.remove(&(due, key.clone()));
             }
             entry.sync = Sync { in_sync: false, version };
+            self.index.pending_checks.insert(key.clone());
         }
         self.revision += 1;
         true
@@ -264,6 +270,7 @@ impl Registry {
             {
                 entry.deferred_until_ms = None;
                 entry.sync = Sync { in_sync: false, version };
+                self.index.pending_checks.insert(key.clone());
                 any = true;
             }
         }

@@ -8,7 +8,7 @@ use types::{
     validate,
 };
 
-fn bad(prefix: &str, e: impl std::fmt::Display) -> LocalError {
+pub(crate) fn bad(prefix: &str, e: impl std::fmt::Display) -> LocalError {
     LocalError::BadRequest(Str::from(format!("{prefix}{e}")))
 }
 

@@ -48,7 +48,7 @@ impl Registry {
         let mut proxy = s.proxy.take().unwrap_or_default();
         fill_proxy(&mut proxy, parent, parent_id);
         if s.port == 0 && s.socket_path.is_empty() {
-            s.port = self.sidecar_port(&Key::new(&s.tenancy, &s.id))?;
+            s.port = self.sidecar_port(&Key::new(&s.tenancy, &s.id), own)?;
         }
         if s.checks.is_empty() {
             s.checks = default_checks(&s, &proxy, parent_id);
@@ -56,28 +56,6 @@ impl Registry {
         s.proxy = Some(proxy);
         s.sidecar = None;
         Ok(Some(s))
-    }
-
-    /// The port that the sidecar already has, else the lowest free one.
-    fn sidecar_port(&self, key: &Key) -> Result<i64, LocalError> {
-        if let Some(old) = self.services.get(key)
-            && old.row.port != 0
-        {
-            return Ok(old.row.port);
-        }
-        let Some(range) = self.settings.sidecar_ports.clone() else {
-            return Err(LocalError::Internal(Str::new_static(
-                "no port provided for sidecar_service and auto-assignment disabled in config",
-            )));
-        };
-        let used: std::collections::BTreeSet<i64> = self.services.values().map(|s| s.row.port).collect();
-        range.clone().map(i64::from).find(|p| !used.contains(p)).ok_or_else(|| {
-            LocalError::Internal(Str::from(format!(
-                "no port provided for sidecar_service and none left in the configured range [{}, {}]",
-                range.start(),
-                range.end()
-            )))
-        })
     }
 }
 

@@ -1,8 +1,10 @@
 //! Checks that mirror the health of another service or node.
 
 use super::Run;
-use std::time::Duration;
-use tokio::time::sleep;
+use local::{Key, Touched};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, time::Duration};
+use tokio::{sync::watch, time::sleep};
 use types::{
     query::{Query, QueryOptions, QueryResult},
     record::{
@@ -19,21 +21,50 @@ const RETRY_MAX: Duration = Duration::from_secs(60);
 /// Changes that come together are looked at together.
 const SETTLE: Duration = Duration::from_millis(20);
 
+/// Wakes local alias checks, by the service that they mirror. Aliases of the node have an empty service ID.
+#[derive(Default)]
+pub(crate) struct Aliases(Mutex<BTreeMap<Key, watch::Sender<()>>>);
+
+impl Aliases {
+    pub(crate) fn wake(&self, touched: &Touched) {
+        let targets = self.0.lock();
+        let wake = |target: &watch::Sender<()>| target.send_replace(());
+        if touched.all {
+            targets.values().for_each(wake);
+        } else {
+            touched.services.iter().filter_map(|service| targets.get(service)).for_each(wake);
+        }
+    }
+
+    fn subscribe(&self, service: &Key) -> watch::Receiver<()> {
+        self.0.lock().entry(service.clone()).or_default().subscribe()
+    }
+
+    fn remove_if_unused(&self, service: &Key) {
+        let mut targets = self.0.lock();
+        if targets.get(service).is_some_and(watch::Sender::is_closed) {
+            targets.remove(service);
+        }
+    }
+}
+
 pub(super) async fn run(run: Run) {
     let own = run.inner.config.lock().node.name.clone();
     let node = &run.definition.alias_node;
     if node.is_empty() || node.eq_ignore_ascii_case(&own) {
-        local(run).await;
+        let service = Key::new(&run.key.tenancy, &run.definition.alias_service);
+        local(&run, &service).await;
+        run.inner.aliases.remove_if_unused(&service);
     } else {
         remote(run).await;
     }
 }
 
-async fn local(run: Run) {
-    let mut changed = run.inner.changed.subscribe();
+async fn local(run: &Run, service: &Key) {
+    let mut changed = run.inner.aliases.subscribe(service);
     loop {
         changed.borrow_and_update();
-        if let Some((status, output)) = local_status(&run) {
+        if let Some((status, output)) = local_status(run, service) {
             run.inner.set_status(&run.key, status, &output);
         }
         tokio::select! {
@@ -52,22 +83,17 @@ async fn local(run: Run) {
 }
 
 /// `None` while nothing is known of what it mirrors.
-fn local_status(run: &Run) -> Option<(&'static str, String)> {
+fn local_status(run: &Run, key: &Key) -> Option<(&'static str, String)> {
     let registry = run.inner.registry.lock();
     let service = &run.definition.alias_service;
-    let key = local::Key::new(&run.key.tenancy, service);
-    if !service.is_empty() && registry.service(&key).is_none() {
+    if !service.is_empty() && registry.service(key).is_none() {
         let node = registry.settings().node.name.to_string();
         return Some(missing(service, &node));
     }
-    let rows = registry.checks().filter(|(k, c)| {
-        // An alias of the node mirrors others as well: two of them would hold each other down for ever.
-        let node_check = c.row.service_id.is_empty()
-            && c.definition.as_ref().is_none_or(|d| d.alias_service.is_empty() && d.alias_node.is_empty());
-        **k != run.key
-            && (node_check
-                || (!service.is_empty() && k.tenancy == key.tenancy && c.row.service_id.as_str() == service))
-    });
+    // An alias of the node mirrors others as well: two of them would hold each other down for ever.
+    let rows = registry
+        .checks_affecting(key)
+        .filter(|(k, c)| **k != run.key && !(c.row.service_id.is_empty() && c.is_alias()));
     let rows: Vec<_> = rows.map(|(_, c)| c).collect();
     (!rows.iter().any(|c| c.is_unknown)).then(|| worst(rows.iter().map(|c| c.row.as_ref())))
 }

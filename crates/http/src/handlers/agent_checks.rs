@@ -59,7 +59,7 @@ fn may_write(ctx: &Ctx<'_>, service: &str, tenancy: &Tenancy) -> Result<(), Http
 
 /// The same for the check that the path names; one that does not exist is refused later.
 fn may_change(ctx: &Ctx<'_>) -> Result<(), HttpError> {
-    match ctx.agent().checks(&ctx.tenancy()).get(ctx.tail) {
+    match ctx.agent().check(&ctx.tenancy(), ctx.tail) {
         Some(check) => may_write(ctx, &check.service_id, &check.tenancy),
         None => Ok(()),
     }
