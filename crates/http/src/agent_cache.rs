@@ -1,5 +1,7 @@
 //! The agent's own cache (`?cached`): answers that a background task keeps current with blocking queries.
 
+pub(crate) mod defaults;
+
 use crate::{
     answers::{AnswerKey, Question},
     context::Ctx,
@@ -35,6 +37,8 @@ const PACE: Pace = Pace {
 pub(crate) struct AgentCache {
     state: RandomState,
     entries: Mutex<LruCache<u64, Arc<Entry>>>,
+    /// Configuration entries that the agent merges into its own proxies.
+    pub(crate) defaults: defaults::Defaults,
 }
 
 struct Entry {
@@ -59,7 +63,11 @@ impl Filled {
 impl AgentCache {
     pub(crate) fn new(entries: usize) -> Self {
         let max = NonZeroUsize::new(entries).unwrap_or(NonZeroUsize::MIN);
-        Self { state: RandomState::new(), entries: Mutex::new(LruCache::new(max)) }
+        Self {
+            state: RandomState::new(),
+            entries: Mutex::new(LruCache::new(max)),
+            defaults: Default::default(),
+        }
     }
 
     /// Answers from the cache, or from the servers when the cache has nothing that fits.

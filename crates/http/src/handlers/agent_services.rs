@@ -7,13 +7,20 @@ use super::{
     common::{done, filter, refused},
     must_exist,
 };
-use crate::{context::Ctx, error::HttpError, reply::Reply};
+use crate::{
+    context::{ASIDE_MAX, Ctx},
+    error::HttpError,
+    reply::Reply,
+};
 use acl::{Level, Resource};
 use bytes::Bytes;
 use runtime::BoxFuture;
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 use types::{Tenancy, definition::ServiceDefinition, record::NodeService};
+
+/// How long the first listing on a client agent waits for central configuration. Later ones never wait.
+const FIRST_LISTING: Duration = Duration::from_millis(100);
 
 pub(crate) fn list<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
     Box::pin(async move {
@@ -22,7 +29,7 @@ pub(crate) fn list<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<R
         let all = services.len();
         services.retain(|_, s| ctx.may(Resource::Service, Level::Read, &s.tenancy, &s.service));
         let dropped = services.len() < all;
-        let central = Central::read(ctx, services.values()).await;
+        let central = Central::read(ctx, services.values(), FIRST_LISTING, false).await;
         let shown: Vec<_> = services.into_values().map(|service| central.fill(service)).collect();
         let shown = shown.iter().filter(|s| filter.as_ref().is_none_or(|f| f.matches(s)));
         let mut out = Vec::with_capacity(all * 384);
@@ -44,7 +51,8 @@ pub(crate) fn get<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Re
                 return Err(HttpError::not_found(format!("unknown service ID: {id}")));
             };
             ctx.require(Resource::Service, Level::Read, &service.tenancy, &service.service)?;
-            let central = Central::read(ctx, std::iter::once(&service)).await;
+            // Proxies are bootstrapped from this response, so an empty cache gets more time.
+            let central = Central::read(ctx, std::iter::once(&service), ASIDE_MAX, deadline.is_some()).await;
             let service = central.fill(service);
             let hash = local::service_hash(&service);
             let expired = deadline.is_none_or(|d| Instant::now() >= d);
@@ -57,7 +65,7 @@ pub(crate) fn get<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Re
                 // Whether it changed or the time is up is seen in the next round.
                 tokio::select! {
                     () = changed => {}
-                    () = central.changed(ctx) => {}
+                    () = central.changed() => {}
                     () = tokio::time::sleep_until(deadline) => {}
                 }
             }

@@ -1,33 +1,31 @@
 //! What configuration entries say of the proxies and gateways of this agent, which are shown filled up with it.
 
-use super::super::common::ask;
-use crate::context::{ASIDE_MAX, Ctx};
-use central::{View, merge};
+use crate::{agent_cache::defaults::List, context::Ctx};
+use central::{View, chain::EntryIndex, merge};
 use futures_util::future::{join_all, select_all};
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use types::{
     Tenancy,
-    entry::{ConfigEntry, EntryKind},
+    entry::EntryKind,
     query::{Consistency, Query, QueryOptions, QueryResponse, QueryResult},
     record::NodeService,
 };
 
 /// Entries that say something of some services, as they were a moment ago.
-#[derive(Default)]
 pub(super) struct Central {
-    entries: Vec<Arc<ConfigEntry>>,
-    /// Questions that were answered, with the index of the answer.
-    asked: Vec<(Query, u64)>,
-}
-
-/// Any server will do, also while none leads: an agent answers for its own services.
-fn options(ctx: &Ctx<'_>, min_index: u64) -> QueryOptions {
-    QueryOptions { consistency: Consistency::Stale, token: ctx.token(), min_index, ..QueryOptions::default() }
+    entries: EntryIndex,
+    lists: Vec<List>,
 }
 
 impl Central {
-    /// Reads the entries about these services. What no server says in time is missing, and they are shown as they were registered.
-    pub(super) async fn read(ctx: &Ctx<'_>, services: impl Iterator<Item = &Arc<NodeService>>) -> Self {
+    /// Reads the entries about these services: a server from its state, a client agent from its cache. Until that is filled, which a
+    /// request waits for at most `first_fetch`, services are shown as they were registered. `watch` enables [`Self::changed`].
+    pub(super) async fn read(
+        ctx: &Ctx<'_>,
+        services: impl Iterator<Item = &Arc<NodeService>>,
+        first_fetch: Duration,
+        watch: bool,
+    ) -> Self {
         let concerned = services.filter(|service| merge::configured_by(service).is_some());
         let owners: BTreeSet<Tenancy> =
             concerned.flat_map(|s| [s.tenancy.clone(), s.tenancy.node_scope()]).collect();
@@ -35,19 +33,23 @@ impl Central {
         let queries = owners.iter().flat_map(|tenancy| {
             kinds.map(|kind| Query::ConfigEntries { tenancy: tenancy.clone(), kind: Some(kind) })
         });
+        // Any server will do, also while none leads: an agent answers for its own services.
+        let options =
+            QueryOptions { consistency: Consistency::Stale, token: ctx.token(), ..QueryOptions::default() };
         let answers = queries.map(async |query| {
-            let answer = tokio::time::timeout(ASIDE_MAX, ask(ctx, query.clone(), &options(ctx, 0))).await;
-            (query, answer)
-        });
-        let mut out = Self::default();
-        for (query, answer) in join_all(answers).await {
-            let Ok(Ok(QueryResponse { result: QueryResult::ConfigEntries(found), meta })) = answer else {
-                continue;
+            let local = || match ctx.server.query.query_now(&query, &options)? {
+                Ok(QueryResponse { result: QueryResult::ConfigEntries(found), .. }) => Some(found),
+                _ => Some(Vec::new()),
             };
-            out.entries.extend(found);
-            out.asked.push((query, meta.index));
-        }
-        out
+            if !watch && let Some(found) = local() {
+                return (found, None);
+            }
+            let mut list = ctx.server.agent_cache.defaults.list(ctx.server, &query, &options);
+            let cached = list.entries(first_fetch).await;
+            (local().unwrap_or(cached), Some(list))
+        });
+        let (entries, lists): (Vec<_>, Vec<_>) = join_all(answers).await.into_iter().unzip();
+        Self { entries: EntryIndex::new(&entries.concat()), lists: lists.into_iter().flatten().collect() }
     }
 
     /// A service as its proxy is configured.
@@ -64,19 +66,10 @@ impl Central {
     }
 
     /// Waits until one of the entries may be another one.
-    pub(super) async fn changed(&self, ctx: &Ctx<'_>) {
-        let each = self.asked.iter().map(|(query, index)| {
-            Box::pin(async move { ask(ctx, query.clone(), &options(ctx, (*index).max(1))).await.is_ok() })
-        });
-        let mut waiting: Vec<_> = each.collect();
-        // Whoever cannot be asked says nothing of a change.
-        while !waiting.is_empty() {
-            let (told, _, others) = select_all(waiting).await;
-            if told {
-                return;
-            }
-            waiting = others;
+    pub(super) async fn changed(mut self) {
+        if self.lists.is_empty() {
+            return std::future::pending().await;
         }
-        std::future::pending::<()>().await;
+        select_all(self.lists.iter_mut().map(|list| Box::pin(list.changed()))).await;
     }
 }
