@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use rpc::{Follower, Pace, Query};
 use runtime::{Shutdown, Tasks};
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     sync::{
         Arc, Weak,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -20,7 +20,7 @@ use tokio::{
 use types::{
     RequestError, SecretToken, Str,
     ca::CSR_RATE_LIMITED,
-    query::{Consistency, Query as Read, QueryOptions},
+    query::{Consistency, Query as Read, QueryOptions, QueryResult},
 };
 
 /// How answers are followed. The first changes of a burst are told at once.
@@ -30,8 +30,8 @@ const PACE: Pace = Pace {
     pause_max: Duration::from_secs(30),
     gap: Duration::from_millis(50),
 };
-/// A prepared query cannot be waited for: it is asked again and again.
-const PACE_OF_QUERIES: Pace = Pace { pause: Duration::from_secs(5), ..PACE };
+/// Prepared queries do not support blocking, so they are executed at this interval.
+const QUERY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Certificates that are asked for at a time. Thousands of proxies that start together wait here: the authority signs fifty a second if nobody
 /// says otherwise, and each question needs a new key.
@@ -62,8 +62,10 @@ struct Entry {
     answer: Mutex<Option<Answer>>,
     /// Whoever asks may not know.
     denied: AtomicBool,
-    /// Who is told of a new answer.
-    waiting: Mutex<Vec<Weak<Notify>>>,
+    /// Why the last request for a leaf certificate failed, until one succeeds.
+    leaf_error: Mutex<Option<Str>>,
+    /// Proxies to wake for a new answer, with their service IDs.
+    waiting: Mutex<Vec<(Str, Weak<Notify>)>>,
     /// Ends the task.
     stop: Shutdown,
 }
@@ -84,7 +86,11 @@ impl Following {
     }
     /// Whether there is an answer, or none is to be expected.
     pub(crate) fn is_settled(&self) -> bool {
-        self.0.denied.load(Relaxed) || self.0.answer.lock().is_some()
+        self.0.denied.load(Relaxed) || self.leaf_error().is_some() || self.0.answer.lock().is_some()
+    }
+    /// Why the leaf certificate cannot be issued.
+    pub(crate) fn leaf_error(&self) -> Option<Str> {
+        self.0.leaf_error.lock().clone()
     }
 }
 
@@ -107,8 +113,14 @@ impl Follows {
         })
     }
 
-    /// Follows an answer, or joins those who do; `news` is told of each new one.
-    pub(crate) fn follow(self: &Arc<Self>, token: &SecretToken, ask: &Ask, news: &Arc<Notify>) -> Following {
+    /// Follows an answer, or joins those who do; `news` is told of each new one that concerns `proxy`.
+    pub(crate) fn follow(
+        self: &Arc<Self>,
+        token: &SecretToken,
+        ask: &Ask,
+        proxy: &Str,
+        news: &Arc<Notify>,
+    ) -> Following {
         let key = (token.clone(), ask.clone());
         let mut entries = self.entries.lock();
         let known = entries.get(&key).and_then(Weak::upgrade);
@@ -116,6 +128,7 @@ impl Follows {
             let entry = Arc::new(Entry {
                 answer: Mutex::default(),
                 denied: AtomicBool::new(false),
+                leaf_error: Mutex::default(),
                 waiting: Mutex::default(),
                 stop: self.tasks.shutdown().child(),
             });
@@ -126,9 +139,9 @@ impl Follows {
         let mut waiting = entry.waiting.lock();
         if waiting.len() == waiting.capacity() {
             // An answer that never changes wakes nobody, and proxies come and go.
-            waiting.retain(|news| news.strong_count() > 0);
+            waiting.retain(|(_, news)| news.strong_count() > 0);
         }
-        waiting.push(Arc::downgrade(news));
+        waiting.push((proxy.clone(), Arc::downgrade(news)));
         drop(waiting);
         Following(entry)
     }
@@ -140,7 +153,10 @@ impl Follows {
                 () = stop.wait() => {}
                 () = this.keep(&key, &weak) => {}
             }
-            this.entries.lock().retain(|known, entry| *known != key || entry.strong_count() > 0);
+            let mut entries = this.entries.lock();
+            if entries.get(&key).is_some_and(|entry| entry.strong_count() == 0) {
+                entries.remove(&key);
+            }
         });
     }
 
@@ -155,10 +171,9 @@ impl Follows {
                     filter: Some(filter.clone()).filter(|f| !f.is_empty()),
                     ..QueryOptions::default()
                 };
-                let pace = if matches!(query, Read::Execute(_)) { PACE_OF_QUERIES } else { PACE };
                 // A server that has just started knows what was, not what is: proxies keep what they have until it does.
                 let newest = QueryOptions { consistency: Consistency::Default, ..options.clone() };
-                let mut follower = Follower::new(query.clone(), newest, pace, self.seed());
+                let mut follower = Follower::new(query.clone(), newest, PACE, self.seed());
                 let (begun, mut is_first, mut troubled) = (Instant::now(), true, false);
                 loop {
                     match follower.next(&*self.query).await {
@@ -166,18 +181,23 @@ impl Follows {
                             troubled = false;
                             let index = told.response.meta.index;
                             if told.news {
-                                tell(entry, Answer::Read(Arc::new(told.response.result)));
+                                tell(entry, Answer::Read(Arc::new(ordered(told.response.result))));
                             }
                             if std::mem::take(&mut is_first) {
-                                let next = Follower::new(query.clone(), options.clone(), pace, self.seed());
+                                let next = Follower::new(query.clone(), options.clone(), PACE, self.seed());
                                 follower = next.resume(index);
+                            }
+                            if matches!(query, Read::Execute(_)) {
+                                // Its index is that of the definition, and does not move with the instances.
+                                follower.restart();
+                                tokio::time::sleep(QUERY_INTERVAL).await;
                             }
                         }
                         Err(error) => {
                             complain(&mut troubled, ask, &error, entry);
                             if is_first && begun.elapsed() > FRESH {
                                 is_first = false;
-                                follower = Follower::new(query.clone(), options.clone(), pace, self.seed());
+                                follower = Follower::new(query.clone(), options.clone(), PACE, self.seed());
                             }
                         }
                     }
@@ -220,12 +240,14 @@ impl Follows {
                                 index = leaf.cert.index;
                                 tell(entry, Answer::Leaf(leaf));
                             }
+                            set_leaf_error(entry, service, None);
                         }
                         Err(error) => {
                             complain(&mut troubled, ask, &error, entry);
                             if is_busy {
                                 continue;
                             }
+                            set_leaf_error(entry, service, Some(error.to_string().into()));
                             tokio::time::sleep(pause).await;
                             pause = (pause * 2).min(PACE.pause_max);
                         }
@@ -243,21 +265,54 @@ impl Follows {
     }
 }
 
+/// Undoes the shuffling of a prepared query, so that the same instances give the same configuration.
+fn ordered(mut result: QueryResult) -> QueryResult {
+    if let QueryResult::Executed(found) = &mut result {
+        found.nodes.sort_by(|a, b| (&a.node.name, &a.service.id).cmp(&(&b.node.name, &b.service.id)));
+    }
+    result
+}
+
+/// Stores an answer and wakes the proxies for which it differs from the previous one.
 fn tell(entry: &Weak<Entry>, answer: Answer) {
-    if let Some(entry) = entry.upgrade() {
-        *entry.answer.lock() = Some(answer);
-        wake(&entry);
+    let Some(entry) = entry.upgrade() else { return };
+    let previous = entry.answer.lock().replace(answer.clone());
+    let (Some(Answer::Read(old)), Answer::Read(new)) = (&previous, &answer) else {
+        return wake(&entry, |_| true);
+    };
+    match (&**old, &**new) {
+        // All proxies of a node share this answer, and each reads only its own registration from it.
+        (QueryResult::NodeServices(Some((_, old))), QueryResult::NodeServices(Some((_, new)))) => {
+            let old: HashMap<_, _> = old.iter().map(|service| (&service.id, service)).collect();
+            let same = new.iter().filter(|service| old.get(&service.id) == Some(service));
+            let same: HashSet<&Str> = same.map(|service| &service.id.0).collect();
+            wake(&entry, |proxy| !same.contains(proxy));
+        }
+        (old, new) if old == new => {}
+        _ => wake(&entry, |_| true),
     }
 }
 
-fn wake(entry: &Entry) {
-    entry.waiting.lock().retain(|waiting| match waiting.upgrade() {
-        Some(news) => {
+fn wake(entry: &Entry, is_affected: impl Fn(&Str) -> bool) {
+    entry.waiting.lock().retain(|(proxy, news)| {
+        let Some(news) = news.upgrade() else { return false };
+        if is_affected(proxy) {
             news.notify_one();
-            true
         }
-        None => false,
+        true
     });
+}
+
+/// Records the outcome of a certificate request, and logs the first of a series of failures.
+fn set_leaf_error(entry: &Weak<Entry>, service: &str, error: Option<Str>) {
+    let Some(entry) = entry.upgrade() else { return };
+    let previous = std::mem::replace(&mut *entry.leaf_error.lock(), error.clone());
+    if let (None, Some(error)) = (&previous, &error) {
+        tracing::warn!(service, %error, "cannot get a leaf certificate for a proxy, retrying");
+    }
+    if previous != error {
+        wake(&entry, |_| true);
+    }
 }
 
 /// Once until it works again.
@@ -274,7 +329,7 @@ fn complain(troubled: &mut bool, ask: &Ask, error: &RequestError, entry: &Weak<E
         if let Some(entry) = entry.upgrade()
             && !entry.denied.swap(true, Relaxed)
         {
-            wake(&entry);
+            wake(&entry, |_| true);
         }
         tracing::warn!(%error, what, "the token of a proxy may not read what the proxy needs");
     } else {

@@ -1,6 +1,6 @@
 //! The configuration of one proxy, made anew whenever something that it depends on changes.
 
-use crate::{follows::Following, server::Shared};
+use crate::{follows::Following, server::Shared, status::Refused};
 use mesh::{Answer, Ask, Configured, Known, Proxy, Resources, configure};
 use std::{
     collections::{HashMap, HashSet},
@@ -11,7 +11,7 @@ use tokio::{
     sync::{Notify, watch},
     time::Instant,
 };
-use types::{RequestError, SecretToken};
+use types::{RequestError, SecretToken, Str};
 
 /// How long a configuration waits for its last parts before it goes out without them. A proxy that has them from before, as after a
 /// restart of the agent, would otherwise lose them for a moment, with their connections.
@@ -25,11 +25,25 @@ struct Answers(HashMap<Ask, (Following, Instant)>);
 
 impl Known for Answers {
     fn get(&self, ask: &Ask) -> Option<Answer> {
-        self.0.get(ask)?.0.answer()
+        self.answer(ask).or_else(|| self.answer(self.previous_leaf(ask)?))
     }
 }
 
 impl Answers {
+    fn answer(&self, ask: &Ask) -> Option<Answer> {
+        self.0.get(ask)?.0.answer()
+    }
+
+    /// While a certificate for new host names is missing, the one that the same service had before stands in for it.
+    fn previous_leaf(&self, ask: &Ask) -> Option<&Ask> {
+        let Ask::Leaf { tenancy, service, .. } = ask else { return None };
+        let same_identity = |other: &&Ask| matches!(other, Ask::Leaf { tenancy: t, service: s, .. } if t == tenancy && s == service);
+        if self.answer(ask).is_some() {
+            return None;
+        }
+        self.0.keys().filter(same_identity).find(|other| self.answer(other).is_some())
+    }
+
     /// When to go on without one that is missing; `None` when there is nothing to wait for.
     fn awaited(&self) -> Option<Instant> {
         let missing = self.0.values().filter(|(following, _)| !following.is_settled());
@@ -51,6 +65,8 @@ pub(crate) struct Kept {
     pub(crate) resources: Option<Resources>,
     /// When to go on without what is missing.
     awaited: Option<Instant>,
+    /// The last update was incomplete, so `resources` may be out of date.
+    pub(crate) is_stale: bool,
 }
 
 impl Kept {
@@ -65,6 +81,7 @@ impl Kept {
             configured: Configured::default(),
             resources: None,
             awaited: None,
+            is_stale: false,
         }
     }
 
@@ -100,11 +117,13 @@ impl Kept {
         surroundings.default_allow &= !*self.strict.borrow_and_update();
         loop {
             let configured = configure(&surroundings, proxy, &self.answers);
-            self.answers.0.retain(|ask, _| configured.asked.contains(ask));
+            let previous: Vec<Ask> =
+                configured.asked.iter().filter_map(|ask| self.answers.previous_leaf(ask)).cloned().collect();
+            self.answers.0.retain(|ask, _| configured.asked.contains(ask) || previous.contains(ask));
             let mut more = false;
             for ask in &configured.asked {
                 if !self.answers.0.contains_key(ask) {
-                    let following = self.shared.follows.follow(&self.token, ask, &self.news);
+                    let following = self.shared.follows.follow(&self.token, ask, &proxy.id, &self.news);
                     // Another proxy may have asked already.
                     more |= following.answer().is_some();
                     self.answers.0.insert(ask.clone(), (following, Instant::now()));
@@ -124,6 +143,7 @@ impl Kept {
         self.configured.asked = HashSet::new();
         self.authorize().await?;
         self.awaited = self.answers.awaited();
+        self.is_stale = self.awaited.is_some() || self.configured.resources.is_none();
         if self.awaited.is_some() {
             return Ok(false);
         }
@@ -156,6 +176,32 @@ impl Kept {
         }
     }
 
+    /// Leaf certificates that cannot be issued or were not renewed in time.
+    pub(crate) fn certificate_problems(&self) -> Vec<Refused> {
+        let now = i64::try_from(self.shared.clock.unix_ms() / 1000).unwrap_or(i64::MAX);
+        let problems = self.answers.0.iter().filter_map(|(ask, (following, _))| {
+            let Ask::Leaf { service, .. } = ask else { return None };
+            let why = match (following.leaf_error(), self.answers.get(ask)) {
+                (Some(error), Some(_)) => {
+                    format!("not issued, the previous certificate stays in use: {error}")
+                }
+                (Some(error), None) => format!("not issued: {error}"),
+                // Renewal begins before 90 % of the lifetime; this is 95 %.
+                (None, Some(Answer::Leaf(leaf)))
+                    if leaf.cert.valid_before - now
+                        < (leaf.cert.valid_before - leaf.cert.valid_after) / 20 =>
+                {
+                    "renewal is overdue, see the agent's log".to_owned()
+                }
+                (None, _) => return None,
+            };
+            Some(Refused { kind: Str::new_static("certificate"), name: service.clone(), why: why.into() })
+        });
+        let mut problems: Vec<Refused> = problems.collect();
+        problems.sort_by(|a, b| a.name.cmp(&b.name));
+        problems
+    }
+
     /// The first end of one of its certificates, Unix seconds; 0 without one.
     pub(crate) fn certificate_end(&self) -> i64 {
         let certificates = self.answers.0.values().filter_map(|(following, _)| match following.answer()? {
@@ -165,3 +211,6 @@ impl Kept {
         certificates.min().unwrap_or(0)
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -156,11 +156,12 @@ impl Xds {
             let over = Instant::now() >= end;
             let version = kept.resources.as_ref().map(mesh::Resources::version);
             if let (None, Some(version)) = (&question, &version) {
+                let status = stream::status(&kept);
                 let status = ProxyStatus {
                     built_in: true,
                     since_ms: self.0.clock.unix_ms(),
-                    current: known == version,
-                    ..stream::status(&kept)
+                    current: status.current && known == version,
+                    ..status
                 };
                 question = self.0.statuses.asks(&kept.proxy.tenancy, status);
             }

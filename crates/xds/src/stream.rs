@@ -165,7 +165,7 @@ impl Stream<'_> {
         status.change(|s| {
             s.certificate_end = now.certificate_end;
             s.service = now.service;
-            s.current = self.session.is_current();
+            s.current = now.current && self.session.is_current();
             s.resources = now.resources;
             let whole = |(kind, why): (Kind, &Str)| Refused {
                 kind: word(kind),
@@ -182,14 +182,17 @@ pub(crate) fn status(kept: &Kept) -> ProxyStatus {
     let resources = kept.resources.as_ref();
     let count = |kind: Kind| (word(kind), resources.map_or(0, |r| r.of_kind(kind).count()));
     let left_out = resources.into_iter().flat_map(|r| &r.refused);
+    let certificates = kept.certificate_problems();
     ProxyStatus {
         id: kept.proxy.id.clone(),
         node: kept.proxy.node.0.clone(),
         service: kept.configured.service.clone().unwrap_or_default(),
         certificate_end: kept.certificate_end(),
+        current: !kept.is_stale && certificates.is_empty(),
         resources: Kind::ALL.into_iter().map(count).filter(|(_, n)| *n > 0).collect(),
         refused: left_out
             .map(|(kind, name, why)| Refused { kind: word(*kind), name: name.clone(), why: why.into() })
+            .chain(certificates)
             .collect(),
         ..ProxyStatus::default()
     }

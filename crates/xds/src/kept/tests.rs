@@ -1,0 +1,119 @@
+use super::*;
+use crate::{Agent, follows::Follows};
+use rpc::Script;
+use runtime::{BoxFuture, Shutdown, Tasks};
+use types::{
+    Tenancy,
+    ca::ServiceLeaf,
+    prepared::{Execute, ExecuteTarget, Executed},
+    query::{Query, QueryResult},
+    record::NodeService,
+};
+
+/// Issues certificates only if they have no host names.
+struct NoHosts;
+
+impl Agent for NoHosts {
+    fn leaf<'a>(
+        &'a self,
+        _: &'a Tenancy,
+        _: &'a str,
+        hosts: &'a [Str],
+        _: &'a SecretToken,
+        min_index: u64,
+        _: Duration,
+    ) -> BoxFuture<'a, Result<Arc<ServiceLeaf>, RequestError>> {
+        let mut leaf = ServiceLeaf::default();
+        leaf.cert.index = 1;
+        Box::pin(async move {
+            match (hosts, min_index) {
+                ([], 0) => Ok(Arc::new(leaf)),
+                ([], _) => std::future::pending().await,
+                _ => Err(RequestError::Refused("too many names".into())),
+            }
+        })
+    }
+    fn exposed_checks(&self, _: &Tenancy, _: &str) -> mesh::ExposedChecks {
+        Default::default()
+    }
+    fn registrations(&self) -> watch::Receiver<u64> {
+        watch::channel(0).1
+    }
+    fn strict(&self) -> watch::Receiver<bool> {
+        watch::channel(false).1
+    }
+    fn may_speak_for<'a>(
+        &'a self,
+        _: &'a SecretToken,
+        _: &'a Tenancy,
+        _: &'a str,
+    ) -> BoxFuture<'a, Result<(), RequestError>> {
+        Box::pin(async { Ok(()) })
+    }
+}
+
+fn follow(script: &Arc<Script>, ask: &Ask) -> (Following, Arc<Notify>) {
+    let follows =
+        Follows::new(script.clone(), Arc::new(NoHosts), "n1".into(), Tasks::new(Shutdown::new()), 1);
+    let news = Arc::new(Notify::new());
+    (follows.follow(&SecretToken::default(), ask, &"own".into(), &news), news)
+}
+
+fn read(query: Query) -> Ask {
+    Ask::Read { datacenter: None, query, filter: Str::default() }
+}
+
+/// Counts how often a proxy is woken until nothing happens for an hour.
+async fn wakes(news: &Notify) -> usize {
+    let mut count = 0;
+    while tokio::time::timeout(Duration::from_secs(3600), news.notified()).await.is_ok() {
+        count += 1;
+    }
+    count
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_prepared_query_is_polled_although_its_index_stays() {
+    let found = |dc: &str| {
+        Ok((7, QueryResult::Executed(Box::new(Executed { datacenter: dc.into(), ..Default::default() }))))
+    };
+    let script = Arc::new(Script::new(["dc1", "dc1", "dc2"].map(found)));
+    let query = Query::Execute(Box::new(Execute::new(ExecuteTarget::Named("q".into()))));
+    let (_following, news) = follow(&script, &read(query));
+    assert_eq!(wakes(&news).await, 2);
+    assert_eq!(script.asked(), [0, 10, 20, 30].map(|at| (Duration::from_secs(at), 0)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_proxy_is_woken_by_its_own_registration_only() {
+    let lines = [&[("own", 1)][..], &[("own", 1), ("other", 1)], &[("own", 2)], &[]].map(|services| {
+        let row =
+            |&(id, port): &(&str, i64)| Arc::new(NodeService { id: id.into(), port, ..Default::default() });
+        // Answers without an index arrive with pauses between them.
+        Ok((0, QueryResult::NodeServices(Some((Arc::default(), services.iter().map(row).collect())))))
+    });
+    let script = Script::new(lines);
+    let query =
+        Query::NodeServices { tenancy: Tenancy::default(), peer: Default::default(), node: "n1".into() };
+    let (_following, news) = follow(&Arc::new(script), &read(query));
+    assert_eq!(wakes(&news).await, 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_leaf_falls_back_to_the_previous_one_of_the_same_service() {
+    let leaf = |service: &str, hosts: Vec<Str>| Ask::Leaf {
+        tenancy: Tenancy::default(),
+        service: service.into(),
+        hosts,
+    };
+    let (new, other) = (leaf("gw", vec!["a".into()]), leaf("other", vec!["a".into()]));
+    let mut answers = Answers::default();
+    for ask in [leaf("gw", Vec::new()), new.clone(), other.clone()] {
+        let (following, news) = follow(&Arc::new(Script::new([])), &ask);
+        news.notified().await;
+        answers.0.insert(ask, (following, Instant::now()));
+    }
+    assert!(answers.get(&new).is_some() && answers.get(&other).is_none());
+    assert_eq!(answers.0[&new].0.leaf_error().as_deref(), Some("too many names"));
+    assert_eq!(answers.awaited(), None);
+}
