@@ -1,5 +1,7 @@
 //! The key-value table of one partition and namespace.
 
+mod prefixes;
+
 use super::Whole;
 use crate::{
     changes::{ApplyCtx, ChangeSet},
@@ -70,6 +72,8 @@ pub(crate) struct KvTable {
     tombstones: OrdMap<Str, u64>,
     /// The same by age.
     by_age: OrdSet<(u64, Str)>,
+    /// Newest index in each block of entries and tombstones, by its first key; see `prefixes`.
+    blocks: OrdMap<Str, u64>,
     /// Last change.
     index: u64,
     /// Highest tombstone that was forgotten: no prefix answers with less, so that no index decreases by forgetting.
@@ -78,6 +82,8 @@ pub(crate) struct KvTable {
     held: OrdSet<(Str, Str)>,
     /// Until when a key cannot be locked, Unix milliseconds.
     delays: OrdMap<Str, u64>,
+    /// The same by time.
+    by_delay: OrdSet<(u64, Str)>,
     /// When the time of a key is over, Unix milliseconds.
     expiries: OrdMap<Str, u64>,
     /// The same by time.
@@ -137,11 +143,7 @@ pub fn cut_keys<'a>(
 ) -> Vec<Str> {
     let mut out = Vec::<Str>::new();
     for entry in entries {
-        let rest = &entry.key[prefix.len()..];
-        let cut = match rest.find(separator) {
-            Some(at) if !separator.is_empty() => &entry.key[..prefix.len() + at + separator.len()],
-            _ => entry.key.as_str(),
-        };
+        let cut = prefixes::cut(&entry.key, prefix, separator);
         if out.last().is_none_or(|last| last != cut) {
             out.push(if cut.len() == entry.key.len() { entry.key.clone() } else { Str::new(cut) });
         }
@@ -166,35 +168,6 @@ impl KvTable {
     pub fn list<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a Arc<KvEntry>> {
         self.range(prefix).take_while(move |(k, _)| k.starts_with(prefix)).map(|(_, e)| e)
     }
-    /// Index of a prefix.
-    pub fn prefix_index(&self, prefix: &str) -> u64 {
-        if prefix.is_empty() {
-            return self.index;
-        }
-        let newest = self.list(prefix).map(|e| e.index.modify).max();
-        self.prefix_index_from(prefix, newest)
-    }
-    /// As [`KvTable::prefix_index`], when the newest entry under the prefix is known.
-    pub fn prefix_index_from(&self, prefix: &str, newest: Option<u64>) -> u64 {
-        if prefix.is_empty() {
-            return self.index;
-        }
-        let range = (Bound::Included(prefix), Bound::Unbounded);
-        let deleted = self
-            .tombstones
-            .range::<_, str>(range)
-            .take_while(|(k, _)| k.starts_with(prefix))
-            .map(|(_, i)| *i)
-            .max();
-        newest.max(deleted).map_or(self.index, |i| i.max(self.reaped))
-    }
-    /// Keys under a prefix, cut after the first separator beyond it, each once.
-    pub fn keys(&self, prefix: &str, separator: &str) -> (Vec<Str>, u64) {
-        let mut newest = None;
-        let entries = self.list(prefix).inspect(|entry| newest = newest.max(Some(entry.index.modify)));
-        let keys = cut_keys(entries, prefix, separator);
-        (keys, self.prefix_index_from(prefix, newest))
-    }
 
     fn range<'a>(&'a self, from: &str) -> impl Iterator<Item = (&'a Str, &'a Arc<KvEntry>)> {
         self.entries.range::<_, str>((Bound::Included(from), Bound::Unbounded))
@@ -210,13 +183,11 @@ impl KvTable {
     /// Answers [`types::query::Query::KvList`].
     pub fn read_list(&self, prefix: &str) -> (QueryResult, u64) {
         let entries: Vec<_> = self.list(prefix).cloned().collect();
-        let newest = entries.iter().map(|e| e.index.modify).max();
-        (QueryResult::KvList(entries), self.prefix_index_from(prefix, newest))
+        (QueryResult::KvList(entries), self.prefix_index(prefix))
     }
     /// Answers [`types::query::Query::KvKeys`].
     pub fn read_keys(&self, prefix: &str, separator: &str) -> (QueryResult, u64) {
-        let (keys, index) = self.keys(prefix, separator);
-        (QueryResult::KvKeys(keys), index)
+        (QueryResult::KvKeys(self.keys(prefix, separator)), self.prefix_index(prefix))
     }
 
     /// Applies a change. That the session of a lock exists is for the caller to know.
@@ -331,9 +302,9 @@ impl KvTable {
         }
         let delay_ms = session.lock_delay_ns.min(LOCK_DELAY_MAX_NS) / 1_000_000;
         let now = ctx.proposed_at_ms;
-        let over: Vec<Str> = self.delays.iter().filter(|(_, t)| **t <= now).map(|(k, _)| k.clone()).collect();
-        for key in over {
-            self.delays.remove(&key);
+        while let Some(over) = self.by_delay.get_min().filter(|(until, _)| *until <= now).cloned() {
+            self.delays.remove(&over.1);
+            self.by_delay.remove(&over);
         }
         for key in keys {
             match session.behavior {
@@ -346,7 +317,7 @@ impl KvTable {
                 }
             }
             if delay_ms > 0 {
-                self.delays.insert(key, now.saturating_add(delay_ms));
+                self.restore_delay(key, now.saturating_add(delay_ms));
             }
         }
     }
@@ -437,6 +408,7 @@ impl KvTable {
     pub fn reap(&mut self, up_to: u64) {
         while let Some((at, key)) = self.by_age.get_min().filter(|(at, _)| *at <= up_to).cloned() {
             self.tombstones.remove(key.as_str());
+            self.merge_block(&key);
             self.by_age.remove(&(at, key));
             self.reaped = self.reaped.max(at);
         }
@@ -449,7 +421,8 @@ impl KvTable {
         }
         // Inserting under an equal key replaces the key too: the entry that is found is the new one.
         self.by_key.insert(ByKey(entry.clone()), ());
-        self.entries.insert(entry.key.clone(), entry);
+        self.entries.insert(entry.key.clone(), entry.clone());
+        self.record_in_block(&entry.key, entry.index.modify);
     }
     /// Puts a tombstone in.
     pub fn bury(&mut self, key: Str, index: u64) {
@@ -457,7 +430,8 @@ impl KvTable {
             return;
         }
         self.by_age.insert((index, key.clone()));
-        self.tombstones.insert(key, index);
+        self.tombstones.insert(key.clone(), index);
+        self.record_in_block(&key, index);
     }
     /// Puts the end of a key's time in.
     pub fn restore_expiry(&mut self, key: Str, at: u64) {
@@ -468,7 +442,10 @@ impl KvTable {
     }
     /// Puts a lock-delay in.
     pub fn restore_delay(&mut self, key: Str, until: u64) {
-        self.delays.insert(key, until);
+        if let Some(old) = self.delays.insert(key.clone(), until) {
+            self.by_delay.remove(&(old, key.clone()));
+        }
+        self.by_delay.insert((until, key));
     }
     /// Last change of the times to live.
     pub fn expiries_index(&self) -> u64 {

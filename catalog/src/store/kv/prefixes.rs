@@ -1,0 +1,147 @@
+//! Reads of a prefix that do not visit every key under it.
+//!
+//! The index of a prefix is the newest one among its entries and tombstones. Keys chosen by their hash divide the key space into blocks,
+//! and each block records its newest index. A read scans only the two partial blocks at the ends of the prefix.
+
+use super::{FixedHash, KvTable};
+use imbl::OrdMap;
+use std::{hash::BuildHasher as _, ops::Bound};
+use types::Str;
+
+/// Average number of keys in a block.
+const BLOCK_KEYS: u64 = 256;
+
+/// A key up to and including the first separator after the prefix.
+pub(super) fn cut<'a>(key: &'a str, prefix: &str, separator: &str) -> &'a str {
+    match key[prefix.len()..].find(separator) {
+        Some(at) if !separator.is_empty() => &key[..prefix.len() + at + separator.len()],
+        _ => key,
+    }
+}
+
+fn starting_at<'a, V>(
+    map: &'a OrdMap<Str, V>,
+    key: &str,
+) -> impl Iterator<Item = (&'a Str, &'a V)> + use<'a, V> {
+    map.range::<_, str>((Bound::Included(key), Bound::Unbounded))
+}
+
+impl KvTable {
+    /// Index of a prefix.
+    pub fn prefix_index(&self, prefix: &str) -> u64 {
+        if prefix.is_empty() {
+            return self.index;
+        }
+        let mut newest = self.scan_block(prefix, prefix);
+        let mut blocks =
+            starting_at(&self.blocks, prefix).take_while(|(key, _)| key.starts_with(prefix)).peekable();
+        while let Some((first, index)) = blocks.next() {
+            // The last block may extend past the prefix.
+            newest = newest.max(if blocks.peek().is_some() {
+                Some(*index)
+            } else {
+                self.scan_block(first, prefix)
+            });
+        }
+        newest.map_or(self.index, |index| index.max(self.reaped))
+    }
+
+    /// Keys under a prefix, cut after the first separator beyond it, each once.
+    pub(super) fn keys(&self, prefix: &str, separator: &str) -> Vec<Str> {
+        let mut out = Vec::<Str>::new();
+        let mut rest = starting_at(&self.entries, prefix);
+        while let Some((key, _)) = rest.next().filter(|(key, _)| key.starts_with(prefix)) {
+            let cut = cut(key, prefix, separator);
+            if out.last().is_none_or(|last| last != cut) {
+                out.push(if cut.len() == key.len() { key.clone() } else { Str::new(cut) });
+                continue;
+            }
+            // A second key in the same folder: skip the others.
+            let end = format!("{cut}{}", char::MAX);
+            if key.as_str() < end.as_str() {
+                rest = starting_at(&self.entries, &end);
+            }
+        }
+        out
+    }
+
+    /// Newest index from a key to the end of its block or of the prefix.
+    fn scan_block(&self, from: &str, prefix: &str) -> Option<u64> {
+        let end = starting_at(&self.blocks, from).map(|(key, _)| key).find(|key| *key != from);
+        let inside = |key: &Str| key.starts_with(prefix) && end.is_none_or(|end| key < end);
+        let written = starting_at(&self.entries, from).take_while(|(key, _)| inside(key));
+        let deleted = starting_at(&self.tombstones, from).take_while(|(key, _)| inside(key));
+        written.map(|(_, entry)| entry.index.modify).chain(deleted.map(|(_, index)| *index)).max()
+    }
+
+    /// Records an entry or tombstone that was just stored.
+    pub(super) fn record_in_block(&mut self, key: &Str, index: u64) {
+        if !FixedHash.hash_one(key.as_str()).is_multiple_of(BLOCK_KEYS) || self.blocks.contains_key(key) {
+            return self.raise_block(key, index);
+        }
+        let previous = self.blocks.get_prev(key).map(|(first, _)| first.clone());
+        for first in std::iter::once(key.clone()).chain(previous) {
+            let newest = self.scan_block(&first, "").unwrap_or(0);
+            self.blocks.insert(first, newest);
+        }
+    }
+
+    /// Merges the block that begins with a reaped key into the previous one. Reaped indexes may stay in a block, because no prefix
+    /// reports less than `reaped`.
+    pub(super) fn merge_block(&mut self, key: &Str) {
+        if let Some(index) = self.blocks.remove(key) {
+            self.raise_block(key, index);
+        }
+    }
+
+    fn raise_block(&mut self, key: &Str, index: u64) {
+        if let Some((first, newest)) = self.blocks.get_prev(key)
+            && *newest < index
+        {
+            self.blocks.insert(first.clone(), index);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{ApplyCtx, ChangeSet, cut_keys};
+    use types::{Tenancy, command::KvOp};
+
+    #[test]
+    fn keys_and_indexes_equal_those_of_a_full_scan() {
+        let (mut table, mut random) = (KvTable::default(), 1u64);
+        for index in 1..=20_000 {
+            random = random.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(1);
+            let n = (random >> 33) % 6000;
+            let key = Str::from(format!("{}/{}/{n}", n % 3, ["a", "b", "\u{10ffff}", ""][n as usize % 4]));
+            let op = match random >> 62 {
+                0 => KvOp::Delete { key },
+                _ => KvOp::Set { key, value: Default::default(), flags: index },
+            };
+            table.apply(
+                &ApplyCtx { index, proposed_at_ms: 0 },
+                &Tenancy::default(),
+                &op,
+                &mut ChangeSet::new(),
+            );
+            if !index.is_multiple_of(500) {
+                continue;
+            }
+            table.reap(index - 400);
+            for prefix in ["0", "1/", "1/a", "1/b/", "2//", "2/a/1", "3"] {
+                let deleted = table.tombstones.iter().filter(|(key, _)| key.starts_with(prefix));
+                let newest = table.list(prefix).map(|e| e.index.modify).chain(deleted.map(|(_, i)| *i)).max();
+                assert_eq!(table.prefix_index(prefix), newest.map_or(table.index, |i| i.max(table.reaped)));
+                for separator in ["/", "/1", ""] {
+                    assert_eq!(
+                        table.keys(prefix, separator),
+                        cut_keys(table.list(prefix), prefix, separator)
+                    );
+                }
+            }
+        }
+        assert!(table.blocks.len() > 5);
+    }
+}
