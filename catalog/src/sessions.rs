@@ -6,7 +6,10 @@ use crate::{
     scope::Scope,
     store::{Store, nodes::RowKey},
 };
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
 use types::{
     Str, Tenancy,
     record::{HealthCheck, RaftIndex, Session, status},
@@ -100,32 +103,30 @@ impl Store {
         changes: &mut ChangeSet,
     ) {
         let mut broken = VecDeque::from(broken);
+        let mut by_node = BTreeMap::new();
         while let Some(cause) = broken.pop_front() {
-            for (tenancy, id) in self.dependents(&cause) {
-                broken.extend(self.remove_session(ctx, &tenancy, &id, changes));
+            let (node, check) = match cause {
+                Broken::Node(nodes, node) => ((nodes, node), None),
+                Broken::Check(nodes, node, check) => ((nodes, node), Some(check)),
+            };
+            let dependents =
+                by_node.entry(node).or_insert_with_key(|(nodes, node)| self.dependents(nodes, node));
+            for session in dependents.remove(&check).unwrap_or_default() {
+                broken.extend(self.remove_session(ctx, &session.tenancy, &session.id, changes));
             }
         }
     }
 
-    /// Sessions that end with `cause`.
-    fn dependents(&self, cause: &Broken) -> Vec<(Tenancy, Str)> {
-        let (nodes, node) = match cause {
-            Broken::Node(nodes, node) | Broken::Check(nodes, node, _) => (nodes, node),
-        };
-        if !nodes.peer.is_local() {
-            return Vec::new();
+    /// The sessions of a node by the check that they depend on; all are under `None`, the node itself.
+    fn dependents(&self, nodes: &Scope, node: &Str) -> BTreeMap<Option<RowKey>, Vec<Arc<Session>>> {
+        let mut out = BTreeMap::<_, Vec<_>>::new();
+        let tables = self.sessions.iter().filter(|(scope, _)| scope.of_nodes() == *nodes);
+        for session in tables.flat_map(|(_, table)| table.on_node(node)) {
+            for check in depends_on(session).map(|(_, key)| Some(key)).chain([None]) {
+                out.entry(check).or_default().push(session.clone());
+            }
         }
-        let concerned = |session: &Session| match cause {
-            Broken::Node(..) => true,
-            Broken::Check(_, _, key) => depends_on(session).any(|(_, k)| k == *key),
-        };
-        self.sessions
-            .iter()
-            .filter(|(scope, _)| scope.of_nodes() == *nodes)
-            .flat_map(|(_, table)| table.on_node(node))
-            .filter(|session| concerned(session))
-            .map(|session| (session.tenancy.clone(), session.id.clone()))
-            .collect()
+        out
     }
 
     fn remove_session(

@@ -68,12 +68,12 @@ impl Edit<'_> {
 
     fn attach(&mut self, nodes: &Scope, node: &Str, key: &RowKey, check: &Arc<HealthCheck>) {
         let place = CheckPlace::of(check);
-        self.each_instance(nodes, node, key, check, |i| i.with_check(&place, Some(check)));
+        self.each_instance(nodes, node, key, check, |i| i.set_check(&place, Some(check)));
     }
 
     fn detach(&mut self, nodes: &Scope, node: &Str, key: &RowKey, check: &HealthCheck) {
         let place = CheckPlace::of(check);
-        self.each_instance(nodes, node, key, check, |i| i.with_check(&place, None));
+        self.each_instance(nodes, node, key, check, |i| i.set_check(&place, None));
         if check.service_id.is_empty()
             && let Some(row) = self.row_mut(nodes, node)
         {
@@ -88,7 +88,7 @@ impl Edit<'_> {
         node: &Str,
         key: &RowKey,
         check: &HealthCheck,
-        f: impl Fn(&Instance) -> Instance,
+        f: impl Fn(&mut Instance),
     ) {
         if check.service_id.is_empty() {
             return self.update_instances(nodes, node, f);

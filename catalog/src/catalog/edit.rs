@@ -178,7 +178,7 @@ impl Edit<'_> {
         scope: &Scope,
         key: &InstanceKey,
         service: &NodeService,
-        f: impl FnOnce(&Instance) -> Instance,
+        f: impl FnOnce(&mut Instance),
     ) {
         let (index, changes) = (self.index, &mut *self.changes);
         let table = self.catalog.services.get_mut(scope);
@@ -186,22 +186,24 @@ impl Edit<'_> {
         let Some(group) = table.groups.get_mut(&name) else { return };
         let group = Arc::make_mut(group);
         let Some(slot) = group.instances.get_mut(key) else { return };
-        let instance = Arc::new(f(slot));
-        *slot = instance.clone();
+        let mut mesh = stands_for(service)
+            .and_then(|target| Some((Arc::make_mut(table.connect.get_mut(&target)?), target)));
+        // With a second reference, each check of a registration would copy the list of all the others.
+        if let Some((group, _)) = &mut mesh {
+            group.instances.remove(key);
+        }
+        f(Arc::make_mut(slot));
         group.index = index;
         changes.touch(Topic::Service(scope.clone(), name));
-        if let Some(target) = stands_for(service)
-            && let Some(group) = table.connect.get_mut(&target)
-        {
-            let group = Arc::make_mut(group);
-            group.instances.insert(key.clone(), instance);
+        if let Some((group, target)) = mesh {
+            group.instances.insert(key.clone(), slot.clone());
             group.index = index;
             changes.touch(Topic::Connect(scope.clone(), target));
         }
     }
 
     /// Rebuilds every instance on a node after one of the node's checks changed.
-    pub fn update_instances(&mut self, nodes: &Scope, node: &Str, f: impl Fn(&Instance) -> Instance) {
+    pub fn update_instances(&mut self, nodes: &Scope, node: &Str, f: impl Fn(&mut Instance)) {
         let Some(row) = self.row(nodes, node).cloned() else { return };
         for (key, service) in &row.services {
             let instance = InstanceKey { node: node.clone(), id: key.id.clone() };
@@ -213,9 +215,7 @@ impl Edit<'_> {
     pub fn rebase_instances(&mut self, nodes: &Scope, node: &Str) {
         let index = self.index;
         let Some(row) = self.row(nodes, node).cloned() else { return };
-        self.update_instances(nodes, node, |i| {
-            Instance::new(row.node.clone(), i.service.clone(), i.checks.clone())
-        });
+        self.update_instances(nodes, node, |i| i.node = row.node.clone());
         for (key, _) in &row.services {
             let scope = row_scope(nodes, key);
             self.catalog.services.get_mut(&scope).rows_index = index;

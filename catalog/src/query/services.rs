@@ -76,10 +76,13 @@ pub(crate) fn gateways_index(store: &Store, scope: &Scope, service: &Str) -> u64
 
 /// Whether an instance has all tags, without regard to case.
 fn has_tags(service: &NodeService, wanted: &[Str]) -> bool {
-    wanted.is_empty() || {
-        let tags = service.tags.as_deref().unwrap_or_default();
-        wanted.iter().all(|w| tags.iter().any(|t| t == w || fold(t) == fold(w)))
+    let tags = service.tags.as_deref().unwrap_or_default();
+    // A set only pays for more tags than a query usually has.
+    if wanted.len() <= 8 {
+        return wanted.iter().all(|w| tags.iter().any(|t| t == w || fold(t) == fold(w)));
     }
+    let tags: std::collections::BTreeSet<Str> = tags.iter().map(|tag| fold(tag)).collect();
+    wanted.iter().all(|tag| tags.contains(&fold(tag)))
 }
 
 pub(crate) fn health(store: &Store, asked: &Asked<'_>, passing_only: bool) -> (QueryResult, u64) {

@@ -33,18 +33,24 @@ impl Instance {
         Self { node, service, checks, passing }
     }
 
-    /// The same instance with one check put in, replaced (same namespace and id) or, with `None`, taken out.
-    pub fn with_check(&self, place: &CheckPlace, check: Option<&Arc<HealthCheck>>) -> Self {
-        let mut checks = self.checks.clone();
-        match (checks.binary_search_by(|c| CheckPlace::of(c).cmp(place)), check) {
-            (Ok(at), Some(c)) => checks[at] = c.clone(),
-            (Err(at), Some(c)) => checks.insert(at, c.clone()),
-            (Ok(at), None) => {
-                checks.remove(at);
+    /// Inserts a check, replaces it (same namespace and id) or, with `None`, removes it.
+    pub fn set_check(&mut self, place: &CheckPlace, check: Option<&Arc<HealthCheck>>) {
+        let checks = &mut self.checks;
+        let old = match (checks.binary_search_by(|c| CheckPlace::of(c).cmp(place)), check) {
+            (Ok(at), Some(c)) => Some(std::mem::replace(&mut checks[at], c.clone())),
+            (Err(at), Some(c)) => {
+                checks.insert(at, c.clone());
+                None
             }
-            (Err(_), None) => {}
+            (Ok(at), None) => Some(checks.remove(at)),
+            (Err(_), None) => None,
+        };
+        let fails = |c: &Arc<HealthCheck>| c.status.as_str() != status::PASSING;
+        if check.is_some_and(fails) {
+            self.passing = false;
+        } else if old.as_ref().is_some_and(fails) {
+            self.passing = !checks.iter().rev().any(fails);
         }
-        Self::new(self.node.clone(), self.service.clone(), checks)
     }
 }
 

@@ -1,69 +1,89 @@
 //! Names and tags of a group's instances, counted.
 
+use imbl::OrdMap;
 use types::{Str, record::NodeService};
 
-/// How many instances use each spelling of the name (`tag` is `None`) and each tag under it. Sorted.
-///
-/// A plain vector: nearly all services have a handful of distinct tags, and a map of its own would cost each of them a
-/// kilobyte.
-#[derive(Clone, Default, PartialEq, Debug)]
-pub(crate) struct Labels(Vec<Label>);
+/// Most labels that are kept in a vector.
+const FEW_MAX: usize = 64;
 
-#[derive(Clone, PartialEq, Debug)]
-struct Label {
-    name: Str,
-    tag: Option<Str>,
-    count: u32,
+/// A spelling of the service name (`None`), or a tag under it.
+type Label = (Str, Option<Str>);
+
+/// How often the instances use each label.
+///
+/// Nearly all services have a handful of distinct tags, for which a map would cost a kilobyte. A vector is copied with each write to
+/// the group, so large sets move to a persistent map.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Labels {
+    /// Sorted; empty while `many` is in use.
+    few: Vec<(Label, u32)>,
+    many: Option<OrdMap<Label, u32>>,
+}
+
+impl PartialEq for Labels {
+    fn eq(&self, other: &Self) -> bool {
+        self.counts().eq(other.counts())
+    }
 }
 
 impl Labels {
     /// Counts an instance; whether a name or tag is new.
     pub fn add(&mut self, service: &NodeService) -> bool {
         let mut new = false;
-        each(service, |name, tag| match self.find(name, tag) {
-            Ok(at) => self.0[at].count += 1,
-            Err(at) => {
-                self.0.insert(at, Label { name: name.clone(), tag: tag.cloned(), count: 1 });
-                new = true;
-            }
-        });
+        for label in labels(service) {
+            new |= self.adjust(label, 1) == 1;
+        }
         new
     }
 
     /// Forgets an instance; whether a name or tag is gone.
     pub fn remove(&mut self, service: &NodeService) -> bool {
         let mut gone = false;
-        each(service, |name, tag| {
-            if let Ok(at) = self.find(name, tag) {
-                self.0[at].count -= 1;
-                if self.0[at].count == 0 {
-                    self.0.remove(at);
-                    gone = true;
-                }
-            }
-        });
+        for label in labels(service) {
+            gone |= self.adjust(label, -1) == 0;
+        }
         gone
     }
 
     /// Names and tags in order; a name (with `None`) comes before its tags.
     pub fn iter(&self) -> impl Iterator<Item = (&Str, Option<&Str>)> {
-        self.0.iter().map(|l| (&l.name, l.tag.as_ref()))
+        self.counts().map(|((name, tag), _)| (name, tag.as_ref()))
     }
 
-    fn find(&self, name: &Str, tag: Option<&Str>) -> Result<usize, usize> {
-        self.0.binary_search_by(|l| l.name.cmp(name).then_with(|| l.tag.as_ref().cmp(&tag)))
+    fn counts(&self) -> impl Iterator<Item = (&Label, &u32)> {
+        self.few.iter().map(|(label, count)| (label, count)).chain(self.many.iter().flatten())
+    }
+
+    /// Changes a count and returns the new one.
+    fn adjust(&mut self, label: Label, by: i32) -> u32 {
+        if self.few.len() > FEW_MAX {
+            self.many = Some(std::mem::take(&mut self.few).into_iter().collect());
+        }
+        if let Some(many) = &mut self.many {
+            let count = many.get(&label).map_or(0, |count| *count).saturating_add_signed(by);
+            if count == 0 {
+                many.remove(&label);
+            } else {
+                many.insert(label, count);
+            }
+            return count;
+        }
+        let at = self.few.binary_search_by(|(known, _)| known.cmp(&label)).unwrap_or_else(|at| {
+            self.few.insert(at, (label, 0));
+            at
+        });
+        let count = self.few[at].1.saturating_add_signed(by);
+        self.few[at].1 = count;
+        if count == 0 {
+            self.few.remove(at);
+        }
+        count
     }
 }
 
-fn each(service: &NodeService, mut f: impl FnMut(&Str, Option<&Str>)) {
-    f(&service.service.0, None);
-    let tags = service.tags.as_deref().unwrap_or_default();
-    for (i, tag) in tags.iter().enumerate() {
-        // A tag that an instance lists twice counts once.
-        if !tags[..i].contains(tag) {
-            f(&service.service.0, Some(tag));
-        }
-    }
+fn labels(service: &NodeService) -> impl Iterator<Item = Label> {
+    let tags = service.tags.iter().flatten().cloned().map(Some);
+    std::iter::once(None).chain(tags).map(|tag| (service.service.0.clone(), tag))
 }
 
 #[cfg(test)]
@@ -76,6 +96,19 @@ mod tests {
             tags: Some(tags.iter().map(Str::new).collect()),
             ..Default::default()
         }
+    }
+
+    #[test]
+    fn large_sets_count_like_small_ones() {
+        let tags: Vec<String> = (0..3 * FEW_MAX).map(|n| format!("t{n:03}")).collect();
+        let large = service("web", &tags.iter().rev().map(String::as_str).collect::<Vec<_>>());
+        let mut small = Labels::default();
+        small.add(&service("web", &["t007"]));
+        let mut labels = small.clone();
+        assert_eq!((labels.add(&large), labels.add(&large)), (true, false));
+        assert!(labels.iter().filter_map(|(_, tag)| tag).eq(&tags));
+        assert_eq!((labels.remove(&large), labels.remove(&large)), (false, true));
+        assert_eq!(labels, small);
     }
 
     #[test]
