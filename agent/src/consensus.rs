@@ -220,6 +220,11 @@ impl Consensus for RaftConsensus {
             return Box::pin(std::future::ready(Err(RequestError::Refused(why))));
         }
         Box::pin(async move {
+            if command.writes_terminating_gateway()
+                && self.refuse(Command::EnableGatewayVips.facts().format).is_none()
+            {
+                self.raft.propose(Command::EnableGatewayVips).await?;
+            }
             let (begun, kinds) = (Instant::now(), self.meter.kinds(&command));
             let answer = self.raft.propose(command).await?;
             self.meter.committed(kinds, begun.elapsed());

@@ -81,6 +81,9 @@ impl Store {
 
     /// A service has a virtual address while there are configuration entries for it, too.
     fn give_vip(&mut self, index: u64, scope: &Scope, key: &EntryKey, changes: &mut ChangeSet) {
+        if key.kind == EntryKind::TerminatingGateway {
+            return self.update_gateway_vips(index, scope, &key.name, changes);
+        }
         if !vips::ENTRY_KINDS.contains(&key.kind) || key.name == "*" {
             return;
         }

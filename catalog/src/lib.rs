@@ -16,9 +16,11 @@
 //! - an index never decreases: what is deleted leaves the index of the last disappearance behind;
 //! - a hash map is only ever asked for one key: whatever is listed comes from an ordered map.
 
+mod admit;
 mod apply;
 mod catalog;
 mod changes;
+mod gateway_vips;
 mod owners;
 mod prepare;
 mod query;
@@ -38,5 +40,5 @@ pub use prepare::prepare;
 pub use query::{run_query, run_services_filtered, sort_near};
 pub use scope::Scope;
 pub use store::{Store, Whole, kv::cut_keys};
-pub use topic::{AclTopic, CheckState, Topic, topics_of};
+pub use topic::{AclTopic, CheckState, Topic, topics_of, wake_topics};
 pub use usage::Usage;

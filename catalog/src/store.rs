@@ -134,7 +134,8 @@ impl Store {
         let acl = if self.acl.is_untouched() { FIRST } else { 2 };
         let mut entries = self.entries.iter().flat_map(|(_, t)| t.list(Some(EntryKind::ServiceIntentions)));
         let entries = if entries.any(|entry| entry.format() > FIRST) { 2 } else { FIRST };
-        let tables = partitions.max(acl).max(entries).max(self.queries.format());
+        let vips = if self.vips.for_gateways { 3 } else { FIRST };
+        let tables = partitions.max(vips).max(acl).max(entries).max(self.queries.format());
         tables.max(restore.map_or(FIRST, |head| of_snapshot(head)))
     }
 
@@ -302,6 +303,10 @@ impl Store {
             }
             Command::ManualVips { tenancy, service, addresses } => {
                 self.vips.give(index, &Scope::local(tenancy), service, addresses, changes)
+            }
+            Command::EnableGatewayVips => {
+                self.enable_gateway_vips(index, changes);
+                CommandResponse::Ok
             }
             Command::SessionCreate(session) => answer(self.create_session(ctx, session, changes)),
             Command::SessionDestroy { tenancy, id } => {
@@ -608,7 +613,7 @@ impl Store {
             Record::EntryTable { tenancy, index, kinds } => {
                 self.entries.get_mut(&Scope::local(&tenancy)).set_indexes(index, kinds);
             }
-            Record::Entry(entry) => self.entries.get_mut(&Scope::local(&entry.tenancy)).restore(entry),
+            Record::Entry(entry) => self.entries.get_mut(&Scope::local(&entry.tenancy)).insert(entry),
             Record::FederationTable { index, extinct } => {
                 (self.federation.index, self.federation.extinct) = (index, extinct);
             }
@@ -618,17 +623,20 @@ impl Store {
             }
             Record::PreparedQueryTable { index } => self.queries.index = index,
             Record::PreparedQuery(query) => self.queries.restore(query),
+            Record::GatewayVips => self.vips.for_gateways = true,
             Record::PreparedQueryRe2(id) => self.queries.mark_re2_only(id),
             Record::VipTable { extinct } => self.vips.extinct = extinct,
             Record::Vip { scope, name, number, by_instances, by_entries, manual, index } => {
                 let manual_index = self.row_index();
-                let vip = Vip { number, by_instances, by_entries, manual, index, manual_index };
+                let vip =
+                    Vip { number, by_instances, by_entries, by_gateways: 0, manual, index, manual_index };
                 self.vips.rows.insert((scope, name), vip);
             }
             Record::Coordinate { row, index } => self.coordinates.restore(row, index),
             Record::End { .. } => {
                 rebuild.finish_node(catalog);
                 self.vips.rebuilt().map_err(SnapshotError::Damaged)?;
+                self.restore_gateway_links();
             }
         }
         Ok(())

@@ -2,7 +2,10 @@
 
 use crate::{
     scope::Scope,
-    store::{Whole, entries::is_told_more},
+    store::{
+        Store, Whole,
+        entries::{intention_keys, is_told_more},
+    },
 };
 use central::api_gateway::DECIDING;
 use smallvec::{SmallVec, smallvec};
@@ -203,6 +206,23 @@ pub(crate) fn behind_gateway(tenancy: &Tenancy) -> [Topic; 4] {
 /// What the ingress gateways that expose a service depend on: they may be anybody's.
 pub(crate) fn exposing() -> [Topic; 3] {
     [Topic::Addresses, Whole::Checks.into(), Topic::EveryConfigKind(EntryKind::IngressGateway)]
+}
+
+/// The topics that a blocked query subscribes to: the first change to its answer in `store` touches one of them.
+///
+/// Narrower than [`topics_of`] for the queries of proxies, so that a write wakes only the proxies that it affects.
+pub fn wake_topics(store: &Store, query: &Query, narrowed: bool) -> SmallVec<[Topic; 2]> {
+    match query {
+        Query::Chain { tenancy, service } => {
+            let keys = store.entries.chain_keys(tenancy, service);
+            let others = [Whole::CaRoots.into(), Topic::VirtualIp(Scope::local(tenancy), service.folded())];
+            keys.into_iter().map(|(owner, key)| Topic::ConfigEntry(owner, key)).chain(others).collect()
+        }
+        Query::Intentions { tenancy, about: IntentionsAbout::Destination, names } => {
+            intention_keys(names).into_iter().map(|key| Topic::ConfigEntry(tenancy.clone(), key)).collect()
+        }
+        _ => topics_of(query, narrowed),
+    }
 }
 
 /// What the answer of `query` depends on: the answer can only change together with one of these, and the greatest

@@ -11,7 +11,8 @@ use crate::{
 use std::sync::Arc;
 use types::{
     Str,
-    record::{HealthCheck, NodeService, RaftIndex, ServiceAddress},
+    names::fold,
+    record::{HealthCheck, NodeService, RaftIndex, ServiceAddress, ServiceKind},
 };
 
 impl Edit<'_> {
@@ -26,7 +27,7 @@ impl Edit<'_> {
     }
 
     /// Writes an instance on an existing node; nothing happens when the row would not change.
-    pub(super) fn write_service(&mut self, nodes: &Scope, node: &Str, mut service: NodeService) {
+    pub fn write_service(&mut self, nodes: &Scope, node: &Str, mut service: NodeService) {
         let index = self.index;
         let key = RowKey::new(&service.tenancy, &service.id);
         let scope = row_scope(nodes, &key);
@@ -36,6 +37,7 @@ impl Edit<'_> {
         let old = old.as_ref();
         let node_checks = if old.is_none() { row.node_checks.clone() } else { Vec::new() };
         self.tag_virtual_address(&scope, &mut service);
+        self.tag_linked_services(&scope, &mut service);
         service.index = old.map_or(RaftIndex { create: index, modify: index }, |o| o.index);
         if old.is_some_and(|o| **o == service) {
             return;
@@ -93,6 +95,29 @@ impl Edit<'_> {
         self.replace_instance(&scope, Some((&instance_key, service)), None);
         for check in checks.iter().filter(|c| !c.service_id.is_empty()) {
             self.remove_check(nodes, node, &RowKey::new(&check.tenancy, &check.check_id));
+        }
+    }
+
+    /// Gives a terminating gateway the tagged address `consul-virtual:NAME` for each linked service, or
+    /// `consul-virtual:PARTITION/NAMESPACE/NAME` for one in another namespace.
+    fn tag_linked_services(&self, scope: &Scope, gateway: &mut NodeService) {
+        if !self.vips.for_gateways || gateway.kind != ServiceKind::TerminatingGateway {
+            return;
+        }
+        let prefix = format!("{VIRTUAL_TAG}:");
+        if let Some(tagged) = &mut gateway.tagged_addresses {
+            tagged.retain(|tag, _| !tag.starts_with(&prefix));
+        }
+        let Some(linked) = self.vips.linked.get(&(scope.clone(), gateway.service.folded())) else { return };
+        for (owner, name) in linked.iter() {
+            let Some(vip) = self.vips.get(owner, &fold(name)) else { continue };
+            let tag = if owner == scope {
+                format!("{prefix}{name}")
+            } else {
+                format!("{prefix}{}/{}/{name}", owner.tenancy.partition(), owner.tenancy.namespace())
+            };
+            let address = ServiceAddress { address: vips::address(vip.number), port: 0 };
+            gateway.tagged_addresses.get_or_insert_default().insert(tag.into(), address);
         }
     }
 

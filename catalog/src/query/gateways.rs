@@ -5,7 +5,10 @@ use crate::{
     store::{Store, entries::EntryTable, nodes::ServiceTable},
     topic,
 };
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 use types::{
     PeerName, Str, Tenancy,
     entry::{ConfigEntry, EntryBody, EntryKey, EntryKind},
@@ -63,8 +66,7 @@ pub(crate) fn exposing_gateways(store: &Store, scope: &Scope, service: &str) -> 
 /// Owners and folded names of the terminating gateways that stand for a service in the mesh. Most datacenters have none, and pay
 /// nothing.
 pub(crate) fn standing_gateways(store: &Store, scope: &Scope, service: &str) -> Vec<(Scope, Str)> {
-    let mut gateways = gateways(store, &scope.peer, EntryKind::TerminatingGateway).peekable();
-    if gateways.peek().is_none() {
+    if gateways(store, &scope.peer, EntryKind::TerminatingGateway).next().is_none() {
         return Vec::new();
     }
     let wanted = fold(service);
@@ -75,14 +77,14 @@ pub(crate) fn standing_gateways(store: &Store, scope: &Scope, service: &str) -> 
     let is_outside = wanted != SERVERS
         && (defaults.is_some_and(|entry| is_destination(entry))
             || group.is_some_and(|g| g.instances.values().any(|i| is_plain(&i.service))));
-    let stands = |(owner, entry): &(Scope, &Arc<ConfigEntry>)| match &entry.body {
-        EntryBody::TerminatingGateway(b) => b.services.iter().any(|s| {
-            (s.name == ANY && is_outside || fold(&s.name) == wanted)
-                && s.name.owner(&owner.tenancy) == scope.tenancy
-        }),
-        _ => false,
-    };
-    gateways.filter(stands).map(|(owner, entry)| (owner, fold(&entry.name))).collect()
+    let names = [Some(wanted), is_outside.then_some(Str::new_static(ANY))];
+    let mut out = Vec::new();
+    for (owner, table) in store.entries.iter().filter(|(owner, _)| owner.peer == scope.peer) {
+        let linking = |name| table.gateways_linking(&owner.tenancy, &scope.tenancy, name);
+        let found: BTreeSet<Str> = names.iter().flatten().flat_map(linking).collect();
+        out.extend(found.into_iter().map(|gateway| (owner.clone(), gateway)));
+    }
+    out
 }
 
 /// Owners and folded names of the services that a terminating gateway stands for.
@@ -158,14 +160,16 @@ fn add(store: &Store, entry: &ConfigEntry, rows: &mut Rows) {
                     ..common.clone()
                 };
                 let owner = Scope::local(&s.name.owner(&entry.tenancy));
-                let destinations = store.entries.get(&owner).map(destinations).unwrap_or_default();
+                let entries = store.entries.get(&owner);
                 if s.name != ANY {
-                    let wanted = fold(&s.name);
-                    let is_destination = destinations.iter().any(|name| fold(name) == wanted);
+                    let defaults =
+                        entries.and_then(|t| t.get(&EntryKey::new(EntryKind::ServiceDefaults, &s.name)));
+                    let is_destination = defaults.is_some_and(|entry| is_destination(entry));
                     let service_kind = Str::new_static(if is_destination { "destination" } else { "" });
                     put(GatewayService { service_kind, ..row });
                     continue;
                 }
+                let destinations = entries.map(destinations).unwrap_or_default();
                 let outside = store.catalog.services.get(&owner).into_iter().flat_map(outside_mesh);
                 for (name, word) in outside
                     .map(|name| (name, ""))

@@ -198,6 +198,8 @@ pub(crate) enum Record {
     AclRole(Arc<AclRole>),
     AuthMethod(Arc<AuthMethod>),
     BindingRule(Arc<BindingRule>),
+    /// Services of terminating gateways have virtual IPs. Needs format 3.
+    GatewayVips,
     /// ID of a query template whose regular expression earlier releases cannot compile. Needs format 3.
     PreparedQueryRe2(Str),
 }

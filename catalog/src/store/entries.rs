@@ -4,8 +4,10 @@
 //! tables as they would be. This happens while applying, so that two writes that are fine alone cannot break each other.
 
 mod graph;
+mod links;
 mod read;
 
+pub(crate) use graph::check_growth;
 pub(crate) use read::is_told_more;
 
 use super::Whole;
@@ -16,7 +18,8 @@ use crate::{
     topic::Topic,
 };
 use imbl::OrdMap;
-use std::{ops::Bound, sync::Arc};
+use links::Links;
+use std::{collections::BTreeSet, ops::Bound, sync::Arc};
 use types::{
     Str, Tenancy,
     command::CommandResponse,
@@ -50,11 +53,18 @@ impl Beside {
     }
 }
 
+/// Keys of the intentions that apply to these destinations.
+pub(crate) fn intention_keys(destinations: &[Str]) -> BTreeSet<EntryKey> {
+    let names = destinations.iter().map(Str::as_str).chain(["*"]);
+    names.map(|name| EntryKey::new(EntryKind::ServiceIntentions, name)).collect()
+}
+
 /// Entries by kind and name.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub(crate) struct EntryTable {
     rows: OrdMap<EntryKey, Arc<ConfigEntry>>,
     kinds: OrdMap<EntryKind, KindIndex>,
+    links: Links,
     /// Last change of anything.
     index: u64,
 }
@@ -72,6 +82,14 @@ impl EntryTable {
             .range((from, Bound::Unbounded))
             .take_while(move |(key, _)| kind.is_none_or(|k| k == key.kind))
             .map(|(_, entry)| entry)
+    }
+    /// Folded names of the terminating gateways of this table, which `from` owns, that link `owner`'s service of this folded name.
+    pub fn gateways_linking(&self, from: &Tenancy, owner: &Tenancy, service: &Str) -> Vec<Str> {
+        let links = self.links.to(service).filter(|link| link.from.kind == EntryKind::TerminatingGateway);
+        links
+            .filter(|l| from.named(&l.partition, &l.namespace) == *owner)
+            .map(|l| l.from.name.clone())
+            .collect()
     }
     /// Last change of any entry of the kind.
     pub fn kind_index(&self, kind: EntryKind) -> u64 {
@@ -107,26 +125,32 @@ impl EntryTable {
                 (Some(to), Some(from))
             }
         };
-        let of_kind = self.list(Some(EntryKind::ServiceIntentions));
-        let found = of_kind.filter(|entry| to.is_none_or(|to| among(to, &entry.name))).filter_map(|entry| {
-            let (EntryBody::ServiceIntentions(body), Some(from)) = (&entry.body, from) else {
-                return Some(entry.clone());
-            };
-            // A service of a peer is another one, also by the same name.
-            let is_from = |s: &IntentionSource| {
-                let owned = about != IntentionsAbout::Source || s.owner(&entry.tenancy).covers(owner);
-                s.peer.is_empty() && owned && among(from, &s.name)
-            };
-            let mut body = body.clone();
-            body.sources.retain(is_from);
-            let left = !body.sources.is_empty();
-            left.then(|| {
-                Arc::new(ConfigEntry {
-                    body: EntryBody::ServiceIntentions(body),
-                    ..ConfigEntry::clone(entry)
+        let candidates: Vec<_> = match to {
+            Some(to) => intention_keys(to).iter().filter_map(|key| self.get(key)).collect(),
+            None => self.list(Some(EntryKind::ServiceIntentions)).collect(),
+        };
+        let found = candidates
+            .into_iter()
+            .filter(|entry| to.is_none_or(|to| among(to, &entry.name)))
+            .filter_map(|entry| {
+                let (EntryBody::ServiceIntentions(body), Some(from)) = (&entry.body, from) else {
+                    return Some(entry.clone());
+                };
+                // A service of a peer is another one, also by the same name.
+                let is_from = |s: &IntentionSource| {
+                    let owned = about != IntentionsAbout::Source || s.owner(&entry.tenancy).covers(owner);
+                    s.peer.is_empty() && owned && among(from, &s.name)
+                };
+                let mut body = body.clone();
+                body.sources.retain(is_from);
+                let left = !body.sources.is_empty();
+                left.then(|| {
+                    Arc::new(ConfigEntry {
+                        body: EntryBody::ServiceIntentions(body),
+                        ..ConfigEntry::clone(entry)
+                    })
                 })
-            })
-        });
+            });
         found.collect()
     }
 
@@ -151,7 +175,7 @@ impl EntryTable {
         entry.index = RaftIndex { create: old.map_or(index, |o| o.index.create), modify: index };
         let tenancy = entry.tenancy.clone();
         let mut after = self.clone();
-        after.rows.insert(key.clone(), Arc::new(entry));
+        after.insert(Arc::new(entry));
         self.replace_with(after, index, &tenancy, key, others, changes)
     }
 
@@ -170,7 +194,7 @@ impl EntryTable {
             return CommandResponse::Bool(false);
         }
         let mut after = self.clone();
-        after.rows.remove(&key);
+        after.take(&key);
         self.replace_with(after, index, tenancy, key, others, changes)
     }
 
@@ -210,13 +234,13 @@ impl EntryTable {
         let mut entry = entry.clone();
         entry.index = RaftIndex { create: old.map_or(index, |o| o.index.create), modify: index };
         let tenancy = entry.tenancy.clone();
-        self.rows.insert(key.clone(), Arc::new(entry));
+        self.insert(Arc::new(entry));
         self.moved(index, &tenancy, key, changes);
     }
 
     /// Removes an entry that another datacenter removed.
     pub fn remove(&mut self, index: u64, tenancy: &Tenancy, key: &EntryKey, changes: &mut ChangeSet) {
-        if self.rows.remove(key).is_some() {
+        if self.take(key) {
             self.moved(index, tenancy, key.clone(), changes);
         }
     }
@@ -237,8 +261,15 @@ impl EntryTable {
     }
 
     /// Puts a row where it is found; nothing else moves.
-    pub fn restore(&mut self, entry: Arc<ConfigEntry>) {
-        self.rows.insert(entry.key(), entry);
+    pub fn insert(&mut self, entry: Arc<ConfigEntry>) {
+        if let Some(old) = self.rows.insert(entry.key(), entry.clone()) {
+            self.links.remove(&old);
+        }
+        self.links.add(&entry);
+    }
+    /// Removes a row; whether it existed.
+    fn take(&mut self, key: &EntryKey) -> bool {
+        self.rows.remove(key).inspect(|old| self.links.remove(old)).is_some()
     }
     /// Sets what rows do not tell.
     pub fn set_indexes(&mut self, index: u64, kinds: Vec<(EntryKind, u64, u64)>) {

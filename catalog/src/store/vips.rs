@@ -7,8 +7,8 @@ use crate::{
     topic::Topic,
 };
 use imbl::{OrdMap, OrdSet};
-use std::net::Ipv4Addr;
-use types::{ServiceName, Str, command::CommandResponse, entry::EntryKind, query::QueryResult};
+use std::{collections::BTreeSet, net::Ipv4Addr, sync::Arc};
+use types::{ServiceName, Str, command::CommandResponse, entry::EntryKind, names::fold, query::QueryResult};
 
 /// Tagged address under which a mesh instance shows its service's virtual address.
 pub(crate) const VIRTUAL_TAG: &str = "consul-virtual";
@@ -58,6 +58,8 @@ pub(crate) enum Reason {
     Instances,
     /// Configuration entries of [`ENTRY_KINDS`].
     Entries,
+    /// One link from a terminating gateway; these are counted.
+    Gateway,
 }
 
 /// The virtual addresses of one service.
@@ -67,6 +69,8 @@ pub(crate) struct Vip {
     pub number: u32,
     pub by_instances: bool,
     pub by_entries: bool,
+    /// Links from terminating gateways. Derived from their entries when a snapshot is loaded.
+    pub by_gateways: u32,
     /// Those that an operator gave it besides.
     pub manual: Vec<Ipv4Addr>,
     /// When it got its number.
@@ -79,19 +83,24 @@ pub(crate) struct Vip {
 // Servers that began with different snapshots have the same state.
 impl PartialEq for Vip {
     fn eq(&self, other: &Self) -> bool {
-        let stored = |vip: &Self| (vip.number, vip.by_instances, vip.by_entries, vip.index);
+        let stored = |vip: &Self| (vip.number, vip.by_instances, vip.by_entries, vip.by_gateways, vip.index);
         stored(self) == stored(other) && self.manual == other.manual
     }
 }
 
 impl Vip {
-    fn by(&mut self, reason: Reason) -> &mut bool {
+    fn set(&mut self, reason: Reason, holds: bool) {
         match reason {
-            Reason::Instances => &mut self.by_instances,
-            Reason::Entries => &mut self.by_entries,
+            Reason::Instances => self.by_instances = holds,
+            Reason::Entries => self.by_entries = holds,
+            Reason::Gateway if holds => self.by_gateways += 1,
+            Reason::Gateway => self.by_gateways = self.by_gateways.saturating_sub(1),
         }
     }
 }
+
+/// Owners and names of the services behind a terminating gateway.
+pub(crate) type Linked = Arc<[(Scope, Str)]>;
 
 /// Virtual addresses by service (folded name), of all scopes.
 #[derive(Clone, Default, PartialEq, Debug)]
@@ -100,6 +109,10 @@ pub(crate) struct Vips {
     pub rows: OrdMap<(Scope, Str), Vip>,
     /// Last time a service lost its address.
     pub extinct: u64,
+    /// Whether [`types::command::Command::EnableGatewayVips`] was applied.
+    pub for_gateways: bool,
+    /// The services that each terminating gateway (folded name) links, spelled as in its entry.
+    pub linked: OrdMap<(Scope, Str), Linked>,
 }
 
 impl Vips {
@@ -125,6 +138,7 @@ impl Vips {
             return;
         }
         parts.each(std::iter::once(Record::VipTable { extinct: self.extinct }));
+        parts.each(self.for_gateways.then_some(Record::GatewayVips).into_iter());
         parts.rows(&self.rows, |(scope, name), vip| Record::Vip {
             scope: scope.clone(),
             name: name.clone(),
@@ -140,12 +154,12 @@ impl Vips {
     pub fn hold(&mut self, index: u64, scope: &Scope, name: &Str, reason: Reason, changes: &mut ChangeSet) {
         let key = (scope.clone(), name.clone());
         if let Some(vip) = self.rows.get_mut(&key) {
-            *vip.by(reason) = true;
+            vip.set(reason, true);
             return;
         }
         let Some(number) = self.pool.take() else { return };
         let mut vip = Vip { number, index, ..Vip::default() };
-        *vip.by(reason) = true;
+        vip.set(reason, true);
         self.rows.insert(key, vip);
         changes.touch(Topic::VirtualIp(scope.clone(), name.clone()));
     }
@@ -161,14 +175,29 @@ impl Vips {
     ) {
         let key = (scope.clone(), name.clone());
         let Some(vip) = self.rows.get_mut(&key) else { return };
-        *vip.by(reason) = false;
-        if vip.by_instances || vip.by_entries {
+        vip.set(reason, false);
+        if vip.by_instances || vip.by_entries || vip.by_gateways > 0 {
             return;
         }
         self.pool.give_back(vip.number);
         self.rows.remove(&key);
         self.extinct = index;
         changes.touch(Topic::VirtualIp(scope.clone(), name.clone()));
+    }
+
+    /// Replaces the services that a terminating gateway links. Those that stay keep their address.
+    pub fn link(&mut self, index: u64, gateway: (Scope, Str), services: Linked, changes: &mut ChangeSet) {
+        for (scope, name) in services.iter() {
+            self.hold(index, scope, &fold(name), Reason::Gateway, changes);
+        }
+        let old = if services.is_empty() {
+            self.linked.remove(&gateway)
+        } else {
+            self.linked.insert(gateway, services)
+        };
+        for (scope, name) in old.unwrap_or_default().iter() {
+            self.release(index, scope, &fold(name), Reason::Gateway, changes);
+        }
     }
 
     /// Gives a service more addresses, see [`types::command::Command::ManualVips`].
@@ -198,6 +227,7 @@ impl Vips {
     fn assign(&mut self, scope: &Scope, name: &Str, addresses: &[Ipv4Addr]) -> Option<Vec<(Scope, Str)>> {
         let own = (scope.clone(), name.clone());
         self.rows.get(&own)?;
+        let addresses: BTreeSet<Ipv4Addr> = addresses.iter().copied().collect();
         let takes = |(key, vip): (&(Scope, Str), &Vip)| {
             let same = key.0.tenancy.partition() == scope.tenancy.partition() && key.0.peer == scope.peer;
             (same && *key != own && vip.manual.iter().any(|a| addresses.contains(a))).then(|| key.clone())
@@ -208,10 +238,7 @@ impl Vips {
                 vip.manual.retain(|a| !addresses.contains(a));
             }
         }
-        let mut manual = addresses.to_vec();
-        manual.sort_unstable();
-        manual.dedup();
-        self.rows.get_mut(&own)?.manual = manual;
+        self.rows.get_mut(&own)?.manual = addresses.into_iter().collect();
         Some(losers)
     }
 

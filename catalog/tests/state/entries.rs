@@ -495,3 +495,84 @@ fn intentions_are_found_by_their_source_wherever_they_stand() {
     assert_eq!(found, [("db", 2), ("cart", 1)]);
     assert_eq!(w.store.format(), 2, "the first release could not read these");
 }
+
+/// A splitter whose `ways` shares all go to `next`, each with its own header.
+fn fan_out(name: &str, ways: i64, next: &str) -> ConfigEntry {
+    let split = |i: i64| Split {
+        weight: Hundredths(10_000 / ways),
+        service: next.into(),
+        request_headers: Some(HeaderModifiers {
+            set: [(name.into(), i.to_string().into())].into(),
+            ..Default::default()
+        }),
+        ..Default::default()
+    };
+    entry(
+        name,
+        EntryBody::ServiceSplitter(Box::new(ServiceSplitter { splits: (0..ways).map(split).collect() })),
+    )
+}
+
+#[test]
+fn limits_refuse_new_entries_and_spare_stored_ones() {
+    let admit =
+        |w: &World, entry| w.store.admit(&Command::ConfigEntrySet { entry: Box::new(entry), cas: None });
+    let routes = |n| {
+        entry(
+            "outer",
+            EntryBody::ServiceRouter(Box::new(ServiceRouter { routes: vec![Route::default(); n] })),
+        )
+    };
+    let mut w = World::default();
+    put(&mut w, proxy_defaults("http"));
+    put(&mut w, fan_out("outer", 100, "inner"));
+    assert_eq!(admit(&w, fan_out("inner", 100, "web")), Ok(()));
+    assert_eq!(
+        admit(&w, fan_out("inner", 125, "web")).unwrap_err(),
+        "discovery chain \"outer\" splits its traffic into more than 10000 shares"
+    );
+    put(&mut w, fan_out("inner", 100, "web"));
+    assert!(admit(&w, routes(20)).unwrap_err().contains("is too large"));
+    assert_eq!(admit(&w, defaults("a\nb", "http")).unwrap_err(), "Name contains the control character '\\n'");
+
+    // The log of an earlier release may contain both.
+    put(&mut w, routes(20));
+    put(&mut w, defaults("a\nb", "http"));
+    assert_eq!((admit(&w, routes(19)), admit(&w, defaults("a\nb", "tcp"))), (Ok(()), Ok(())));
+    assert!(admit(&w, routes(21)).is_err());
+}
+
+#[test]
+fn a_chain_is_woken_only_by_its_own_entries() {
+    let mut w = World::default();
+    put(&mut w, proxy_defaults("http"));
+    put(&mut w, fan_out("web", 2, "next"));
+    let query = Query::Chain { tenancy: Tenancy::default(), service: "web".into() };
+    for (service, wakes) in [("unrelated", false), ("NEXT", true)] {
+        let topics = catalog::wake_topics(&w.store, &query, false);
+        put(&mut w, defaults(service, "http"));
+        assert_eq!(topics.iter().any(|topic| w.changes.touches(topic)), wakes, "{service}");
+    }
+}
+
+#[test]
+fn linked_services_keep_a_virtual_ip_until_their_last_gateway_is_gone() {
+    let linking = |name: &str| {
+        let mut body = TerminatingGateway { services: vec![Default::default()] };
+        body.services[0].name = "db".into();
+        entry(name, EntryBody::TerminatingGateway(Box::new(body)))
+    };
+    let query =
+        Query::VirtualIp { tenancy: Tenancy::default(), peer: Default::default(), service: "db".into() };
+    let mut w = World::default();
+    put(&mut w, linking("one"));
+    assert_eq!((w.read(&query).0, w.store.format()), (QueryResult::VirtualIp(None), 1));
+    w.apply(Command::EnableGatewayVips);
+    put(&mut w, linking("two"));
+    let bytes: Vec<u8> = snapshot::Writer::new(w.store.clone()).flatten().collect();
+    w.store = snapshot::restore(bytes.as_slice()).unwrap();
+    remove(&mut w, EntryKind::TerminatingGateway, "two", None);
+    assert_eq!((w.read(&query).0, w.store.format()), (QueryResult::VirtualIp(Some("240.0.0.1".into())), 3));
+    remove(&mut w, EntryKind::TerminatingGateway, "one", None);
+    assert_eq!(w.read(&query).0, QueryResult::VirtualIp(None));
+}

@@ -47,6 +47,8 @@ proptest! {
                     }
                     if old != new {
                         prop_assert!(version(&store, query, meta) > version(&before, query, meta), "{query:?}");
+                        let topics = catalog::wake_topics(&before, query, !meta.is_empty());
+                        prop_assert!(topics.iter().any(|t| changes.touches(t)), "{query:?} is not woken");
                     }
                 }
                 for topic in topics_of(query, true).into_iter().chain(topics_of(query, false)) {

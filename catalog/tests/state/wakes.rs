@@ -233,6 +233,15 @@ struct Count {
     needed: usize,
 }
 
+/// Reaps a tombstone that is newer than a key under another prefix, which random histories rarely do.
+fn reaping() -> Vec<Command> {
+    use types::command::KvOp;
+    let set = |key: &str| KvOp::Set { key: key.into(), value: Default::default(), flags: 0 };
+    let ops = [set("a"), set("z"), KvOp::Delete { key: "z".into() }];
+    let writes = ops.map(|op| Command::Kv { tenancy: Default::default(), op });
+    writes.into_iter().chain([Command::ReapTombstones { up_to: 10 }]).collect()
+}
+
 #[test]
 fn nobody_else_is_woken() {
     let meta: [(Str, Str); 1] = [("zone".into(), "a".into())];
@@ -243,8 +252,9 @@ fn nobody_else_is_woken() {
         TestRunner::new_with_rng(Config::default(), TestRng::deterministic_rng(RngAlgorithm::ChaCha));
     // By read, topic and command.
     let mut counts = BTreeMap::<(String, String, String), Count>::new();
-    for _ in 0..HISTORIES {
-        let commands = vec(a_command(), 1..COMMANDS).new_tree(&mut runner).unwrap().current();
+    let random =
+        (0..HISTORIES).map(|_| vec(a_command(), 1..COMMANDS).new_tree(&mut runner).unwrap().current());
+    for commands in random.chain([reaping()]) {
         let mut store = universe();
         for (i, command) in commands.iter().enumerate() {
             let before = store.clone();

@@ -350,6 +350,7 @@ pub fn check(store: &Store, caller: &Caller, command: &Command) -> Result<(), Re
         Command::Noop
         | Command::CaSet { .. }
         | Command::CaSerial
+        | Command::EnableGatewayVips
         | Command::ReapTombstones { .. }
         | Command::ReplicateConfigEntries { .. }
         | Command::ReplicateFederationStates { .. }

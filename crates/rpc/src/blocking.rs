@@ -2,7 +2,7 @@
 
 use crate::hub::ViewHub;
 use acl::{Caller, reads};
-use catalog::{AclTopic, Store, Topic, topics_of};
+use catalog::{AclTopic, Store, Topic, wake_topics};
 use std::sync::Arc;
 use tokio::{sync::watch, time::Instant};
 use types::{
@@ -80,7 +80,8 @@ pub async fn blocking_query(
         if index > min_index || hub.restores() != restores {
             return Ok(found);
         }
-        let mut topics = topics_of(query, is_narrowed(options) || !caller.rights.allows_everything());
+        let mut topics =
+            wake_topics(&store, query, is_narrowed(options) || !caller.rights.allows_everything());
         if !caller.rights.allows_everything() {
             topics.push(Topic::Acl(AclTopic::Token(caller.accessor.clone())));
         }

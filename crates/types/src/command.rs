@@ -373,6 +373,9 @@ pub enum Command {
     /// Changes a configuration entry as `ConfigEntrySet` and `ConfigEntryDelete` do, but looks at the entries of all owners: these
     /// may name each other, and those of a namespace obey its partition's.
     EntryChange(Box<EntryChange>),
+    /// From here on, services that a terminating gateway links by name have a virtual IP. Earlier entries of the log assign none, as in
+    /// the releases that wrote them. Idempotent.
+    EnableGatewayVips,
     /// `PreparedQuerySet` for a template whose regular expression earlier releases cannot compile. The leader has validated it.
     PreparedQueryRe2Set {
         /// The query.
@@ -406,6 +409,20 @@ pub enum EntryChange {
 }
 
 impl Command {
+    /// Whether it writes a terminating gateway's entry, so that the leader proposes [`Self::EnableGatewayVips`] first.
+    pub fn writes_terminating_gateway(&self) -> bool {
+        let is_gateway = |entry: &ConfigEntry| entry.kind() == EntryKind::TerminatingGateway;
+        match self {
+            Self::ConfigEntrySet { entry, .. } => is_gateway(entry),
+            Self::EntryChange(change) => {
+                matches!(&**change, EntryChange::Set { entry, .. } if is_gateway(entry))
+            }
+            Self::ReplicateConfigEntries { set, .. } => set.iter().any(is_gateway),
+            Self::Batch(commands) => commands.iter().any(Self::writes_terminating_gateway),
+            _ => false,
+        }
+    }
+
     /// The table of all commands. It has no arm for the rest, so that whoever adds one has to say who may write it, whose it is, and
     /// who understands it.
     pub fn facts(&self) -> Facts {
@@ -453,6 +470,7 @@ impl Command {
             | Self::ManualVips { .. } => local(FIRST),
             Self::PreparedQueryRe2Set { .. } => local(3),
             Self::PartitionWithoutGossipSet(_) => local(2),
+            Self::EnableGatewayVips => own(3),
             Self::Acl(command) => Facts { writer: command.writer(), global: command.is_global(), format: 2 },
             Self::EntryChange(change) => match &**change {
                 EntryChange::Set { entry, .. } => of_entry(entry.kind(), 2),

@@ -1,18 +1,18 @@
 //! What entries demand of each other.
 //!
-//! Whether the chain of a service still holds together, `central::chain` says: it is compiled as for a proxy.
+//! Whether the chain of a service still holds together, `central::chain` says, by the rules that it compiles with.
 
-use super::EntryTable;
-use crate::scope::Scoped;
+use super::{EntryTable, links::Link};
+use crate::scope::{Scope, Scoped};
 use central::{
     View,
-    chain::{self, Overrides, Request},
+    chain::{CHAIN_BYTES_MAX, SHARES_MAX, Validator},
     is_http,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::{collections::BTreeSet, sync::Arc};
 use types::{
     Str, Tenancy,
-    entry::{EntryBody, EntryKey, EntryKind, ServiceIntentions, ServiceRef},
+    entry::{ConfigEntry, EntryBody, EntryKey, EntryKind, ServiceIntentions, ServiceRef},
     names::fold,
     validate::error_list,
 };
@@ -42,6 +42,36 @@ pub(super) fn check(
     all.read(owner, |after| looker.check(before, after, owner, key))
 }
 
+/// Refuses a router or splitter that grows a chain past the limits. Runs before proposing; a stored chain that is already too large
+/// may keep its size or shrink.
+pub(crate) fn check_growth(before: &Scoped<EntryTable>, entry: &ConfigEntry) -> Checked {
+    if !matches!(entry.kind(), EntryKind::ServiceRouter | EntryKind::ServiceSplitter) {
+        return Ok(());
+    }
+    let mut after = before.clone();
+    after.get_mut(&Scope::local(&entry.tenancy)).insert(Arc::new(entry.clone()));
+    let tables = after.iter().map(|(scope, table)| (scope.tenancy, table)).collect();
+    let looker = Looker { tables, view: View::new(&after, &entry.tenancy) };
+    let (mut old, mut new) = (Validator::default(), Validator::default());
+    for (owner, service) in looker.affected((entry.tenancy.clone(), fold(&entry.name))) {
+        // Applying the entry stops at the same invalid chain, and reports it.
+        let Some(size) = new.size(&looker.view.of(&owner), &service) else { break };
+        let mut stored = || old.size(&View::new(before, &owner), &service).unwrap_or_default();
+        if size.shares > SHARES_MAX && size.shares > stored().shares {
+            return Err(format!(
+                "discovery chain {service:?} splits its traffic into more than {SHARES_MAX} shares"
+            ));
+        }
+        if size.bytes > CHAIN_BYTES_MAX && size.bytes > stored().bytes {
+            return Err(format!(
+                "discovery chain {service:?} is too large: its routes and splits expand to about {} bytes (limit: {CHAIN_BYTES_MAX})",
+                size.bytes
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// A gateway is of one kind.
 fn gateway_clash(table: &EntryTable, key: &EntryKey) -> Checked {
     let other = if key.kind == EntryKind::IngressGateway {
@@ -67,32 +97,6 @@ fn providers(b: &ServiceIntentions) -> BTreeSet<&Str> {
 
 const CHAIN_KINDS: [EntryKind; 3] =
     [EntryKind::ServiceRouter, EntryKind::ServiceSplitter, EntryKind::ServiceResolver];
-
-/// Services that an entry leads to.
-fn leads_to(view: &View<'_>, from: &Tenancy, body: &EntryBody, own: &str) -> Vec<Named> {
-    let to = |name: &Str, namespace: &str, partition: &str| {
-        let name = if name.is_empty() { Str::new(own) } else { fold(name) };
-        (view.owner(from, namespace, partition), name)
-    };
-    match body {
-        EntryBody::ServiceRouter(b) => {
-            let destinations = b.routes.iter().filter_map(|r| r.destination.as_ref());
-            destinations.map(|d| to(&d.service, &d.namespace, &d.partition)).collect()
-        }
-        EntryBody::ServiceSplitter(b) => {
-            b.splits.iter().map(|s| to(&s.service, &s.namespace, &s.partition)).collect()
-        }
-        EntryBody::ServiceResolver(b) => {
-            let failovers = b.failover.values();
-            let targets = failovers.clone().flat_map(|f| &f.targets);
-            let targets = targets.map(|t| to(&t.service, &t.namespace, &t.partition));
-            let plain = failovers.map(|f| to(&f.service, &f.namespace, ""));
-            let redirect = b.redirect.iter().map(|r| to(&r.service, &r.namespace, &r.partition));
-            redirect.chain(targets).chain(plain).collect()
-        }
-        _ => Vec::new(),
-    }
-}
 
 /// Every service that an entry of an owner says something about that could break.
 fn all_services(view: &View<'_>, owner: &Tenancy, table: &EntryTable) -> BTreeSet<Named> {
@@ -213,23 +217,26 @@ impl<'a> Looker<'a> {
         Ok(())
     }
 
+    /// References to a service, each with the position of its table.
+    fn links_to(&self, (owner, name): &Named) -> Vec<(usize, Link)> {
+        let mut out = Vec::new();
+        for (at, (from, table)) in self.tables.iter().enumerate() {
+            let links =
+                table.links.to(name).filter(|l| self.view.owner(from, &l.namespace, &l.partition) == *owner);
+            out.extend(links.map(|link| (at, link.clone())));
+        }
+        out
+    }
+
     /// A service and all whose chains may reach it.
     fn affected(&self, service: Named) -> BTreeSet<Named> {
-        let mut reached_from = BTreeMap::<Named, Vec<Named>>::new();
-        for (owner, table) in &self.tables {
-            for entry in CHAIN_KINDS.into_iter().flat_map(|k| table.list(Some(k))) {
-                let own = fold(&entry.name);
-                for to in leads_to(&self.view, owner, &entry.body, &own) {
-                    reached_from.entry(to).or_default().push((owner.clone(), own.clone()));
-                }
-            }
-        }
         let mut out = BTreeSet::from([service.clone()]);
         let mut todo = vec![service];
         while let Some(next) = todo.pop() {
-            for from in reached_from.get(&next).into_iter().flatten() {
-                if out.insert(from.clone()) {
-                    todo.push(from.clone());
+            for (at, link) in self.links_to(&next) {
+                let from = (self.tables[at].0.clone(), link.from.name);
+                if CHAIN_KINDS.contains(&link.from.kind) && out.insert(from.clone()) {
+                    todo.push(from);
                 }
             }
         }
@@ -237,25 +244,19 @@ impl<'a> Looker<'a> {
     }
 
     fn check_services(&self, services: BTreeSet<Named>) -> Checked {
+        let (mut validator, mut gateways) = (Validator::default(), BTreeSet::new());
         for service in &services {
-            // From where it is called makes no difference to what fits together.
-            let overrides = Overrides::default();
-            let request =
-                Request { service: &service.1, datacenter: "", trust_domain: "", overrides: &overrides };
-            chain::compile(&self.view.of(&service.0), &request)?;
+            validator.check(&self.view.of(&service.0), &service.1)?;
             self.check_intentions(service)?;
-        }
-        for (owner, table) in &self.tables {
-            for gateway in table.list(Some(EntryKind::IngressGateway)) {
-                let EntryBody::IngressGateway(b) = &gateway.body else { continue };
-                let mut exposed = b.listeners.iter().flat_map(|l| &l.services);
-                if exposed.any(|s| behind(&self.view, owner, &s.name).is_some_and(|s| services.contains(&s)))
-                {
-                    self.check_ingress(&(owner.clone(), fold(&gateway.name)))?;
+            for (at, link) in self.links_to(service) {
+                let is_seen =
+                    !self.view.is_alone() || (link.namespace.is_empty() && link.partition.is_empty());
+                if link.from.kind == EntryKind::IngressGateway && is_seen {
+                    gateways.insert((at, link.from.name));
                 }
             }
         }
-        Ok(())
+        gateways.into_iter().try_for_each(|(at, name)| self.check_ingress(&(self.tables[at].0.clone(), name)))
     }
 
     /// Permissions look at requests, which only HTTP has.

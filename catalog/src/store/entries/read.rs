@@ -5,8 +5,7 @@ use crate::scope::Scoped;
 use central::{
     Entries, View,
     api_gateway::{self, Bindings},
-    chain::{self, Overrides, Request},
-    merge,
+    chain, merge,
 };
 use std::{cell::RefCell, collections::BTreeSet, sync::Arc};
 use types::{
@@ -137,14 +136,16 @@ impl Scoped<EntryTable> {
         }
     }
 
+    /// Keys of the entries, existing or not, that the chain of a service depends on.
+    pub fn chain_keys(&self, owner: &Tenancy, service: &str) -> BTreeSet<(Tenancy, EntryKey)> {
+        let watched = Watched { tables: self, keys: RefCell::default() };
+        chain::trace(&View::new(&watched, owner), service);
+        watched.keys.into_inner()
+    }
+
     /// Entries that the chain of a service is compiled from, and the index of the last change to one of them.
     pub fn of_chain(&self, owner: &Tenancy, service: &str) -> (Vec<Arc<ConfigEntry>>, u64) {
-        let watched = Watched { tables: self, keys: RefCell::default() };
-        let overrides = Overrides::default();
-        let request = Request { service, datacenter: "", trust_domain: "", overrides: &overrides };
-        // One that does not hold together fails for whoever compiles it, by the same entries.
-        let _ = chain::compile(&View::new(&watched, owner), &request);
-        let keys = watched.keys.into_inner();
+        let keys = self.chain_keys(owner, service);
         let tables = || keys.iter().filter_map(|(owner, key)| Some((self.of(owner)?, key)));
         let index = tables().map(|(table, key)| table.entry_index(key)).max().unwrap_or(0);
         (tables().filter_map(|(table, key)| table.get(key).cloned()).collect(), index)

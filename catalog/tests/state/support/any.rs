@@ -482,6 +482,7 @@ pub fn a_command() -> impl Strategy<Value = Command> {
             cas: None,
         }),
         1 => another(),
+        1 => Just(Command::EnableGatewayVips),
         1 => Just(Command::Noop),
     ];
     let batch =

@@ -47,6 +47,7 @@ impl Service {
                 }
                 match self.permitted(server, &token, command.clone()) {
                     Ok((command, caller)) => {
+                        server.hub.load().admit(&command).map_err(RequestError::Refused)?;
                         let command = catalog::prepare(command).map_err(RequestError::Refused)?;
                         server.consensus.propose(command).await.map(|done| shown_to(caller.as_ref(), done))
                     }

@@ -1,0 +1,81 @@
+//! Limits that the leader enforces before it proposes a write.
+//!
+//! They are not part of applying, so that the log of an earlier release gives the same state. Names that are already stored are exempt.
+//! Registrations are checked by the agent that accepts them: refusing one here would fail its whole anti-entropy batch.
+
+use crate::store::{Store, entries::check_growth};
+use types::{
+    Str,
+    command::{Command, EntryChange},
+    entry::ConfigEntry,
+    txn::{RowVerb, TxnOp},
+    validate::{
+        Violation,
+        limits::{self, NAME_LEN_MAX, REQUEST_CHECKS_MAX},
+    },
+};
+
+fn text(violation: Violation) -> Str {
+    Str::from(violation.to_string())
+}
+
+impl Store {
+    /// Checks a new write against the limits.
+    ///
+    /// # Errors
+    /// The message for the client.
+    pub fn admit(&self, command: &Command) -> Result<(), Str> {
+        match command {
+            Command::Batch(commands) => commands.iter().try_for_each(|command| self.admit(command)),
+            Command::ConfigEntrySet { entry, .. } => self.admit_entry(entry),
+            Command::EntryChange(change) => match &**change {
+                EntryChange::Set { entry, .. } => self.admit_entry(entry),
+                EntryChange::Delete { .. } => Ok(()),
+            },
+            Command::Txn { ops, .. } => ops.iter().enumerate().try_for_each(|(at, op)| {
+                self.admit_op(op).map_err(|e| Str::from(format!("operation {at}: {e}")))
+            }),
+            Command::PreparedQuerySet { query, .. } => {
+                if self.prepared_query(&query.id).is_none_or(|stored| stored.name != query.name) {
+                    limits::name("Query name", &query.name).map_err(text)?;
+                }
+                Ok(())
+            }
+            Command::SessionCreate(session) => {
+                let checks = session.node_checks.len() + session.service_checks.as_ref().map_or(0, Vec::len);
+                limits::count("checks", checks, REQUEST_CHECKS_MAX).map_err(text)?;
+                limits::length("Session name", &session.name, NAME_LEN_MAX).map_err(text)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn admit_entry(&self, entry: &ConfigEntry) -> Result<(), Str> {
+        if self.entry_table(&entry.tenancy).is_none_or(|table| table.get(&entry.key()).is_none()) {
+            limits::name("Name", &entry.name).map_err(text)?;
+        }
+        check_growth(&self.entries, entry).map_err(Str::from)
+    }
+
+    fn admit_op(&self, op: &TxnOp) -> Result<(), Violation> {
+        match op {
+            TxnOp::Node { verb: RowVerb::Set | RowVerb::Cas, node }
+                if self.node(&node.tenancy, &node.peer, &node.name).is_none() =>
+            {
+                limits::name("Node name", &node.name)
+            }
+            TxnOp::Service { verb: RowVerb::Set | RowVerb::Cas, node, service } => {
+                let stored = self.service_on(&service.tenancy, &service.peer, node, &service.id);
+                if stored.is_some_and(|s| s.service == service.service && limits::service(s, 0).is_err()) {
+                    return Ok(());
+                }
+                limits::service(service, 0)
+            }
+            TxnOp::Check { verb: RowVerb::Set | RowVerb::Cas, check } => {
+                let stored = self.check_on(&check.tenancy, &check.peer, &check.node, &check.check_id);
+                if stored.is_some_and(|c| c.name == check.name) { Ok(()) } else { limits::check(check) }
+            }
+            _ => Ok(()),
+        }
+    }
+}
