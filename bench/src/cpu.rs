@@ -27,12 +27,21 @@ pub fn cpu_time(pid: u32) -> Result<Duration> {
 
 /// Resident memory of a process, MiB.
 pub fn rss_mib(pid: u32) -> Result<f64> {
+    status_mib(pid, "VmRSS:")
+}
+
+/// Peak resident memory of a process, MiB.
+pub fn peak_mib(pid: u32) -> Result<f64> {
+    status_mib(pid, "VmHWM:")
+}
+
+fn status_mib(pid: u32, field: &'static str) -> Result<f64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
     let kib: f64 = status
         .lines()
-        .find_map(|l| l.strip_prefix("VmRSS:"))
+        .find_map(|l| l.strip_prefix(field))
         .and_then(|l| l.split_whitespace().next())
-        .context("VmRSS")?
+        .context(field)?
         .parse()?;
     Ok(kib / 1024.0)
 }

@@ -1,5 +1,6 @@
 //! The benchmark command: `cargo run --profile dist -p bench -- [--ours PATH] [--consul PATH] [--only T3,T9] [--seconds N]`,
 //! and for the built-in mesh gateway and sidecar `cargo run --profile dist -p bench -- gateway|proxy [--ours PATH] [--envoy PATH] [--seconds N]`.
+//! `-- growth [--ours PATH] [--only tags,rules] [--rounds N]` compares the cost of N and 10 N items.
 //!
 //! Servers are pinned to core 0, the load to core 1. Figures of two programs are taken in turn (A, B, A, B) and shown with
 //! their ratio; absolute figures of two runs are not comparable.
@@ -11,6 +12,7 @@ mod cluster;
 mod cpu;
 mod dns;
 mod gateway;
+mod growth;
 mod http;
 mod load;
 mod mesh;
@@ -37,11 +39,10 @@ pub struct Options {
     pub rounds: usize,
 }
 
-fn options() -> Result<Options> {
+fn options(mut args: impl Iterator<Item = String>) -> Result<Options> {
     let own = std::env::current_exe()?;
     let ours = own.parent().context("directory of the benchmark")?.join("praetor");
     let mut out = Options { ours, consul: None, only: vec![], seconds: 6, rounds: 2 };
-    let mut args = std::env::args().skip(1);
     while let Some(flag) = args.next() {
         let mut value = || args.next().with_context(|| format!("{flag} needs a value"));
         match flag.as_str() {
@@ -51,7 +52,7 @@ fn options() -> Result<Options> {
             "--seconds" => out.seconds = value()?.parse()?,
             "--rounds" => out.rounds = value()?.parse()?,
             _ => bail!(
-                "unknown flag {flag}; there are gateway and proxy as the first argument, and there are --ours, --consul, --only, --seconds, --rounds"
+                "unknown flag {flag}; there are gateway, proxy and growth as the first argument, and there are --ours, --consul, --only, --seconds, --rounds"
             ),
         }
     }
@@ -73,7 +74,10 @@ fn main() -> Result<()> {
         cpu::pin_self(1)?;
         return proxy::run(std::env::args().skip(2));
     }
-    let options = options()?;
+    if std::env::args().nth(1).as_deref() == Some("growth") {
+        return growth::run(&options(std::env::args().skip(2))?);
+    }
+    let options = options(std::env::args().skip(1))?;
     cpu::pin_self(1)?;
     println!("{}", report::HEAD);
     for target in targets::ALL {

@@ -30,6 +30,7 @@ const REQUEST: &str = "envoy.service.discovery.v3.DeltaDiscoveryRequest";
 const CLUSTERS: &str = "type.googleapis.com/envoy.config.cluster.v3.Cluster";
 const ENDPOINTS: &str = "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment";
 const LISTENERS: &str = "type.googleapis.com/envoy.config.listener.v3.Listener";
+const ROUTES: &str = "type.googleapis.com/envoy.config.route.v3.RouteConfiguration";
 const SECRETS: &str = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret";
 
 /// The service that all proxies call, and the address of an instance that comes later.
@@ -45,6 +46,8 @@ struct Heard {
     newcomers: AtomicUsize,
     /// Messages with listeners.
     listeners: AtomicUsize,
+    /// Messages with routes, which carry the intentions of HTTP services.
+    routes: AtomicUsize,
 }
 
 /// Fields of bytes in a message, by number.
@@ -127,7 +130,13 @@ impl Known {
                     heard.newcomers.fetch_add(1, Relaxed);
                 }
             }
+            ROUTES => {
+                heard.routes.fetch_add(1, Relaxed);
+            }
             LISTENERS => {
+                if !self.listeners && has("http_connection_manager") {
+                    asks.push(json!({ "type_url": ROUTES }));
+                }
                 self.listeners = true;
                 heard.listeners.fetch_add(1, Relaxed);
             }
@@ -178,7 +187,8 @@ async fn proxy(at: SocketAddr, i: usize, heard: Arc<Heard>) -> Result<()> {
     }
 }
 
-fn put(agent: &Agent, path: &str, body: &Value) -> Result<()> {
+/// Sends a write that must succeed.
+pub fn put(agent: &Agent, path: &str, body: &Value) -> Result<()> {
     let (status, text) = http::once(agent.http, "PUT", path, body.to_string().as_bytes())?;
     ensure!(status == 200, "{path}: {status} {}", String::from_utf8_lossy(&text));
     Ok(())
@@ -195,6 +205,20 @@ fn until(what: &str, count: &AtomicUsize, wanted: usize, failures: &mut JoinSet<
         std::thread::sleep(Duration::from_millis(1));
     }
     Ok(begun.elapsed().as_secs_f64() * 1e3)
+}
+
+/// Connects the sidecar of `svc-0`, then makes each change and waits until the sidecar has received new routes.
+pub fn push_routes(agent: &Agent, changes: usize, change: impl Fn(usize) -> Result<()>) -> Result<()> {
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+    let (heard, mut proxies) = (Arc::new(Heard::default()), JoinSet::new());
+    proxies.spawn_on(proxy(agent.grpc, 0, heard.clone()), runtime.handle());
+    until("the first routes", &heard.routes, 1, &mut proxies)?;
+    for round in 0..changes {
+        let before = heard.routes.load(Relaxed);
+        change(round)?;
+        until("new routes", &heard.routes, before + 1, &mut proxies)?;
+    }
+    Ok(())
 }
 
 /// `n` proxies of as many services, all of which call the same one.
