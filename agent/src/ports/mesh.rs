@@ -87,6 +87,7 @@ impl MeshPort for Agent {
                 id,
                 tenancy,
                 version: None,
+                tracer: Str::default(),
                 given: given.map(Arc::new),
                 connections_only: true,
             };

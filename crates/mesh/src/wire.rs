@@ -32,6 +32,8 @@ pub struct Node {
     pub namespace: Str,
     /// Version of Envoy; `None` for others.
     pub version: Option<Version>,
+    /// JSON of the tracing provider that it was started with, `""` for none.
+    pub tracer: Str,
 }
 
 /// Reads a message of a proxy.
@@ -59,6 +61,7 @@ pub fn read(bytes: &[u8]) -> Result<Message, envoy::DecodeError> {
             node_name: text(metadata, "node_name"),
             partition: text(metadata, "partition"),
             namespace: text(metadata, "namespace"),
+            tracer: text(metadata, "tracer"),
             version: version
                 .is_object()
                 .then(|| (number("major_number"), number("minor_number"), number("patch"))),

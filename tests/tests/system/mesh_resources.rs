@@ -126,6 +126,7 @@ impl World {
             id: id.into(),
             tenancy: Tenancy::default(),
             version: Some((1, 36, 0)),
+            tracer: Str::default(),
             given: None,
             connections_only: false,
         };
