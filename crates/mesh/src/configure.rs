@@ -41,6 +41,8 @@ pub struct Proxy {
     pub tenancy: Tenancy,
     /// What it says to be; `None` where it says nothing.
     pub version: Option<Version>,
+    /// JSON of the tracing provider that it was started with, empty for none.
+    pub tracer: Str,
     /// What it would be registered as, for one that is not in the catalog.
     pub given: Option<Arc<NodeService>>,
     /// It carries connections and sees nothing of requests on them.
