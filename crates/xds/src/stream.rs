@@ -143,6 +143,7 @@ impl Stream<'_> {
             id: node.id.clone(),
             tenancy: self.shared.config.tenancy.named(&node.partition, &node.namespace),
             version: node.version,
+            tracer: node.tracer.clone(),
             given: None,
             connections_only: false,
         };
