@@ -72,7 +72,7 @@ pub fn configure(around: &Surroundings, proxy: &Proxy, known: &dyn Known) -> Con
             (ServiceKind::ConnectProxy, Some(settings)) => {
                 out.resources = sidecar(around, &asking, &registered, settings, proxy);
             }
-            (ServiceKind::IngressGateway, _) => out.resources = ingress(around, &asking, &registered),
+            (ServiceKind::IngressGateway, _) => out.resources = ingress(around, &asking, &registered, proxy),
             (ServiceKind::TerminatingGateway, _) => {
                 out.resources = terminating(around, &asking, &registered, proxy);
             }
