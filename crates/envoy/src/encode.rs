@@ -21,15 +21,17 @@ pub struct EncodeError {
     pub place: String,
     /// What is wrong.
     pub text: String,
+    /// An `Any` holds a type that is not in the table, which a custom build of Envoy may know.
+    pub unknown_type: bool,
 }
 
 type Written = Result<(), EncodeError>;
 
-fn wrong(text: impl Into<String>) -> EncodeError {
-    EncodeError { place: String::new(), text: text.into() }
+pub(crate) fn wrong(text: impl Into<String>) -> EncodeError {
+    EncodeError { place: String::new(), text: text.into(), unknown_type: false }
 }
 
-fn within(part: &str, e: EncodeError) -> EncodeError {
+pub(crate) fn within(part: &str, e: EncodeError) -> EncodeError {
     let dot = if e.place.is_empty() || e.place.starts_with('[') { "" } else { "." };
     EncodeError { place: format!("{part}{dot}{}", e.place), ..e }
 }
@@ -46,7 +48,7 @@ pub fn encode(message: &str, value: &Json) -> Result<Vec<u8>, EncodeError> {
     Ok(writer.out)
 }
 
-fn short(message: &str) -> &str {
+pub(crate) fn short(message: &str) -> &str {
     message.rsplit('.').next().unwrap_or(message)
 }
 
@@ -98,9 +100,17 @@ impl Writer {
             return Err(wrong("nested too deeply"));
         }
         let written = match message.form {
-            Form::Plain => self.fields(message, object(value)?, None),
+            Form::Plain => {
+                // A top-level message may name its own type, as Consul's escape hatches do.
+                let named = value.get("@type").and_then(Json::as_str).filter(|_| self.depth == 1);
+                if named.is_some_and(|url| url.rsplit('/').next() != Some(message.name)) {
+                    return Err(within("@type", wrong(format!("expected {TYPE_PREFIX}{}", message.name))));
+                }
+                self.fields(message, object(value)?, named.map(|_| "@type"))
+            }
             Form::Any => self.any(object(value)?),
             Form::Duration => self.duration(value),
+            Form::Wrapper if value.is_object() => self.fields(message, object(value)?, None),
             Form::Wrapper => message.fields.iter().try_for_each(|field| self.field(field, value)),
             Form::Struct => object(value)?.iter().try_for_each(|(key, value)| self.entry(key, value)),
             Form::Value => self.value(value),
@@ -134,7 +144,8 @@ impl Writer {
         if !field.many {
             return self.one(&field.kind, field.number, value);
         }
-        let all = list(value)?.iter().enumerate();
+        // Envoy reads a single element as a list of one.
+        let all = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice).iter().enumerate();
         let at = |i: usize, e| within(&format!("[{i}]"), e);
         if field.kind.is_packed() {
             return self.measured(field.number, |w| {
@@ -188,9 +199,11 @@ impl Writer {
             Kind::Enum(at) => {
                 let of = &self.schema.enums[*at];
                 let number = match value {
-                    Json::String(name) => {
-                        of.values.iter().find(|(n, _)| n == name).map(|(_, number)| *number)
-                    }
+                    Json::String(name) => of
+                        .values
+                        .iter()
+                        .find(|(n, _)| n.eq_ignore_ascii_case(name))
+                        .map(|(_, number)| *number),
                     other => other.as_i64().and_then(|n| i32::try_from(n).ok()),
                 };
                 let number = number.ok_or_else(|| {
@@ -210,7 +223,10 @@ impl Writer {
     fn any(&mut self, fields: &Map<String, Json>) -> Written {
         let url = fields.get("@type").and_then(Json::as_str).ok_or_else(|| wrong("\"@type\" is missing"))?;
         let name = url.rsplit('/').next().unwrap_or(url);
-        let at = self.schema.find(name).ok_or_else(|| wrong(format!("there is no message {name:?}")))?;
+        let at = self.schema.find(name).ok_or_else(|| EncodeError {
+            unknown_type: true,
+            ..wrong(format!("there is no message {name:?}"))
+        })?;
         let message = &self.schema.messages[at];
         self.bytes(1, format!("{TYPE_PREFIX}{name}").as_bytes());
         self.measured(2, |w| match message.form {
@@ -221,9 +237,14 @@ impl Writer {
 
     fn duration(&mut self, value: &Json) -> Written {
         if let Json::Object(parts) = value {
-            for (number, name) in [(1, "seconds"), (2, "nanos")] {
-                let part = parts.get(name).map_or(Some(0), Json::as_i64);
-                let part = part.ok_or_else(|| within(name, wrong("expected a whole number")))?;
+            if let Some(key) = parts.keys().find(|key| !matches!(key.as_str(), "seconds" | "nanos")) {
+                return Err(within(key, wrong("Duration has no such field")));
+            }
+            for (number, name, most) in [(1, "seconds", i64::MAX), (2, "nanos", 999_999_999)] {
+                let part = parts.get(name).map_or(Ok(0), whole::<i64>).map_err(|e| within(name, e))?;
+                if !(0..=most).contains(&part) {
+                    return Err(within(name, wrong(format!("{part} is out of range"))));
+                }
                 if part != 0 {
                     self.tag(number, VARINT);
                     self.varint(part.cast_unsigned());

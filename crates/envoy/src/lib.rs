@@ -3,18 +3,22 @@
 //! Resources are made as JSON, in the form in which Envoy shows them (`/config_dump`) and in which users write their own pieces
 //! (`envoy_cluster_json` and the like). [`encode`] turns them into Protocol Buffers; a field that a message does not have is an error that says
 //! where. [`decode`] does the reverse. The table (`schema.txt`) holds what can stand in a configuration, and is made by `schema.py`.
+//! [`validate`] also applies the API's validation rules, for JSON that users supply.
 //!
 //! Names of fields may be written as in the protocol (`connect_timeout`) or as in JSON (`connectTimeout`); they are shown as in the protocol.
 //! A timestamp is an object with `seconds` and `nanos`.
 
 mod decode;
 mod encode;
+pub mod format;
+mod rules;
 mod schema;
 #[cfg(test)]
 mod tests;
 
 pub use decode::{DecodeError, decode};
 pub use encode::{EncodeError, encode};
+pub use rules::{SECONDS_MAX, validate};
 
 /// Begins the type of what stands in an `Any`.
 pub const TYPE_PREFIX: &str = "type.googleapis.com/";

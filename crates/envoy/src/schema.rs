@@ -41,6 +41,8 @@ pub(crate) struct Field {
     pub(crate) number: u32,
     pub(crate) kind: Kind,
     pub(crate) many: bool,
+    /// Validation rules, separated by spaces.
+    pub(crate) rules: &'static str,
 }
 
 pub(crate) struct Enum {
@@ -113,13 +115,14 @@ impl Schema {
     }
 
     fn field(&self, line: &'static str) -> Option<Field> {
+        let (line, rules) = line.split_once(" | ").unwrap_or((line, ""));
         let mut words = line.split(' ');
         let (number, name, kind) = (words.next()?.parse().ok()?, words.next()?, words.next()?);
         let kind = match kind {
             "map" => Kind::Map(Box::new((self.kind(words.next()?)?, self.kind(words.next()?)?))),
             kind => self.kind(kind.trim_start_matches('*'))?,
         };
-        Some(Field { name, number, kind, many: line.contains('*') })
+        Some(Field { name, number, kind, many: line.contains('*'), rules })
     }
 
     fn kind(&self, word: &str) -> Option<Kind> {
@@ -162,18 +165,13 @@ impl Message {
     /// A field by its name in the protocol or in JSON.
     pub(crate) fn field(&self, name: &str) -> Option<&Field> {
         let exact = self.fields.iter().find(|f| f.name == name);
-        exact.or_else(|| {
-            if !name.bytes().any(|b| b.is_ascii_uppercase()) {
-                return None;
-            }
-            let mut snake = String::with_capacity(name.len() + 4);
-            for c in name.chars() {
-                if c.is_ascii_uppercase() {
-                    snake.push('_');
-                }
-                snake.push(c.to_ascii_lowercase());
-            }
-            self.fields.iter().find(|f| f.name == snake)
-        })
+        exact.or_else(|| self.fields.iter().find(|f| camel_case(f.name).eq(name.chars())))
     }
+}
+
+/// The JSON name of a field.
+fn camel_case(name: &str) -> impl Iterator<Item = char> {
+    let before = std::iter::once(' ').chain(name.chars());
+    let letters = name.chars().zip(before).filter(|(c, _)| *c != '_');
+    letters.map(|(c, before)| if before == '_' { c.to_ascii_uppercase() } else { c })
 }

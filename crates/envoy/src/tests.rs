@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a failing test panics")]
 
-use crate::{decode, encode, schema::schema};
+use crate::{decode, encode, schema::schema, validate};
 use proptest::prelude::*;
 use serde_json::json;
 
@@ -79,6 +79,38 @@ fn mistakes_say_where_they_are() {
     ];
     for (value, text) in cases {
         assert_eq!(encode(listener, &value).unwrap_err().to_string(), text);
+    }
+}
+
+#[test]
+fn user_json_is_read_as_envoy_reads_it() {
+    let written = json!({ "@type": format!("type.googleapis.com/{CLUSTER}"), "name": "a", "type": "strict_dns",
+        "outlierDetection": { "consecutive5xx": { "value": 3 } }, "circuitBreakers": { "thresholds": {} } });
+    let shown = json!({ "name": "a", "type": "STRICT_DNS",
+        "outlier_detection": { "consecutive_5xx": 3 }, "circuit_breakers": { "thresholds": [{}] } });
+    assert_eq!(validate(CLUSTER, &written), Ok(shown));
+}
+
+#[test]
+fn validation_rules_name_their_field() {
+    for (key, value, text) in [
+        (
+            "@type",
+            json!("x/envoy.api.v2.Cluster"),
+            "@type: expected type.googleapis.com/envoy.config.cluster.v3",
+        ),
+        ("name", json!(null), "name: must have a length of at least 1"),
+        ("connect_timeout", json!("0s"), "connect_timeout: must be greater than 0"),
+        ("connect_timeout", json!({ "minutes": 1 }), "minutes: Duration has no such field"),
+        ("lb_policy", json!(99), "lb_policy: must be one of the defined values"),
+        ("outlier_detection", json!({ "max_ejection_percent": 101 }), "percent: must be at most 100"),
+        ("health_checks", json!([{}]), "health_checks[0].timeout: is required"),
+        ("dns_resolvers", json!([{}]), "one of socket_address, pipe"),
+    ] {
+        let mut cluster = json!({ "name": "a" });
+        cluster[key] = value;
+        let error = validate(CLUSTER, &cluster).unwrap_err().to_string();
+        assert!(error.contains(text), "{error}");
     }
 }
 
