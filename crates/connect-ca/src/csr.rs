@@ -25,7 +25,7 @@ use x509_parser::{
 /// Longest request that is looked at, bytes of PEM.
 pub const CSR_BYTES_MAX: usize = 64 << 10;
 /// Most names that a request may ask for.
-const NAMES_MAX: usize = 128;
+const NAMES_MAX: usize = 1024;
 
 /// Why a request is not signed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

@@ -14,6 +14,8 @@ pub struct FactsError(String);
 pub struct CertFacts {
     /// `CN=server.dc1.consul`
     pub subject: String,
+    /// The subject's common name.
+    pub common_name: Option<String>,
     /// Name of the authority.
     pub issuer: String,
     /// DNS names, in order.
@@ -39,6 +41,7 @@ impl CertFacts {
         let (_, cert) = X509Certificate::from_der(der).map_err(|e| FactsError(e.to_string()))?;
         let mut facts = Self {
             subject: cert.subject().to_string(),
+            common_name: cert.subject().iter_common_name().find_map(|n| n.as_str().ok()).map(str::to_owned),
             issuer: cert.issuer().to_string(),
             not_before: cert.validity().not_before.timestamp(),
             not_after: cert.validity().not_after.timestamp(),
