@@ -8,11 +8,7 @@ use mesh::ExposedChecks;
 use rpc::Authority as _;
 use runtime::BoxFuture;
 use serde_json::Value;
-use std::{
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
-    sync::Arc,
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
 use types::{
     RequestError, SecretToken, Str, Tenancy,
@@ -41,9 +37,7 @@ impl xds::Agent for Agent {
     fn exposed_checks(&self, tenancy: &Tenancy, service: &str) -> ExposedChecks {
         let paths = self.local.exposed(Key::new(tenancy, service));
         let advertised = self.base.config.load().net.advertise_lan;
-        let loopback = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
-        let callers = loopback.into_iter().chain((!advertised.is_loopback()).then_some(advertised));
-        ExposedChecks { paths, callers: callers.collect() }
+        ExposedChecks { paths, callers: vec![advertised] }
     }
 
     fn registrations(&self) -> watch::Receiver<u64> {

@@ -141,7 +141,7 @@ fn unknown_key(key: &str) -> String {
 pub fn encode(out: &mut Vec<u8>, entry: &ConfigEntry) {
     let mut json = JsonSink::new(out);
     json.begin_object();
-    content(&mut json, entry);
+    content(&mut json, as_written(entry).as_ref().unwrap_or(entry));
     if entry.hash != 0 {
         json.key("Hash");
         json.u64(entry.hash);
@@ -151,6 +151,15 @@ pub fn encode(out: &mut Vec<u8>, entry: &ConfigEntry) {
     json.key("ModifyIndex");
     json.u64(entry.index.modify);
     json.end_object();
+}
+
+/// The entry as its client wrote it, where that differs from what is stored.
+fn as_written(entry: &ConfigEntry) -> Option<ConfigEntry> {
+    let EntryBody::ProxyDefaults(body) = &entry.body else { return None };
+    let config = central::settings::without_protocol_alias(body.config.as_ref()?)?;
+    let mut body = body.clone();
+    body.config = Some(config);
+    Some(ConfigEntry { body: EntryBody::ProxyDefaults(body), ..entry.clone() })
 }
 
 /// Appends a list of entries.

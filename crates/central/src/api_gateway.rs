@@ -3,12 +3,12 @@
 //! Nothing of it is stored: it follows from the entries as they are, for whoever reads them and for the gateways alike.
 
 use crate::view::{Entries, View, is_http};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use types::{
     Str,
     entry::{
         ApiGateway, ApiGatewayListener, BoundApiGateway, BoundListener, Condition, ConfigEntry, EntryBody,
-        EntryKind, EntryStatus, ResourceReference, ServiceRef,
+        EntryKind, EntryStatus, HttpRule, ResourceReference, ServiceRef,
     },
     names::fold,
 };
@@ -50,6 +50,7 @@ struct Route<'a> {
     parents: &'a [ResourceReference],
     hostnames: &'a [Str],
     services: Vec<&'a ServiceRef>,
+    rules: &'a [HttpRule],
 }
 
 impl<'a> Route<'a> {
@@ -61,6 +62,7 @@ impl<'a> Route<'a> {
                 name,
                 parents: &b.parents,
                 hostnames: &b.hostnames,
+                rules: &b.rules,
                 services: b.rules.iter().flat_map(|rule| &rule.services).map(|s| &s.name).collect(),
             }),
             EntryBody::TcpRoute(b) => Some(Self {
@@ -68,6 +70,7 @@ impl<'a> Route<'a> {
                 name,
                 parents: &b.parents,
                 hostnames: &[],
+                rules: &[],
                 services: b.services.iter().map(|s| &s.name).collect(),
             }),
             _ => None,
@@ -145,7 +148,7 @@ impl<'a> Bindings<'a> {
 
     /// What belongs to the listeners of a gateway.
     pub fn bound(&self, name: &str, gateway: &ApiGateway) -> BoundApiGateway {
-        let mut out = BoundApiGateway::default();
+        let (mut out, mut seen) = (BoundApiGateway::default(), BTreeSet::new());
         for listener in &gateway.listeners {
             let usable = self.missing(listener).is_none();
             let bound = self.routes.iter().filter(|route| usable && self.binds(route, name, listener));
@@ -153,9 +156,9 @@ impl<'a> Bindings<'a> {
             for route in bound {
                 routes.push(route.reference());
                 for service in &route.services {
-                    let of: &mut Vec<_> = out.services.entry(Str::from(service.to_string())).or_default();
-                    if !of.contains(&route.reference()) {
-                        of.push(route.reference());
+                    let service = Str::from(service.to_string());
+                    if seen.insert((service.clone(), route.kind, route.name)) {
+                        out.services.entry(service).or_default().push(route.reference());
                     }
                 }
             }
@@ -182,13 +185,21 @@ impl<'a> Bindings<'a> {
         if route.services.is_empty() {
             return Some(("NoUpstreamServicesTargeted", "route must target at least one upstream service"));
         }
-        let fits = |service: &&&ServiceRef| {
-            let view = self.view.of(&service.owner(self.view.tenancy()));
-            is_http(view.protocol(service)) == (route.kind == EntryKind::HttpRoute)
+        let protocol = |service: &ServiceRef| {
+            Str::new(self.view.of(&service.owner(self.view.tenancy())).protocol(service))
         };
-        let fits = route.services.iter().all(|service| fits(&service));
-        let text = "route protocol does not match targeted service protocol";
-        (!fits).then_some(("InvalidDiscoveryChain", text))
+        let is_mixed = |rule: &HttpRule| {
+            rule.services.windows(2).any(|two| protocol(&two[0].name) != protocol(&two[1].name))
+        };
+        let text =
+            if route.services.iter().any(|s| is_http(&protocol(s)) != (route.kind == EntryKind::HttpRoute)) {
+                "route protocol does not match targeted service protocol"
+            } else if route.rules.iter().any(is_mixed) {
+                "services of one rule must have the same protocol"
+            } else {
+                return None;
+            };
+        Some(("InvalidDiscoveryChain", text))
     }
 
     /// Whether a route is served by a listener.

@@ -3,8 +3,9 @@
 //! What a registration says itself always wins; `service-defaults` of its service come next, `proxy-defaults` last. Of its upstreams
 //! the more special word wins: an override by name, then the registration, then defaults of all upstreams, then those of the service.
 
-use crate::view::View;
+use crate::{settings, view::View};
 use serde_json::{Map, Value as Json, json};
+use std::collections::BTreeMap;
 use types::{
     Opaque, Str, Tenancy,
     entry::{PassiveHealthCheck, ServiceDefaults, UpstreamLimits, UpstreamSettings},
@@ -12,6 +13,8 @@ use types::{
 };
 
 type Object = Map<String, Json>;
+/// Overrides by the owner, lower-case name and peer of their upstream.
+type Overrides<'a> = BTreeMap<(Tenancy, String, Str), &'a UpstreamSettings>;
 
 /// The service whose defaults count for an instance; `None` where none do.
 pub fn configured_by(service: &NodeService) -> Option<&str> {
@@ -47,7 +50,12 @@ pub fn merged(view: &View<'_>, service: &NodeService) -> Option<NodeService> {
     if proxy.mode == "transparent" && !proxy.upstreams.iter().any(|u| u.destination_name == "*") {
         proxy.upstreams.push(every_upstream(view.tenancy()));
     }
-    proxy.upstreams.iter_mut().for_each(|upstream| fill_upstream(view, own, &modes, upstream));
+    // In reverse, so that the first override of an upstream wins.
+    let overrides = own.iter().flat_map(|d| &d.upstream_config).flat_map(|c| &c.overrides).rev();
+    let overrides: Overrides<'_> = overrides
+        .map(|s| ((s.name.owner(view.tenancy()), s.name.to_ascii_lowercase(), s.peer.clone()), s))
+        .collect();
+    proxy.upstreams.iter_mut().for_each(|upstream| fill_upstream(view, own, &overrides, &modes, upstream));
     let transparent = own.map(|d| &d.transparent_proxy).into_iter().chain(all.map(|d| &d.transparent_proxy));
     fill_transparent(proxy, transparent);
     if !proxy.expose.checks && proxy.expose.paths.is_empty() {
@@ -110,7 +118,7 @@ fn put_number(out: &mut Object, key: &str, number: i64) {
 /// Puts what was registered over what is there.
 fn overlay(out: &mut Object, registered: Option<&Opaque>) {
     if let Some(Json::Object(fields)) = registered.map(Opaque::to_json) {
-        out.extend(fields);
+        settings::overlay(out, fields);
     }
 }
 
@@ -129,19 +137,14 @@ fn every_upstream(tenancy: &Tenancy) -> Upstream {
 fn fill_upstream(
     view: &View<'_>,
     own: Option<&ServiceDefaults>,
+    overrides: &Overrides<'_>,
     [registered, effective]: &[Str; 2],
     upstream: &mut Upstream,
 ) {
     let central = own.and_then(|d| d.upstream_config.as_ref());
     let of = view.owner(view.tenancy(), &upstream.destination_namespace, &upstream.destination_partition);
-    let special = central.and_then(|c| {
-        let is = |s: &&UpstreamSettings| {
-            s.name.eq_ignore_ascii_case(&upstream.destination_name)
-                && s.peer == upstream.destination_peer
-                && s.name.owner(view.tenancy()) == of
-        };
-        c.overrides.iter().find(is)
-    });
+    let key = (of.clone(), upstream.destination_name.to_ascii_lowercase(), upstream.destination_peer.clone());
+    let special = overrides.get(&key).copied();
     let general = central.and_then(|c| c.defaults.as_ref());
     let mut out = Object::new();
     let is_service = matches!(upstream.destination_type.as_str(), "" | "service");

@@ -1,5 +1,6 @@
 //! Entries as a namespace sees them: its own, and what its partition says to all of its namespaces.
 
+use crate::settings::PROTOCOL;
 use types::{
     Str, Tenancy,
     entry::{
@@ -86,7 +87,7 @@ impl<'a> View<'a> {
     fn make(entries: &'a dyn Entries, tenancy: Tenancy, alone: bool) -> Self {
         let mut view = Self { entries, tenancy, alone, default_protocol: Str::default() };
         let config = view.proxy_defaults().and_then(|d| d.config.as_ref()).map(types::Opaque::to_json);
-        let protocol = config.as_ref().and_then(|c| c.get("protocol")?.as_str().map(fold));
+        let protocol = config.as_ref().and_then(|c| c.get(PROTOCOL)?.as_str().map(fold));
         view.default_protocol = protocol.unwrap_or_default();
         view
     }

@@ -9,6 +9,7 @@
 mod decide;
 pub mod intentions;
 mod pem;
+pub mod proxy;
 mod rules;
 
 pub use decide::{Decision, allowed_by_default, decide};
@@ -45,7 +46,8 @@ impl From<&str> for Refusal {
 pub fn prepare(entry: &mut ConfigEntry) -> Result<(), Refusal> {
     rules::forget_legacy(entry);
     finish(entry)?;
-    rules::patterns::check(&entry.body)
+    rules::patterns::check(&entry.body)?;
+    Ok(proxy::check(&entry.body)?)
 }
 
 fn finish(entry: &mut ConfigEntry) -> Result<(), Refusal> {

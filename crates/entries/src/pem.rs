@@ -9,7 +9,8 @@ use x509_parser::{
     der_parser::ber::{BerObject, BerObjectContent},
     der_parser::der::parse_der,
     extensions::GeneralName,
-    pem::parse_x509_pem,
+    oid_registry::{OID_EC_P256, OID_NIST_EC_P384, OID_NIST_EC_P521},
+    pem::{Pem, parse_x509_pem},
     prelude::FromDer as _,
     public_key::PublicKey,
 };
@@ -43,7 +44,27 @@ pub(crate) fn check_pair(certificate: &str, private_key: &str) -> Checked {
     let (_, cert) = X509Certificate::from_der(&pem.contents)
         .map_err(|e| Refusal::from(format!("failed to parse certificate: {e}")))?;
     check_hosts(&cert)?;
-    check_match(&cert, &key)
+    check_match(&cert, &key)?;
+    check_usable(&cert, certificate)
+}
+
+/// What Envoy demands of a certificate and the chain that follows it.
+fn check_usable(cert: &X509Certificate<'_>, chain: &str) -> Checked {
+    let has_san = cert.subject_alternative_name().is_ok_and(|names| names.is_some());
+    ensure(has_san || cert.subject().iter_common_name().next().is_some(), || {
+        "certificate must have a common name or a subject alternative name".to_owned()
+    })?;
+    if let Ok(PublicKey::EC(_)) = cert.public_key().parsed() {
+        let curve = cert.public_key().algorithm.parameters.as_ref().and_then(|p| p.as_oid().ok());
+        ensure(
+            curve.is_some_and(|oid| [OID_EC_P256, OID_NIST_EC_P384, OID_NIST_EC_P521].contains(&oid)),
+            || "ECDSA keys must use the curve P-256, P-384 or P-521".to_owned(),
+        )?;
+    }
+    let is_whole = |pem: Pem| pem.label != "CERTIFICATE" || pem.parse_x509().is_ok();
+    ensure(Pem::iter_from_buffer(chain.as_bytes()).all(|pem| pem.is_ok_and(is_whole)), || {
+        "failed to parse certificate chain".to_owned()
+    })
 }
 
 fn read_key(label: &str, der: &[u8]) -> Result<Key, Refusal> {

@@ -54,8 +54,13 @@ pub(crate) fn normalize(entry: &mut ConfigEntry) {
     }
     match &mut entry.body {
         EntryBody::ServiceDefaults(b) => service::normalize(b),
-        EntryBody::ProxyDefaults(_) if entry.name.is_empty() => {
-            entry.name = Str::new_static(PROXY_DEFAULTS_NAME);
+        EntryBody::ProxyDefaults(b) => {
+            if entry.name.is_empty() {
+                entry.name = Str::new_static(PROXY_DEFAULTS_NAME);
+            }
+            if let Some(config) = b.config.as_ref().and_then(central::settings::with_protocol_alias) {
+                b.config = Some(config);
+            }
         }
         EntryBody::Mesh(_) => entry.name = Str::new_static(MESH_NAME),
         EntryBody::ServiceRouter(b) => chain::normalize_router(b),
@@ -65,8 +70,7 @@ pub(crate) fn normalize(entry: &mut ConfigEntry) {
         EntryBody::ApiGateway(b) => api_gateway::normalize_gateway(b),
         EntryBody::HttpRoute(b) => api_gateway::normalize_http_route(b),
         EntryBody::TcpRoute(b) => api_gateway::normalize_tcp_route(b),
-        EntryBody::ProxyDefaults(_)
-        | EntryBody::ServiceSplitter(_)
+        EntryBody::ServiceSplitter(_)
         | EntryBody::ServiceResolver(_)
         | EntryBody::TerminatingGateway(_)
         | EntryBody::ExportedServices(_)
@@ -126,7 +130,12 @@ pub(crate) fn check(entry: &ConfigEntry) -> Checked {
 /// What has no effect in an entry that is fine otherwise.
 pub(crate) fn doubts(entry: &ConfigEntry) -> Vec<String> {
     match &entry.body {
-        EntryBody::ServiceDefaults(b) => service::unknown_modes(&b.mode, &b.mesh_gateway.mode),
+        EntryBody::ServiceDefaults(b) => {
+            let upstreams = b.upstream_config.iter().flat_map(|c| c.overrides.iter().chain(&c.defaults));
+            let mut out = service::unknown_modes(&b.mode, &b.mesh_gateway.mode);
+            out.extend(upstreams.flat_map(crate::proxy::escape_hatch::of_upstream));
+            out
+        }
         EntryBody::ProxyDefaults(b) => service::unknown_modes(&b.mode, &b.mesh_gateway.mode),
         _ => Vec::new(),
     }

@@ -3,6 +3,7 @@
 mod chain;
 mod gateway;
 mod intention;
+mod proxy;
 mod service;
 
 use crate::read;

@@ -1,6 +1,7 @@
 //! Access logs of proxies.
 
 use crate::resources::typed;
+use envoy::format::escape;
 use serde_json::{Value as Json, json};
 use types::record::AccessLogs;
 
@@ -32,16 +33,28 @@ const FIELDS: [(&str, &str); 24] = [
     ("upstream_transport_failure_reason", "%UPSTREAM_TRANSPORT_FAILURE_REASON%"),
 ];
 
+/// A JSON format in which everything but valid command operators is literal text.
+fn escaped(format: Json) -> Json {
+    match format {
+        Json::String(text) => escape(&text).into(),
+        Json::Array(list) => list.into_iter().map(escaped).collect(),
+        Json::Object(fields) => fields.into_iter().map(|(key, value)| (key, escaped(value))).collect(),
+        other => other,
+    }
+}
+
 fn log(logs: &AccessLogs, name: &str) -> Json {
     let format = if !logs.text_format.is_empty() {
-        json!({ "text_format_source": { "inline_string": format!("{}\n", logs.text_format.trim_end_matches('\n')) } })
+        json!({ "text_format_source": { "inline_string": format!("{}\n", escape(logs.text_format.trim_end_matches('\n'))) } })
     } else {
-        let own = serde_json::from_str::<Json>(&logs.json_format).ok().filter(Json::is_object);
+        let own = serde_json::from_str::<Json>(&logs.json_format).ok().filter(Json::is_object).map(escaped);
         let fields = || FIELDS.iter().map(|(k, v)| ((*k).to_owned(), Json::from(*v))).collect();
         json!({ "json_format": own.unwrap_or_else(|| Json::Object(fields())) })
     };
     let (message, settings) = match logs.kind.as_str() {
-        "file" => ("file.v3.FileAccessLog", json!({ "path": logs.path.as_str(), "log_format": format })),
+        "file" if !logs.path.is_empty() => {
+            ("file.v3.FileAccessLog", json!({ "path": logs.path.as_str(), "log_format": format }))
+        }
         "stderr" => ("stream.v3.StderrAccessLog", json!({ "log_format": format })),
         _ => ("stream.v3.StdoutAccessLog", json!({ "log_format": format })),
     };

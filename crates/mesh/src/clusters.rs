@@ -5,7 +5,7 @@ use crate::{
     configure::Surroundings,
     endpoints::{self, Endpoint, From},
     function::Function,
-    http::{sees_requests, source, upstream_options},
+    http::{fetch_timeout, sees_requests, source, upstream_options},
     resources::{Kind, Resources, seconds, some, typed},
     settings::Settings,
     tls::Identity,
@@ -15,6 +15,7 @@ use central::{
     chain::{Chain, Node, Overrides, Request, Resolver, Target, compile},
 };
 use connect_ca::SpiffeId;
+use entries::proxy::{EscapeHatch, RING_SIZE_MAX};
 use serde_json::{Value as Json, json};
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 use types::{
@@ -23,6 +24,9 @@ use types::{
     query::{Query, QueryResult, ServiceLookup},
     record::ServiceKind,
 };
+
+/// Envoy's minimum ring size where none is set.
+const RING_SIZE_DEFAULT: i64 = 1024;
 
 /// What all clusters of a proxy have in common.
 pub(crate) struct Clusters<'a> {
@@ -46,6 +50,7 @@ struct Cluster {
 pub(crate) fn name(chain: &Chain, target: &Str) -> String {
     match (chain.targets.get(target), chain.customized.as_str()) {
         (None, _) => String::new(),
+        (Some(target), _) if !target.peer.is_empty() => target.id.to_string(),
         (Some(target), "") => target.name.to_string(),
         (Some(target), mark) => format!("{mark}~{}", target.name),
     }
@@ -58,8 +63,16 @@ impl<'a> Clusters<'a> {
         asking: &'a Asking<'a>,
         identity: &'a Identity<'a>,
         tenancy: &'a Tenancy,
+        settings: &Settings,
     ) -> Self {
-        Self { around, asking, identity, tenancy, fetch_timeout: None, calls_functions: false }
+        Self {
+            around,
+            asking,
+            identity,
+            tenancy,
+            fetch_timeout: fetch_timeout(settings),
+            calls_functions: false,
+        }
     }
 }
 
@@ -145,6 +158,8 @@ impl Clusters<'_> {
             return out.add(Kind::Cluster, name, &function.cluster(name, cluster.connect_timeout_ns));
         }
         if !target.peer.is_empty() {
+            // Routes and failover still need a cluster to name.
+            out.add(Kind::Cluster, name, &json!({ "name": name, "type": "STATIC" }));
             let text = "services of peers cannot be reached yet".to_owned();
             return out.refused.push((Kind::Cluster, Str::new(name), text));
         }
@@ -155,13 +170,11 @@ impl Clusters<'_> {
             &target.service,
         );
         let tls = self.identity.outgoing(&target.sni, &[id.to_string()]);
-        let (mut value, own) = match settings.json("envoy_cluster_json") {
+        let (mut value, own) = match EscapeHatch::CLUSTER.read(settings) {
             Ok(Some(own)) if chain.default => (own, true),
-            Err(text) => return out.refused.push((Kind::Cluster, Str::new(name), text)),
+            Err(text) if chain.default => return out.refused.push((Kind::Cluster, Str::new(name), text)),
             _ => (json!({}), false),
         };
-        let endpoints = self.endpoints(target);
-        value["name"] = name.into();
         value["transport_socket"] = tls;
         if !own {
             value["alt_stat_name"] = name.into();
@@ -175,15 +188,30 @@ impl Clusters<'_> {
             }
             balance(&mut value, balancer);
         }
-        let by_name = endpoints.as_ref().filter(|e| !endpoints::are_numbers(e));
-        if let Some(endpoints) = by_name {
-            value["type"] = "STRICT_DNS".into();
-            value["dns_lookup_family"] = "V4_PREFERRED".into();
-            value["load_assignment"] = endpoints::assignment(name, endpoints);
+        self.add_discovered(out, name, value, self.endpoints(target));
+    }
+
+    /// Adds a cluster with the endpoints from the catalog, unless an escape hatch gave it another discovery type.
+    pub(crate) fn add_discovered(
+        &self,
+        out: &mut Resources,
+        name: &str,
+        mut value: Json,
+        endpoints: Option<Vec<Endpoint>>,
+    ) {
+        value["name"] = name.into();
+        if value.get("cluster_type").is_some() || value.get("type").is_some_and(|kind| kind != "EDS") {
             return out.add(Kind::Cluster, name, &value);
         }
-        if !own || value.get("type").is_none() && value.get("cluster_type").is_none() {
-            value["type"] = "EDS".into();
+        if let Some(endpoints) = endpoints.as_ref().filter(|e| !endpoints::are_numbers(e)) {
+            value["type"] = "STRICT_DNS".into();
+            value["eds_cluster_config"] = Json::Null;
+            value["dns_lookup_family"] = "V4_PREFERRED".into();
+            value["load_assignment"] = endpoints::assignment(name, endpoints);
+            return out.add(Kind::Cluster, name, &some(value));
+        }
+        value["type"] = "EDS".into();
+        if value["eds_cluster_config"].get("eds_config").is_none() {
             value["eds_cluster_config"] = json!({ "eds_config": source(self.fetch_timeout.as_ref()) });
         }
         // A proxy waits for the addresses of each cluster that it gets.
@@ -274,13 +302,18 @@ impl Clusters<'_> {
     }
 }
 
+/// A setting as one of Envoy's 32-bit counts; a negative one is ignored.
+pub(crate) fn count(settings: &Settings, key: &str) -> Option<i64> {
+    settings.number(key).filter(|n| *n >= 0).map(|n| n.min(u32::MAX.into()))
+}
+
 /// Most connections and requests at a time.
 pub(crate) fn limits(settings: &Settings) -> Json {
     let Some(limits) = settings.inner("limits") else { return json!({}) };
     let threshold = some(json!({
-        "max_connections": limits.number("max_connections"),
-        "max_pending_requests": limits.number("max_pending_requests"),
-        "max_requests": limits.number("max_concurrent_requests"),
+        "max_connections": count(&limits, "max_connections"),
+        "max_pending_requests": count(&limits, "max_pending_requests"),
+        "max_requests": count(&limits, "max_concurrent_requests"),
     }));
     match threshold.as_object().is_some_and(|t| t.is_empty()) {
         true => json!({}),
@@ -291,12 +324,14 @@ pub(crate) fn limits(settings: &Settings) -> Json {
 /// When an instance is given a rest because of its answers.
 pub(crate) fn outliers(settings: &Settings) -> Json {
     let Some(check) = settings.inner("passive_health_check") else { return json!({}) };
-    let time = |name: &str| check.nanos(name).filter(|ns| *ns > 0).map(seconds);
+    // Envoy's timers count milliseconds, and one of 0 would spin.
+    let time = |name: &str| check.nanos(name).filter(|ns| *ns > 0).map(|ns| seconds(ns.max(1_000_000)));
+    let percent = |name: &str| count(&check, name).map(|n| n.min(100));
     some(json!({
         "interval": time("interval"),
-        "consecutive_5xx": check.number("max_failures").filter(|n| *n > 0),
-        "enforcing_consecutive_5xx": check.number("enforcing_consecutive_5xx"),
-        "max_ejection_percent": check.number("max_ejection_percent"),
+        "consecutive_5xx": count(&check, "max_failures").filter(|n| *n > 0),
+        "enforcing_consecutive_5xx": percent("enforcing_consecutive_5xx"),
+        "max_ejection_percent": percent("max_ejection_percent"),
         "base_ejection_time": time("base_ejection_time"),
     }))
 }
@@ -313,15 +348,17 @@ pub(crate) fn balance(cluster: &mut Json, balancer: Option<&LoadBalancer>) {
         && let Some(settings) = &balancer.least_request_config
         && settings.choice_count > 0
     {
-        cluster["least_request_lb_config"] = json!({ "choice_count": settings.choice_count });
+        cluster["least_request_lb_config"] = json!({ "choice_count": settings.choice_count.max(2) });
     }
     if balancer.policy == "ring_hash"
         && let Some(settings) = &balancer.ring_hash_config
     {
-        let size = |n: i64| if n > 0 { n.into() } else { Json::Null };
-        cluster["ring_hash_lb_config"] = some(json!({
-            "minimum_ring_size": size(settings.minimum_ring_size),
-            "maximum_ring_size": size(settings.maximum_ring_size),
-        }));
+        let size = |n: i64| (n > 0).then_some(n.min(RING_SIZE_MAX));
+        let (mut least, most) = (size(settings.minimum_ring_size), size(settings.maximum_ring_size));
+        if most.is_some_and(|most| most < least.unwrap_or(RING_SIZE_DEFAULT)) {
+            least = most;
+        }
+        cluster["ring_hash_lb_config"] =
+            some(json!({ "minimum_ring_size": least, "maximum_ring_size": most }));
     }
 }

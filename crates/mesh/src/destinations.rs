@@ -15,7 +15,10 @@ use crate::{
 use central::{View, server_name};
 use connect_ca::SpiffeId;
 use serde_json::{Value as Json, json};
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 use types::{
     ServiceName, Str, Tenancy,
     entry::{Destination, EntryBody, EntryKind},
@@ -52,6 +55,7 @@ impl Upstreams<'_> {
         let Some(found) = asking.entries(tenancy, EntryKind::ServiceDefaults) else { return };
         let QueryResult::ConfigEntries(rows) = &*found else { return };
         let (mut ports, mut by_name) = (Ports::new(), false);
+        let mut taken = BTreeSet::new();
         for entry in rows {
             let EntryBody::ServiceDefaults(body) = &entry.body else { continue };
             let Some(destination) = &body.destination else { continue };
@@ -61,6 +65,14 @@ impl Upstreams<'_> {
             let protocol = View::new(rows, tenancy).protocol(&entry.name).to_owned();
             let http = sees_requests(&protocol) && !self.connections_only;
             for address in &destination.addresses {
+                let canonical = address
+                    .parse::<IpAddr>()
+                    .map_or_else(|_name| address.to_lowercase(), |ip| ip.to_string());
+                if !taken.insert((canonical, destination.port, http)) {
+                    let why = format!("{address}, port {}, is already a destination", destination.port);
+                    out.report(Kind::Listener, &entry.name, why);
+                    continue;
+                }
                 let Some(cluster) = self.add_destination(out, &entry.name, address, &protocol) else {
                     continue;
                 };

@@ -11,7 +11,7 @@ use crate::{
     configure::Version,
     function,
     http::managers,
-    resources::Kind,
+    resources::{Kind, some},
     settings::{Settings, duration_ns},
 };
 use filters::Filter;
@@ -113,7 +113,7 @@ impl Extensions {
         let each = list.iter().filter(|e| fits(e, version)).map(|e| Extension {
             name: e.name.to_string(),
             required: e.required,
-            does: read(e, near, &mut clusters),
+            does: read(e, version, near, &mut clusters),
         });
         Self { list: each.collect(), clusters }
     }
@@ -140,7 +140,12 @@ impl Extensions {
                 Err(_) => Ok(None),
             };
             let encoded = changed.and_then(|changed| {
-                changed.map(|value| encode(&value).map(|bytes| (value, bytes))).transpose()
+                let Some(after) = changed else { return Ok(None) };
+                match envoy::validate(kind.message(), &after) {
+                    // An extension is not dropped for a fault that was there before it.
+                    Err(why) if envoy::validate(kind.message(), before).is_ok() => Err(why.to_string()),
+                    _ => encode(&after).map(|bytes| Some((after, bytes))),
+                }
             });
             match encoded {
                 Ok(Some(next)) => done = Some(next),
@@ -163,6 +168,7 @@ pub(crate) fn fits(extension: &EnvoyExtension, version: Option<Version>) -> bool
 
 fn read(
     extension: &EnvoyExtension,
+    version: Option<Version>,
     near: &Neighbourhood<'_>,
     clusters: &mut Vec<(String, Json)>,
 ) -> Result<Change, String> {
@@ -178,8 +184,8 @@ fn read(
         function::NAME => Ok(Change::Nothing),
         "builtin/lua" => filters::lua(given),
         "builtin/ext-authz" => filters::ext_authz(given, required, near, clusters),
-        "builtin/wasm" => filters::wasm(given, required, near, clusters),
-        "builtin/otel-access-logging" => filters::otel_log(given, near, clusters),
+        "builtin/wasm" => filters::wasm(given, required, version, near, clusters),
+        "builtin/otel-access-logging" => filters::otel_log(given, version, near, clusters),
         "builtin/property-override" => {
             let patches = given.list("Patches").iter().map(patch).collect::<Result<Vec<_>, _>>()?;
             if patches.is_empty() {
@@ -262,14 +268,16 @@ fn set(of: &mut Json, path: &[String], value: Option<&Json>) -> Result<(), Strin
     let Some((last, above)) = path.split_last() else { return Ok(()) };
     let mut at = of;
     for name in above {
-        in_parts(at);
         let Json::Object(fields) = at else { return Err(format!("there is nothing below {name}")) };
-        at = fields.entry(name.clone()).or_insert_with(|| json!({}));
+        if value.is_none() && !fields.contains_key(name) {
+            return Ok(());
+        }
+        at = fields.entry(name.clone()).or_insert(Json::Null);
+        in_parts(at);
         if !at.is_object() || at.get("@type").is_some() {
             return Err(format!("{name} is a list or of any type, which cannot be changed in part"));
         }
     }
-    in_parts(at);
     if let Json::Object(fields) = at {
         match value {
             Some(value) => fields.insert(last.clone(), value.clone()),
@@ -279,10 +287,12 @@ fn set(of: &mut Json, path: &[String], value: Option<&Json>) -> Result<(), Strin
     Ok(())
 }
 
-/// A time such as `"5s"` has fields, too.
+/// Durations and wrapped numbers are messages with fields, although JSON writes them as scalars.
 fn in_parts(value: &mut Json) {
     if let Some(ns) = value.as_str().and_then(duration_ns) {
         *value = json!({ "seconds": ns / 1_000_000_000, "nanos": ns % 1_000_000_000 });
+    } else if !value.is_object() && !value.is_array() {
+        *value = some(json!({ "value": value }));
     }
 }
 
@@ -373,6 +383,45 @@ mod tests {
         bad.required = true;
         let (db, why) = cluster(&[bad, good], "db.default.dc1.internal.x");
         assert!(db.is_null() && why[0].contains("is required"), "{db} {why:?}");
+    }
+
+    #[test]
+    fn paths_lead_into_durations_and_wrappers() {
+        let patched = |op: &str, path: &str, value: Json| {
+            let patch = json!({ "Op": op, "Path": path, "Value": value, "ResourceFilter": { "ResourceType": "cluster" } });
+            cluster(&[extension("builtin/property-override", &json!({ "Patches": [patch] }))], "local_app")
+        };
+        for (path, value, shown) in [
+            ("/connect_timeout/seconds", json!(9), json!("9s")),
+            ("/connect_timeout/nanos", json!(5e8), json!("5.5s")),
+            ("/outlier_detection/interval/seconds", json!("3"), json!("3s")),
+            ("/per_connection_buffer_limit_bytes/value", json!(7), json!(7)),
+        ] {
+            let (seen, why) = patched("add", path, value);
+            assert_eq!((seen.pointer(path.rsplit_once('/').unwrap().0), why), (Some(&shown), Vec::new()));
+        }
+        assert_eq!(
+            patched("remove", "/outlier_detection/interval", Json::Null).0.get("outlier_detection"),
+            None
+        );
+        let (seen, why) = patched("add", "/connect_timeout/seconds", json!(0));
+        assert!(seen["connect_timeout"] == "5s" && why[0].contains("greater than 0"), "{seen} {why:?}");
+    }
+
+    #[test]
+    fn deprecated_fields_go_to_older_envoys_only() {
+        let tenancy = &types::Tenancy::default();
+        let near = Neighbourhood { proxy: "connect-proxy", tenancy, datacenter: "dc1", trust_domain: "x" };
+        let wasm =
+            json!({ "PluginConfig": { "VmConfig": { "Code": { "Local": { "Filename": "/a.wasm" } } } } });
+        let otel = json!({ "Config": { "GrpcService": { "Target": { "URI": "127.0.0.1:4317" } } } });
+        let list = [extension("builtin/wasm", &wasm), extension("builtin/otel-access-logging", &otel)];
+        for (minor, expected) in
+            [(32, [true, false, true]), (36, [false, true, true]), (37, [false, true, false])]
+        {
+            let made = format!("{:?}", Extensions::new(&list, Some((1, minor, 0)), &near));
+            assert_eq!(["fail_open", "failure_policy", "common_config"].map(|f| made.contains(f)), expected);
+        }
     }
 
     /// What is on the way through a listener with requests, and one without, after its filters were encoded.

@@ -2,7 +2,8 @@
 
 use crate::{
     access_log,
-    resources::{some, typed},
+    resources::{milliseconds, some, typed},
+    settings::Settings,
 };
 use central::is_http;
 use serde_json::{Value as Json, json};
@@ -29,8 +30,6 @@ pub(crate) struct Manager<'a> {
     pub(crate) logs: Option<&'a AccessLogs>,
     /// For requests of the mesh, which come with a certificate.
     pub(crate) incoming: Option<Incoming<'a>>,
-    /// How much is traced, as a user wrote it.
-    pub(crate) tracing: Option<Json>,
     /// How long the first routes may take to come, nanoseconds; `None` = Envoy's default.
     pub(crate) fetch_timeout: Option<Json>,
 }
@@ -52,6 +51,16 @@ impl Incoming<'_> {
         let http = self.mesh.and_then(|m| m.http.as_ref()).and_then(|h| h.incoming.as_ref());
         http.and_then(|i| i.request_normalization.clone()).unwrap_or_default()
     }
+}
+
+/// Traces only the requests that ask for it.
+pub(crate) fn no_sampling() -> Json {
+    json!({ "random_sampling": {} })
+}
+
+/// `xds_fetch_timeout_ms`; 0 waits without limit.
+pub(crate) fn fetch_timeout(settings: &Settings) -> Option<Json> {
+    settings.number("xds_fetch_timeout_ms").filter(|ms| *ms >= 0).map(milliseconds)
 }
 
 /// Where resources of their own come from.
@@ -117,7 +126,7 @@ impl Manager<'_> {
             "route_config": inline,
             "rds": named,
             "http_filters": filters,
-            "tracing": self.tracing.unwrap_or_else(|| json!({ "random_sampling": {} })),
+            "tracing": no_sampling(),
             "access_log": access_log::of_filter(self.logs),
             "upgrade_configs": [{ "upgrade_type": "websocket" }],
         });

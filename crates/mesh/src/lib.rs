@@ -18,6 +18,7 @@ mod extensions;
 mod function;
 mod gateway;
 mod guard;
+mod headers;
 mod http;
 mod jwt;
 mod rbac;
@@ -25,12 +26,14 @@ mod refused;
 mod resources;
 mod routes;
 mod session;
-mod settings;
 mod sidecar;
 mod tls;
+mod tracing;
 mod transparent;
 mod upstream;
 pub mod wire;
+
+use central::settings;
 
 pub use access_log::admin_log;
 pub use ask::{Answer, Ask, ExposedChecks, Known};

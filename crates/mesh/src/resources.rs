@@ -1,10 +1,10 @@
 //! Resources of a proxy.
 
-use crate::{extensions::Extensions, refused};
+use crate::{configure::Proxy, extensions::Extensions, refused, settings::Settings, tracing::Tracing};
 use serde_json::{Value as Json, json};
 use sha2::{Digest as _, Sha256};
-use std::{collections::BTreeMap, sync::Arc};
-use types::Str;
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
+use types::{Str, record::NodeService};
 
 /// A type of resource, in the order in which new ones are sent: each refers to those before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -121,6 +121,9 @@ pub struct Resources {
     unmade: BTreeMap<(Kind, Str), Str>,
     /// What users add.
     extensions: Extensions,
+    tracing: Tracing,
+    /// The listener on each address.
+    bound: BTreeMap<SocketAddr, Str>,
 }
 
 /// Changes with the content.
@@ -132,6 +135,48 @@ impl Resources {
     /// Without any yet; `extensions` change those that come.
     pub(crate) fn extended(extensions: Extensions) -> Self {
         Self { extensions, ..Self::default() }
+    }
+
+    /// Reads what applies to all listeners of a proxy: tracing and access logs.
+    pub(crate) fn observe(&mut self, service: &NodeService, settings: &Settings, proxy: &Proxy) {
+        self.tracing = Tracing::new(self, settings, proxy);
+        let logs = service.proxy.as_ref().and_then(|p| p.access_logs.as_ref()).filter(|logs| logs.enabled);
+        if let Some(Err(why)) = logs.map(entries::proxy::check_access_logs) {
+            self.report(Kind::Listener, "AccessLogs", format!("{why}; it is logged as text"));
+        }
+    }
+
+    /// Reports a part that is left out of a resource which is otherwise served.
+    pub(crate) fn report(&mut self, kind: Kind, subject: &str, why: String) {
+        // No resource has such a name, so `keep` holds on to nothing for it.
+        let report = (kind, Str::from(format!("({subject})")), why);
+        if self.refused.last() != Some(&report) {
+            self.refused.push(report);
+        }
+    }
+
+    /// Whether a cluster was added.
+    pub(crate) fn has_cluster(&self, name: &str) -> bool {
+        self.get(Kind::Cluster, &Str::new(name)).is_some()
+    }
+
+    /// Reserves the address of a listener, unless Envoy would reject it.
+    fn bind(&mut self, name: &Str, listener: &Json) -> Result<(), String> {
+        let socket = &listener["address"]["socket_address"];
+        let (Some(host), Some(port)) = (socket["address"].as_str(), socket["port_value"].as_i64()) else {
+            return Ok(());
+        };
+        // An IPv6 address may name its zone.
+        let (Ok(ip), Ok(number)) = (host.split('%').next().unwrap_or(host).parse(), port.try_into()) else {
+            return Err(format!(
+                "cannot listen on {host:?}, port {port}: an IP address and a port are needed"
+            ));
+        };
+        let address = SocketAddr::new(ip, number);
+        match self.bound.entry(address).or_insert_with(|| name.clone()) {
+            first if first != name && port != 0 => Err(format!("{address} is used by the listener {first}")),
+            _ => Ok(()),
+        }
     }
 
     /// Says who may come in through a listener.
@@ -203,6 +248,14 @@ impl Resources {
         children: Vec<(Kind, Str)>,
     ) {
         let name = Str::new(name);
+        let mut traced = None;
+        if kind == Kind::Listener {
+            if let Err(why) = self.bind(&name, value) {
+                return self.report(kind, &name, why);
+            }
+            traced = self.tracing.apply(&name, value);
+        }
+        let value = traced.as_ref().unwrap_or(value);
         let (encoded, left_out) = self.extensions.encode(kind, &name, value);
         self.refused.extend(left_out.into_iter().map(|why| (kind, name.clone(), why)));
         match encoded {
@@ -235,8 +288,9 @@ pub(crate) fn some(mut value: Json) -> Json {
     value
 }
 
-/// A time in nanoseconds as messages have it.
+/// A time in nanoseconds as messages have it, within Envoy's range.
 pub(crate) fn seconds(ns: i64) -> Json {
+    let ns = ns.clamp(0, envoy::SECONDS_MAX * 1_000_000_000);
     let (whole, part) = (ns / 1_000_000_000, ns % 1_000_000_000);
     match part {
         0 => format!("{whole}s"),

@@ -1,67 +1,55 @@
 //! Routes of requests, from a discovery chain.
 
-use crate::resources::{seconds, some};
+use crate::{
+    clusters,
+    headers::modify,
+    resources::{Kind, Resources, seconds, some},
+};
 use central::chain::{Chain, Node, Resolver};
+use entries::proxy::{check_hash_policy, check_route};
 use serde_json::{Value as Json, json};
 use types::{
     Str,
-    entry::{
-        HashPolicy, HeaderMatch, HeaderModifiers, LoadBalancer, QueryMatch, RouteDestination, RouteHttpMatch,
-    },
-    record::Map,
+    entry::{HashPolicy, HeaderMatch, QueryMatch, Route, RouteDestination, RouteHttpMatch},
 };
 
-/// Name of the cluster of a place.
-pub(crate) type ClusterOf<'a> = &'a dyn Fn(&Str) -> String;
-
-/// The routes of a chain, tried in order.
-pub(crate) fn of_chain(chain: &Chain, cluster: ClusterOf<'_>) -> Vec<Json> {
-    match chain.nodes.get(&chain.start) {
-        Some(Node::Router(routes)) => {
-            let each = routes.iter().filter_map(|routed| {
-                let matches = routed.route.matches.as_ref().and_then(|m| m.http.as_ref());
-                let to = routed.route.destination.as_ref();
-                route(matches, action(chain, &routed.next, to, cluster)?, to)
-            });
-            each.collect()
-        }
-        _ => action(chain, &chain.start, None, cluster)
-            .and_then(|a| route(None, a, None))
-            .into_iter()
+/// The routes of a chain, tried in order. What Envoy would reject is left out and reported.
+pub(crate) fn of_chain(out: &mut Resources, chain: &Chain) -> Vec<Json> {
+    let mut left_out = Vec::new();
+    let routes = match chain.nodes.get(&chain.start) {
+        Some(Node::Router(routes)) => routes
+            .iter()
+            .filter_map(|routed| route(chain, &routed.route, &routed.next, &mut left_out))
             .collect(),
+        _ => route(chain, &Route::default(), &chain.start, &mut left_out).into_iter().collect(),
+    };
+    report(out, &chain.service, &left_out);
+    routes
+}
+
+/// Reports the first of the values that were left out of a service's routes.
+pub(crate) fn report(out: &mut Resources, service: &str, left_out: &[String]) {
+    if let Some(first) = left_out.first() {
+        out.report(Kind::Route, service, format!("{} value(s) left out: {first}", left_out.len()));
     }
 }
 
-fn route(matches: Option<&RouteHttpMatch>, action: Json, to: Option<&RouteDestination>) -> Option<Json> {
-    let mut out = json!({ "match": request(matches), "route": action });
+/// A route table that is part of its listener. Envoy checks the clusters of these, so a missing one would fail the listener.
+pub(crate) fn inline(name: &str, host: &str, routes: &[Json], has_clusters: bool) -> Json {
+    let hosts = json!([{ "name": host, "domains": ["*"], "routes": routes }]);
+    some(
+        json!({ "name": name, "virtual_hosts": hosts, "validate_clusters": (!has_clusters).then_some(false) }),
+    )
+}
+
+fn route(chain: &Chain, route: &Route, next: &Str, left_out: &mut Vec<String>) -> Option<Json> {
+    check_route(route).map_err(|why| left_out.push(why)).ok()?;
+    let (matches, to) = (route.matches.as_ref().and_then(|m| m.http.as_ref()), route.destination.as_ref());
+    let mut out = json!({ "match": request(matches), "route": action(chain, next, to, left_out)? });
     if let Some(to) = to {
-        modify(&mut out, to.request_headers.as_ref(), to.response_headers.as_ref());
+        modify(&mut out, to.request_headers.as_ref(), to.response_headers.as_ref(), left_out);
     }
     Some(out)
-}
-
-/// Changes of headers, for a route or a share of it.
-pub(crate) fn modify(out: &mut Json, request: Option<&HeaderModifiers>, response: Option<&HeaderModifiers>) {
-    for (way, changes) in [("request", request), ("response", response)] {
-        let Some(changes) = changes else { continue };
-        let each = |headers: &Map, replace: bool| -> Vec<Json> {
-            let header = |(key, value): (&Str, &Str)| {
-                let action = if replace { "OVERWRITE_IF_EXISTS_OR_ADD".into() } else { Json::Null };
-                some(
-                    json!({ "header": { "key": key.as_str(), "value": value.as_str() }, "append_action": action }),
-                )
-            };
-            headers.iter().map(header).collect()
-        };
-        let add = [each(&changes.add, false), each(&changes.set, true)].concat();
-        if !add.is_empty() {
-            out[format!("{way}_headers_to_add")] = add.into();
-        }
-        if !changes.remove.is_empty() {
-            let names: Vec<&str> = changes.remove.iter().map(Str::as_str).collect();
-            out[format!("{way}_headers_to_remove")] = names.into();
-        }
-    }
 }
 
 fn request(m: Option<&RouteHttpMatch>) -> Json {
@@ -120,7 +108,13 @@ fn parameter(q: &QueryMatch) -> Json {
 }
 
 /// What is done with requests that go to a node: a splitter or a resolver.
-fn action(chain: &Chain, next: &Str, to: Option<&RouteDestination>, cluster: ClusterOf<'_>) -> Option<Json> {
+fn action(
+    chain: &Chain,
+    next: &Str,
+    to: Option<&RouteDestination>,
+    left_out: &mut Vec<String>,
+) -> Option<Json> {
+    let cluster = |target: &Str| clusters::name(chain, target);
     let (mut out, resolver, balancer) = match chain.nodes.get(next)? {
         Node::Resolver(resolver) => {
             (json!({ "cluster": cluster(&resolver.target) }), Some(resolver), resolver.load_balancer.as_ref())
@@ -137,6 +131,7 @@ fn action(chain: &Chain, next: &Str, to: Option<&RouteDestination>, cluster: Clu
                     &mut share,
                     split.split.request_headers.as_ref(),
                     split.split.response_headers.as_ref(),
+                    left_out,
                 );
                 Some(share)
             };
@@ -154,7 +149,9 @@ fn action(chain: &Chain, next: &Str, to: Option<&RouteDestination>, cluster: Clu
             out["retry_policy"] = policy;
         }
     }
-    let hashes: Vec<Json> = balancer.map(hash_policies).unwrap_or_default();
+    let policies = balancer.into_iter().flat_map(|b| &b.hash_policies);
+    let valid = policies.filter(|p| check_hash_policy(p).map_err(|why| left_out.push(why)).is_ok());
+    let hashes: Vec<Json> = valid.filter_map(hash_policy).collect();
     if !hashes.is_empty() {
         out["hash_policy"] = hashes.into();
     }
@@ -198,10 +195,6 @@ fn retries(to: &RouteDestination) -> Option<Json> {
 }
 
 /// What requests of one client have in common.
-fn hash_policies(balancer: &LoadBalancer) -> Vec<Json> {
-    balancer.hash_policies.iter().filter_map(hash_policy).collect()
-}
-
 fn hash_policy(p: &HashPolicy) -> Option<Json> {
     let value = p.field_value.as_str();
     let mut out = match p.field.as_str() {

@@ -3,12 +3,14 @@
 use crate::{
     access_log,
     ask::Asking,
-    clusters::Clusters,
+    clusters::{Clusters, count},
     configure::{Proxy, Surroundings, mesh},
     expose::{self, socket, static_cluster},
     extensions::{Extensions, Neighbourhood},
     guard::{Guard, intentions_for},
-    http::{Incoming, Manager, RoutesFrom, alpn, field, filter, http_options, sees_requests, tcp_proxy},
+    http::{
+        Incoming, Manager, RoutesFrom, alpn, fetch_timeout, filter, http_options, sees_requests, tcp_proxy,
+    },
     resources::{Kind, Resources, milliseconds, some},
     settings::Settings,
     tls::Identity,
@@ -16,6 +18,7 @@ use crate::{
     upstream::Upstreams,
 };
 use central::View;
+use entries::proxy::EscapeHatch;
 use serde_json::{Value as Json, json};
 use std::sync::Arc;
 use types::{
@@ -62,10 +65,9 @@ pub(crate) fn sidecar(
     let QueryResult::CaRoots(roots) = &*roots else { return None };
     let QueryResult::ConfigEntries(intentions) = &*found else { return None };
     let mesh = mesh(&settings_of_mesh);
-    let identity = Identity { leaf: &leaf, roots, tls: mesh.and_then(|m| m.tls.as_ref()) };
+    let identity = Identity { leaf: &leaf, roots, tls: mesh.and_then(|m| m.tls.as_ref()), qualifier: "" };
     let settings = Settings::new(proxy.config.as_ref());
     let logs = proxy.access_logs.as_ref();
-    let fetch_timeout = settings.number("xds_fetch_timeout_ms").filter(|ms| *ms >= 0).map(milliseconds);
 
     let near = Neighbourhood {
         proxy: service.kind.as_str(),
@@ -76,6 +78,7 @@ pub(crate) fn sidecar(
     let extensions = Extensions::new(&proxy.envoy_extensions, asks.version, &near);
     let mut out = Resources::extended(extensions.clone());
     extensions.clusters().iter().for_each(|(name, value)| out.add(Kind::Cluster, name, value));
+    out.observe(service, &settings, asks);
     identity.add_secrets(&mut out);
     let connections_only = asks.connections_only;
     let permissive = mesh.is_some_and(|m| m.allow_enabling_permissive_mutual_tls)
@@ -98,7 +101,7 @@ pub(crate) fn sidecar(
             asking,
             identity: &identity,
             tenancy,
-            fetch_timeout,
+            fetch_timeout: fetch_timeout(&settings),
             calls_functions: !connections_only,
         },
         logs,
@@ -180,8 +183,15 @@ impl Public<'_> {
     }
 
     fn add_application(&self, out: &mut Resources, protocol: &str) {
-        match self.settings.json("envoy_local_cluster_json") {
-            Ok(Some(own)) => return out.add(Kind::Cluster, LOCAL_APP, &own),
+        match EscapeHatch::LOCAL_CLUSTER.read(self.settings) {
+            Ok(Some(mut own)) => {
+                // A custom listener may use the cluster's own name; generated listeners use the usual one.
+                if let Some(name) = own["name"].as_str().filter(|name| *name != LOCAL_APP) {
+                    out.add(Kind::Cluster, name, &own);
+                }
+                own["name"] = LOCAL_APP.into();
+                return out.add(Kind::Cluster, LOCAL_APP, &own);
+            }
             Ok(None) => {}
             Err(text) => return out.refused.push((Kind::Cluster, Str::new_static(LOCAL_APP), text)),
         }
@@ -208,7 +218,7 @@ impl Public<'_> {
     }
 
     fn most_connections(&self) -> Option<i64> {
-        self.settings.number("max_inbound_connections").filter(|n| *n > 0)
+        count(self.settings, "max_inbound_connections").filter(|n| *n > 0)
     }
 
     fn add_listener(&self, out: &mut Resources, protocol: &str, guard: &Guard) {
@@ -221,10 +231,9 @@ impl Public<'_> {
         let tls = self.identity.incoming(alpn(protocol));
         let http = self.sees_requests(protocol);
         out.guard(&name, &guard.of_routes());
-        match self.settings.json("envoy_public_listener_json") {
+        let custom = EscapeHatch::PUBLIC_LISTENER.read(self.settings);
+        match custom.and_then(|own| own.map(|own| protect(own, &tls, guard, http)).transpose()) {
             Ok(Some(mut own)) => {
-                let filters = if http { guard.alone() } else { vec![guard.of_connections()] };
-                protect(&mut own, &tls, &filters, http);
                 own["name"] = name.clone().into();
                 return out.add(Kind::Listener, &name, &own);
             }
@@ -270,7 +279,8 @@ impl Public<'_> {
 
     /// Everything goes to the application, if it may.
     fn routes(&self, name: &str, guard: &Guard) -> Json {
-        let time = |name: &str| self.settings.number(name).filter(|ms| *ms > 0).map(milliseconds);
+        // 0 disables a timeout. So does a negative value, as service-defaults cannot tell 0 from unset.
+        let time = |name: &str| self.settings.number(name).map(milliseconds);
         let action = some(json!({
             "cluster": LOCAL_APP,
             "timeout": time("local_request_timeout_ms"),
@@ -290,34 +300,31 @@ impl Public<'_> {
             filters,
             logs: self.proxy.access_logs.as_ref(),
             incoming: Some(Incoming { mesh: self.mesh }),
-            tracing: self.settings.json("envoy_listener_tracing_json").ok().flatten(),
-            fetch_timeout: None,
+            fetch_timeout: fetch_timeout(self.settings),
         };
         manager.build()
     }
 }
 
-/// Puts certificates and rules into a listener that a user wrote: into each way through it.
-fn protect(listener: &mut Json, tls: &Json, authorization: &[Json], http: bool) {
-    let Some(Json::Array(chains)) = field(listener, "filter_chains", "filterChains") else { return };
+/// Puts mutual TLS and intentions into every filter chain of a custom listener.
+fn protect(mut listener: Json, tls: &Json, guard: &Guard, http: bool) -> Result<Json, String> {
+    let chains =
+        listener.as_object_mut().into_iter().flatten().flat_map(|(key, value)| match (key.as_str(), value) {
+            ("filter_chains", Json::Array(chains)) => chains.as_mut_slice(),
+            ("default_filter_chain", chain) => std::slice::from_mut(chain),
+            _ => &mut [],
+        });
     for chain in chains {
         chain["transport_socket"] = tls.clone();
-        if let Some(fields) = chain.as_object_mut() {
-            fields.remove("transportSocket");
+        let Some(Json::Array(filters)) = chain.get_mut("filters") else { continue };
+        if !http {
+            filters.insert(0, guard.of_connections());
+            continue;
         }
-        let Some(Json::Array(filters)) = field(chain, "filters", "filters") else { continue };
-        let manager = filters.iter_mut().find(|f| {
-            let kind = f["typed_config"]["@type"].as_str().or_else(|| f["typedConfig"]["@type"].as_str());
-            kind.is_some_and(|kind| kind.ends_with(".HttpConnectionManager"))
-        });
-        let inner = manager.filter(|_| http).and_then(|m| field(m, "typed_config", "typedConfig"));
-        match inner.and_then(|m| field(m, "http_filters", "httpFilters")) {
-            Some(Json::Array(requests)) => {
-                requests.splice(0..0, authorization.iter().cloned());
-            }
-            _ => {
-                filters.splice(0..0, authorization.iter().cloned());
-            }
-        }
+        let requests =
+            filters.iter_mut().find_map(|f| f.pointer_mut("/typed_config/http_filters")?.as_array_mut());
+        let why = "envoy_public_listener_json: each filter chain of an HTTP service needs an HTTP connection manager";
+        requests.ok_or(why)?.splice(0..0, guard.alone());
     }
+    Ok(listener)
 }

@@ -16,6 +16,8 @@ pub(crate) struct Identity<'a> {
     pub(crate) leaf: &'a ServiceLeaf,
     pub(crate) roots: &'a CaRoots,
     pub(crate) tls: Option<&'a MeshTls>,
+    /// Tells the leaf from the proxy's other leaves of that service name, as in `?ns=shop`.
+    pub(crate) qualifier: &'a str,
 }
 
 /// The authorities of the mesh among the secrets of a proxy.
@@ -36,6 +38,11 @@ fn bundle(roots: &CaRoots) -> String {
     out
 }
 
+/// The SNI to send: none where TLS cannot carry the name. The peer's certificate is verified either way.
+pub(crate) fn server_name(name: &str) -> &str {
+    if entries::proxy::check_sni("SNI", name).is_ok() { name } else { "" }
+}
+
 fn params(tls: Option<&MeshDirectionTls>) -> Json {
     let Some(tls) = tls else { return json!({}) };
     let version = |text: &Str| match text.as_str() {
@@ -46,10 +53,16 @@ fn params(tls: Option<&MeshDirectionTls>) -> Json {
         "TLSv1_3" => "TLSv1_3".into(),
         _ => "TLS_AUTO".into(),
     };
+    // Envoy defaults to a minimum of 1.2 and, as a client, to a maximum of 1.2: a lone bound beyond that would leave no version.
+    let (least, most) = match (tls.min_version.as_str(), tls.max_version.as_str()) {
+        ("TLSv1_3", "" | "TLS_AUTO") => (&tls.min_version, &tls.min_version),
+        ("" | "TLS_AUTO", "TLSv1_0" | "TLSv1_1") => (&tls.max_version, &tls.max_version),
+        _ => (&tls.min_version, &tls.max_version),
+    };
     let suites: Vec<String> = tls.cipher_suites.iter().map(|name| suite(name)).collect();
     some(json!({
-        "tls_minimum_protocol_version": version(&tls.min_version),
-        "tls_maximum_protocol_version": version(&tls.max_version),
+        "tls_minimum_protocol_version": version(least),
+        "tls_maximum_protocol_version": version(most),
         "cipher_suites": if suites.is_empty() { Json::Null } else { suites.into() },
     }))
 }
@@ -65,7 +78,7 @@ fn suite(name: &str) -> String {
 impl Identity<'_> {
     /// The certificate among the secrets of a proxy.
     fn name(&self) -> String {
-        format!("leaf:{}", self.leaf.service)
+        format!("leaf:{}{}", self.leaf.service, self.qualifier)
     }
 
     /// Adds certificate and authorities, which everything else refers to.
@@ -80,11 +93,11 @@ impl Identity<'_> {
         out.add(Kind::Secret, ROOTS, &json!({ "name": ROOTS, "validation_context": trusted }));
     }
 
-    /// What both directions have in common; `certificate` is a secret.
-    fn common(tls: Option<&MeshDirectionTls>, alpn: &[&str], certificate: &Json) -> Json {
+    /// What both directions have in common; `certificates` are secrets.
+    fn common(tls: Option<&MeshDirectionTls>, alpn: &[&str], certificates: &[Json]) -> Json {
         some(json!({
             "tls_params": params(tls),
-            "tls_certificate_sds_secret_configs": [certificate],
+            "tls_certificate_sds_secret_configs": certificates,
             "alpn_protocols": if alpn.is_empty() { Json::Null } else { json!(alpn) },
         }))
     }
@@ -92,22 +105,23 @@ impl Identity<'_> {
     /// For connections that come in: everybody shows a certificate of the mesh.
     pub(crate) fn incoming(&self, alpn: &[&str]) -> Json {
         let tls = self.tls.and_then(|tls| tls.incoming.as_ref());
-        let mut common = Self::common(tls, alpn, &secret(&self.name()));
+        let mut common = Self::common(tls, alpn, &[secret(&self.name())]);
         common["validation_context_sds_secret_config"] = secret(ROOTS);
         let context = json!({ "common_tls_context": common, "require_client_certificate": true });
         let message = "envoy.extensions.transport_sockets.tls.v3.DownstreamTlsContext";
         json!({ "name": "tls", "typed_config": typed(message, context) })
     }
 
-    /// For connections from outside the mesh, whose callers show no certificate. With a `source` the certificate comes from there.
-    pub(crate) fn to_strangers(&self, tls: Option<&GatewayTls>, source: Option<Json>, alpn: &[&str]) -> Json {
+    /// For connections from outside the mesh, whose callers show no certificate. Envoy chooses among `sources` by SNI; without
+    /// any it presents the leaf.
+    pub(crate) fn to_strangers(&self, tls: Option<&GatewayTls>, sources: &[Json], alpn: &[&str]) -> Json {
         let direction = tls.map(|tls| MeshDirectionTls {
             min_version: tls.min_version.clone(),
             max_version: tls.max_version.clone(),
             cipher_suites: tls.cipher_suites.clone(),
         });
-        let certificate = source.unwrap_or_else(|| secret(&self.name()));
-        let common = Self::common(direction.as_ref(), alpn, &certificate);
+        let leaf = [secret(&self.name())];
+        let common = Self::common(direction.as_ref(), alpn, if sources.is_empty() { &leaf } else { sources });
         let context = json!({ "common_tls_context": common, "require_client_certificate": false });
         let message = "envoy.extensions.transport_sockets.tls.v3.DownstreamTlsContext";
         json!({ "name": "tls", "typed_config": typed(message, context) })
@@ -118,12 +132,12 @@ impl Identity<'_> {
         let tls = self.tls.and_then(|tls| tls.outgoing.as_ref());
         let names: Vec<Json> =
             names.iter().map(|uri| json!({ "san_type": "URI", "matcher": { "exact": uri } })).collect();
-        let mut common = Self::common(tls, &[], &secret(&self.name()));
+        let mut common = Self::common(tls, &[], &[secret(&self.name())]);
         common["combined_validation_context"] = json!({
             "default_validation_context": { "match_typed_subject_alt_names": names },
             "validation_context_sds_secret_config": secret(ROOTS),
         });
-        let context = json!({ "common_tls_context": common, "sni": sni });
+        let context = json!({ "common_tls_context": common, "sni": server_name(sni) });
         let message = "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext";
         json!({ "name": "tls", "typed_config": typed(message, context) })
     }

@@ -32,6 +32,7 @@ const ORIGINAL: &str = "original-destination";
 const SERVERS: &str = "consul";
 
 /// Intentions by destination.
+#[derive(Default)]
 pub(crate) struct Intentions<'a>(BTreeMap<Str, &'a Arc<ConfigEntry>>);
 
 impl Intentions<'_> {
@@ -51,12 +52,14 @@ fn allowed_elsewhere<'a>(
     entries: &'a [Arc<ConfigEntry>],
 ) -> impl Iterator<Item = (&'a Tenancy, &'a Str)> {
     let far = entries.iter().filter(move |entry| entry.tenancy != *source.0 && entry.name != "*");
-    let of_owner = |owner: &'a Tenancy| {
-        let all = entries.iter().filter(move |entry| entry.tenancy == *owner);
-        Intentions(all.map(|entry| (fold(&entry.name), entry)).collect())
-    };
-    far.filter(move |entry| of_owner(&entry.tenancy).allow(source, &entry.name, false))
-        .map(|entry| (&entry.tenancy, &entry.name))
+    let mut by_owner = BTreeMap::<&Tenancy, Intentions<'a>>::new();
+    for entry in entries {
+        by_owner.entry(&entry.tenancy).or_default().0.insert(fold(&entry.name), entry);
+    }
+    far.filter(move |entry| {
+        by_owner.get(&entry.tenancy).is_some_and(|own| own.allow(source, &entry.name, false))
+    })
+    .map(|entry| (&entry.tenancy, &entry.name))
 }
 
 /// Tells a listener where a connection was meant to go before it was redirected.

@@ -6,13 +6,14 @@ use crate::{
     endpoints::{self, From},
     expose::socket,
     function::{self, Function},
-    http::{Manager, RoutesFrom, sees_requests, source, tcp_proxy, upstream_options},
+    http::{Manager, RoutesFrom, sees_requests, tcp_proxy, upstream_options},
     resources::{Kind, Resources, milliseconds, some},
     routes,
     settings::Settings,
 };
 use central::chain::{Chain, Node, Overrides};
 use connect_ca::SpiffeId;
+use entries::proxy::EscapeHatch;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 use types::{
@@ -78,6 +79,19 @@ fn bind(upstream: &Upstream) -> (Json, String) {
     (socket(address, upstream.local_bind_port), format!("{address}:{}", upstream.local_bind_port))
 }
 
+/// Adds the listener of `envoy_listener_json`; false when that is not set.
+fn add_custom_listener(out: &mut Resources, name: &str, settings: &Settings) -> bool {
+    match EscapeHatch::LISTENER.read(settings) {
+        Ok(None) => return false,
+        Ok(Some(mut custom)) => {
+            custom["name"] = name.into();
+            out.add(Kind::Listener, name, &custom);
+        }
+        Err(text) => out.refused.push((Kind::Listener, Str::new(name), text)),
+    }
+    true
+}
+
 impl Upstreams<'_> {
     /// Adds everything for one upstream, as soon as its chain is known.
     pub(crate) fn add(&self, out: &mut Resources, upstream: &Upstream) {
@@ -117,15 +131,8 @@ impl Upstreams<'_> {
         }
         let (address, place) = bind(upstream);
         let name = format!("{id}:{place}");
-        if chain.default {
-            match settings.json("envoy_listener_json") {
-                Ok(Some(mut own)) => {
-                    own["name"] = name.clone().into();
-                    return out.add(Kind::Listener, &name, &own);
-                }
-                Ok(None) => {}
-                Err(text) => return out.refused.push((Kind::Listener, Str::from(name), text)),
-            }
+        if chain.default && add_custom_listener(out, &name, settings) {
+            return;
         }
         match self.way(out, id, chain) {
             Ok((filter, children)) => {
@@ -162,17 +169,18 @@ impl Upstreams<'_> {
             }
             found => found?,
         };
-        let each = routes::of_chain(chain, &cluster);
-        let route_config = |host: &str| {
-            let hosts = json!([{ "name": host, "domains": ["*"], "routes": each }]);
-            json!({ "name": id, "virtual_hosts": hosts })
-        };
+        let each = routes::of_chain(out, chain);
+        let has_clusters = chain.nodes.values().all(|node| match node {
+            Node::Resolver(resolver) => out.has_cluster(&cluster(&resolver.target)),
+            _ => true,
+        });
         let mut children = Vec::new();
         let routes = if chain.default {
-            RoutesFrom::Inline(route_config(&host))
+            RoutesFrom::Inline(routes::inline(id, &host, &each, has_clusters))
         } else {
-            let mut config = route_config(id);
-            if self.validate_clusters {
+            let mut config =
+                json!({ "name": id, "virtual_hosts": [{ "name": id, "domains": ["*"], "routes": each }] });
+            if self.validate_clusters && has_clusters {
                 config["validate_clusters"] = true.into();
             }
             out.add(Kind::Route, id, &config);
@@ -192,7 +200,6 @@ impl Upstreams<'_> {
             filters: Vec::new(),
             logs: self.logs,
             incoming: None,
-            tracing: None,
             fetch_timeout: self.clusters.fetch_timeout.clone(),
         };
         manager.build()
@@ -241,25 +248,29 @@ impl Upstreams<'_> {
         let endpoints = endpoints::of_rows(&found.nodes, from, false);
         let protocol = settings.text("protocol").to_lowercase();
         let timeout = settings.number("connect_timeout_ms").filter(|ms| *ms > 0).unwrap_or(5_000);
-        let mut value = some(json!({
-            "name": name,
-            "type": "EDS",
-            "eds_cluster_config": { "eds_config": source(self.clusters.fetch_timeout.as_ref()) },
+        let generated = some(json!({
             "connect_timeout": milliseconds(timeout),
             "circuit_breakers": limits(settings),
             "outlier_detection": outliers(settings),
             "typed_extension_protocol_options": upstream_options(&protocol),
         }));
-        value["transport_socket"] = self.clusters.identity.outgoing(&name, &names);
-        out.add_with(Kind::Cluster, &name, &value, vec![(Kind::Endpoints, Str::new(&name))]);
-        out.add(Kind::Endpoints, &name, &endpoints::assignment(&name, &endpoints));
+        match EscapeHatch::CLUSTER.read(settings) {
+            Ok(custom) => {
+                let mut value = custom.unwrap_or(generated);
+                value["transport_socket"] = self.clusters.identity.outgoing(&name, &names);
+                self.clusters.add_discovered(out, &name, value, Some(endpoints));
+            }
+            Err(text) => out.refused.push((Kind::Cluster, Str::new(&name), text)),
+        }
         let (address, place) = bind(upstream);
         let listener = format!("{id}:{place}");
+        if add_custom_listener(out, &listener, settings) {
+            return;
+        }
         let stat_prefix = format!("upstream.prepared_query_{query}").replace(':', "_");
         let filter = if sees_requests(&protocol) && !self.connections_only {
             let route = json!({ "match": { "prefix": "/" }, "route": { "cluster": name } });
-            let hosts = json!([{ "name": query, "domains": ["*"], "routes": [route] }]);
-            let routes = RoutesFrom::Inline(json!({ "name": id, "virtual_hosts": hosts }));
+            let routes = RoutesFrom::Inline(routes::inline(id, query, &[route], out.has_cluster(&name)));
             self.manager(&stat_prefix, &protocol, routes)
         } else {
             tcp_proxy(&stat_prefix, &name, self.logs)

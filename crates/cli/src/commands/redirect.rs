@@ -3,6 +3,7 @@
 use super::{Command, Common, Failure, Outcome, Session};
 use crate::flags::{Flag, Kind};
 use api_client::{Path, blocking::Params};
+use central::settings::Settings;
 use serde_json::Value as Json;
 use std::{
     collections::BTreeSet,
@@ -137,8 +138,8 @@ impl Plan {
     /// Takes ports from a registration: where the proxy listens, and what others ask of it directly.
     fn read(&mut self, proxy: &Json) -> Result<(), String> {
         let port = |value: &Json| value.as_u64().and_then(|p| u16::try_from(p).ok()).filter(|p| *p > 0);
-        let config = &proxy["Proxy"]["Config"];
-        self.inbound = port(&config["bind_port"])
+        let config = Settings::of(Some(proxy["Proxy"]["Config"].clone()));
+        self.inbound = port(&config.number("bind_port").into())
             .or_else(|| port(&proxy["Port"]))
             .ok_or("the proxy has no port for connections that come in")?;
         if let Some(outbound) = port(&proxy["Proxy"]["TransparentProxy"]["OutboundListenerPort"]) {
@@ -146,7 +147,7 @@ impl Plan {
         }
         for key in ["envoy_prometheus_bind_addr", "envoy_stats_bind_addr"] {
             let bound: Option<u16> =
-                config[key].as_str().and_then(|text| text.rsplit(':').next()?.parse().ok());
+                config.text(key).rsplit(':').next().and_then(|port| port.trim().parse().ok());
             self.inbound_ports.extend(bound);
         }
         let paths = proxy["Proxy"]["Expose"]["Paths"].as_array();

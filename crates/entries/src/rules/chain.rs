@@ -110,7 +110,10 @@ pub(super) fn check_splitter(name: &str, b: &ServiceSplitter) -> Checked {
             format!("split weight must be between 0 and 100, not {}", six_decimals(s.weight.0))
         })?;
         let service = if s.service.is_empty() { name } else { s.service.as_str() };
-        ensure(seen.insert((service, &s.service_subset, &s.namespace, &s.partition)), || {
+        // Splits to one destination may differ in their headers, as in an A/B test.
+        let headers = [&s.request_headers, &s.response_headers]
+            .map(|h| h.as_ref().map(|h| (&h.add, &h.set, &h.remove)));
+        ensure(seen.insert((service, &s.service_subset, &s.namespace, &s.partition, headers)), || {
             format!(
                 "split destination occurs more than once: service={}, subset={}, namespace={}, partition={}",
                 quote(service),

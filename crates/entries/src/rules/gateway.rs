@@ -81,7 +81,9 @@ fn check_listener(owner: &Tenancy, gateway: &IngressGateway, l: &IngressListener
             format!("Service {} cannot be added multiple times {place}", s.name)
         })?;
         for h in &s.hosts {
-            ensure(hosts.insert(h), || format!("Hosts must be unique within a specific listener {place}"))?;
+            ensure(hosts.insert(h.to_ascii_lowercase()), || {
+                format!("Hosts must be unique within a specific listener {place}")
+            })?;
             check_host(h, with_tls)?;
         }
     }
@@ -148,7 +150,8 @@ fn check_host(host: &str, with_tls: bool) -> Checked {
                 .to_owned()
         });
     }
-    let rest = host.strip_prefix("*.").unwrap_or(host);
+    let name = crate::proxy::ingress::without_port(host);
+    let rest = name.strip_prefix("*.").unwrap_or(name);
     ensure(!rest.contains('*'), || {
         format!(
             "Host {} is not valid, a wildcard specifier is only allowed as the leftmost label",

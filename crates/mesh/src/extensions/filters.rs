@@ -2,12 +2,14 @@
 
 use super::{Change, Side};
 use crate::{
+    configure::Version,
     expose::{socket, static_cluster},
     http::{field, filter, http_options, managers},
     resources::{seconds, some, typed},
     settings::Settings,
 };
 use central::server_name;
+use entries::proxy::{check_regex, headers};
 use serde_json::{Map, Value as Json, json};
 use types::Tenancy;
 
@@ -15,6 +17,10 @@ const ROUTER: &str = "envoy.filters.http.router";
 const TCP_PROXY: &str = "envoy.filters.network.tcp_proxy";
 /// How long an answer of another service may take where nothing is said, nanoseconds.
 const TIMEOUT_NS: i64 = 1_000_000_000;
+/// The first Envoy whose Wasm plugins have `failure_policy`, which replaces `fail_open`.
+const FAILURE_POLICY_SINCE: Version = (1, 33, 0);
+/// The first Envoy whose OpenTelemetry log has the fields of `common_config` at its top level.
+const FLAT_OTEL_LOG_SINCE: Version = (1, 37, 0);
 
 /// Where a proxy is, by which the clusters of its upstreams have their names.
 pub(crate) struct Neighbourhood<'a> {
@@ -150,7 +156,7 @@ struct Target {
 /// Reads `Target`: an upstream, or an address of this machine.
 fn target(of: &Settings, near: &Neighbourhood<'_>, own: &str, http2: bool) -> Result<Target, String> {
     let target = of.inner("Target").ok_or("Target is missing")?;
-    let timeout = seconds(target.nanos("Timeout").filter(|ns| *ns > 0).unwrap_or(TIMEOUT_NS));
+    let timeout = seconds(target.nanos("Timeout").filter(|ns| *ns >= 0).unwrap_or(TIMEOUT_NS));
     if let Some(service) = target.inner("Service") {
         let name = service.text("Name");
         let cluster = server_name("", name, near.tenancy, near.datacenter, near.trust_domain).to_string();
@@ -165,8 +171,8 @@ fn target(of: &Settings, near: &Neighbourhood<'_>, own: &str, http2: bool) -> Re
         "[::1]" | "::1" => "::1",
         _ => return Err(bad()),
     };
-    let port: i64 = port.parse().map_err(|_e| bad())?;
-    let mut cluster = static_cluster(own, 5_000, socket(host, port));
+    let port: u16 = port.parse().map_err(|_e| bad())?;
+    let mut cluster = static_cluster(own, 5_000, socket(host, port.into()));
     if http2 {
         let explicit = json!({ "explicit_http_config": { "http2_protocol_options": {} } });
         cluster["typed_extension_protocol_options"] = http_options(explicit);
@@ -176,43 +182,46 @@ fn target(of: &Settings, near: &Neighbourhood<'_>, own: &str, http2: bool) -> Re
 }
 
 /// Texts that are compared: `[{Exact = "a"}, {Prefix = "x-"}]`.
-fn patterns(of: &Settings, key: &str) -> Json {
-    if of.get(key).is_none() {
-        return Json::Null;
+fn patterns(of: &Settings, key: &str) -> Result<Json, String> {
+    if of.list(key).is_empty() {
+        return Ok(Json::Null);
     }
     let one = |value: &Json| {
         let given = Settings::of(Some(value.clone()));
+        check_regex(key, given.text("SafeRegex"))?;
         let texts = ["Exact", "Prefix", "Suffix", "Contains"].iter().find(|how| !given.text(how).is_empty());
         let mut out = match texts {
             Some(how) => json!({ how.to_lowercase(): given.text(how) }),
             None => json!({ "safe_regex": { "regex": given.text("SafeRegex") } }),
         };
-        if given.get("IgnoreCase") == Some(&Json::Bool(true)) {
+        if given.flag("IgnoreCase") && texts.is_some() {
             out["ignore_case"] = true.into();
         }
-        out
+        Ok(out)
     };
-    json!({ "patterns": of.list(key).iter().map(one).collect::<Vec<_>>() })
+    Ok(json!({ "patterns": of.list(key).iter().map(one).collect::<Result<Json, String>>()? }))
 }
 
-fn pairs(of: &Settings, key: &str) -> Json {
-    if of.get(key).is_none() {
-        return Json::Null;
+fn pairs(of: &Settings, key: &str) -> Result<Json, String> {
+    if of.list(key).is_empty() {
+        return Ok(Json::Null);
     }
     let one = |value: &Json| {
         let given = Settings::of(Some(value.clone()));
-        json!({ "key": given.text("Key"), "value": given.text("Value") })
+        let value = envoy::format::escape(given.text("Value"));
+        headers::check_name(given.text("Key")).map_err(|why| format!("{key}: {why}"))?;
+        Ok(json!({ "key": given.text("Key"), "value": value }))
     };
     of.list(key).iter().map(one).collect()
 }
 
-fn grpc(of: &Settings, target: &Target) -> Json {
+fn grpc(of: &Settings, target: &Target) -> Result<Json, String> {
     let authority = Some(of.text("Authority")).filter(|a| !a.is_empty());
-    some(json!({
+    Ok(some(json!({
         "envoy_grpc": some(json!({ "cluster_name": target.cluster, "authority": authority })),
         "timeout": target.timeout,
-        "initial_metadata": pairs(of, "InitialMetadata"),
-    }))
+        "initial_metadata": pairs(of, "InitialMetadata")?,
+    })))
 }
 
 /// Asks another service whether a request or connection may pass.
@@ -229,38 +238,36 @@ pub(super) fn ext_authz(
         "" => Json::Null,
         text => text.into(),
     };
-    let (grpc_service, http_service, target) = match (
-        config.inner("GrpcService"),
-        config.inner("HttpService"),
-    ) {
-        (Some(service), None) => {
-            let target = target(&service, near, OWN, true)?;
-            (grpc(&service, &target), Json::Null, target)
-        }
-        (None, Some(service)) => {
-            let target = target(&service, near, OWN, false)?;
-            let request = service.inner("AuthorizationRequest").map(|r| {
-                some(json!({ "allowed_headers": patterns(&r, "AllowedHeaders"), "headers_to_add": pairs(&r, "HeadersToAdd") }))
-            });
-            let response = service.inner("AuthorizationResponse").map(|r| {
-                some(json!({
-                    "allowed_upstream_headers": patterns(&r, "AllowedUpstreamHeaders"),
-                    "allowed_upstream_headers_to_append": patterns(&r, "AllowedUpstreamHeadersToAppend"),
-                    "allowed_client_headers": patterns(&r, "AllowedClientHeaders"),
-                    "allowed_client_headers_on_success": patterns(&r, "AllowedClientHeadersOnSuccess"),
-                    "dynamic_metadata_from_headers": patterns(&r, "DynamicMetadataFromHeaders"),
-                }))
-            });
-            let http = some(json!({
-                "server_uri": { "uri": target.uri, "cluster": target.cluster, "timeout": target.timeout },
-                "path_prefix": text(&service, "PathPrefix"),
-                "authorization_request": request,
-                "authorization_response": response,
-            }));
-            (Json::Null, http, target)
-        }
-        _ => return Err("Config needs either GrpcService or HttpService".to_owned()),
-    };
+    let mut allowed_headers = Json::Null;
+    let (grpc_service, http_service, target) =
+        match (config.inner("GrpcService"), config.inner("HttpService")) {
+            (Some(service), None) => {
+                let target = target(&service, near, OWN, true)?;
+                (grpc(&service, &target)?, Json::Null, target)
+            }
+            (None, Some(service)) => {
+                let target = target(&service, near, OWN, false)?;
+                let r = service.inner("AuthorizationRequest").unwrap_or_default();
+                allowed_headers = patterns(&r, "AllowedHeaders")?;
+                let request = some(json!({ "headers_to_add": pairs(&r, "HeadersToAdd")? }));
+                let r = service.inner("AuthorizationResponse").unwrap_or_default();
+                let response = some(json!({
+                    "allowed_upstream_headers": patterns(&r, "AllowedUpstreamHeaders")?,
+                    "allowed_upstream_headers_to_append": patterns(&r, "AllowedUpstreamHeadersToAppend")?,
+                    "allowed_client_headers": patterns(&r, "AllowedClientHeaders")?,
+                    "allowed_client_headers_on_success": patterns(&r, "AllowedClientHeadersOnSuccess")?,
+                    "dynamic_metadata_from_headers": patterns(&r, "DynamicMetadataFromHeaders")?,
+                }));
+                let http = some(json!({
+                    "server_uri": { "uri": target.uri, "cluster": target.cluster, "timeout": target.timeout },
+                    "path_prefix": text(&service, "PathPrefix"),
+                    "authorization_request": request,
+                    "authorization_response": response,
+                }));
+                (Json::Null, http, target)
+            }
+            _ => return Err("Config needs either GrpcService or HttpService".to_owned()),
+        };
     clusters.extend(target.new);
     let body = config.inner("WithRequestBody").map(|b| {
         some(json!({
@@ -282,6 +289,7 @@ pub(super) fn ext_authz(
     });
     let mut http = common.clone();
     http["http_service"] = http_service.clone();
+    http["allowed_headers"] = allowed_headers;
     http["with_request_body"] = body.into();
     http["clear_route_cache"] = value("ClearRouteCache");
     http["metadata_context_namespaces"] = namespaces.into();
@@ -301,6 +309,7 @@ pub(super) fn ext_authz(
 pub(super) fn wasm(
     given: &Settings,
     required: bool,
+    version: Option<Version>,
     near: &Neighbourhood<'_>,
     clusters: &mut Vec<(String, Json)>,
 ) -> Result<Change, String> {
@@ -329,11 +338,16 @@ pub(super) fn wasm(
         .inner("EnvironmentVariables")
         .map(|e| some(json!({ "host_env_keys": e.get("HostEnvKeys"), "key_values": e.get("KeyValues") })));
     let runtime = if machine.text("Runtime").is_empty() { "v8" } else { machine.text("Runtime") };
+    if !["v8", "wamr", "wasmtime", "wavm"].contains(&runtime) {
+        return Err(format!("Runtime {runtime:?} is none of v8, wamr, wasmtime, wavm"));
+    }
+    let has_policy = version >= Some(FAILURE_POLICY_SINCE);
     let config = some(json!({
         "name": plugin.text("Name"),
         "root_id": plugin.text("RootID"),
         "configuration": any_text(&plugin),
-        "fail_open": !required,
+        "fail_open": (!has_policy).then_some(!required),
+        "failure_policy": has_policy.then_some(if required { "FAIL_CLOSED" } else { "FAIL_OPEN" }),
         "vm_config": some(json!({
             "vm_id": machine.text("VmID"),
             "runtime": format!("envoy.wasm.runtime.{runtime}"),
@@ -361,38 +375,42 @@ pub(super) fn wasm(
 /// Tells a collector of OpenTelemetry of each request and connection.
 pub(super) fn otel_log(
     given: &Settings,
+    version: Option<Version>,
     near: &Neighbourhood<'_>,
     clusters: &mut Vec<(String, Json)>,
 ) -> Result<Change, String> {
     let config = given.inner("Config").ok_or("Config is missing")?;
     let service = config.inner("GrpcService").ok_or("Config.GrpcService is missing")?;
     let target = target(&service, near, "local_otel_access_logging", true)?;
-    let text = |value: &Json| json!({ "string_value": value.as_str().map_or_else(|| value.to_string(), str::to_owned) });
-    let attributes = |key: &str| match config.get(key) {
+    let text = |value: &Json, is_format: bool| {
+        let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        json!({ "string_value": if is_format { envoy::format::escape(&text) } else { text } })
+    };
+    let attributes = |key: &str, is_format: bool| match config.get(key) {
         Some(Json::Object(fields)) => {
-            let each = fields.iter().map(|(key, value)| json!({ "key": key, "value": text(value) }));
+            let each =
+                fields.iter().map(|(key, value)| json!({ "key": key, "value": text(value, is_format) }));
             json!({ "values": each.collect::<Vec<_>>() })
         }
         _ => Json::Null,
     };
-    let common = some(json!({
+    let mut settings = some(json!({
         "log_name": if config.text("LogName").is_empty() { "otel" } else { config.text("LogName") },
-        "grpc_service": grpc(&service, &target),
-        "transport_api_version": "V3",
+        "grpc_service": grpc(&service, &target)?,
         "buffer_flush_interval": config.nanos("BufferFlushInterval").filter(|ns| *ns > 0).map(seconds),
         "buffer_size_bytes": config.number("BufferSizeBytes").filter(|n| *n > 0),
         "filter_state_objects_to_log": config.get("FilterStateObjectsToLog"),
     }));
     clusters.extend(target.new);
-    let settings = some(json!({
-        "common_config": common,
-        "body": config.get("Body").filter(|body| !body.is_null()).map(text),
-        "attributes": attributes("Attributes"),
-        "resource_attributes": attributes("ResourceAttributes"),
-    }));
+    if version < Some(FLAT_OTEL_LOG_SINCE) {
+        settings["transport_api_version"] = "V3".into();
+        settings = json!({ "common_config": settings });
+    }
+    settings["body"] = config.get("Body").filter(|body| !body.is_null()).map(|body| text(body, true)).into();
+    settings["attributes"] = attributes("Attributes", true);
+    settings["resource_attributes"] = attributes("ResourceAttributes", false);
     let message = "envoy.extensions.access_loggers.open_telemetry.v3.OpenTelemetryAccessLogConfig";
-    let log =
-        json!({ "name": "envoy.access_loggers.open_telemetry", "typed_config": typed(message, settings) });
+    let log = json!({ "name": "envoy.access_loggers.open_telemetry", "typed_config": typed(message, some(settings)) });
     Ok(Change::Log { side: inbound(given, "ListenerType")?, log })
 }
 

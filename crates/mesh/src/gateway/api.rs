@@ -1,7 +1,7 @@
 //! API gateways: callers outside the mesh reach services in it by routes that are entries of their own.
 //!
-//! Which route belongs to which listener is decided here, from the entries as they are. The rules of a host become the router of a
-//! service that nobody can call, so that everything behind them is what it is for any other caller.
+//! Which route belongs to which listener is decided here, from the entries as they are. Each rule becomes the router of a
+//! service that nobody can call, so that everything behind it is what it is for any other caller.
 
 use super::{binds, extended, tls_inspector};
 use crate::{
@@ -33,8 +33,9 @@ use types::{
     entry::{
         ApiGateway, ApiGatewayListener, Certificate, ConfigEntry, EntryBody, EntryKind, GatewayTls,
         HeaderMatch, HeaderModifiers, HttpFilters, HttpMatch, HttpNamedMatch, HttpRoute, HttpRule,
-        Hundredths, QueryMatch, Route, RouteDestination, RouteHeaderFilter, RouteHttpMatch, RouteMatch,
-        ServiceDefaults, ServiceRef, ServiceRouter, ServiceSplitter, Span, Split, TcpRoute,
+        Hundredths, QueryMatch, ResourceReference, Route, RouteDestination, RouteHeaderFilter,
+        RouteHttpMatch, RouteMatch, ServiceDefaults, ServiceRef, ServiceRouter, ServiceSplitter, Span, Split,
+        TcpRoute,
     },
     names::fold,
     query::{Query, QueryResult},
@@ -68,7 +69,7 @@ pub(crate) fn api_gateway(
         _ => &none,
     };
     let mesh = mesh(&settings_of_mesh);
-    let identity = Identity { leaf: &leaf, roots, tls: mesh.and_then(|m| m.tls.as_ref()) };
+    let identity = Identity { leaf: &leaf, roots, tls: mesh.and_then(|m| m.tls.as_ref()), qualifier: "" };
     let proxy = service.proxy.as_deref();
     let settings = Settings::new(proxy.and_then(|p| p.config.as_ref()));
     let certificates = bodies(&inline, |body| match body {
@@ -82,7 +83,7 @@ pub(crate) fn api_gateway(
     }));
     let gateway = Gateway {
         name,
-        clusters: Clusters::of_gateway(around, asking, &identity, tenancy),
+        clusters: Clusters::of_gateway(around, asking, &identity, tenancy, &settings),
         http: bodies(&http, |body| match body {
             EntryBody::HttpRoute(body) if is_accepted(&body.status) => Some(&**body),
             _ => None,
@@ -95,15 +96,21 @@ pub(crate) fn api_gateway(
         logs: proxy.and_then(|p| p.access_logs.as_ref()),
     };
     let mut out = extended(around, service, roots, asks);
+    out.observe(service, &settings, asks);
     identity.add_secrets(&mut out);
     let addresses: BTreeSet<String> =
         binds(service, &settings).into_iter().map(|(_, address, _)| address).collect();
-    for listener in &body.listeners {
+    // Listeners on one port have the same protocol and hostname, and are served as one.
+    let mut ports = BTreeMap::<i64, Vec<&ApiGatewayListener>>::new();
+    body.listeners.iter().for_each(|listener| ports.entry(listener.port).or_default().push(listener));
+    for merged in ports.values() {
+        let Some(listener) = merged.iter().min_by_key(|l| l.tls.certificates.is_empty()) else { continue };
+        let port = Port { listener, merged };
         let made = match listener.protocol.as_str() {
-            "tcp" => gateway.connections(&mut out, listener),
-            _ => gateway.requests(&mut out, listener),
+            "tcp" => gateway.connections(&mut out, &port),
+            _ => gateway.requests(&mut out, &port),
         };
-        match made.and_then(|made| made.map(|way| gateway.secured(&mut out, listener, way)).transpose()) {
+        match made.and_then(|made| made.map(|way| gateway.secured(&mut out, &port, way)).transpose()) {
             Ok(Some((name, chains, children))) => addresses.iter().for_each(|address| {
                 gateway.add(&mut out, listener, address, &name, &chains, &children);
             }),
@@ -115,8 +122,15 @@ pub(crate) fn api_gateway(
     Some(out)
 }
 
-/// What a listener does with connections: its name, the filter, and what that refers to.
-type Way = (String, Json, Vec<(Kind, Str)>);
+/// The listeners of the entry that share a port.
+struct Port<'a> {
+    /// The one whose settings count: the first with TLS, else the first.
+    listener: &'a ApiGatewayListener,
+    merged: &'a [&'a ApiGatewayListener],
+}
+
+/// What a listener does with connections: its name, the filter, what that refers to, and the protocol for ALPN.
+type Way = (String, Json, Vec<(Kind, Str)>, &'static str);
 
 /// The same with all ways through the listener.
 type Ways = (String, Vec<Json>, Vec<(Kind, Str)>);
@@ -217,15 +231,15 @@ fn destination(
 
 /// Shares of several services, which together are the whole.
 fn splitter(rule: &HttpRule) -> ServiceSplitter {
-    let weight = |w: i64| w.max(1);
-    let sum: i64 = rule.services.iter().map(|s| weight(s.weight)).sum();
+    let weight = |w: i64| i128::from(w.max(1));
+    let sum: i128 = rule.services.iter().map(|s| weight(s.weight)).sum();
     let (mut before, mut told) = (0, 0);
     let each = rule.services.iter().map(|service| {
         before += weight(service.weight);
         let share = before * 10_000 / sum - told;
         told += share;
         Split {
-            weight: Hundredths(share),
+            weight: Hundredths(share.try_into().unwrap_or_default()),
             service: service.name.name.clone(),
             namespace: service.name.namespace.clone(),
             partition: service.name.partition.clone(),
@@ -243,10 +257,28 @@ fn entry(name: &str, tenancy: &Tenancy, body: EntryBody) -> Arc<ConfigEntry> {
     Arc::new(out)
 }
 
+/// Removes a router's default route and its target, so that a request which matches no rule is answered 404.
+fn without_catch_all(mut chain: Chain) -> Chain {
+    if let Some(Node::Router(routes)) = chain.nodes.get_mut(&chain.start)
+        && let Some(last) = routes.pop()
+    {
+        chain.nodes.remove(&last.next);
+    }
+    chain
+}
+
+/// The names that a certificate is chosen for: its DNS names, else its common name (RFC 6125).
+fn server_names(facts: CertFacts) -> Vec<String> {
+    if facts.dns_names.is_empty() { facts.common_name.into_iter().collect() } else { facts.dns_names }
+}
+
 impl Gateway<'_> {
-    fn connections(&self, out: &mut Resources, listener: &ApiGatewayListener) -> Result<Option<Way>, String> {
-        let bound: Vec<_> =
-            self.tcp.iter().filter(|(_, r)| is_parent(&r.parents, self.name, listener)).collect();
+    fn is_bound(&self, parents: &[ResourceReference], port: &Port<'_>) -> bool {
+        port.merged.iter().any(|listener| is_parent(parents, self.name, listener))
+    }
+
+    fn connections(&self, out: &mut Resources, port: &Port<'_>) -> Result<Option<Way>, String> {
+        let bound: Vec<_> = self.tcp.iter().filter(|(_, r)| self.is_bound(&r.parents, port)).collect();
         let [(_, route)] = bound[..] else {
             return if bound.is_empty() {
                 Ok(None)
@@ -275,18 +307,18 @@ impl Gateway<'_> {
         let host = [service.name.as_str(), owner.namespace(), owner.partition(), &chain.datacenter].join(".");
         let cluster = clusters::name(&chain, &resolver.target);
         let filter = tcp_proxy(&format!("upstream.{host}"), &cluster, self.logs);
-        Ok(Some((service.name.name.to_string(), filter, Vec::new())))
+        Ok(Some((service.name.name.to_string(), filter, Vec::new(), "tcp")))
     }
 
-    fn requests(&self, out: &mut Resources, listener: &ApiGatewayListener) -> Result<Option<Way>, String> {
-        let mut by_host = BTreeMap::<String, Vec<(&HttpMatch, &HttpRule)>>::new();
+    fn requests(&self, out: &mut Resources, port: &Port<'_>) -> Result<Option<Way>, String> {
+        let mut by_host = BTreeMap::<String, Vec<(&HttpMatch, &HttpRule, &Str)>>::new();
         let whole = HttpMatch::default();
-        for (_, route) in self.http.iter().filter(|(_, r)| is_parent(&r.parents, self.name, listener)) {
-            for host in hosts(&listener.hostname, &route.hostnames) {
+        for (name, route) in self.http.iter().filter(|(_, r)| self.is_bound(&r.parents, port)) {
+            for host in hosts(&port.listener.hostname, &route.hostnames) {
                 let rules = by_host.entry(host).or_default();
                 for rule in route.rules.iter().filter(|rule| !rule.services.is_empty()) {
                     let own = rule.matches.iter().chain(rule.matches.is_empty().then_some(&whole));
-                    rules.extend(own.map(|m| (m, rule)));
+                    rules.extend(own.map(|m| (m, rule, *name)));
                 }
             }
         }
@@ -294,17 +326,26 @@ impl Gateway<'_> {
         if by_host.is_empty() {
             return Ok(None);
         }
-        let port = listener.port;
-        let mut virtual_hosts = Vec::new();
+        let port = port.listener.port;
+        let (mut virtual_hosts, mut added, mut protocol) = (Vec::new(), BTreeSet::new(), "http");
         for (host, mut rules) in by_host {
-            rules.sort_by_key(|(m, _)| special(m));
-            let Some(chain) = self.chain(listener, &host, &rules) else { continue };
-            let chain = chain.map_err(|why| format!("{host}: {why}"))?;
-            self.clusters.add_all(out, &chain, &Settings::default());
-            let cluster = |target: &Str| clusters::name(&chain, target);
+            rules.sort_by_key(|(m, ..)| special(m));
+            // All are asked for at once.
+            let chains: Vec<_> = rules.iter().map(|(m, rule, route)| self.chain(route, m, rule)).collect();
+            let Some(chains) = chains.into_iter().collect::<Option<Vec<_>>>() else { continue };
+            let mut routes = Vec::new();
+            for chain in chains {
+                let mut chain = chain.map_err(|why| format!("{host}: {why}"))?;
+                if chain.protocol != "http" {
+                    protocol = "http2";
+                }
+                routes.extend(routes::of_chain(out, &chain));
+                // Rules share their clusters.
+                chain.nodes.retain(|key, _| added.insert(key.clone()));
+                self.clusters.add_all(out, &chain, &Settings::default());
+            }
             let domains =
                 if host == "*" { vec![host.clone()] } else { vec![host.clone(), format!("{host}:{port}")] };
-            let routes = routes::of_chain(&chain, &cluster);
             virtual_hosts.push(json!({ "name": host, "domains": domains, "routes": routes }));
         }
         let route = port.to_string();
@@ -316,54 +357,17 @@ impl Gateway<'_> {
             filters: Vec::new(),
             logs: self.logs,
             incoming: None,
-            tracing: None,
-            fetch_timeout: None,
+            fetch_timeout: self.clusters.fetch_timeout.clone(),
         };
-        Ok(Some(("http".to_owned(), manager.build(), vec![(Kind::Route, Str::from(route))])))
+        Ok(Some(("http".to_owned(), manager.build(), vec![(Kind::Route, Str::from(route))], protocol)))
     }
 
-    /// The rules of a host as a chain; `None` while entries of its services are not known.
-    fn chain(
-        &self,
-        listener: &ApiGatewayListener,
-        host: &str,
-        rules: &[(&HttpMatch, &HttpRule)],
-    ) -> Option<Result<Chain, String>> {
+    /// One match of a rule as a chain; `None` while entries of its services are not known.
+    fn chain(&self, route: &str, m: &HttpMatch, rule: &HttpRule) -> Option<Result<Chain, String>> {
         let tenancy = self.clusters.tenancy;
-        let name = format!("{}-{}-{host}", self.name, listener.name);
-        let http = || {
-            EntryBody::ServiceDefaults(Box::new(ServiceDefaults {
-                protocol: "http".into(),
-                ..Default::default()
-            }))
-        };
-        let (mut entries, mut routes) = (vec![entry(&name, tenancy, http())], Vec::new());
-        for (i, (m, rule)) in rules.iter().enumerate() {
-            let destination = match &rule.services[..] {
-                [one] => destination(one.name.clone(), rule, &[&rule.filters, &one.filters], Some(0)),
-                _ => {
-                    let shares = format!("{name}-{i}");
-                    entries.push(entry(&shares, tenancy, http()));
-                    entries.push(entry(
-                        &shares,
-                        tenancy,
-                        EntryBody::ServiceSplitter(Box::new(splitter(rule))),
-                    ));
-                    destination(ServiceRef::from(&*shares), rule, &[&rule.filters], None)
-                }
-            };
-            routes.push(Route {
-                matches: Some(RouteMatch { http: Some(matches(m)) }),
-                destination: Some(destination),
-            });
-        }
-        entries.push(entry(&name, tenancy, EntryBody::ServiceRouter(Box::new(ServiceRouter { routes }))));
-        let services: BTreeSet<(Tenancy, Str)> = rules
-            .iter()
-            .flat_map(|(_, r)| &r.services)
-            .map(|s| (s.name.owner(tenancy), fold(&s.name)))
-            .collect();
-        let (mut trust_domain, mut missing) = (Str::default(), false);
+        let services: BTreeSet<(Tenancy, Str)> =
+            rule.services.iter().map(|s| (s.name.owner(tenancy), fold(&s.name))).collect();
+        let (mut entries, mut trust_domain, mut missing) = (Vec::new(), Str::default(), false);
         // All are asked for at once.
         for (tenancy, service) in services {
             let query = Query::Chain { tenancy, service: ServiceName::from(service) };
@@ -378,19 +382,40 @@ impl Gateway<'_> {
         if missing {
             return None;
         }
+        // The services of an accepted rule have one protocol.
+        let first = &rule.services.first()?.name;
+        let protocol = Str::new(View::new(&entries, &first.owner(tenancy)).protocol(first));
+        let defaults =
+            EntryBody::ServiceDefaults(Box::new(ServiceDefaults { protocol, ..Default::default() }));
+        let name = format!("http-route {route}");
+        let destination = match &rule.services[..] {
+            [one] => destination(one.name.clone(), rule, &[&rule.filters, &one.filters], Some(0)),
+            _ => {
+                let shares = format!("{name} split");
+                entries.push(entry(&shares, tenancy, defaults.clone()));
+                entries.push(entry(&shares, tenancy, EntryBody::ServiceSplitter(Box::new(splitter(rule)))));
+                destination(ServiceRef::from(&*shares), rule, &[&rule.filters], None)
+            }
+        };
+        let routes = vec![Route {
+            matches: Some(RouteMatch { http: Some(matches(m)) }),
+            destination: Some(destination),
+        }];
+        entries.push(entry(&name, tenancy, defaults));
+        entries.push(entry(&name, tenancy, EntryBody::ServiceRouter(Box::new(ServiceRouter { routes }))));
         let (datacenter, overrides) = (&self.clusters.around.datacenter, &Overrides::default());
         let request = Request { service: &name, datacenter, trust_domain: &trust_domain, overrides };
-        Some(compile(&View::new(&entries, tenancy), &request))
+        Some(compile(&View::new(&entries, tenancy), &request).map(without_catch_all))
     }
 
     /// The ways through a listener, with TLS for each certificate if it has any.
     fn secured(
         &self,
         out: &mut Resources,
-        listener: &ApiGatewayListener,
-        (name, filter, children): Way,
+        port: &Port<'_>,
+        (name, filter, children, protocol): Way,
     ) -> Result<Ways, String> {
-        let tls = &listener.tls;
+        let tls = &port.listener.tls;
         if tls.certificates.is_empty() {
             return Ok((name, vec![json!({ "filters": [filter] })], children));
         }
@@ -401,43 +426,51 @@ impl Gateway<'_> {
             max_version: tls.max_version.clone(),
             cipher_suites: tls.cipher_suites.clone(),
         };
-        let protocol = if listener.protocol == "tcp" { "" } else { "http" };
-        let context = |source| self.clusters.identity.to_strangers(Some(&settings), source, alpn(protocol));
+        let context =
+            |sources: &[Json]| self.clusters.identity.to_strangers(Some(&settings), sources, alpn(protocol));
         let (mut found, mut seen) = (Vec::new(), BTreeMap::<String, u32>::new());
-        for reference in &tls.certificates {
+        let mut used = BTreeSet::new();
+        for reference in port.merged.iter().flat_map(|listener| &listener.tls.certificates) {
             let kind = if reference.kind == FILES { FILES } else { INLINE };
             let Some(certificate) = self.certificates.get(&(kind, fold(&reference.name))) else {
                 return Err(format!("there is no {kind} {:?}", reference.name));
             };
+            if certificate.certificate.is_empty() || certificate.private_key.is_empty() {
+                return Err(format!("{kind} {:?} lacks Certificate or PrivateKey", reference.name));
+            }
+            if !used.insert((kind, fold(&reference.name))) {
+                continue;
+            }
             let secret_name = format!("{kind}:{}", reference.name);
             let source = if kind == FILES { "filename" } else { "inline_string" };
             let value = json!({ "name": secret_name, "tls_certificate": {
                 "certificate_chain": { source: certificate.certificate.as_str() },
                 "private_key": { source: certificate.private_key.as_str() } } });
             out.add(Kind::Secret, &secret_name, &value);
-            // Files are on the gateway's machine: only it can read them.
             let facts =
                 (kind == INLINE).then(|| CertFacts::read_pem(&certificate.certificate).ok()).flatten();
             let names: BTreeSet<String> =
-                facts.into_iter().flat_map(|f| f.dns_names).map(|name| name.to_lowercase()).collect();
+                facts.into_iter().flat_map(server_names).map(|name| name.to_lowercase()).collect();
             names.iter().for_each(|name| *seen.entry(name.clone()).or_default() += 1);
-            found.push((names, context(Some(secret(&secret_name)))));
+            found.push((names, secret(&secret_name)));
         }
-        if let [(_, only)] = &found[..] {
-            return Ok((name, vec![json!({ "filters": [filter], "transport_socket": only })], children));
+        // Only the gateway can read files and the names in them, so Envoy chooses among all certificates then.
+        if found.len() == 1 || used.iter().any(|(kind, _)| *kind == FILES) {
+            let all = context(&found.into_iter().map(|(_, source)| source).collect::<Vec<_>>());
+            return Ok((name, vec![json!({ "filters": [filter], "transport_socket": all })], children));
         }
         let mut chains = Vec::new();
-        for (names, context) in found {
+        for (names, source) in found {
             // A name that two certificates have belongs to neither.
             let own: Vec<String> = names.into_iter().filter(|name| seen.get(name) == Some(&1)).collect();
             if !own.is_empty() {
                 let wanted = json!({ "server_names": own });
                 chains.push(
-                    json!({ "filter_chain_match": wanted, "filters": [filter], "transport_socket": context }),
+                    json!({ "filter_chain_match": wanted, "filters": [filter], "transport_socket": context(&[source]) }),
                 );
             }
         }
-        chains.push(json!({ "filters": [filter], "transport_socket": context(None) }));
+        chains.push(json!({ "filters": [filter], "transport_socket": context(&[]) }));
         Ok((name, chains, children))
     }
 

@@ -5,8 +5,9 @@ use crate::{
     access_log,
     ask::Asking,
     clusters::{self, Clusters},
-    configure::{Surroundings, mesh},
+    configure::{Proxy, Surroundings, mesh},
     expose::socket,
+    headers,
     http::{Manager, RoutesFrom, alpn, sees_requests, tcp_proxy},
     resources::{Kind, Resources, some},
     routes,
@@ -14,13 +15,16 @@ use crate::{
     tls::Identity,
 };
 use central::chain::{Chain, Node, Overrides};
+use entries::proxy::ingress::{
+    certificate_hosts, listener_sds, service_sds, uses_mesh_certificate, without_port,
+};
 use serde_json::{Value as Json, json};
 use std::{collections::BTreeSet, sync::Arc};
 use types::{
     Opaque, Str,
     entry::{
-        EntryBody, EntryKind, GatewaySds, GatewayTls, IngressDefaults, IngressGateway, IngressListener,
-        IngressService, PassiveHealthCheck, ServiceRef,
+        EntryBody, EntryKind, GatewaySds, IngressDefaults, IngressGateway, IngressListener, IngressService,
+        PassiveHealthCheck, ServiceRef,
     },
     names::fold,
     query::{GatewayService, Query, QueryResult},
@@ -32,6 +36,7 @@ pub(crate) fn ingress(
     around: &Surroundings,
     asking: &Asking<'_>,
     service: &NodeService,
+    asks: &Proxy,
 ) -> Option<Resources> {
     let tenancy = &service.tenancy;
     let (name, none) = (service.service.0.clone(), IngressGateway::default());
@@ -46,24 +51,35 @@ pub(crate) fn ingress(
         _ => &none,
     };
     let (roots, settings_of_mesh) = (asking.read(Query::CaRoots), asking.shared(tenancy, EntryKind::Mesh));
-    let leaf = asking.leaf_for(tenancy, &name, hosts(around, body));
+    // The hosts have a leaf of their own: sidecars copy a client's certificate into a request header, which has to stay small.
+    let (hosts, left_out) = hosts(around, body);
+    let qualifier = if hosts.is_empty() { "" } else { "?hosts" };
+    let (leaf, public_leaf) = (asking.leaf(tenancy, &name), asking.leaf_for(tenancy, &name, hosts));
     let exposed =
         asking.read(Query::GatewayServices { tenancy: tenancy.clone(), gateway: service.service.clone() });
     let (roots, settings_of_mesh, leaf, exposed) = (roots?, settings_of_mesh?, leaf?, exposed?);
     let QueryResult::CaRoots(roots) = &*roots else { return None };
     let QueryResult::GatewayServices(exposed) = &*exposed else { return None };
     let mesh = mesh(&settings_of_mesh);
-    let identity = Identity { leaf: &leaf, roots, tls: mesh.and_then(|m| m.tls.as_ref()) };
+    let identity = Identity { leaf: &leaf, roots, tls: mesh.and_then(|m| m.tls.as_ref()), qualifier: "" };
+    let public_leaf = public_leaf?;
+    let public = Identity { leaf: &public_leaf, qualifier, ..identity };
     let proxy = service.proxy.as_deref();
     let settings = Settings::new(proxy.and_then(|p| p.config.as_ref()));
     let gateway = Gateway {
-        clusters: Clusters::of_gateway(around, asking, &identity, tenancy),
+        clusters: Clusters::of_gateway(around, asking, &identity, tenancy, &settings),
+        public: &public,
         body,
         exposed,
         logs: proxy.and_then(|p| p.access_logs.as_ref()),
     };
     let mut out = Resources::default();
+    out.observe(service, &settings, asks);
     identity.add_secrets(&mut out);
+    public.add_secrets(&mut out);
+    if let Some(why) = left_out {
+        out.report(Kind::Secret, &name, why);
+    }
     // The port of a place is that of each listener.
     let addresses: BTreeSet<String> =
         binds(service, &settings).into_iter().map(|(_, address, _)| address).collect();
@@ -74,26 +90,23 @@ pub(crate) fn ingress(
     Some(out)
 }
 
-/// Names that callers outside know the gateway by; they stand in its certificate if it shows that to them.
-fn hosts(around: &Surroundings, body: &IngressGateway) -> Vec<Str> {
-    let secure = body.tls.enabled || body.listeners.iter().any(|l| l.tls.as_ref().is_some_and(|t| t.enabled));
-    if !secure {
-        return Vec::new();
+/// DNS names of the certificate for clients outside the mesh, and why some are left out.
+fn hosts(around: &Surroundings, body: &IngressGateway) -> (Vec<Str>, Option<String>) {
+    if !body.listeners.iter().any(|listener| uses_mesh_certificate(body, listener)) {
+        return (Vec::new(), None);
     }
     let own = around.domains.iter().flat_map(|domain| {
         [format!("*.ingress.{domain}"), format!("*.ingress.{}.{domain}", around.datacenter)]
     });
-    let given = body.listeners.iter().flat_map(|l| &l.services).flat_map(|s| &s.hosts);
-    let given = given.map(|host| host.split(':').next().unwrap_or(host).to_owned());
-    own.chain(given.filter(|host| host != "*"))
-        .map(Str::from)
-        .collect::<BTreeSet<Str>>()
-        .into_iter()
-        .collect()
+    let (mut hosts, left_out) = certificate_hosts(body);
+    hosts.extend(own.map(Str::from));
+    (hosts.into_iter().collect(), left_out)
 }
 
 struct Gateway<'a> {
     clusters: Clusters<'a>,
+    /// What clients outside the mesh are shown.
+    public: &'a Identity<'a>,
     body: &'a IngressGateway,
     exposed: &'a [GatewayService],
     logs: Option<&'a AccessLogs>,
@@ -136,7 +149,7 @@ fn limits(service: &IngressService, defaults: Option<&IngressDefaults>) -> Setti
 impl Gateway<'_> {
     /// Services of a listener whose chains are known, with their clusters.
     fn behind(&self, listener: &IngressListener, out: &mut Resources) -> Vec<Behind> {
-        let mut found = Vec::new();
+        let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
         for service in &listener.services {
             let names: Vec<ServiceRef> = match service.name.as_str() {
                 "*" => {
@@ -153,8 +166,8 @@ impl Gateway<'_> {
             for name in names {
                 let named = IngressService { name: name.clone(), ..service.clone() };
                 let owner = name.owner(self.clusters.tenancy);
-                let is_there = |b: &Behind| b.chain.tenancy == owner && fold(&b.service.name) == fold(&name);
-                if found.iter().any(is_there) {
+                let key = (owner.clone(), fold(&name));
+                if seen.contains(&key) {
                     continue;
                 }
                 let overrides = Overrides { protocol: listener.protocol.clone(), ..Overrides::default() };
@@ -165,6 +178,7 @@ impl Gateway<'_> {
                             continue;
                         }
                         self.clusters.add_all(out, &chain, &limits(service, self.body.defaults.as_ref()));
+                        seen.insert(key);
                         found.push(Behind { service: Arc::new(named), chain });
                     }
                     Some(Err(text)) => out.refused.push((Kind::Cluster, name.name, text)),
@@ -185,17 +199,23 @@ impl Gateway<'_> {
             None if !http => return,
             _ => format!("{}:{address}:{port}", listener.protocol),
         };
-        let tls = self.tls(listener.tls.as_ref());
-        let own_sds = |b: &&Behind| b.service.tls.as_ref().is_some_and(|t| t.sds.is_some());
+        let tls = self.tls(listener);
+        let own_sds = |b: &Behind| service_sds(self.body, listener, &b.service);
         let mut children = Vec::new();
         let mut chains = Vec::new();
         if http {
-            for special in behind.iter().filter(own_sds) {
+            let mut taken = BTreeSet::from([Str::new_static("*")]);
+            for (special, sds) in behind.iter().filter_map(|b| Some((b, own_sds(b)?))) {
                 let route = format!("{port}_{}", special.service.name);
-                let hosts: Vec<&str> = special.service.hosts.iter().map(Str::as_str).collect();
-                let sds = special.service.tls.as_ref().and_then(|t| t.sds.as_ref());
-                let context = self.context(sds, listener.tls.as_ref(), &listener.protocol);
-                out.add(Kind::Route, &route, &self.routes(&route, port, std::iter::once(special)));
+                let hosts = special.service.hosts.iter().map(|host| fold(without_port(host)));
+                let hosts: Vec<Str> = hosts.filter(|host| taken.insert(host.clone())).collect();
+                if hosts.is_empty() {
+                    let why = "a service with its own certificate needs a host name of its own";
+                    out.report(Kind::Listener, &special.service.name, why.to_owned());
+                    continue;
+                }
+                let context = self.context(listener, Some(sds));
+                self.add_routes(out, &route, port, &[special]);
                 let manager = self.manager(&format!("ingress_upstream_{route}"), &listener.protocol, &route);
                 chains.push(json!({
                     "filter_chain_match": { "server_names": hosts },
@@ -205,7 +225,8 @@ impl Gateway<'_> {
                 children.push((Kind::Route, Str::from(route)));
             }
             let route = port.to_string();
-            out.add(Kind::Route, &route, &self.routes(&route, port, behind.iter().filter(|b| !own_sds(b))));
+            let others: Vec<&Behind> = behind.iter().filter(|b| own_sds(b).is_none()).collect();
+            self.add_routes(out, &route, port, &others);
             let manager = self.manager(&format!("ingress_upstream_{port}"), &listener.protocol, &route);
             children.push((Kind::Route, Str::from(route)));
             chains.push(some(json!({ "filters": [manager], "transport_socket": tls })));
@@ -239,19 +260,49 @@ impl Gateway<'_> {
             filters: Vec::new(),
             logs: self.logs,
             incoming: None,
-            tracing: None,
-            fetch_timeout: None,
+            fetch_timeout: self.clusters.fetch_timeout.clone(),
         };
         manager.build()
     }
 
-    fn routes<'b>(&self, name: &str, port: i64, behind: impl Iterator<Item = &'b Behind>) -> Json {
-        let hosts: Vec<Json> = behind.map(|b| self.host(port, b)).collect();
-        json!({ "name": name, "virtual_hosts": hosts })
+    /// Adds a route table with a virtual host for each service.
+    fn add_routes(&self, out: &mut Resources, name: &str, port: i64, behind: &[&Behind]) {
+        // Envoy rejects a domain that occurs twice. Configured hosts go before those that only add the listener's port.
+        let mut taken = BTreeSet::new();
+        let configured: Vec<Vec<String>> = behind
+            .iter()
+            .map(|b| self.hosts(b).into_iter().filter(|host| taken.insert(fold(host))).collect())
+            .collect();
+        let mut virtual_hosts = Vec::new();
+        for (Behind { service, chain }, hosts) in behind.iter().zip(configured) {
+            let mut domains = Vec::new();
+            for host in hosts {
+                let with_port =
+                    (host != "*" && without_port(&host) == host).then(|| format!("{host}:{port}"));
+                domains.push(host);
+                domains.extend(with_port.filter(|host| taken.insert(fold(host))));
+            }
+            if domains.is_empty() {
+                out.report(Kind::Route, &service.name, "it has no valid host of its own".to_owned());
+                continue;
+            }
+            let routes = routes::of_chain(out, chain);
+            let mut host = json!({ "name": service.name.to_string(), "domains": domains, "routes": routes });
+            let mut left_out = Vec::new();
+            headers::modify(
+                &mut host,
+                service.request_headers.as_ref(),
+                service.response_headers.as_ref(),
+                &mut left_out,
+            );
+            routes::report(out, &service.name, &left_out);
+            virtual_hosts.push(host);
+        }
+        out.add(Kind::Route, name, &json!({ "name": name, "virtual_hosts": virtual_hosts }));
     }
 
-    /// The requests of a service, by the names of hosts that callers use.
-    fn host(&self, port: i64, behind: &Behind) -> Json {
+    /// The hosts by which clients ask for a service.
+    fn hosts(&self, behind: &Behind) -> Vec<String> {
         let service = &behind.service;
         let (own, tenancy) = (self.clusters.tenancy, &behind.chain.tenancy);
         let owner = match (tenancy.partition() == own.partition(), tenancy.namespace()) {
@@ -260,34 +311,24 @@ impl Gateway<'_> {
             (false, namespace) => format!("{namespace}.{}.", tenancy.partition()),
         };
         let own = format!("{}.ingress.{owner}*", service.name.name);
-        let given: Vec<String> = match service.hosts.is_empty() {
+        match service.hosts.is_empty() {
+            true if own.contains(char::is_control) => Vec::new(),
             true => vec![own],
             false => service.hosts.iter().map(Str::to_string).collect(),
-        };
-        // Callers may name the port, or not.
-        let with_port = |host: &String| match host.as_str() {
-            "*" => vec![host.clone()],
-            _ => vec![host.clone(), format!("{host}:{port}")],
-        };
-        let domains: Vec<String> = given.iter().flat_map(with_port).collect();
-        let cluster = |target: &Str| clusters::name(&behind.chain, target);
-        let routes = routes::of_chain(&behind.chain, &cluster);
-        let mut out = json!({ "name": service.name.to_string(), "domains": domains, "routes": routes });
-        routes::modify(&mut out, service.request_headers.as_ref(), service.response_headers.as_ref());
-        out
+        }
     }
 
     /// TLS towards callers, `null` for none.
-    fn tls(&self, listener: Option<&GatewayTls>) -> Json {
-        let own = listener.filter(|t| t.enabled || t.sds.is_some());
-        let of_gateway = Some(&self.body.tls).filter(|t| t.enabled || t.sds.is_some());
-        let Some(settings) = own.or(of_gateway) else { return Json::Null };
-        let sds = listener.and_then(|t| t.sds.as_ref()).or(self.body.tls.sds.as_ref());
-        self.context(sds, Some(settings), "")
+    fn tls(&self, listener: &IngressListener) -> Json {
+        match listener_sds(self.body, listener) {
+            _ if uses_mesh_certificate(self.body, listener) => self.context(listener, None),
+            None => Json::Null,
+            sds => self.context(listener, sds),
+        }
     }
 
-    fn context(&self, sds: Option<&GatewaySds>, tls: Option<&GatewayTls>, protocol: &str) -> Json {
-        let versions = tls.filter(|t| {
+    fn context(&self, listener: &IngressListener, sds: Option<GatewaySds>) -> Json {
+        let versions = listener.tls.as_ref().filter(|t| {
             !t.min_version.is_empty() || !t.max_version.is_empty() || !t.cipher_suites.is_empty()
         });
         let source = sds.map(|sds| {
@@ -295,6 +336,10 @@ impl Gateway<'_> {
             json!({ "name": sds.cert_resource.as_str(), "sds_config": { "resource_api_version": "V3",
                 "api_config_source": { "api_type": "GRPC", "transport_api_version": "V3", "grpc_services": [service] } } })
         });
-        self.clusters.identity.to_strangers(versions.or(Some(&self.body.tls)), source, alpn(protocol))
+        self.public.to_strangers(
+            versions.or(Some(&self.body.tls)),
+            source.as_slice(),
+            alpn(&listener.protocol),
+        )
     }
 }

@@ -3,7 +3,7 @@
 use super::{Dialing, binds, by_server_name};
 use crate::{
     ask::Asking,
-    clusters::{balance, limits},
+    clusters::{balance, count, limits},
     configure::{Surroundings, bodies},
     endpoints::{self, Endpoint, From},
     http::tcp_proxy,
@@ -129,12 +129,11 @@ fn limits_of(own: &QueryResult) -> Settings {
 
 /// Signs of life on connections to other datacenters; `null` for none.
 fn keepalive(settings: &Settings) -> Json {
-    let wanted = settings.get("envoy_gateway_remote_tcp_enable_keepalive");
-    if !wanted.is_some_and(|v| v.as_bool() == Some(true) || v == "true") {
+    if !settings.flag("envoy_gateway_remote_tcp_enable_keepalive") {
         return Json::Null;
     }
     let number = |name: &str| {
-        settings.number(&format!("envoy_gateway_remote_tcp_keepalive_{name}")).filter(|n| *n > 0)
+        count(settings, &format!("envoy_gateway_remote_tcp_keepalive_{name}")).filter(|n| *n > 0)
     };
     json!({ "tcp_keepalive": some(json!({
         "keepalive_time": number("time"),

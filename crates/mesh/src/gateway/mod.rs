@@ -16,7 +16,7 @@ use crate::{
     endpoints::{self, Endpoint},
     expose::socket,
     extensions::{Extensions, Neighbourhood},
-    http::{filter, source, tcp_proxy},
+    http::{fetch_timeout, filter, source, tcp_proxy},
     resources::{Kind, Resources, milliseconds, some, typed},
     settings::Settings,
 };
@@ -48,6 +48,7 @@ struct Dialing {
     connect_timeout: Json,
     /// All addresses of a name count, not only the first.
     loose_names: bool,
+    fetch_timeout: Option<Json>,
 }
 
 impl Dialing {
@@ -55,6 +56,7 @@ impl Dialing {
         let timeout = settings.number("connect_timeout_ms").filter(|ms| *ms > 0);
         Self {
             connect_timeout: milliseconds(timeout.unwrap_or(5_000)),
+            fetch_timeout: fetch_timeout(settings),
             loose_names: settings.text("envoy_dns_discovery_type").eq_ignore_ascii_case("strict_dns"),
         }
     }
@@ -75,7 +77,7 @@ impl Dialing {
             }
             found => {
                 value["type"] = "EDS".into();
-                value["eds_cluster_config"] = json!({ "eds_config": source(None) });
+                value["eds_cluster_config"] = json!({ "eds_config": source(self.fetch_timeout.as_ref()) });
                 out.add_with(Kind::Cluster, name, &value, vec![(Kind::Endpoints, Str::new(name))]);
                 if let Some(found) = found {
                     out.add(Kind::Endpoints, name, &endpoints::assignment(name, &found));
@@ -119,11 +121,10 @@ fn binds(service: &NodeService, settings: &Settings) -> Vec<(String, String, i64
     let own = service.address.as_str();
     let address = if own.parse::<IpAddr>().is_ok() { own } else { "0.0.0.0" };
     let mut out = Vec::new();
-    let on = |name: &str| settings.get(name).is_some_and(|v| v.as_bool() == Some(true) || v == "true");
-    if !on("envoy_gateway_no_default_bind") {
+    if !settings.flag("envoy_gateway_no_default_bind") {
         out.push(("default".to_owned(), address.to_owned(), service.port));
     }
-    if on("envoy_gateway_bind_tagged_addresses") {
+    if settings.flag("envoy_gateway_bind_tagged_addresses") {
         let tagged = service.tagged_addresses.iter().flatten();
         out.extend(tagged.map(|(name, at)| (name.to_string(), at.address.to_string(), at.port)));
     }

@@ -12,14 +12,17 @@ use crate::{
     http::{Incoming, Manager, RoutesFrom, alpn, sees_requests, tcp_proxy, upstream_options},
     resources::{Kind, Resources, seconds, some, typed},
     settings::Settings,
-    tls::Identity,
+    tls::{self, Identity},
+    upstream::named,
 };
 use central::{View, server_name};
 use serde_json::{Value as Json, json};
+use std::collections::BTreeMap;
 use types::{
     ServiceName, Str, Tenancy,
     ca::CaRoots,
     entry::{Destination, EntryKind, Mesh, ServiceResolver, Subset},
+    names::fold,
     query::{GatewayService, Query, QueryResult, ServiceLookup},
     record::{AccessLogs, NodeService},
 };
@@ -53,19 +56,32 @@ pub(crate) fn terminating(
         dialing: Dialing::new(&settings),
     };
     let mut out = extended(around, service, roots, asks);
-    let (mut chains, mut children) = (Vec::new(), Vec::new());
+    out.observe(service, &settings, asks);
+    let (mut chains, mut children) = (Chains::new(), Vec::new());
     for row in linked {
         // One that is not ready yet holds up no other.
         gateway.add_service(&mut out, row, &mut chains, &mut children);
     }
-    chains.sort_by_key(|(sni, _)| sni.clone());
-    let chains: Vec<Json> = chains.into_iter().map(|(_, chain)| chain).collect();
+    let chains: Vec<Json> = chains.into_values().collect();
     for bind in binds(service, &settings) {
         let stat_prefix = format!("terminating_gateway.{}", bind.0);
         let (name, value) = by_server_name(&bind, chains.clone(), &stat_prefix, gateway.logs);
         out.add_with(Kind::Listener, name, &value, children.clone());
     }
     Some(out)
+}
+
+/// Filter chains by their server name in lower case.
+type Chains = BTreeMap<Str, Json>;
+
+/// Whether a filter chain can be added for a server name; reports why not.
+fn is_free(out: &mut Resources, chains: &Chains, name: &str) -> bool {
+    let free = !name.contains('*') && !chains.contains_key(&fold(name));
+    if !free {
+        let why = "the server name has a wildcard, or belongs to another service, subset or address";
+        out.report(Kind::Listener, name, why.to_owned());
+    }
+    free
 }
 
 struct Gateway<'a> {
@@ -97,7 +113,7 @@ impl Gateway<'_> {
         &self,
         out: &mut Resources,
         row: &GatewayService,
-        chains: &mut Vec<(Str, Json)>,
+        chains: &mut Chains,
         children: &mut Vec<(Kind, Str)>,
     ) -> Option<()> {
         let tenancy = &row.service.owner(&self.service.tenancy);
@@ -113,8 +129,13 @@ impl Gateway<'_> {
         let http = sees_requests(protocol);
         let trust = &self.roots.trust_domain;
         let guard = Guard::new(self.around, self.asking, tenancy, trust, intentions, http, out)?;
-        let identity =
-            Identity { leaf: &leaf, roots: self.roots, tls: self.mesh.and_then(|m| m.tls.as_ref()) };
+        let qualifier = &named("", tenancy, &self.service.tenancy, &[]);
+        let identity = Identity {
+            leaf: &leaf,
+            roots: self.roots,
+            tls: self.mesh.and_then(|m| m.tls.as_ref()),
+            qualifier,
+        };
         identity.add_secrets(out);
         let extensions = view.defaults(&row.service).map_or(&[][..], |d| &d.envoy_extensions);
         let function = Function::of(extensions).unwrap_or_else(|text| {
@@ -139,6 +160,9 @@ impl Gateway<'_> {
             resolver.iter().flat_map(|r| &r.subsets).map(|(name, subset)| (name.clone(), subset.clone()));
         for (subset, which) in std::iter::once((Str::default(), Subset::default())).chain(subsets) {
             let sni = server_name(&subset, &row.service, tenancy, &self.around.datacenter, trust);
+            if !is_free(out, chains, &sni) {
+                continue;
+            }
             self.add_cluster(out, &origin, &service, &sni, &which);
             let filters = self.filters(out, &origin, &sni, children);
             let chain = json!({
@@ -146,7 +170,7 @@ impl Gateway<'_> {
                 "filters": filters,
                 "transport_socket": identity.incoming(alpn(protocol)),
             });
-            chains.push((sni, chain));
+            chains.insert(fold(&sni), chain);
         }
         Some(())
     }
@@ -175,8 +199,7 @@ impl Gateway<'_> {
             filters: origin.guard.of_requests(),
             logs: self.logs,
             incoming: Some(Incoming { mesh: self.mesh }),
-            tracing: None,
-            fetch_timeout: None,
+            fetch_timeout: self.dialing.fetch_timeout.clone(),
         };
         let mut manager = manager.build();
         origin.function.iter().for_each(|function| function.answer(&mut manager));
@@ -189,13 +212,16 @@ impl Gateway<'_> {
         out: &mut Resources,
         origin: &Origin<'_>,
         destination: &Destination,
-        chains: &mut Vec<(Str, Json)>,
+        chains: &mut Chains,
         children: &mut Vec<(Kind, Str)>,
     ) {
         let (tenancy, datacenter) = (origin.tenancy, &self.around.datacenter);
         for address in &destination.addresses {
             let trust = &self.roots.trust_domain;
             let name = destinations::name(address, &origin.row.service, tenancy, datacenter, trust);
+            if !is_free(out, chains, &name) {
+                continue;
+            }
             let value = some(json!({
                 "outlier_detection": {},
                 "typed_extension_protocol_options": upstream_options(origin.protocol),
@@ -210,7 +236,7 @@ impl Gateway<'_> {
                 "filters": filters,
                 "transport_socket": origin.identity.incoming(alpn(origin.protocol)),
             });
-            chains.push((name, chain));
+            chains.insert(fold(&name), chain);
         }
     }
 
@@ -275,7 +301,7 @@ fn origination(row: &GatewayService) -> Json {
                 "match_typed_subject_alt_names": if names.is_empty() { Json::Null } else { names.into() },
             })),
         })),
-        "sni": row.sni.as_str(),
+        "sni": tls::server_name(&row.sni),
     });
     let message = "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext";
     json!({ "name": "tls", "typed_config": typed(message, context) })

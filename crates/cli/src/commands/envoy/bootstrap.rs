@@ -2,7 +2,9 @@
 //!
 //! Keys are written as Consul writes them, because scripts edit this document.
 
-use serde_json::{Map, Value as Json, json};
+use central::settings::Settings;
+use entries::proxy::bootstrap::{bind_address, flush_interval, messages, tracer};
+use serde_json::{Value as Json, json};
 use sha1::{Digest as _, Sha1};
 use std::net::SocketAddr;
 use types::record::AccessLogs;
@@ -34,11 +36,13 @@ pub(super) struct Start<'a> {
     pub(super) admin_log: &'a str,
     pub(super) logs: Option<AccessLogs>,
     pub(super) xds: Place,
-    /// Authorities of the agent's certificate, if it is asked with TLS: an empty text trusts those of the host.
+    /// PEM of the CAs of the agent's certificate, if the connection uses TLS.
     pub(super) authorities: Option<String>,
     pub(super) token: &'a str,
     /// Settings of the proxy.
-    pub(super) config: Map<String, Json>,
+    pub(super) config: Settings,
+    /// Whether the tracing provider goes into listeners instead of the deprecated `tracing` field.
+    pub(super) traces_by_listener: bool,
     pub(super) old_tags: bool,
     /// Listener that says when the proxy is ready.
     pub(super) ready: Option<SocketAddr>,
@@ -76,15 +80,12 @@ fn assignment(name: &str, address: Json) -> Json {
 
 impl Start<'_> {
     fn text(&self, key: &str) -> &str {
-        self.config.get(key).and_then(Json::as_str).map(str::trim).unwrap_or_default()
+        self.config.text(key).trim()
     }
 
     /// A piece that the user wrote: one or more JSON values with commas between them.
     fn pieces(&self, key: &str) -> Result<Vec<Json>, String> {
-        let text = self.text(key);
-        let list = serde_json::from_str(&format!("[{text}]"));
-        // A list may have brackets of its own.
-        list.or_else(|_| serde_json::from_str(text)).map_err(|e| format!("{key} is not valid JSON: {e}"))
+        messages(&self.config, key)
     }
 
     fn piece(&self, key: &str) -> Result<Option<Json>, String> {
@@ -148,7 +149,14 @@ impl Start<'_> {
             out["stats_flush_interval"] = interval.into();
         }
         if let Some(tracing) = self.piece("envoy_tracing_json")? {
-            out["tracing"] = tracing;
+            // The agent puts the provider into the listeners that it serves; static ones rely on the bootstrap.
+            let is_static = self.text("envoy_extra_static_listeners_json").contains("\"tracing\"");
+            match tracer(&tracing["http"]) {
+                Ok(provider) if self.traces_by_listener && !is_static => {
+                    out["node"]["metadata"]["tracer"] = provider.to_string().into();
+                }
+                _ => out["tracing"] = tracing,
+            }
         }
         Ok(out)
     }
@@ -179,11 +187,7 @@ impl Start<'_> {
             "loadAssignment": assignment("local_agent", address),
         });
         if let Some(authorities) = &self.authorities {
-            // An empty text would be a bundle without a certificate, which Envoy refuses.
-            let trusted = match authorities.trim() {
-                "" => json!({ "system_root_certs": {} }),
-                pem => json!({ "trusted_ca": { "inline_string": pem } }),
-            };
+            let trusted = json!({ "trusted_ca": { "inline_string": authorities.trim() } });
             let context = json!({ "common_tls_context": { "validation_context": trusted } });
             let message = "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext";
             out["transport_socket"] = json!({ "name": "tls", "typed_config": typed(message, context) });
@@ -198,12 +202,7 @@ impl Start<'_> {
         listeners: &mut Vec<Json>,
         secrets: &mut Vec<Json>,
     ) -> Result<(), String> {
-        let address = |key: &str| match self.text(key) {
-            "" => Ok(None),
-            text => text.parse::<SocketAddr>().map(Some).map_err(|_e| {
-                format!("invalid {key}: {text:?} is no address with a port such as 0.0.0.0:9102")
-            }),
-        };
+        let address = |key: &str| bind_address(&self.config, key);
         let backend = self.prometheus.backend.map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
         let from = match backend {
             Some(_) => "prometheus_backend",
@@ -287,12 +286,8 @@ impl Start<'_> {
             };
             out.push(json!({ "name": name, "typedConfig": typed(message, json!({ "address": address })) }));
         }
-        let given = self.text("envoy_stats_flush_interval");
         let collects = !self.text("envoy_telemetry_collector_bind_socket_dir").is_empty();
-        let interval = match given {
-            "" => collects.then(|| "60s".to_owned()),
-            given => Some(given.to_owned()),
-        };
+        let interval = flush_interval(&self.config)?.or_else(|| collects.then(|| "60s".to_owned()));
         Ok((out, interval))
     }
 

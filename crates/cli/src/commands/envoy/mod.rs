@@ -9,6 +9,7 @@ use ::proxy::Who;
 use api_client::Path;
 use api_client::blocking::{Client, Params};
 use bootstrap::{Place, Prometheus, Start};
+use central::settings::{Settings, overlay};
 use gateway_process::{Plan, Registration};
 use serde::Deserialize;
 use serde_json::{Map, Value as Json};
@@ -24,6 +25,8 @@ const KINDS: [(&str, &str); 4] = [
     ("ingress", "ingress-gateway"),
     ("api", "api-gateway"),
 ];
+/// Defaults for Envoy's options. A replaced listener keeps its connections, under its old rules, until it has drained.
+const DRAINING: [(&str, &str); 2] = [("--drain-time-s", "30"), ("--drain-strategy", "immediate")];
 /// Where the configuration is served if nobody says otherwise.
 const GRPC_PORT: u16 = 8502;
 
@@ -83,7 +86,7 @@ pub(super) static COMMAND: Command = Command {
         ),
         Flag::new("bootstrap", Kind::Bool, "Show what Envoy is started with, and do not run it."),
         Flag::new("envoy-binary", Kind::Text, "The program; envoy on the PATH by default."),
-        Flag::new("envoy-version", Kind::Text, "Ignored: a proxy says itself what it is."),
+        Flag::new("envoy-version", Kind::Text, "With -bootstrap: avoid fields that Envoy deprecates."),
         Flag::new(
             "ignore-envoy-compatibility",
             Kind::Bool,
@@ -395,7 +398,7 @@ fn document(session: &mut Session<'_, '_>, client: &Client, proxy: Registered) -
             }
         }
     }
-    config.extend(proxy.proxy.config.clone().unwrap_or_default());
+    overlay(&mut config, proxy.proxy.config.clone().unwrap_or_default());
     // The token of a service may not ask; then flags or defaults say where the agent serves proxies.
     let about: Json =
         client.get("/v1/agent/self", Params::new()).and_then(|answer| answer.json()).unwrap_or_default();
@@ -433,7 +436,9 @@ fn document(session: &mut Session<'_, '_>, client: &Client, proxy: Registered) -
         authorities: if secure { Some(authorities(session)?) } else { None },
         xds,
         token: &token,
-        config,
+        config: Settings::of(Some(Json::Object(config))),
+        // Scripts edit a printed bootstrap, so it keeps Consul's form unless a version is named.
+        traces_by_listener: !flags.bool("bootstrap") || flags.given("envoy-version").is_some(),
         old_tags: !flags.bool("omit-deprecated-tags"),
         ready: ready(session, &proxy)?,
         prometheus: prometheus(session)?,
@@ -511,7 +516,10 @@ fn authorities(session: &Session<'_, '_>) -> Result<String, Failure> {
         _ => own,
     };
     if file.is_empty() && directory.is_empty() {
-        return Ok(String::new());
+        // Envoy has no trust store of its own, and verifies nothing without a bundle.
+        let pem = tls::HostAuthorities::at(env.get("SSL_CERT_FILE"), env.get("SSL_CERT_DIR")).pem();
+        let none = || Failure::new("Error loading CA: this host trusts none; set -grpc-ca-file");
+        return Some(pem).filter(|pem| !pem.is_empty()).ok_or_else(none);
     }
     certificates(&file, &directory).map_err(|e| Failure::new(format!("Error loading CA: {e}")))
 }
@@ -587,6 +595,11 @@ fn become_envoy(session: &Session<'_, '_>, document: &str) -> Outcome {
     command.arg("--config-path").arg(&pipe);
     if !given.iter().any(restarts) {
         command.arg("--disable-hot-restart");
+    }
+    for (option, default) in DRAINING {
+        if !given.iter().any(|arg| arg.starts_with(option)) {
+            command.args([option, default]);
+        }
     }
     let error = command.args(given).exec();
     Err(Failure::new(format!("Failed to exec envoy {binary:?}: {error}")))

@@ -1,51 +1,90 @@
 //! Settings of proxies and upstreams that are stored as they were written.
 
 use serde_json::{Map, Value as Json};
+use std::collections::BTreeSet;
 use types::Opaque;
 
 /// An object whose keys are found in any case, with underscores or without, and whose numbers may be texts.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Settings(Map<String, Json>);
+pub struct Settings(Map<String, Json>);
 
 fn plain(key: &str) -> impl Iterator<Item = u8> + '_ {
     key.bytes().filter(|b| *b != b'_').map(|b| b.to_ascii_lowercase())
 }
 
+/// Adds `more` to a map, replacing the same settings however their keys are spelled.
+pub fn overlay(base: &mut Map<String, Json>, more: Map<String, Json>) {
+    let replaced: BTreeSet<Vec<u8>> = more.keys().map(|key| plain(key).collect()).collect();
+    base.retain(|key, _| !replaced.contains(&plain(key).collect::<Vec<u8>>()));
+    base.extend(more);
+}
+
+/// The only key of proxy-defaults that the state machine reads, and only in this spelling.
+pub(crate) const PROTOCOL: &str = "protocol";
+
+/// A `Config` of proxy-defaults with its protocol repeated under the lower-case key; `None` when that changes nothing.
+///
+/// The default protocol decides which entries apply. It is respelled before proposing, so that every release applies a log alike.
+pub fn with_protocol_alias(config: &Opaque) -> Option<Opaque> {
+    let mut settings = Settings::new(Some(config));
+    let protocol = settings.get(PROTOCOL)?.clone();
+    let added = settings.0.insert(PROTOCOL.to_owned(), protocol).is_none();
+    added.then(|| Opaque::from_json(&Json::Object(settings.0)))
+}
+
+/// Undoes [`with_protocol_alias`], so that clients read back what they wrote.
+pub fn without_protocol_alias(config: &Opaque) -> Option<Opaque> {
+    let mut settings = Settings::new(Some(config));
+    let alias = settings.0.remove(PROTOCOL)?;
+    (settings.get(PROTOCOL) == Some(&alias)).then(|| Opaque::from_json(&Json::Object(settings.0)))
+}
+
 impl Settings {
-    pub(crate) fn new(from: Option<&Opaque>) -> Self {
+    /// Reads a stored map.
+    pub fn new(from: Option<&Opaque>) -> Self {
         Self::of(from.map(Opaque::to_json))
     }
-    pub(crate) fn of(value: Option<Json>) -> Self {
+    /// Wraps an object; anything else has no settings.
+    pub fn of(value: Option<Json>) -> Self {
         match value {
             Some(Json::Object(fields)) => Self(fields),
             _ => Self::default(),
         }
     }
 
-    pub(crate) fn get(&self, name: &str) -> Option<&Json> {
+    /// A value. The exact spelling of its key wins over others.
+    pub fn get(&self, name: &str) -> Option<&Json> {
         let exact = self.0.get(name);
         exact.or_else(|| self.0.iter().find(|(key, _)| plain(key).eq(plain(name))).map(|(_, value)| value))
     }
     /// Text, `""` when there is none.
-    pub(crate) fn text(&self, name: &str) -> &str {
+    pub fn text(&self, name: &str) -> &str {
         self.get(name).and_then(Json::as_str).unwrap_or_default()
     }
-    pub(crate) fn number(&self, name: &str) -> Option<i64> {
+    /// An integer, also from a string or a float.
+    pub fn number(&self, name: &str) -> Option<i64> {
         match self.get(name)? {
             Json::String(text) => text.trim().parse().ok(),
             #[allow(clippy::cast_possible_truncation, reason = "saturating")]
             other => other.as_i64().or_else(|| other.as_f64().map(|f| f as i64)),
         }
     }
+    /// A boolean, also from a string or a number; false when there is none.
+    pub fn flag(&self, name: &str) -> bool {
+        self.get(name) == Some(&Json::Bool(true))
+            || self.text(name).eq_ignore_ascii_case("true")
+            || self.number(name) == Some(1)
+    }
     /// A time: `"5s"`, or nanoseconds.
-    pub(crate) fn nanos(&self, name: &str) -> Option<i64> {
+    pub fn nanos(&self, name: &str) -> Option<i64> {
         match self.get(name)? {
+            Json::String(text) if text.trim() == "0" => Some(0),
             Json::String(text) => duration_ns(text),
             other => other.as_i64(),
         }
     }
     /// Elements of a list. One that stands alone is stored without its list, as files are read.
-    pub(crate) fn list(&self, name: &str) -> &[Json] {
+    pub fn list(&self, name: &str) -> &[Json] {
         match self.get(name) {
             None | Some(Json::Null) => &[],
             Some(Json::Array(list)) => list,
@@ -53,7 +92,7 @@ impl Settings {
         }
     }
     /// Settings within these; a list of one stands for its element, as in files.
-    pub(crate) fn inner(&self, name: &str) -> Option<Self> {
+    pub fn inner(&self, name: &str) -> Option<Self> {
         let value = match self.get(name)? {
             Json::Array(list) if list.len() == 1 => list[0].clone(),
             other => other.clone(),
@@ -64,7 +103,7 @@ impl Settings {
     ///
     /// # Errors
     /// It is no JSON object.
-    pub(crate) fn json(&self, name: &str) -> Result<Option<Json>, String> {
+    pub fn json(&self, name: &str) -> Result<Option<Json>, String> {
         let text = self.text(name);
         if text.trim().is_empty() {
             return Ok(None);
@@ -78,7 +117,7 @@ impl Settings {
 }
 
 /// Reads `1h30m`, `5s`, `1.5s`, `200ms`.
-pub(crate) fn duration_ns(text: &str) -> Option<i64> {
+pub fn duration_ns(text: &str) -> Option<i64> {
     let (mut rest, mut total) = (text.trim(), 0.0);
     if rest.is_empty() {
         return None;
@@ -108,6 +147,28 @@ pub(crate) fn duration_ns(text: &str) -> Option<i64> {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn a_later_setting_wins_in_any_spelling() {
+        let object = |value: Json| value.as_object().cloned().unwrap();
+        let mut base = object(json!({ "protocol": "http", "Bind_Port": 1, "other": 2 }));
+        overlay(&mut base, object(json!({ "Protocol": "tcp", "bind_port": 3 })));
+        assert_eq!(base, object(json!({ "Protocol": "tcp", "bind_port": 3, "other": 2 })));
+    }
+
+    #[test]
+    fn the_protocol_alias_is_reversible() {
+        let written = Opaque::from_json(&json!({ "Protocol": "http" }));
+        let stored = with_protocol_alias(&written).unwrap();
+        assert_eq!(stored.to_json()["protocol"], "http");
+        assert_eq!(without_protocol_alias(&stored), Some(written));
+        for config in
+            [json!({}), json!({ "protocol": "http" }), json!({ "protocol": "http", "Protocol": "tcp" })]
+        {
+            let config = Opaque::from_json(&config);
+            assert_eq!((with_protocol_alias(&config), without_protocol_alias(&config)), (None, None));
+        }
+    }
 
     #[test]
     fn keys_and_values_as_people_write_them() {

@@ -1,0 +1,202 @@
+//! What Envoy demands of the values in an entry.
+//!
+//! Envoy rejects a whole route table, cluster or listener over one value. A new entry with such a value is refused. Stored entries and
+//! registrations have not passed these checks, so the generator of proxy configuration uses the same functions to leave such values out.
+
+pub mod bootstrap;
+pub(crate) mod escape_hatch;
+pub mod headers;
+pub mod ingress;
+
+pub use escape_hatch::EscapeHatch;
+
+use crate::pattern;
+use central::settings::Settings;
+use serde_json::Value as Json;
+use std::{collections::BTreeSet, net::IpAddr};
+use types::{
+    entry::{
+        EntryBody, HashPolicy, HttpRule, LoadBalancer, ProxyDefaults, Route, RouteHttpMatch, ServiceDefaults,
+    },
+    record::{AccessLogs, ExposeConfig, TransparentProxy},
+};
+
+/// Largest hash ring that Envoy builds.
+pub const RING_SIZE_MAX: i64 = 8 << 20;
+/// Longest TLS server name, in bytes.
+pub const SNI_BYTES_MAX: usize = 255;
+/// Longest name of a query parameter that a route matches on, in bytes.
+pub const QUERY_NAME_BYTES_MAX: usize = 1024;
+
+type Checked = Result<(), String>;
+
+fn require(holds: bool, demand: impl std::fmt::Display) -> Checked {
+    if holds { Ok(()) } else { Err(demand.to_string()) }
+}
+
+/// Prefixes an error with the field that it is in.
+fn within(field: &str, checked: Checked) -> Checked {
+    checked.map_err(|why| format!("{field}: {why}"))
+}
+
+fn each<'a, T>(field: &str, list: &'a [T], mut check: impl FnMut(&'a T) -> Checked) -> Checked {
+    list.iter().enumerate().try_for_each(|(i, one)| check(one).map_err(|why| format!("{field}[{i}]: {why}")))
+}
+
+fn one_line(field: &str, text: &str) -> Checked {
+    require(!text.contains(['\0', '\r', '\n']), format_args!("{field} must not contain NUL, CR or LF"))
+}
+
+fn port(field: &str, port: i64, least: i64) -> Checked {
+    require((least..=65535).contains(&port), format_args!("{field} {port} is not in the range {least}-65535"))
+}
+
+pub(crate) fn check(body: &EntryBody) -> Checked {
+    match body {
+        EntryBody::ServiceRouter(b) => each("Routes", &b.routes, |route| {
+            check_route(route)?;
+            route.destination.iter().try_for_each(|to| {
+                headers::check_both(to.request_headers.as_ref(), to.response_headers.as_ref())
+            })
+        }),
+        EntryBody::ServiceSplitter(b) => each("Splits", &b.splits, |s| {
+            headers::check_both(s.request_headers.as_ref(), s.response_headers.as_ref())
+        }),
+        EntryBody::ServiceResolver(b) => {
+            within("LoadBalancer", b.load_balancer.iter().try_for_each(load_balancer))
+        }
+        EntryBody::ServiceDefaults(b) => service_defaults(b),
+        EntryBody::ProxyDefaults(b) => proxy_defaults(b),
+        EntryBody::IngressGateway(b) => ingress::check(b),
+        EntryBody::TerminatingGateway(b) => each("Services", &b.services, |s| check_sni("SNI", &s.sni)),
+        EntryBody::HttpRoute(b) => each("Rules", &b.rules, http_rule),
+        EntryBody::FileSystemCertificate(b) => require(
+            !b.certificate.is_empty() && !b.private_key.is_empty(),
+            "Certificate and PrivateKey are required",
+        ),
+        _ => Ok(()),
+    }
+}
+
+/// Checks a TLS server name.
+///
+/// # Errors
+/// Why Envoy would reject it.
+pub fn check_sni(field: &str, name: &str) -> Result<(), String> {
+    require(name.len() <= SNI_BYTES_MAX, format_args!("{field} exceeds maximum length {SNI_BYTES_MAX}"))?;
+    one_line(field, name)
+}
+
+/// Checks the match and the rewrite of a route.
+///
+/// # Errors
+/// Why Envoy would reject it.
+pub fn check_route(route: &Route) -> Result<(), String> {
+    route.matches.iter().flat_map(|m| &m.http).try_for_each(route_match)?;
+    route.destination.iter().try_for_each(|to| one_line("PrefixRewrite", &to.prefix_rewrite))
+}
+
+/// Checks a regular expression, if there is one.
+///
+/// # Errors
+/// Why Envoy would reject it.
+pub fn check_regex(field: &str, regex: &str) -> Result<(), String> {
+    if regex.is_empty() { Ok(()) } else { pattern::check(regex).map_err(|why| format!("{field}: {why}")) }
+}
+
+fn route_match(m: &RouteHttpMatch) -> Checked {
+    check_regex("PathRegex", &m.path_regex)?;
+    each("Header", &m.header, |h| one_line("Name", &h.name).and_then(|()| check_regex("Regex", &h.regex)))?;
+    each("QueryParam", &m.query_param, |q| query_name(&q.name).and_then(|()| check_regex("Regex", &q.regex)))
+}
+
+fn query_name(name: &str) -> Checked {
+    require(
+        name.len() <= QUERY_NAME_BYTES_MAX,
+        format_args!("Name exceeds maximum length {QUERY_NAME_BYTES_MAX}"),
+    )
+}
+
+fn http_rule(rule: &HttpRule) -> Checked {
+    each("Matches", &rule.matches, |m| {
+        each("Headers", &m.headers, |h| one_line("Name", &h.name))?;
+        each("Query", &m.query, |q| query_name(&q.name))
+    })?;
+    headers::check_filters(&rule.filters, &rule.response_filters)?;
+    each("Services", &rule.services, |s| headers::check_filters(&s.filters, &s.response_filters))
+}
+
+fn load_balancer(balancer: &LoadBalancer) -> Checked {
+    if let Some(ring) = &balancer.ring_hash_config {
+        let (least, most) = (ring.minimum_ring_size, ring.maximum_ring_size);
+        require(
+            least.max(most) <= RING_SIZE_MAX,
+            format_args!("RingHashConfig: sizes must be at most {RING_SIZE_MAX}"),
+        )?;
+        require(most <= 0 || least <= most, "RingHashConfig: MinimumRingSize exceeds MaximumRingSize")?;
+    }
+    let choices = balancer.least_request_config.as_ref().map(|c| c.choice_count);
+    require(choices != Some(1), "LeastRequestConfig: ChoiceCount must be at least 2")?;
+    each("HashPolicies", &balancer.hash_policies, check_hash_policy)
+}
+
+/// Checks a hash policy.
+///
+/// # Errors
+/// Why Envoy would reject it.
+pub fn check_hash_policy(policy: &HashPolicy) -> Result<(), String> {
+    one_line("FieldValue", &policy.field_value)?;
+    policy.cookie_config.iter().try_for_each(|cookie| {
+        require(cookie.ttl.0 >= 0, "CookieConfig.TTL cannot be negative")?;
+        one_line("CookieConfig.Path", &cookie.path)
+    })
+}
+
+fn service_defaults(b: &ServiceDefaults) -> Checked {
+    check_sni("ExternalSNI", &b.external_sni)?;
+    listeners(&b.expose, &b.transparent_proxy)
+}
+
+fn proxy_defaults(b: &ProxyDefaults) -> Checked {
+    let config = Settings::new(b.config.as_ref());
+    let address = config.text("bind_address");
+    require(
+        address.is_empty() || address.parse::<IpAddr>().is_ok(),
+        "Config: bind_address must be an IP address",
+    )?;
+    port("Config: bind_port", config.number("bind_port").unwrap_or(0), 0)?;
+    for hatch in [EscapeHatch::LOCAL_CLUSTER, EscapeHatch::PUBLIC_LISTENER, EscapeHatch::TRACING] {
+        within("Config", hatch.read(&config).map(drop))?;
+    }
+    within("Config", bootstrap::check(&config))?;
+    within("AccessLogs", check_access_logs(&b.access_logs))?;
+    listeners(&b.expose, &b.transparent_proxy)
+}
+
+fn listeners(expose: &ExposeConfig, transparent: &TransparentProxy) -> Checked {
+    port("TransparentProxy: OutboundListenerPort", transparent.outbound_listener_port, 0)?;
+    let mut ports = BTreeSet::new();
+    each("Expose.Paths", &expose.paths, |path| {
+        port("ListenerPort", path.listener_port, 1)?;
+        port("LocalPathPort", path.local_path_port, 0)?;
+        require(ports.insert(path.listener_port), "ListenerPort is used by another path")
+    })
+}
+
+/// Checks the formats of access logs.
+///
+/// # Errors
+/// Why Envoy would reject them.
+pub fn check_access_logs(logs: &AccessLogs) -> Result<(), String> {
+    within("TextFormat", log_format(&logs.text_format.as_str().into()))?;
+    within("JSONFormat", log_format(&serde_json::from_str(&logs.json_format).unwrap_or_default()))
+}
+
+fn log_format(format: &Json) -> Checked {
+    match format {
+        Json::String(text) => envoy::format::errors(text).next().map_or(Ok(()), |(_, e)| Err(e.to_string())),
+        Json::Array(list) => list.iter().try_for_each(log_format),
+        Json::Object(fields) => fields.values().try_for_each(log_format),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,100 @@
+//! Settings that go into Envoy's bootstrap. A wrong one in proxy-defaults would keep every proxy from starting.
+
+use super::{Checked, require};
+use central::settings::{Settings, duration_ns};
+use serde_json::Value as Json;
+use std::net::SocketAddr;
+
+/// Keys that hold JSON, with the type of their messages.
+const MESSAGES: [(&str, &str); 5] = [
+    ("envoy_extra_static_clusters_json", "envoy.config.cluster.v3.Cluster"),
+    ("envoy_extra_static_listeners_json", "envoy.config.listener.v3.Listener"),
+    ("envoy_extra_stats_sinks_json", "envoy.config.metrics.v3.StatsSink"),
+    ("envoy_stats_config_json", "envoy.config.metrics.v3.StatsConfig"),
+    ("envoy_tracing_json", "envoy.config.trace.v3.Tracing"),
+];
+
+/// The messages of a key: JSON objects separated by commas, with or without brackets around them.
+///
+/// # Errors
+/// The value is not JSON.
+pub fn messages(config: &Settings, key: &str) -> Result<Vec<Json>, String> {
+    let text = config.text(key).trim();
+    let list = if text.starts_with('[') { text.to_owned() } else { format!("[{text}]") };
+    let mut list: Vec<Json> =
+        serde_json::from_str(&list).map_err(|e| format!("{key} is not valid JSON: {e}"))?;
+    // Other `envoy_*_json` keys are written with their type, which is an unknown field in the bootstrap.
+    for fields in list.iter_mut().filter_map(Json::as_object_mut) {
+        fields.remove("@type");
+    }
+    Ok(list)
+}
+
+/// Checks the tracing provider of `envoy_tracing_json` for use in listeners.
+///
+/// # Errors
+/// It is invalid, or of a type that only a custom build of Envoy knows.
+pub fn tracer(provider: &Json) -> Result<Json, String> {
+    envoy::validate("envoy.config.trace.v3.Tracing.Http", provider).map_err(|e| e.to_string())
+}
+
+/// The address of a listener for metrics.
+///
+/// # Errors
+/// The value is not an IP address with a port.
+pub fn bind_address(config: &Settings, key: &str) -> Result<Option<SocketAddr>, String> {
+    match config.text(key).trim() {
+        "" => Ok(None),
+        text => text.parse().map(Some).map_err(|_e| {
+            format!(
+                "invalid {key}: {:?} is no address with a port such as 0.0.0.0:9102",
+                format!("{text:.64}")
+            )
+        }),
+    }
+}
+
+/// `envoy_stats_flush_interval` in seconds, the only unit that Envoy reads.
+///
+/// # Errors
+/// The value is not a duration in Envoy's range.
+pub fn flush_interval(config: &Settings) -> Result<Option<String>, String> {
+    let text = config.text("envoy_stats_flush_interval").trim();
+    match duration_ns(text).map(|ns| ns / 1_000_000) {
+        _ if text.is_empty() => Ok(None),
+        Some(ms @ 1..300_000) => Ok(Some(format!("{}s", ms as f64 / 1000.0))),
+        _ => Err("envoy_stats_flush_interval must be a duration of at least 1ms and less than 5m".to_owned()),
+    }
+}
+
+pub(super) fn check(config: &Settings) -> Checked {
+    for (key, message) in MESSAGES {
+        for value in messages(config, key)? {
+            match envoy::validate(message, &value) {
+                Err(error) if !error.unknown_type => {
+                    return Err(format!("{key}: {:.512}", error.to_string()));
+                }
+                _ => {}
+            }
+        }
+    }
+    let prometheus = bind_address(config, "envoy_prometheus_bind_addr")?;
+    let stats = bind_address(config, "envoy_stats_bind_addr")?;
+    require(
+        stats.is_none() || stats != prometheus,
+        "envoy_prometheus_bind_addr and envoy_stats_bind_addr must differ",
+    )?;
+    for key in ["envoy_statsd_url", "envoy_dogstatsd_url"] {
+        let url = config.text(key).trim();
+        let udp = url.strip_prefix("udp://").is_some_and(|at| at.parse::<SocketAddr>().is_ok());
+        let unix = key == "envoy_dogstatsd_url" && url.starts_with("unix://");
+        // Environment variables are expanded where the proxy starts.
+        require(
+            url.is_empty() || udp || unix || url.contains('$'),
+            format_args!("{key} must be udp://IP:PORT"),
+        )?;
+    }
+    let mut tags = config.list("envoy_stats_tags").iter().filter_map(Json::as_str);
+    require(tags.all(|tag| !tag.is_empty() && !tag.starts_with('=')), "envoy_stats_tags: a tag has no name")?;
+    flush_interval(config).map(drop)
+}

@@ -1,0 +1,58 @@
+//! Escape hatches: settings whose JSON replaces a generated message.
+
+use central::settings::Settings;
+use serde_json::{Value as Json, json};
+use types::entry::UpstreamSettings;
+
+const CLUSTER_TYPE: &str = "envoy.config.cluster.v3.Cluster";
+const LISTENER_TYPE: &str = "envoy.config.listener.v3.Listener";
+
+/// A key of a `Config` map, and the type of the message in it.
+#[derive(Clone, Copy, Debug)]
+pub struct EscapeHatch(&'static str, &'static str);
+
+impl EscapeHatch {
+    /// The cluster of an upstream.
+    pub const CLUSTER: Self = Self("envoy_cluster_json", CLUSTER_TYPE);
+    /// The listener of an upstream.
+    pub const LISTENER: Self = Self("envoy_listener_json", LISTENER_TYPE);
+    /// The cluster of the local application.
+    pub const LOCAL_CLUSTER: Self = Self("envoy_local_cluster_json", CLUSTER_TYPE);
+    /// The inbound listener.
+    pub const PUBLIC_LISTENER: Self = Self("envoy_public_listener_json", LISTENER_TYPE);
+    /// Tracing of HTTP listeners.
+    pub const TRACING: Self = Self(
+        "envoy_listener_tracing_json",
+        "envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager.Tracing",
+    );
+
+    /// The message, if it is set, with field names in snake case.
+    ///
+    /// # Errors
+    /// Why Envoy would reject it.
+    pub fn read(self, config: &Settings) -> Result<Option<Json>, String> {
+        let Self(key, message) = self;
+        let Some(mut value) = config.json(key)? else { return Ok(None) };
+        if message == CLUSTER_TYPE && value["name"].as_str().is_none_or(str::is_empty) {
+            // Envoy requires a name, and the cluster of an upstream is renamed anyway.
+            value["name"] = "local_app".into();
+        }
+        let value = envoy::validate(message, &value).map_err(|e| format!("{key}: {:.512}", e.to_string()))?;
+        let has_chain = value.get("filter_chains").or_else(|| value.get("default_filter_chain")).is_some();
+        if message == LISTENER_TYPE && !(has_chain && value.get("address").is_some()) {
+            return Err(format!("{key}: a listener needs an address and a filter chain"));
+        }
+        Ok(Some(value))
+    }
+}
+
+/// What is wrong with the escape hatches of an upstream. Clients expect any text to be stored there, so these are warnings.
+pub(crate) fn of_upstream(upstream: &UpstreamSettings) -> impl Iterator<Item = String> {
+    let given = [
+        (EscapeHatch::CLUSTER, &upstream.envoy_cluster_json),
+        (EscapeHatch::LISTENER, &upstream.envoy_listener_json),
+    ];
+    given
+        .into_iter()
+        .filter_map(|(hatch, text)| hatch.read(&Settings::of(Some(json!({ hatch.0: text.as_str() })))).err())
+}

@@ -1,0 +1,82 @@
+//! Values that Envoy would reject.
+
+use super::*;
+
+fn headers(direction: &str, changes: Value) -> Value {
+    entry("service-router", json!({"Routes": [{"Destination": {direction: changes}}]}))
+}
+
+fn defaults(key: &str, value: Value) -> Value {
+    entry("proxy-defaults", json!({"Name": "global", key: value}))
+}
+
+fn ingress(service: Value) -> Value {
+    let listener = json!({"Port": 443, "Protocol": "http", "Services": [service]});
+    entry("ingress-gateway", json!({"TLS": {"Enabled": true}, "Listeners": [listener]}))
+}
+
+fn hosts(count: usize) -> Value {
+    ingress(json!({"Name": "a", "Hosts": (0..count).map(|i| format!("h{i}.example")).collect::<Vec<_>>()}))
+}
+
+#[test]
+fn refusals_name_the_field() {
+    let balancer = |value: Value| entry("service-resolver", json!({"LoadBalancer": value}));
+    for (value, text) in [
+        (
+            headers("RequestHeaders", json!({"Remove": ["Host"]})),
+            "Routes[0]: RequestHeaders: header \"Host\"",
+        ),
+        (headers("ResponseHeaders", json!({"Set": {"Host": "a"}})), "ResponseHeaders: header \"Host\""),
+        (headers("RequestHeaders", json!({"Set": {":path": "/"}})), "pseudo-headers cannot be changed"),
+        (headers("RequestHeaders", json!({"Add": {"a": "b\r\nc"}})), "value must not contain NUL, CR or LF"),
+        (
+            headers("RequestHeaders", json!({"Add": {"a": "%STATUS%"}})),
+            "%STATUS% is not an Envoy command operator",
+        ),
+        (
+            defaults("AccessLogs", json!({"JSONFormat": r#"{"a": ["%STATUS%"]}"#})),
+            "AccessLogs: JSONFormat: %STATUS%",
+        ),
+        (
+            defaults("Config", json!({"Envoy_Stats_Flush_Interval": "5m"})),
+            "envoy_stats_flush_interval must be",
+        ),
+        (defaults("Config", json!({"envoy_extra_static_clusters_json": r#"{"nam": "a"}"#})), "Cluster.nam"),
+        (
+            defaults("Expose", json!({"Paths": [{"ListenerPort": 70000}]})),
+            "Expose.Paths[0]: ListenerPort 70000",
+        ),
+        (
+            balancer(json!({"Policy": "least_request", "LeastRequestConfig": {"ChoiceCount": 1}})),
+            "at least 2",
+        ),
+        (ingress(json!({"Name": "a", "Hosts": ["a.example", "A.example"]})), "Hosts must be unique"),
+        (ingress(json!({"Name": "a", "Hosts": ["a.example:70000"]})), "must be a valid DNS hostname"),
+        (hosts(1001), "at most 1000 hosts"),
+    ] {
+        let found = read(&value).map(|e| e.name).unwrap_err().to_string();
+        assert!(found.contains(text), "{text}: {found}");
+    }
+}
+
+#[test]
+fn unusual_values_that_work_are_accepted() {
+    let split = |variant: &str| json!({"Weight": 50, "RequestHeaders": {"Set": {"x-variant": variant}}});
+    let custom = r#"{"name": "a", "typed_config": {"@type": "type.googleapis.com/custom.Sink"}}"#;
+    for value in [
+        headers(
+            "RequestHeaders",
+            json!({"Set": {"Host": "a:1", "b": "50% off", "c": "%PER_REQUEST_STATE(k)%"}}),
+        ),
+        entry("service-splitter", json!({"Splits": [split("a"), split("b")]})),
+        ingress(json!({"Name": "a", "Hosts": ["a.example", "a.example:443", "*.example:8443"]})),
+        defaults(
+            "Config",
+            json!({"envoy_stats_flush_interval": "1m", "envoy_extra_stats_sinks_json": custom}),
+        ),
+        hosts(1000),
+    ] {
+        assert_eq!(read(&value).err(), None, "{value}");
+    }
+}

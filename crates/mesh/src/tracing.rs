@@ -1,0 +1,47 @@
+//! Tracing of HTTP listeners.
+
+use crate::{
+    configure::Proxy,
+    http::{managers, no_sampling},
+    resources::{Kind, Resources},
+    settings::Settings,
+};
+use entries::proxy::{EscapeHatch, bootstrap::tracer};
+use serde_json::Value as Json;
+
+/// What applies to all HTTP listeners of a proxy.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub(crate) struct Tracing {
+    /// `envoy_listener_tracing_json`
+    settings: Option<Json>,
+    /// The provider of `envoy_tracing_json`. The proxy reports it, because its collector is a cluster of the bootstrap: one that was
+    /// configured after the proxy started would be rejected.
+    provider: Option<Json>,
+}
+
+impl Tracing {
+    /// Reads both; one that is invalid is reported and left out.
+    pub(crate) fn new(out: &mut Resources, settings: &Settings, proxy: &Proxy) -> Self {
+        let provider = serde_json::from_str(&proxy.tracer).ok().map(|value| tracer(&value));
+        let [settings, provider] = [EscapeHatch::TRACING.read(settings), provider.transpose()]
+            .map(|read| read.map_err(|why| out.report(Kind::Listener, "tracing", why)).ok().flatten());
+        Self { settings, provider }
+    }
+
+    /// The listener with tracing; `None` when none is configured.
+    pub(crate) fn apply(&self, name: &str, listener: &Json) -> Option<Json> {
+        self.settings.as_ref().or(self.provider.as_ref())?;
+        // Health checks and scrapes are not sampled.
+        let settings = self.settings.as_ref().filter(|_| !name.starts_with("exposed_path_"));
+        let mut out = listener.clone();
+        for tracing in managers(&mut out).filter_map(|manager| manager.get_mut("tracing")) {
+            if let Some(settings) = settings.filter(|_| *tracing == no_sampling()) {
+                *tracing = settings.clone();
+            }
+            if let (Some(provider), Json::Object(fields)) = (&self.provider, tracing) {
+                fields.entry("provider").or_insert_with(|| provider.clone());
+            }
+        }
+        Some(out)
+    }
+}
