@@ -47,12 +47,13 @@ def has(dc: Datacenter, kind: str, name: str, of: str, status: str, section: str
     dc.until(what, lambda: condition(dc, kind, name, of, section), lambda seen: seen == status)
 
 
-def certificate(directory: Path, name: str, *hosts: str) -> tuple[str, str]:
+def certificate(directory: Path, name: str, *hosts: str, san: bool = True) -> tuple[str, str]:
     """A certificate for hosts, and its key."""
     cert, key = directory / f"{name}.pem", directory / f"{name}.key"
     names = ",".join(f"DNS:{host}" for host in hosts)
     command = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2", "-subj", f"/CN={hosts[0]}"]
-    command += ["-addext", f"subjectAltName={names}", "-keyout", str(key), "-out", str(cert)]
+    command += ["-addext", f"subjectAltName={names}"] if san else []
+    command += ["-keyout", str(key), "-out", str(cert)]
     subprocess.run(command, check=True, capture_output=True)
     return cert.read_text(), key.read_text()
 
@@ -240,3 +241,25 @@ def api_gateway_header_filters_and_flattened_routes(dc: Datacenter) -> None:
     dc.entry("http-route", "b", Parents=elsewhere, Hostnames=["www.example"], Rules=[rule("/deep", "s2")])
     has(dc, "http-route", "b", "Bound", "False")
     dc.reaches(port, "s1", "/deep/er", host="www.example")
+
+
+@case()
+def api_gateway_chooses_certificates_and_answers_404(dc: Datacenter) -> None:
+    inline, mixed = free_port(), free_port()
+    dc.entry("proxy-defaults", "global", Config={"protocol": "http"})
+    made = {name: certificate(dc.dir, name, f"{name}.example", san=name != "cn") for name in ("cn", "san", "f1", "f2")}
+    for name in ("cn", "san"):
+        dc.entry("inline-certificate", name, Certificate=made[name][0], PrivateKey=made[name][1])
+    listeners = [listener(name, port, certificates=("san", "cn")) for name, port in (("inline", inline), ("mixed", mixed))]
+    for name in ("f1", "f2"):
+        dc.entry("file-system-certificate", name, Certificate=f"{dc.dir}/{name}.pem", PrivateKey=f"{dc.dir}/{name}.key")
+        listeners[1]["TLS"]["Certificates"].append({"Kind": "file-system-certificate", "Name": name})
+    dc.entry("api-gateway", "api", Listeners=listeners)
+    rule = {"Matches": [{"Path": {"Match": "prefix", "Value": "/shop"}}], "Services": [{"Name": "s1"}]}
+    dc.entry("http-route", "shop", Parents=parents(""), Rules=[rule])
+    dc.service("s1")
+    dc.gateway("api", "api")
+    for port, names in ((inline, ["cn", "san"]), (mixed, list(made))):
+        for name in names:
+            assert proves(dc.reaches(port, "s1", "/shop", sni=f"{name}.example"), made[name][0]), name
+    dc.ends(inline, 404, "/other", sni="san.example")

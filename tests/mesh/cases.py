@@ -30,6 +30,8 @@ class Case:
                 joins = f'primary_datacenter = "dc1"\nretry_join_wan = ["127.0.0.1:{first.wan}"]\n'
                 started.append(stack.enter_context(Datacenter(programs, f"dc{number}", client=client, more=joins + self.more)))
             self.body(*started)
+            for dc in started:
+                dc.uses_nothing_deprecated()
 
 
 Written = TypeVar("Written", bound=Body)

@@ -366,6 +366,12 @@ ports {{ http = {self.http} dns = -1 serf_lan = {lan} grpc = {self.grpc} grpc_tl
         pairs = (line.rsplit(": ", 1) for line in text.splitlines() if ": " in line)
         return {name: int(value) for name, value in pairs if value.isdigit()}
 
+    def uses_nothing_deprecated(self) -> None:
+        """Fails if a running Envoy was given a field that it deprecates."""
+        for proxy in self.admins.keys() & self.running.keys():
+            used = self.stats(proxy, "runtime.deprecated_feature_use")
+            assert not any(used.values()), f"{proxy}: {used}\n{self.logs()}"
+
     def counts(self, proxy: str, begin: str, end: str) -> int:
         """Waits until a counter is more than nothing."""
         found = self.until(

@@ -225,3 +225,33 @@ def mesh_gateways_to_other_namespaces(one: Datacenter, two: Datacenter) -> None:
     far = upstream("cart", port, DestinationNamespace="shop", Datacenter="dc2", MeshGateway={"Mode": "local"})
     one.service("s1", far)
     one.reaches(port, "cart")
+
+
+@case()
+def ingress_with_many_hosts_ports_and_alpn(dc: Datacenter) -> None:
+    port = free_port()
+    http(dc)
+    dc.entry("service-defaults", "rpc", Protocol="grpc")
+    dc.service("s1")
+    hosts = [f"host-{number:03}.a-rather-long-domain.example" for number in range(999)]
+    service = {"Name": "s1", "Hosts": [*hosts, f"{hosts[0]}:{port}", "shop.example:443"]}
+    listeners = [listener(port, "http", service), listener(free_port(), "grpc", {"Name": "rpc"})]
+    dc.entry("ingress-gateway", "in", TLS={"Enabled": True}, Listeners=listeners)
+    dc.gateway("ingress", "in")
+    answer = dc.reaches(port, "s1", sni="shop.example", host="shop.example:443")
+    assert all(host.encode() in answer.certificate for host in [*hosts, "shop.example"])
+    assert hosts[0] not in answer.text, "the hosts are not forwarded with the client certificate"
+    dc.shows("in", '"h2"')
+
+
+@case()
+def terminating_services_of_one_name_in_two_namespaces(dc: Datacenter) -> None:
+    ports = {"default": free_port(), "shop": free_port()}
+    dc.put("/v1/namespace", {"Name": "shop"})
+    for namespace in ports:
+        dc.service("db", ident=f"db-{namespace}", sidecar=False, Namespace=namespace)
+    dc.entry("terminating-gateway", "out", Services=[{"Name": "db", "Namespace": namespace} for namespace in ports])
+    dc.gateway("terminating", "out")
+    dc.service("web", *(upstream("db", port, DestinationNamespace=namespace) for namespace, port in ports.items()))
+    for namespace, port in ports.items():
+        dc.reaches(port, f"db-{namespace}")

@@ -8,9 +8,9 @@ import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import TYPE_CHECKING, Any
 
-from api_gateway import certificate, proves
+from api_gateway import certificate, has, parents, proves
 from cases import case
-from datacenter import Datacenter, Json, ask, free_port, upstream
+from datacenter import Datacenter, Json, application, ask, free_port, upstream
 from gateways import listener
 from sidecars import pair
 from wire import header_adding_module, message
@@ -134,6 +134,45 @@ def zipkin(dc: Datacenter) -> None:
 
 
 @case()
+def extensions_with_fields_that_depend_on_the_version(dc: Datacenter) -> None:
+    service = {"Target": {"URI": f"127.0.0.1:{application('authz')}"}}
+    authz = {"HttpService": {**service, "PathPrefix": "check", "AuthorizationRequest": {"AllowedHeaders": [{"Prefix": "x-"}]}}}
+    extensions = [
+        {"Name": "builtin/ext-authz", "Required": True, "Arguments": {"Config": authz}},
+        {"Name": "builtin/otel-access-logging", "Required": True, "Arguments": {"Config": {"GrpcService": service}}},
+    ]
+    dc.entry("service-defaults", "s2", Protocol="http", EnvoyExtensions=extensions)
+    dc.reaches(pair(dc), "s2")
+    dc.shows("s2", '"allowed_headers"')
+    dc.counts("s2", "cluster.local_otel_access_logging", "upstream_rq_total")
+
+
+@case()
+def typed_escape_hatches_and_keys_in_any_case(dc: Datacenter) -> None:
+    kind, stats = "type.googleapis.com/envoy", free_port()
+    tracing = f"{kind}.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager.Tracing"
+    config = {
+        "Protocol": "http",
+        "local_request_timeout_ms": 7000,
+        "Envoy_Listener_Tracing_JSON": json.dumps({"@type": tracing, "randomSampling": {"value": 33}}),
+    }
+    dc.entry("proxy-defaults", "global", Config=config)
+    assert dc.get("/v1/config/proxy-defaults/global")["Config"] == config
+    assert dc.get("/v1/discovery-chain/s2")["Chain"]["Protocol"] == "http"
+    local = {"@type": f"{kind}.config.cluster.v3.Cluster", **json.loads(cluster("local_app", application("custom")))}
+    own = {
+        "envoy_local_cluster_json": json.dumps(local),
+        "Local_Request_Timeout_Ms": 0,
+        "local_idle_timeout_ms": 0,
+        "ENVOY_STATS_BIND_ADDR": f"127.0.0.1:{stats}",
+    }
+    dc.reaches(pair(dc, proxy={"Config": own}), "custom")
+    dc.shows("s2", '"timeout": "0s"', '"idle_timeout": "0s"', '"value": 33')
+    assert dc.dump("s1").count('"value": 33') == 2, "inbound and outbound requests are sampled"
+    dc.ends(stats, 200, "/stats")
+
+
+@case()
 def access_logs(dc: Datacenter) -> None:
     log = dc.dir / "access"
     dc.entry("proxy-defaults", "global", Config={"protocol": "http"}, AccessLogs={"Enabled": True, "Type": "file", "Path": str(log)})
@@ -202,6 +241,17 @@ if grpc:
         dc.entry("ingress-gateway", "in", Listeners=[listener(gate, "grpc", {"Name": "s2", "Hosts": ["s2.example"]})])
         dc.gateway("ingress", "in")
         dc.until("the gateway lets it in", lambda: greets(gate, "s2.example"), lambda said: said == "i am s2 hello")
+        api = free_port()
+        dc.entry("service-defaults", "web", Protocol="http")
+        dc.service("web")
+        dc.entry("api-gateway", "api", Listeners=[{"Name": "one", "Port": api, "Protocol": "http"}])
+        page = {"Matches": [{"Path": {"Match": "prefix", "Value": "/page"}}], "Services": [{"Name": "web"}]}
+        dc.entry("http-route", "both", Parents=parents("one"), Rules=[page, {"Services": [{"Name": "s2"}]}])
+        dc.entry("http-route", "mixed", Parents=parents("one"), Rules=[{"Services": [{"Name": "s2"}, {"Name": "web"}]}])
+        dc.gateway("api", "api")
+        dc.until("an http-route carries gRPC", lambda: greets(api), lambda said: said == "i am s2 hello")
+        dc.reaches(api, "web", "/page")
+        has(dc, "http-route", "mixed", "Accepted", "False")
         dc.intention("s1", "s2", "deny")
         dc.until("it is refused", lambda: greets(port), lambda said: "PERMISSION_DENIED" in said)
 
@@ -245,7 +295,7 @@ if grpc:
         def by(name: str) -> Json:
             return {"SDS": {"ClusterName": "sds", "CertResource": name}}
 
-        services = [{"Name": "s1"}, {"Name": "s2", "Hosts": ["foo.example.com"], "TLS": by("special")}]
+        services = [{"Name": "s1"}, {"Name": "s2", "Hosts": ["foo.example.com"], "TLS": {"SDS": {"CertResource": "special"}}}]
         dc.entry("ingress-gateway", "in", Listeners=[listener(port, "http", *services, TLS=by("wildcard"))])
         dc.gateway("ingress", "in")
         answer = dc.reaches(port, "s1", sni="s1.ingress.consul", host="s1.ingress.consul")

@@ -17,6 +17,7 @@ import api_gateway  # noqa: F401
 import chains  # noqa: F401
 import gateways  # noqa: F401
 import observing
+import random_entries  # noqa: F401
 import sidecars  # noqa: F401
 from cases import CASES, Case
 from datacenter import Programs

@@ -241,3 +241,13 @@ def an_extension_that_cannot_work_is_left_out(dc: Datacenter) -> None:
     dc.service("s1", upstream("s2", port))
     dc.reaches(port, "s2")
     assert "names no function" in str(dc.get("/v1/agent/connect/proxies"))
+
+
+@case()
+def host_header_percent_signs_and_splits_by_header(dc: Datacenter) -> None:
+    port = pair(dc, "http")
+    dc.entry("service-splitter", "s2", Splits=[{"Weight": 50, "RequestHeaders": {"Set": {"x-variant": v}}} for v in "ab"])
+    changes = {"Set": {"Host": "s2.example", "x-price": "50% off by %PROTOCOL%"}}
+    dc.entry("service-router", "s2", Routes=[{"Destination": {"RequestHeaders": changes}}])
+    for line in ("host: s2.example", "x-price: 50% off by HTTP/1.1", "x-variant: a", "x-variant: b"):
+        dc.reaches(port, "s2", has=f"\n{line}\n")

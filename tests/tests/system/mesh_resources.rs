@@ -161,7 +161,7 @@ impl Known for World {
                     protocol: "http".into(),
                     parsed_from_check: true,
                 };
-                let callers = vec![IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1))];
+                let callers = vec![IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1))];
                 Answer::Checks(Arc::new(ExposedChecks { paths: vec![path], callers }))
             }
         })
@@ -213,6 +213,15 @@ fn made(case: &Value) -> Result<Resources> {
     world.register(false, "web", "10.0.0.1", service)?;
     for entry in case["entries"].as_array().into_iter().flatten() {
         ensure!(world.write(entry)?, "{entry} is refused");
+    }
+    // Entries that an earlier release accepted.
+    for entry in case["stored"].as_array().into_iter().flatten() {
+        ensure!(entries::read(entry).is_err(), "{entry} is still accepted");
+        let done = world.apply(
+            false,
+            &Command::ConfigEntrySet { entry: Box::new(api::entry::decode(entry)?), cas: None },
+        );
+        ensure!(done == CommandResponse::Bool(true), "{entry}: {done:?}");
     }
     world.configured(id)
 }
@@ -354,10 +363,18 @@ fn envoy_takes_recorded_configurations() -> Result<()> {
         let resources = made(&case)?;
         let all = |kind: Kind| resources.of_kind(kind).map(move |(_, r)| r.to_json(kind));
         let clusters: Vec<Value> = all(Kind::Cluster).chain([cluster("agent"), cluster("sds")]).collect();
+        // Envoy loads a route table only as part of a listener.
+        let tables = all(Kind::Route).zip(1..).map(|(routes, port)| {
+            let kind = "type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager";
+            let manager = json!({ "name": "http", "typed_config": { "@type": kind, "stat_prefix": "routes", "route_config": routes } });
+            let address = json!({ "socket_address": { "address": "127.0.0.2", "port_value": port } });
+            json!({ "address": address, "filter_chains": [{ "filters": [manager] }] })
+        });
         let bootstrap = json!({
             "node": { "id": name, "cluster": name },
+            "layered_runtime": { "layers": [{ "name": "base", "static_layer": { "re2.max_program_size.error_level": 1_048_576 } }] },
             "dynamic_resources": { "ads_config": grpc },
-            "static_resources": { "clusters": clusters, "listeners": all(Kind::Listener).collect::<Vec<_>>() },
+            "static_resources": { "clusters": clusters, "listeners": all(Kind::Listener).chain(tables).collect::<Vec<_>>() },
         });
         let path = scratch.path().join(format!("{name}.json"));
         let etc = scratch.path().display().to_string();

@@ -67,7 +67,7 @@ fn rules_that_a_proxy_refuses_let_nobody_in_who_is_denied() -> Result<()> {
 fn a_listener_that_a_proxy_refuses_lets_nobody_in_who_is_denied() -> Result<()> {
     let Some((mesh, [from_web, from_shop])) = callers("tcp")? else { return Ok(()) };
     let filter = json!({ "ResourceType": "listener", "TrafficDirection": "inbound" });
-    let patch = json!({ "ResourceFilter": filter, "Op": "add", "Path": "/address/socket_address/port_value", "Value": 70000 });
+    let patch = json!({ "ResourceFilter": filter, "Op": "add", "Path": "/address/socket_address/address", "Value": "no address" });
     let wrong = json!({ "Name": "builtin/property-override", "Arguments": { "Patches": [patch] } });
     mesh.config(json!({ "Kind": "service-defaults", "Name": "db", "EnvoyExtensions": [wrong] }))?;
     mesh.until("the refusal is told", refused(&mesh), |all| all.iter().any(|r| r["Type"] == "listener"))?;
