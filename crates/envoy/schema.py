@@ -14,7 +14,11 @@ import sys
 from collections.abc import Iterator
 from typing import Any
 
-from google.protobuf.descriptor_pb2 import DescriptorProto, FieldDescriptorProto, FileDescriptorProto
+from google.protobuf.descriptor_pb2 import (
+    DescriptorProto,
+    FieldDescriptorProto,
+    FileDescriptorProto,
+)
 
 VALIDATE = importlib.import_module("validate.validate_pb2")
 # Packages whose messages can stand in a configuration, and the protocol that carries them.

@@ -258,9 +258,11 @@ pub(super) fn ext_authz(
                     "allowed_client_headers_on_success": patterns(&r, "AllowedClientHeadersOnSuccess")?,
                     "dynamic_metadata_from_headers": patterns(&r, "DynamicMetadataFromHeaders")?,
                 }));
+                // Envoy rejects a prefix without its leading slash.
+                let prefix = Some(service.text("PathPrefix")).filter(|path| !path.is_empty());
                 let http = some(json!({
                     "server_uri": { "uri": target.uri, "cluster": target.cluster, "timeout": target.timeout },
-                    "path_prefix": text(&service, "PathPrefix"),
+                    "path_prefix": prefix.map(|path| format!("/{}", path.strip_prefix('/').unwrap_or(path))),
                     "authorization_request": request,
                     "authorization_response": response,
                 }));
