@@ -70,10 +70,6 @@ pub(crate) fn check(body: &EntryBody) -> Checked {
         EntryBody::IngressGateway(b) => ingress::check(b),
         EntryBody::TerminatingGateway(b) => each("Services", &b.services, |s| check_sni("SNI", &s.sni)),
         EntryBody::HttpRoute(b) => each("Rules", &b.rules, http_rule),
-        EntryBody::FileSystemCertificate(b) => require(
-            !b.certificate.is_empty() && !b.private_key.is_empty(),
-            "Certificate and PrivateKey are required",
-        ),
         _ => Ok(()),
     }
 }

@@ -137,6 +137,9 @@ pub(crate) fn doubts(entry: &ConfigEntry) -> Vec<String> {
             out
         }
         EntryBody::ProxyDefaults(b) => service::unknown_modes(&b.mode, &b.mesh_gateway.mode),
+        EntryBody::FileSystemCertificate(b) if b.certificate.is_empty() || b.private_key.is_empty() => {
+            vec!["a listener cannot use it without both Certificate and PrivateKey".to_owned()]
+        }
         _ => Vec::new(),
     }
 }
