@@ -3,7 +3,11 @@
 //! They are not part of applying, so that the log of an earlier release gives the same state. Names that are already stored are exempt.
 //! Registrations are checked by the agent that accepts them: refusing one here would fail its whole anti-entropy batch.
 
-use crate::store::{Store, entries::check_growth};
+use crate::{
+    snapshot::Verifier,
+    store::{Store, entries::check_growth, prepared},
+};
+use std::io::{self, Write};
 use types::{
     Str,
     command::{Command, EntryChange},
@@ -17,6 +21,22 @@ use types::{
 
 fn text(violation: Violation) -> Str {
     Str::from(violation.to_string())
+}
+
+/// Returns an admitted command in the form that goes into the log.
+///
+/// # Errors
+/// The message for the client.
+pub fn prepare(command: Command) -> Result<Command, Str> {
+    match command {
+        Command::PreparedQuerySet { query, create } | Command::PreparedQueryRe2Set { query, create } => {
+            prepared::command(query, create)
+        }
+        Command::Batch(commands) => {
+            commands.into_iter().map(prepare).collect::<Result<_, _>>().map(Command::Batch)
+        }
+        other => Ok(other),
+    }
 }
 
 impl Store {
@@ -35,7 +55,11 @@ impl Store {
             Command::Txn { ops, .. } => ops.iter().enumerate().try_for_each(|(at, op)| {
                 self.admit_op(op).map_err(|e| Str::from(format!("operation {at}: {e}")))
             }),
-            Command::PreparedQuerySet { query, .. } => {
+            // The agent that received the archive has verified all of it, unless it runs an earlier release.
+            Command::RestoreChunk { at: 0, data, .. } => {
+                Verifier::new(io::sink()).write_all(data).map_err(|e| Str::from(e.to_string()))
+            }
+            Command::PreparedQuerySet { query, .. } | Command::PreparedQueryRe2Set { query, .. } => {
                 if self.prepared_query(&query.id).is_none_or(|stored| stored.name != query.name) {
                     limits::name("Query name", &query.name).map_err(text)?;
                 }

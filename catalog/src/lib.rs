@@ -22,7 +22,6 @@ mod catalog;
 mod changes;
 mod gateway_vips;
 mod owners;
-mod prepare;
 mod query;
 mod restore;
 mod scope;
@@ -35,8 +34,8 @@ mod txn;
 mod usage;
 
 pub use self::catalog::{check_tenancy, row_tenancy};
+pub use admit::prepare;
 pub use changes::{ApplyCtx, ChangeSet};
-pub use prepare::prepare;
 pub use query::{run_query, run_services_filtered, sort_near};
 pub use scope::Scope;
 pub use store::{Store, Whole, kv::cut_keys};

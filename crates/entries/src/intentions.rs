@@ -148,8 +148,9 @@ fn edited(mut entry: ConfigEntry, edit: impl FnOnce(&mut Vec<IntentionSource>)) 
     finish(&mut entry)?;
     // A bad expression that was stored long ago must not keep anybody from being denied.
     let new = self::body(&entry).into_iter().flat_map(|b| b.sources.iter().enumerate());
+    let mut budget = crate::rules::patterns::entry_budget();
     for (i, source) in new.filter(|(_, source)| before.get(&key(source)) != Some(*source)) {
-        admission::check_source(i, source)?;
+        admission::check_source(&mut budget, i, source)?;
     }
     Ok(Change::Set(Box::new(entry)))
 }

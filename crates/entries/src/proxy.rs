@@ -10,7 +10,7 @@ pub mod ingress;
 
 pub use escape_hatch::EscapeHatch;
 
-use crate::pattern;
+use crate::rules::patterns;
 use central::settings::Settings;
 use serde_json::Value as Json;
 use std::{collections::BTreeSet, net::IpAddr};
@@ -97,7 +97,11 @@ pub fn check_route(route: &Route) -> Result<(), String> {
 /// # Errors
 /// Why Envoy would reject it.
 pub fn check_regex(field: &str, regex: &str) -> Result<(), String> {
-    if regex.is_empty() { Ok(()) } else { pattern::check(regex).map_err(|why| format!("{field}: {why}")) }
+    if regex.is_empty() {
+        Ok(())
+    } else {
+        patterns::check_stored(regex).map_err(|why| format!("{field}: {why}"))
+    }
 }
 
 fn route_match(m: &RouteHttpMatch) -> Checked {

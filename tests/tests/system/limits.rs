@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
+use std::{io::Write, net::TcpStream};
 use tests::cluster::{Cluster, Node, wait_for};
 
 const REGISTER: &str = "/v1/agent/service/register";
@@ -139,5 +140,48 @@ fn a_terminating_gateway_shows_the_virtual_ips_of_its_services() -> Result<()> {
         tagged(),
         Some(json!({ "consul-virtual:default/shop/db": { "Address": "240.0.0.2", "Port": 0 } }))
     );
+    Ok(())
+}
+
+#[test]
+fn regular_expressions_are_re2_and_bounded_wherever_they_are_used() -> Result<()> {
+    let cluster = start(1)?;
+    for (regex, accepted) in [(r"^\Qs\E(\w{1,63})$", true), (r"\pL{1000}", false)] {
+        let encoded: String =
+            format!("Node matches `{regex}`").bytes().map(|b| format!("%{b:02x}")).collect();
+        let template = json!({ "Type": "name_prefix_match", "Regexp": regex });
+        let subsets = json!({ "a": { "Filter": format!("Service.ID matches `{regex}`") } });
+        for (method, path, body) in [
+            ("GET", &*format!("/v1/catalog/nodes?filter={encoded}"), json!({})),
+            ("PUT", &format!("/v1/event/fire/e?node={encoded}"), json!({})),
+            (
+                "POST",
+                "/v1/query",
+                json!({ "Name": "s", "Template": template, "Service": { "Service": "${match(1)}" } }),
+            ),
+            ("PUT", "/v1/config", json!({ "Kind": "service-resolver", "Name": "web", "Subsets": subsets })),
+        ] {
+            let answer = cluster.nodes[1].call(method, path, &body.to_string());
+            let expected = if accepted { answer.status == 200 } else { answer.body.contains("too large") };
+            ensure!(expected, "{regex} at {path}: {} {}", answer.status, answer.body);
+        }
+    }
+    let found = cluster.nodes[1].call("GET", "/v1/query/sconsul/execute", "").body;
+    ensure!(found.contains("server1"), "{found}");
+    Ok(())
+}
+
+#[test]
+fn an_archive_with_correct_checksums_and_no_state_never_enters_the_log() -> Result<()> {
+    let cluster = start(0)?;
+    let mut writer = archive::SnapshotWriter::begin(Vec::new(), &archive::Meta::new(1, 1, 4 << 20, 0), 0)?;
+    writer.put(&vec![0; 4 << 20])?;
+    let body = writer.finish()?;
+    let mut stream = TcpStream::connect(cluster.nodes[0].http)?;
+    write!(stream, "PUT /v1/snapshot HTTP/1.0\r\nContent-Length: {}\r\n\r\n", body.len())?;
+    stream.write_all(&body)?;
+    let response = std::io::read_to_string(stream)?;
+    // A refusal by the servers would start with "failed to restore".
+    ensure!(response.contains("failed to read snapshot file: the snapshot is damaged"), "{response}");
     Ok(())
 }

@@ -3,6 +3,7 @@
 //! A stored source that breaks them must not block changes to the other sources of its entry.
 
 use crate::rules::{Checked, ensure, patterns, quote};
+use pattern::Budget;
 use std::collections::BTreeSet;
 use types::entry::{IntentionJwt, IntentionSource, ServiceIntentions};
 
@@ -14,7 +15,7 @@ const JWT_CONDITIONS_MAX: usize = 64;
 const JWT_CLAIM_MAX: usize = 1024;
 
 /// Checks a whole entry.
-pub(crate) fn check(body: &ServiceIntentions) -> Checked {
+pub(crate) fn check(budget: &mut Budget, body: &ServiceIntentions) -> Checked {
     if let Some(jwt) = &body.jwt {
         let conditions: usize = jwt.providers.iter().map(|p| 1 + p.verify_claims.len()).sum();
         ensure(conditions <= JWT_CONDITIONS_MAX, || {
@@ -25,7 +26,7 @@ pub(crate) fn check(body: &ServiceIntentions) -> Checked {
     let mut seen = BTreeSet::new();
     body.sources.iter().enumerate().try_for_each(|(i, s)| {
         let key = [&s.peer, &s.partition, &s.namespace, &s.name].map(|part| part.to_ascii_lowercase());
-        check_source(i, s)?;
+        check_source(budget, i, s)?;
         ensure(seen.insert(key), || {
             format!("Sources[{i}] defines {} more than once: names are case-insensitive", quote(&s.name))
         })
@@ -33,7 +34,7 @@ pub(crate) fn check(body: &ServiceIntentions) -> Checked {
 }
 
 /// Checks the source at index `i`.
-pub(super) fn check_source(i: usize, source: &IntentionSource) -> Checked {
+pub(super) fn check_source(budget: &mut Budget, i: usize, source: &IntentionSource) -> Checked {
     for (key, name) in
         [("Name", &source.name), ("Namespace", &source.namespace), ("Partition", &source.partition)]
     {
@@ -53,7 +54,7 @@ pub(super) fn check_source(i: usize, source: &IntentionSource) -> Checked {
             })?;
         }
     }
-    patterns::check_source(i, source)
+    patterns::check_source(budget, i, source)
 }
 
 fn check_claims(place: &str, jwt: &IntentionJwt) -> Checked {

@@ -93,6 +93,9 @@ impl Service {
             None => None,
         };
         if let (Some(server), None) = (&self.server, &remote) {
+            if self.needs_primary(server, &opening.token) {
+                Box::pin(self.resolve_in_primary(&opening.token)).await;
+            }
             self.permit_snapshot(server, &opening.token)?;
         }
         let request = self.wire(opening);
