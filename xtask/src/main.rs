@@ -1,6 +1,7 @@
 //! Repository chores: `cargo xtask check` verifies what the compiler cannot, `cargo xtask package` makes what users install.
 #![allow(clippy::print_stdout, reason = "a command-line tool")]
 
+mod limits;
 mod package;
 mod rules;
 
@@ -11,8 +12,9 @@ fn main() -> Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("workspace root")?;
     let mut args = std::env::args().skip(1);
     match args.next().as_deref() {
-        Some("check") => rules::check(root),
+        Some("check") => rules::check(root).and_then(|()| limits::check(root)),
+        Some("limits") => limits::update(root),
         Some("package") => package::package(root, package::Options::parse(args)?),
-        other => bail!("unknown task {other:?}; there are: check, package"),
+        other => bail!("unknown task {other:?}; there are: check, limits, package"),
     }
 }

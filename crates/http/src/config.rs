@@ -3,6 +3,9 @@
 use std::{path::PathBuf, time::Duration};
 use types::{Str, Tenancy, net::Cidr};
 
+/// Largest request body, except for KV values, transactions and snapshots.
+const BODY_BYTES_MAX: usize = 4 << 20;
+
 /// What the server needs from the agent's configuration. A reload swaps the whole value
 /// ([`HttpServer::reconfigure`](crate::HttpServer::reconfigure)).
 #[derive(Clone, Debug)]
@@ -120,7 +123,7 @@ impl Default for HttpConfig {
             kv_max_value_size: 512 * 1024,
             session_ttl_min: Duration::from_secs(10),
             txn_max_req_len: 512 * 1024,
-            max_body: 4 << 20,
+            max_body: BODY_BYTES_MAX,
             https_handshake_timeout: Duration::from_secs(5),
             header_read_timeout: Duration::from_secs(120),
             body_read_timeout: Duration::from_secs(30),

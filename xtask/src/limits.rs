@@ -1,0 +1,82 @@
+//! Keeps the values in `docs/limits.md` equal to the constants in the code.
+//!
+//! A row of that page ends with a value and a link to its constant: `| … | 128 KiB | [NAME](../path.rs) |`.
+
+use anyhow::{Context, Result, ensure};
+use std::{fs, path::Path};
+
+const PAGE: &str = "docs/limits.md";
+
+/// Rewrites the values on the page.
+pub(crate) fn update(root: &Path) -> Result<()> {
+    let page = fs::read_to_string(root.join(PAGE))?;
+    let lines = page.lines().map(|line| current(root, line)).collect::<Result<Vec<_>>>()?;
+    Ok(fs::write(root.join(PAGE), lines.join("\n") + "\n")?)
+}
+
+/// Fails if a value on the page is out of date.
+pub(crate) fn check(root: &Path) -> Result<()> {
+    for line in fs::read_to_string(root.join(PAGE))?.lines() {
+        ensure!(current(root, line)? == line, "{PAGE} is out of date; run `cargo xtask limits`:\n{line}");
+    }
+    Ok(())
+}
+
+fn current(root: &Path, line: &str) -> Result<String> {
+    let Some((cells, link)) = line.strip_suffix(".rs) |").and_then(|row| row.rsplit_once(" | [")) else {
+        return Ok(line.to_owned());
+    };
+    let malformed = || format!("{PAGE}: malformed row: {line}");
+    let (what, old) = cells.rsplit_once(" | ").with_context(malformed)?;
+    let (name, path) = link.split_once("](../").with_context(malformed)?;
+    let source =
+        fs::read_to_string(root.join(format!("{path}.rs"))).with_context(|| format!("{PAGE}: {path}.rs"))?;
+    let value = constant(&source, name).with_context(|| format!("{PAGE}: no numeric {name} in {path}.rs"))?;
+    Ok(format!("{what} | {} | [{link}.rs) |", format_like(old, value)))
+}
+
+/// The value of a constant made of numbers, `*`, `<<` and other constants of its file. Durations are in seconds.
+fn constant(source: &str, name: &str) -> Option<u64> {
+    let text = source.split_once(&format!("const {name}: "))?.1.split_once('=')?.1.split_once(';')?.0.trim();
+    let text = text.strip_prefix("Duration::from_secs(").and_then(|t| t.strip_suffix(')')).unwrap_or(text);
+    let (product, shift) = text.split_once("<<").unwrap_or((text, "0"));
+    let factor = |text: &str| {
+        text.trim()
+            .trim_end_matches(".0")
+            .replace('_', "")
+            .parse()
+            .ok()
+            .or_else(|| constant(source, text.trim()))
+    };
+    Some(product.split('*').map(factor).product::<Option<u64>>()? << factor(shift)?)
+}
+
+/// Formats a value as bytes, seconds or a count, whichever `old` is.
+fn format_like(old: &str, value: u64) -> String {
+    let units: &[(u64, &str)] = match old.chars().last() {
+        Some('B') => &[(1 << 30, " GiB"), (1 << 20, " MiB"), (1 << 10, " KiB"), (1, " B")],
+        Some('s' | 'h') => &[(3600, " h"), (1, " s")],
+        _ => &[],
+    };
+    let (size, unit) = units.iter().find(|(size, _)| value.is_multiple_of(*size)).unwrap_or(&(1, ""));
+    let mut digits = (value / size).to_string();
+    for at in (1..digits.len().saturating_sub(2)).rev().step_by(3) {
+        digits.insert(at, ',');
+    }
+    digits + unit
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn constants_are_evaluated_and_formatted() {
+        let source = "const A: u64 = 1_000; pub const B: usize = 2 * A << 10; const T: Duration = Duration::from_secs(90);";
+        let shown = |name, old| constant(source, name).map(|value| format_like(old, value));
+        assert_eq!(shown("B", "1 B").as_deref(), Some("2,000 KiB"));
+        assert_eq!(shown("B", "7").as_deref(), Some("2,048,000"));
+        assert_eq!(shown("T", "1 h").as_deref(), Some("90 s"));
+        assert_eq!(shown("C", "7"), None);
+    }
+}
