@@ -243,7 +243,7 @@ mod tests {
         let mail = SanType::Rfc822Name("a@b.c".try_into().unwrap());
         assert_eq!(refused(vec![own, mail]), CsrError::Email);
         assert_eq!(refused(vec![uri("https://x")]), CsrError::Spiffe(SpiffeError::Scheme));
-        let many = (0..200).map(|n| SanType::DnsName(format!("n{n}").try_into().unwrap())).collect();
+        let many = (0..=NAMES_MAX).map(|n| SanType::DnsName(format!("n{n}").try_into().unwrap())).collect();
         assert_eq!(refused(many), CsrError::Names);
     }
 
