@@ -135,9 +135,13 @@ async fn submit(ctx: &Ctx<'_>, command: Command) -> Result<(), HttpError> {
 
 /// The row as it was stored, with its indexes.
 async fn stored(ctx: &Ctx<'_>, query: Query) -> Result<QueryResult, HttpError> {
+    Ok(lookup(ctx, query).await?.result)
+}
+
+async fn lookup(ctx: &Ctx<'_>, query: Query) -> Result<QueryResponse, HttpError> {
     let datacenter = ctx.datacenter().map(Into::into);
     let options = QueryOptions { datacenter, token: ctx.token(), ..QueryOptions::default() };
-    Ok(ctx.server.query.query(query, options).await?.result)
+    Ok(ctx.server.query.query(query, options).await?)
 }
 
 fn show<T>(row: Option<&T>, encode: fn(&mut Vec<u8>, &T)) -> Reply {
@@ -168,12 +172,16 @@ pub(crate) async fn must_exist(ctx: &Ctx<'_>, tenancy: &Tenancy) -> Result<(), H
     }
     let (partition, namespace) = (Str::new(tenancy.partition()), Str::new(tenancy.namespace()));
     let query = Query::Namespaces { partition: partition.clone(), name: Some(namespace) };
-    let QueryResult::Namespaces(found) = stored(ctx, query).await? else { return Err(unexpected()) };
-    if !found.is_empty() {
+    // A row that the token may not list exists all the same; the request's own permissions decide the rest.
+    let found = lookup(ctx, query).await?;
+    if found.meta.filtered_by_acls
+        || matches!(found.result, QueryResult::Namespaces(rows) if !rows.is_empty())
+    {
         return Ok(());
     }
-    let partitions = stored(ctx, Query::Partitions { name: Some(partition) }).await?;
-    let there = !matches!(partitions, QueryResult::Partitions(rows) if rows.is_empty());
+    let found = lookup(ctx, Query::Partitions { name: Some(partition) }).await?;
+    let there = found.meta.filtered_by_acls
+        || !matches!(found.result, QueryResult::Partitions(rows) if rows.is_empty());
     Err(HttpError::bad_request(tenancy.missing(there)))
 }
 
