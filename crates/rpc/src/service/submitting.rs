@@ -42,6 +42,10 @@ impl Service {
         loop {
             let leadership = server.consensus.leadership();
             let attempt = if leadership.is_leader {
+                if self.access.config().enabled && !server.consensus.has_taken_over() {
+                    // This ends as soon as tokens can be checked, well before a retry would. The check below reports a failure.
+                    let _ = Box::pin(self.reach_read_point(server, deadline)).await;
+                }
                 if self.needs_primary(server, &token) {
                     Box::pin(self.resolve_in_primary(&token)).await;
                 }
