@@ -33,6 +33,9 @@ impl Tls {
     where
         S: AsyncRead + AsyncWrite + Send + Unpin,
     {
+        if self.material().settings.learns && !self.has_https() {
+            return Err(Refused::Tls("auto_encrypt has not received a certificate yet".to_owned()));
+        }
         accept(self.material().https.clone(), "https", stream).await
     }
 
