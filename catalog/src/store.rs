@@ -99,7 +99,9 @@ impl Whole {
             Query::CaRoots => &[Self::CaRoots],
             Query::CaConfig => &[Self::CaConfig, Self::CaRoots],
             Query::Autopilot => &[Self::Autopilot],
-            Query::FederationStates | Query::FederationState { .. } => &[Self::FederationStates],
+            Query::FederationStates | Query::MeshGateways | Query::FederationState { .. } => {
+                &[Self::FederationStates]
+            }
             Query::AllConfigEntries => &[Self::ConfigEntries],
             Query::Partitions { .. } | Query::PartitionDetails { .. } | Query::Namespaces { .. } => {
                 &[Self::Tenancies]
@@ -438,7 +440,7 @@ impl Store {
                 let entries = self.entries.iter().flat_map(|(_, t)| t.list(None)).cloned().collect();
                 (QueryResult::ConfigEntries(entries), self.topic_index(&Whole::ConfigEntries.into()))
             }
-            Query::FederationStates => self.federation.read_all(),
+            Query::FederationStates | Query::MeshGateways => self.federation.read_all(),
             Query::FederationState { datacenter } => self.federation.read_one(datacenter),
             Query::Session { tenancy, id } => self.sessions.read(tenancy, |t| t.read_one(id)),
             Query::Sessions { tenancy } => self.sessions.read(tenancy, |t| t.read_all()),

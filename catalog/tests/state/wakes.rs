@@ -123,6 +123,11 @@ const COARSE: &[Coarse] = &[
         why: "asked for by DNS alone, which never waits",
     },
     Coarse {
+        reads: &["Usage", "Overview"],
+        topics: &["Addresses", "Checks"],
+        why: "counts over the whole catalog, read by operators only",
+    },
+    Coarse {
         reads: &["Partitions", "Partitions one", "PartitionDetails", "Namespaces", "Namespaces one"],
         topics: &["Tenancies"],
         why: "one index for all of them; written by operators only",

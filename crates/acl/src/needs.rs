@@ -122,6 +122,7 @@ pub fn need(query: &Query, lists_keys: bool) -> Need {
         | Query::ChecksInState { .. }
         | Query::Failing { .. }
         | Query::CaRoots
+        | Query::MeshGateways
         | Query::ByAddress { .. }
         | Query::NodeState { .. }
         | Query::VirtualIp { .. }
@@ -226,6 +227,17 @@ pub(crate) fn keep(caller: &Caller, query: &Query, result: &mut QueryResult) -> 
             }),
             _ => false,
         },
+        QueryResult::FederationStates(states)
+            if !caller.rights.has(&Permission::of(Resource::Operator, Level::Read)) =>
+        {
+            let mut dropped = false;
+            states.retain_mut(|state| {
+                let gateways = &mut Arc::make_mut(state).mesh_gateways;
+                dropped |= retain(gateways, |r| sees_instance(caller, &r.node, &r.service));
+                !gateways.is_empty()
+            });
+            dropped
+        }
         QueryResult::Sessions(rows) => retain(rows, session),
         QueryResult::Txn(answer) => retain(&mut answer.results, |r| sees_result(caller, r)),
         QueryResult::Partitions(rows) => retain(rows, |p| sees_partition(caller, &p.name)),

@@ -331,6 +331,8 @@ pub enum Query {
         /// Owner.
         tenancy: Tenancy,
     },
+    /// As `FederationStates`, with the gateways that the token may read instead of needing `operator:read`. Needs format 3.
+    MeshGateways,
 }
 
 /// Which intentions a service is looked for in.
@@ -356,6 +358,7 @@ impl Query {
                 kind: Some(EntryKind::ServiceIntentions),
             }),
             Self::Acl(AclQuery::ReplicaSummary { .. }) => Some(Self::Acl(AclQuery::Replica { tokens: true })),
+            Self::MeshGateways => Some(Self::FederationStates),
             Self::Merged(query) => Some(Self::clone(query)),
             // Without proxies and gateways.
             Self::Instances { tenancy } => {

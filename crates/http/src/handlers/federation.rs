@@ -52,7 +52,7 @@ pub(crate) fn states(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
 }
 
 pub(crate) fn gateways(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
-    Ok(Read { shape: Shape::Gateways, ..states(ctx)? })
+    Ok(Read { query: Query::MeshGateways, shape: Shape::Gateways, ..states(ctx)? })
 }
 
 pub(crate) fn state(ctx: &Ctx<'_>) -> Result<Read, HttpError> {

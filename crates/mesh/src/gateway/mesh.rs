@@ -34,7 +34,7 @@ pub(crate) fn mesh_gateway(
 ) -> Option<Resources> {
     let tenancy = &service.tenancy;
     let exposes = service.meta.as_ref().and_then(|m| m.get(FEDERATION)).is_some_and(|v| v == "1");
-    let (roots, states) = (asking.read(Query::CaRoots), asking.read(Query::FederationStates));
+    let (roots, states) = (asking.read(Query::CaRoots), asking.read(Query::MeshGateways));
     let partition = Str::new(tenancy.partition());
     let namespaces = asking.read(Query::Namespaces { partition: partition.clone(), name: None });
     let own = asking.read(Query::ConfigEntry {
