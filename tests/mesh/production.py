@@ -10,7 +10,7 @@ import json
 import uuid
 from pathlib import Path
 
-from datacenter import ANY_TTL, Json, application, ask
+from datacenter import Json, application, ask
 from deployment import Deployment, answers, isolated, wait_for
 
 FILES = Path(__file__).resolve().parent / "production"
@@ -21,8 +21,10 @@ RULES = {
     'namespace_prefix "" { acl = "write" service_prefix "" { policy = "read" intentions = "read" } }',
     "gateway": f'mesh = "write" service "gateway" {{ policy = "write" }} agent_prefix "" {{ policy = "read" }} {READ}',
     "dns": READ,
+    # A service identity reads only its own namespace, which is not enough for an upstream in another one.
+    "api": f'namespace "shop" {{ service_prefix "api" {{ policy = "write" }} }} {READ}',
 }
-TOKEN = {name: str(uuid.uuid4()) for name in ["management", "web", "api", *RULES, *ADDRESS]}
+TOKEN = {name: str(uuid.uuid4()) for name in ["management", "web", *RULES, *ADDRESS]}
 WEB_TO_API, API_TO_WEB = 9191, 9192
 
 
@@ -95,7 +97,7 @@ def federate(d: Deployment) -> None:
         d.run(f"praetor acl policy create -name {name} -rules '{rules}'", primary)
     grants = {name: f"-policy-name {name}" for name in RULES}
     grants |= {agent: f"-node-identity {agent}:{agent[:3]}" for agent in ADDRESS}
-    grants |= {"web": "-service-identity web", "api": "-namespace shop -service-identity api"}
+    grants["web"] = "-service-identity web -policy-name dns"
     for name, grant in grants.items():
         d.run(f"praetor acl token create -secret {TOKEN[name]} {grant}", primary)
     start_agent(d, "dc1-client")
@@ -110,7 +112,8 @@ def deploy_services(d: Deployment) -> None:
     api, web = ("api", "shop", "dc1"), ("web", "default", "dc2")
     for (name, namespace, dc), other, port in [(api, web, API_TO_WEB), (web, api, WEB_TO_API)]:
         upstream = dict(zip(["destination_name", "destination_namespace", "datacenter"], other, strict=True))
-        sidecar = {"Port": port + 12000, "Check": ANY_TTL, "Proxy": {"Upstreams": [upstream | {"local_bind_port": port}]}}
+        check = {"TCP": f"{ADDRESS[f'{dc}-client']}:{port + 12000}", "Interval": "1s"}
+        sidecar = {"Port": port + 12000, "Check": check, "Proxy": {"Upstreams": [upstream | {"local_bind_port": port}]}}
         service = {"Name": name, "Namespace": namespace, "Port": application(name)}
         (d.dir / "service.json").write_text(json.dumps({"service": service | {"connect": {"sidecar_service": sidecar}}}))
         d.run("praetor services register service.json", at(f"{dc}-client", name))
@@ -131,10 +134,14 @@ def check_discovery(d: Deployment) -> None:
 def check_security(d: Deployment) -> None:
     """Requests without permission are refused, and all certificates chain to the operator's root."""
     assert get(d, "dc2-client", "health/service/api?dc=dc1&ns=shop", "anonymous") == []
+    gateways = "internal/federation-states/mesh-gateways"
+    wait_for("both gateways are listed", lambda: set(get(d, "dc1-client", gateways, "gateway")) == {"dc1", "dc2"})
+    assert get(d, "dc1-client", gateways, "anonymous") == {}
     for token in ["anonymous", "web"]:
         assert "403" in d.run("praetor kv put -datacenter dc1 key value", at("dc2-client", token), fails=True)
     for agent in ADDRESS:
-        assert "no longer allowed" in d.run("praetor acl bootstrap", at(agent, "anonymous"), fails=True)
+        refusal = "no longer allowed" if agent.startswith("dc1") else "only in the primary datacenter"
+        assert refusal in d.run("praetor acl bootstrap", at(agent, "anonymous"), fails=True)
         (d.dir / "leaf.pem").write_text(get(d, agent, "agent/connect/ca/leaf/web", "web")["CertPEM"])
         d.run("openssl verify -CAfile root.pem -untrusted leaf.pem leaf.pem")
         assert get(d, agent, "agent/self")["Stats"]["serf_lan"]["encrypted"] == "true"

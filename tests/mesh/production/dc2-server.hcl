@@ -7,5 +7,5 @@ tls {
   }
 }
 
-primary_gateways          = ["127.0.1.2:8443"]
-primary_gateways_interval = "1s"
+primary_gateways   = ["127.0.1.2:8443"]
+retry_interval_wan = "1s"
