@@ -182,7 +182,7 @@ fn expensive_expressions_are_refused_by_the_parser() {
         format!("[{}]", r"\pL".repeat(1000)),
         r"(?i)[\x00-\x{10ffff}]".repeat(1000),
         r"(?i)[\s\S]".repeat(10_000),
-        format!("({}){{1000}}", "|".repeat(200)),
+        format!("({}){{1000}}", "a|".repeat(200)),
         "[[:a]".repeat(20_000),
     ] {
         assert_eq!(check(&pattern, &mut Budget::default()), Err(Error::TooLarge), "{pattern:.30}");

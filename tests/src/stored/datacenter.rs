@@ -16,6 +16,9 @@ use std::{
 /// Made for this test; it protects nothing.
 const GOSSIP_KEY: &str = "J/4mE4cVZUVsQFF5KsXKLNhsZYIvGTUmLzpGUxKvZnI=";
 
+/// Further configuration of both agents, if their directory has this file.
+pub(super) const EXTRA_CONFIG: &str = "extra.hcl";
+
 /// One agent.
 #[derive(Debug)]
 struct Agent {
@@ -65,6 +68,9 @@ impl Datacenter {
             let log = OpenOptions::new().create(true).append(true).open(log_of(dir, name))?;
             let mut command = clean_command(&binary);
             command.arg("agent").arg("-config-file").arg(&config);
+            if dir.join(EXTRA_CONFIG).exists() {
+                command.arg("-config-file").arg(dir.join(EXTRA_CONFIG));
+            }
             command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
             Ok(Agent { http: local(http), process: Child::start(&mut command)? })
         };

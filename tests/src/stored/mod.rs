@@ -5,7 +5,7 @@ mod datacenter;
 mod record;
 
 pub use datacenter::Datacenter;
-pub use record::{Recorded, record, unpack};
+pub use record::{Recorded, configure, record, unpack};
 
 use crate::{
     cluster::wait_for,
@@ -172,6 +172,11 @@ fn compare(at: &str, before: &Value, now: &Value, except: &[&str], out: &mut Vec
         }
         // Nothing was told as `null` here and as an empty list there.
         (Value::Null, Value::Array(now)) if now.is_empty() => {}
+        // Pruning a replaced root is a write to the CA, and the date decides whether it has happened.
+        (Value::Number(before), Value::Number(now))
+            if at.starts_with("/v1/connect/ca/")
+                && at.ends_with(".ModifyIndex")
+                && now.as_u64() > before.as_u64() => {}
         _ if before == now => {}
         _ => out.push(format!("{at}: {now} was {before}")),
     }

@@ -1,14 +1,14 @@
-//! What the first format stored opens in today's program, and is answered as it was then.
+//! What each released format stored opens in today's program, and is answered as it was then.
 
 use anyhow::{Result, ensure};
 use std::path::{Path, PathBuf};
 use tests::{
     process::binary,
-    stored::{Datacenter, PLACES, unpack, wait_same},
+    stored::{Datacenter, PLACES, configure, unpack, wait_same},
 };
 
-fn recording() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/format-1")
+fn recording(format: u8) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("fixtures/format-{format}"))
 }
 
 /// Lines of a log that an operator would act on.
@@ -18,8 +18,17 @@ fn errors(log: &str) -> Vec<&str> {
 
 #[test]
 fn data_directories_of_the_first_format_open_whole() -> Result<()> {
+    open_data_directories(1)
+}
+
+#[test]
+fn data_directories_of_the_second_format_open_whole() -> Result<()> {
+    open_data_directories(2)
+}
+
+fn open_data_directories(format: u8) -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let (recorded, _) = unpack(&recording(), dir.path())?;
+    let (recorded, _) = unpack(&recording(format), dir.path())?;
     let both = Datacenter::start(&binary()?, dir.path())?;
     wait_same(both.server(), &recorded.server, "", &[])?;
     // Whatever it tells servers is written anew.
@@ -33,10 +42,20 @@ fn data_directories_of_the_first_format_open_whole() -> Result<()> {
 
 #[test]
 fn archives_of_the_first_format_are_restored_whole() -> Result<()> {
+    restore_archive(1)
+}
+
+#[test]
+fn archives_of_the_second_format_are_restored_whole() -> Result<()> {
+    restore_archive(2)
+}
+
+fn restore_archive(format: u8) -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let (recorded, archive) = unpack(&recording(), dir.path())?;
+    let (recorded, archive) = unpack(&recording(format), dir.path())?;
     // Only the answers count here: both agents begin with nothing.
     let empty = tempfile::tempdir()?;
+    configure(&recording(format), empty.path())?;
     let both = Datacenter::start(&binary()?, empty.path())?;
     let archive = archive.display().to_string();
     let shown = both.command(&["snapshot", "inspect", &archive])?;
