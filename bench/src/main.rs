@@ -1,5 +1,5 @@
-//! The benchmark command: `cargo run --profile dist -p bench -- [--ours PATH] [--consul PATH] [--only T3,T9] [--seconds N]`,
-//! and for the built-in mesh gateway and sidecar `cargo run --profile dist -p bench -- gateway|proxy [--ours PATH] [--envoy PATH] [--seconds N]`.
+//! The benchmark command: `cargo run --release -p bench -- [--ours PATH] [--consul PATH] [--only T3,T9] [--seconds N]`,
+//! and for the built-in mesh gateway and sidecar `cargo run --release -p bench -- gateway|proxy [--ours PATH] [--envoy PATH] [--seconds N]`.
 //! `-- growth [--ours PATH] [--only tags,rules] [--rounds N]` compares the cost of N and 10 N items.
 //!
 //! Servers are pinned to core 0, the load to core 1. Figures of two programs are taken in turn (A, B, A, B) and shown with
@@ -57,10 +57,7 @@ fn options(mut args: impl Iterator<Item = String>) -> Result<Options> {
         }
     }
     if !out.ours.exists() {
-        bail!(
-            "{} does not exist: build it first with cargo build --profile dist -p praetor",
-            out.ours.display()
-        );
+        bail!("{} does not exist: build it first with cargo build --release -p praetor", out.ours.display());
     }
     Ok(out)
 }
