@@ -126,7 +126,8 @@ fn server(remote: &RemoteKeySet) -> Result<Server<'_>, Refusal> {
     };
     let discovery_type = match remote.cluster.as_ref().map_or("", |c| c.discovery_type.as_str()) {
         _ if host.parse::<IpAddr>().is_ok() => "STATIC",
-        "" | "STRICT_DNS" => "STRICT_DNS",
+        // Consul accepts STATIC with a host name, which Envoy has to resolve.
+        "" | "STRICT_DNS" | "STATIC" => "STRICT_DNS",
         "LOGICAL_DNS" => "LOGICAL_DNS",
         other => {
             let text = format!(

@@ -299,9 +299,16 @@ impl Mesh {
         let log = File::create(self.dir.path().join(name))?;
         let mut command = clean_command(&binary()?);
         command.args(["connect", "envoy", "-admin-bind", &format!("127.0.0.1:{admin}"), "-envoy-binary"]);
-        command.arg(&self.envoy).args(args).args(["--", "--concurrency", "1", "--log-level", "warning"]);
+        let mut parts = args.split(|arg| *arg == "--");
+        command.arg(&self.envoy).args(parts.next().unwrap_or_default()).args([
+            "--",
+            "--concurrency",
+            "1",
+            "--log-level",
+            "warning",
+        ]);
         // What is replaced is gone soon, with the connections that went through it.
-        command.args(["--drain-time-s", "1"]);
+        command.args(["--drain-time-s", "1"]).args(parts.flatten());
         command.env("CONSUL_HTTP_ADDR", self.http.to_string()).env("CONSUL_HTTP_TOKEN", token);
         if !token.is_empty() {
             // It may not ask the agent for its ports.

@@ -2,8 +2,10 @@
 
 use super::*;
 
-/// Passes as an expression, since names of scripts depend on the release; Envoy knows none of this name.
-const UNKNOWN: &str = "/\\p{Nope}";
+/// A valid expression that these proxies reject, because `REGEX_LIMIT` lowers their limit.
+const TOO_LARGE: &str = "/a{1000}b{1000}c{1000}";
+const REGEX_LIMIT: &str =
+    "layered_runtime: {layers: [{name: test, static_layer: {re2.max_program_size.error_level: 2000}}]}";
 
 /// Two callers of `db`, which both reach it: `web` and `shop`.
 fn callers(protocol: &str) -> Result<Option<(Mesh, [u16; 2])>> {
@@ -17,7 +19,7 @@ fn callers(protocol: &str) -> Result<Option<(Mesh, [u16; 2])>> {
     }
     mesh.config(intentions(&json!([allow("web"), allow("shop")])))?;
     for service in ["db", "web", "shop"] {
-        mesh.proxy(service, &["-sidecar-for", service], "")?;
+        mesh.proxy(service, &["-sidecar-for", service, "--", "--config-yaml", REGEX_LIMIT], "")?;
     }
     ports.iter().try_for_each(|port| mesh.reaches(*port, "/", "x", "db"))?;
     Ok(Some((mesh, [ports[0], ports[1]])))
@@ -45,7 +47,7 @@ fn refused(mesh: &Mesh) -> impl Fn() -> Vec<Value> {
 #[test]
 fn rules_that_a_proxy_refuses_let_nobody_in_who_is_denied() -> Result<()> {
     let Some((mesh, [from_web, from_shop])) = callers("http")? else { return Ok(()) };
-    let permission = json!({ "Action": "allow", "HTTP": { "PathRegex": UNKNOWN } });
+    let permission = json!({ "Action": "allow", "HTTP": { "PathRegex": TOO_LARGE } });
     let odd = json!({ "Name": "odd", "Permissions": [permission] });
     mesh.config(intentions(&json!([allow("shop"), odd])))?;
     mesh.refuses(from_web, "/", 403)?;
