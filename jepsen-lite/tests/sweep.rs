@@ -66,7 +66,7 @@ fn promises_hold_under_attack() -> Result<()> {
                     failed += usize::from(!outcomes.passed());
                 }
                 Tried::NotHere(why) => {
-                    writeln!(std::io::stdout(), "SKIPPED: {name} {}: {why}", nemesis.name())?
+                    writeln!(std::io::stdout(), "SKIPPED: {name} {}: {why}", nemesis.name())?;
                 }
             }
         }

@@ -114,7 +114,7 @@ pub(super) fn entry(random: &mut Random, destination: &str, layer7: bool) -> Val
         let mut source = json!({ "Partition": partition, "Namespace": namespace, "Name": name });
         match layer7 && random.random_bool(0.7) {
             true => {
-                source["Permissions"] = (0..random.random_range(1..10)).map(|_| permission(random)).collect()
+                source["Permissions"] = (0..random.random_range(1..10)).map(|_| permission(random)).collect();
             }
             false => source["Action"] = pick(random, &ACTIONS).into(),
         }
