@@ -1,0 +1,1 @@
+//! Finds agents through the APIs of Kubernetes and cloud providers.

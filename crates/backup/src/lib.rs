@@ -1,0 +1,1 @@
+//! Scheduled snapshots to a directory or object storage.

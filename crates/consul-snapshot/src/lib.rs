@@ -1,0 +1,1 @@
+//! Reads the state in Consul's snapshots.

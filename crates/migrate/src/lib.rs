@@ -1,0 +1,1 @@
+//! Compares and copies data between Consul and Praetor clusters.

@@ -1,0 +1,1 @@
+//! A client for Vault's PKI secrets engine and auth methods.

@@ -1,0 +1,1 @@
+//! Client agents that get their configuration from the servers.

@@ -1,0 +1,1 @@
+//! Cloud auto-join against mock APIs.

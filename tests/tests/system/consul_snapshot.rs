@@ -1,0 +1,1 @@
+//! Restoring snapshots that Consul wrote.

@@ -1,0 +1,1 @@
+//! `migrate check` and `migrate copy`.
