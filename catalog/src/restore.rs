@@ -14,16 +14,17 @@ use types::Str;
 /// Bytes of all pieces together.
 const BYTES_MAX: u64 = 16 << 30;
 
-struct Pieces<'a> {
-    rest: imbl::vector::Iter<'a, Bytes, imbl::shared_ptr::DefaultSharedPtr>,
+/// Releases each chunk once it is read, so the new state grows into the memory that the chunks occupied.
+struct Pieces {
+    rest: imbl::Vector<Bytes>,
     now: Bytes,
 }
 
-impl Read for Pieces<'_> {
+impl Read for Pieces {
     fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
         while !self.now.has_remaining() {
-            match self.rest.next() {
-                Some(next) => self.now = next.clone(),
+            match self.rest.pop_front() {
+                Some(next) => self.now = next,
                 None => return Ok(0),
             }
         }
@@ -36,6 +37,17 @@ impl Read for Pieces<'_> {
 const INTERRUPTED: &str = "the restore was interrupted, nothing was changed; start it again";
 
 impl Store {
+    /// This version for readers, without the chunks of a restore in progress: a reader's reference would keep them all in
+    /// memory while the new state is built. Only the first chunk stays, because its header determines [`Store::format`].
+    #[must_use]
+    pub fn for_readers(&self) -> Self {
+        let mut store = self.clone();
+        if let Some(staging) = &mut store.staging {
+            staging.chunks = staging.chunks.front().cloned().into_iter().collect();
+        }
+        store
+    }
+
     /// Takes a piece.
     ///
     /// # Errors
@@ -67,7 +79,7 @@ impl Store {
     ) -> Result<(), Str> {
         let staging = self.staging.take_if(|s| s.id == *id).filter(|s| s.chunks.len() == chunks as usize);
         let staging = staging.ok_or(Str::new_static(INTERRUPTED))?;
-        let pieces = Pieces { rest: staging.chunks.iter(), now: Bytes::new() };
+        let pieces = Pieces { rest: staging.chunks, now: Bytes::new() };
         let restored = snapshot::restore(pieces).map_err(|e| Str::from(e.to_string()))?;
         let log = self.index();
         // Above every index that a client has seen here, and above those of the rows that come.

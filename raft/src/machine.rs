@@ -20,8 +20,13 @@ use std::{
     },
     time::Duration,
 };
-use tokio::{sync::watch, time::Instant};
-use types::command::{CommandResponse, Proposal};
+use tokio::{
+    runtime::{Handle, RuntimeFlavor},
+    sync::watch,
+    task::block_in_place,
+    time::Instant,
+};
+use types::command::{Command, CommandResponse, Proposal};
 
 /// Entries applied before a version is published although more are waiting.
 const BATCH_MAX: usize = 1024;
@@ -109,7 +114,7 @@ impl Machine {
     }
 
     fn publish(&self, changes: Option<&ChangeSet>) {
-        let store = Arc::new(self.store.clone());
+        let store = Arc::new(self.store.for_readers());
         self.published.store.store(store.clone());
         match changes {
             Some(changes) => self.observer.published(store, changes),
@@ -153,7 +158,8 @@ impl Machine {
                 };
                 let ctx = ApplyCtx { index: id.index, proposed_at_ms: proposal.proposed_at_ms };
                 let begun = Instant::now();
-                let response = self.store.apply(&ctx, &proposal.command, changes);
+                let mut apply = || self.store.apply(&ctx, &proposal.command, changes);
+                let response = if is_slow(&proposal.command) { block_in_place(apply) } else { apply() };
                 self.observer.applied(&proposal.command, begun.elapsed());
                 response
             }
@@ -260,6 +266,12 @@ impl Machine {
             inline: self.inline,
         }
     }
+}
+
+/// Whether applying `command` can take seconds, during which the runtime must keep sending heartbeats on other threads.
+fn is_slow(command: &Command) -> bool {
+    matches!(command, Command::RestoreCommit { .. })
+        && Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread
 }
 
 /// Writes one snapshot while the state machine goes on.

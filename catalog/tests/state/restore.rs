@@ -113,3 +113,20 @@ fn a_broken_or_interrupted_restore_changes_nothing() {
     assert!(refused(answers[0].clone()).contains("batch"));
     assert_eq!(value(&w, "k").0.as_deref(), Some("here"));
 }
+
+#[test]
+fn a_reader_does_not_keep_the_chunks_of_a_restore_in_memory() {
+    let mut from = World::default();
+    set(&mut from, "k", "restored");
+    let saved = pieces(&from.store);
+    let mut w = World::default();
+    set(&mut w, "k", "here");
+    stage(&mut w, "r", &saved);
+    let reader = World { store: w.store.for_readers(), ..World::default() };
+    assert!(!saved[1].is_unique());
+
+    assert_eq!(commit(&mut w, "r", saved.len()), CommandResponse::Ok);
+    assert!(saved[1..].iter().all(Bytes::is_unique));
+    assert_eq!(value(&reader, "k").0.as_deref(), Some("here"));
+    assert_eq!(value(&w, "k").0.as_deref(), Some("restored"));
+}
