@@ -1,5 +1,7 @@
 //! The forms in which API registrations outlive the agent, and the rules by which they come back.
 
+mod consul;
+
 use crate::{
     Change, Key, LocalError, Registry, Source, Thresholds,
     check_row::attach,
@@ -37,7 +39,8 @@ struct Versioned<T> {
 
 #[derive(Deserialize)]
 struct VersionOnly {
-    version: u32,
+    /// Consul's files have none.
+    version: Option<u32>,
 }
 
 /// A service registered over HTTP: `services/<file name>`.
@@ -83,7 +86,7 @@ pub struct PersistedPorts {
 }
 
 macro_rules! form {
-    ($t:ty) => {
+    ($t:ty, $unversioned:expr) => {
         impl $t {
             /// The text of the file.
             ///
@@ -97,22 +100,25 @@ macro_rules! form {
             /// # Errors
             /// [`PersistError`].
             pub fn from_bytes(bytes: &[u8]) -> Result<Self, PersistError> {
-                read(bytes)
+                read(bytes, $unversioned)
             }
         }
     };
 }
-form!(PersistedService);
-form!(PersistedCheck);
-form!(PersistedCheckState);
-form!(PersistedPorts);
+form!(PersistedService, consul::service);
+form!(PersistedCheck, consul::check);
+form!(PersistedCheckState, consul::state);
+form!(PersistedPorts, |_| Err(PersistError::Version(0)));
 
-fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, PersistError> {
-    let VersionOnly { version } = serde_json::from_slice(bytes)?;
-    if version != PERSIST_VERSION {
-        return Err(PersistError::Version(version));
+fn read<T: DeserializeOwned>(
+    bytes: &[u8],
+    unversioned: fn(&[u8]) -> Result<T, PersistError>,
+) -> Result<T, PersistError> {
+    match serde_json::from_slice::<VersionOnly>(bytes)?.version {
+        Some(PERSIST_VERSION) => Ok(serde_json::from_slice::<Versioned<T>>(bytes)?.value),
+        Some(version) => Err(PersistError::Version(version)),
+        None => unversioned(bytes),
     }
-    Ok(serde_json::from_slice::<Versioned<T>>(bytes)?.value)
 }
 
 /// Name of the file of a service or check.
@@ -162,8 +168,9 @@ impl Registry {
         }
         self.full(1, 0)?;
         let sync = Sync { in_sync: false, version: self.next_version() };
+        let row = Arc::new(p.service);
         let entry = ServiceEntry {
-            row: Arc::new(p.service),
+            row: row.clone(),
             source: Source::Api,
             token: p.token,
             is_sidecar: p.is_sidecar,
@@ -171,7 +178,9 @@ impl Registry {
         };
         self.insert_service(key.clone(), entry);
         self.revision += 1;
-        Ok(Some(Change { services: vec![key], ..Change::default() }))
+        let mut change = Change { services: vec![key.clone()], ..Change::default() };
+        self.note_proxy(&key, None, Some(&row), &mut change);
+        Ok(Some(change))
     }
 
     /// Takes back a check, in state critical. `None`: a file defines it, or its service is gone.
@@ -197,6 +206,9 @@ impl Registry {
         row.node = self.settings.node.name.clone();
         row.status = Str::new_static(CRITICAL);
         row.output = Str::default();
+        // Assigned again below, if a proxy still exposes the check.
+        row.exposed_port = 0;
+        let service = Key::new(&row.tenancy, &row.service_id);
         let runs = p.definition.is_some();
         let thresholds = Thresholds::new(p.definition.as_ref().unwrap_or(&CheckDefinition::default()));
         let sync = Sync { in_sync: false, version: self.next_version() };
@@ -215,7 +227,9 @@ impl Registry {
         self.insert_check(key.clone(), entry);
         self.revision += 1;
         let restart = if runs { vec![key.clone()] } else { Vec::new() };
-        Ok(Some(Change { checks: vec![key], restart, ..Change::default() }))
+        let mut change = Change { checks: vec![key], restart, ..Change::default() };
+        self.note_checks(&service, &mut change);
+        Ok(Some(change))
     }
 
     /// Takes back the last result of a TTL check, if its TTL has not run out. Answers whether it was taken.

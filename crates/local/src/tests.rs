@@ -1,3 +1,4 @@
+mod consul;
 mod model;
 mod persistence;
 mod planning;
