@@ -42,6 +42,11 @@ pub enum DataDirError {
         /// The data directory.
         root: PathBuf,
     },
+    /// It belongs to a Consul server.
+    #[error(
+        "data directory {0} holds the Raft log of a Consul server, which Praetor cannot read; start with another data_dir and restore a snapshot (see docs/from-consul.md)"
+    )]
+    Consul(PathBuf),
 }
 
 /// File that says of which server this one is a copy: the node id that both have, and the name of the first.
@@ -129,6 +134,19 @@ impl DataDir {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Refuses a Consul server's directory, in which a server would silently start with an empty state.
+    ///
+    /// # Errors
+    /// [`DataDirError::Consul`]
+    pub fn refuse_consul_server(&self) -> Result<(), DataDirError> {
+        let has = |below| self.path(below).exists();
+        // Earlier releases started here, and those servers must keep starting.
+        if (has("raft/raft.db") || has("raft/wal/wal-meta.db")) && !has("raft/raft") {
+            return Err(DataDirError::Consul(self.root.clone()));
+        }
+        Ok(())
     }
 
     /// The node id: as configured, else as stored, else `fresh`, which is stored then.
@@ -226,6 +244,20 @@ mod tests {
         let dir = DataDir::open(tmp.path()).unwrap();
         std::fs::write(dir.path("node-id"), "nonsense").unwrap();
         assert!(dir.node_id("", || unreachable!()).unwrap_err().to_string().contains("is invalid"));
+    }
+
+    #[test]
+    fn a_consul_servers_directory_is_refused_unless_praetor_has_used_it() {
+        for log in ["raft/raft.db", "raft/wal/wal-meta.db"] {
+            let tmp = tempfile::tempdir().unwrap();
+            let dir = DataDir::open(tmp.path()).unwrap();
+            std::fs::create_dir(dir.path("raft/wal")).unwrap();
+            dir.refuse_consul_server().unwrap();
+            std::fs::write(dir.path(log), "").unwrap();
+            assert!(matches!(dir.refuse_consul_server(), Err(DataDirError::Consul(_))));
+            std::fs::create_dir(dir.path("raft/raft")).unwrap();
+            dir.refuse_consul_server().unwrap();
+        }
     }
 
     #[test]

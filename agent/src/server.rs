@@ -46,6 +46,7 @@ impl Server {
         let mut settings = convert::raft(&config, id, base.data.as_ref());
         let observer = Arc::new(Applied::new(HubObserver(hub.clone()), metrics));
         if let Some(data) = &base.data {
+            data.refuse_consul_server()?;
             recovery::recover_from_peers_json(data, id).map_err(StartError::Setting)?;
         }
         let (clock, tasks) = (base.steady.clone(), base.tasks.clone());
