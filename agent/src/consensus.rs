@@ -231,6 +231,9 @@ impl Consensus for RaftConsensus {
             Ok(answer)
         })
     }
+    fn refusal(&self, format: u8) -> Option<Str> {
+        self.refuse(format)
+    }
     fn read_point_now(&self) -> Option<u64> {
         self.raft.read_point_now()
     }

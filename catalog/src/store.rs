@@ -89,7 +89,8 @@ impl Store {
         let entries = all.map(|entry| entry.format()).filter(|format| *format > 2).fold(entries, u8::max);
         let peerings = if self.peerings.is_untouched() { FIRST } else { types::peering::FORMAT };
         let tables = partitions.max(peerings).max(vips).max(acl).max(entries).max(self.queries.format());
-        tables.max(restore.map_or(FIRST, |head| of_snapshot(head)))
+        let ca = self.ca().map_or(FIRST, |(config, _)| config.format());
+        tables.max(ca).max(restore.map_or(FIRST, |head| of_snapshot(head)))
     }
 
     /// Index in the log of the last command applied.
@@ -102,7 +103,7 @@ impl Store {
         self.index + self.lineage.offset
     }
 
-    /// Private signing state of the built-in CA.
+    /// Private signing state of the CA.
     pub fn ca_provider_state(&self) -> Option<&CaProviderState> {
         self.authority.provider_state()
     }

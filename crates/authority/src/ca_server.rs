@@ -375,6 +375,7 @@ impl rpc::Authority for CertificateAuthority {
                     self.sign_intermediate(&csr).await.map(CaAnswer::Intermediate)
                 }
                 CaRequest::Enroll { csr } => self.sign(&csr, true).await.map(CaAnswer::Leaf),
+                CaRequest::SignServer { .. } => Err(refused("servers sign their own peering certificates")),
                 CaRequest::Configure(update) => self.configure(update).await.map(|()| CaAnswer::Done),
             }
         })

@@ -25,6 +25,10 @@ pub struct Leadership {
 pub trait Consensus: Send + Sync + 'static {
     /// Proposes a command; only the leader can.
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<(u64, CommandResponse), RequestError>>;
+    /// Why a command that needs `format` would be refused now; `None` if every server understands it.
+    fn refusal(&self, _format: u8) -> Option<types::Str> {
+        None
+    }
     /// Read point without waiting: only where it needs no confirmation and the state has reached it.
     fn read_point_now(&self) -> Option<u64>;
     /// Read point of the leader, confirmed with a quorum and applied here.

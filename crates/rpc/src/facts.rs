@@ -210,6 +210,7 @@ impl Body {
                 }
                 // A server asks it for somebody who sent `Body::Enroll`, and may be a follower.
                 CaRequest::Enroll { .. } => of(Sender::Agent, Leader, Needs::Server),
+                CaRequest::SignServer { .. } => of(Sender::Server, Leader, Needs::Server),
             },
             Self::Enroll { .. } => of(Sender::Newcomer, This, Needs::Content),
             Self::RenewSession { .. } => counted(Load::Write, of(Sender::Agent, Leader, Needs::Content)),

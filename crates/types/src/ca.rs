@@ -1,4 +1,4 @@
-//! Records of the built-in certificate authority.
+//! Records of the mesh CA.
 
 use crate::{
     names::{Opaque, SecretToken, Str},
@@ -39,12 +39,15 @@ pub struct CaRoot {
     pub index: RaftIndex,
 }
 
+/// Name of the provider that keeps the CA's keys in Vault.
+pub const VAULT: &str = "vault";
+
 /// Configuration of the authority as replicated.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct CaConfig {
     /// Trust domain's UUID.
     pub cluster_id: Str,
-    /// `consul` for the built-in one.
+    /// `consul` for the built-in one, or [`VAULT`].
     pub provider: Str,
     /// Provider settings as given.
     pub config: Option<Opaque>,
@@ -53,6 +56,16 @@ pub struct CaConfig {
 }
 
 impl CaConfig {
+    /// Whether Vault signs.
+    pub fn is_vault(&self) -> bool {
+        self.provider == VAULT
+    }
+
+    /// The format that a server must understand to sign with this configuration.
+    pub fn format(&self) -> u8 {
+        if self.is_vault() { 3 } else { crate::format::FIRST }
+    }
+
     /// What the provider shows of its state, which for the built-in one is what its settings ask it to show (`test_state`).
     pub fn state(&self) -> Option<serde_json::Value> {
         let config = self.config.as_ref()?.to_json();
@@ -71,12 +84,13 @@ pub struct CaRoots {
     pub roots: Vec<CaRoot>,
 }
 
-/// Private part of the built-in provider, replicated to servers only; its `Debug` hides the key.
+/// Private part of the provider, replicated to servers only; its `Debug` hides the key.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CaProviderState {
-    /// PEM of the private key that signs: the active root's, or that of the intermediate authority.
+    /// PEM of the private key that signs: the active root's, or that of the intermediate authority. Vault keeps its keys,
+    /// so there this is the credential for Vault, if the configuration gives one.
     pub private_key_pem: Str,
-    /// PEM of the certificate of that key.
+    /// PEM of the CA certificate that signs leaves.
     pub root_pem: Str,
 }
 
@@ -123,6 +137,11 @@ pub enum CaRequest {
     Configure(CaUpdate),
     /// Sign a certificate of a client agent (`auto_encrypt`).
     Enroll {
+        /// PEM of the request.
+        csr: Str,
+    },
+    /// Sign a server's peering certificate. Sent only while Vault is the provider, so every server knows it.
+    SignServer {
         /// PEM of the request.
         csr: Str,
     },

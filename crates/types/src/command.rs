@@ -470,8 +470,8 @@ impl Command {
             }
             // The first piece has the header; servers that could not read the whole would keep another state than the others.
             Self::RestoreChunk { at: 0, data, .. } => local(of_snapshot(data)),
-            Self::CaSet { .. }
-            | Self::CaSerial
+            Self::CaSet { config, .. } => own(config.format()),
+            Self::CaSerial
             | Self::ReapTombstones { .. }
             | Self::ReplicateFederationStates { .. }
             | Self::ExpireKeys { .. }

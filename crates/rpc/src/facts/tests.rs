@@ -61,6 +61,7 @@ pub(crate) fn samples() -> Vec<(&'static str, Request)> {
             })),
         ),
         ("sign for an agent", authority(CaRequest::Enroll { csr: "c".into() })),
+        ("sign for a server", authority(CaRequest::SignServer { csr: "c".into() })),
         ("Enroll", Request::Enroll { csr: "c".into() }),
         (
             "RenewSession",
@@ -211,6 +212,7 @@ sign a leaf               Agent      Leader   again  Hold    -      Content
 sign an authority         AnyServer  Leader   again  Hold    -      operator:write
 configure the authority   Agent      Leader   again  Hold    -      operator:write
 sign for an agent         Agent      Leader   again  Hold    -      Server
+sign for a server         Server     Leader   again  Hold    -      Server
 Enroll                    Newcomer   This     again  Hold    -      Content
 RenewSession              Agent      Leader   again  Hold    Write  Content
 SnapshotOpen              Agent      Any*     again  Hold    Read   acl:write
