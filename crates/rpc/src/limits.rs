@@ -48,7 +48,9 @@ struct Bucket {
 
 impl Bucket {
     fn new(rate: f64, burst: f64) -> Self {
-        Self { rate, most: burst.max(1.0), left: burst.max(1.0), filled: None }
+        // Any rate above zero must be able to admit a request; zero without a burst admits none.
+        let most = if rate > 0.0 { burst.max(1.0) } else { burst };
+        Self { rate, most, left: most, filled: None }
     }
     fn take(&mut self, now: Instant) -> bool {
         let since = self.filled.map_or(0.0, |at| now.saturating_duration_since(at).as_secs_f64());
@@ -133,6 +135,14 @@ impl RateLimits {
 mod tests {
     use super::*;
     use std::time::Duration;
+
+    #[test]
+    fn a_write_rate_of_zero_admits_no_write() {
+        let (limits, now) = (RateLimits::default(), Instant::now());
+        limits.set(Rates { mode: Mode::Enforcing, write: Some(0.0), ..Rates::default() });
+        assert!(limits.takes(true, now).is_err());
+        assert_eq!(limits.takes(false, now), Ok(()));
+    }
 
     #[test]
     fn a_rate_is_kept_and_modes_differ() {
