@@ -278,6 +278,7 @@ pub fn authority(config: &RuntimeConfig) -> AuthorityConfig {
         datacenter: config.node.datacenter.clone(),
         primary: config.node.primary_datacenter.clone(),
         enabled: config.connect.enabled,
+        ca_provider: config.connect.ca_provider.clone(),
         ca_config: ca_config(config),
         // What is asked of the primary goes with the replication token by itself.
         token: SecretToken::default(),

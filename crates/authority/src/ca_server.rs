@@ -31,6 +31,8 @@ pub struct AuthorityConfig {
     pub primary: DatacenterName,
     /// `connect.enabled`
     pub enabled: bool,
+    /// `connect.ca_provider`
+    pub ca_provider: Str,
     /// `connect.ca_config`, with which an authority begins.
     pub ca_config: Option<Opaque>,
     /// Token of the leader's own requests to the primary.

@@ -119,6 +119,7 @@ impl Dc {
             datacenter: name.into(),
             primary: primary.as_ref().map_or(name, |_| "dc1").into(),
             enabled: true,
+            ca_provider: Str::default(),
             ca_config: None,
             token: SecretToken::default(),
         };
