@@ -233,6 +233,7 @@ pub fn local(config: &RuntimeConfig, node_id: &Str, data: Option<&DataDir>) -> L
 pub fn leader(config: &RuntimeConfig) -> LeaderConfig {
     let mut out = LeaderConfig::new(config.node.datacenter.clone(), &*config.node.name);
     out.bootstrap_expect = config.bootstrap_expect.max(1);
+    out.unknown_node_grace_period = config.gossip.unknown_node_grace_period;
     let ns = |d: std::time::Duration| u64::try_from(d.as_nanos()).unwrap_or(u64::MAX);
     let pilot = &config.autopilot;
     out.autopilot = types::command::AutopilotConfig {

@@ -12,6 +12,8 @@ pub struct LeaderConfig {
     pub node_name: Str,
     /// Interval between full reconciliations of members and catalog.
     pub reconcile_interval: Duration,
+    /// Minimum time for which a node that gossip does not know stays in the catalog.
+    pub unknown_node_grace_period: Duration,
     /// Interval between autopilot passes.
     pub autopilot_interval: Duration,
     /// Age at which tombstones are removed.
@@ -48,6 +50,7 @@ impl LeaderConfig {
             datacenter,
             node_name: Str::new(node_name),
             reconcile_interval: Duration::from_secs(60),
+            unknown_node_grace_period: Duration::ZERO,
             autopilot_interval: Duration::from_secs(2),
             tombstone_ttl: Duration::from_secs(15 * 60),
             bootstrap_expect: 0,

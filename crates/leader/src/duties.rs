@@ -8,13 +8,15 @@ mod reconcile;
 pub(crate) mod tokens;
 pub(crate) mod tombstones;
 
-use crate::{config::LeaderConfig, members::Members, membership::Membership, stability::Memory};
+use crate::{
+    config::LeaderConfig, members::Members, membership::Membership, orphans::Orphans, stability::Memory,
+};
 use rpc::{Reader, Readiness, Writer};
 use runtime::WallClock;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use tokio::time::Instant;
 use types::{
-    NodeName, RequestError, Str, Tenancy,
+    NodeName, RequestError, Tenancy,
     command::{Command, CommandResponse},
     query::{Consistency, NodeState, Query, QueryOptions, QueryResult},
 };
@@ -52,8 +54,8 @@ pub(crate) struct Duties<'a, R> {
     pub readiness: &'a Readiness,
     /// Misconfigurations that were already logged.
     pub mistakes: BTreeSet<String>,
-    /// Nodes with a gossip check but without a member, and for how many passes.
-    pub missing: BTreeMap<(Tenancy, Str), u32>,
+    /// Nodes with a gossip check but without a member.
+    pub orphans: Orphans,
     /// Samples of the last log index, oldest first.
     pub samples: VecDeque<(Instant, u64)>,
     pub started: Instant,

@@ -17,6 +17,7 @@ mod duties;
 mod expiry;
 mod members;
 mod membership;
+mod orphans;
 mod reconcile;
 mod report;
 mod run;

@@ -6,13 +6,14 @@ use crate::{
     expiry::Expiry,
     members::{MemberEvent, Members},
     membership::Membership,
+    orphans::Orphans,
     stability::Memory,
 };
 use rand::RngCore;
 use rpc::{Reader, Readiness, Renewals, Writer};
 use runtime::{RngSeed, Tasks, WallClock};
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeSet, VecDeque},
     sync::Arc,
     time::Duration,
 };
@@ -97,7 +98,7 @@ async fn run(config: LeaderConfig, deps: Deps) {
                 memory: &memory,
                 readiness: &readiness,
                 mistakes: BTreeSet::new(),
-                missing: BTreeMap::new(),
+                orphans: Orphans::default(),
                 samples: VecDeque::new(),
                 started: Instant::now(),
                 acls_initialized: !config.access,

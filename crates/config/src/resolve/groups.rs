@@ -28,6 +28,7 @@ pub(super) fn gossip(r: &Reader<'_>) -> GossipSettings {
         disable_keyring_file: r.bool("disable_keyring_file", false),
         reconnect_timeout_lan: reconnect("reconnect_timeout"),
         reconnect_timeout_wan: reconnect("reconnect_timeout_wan"),
+        unknown_node_grace_period: r.duration("unknown_node_grace_period", Duration::ZERO),
         advertise_reconnect_timeout: r.duration("advertise_reconnect_timeout", Duration::ZERO),
         rejoin_after_leave: r.bool("rejoin_after_leave", false),
         lan_allowed,

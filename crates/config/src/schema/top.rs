@@ -136,6 +136,7 @@ pub static TOP: &[Field] = &[
     key("translate_wan_addrs", Bool),
     key("ui_config", Stanza(UI_CONFIG)),
     key("unix_sockets", Stanza(UNIX_SOCKETS)),
+    key("unknown_node_grace_period", Duration),
     key("use_streaming_backend", Bool),
     with("version", Text, Fixed),
     with("version_metadata", Text, Fixed),

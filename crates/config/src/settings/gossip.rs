@@ -66,6 +66,8 @@ pub struct GossipSettings {
     pub reconnect_timeout_lan: Duration,
     /// Reap failed WAN members after this.
     pub reconnect_timeout_wan: Duration,
+    /// Minimum time for which the leader keeps a node that gossip does not know.
+    pub unknown_node_grace_period: Duration,
     /// What this client asks others to use for it; zero = not set.
     pub advertise_reconnect_timeout: Duration,
     /// Join former members after a graceful leave too.

@@ -20,8 +20,6 @@ use types::{
 const EVENTS_MAX: usize = 256;
 /// Attempts to reconcile a node that changes concurrently. After that it is left to the next full pass.
 const ATTEMPTS_MAX: u32 = 4;
-/// Consecutive full passes in which a node with a gossip check must have no member before it counts as reaped.
-const MISSING_PASSES: u32 = 2;
 
 /// Case-folded node names by partition, each with the reason for which it may be deregistered.
 pub(super) type Nodes = BTreeMap<Tenancy, BTreeMap<Str, Gone>>;
@@ -161,16 +159,13 @@ impl<R> Duties<'_, R> {
         }
         let is_member = |owner: &Tenancy, name: &Str| nodes.get(owner).is_some_and(|n| n.contains_key(name));
         gossip.retain(|(owner, name)| !is_member(owner, name));
-        let orphans = gossip;
         // Right after a start the list is incomplete. Later, such rows are from a snapshot that was restored.
-        let is_complete = self.started.elapsed() >= self.config.reconcile_interval;
-        self.missing.retain(|node, _| orphans.contains(node));
-        for (owner, node) in orphans {
-            let passes = self.missing.entry((owner.clone(), node.clone())).or_default();
-            *passes += 1;
-            if is_complete || *passes >= MISSING_PASSES {
-                nodes.entry(owner).or_default().insert(node, Gone::Missing);
-            }
+        let now = self.started.elapsed();
+        let is_complete = now >= self.config.reconcile_interval;
+        for (owner, node) in
+            self.orphans.expired(gossip, now, self.config.unknown_node_grace_period, is_complete)
+        {
+            nodes.entry(owner).or_default().insert(node, Gone::Missing);
         }
         self.reconcile(nodes).await
     }

@@ -1,0 +1,63 @@
+//! Decides when to deregister a node that has a gossip check but no member, such as one from a restored snapshot.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+use types::{Str, Tenancy};
+
+/// Consecutive full passes in which such a node must be seen while the member list may be incomplete.
+const PASSES: u32 = 2;
+
+/// A partition and a case-folded node name.
+type Name = (Tenancy, Str);
+
+/// The nodes without a member: in how many passes each was seen, and when first. A new leader starts afresh.
+#[derive(Default, Debug)]
+pub(crate) struct Orphans(BTreeMap<Name, (u32, Duration)>);
+
+impl Orphans {
+    /// Records the nodes that a full pass found at `now`, and returns those to deregister.
+    pub(crate) fn expired(
+        &mut self,
+        found: BTreeSet<Name>,
+        now: Duration,
+        grace: Duration,
+        members_complete: bool,
+    ) -> Vec<Name> {
+        self.0.retain(|name, _| found.contains(name));
+        let is_expired = |name: &Name| {
+            let (passes, since) = self.0.entry(name.clone()).or_insert((0, now));
+            *passes = passes.saturating_add(1);
+            (members_complete || *passes >= PASSES) && now.saturating_sub(*since) >= grace
+        };
+        found.into_iter().filter(is_expired).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pass(orphans: &mut Orphans, found: &[&str], minute: u64, grace_minutes: u64) -> Vec<Str> {
+        let found = found.iter().map(|name| (Tenancy::default(), Str::new(name))).collect();
+        let [now, grace] = [minute, grace_minutes].map(|m| Duration::from_secs(60 * m));
+        orphans.expired(found, now, grace, minute > 0).into_iter().map(|(_, name)| name).collect()
+    }
+
+    #[test]
+    fn without_a_grace_period_only_the_first_pass_spares_a_node() {
+        let orphans = &mut Orphans::default();
+        assert!(pass(orphans, &["a"], 0, 0).is_empty());
+        assert_eq!(pass(orphans, &["a", "b"], 1, 0), ["a", "b"]);
+    }
+
+    #[test]
+    fn the_grace_period_counts_from_when_each_node_was_last_found_missing() {
+        let orphans = &mut Orphans::default();
+        assert!(pass(orphans, &["a", "b"], 0, 10).is_empty());
+        assert!(pass(orphans, &["a"], 9, 10).is_empty());
+        assert_eq!(pass(orphans, &["a", "b"], 10, 10), ["a"]);
+        assert_eq!(pass(orphans, &["b"], 20, 10), ["b"]);
+    }
+}
