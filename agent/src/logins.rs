@@ -1,14 +1,11 @@
 //! Auth methods on this server: what they need of the replicated state, and of the network.
 
-mod fetch;
-
 use crate::{base::Base, convert};
-use auth_methods::{Deps, Logins, State};
+use auth_methods::{Deps, HttpFetch, Logins, Machine, State};
 use checks::Environment;
-use fetch::HttpFetch;
 use rpc::{Reader as _, Service, Writer as _};
 use runtime::BoxFuture;
-use std::{process::Stdio, sync::Arc};
+use std::sync::Arc;
 use types::{
     RequestError, SecretToken, Str, Tenancy,
     acl::{AclAnswer, AclCommand, AclQuery},
@@ -90,25 +87,7 @@ pub(crate) fn aws_bearer_token(asked: &cli::AwsLogin) -> Result<String, String> 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|e| e.to_string())?;
     let web = HttpFetch::new(&environment);
-    let near = HttpFetch::new(&Environment::default());
-    let machine = auth_methods::Machine {
-        variable: &|name| std::env::var(name).ok(),
-        file: &|path| Some(types::text::decode(&std::fs::read(path).ok()?).ok()?.into_owned()),
-        process: &credential_process,
-        fetch: &web,
-        near: &near,
-        now_ms: i64::try_from(runtime::WallClock::unix_ms(&runtime::SystemClock)).unwrap_or_default(),
-    };
+    let near = HttpFetch::for_metadata();
+    let machine = Machine::of_process(&web, &near, runtime::WallClock::unix_ms(&runtime::SystemClock));
     runtime.block_on(asked.bearer_token(&machine))
-}
-
-/// Runs the `credential_process` of an AWS profile. It may prompt the user on stdin and stderr.
-fn credential_process(line: &str) -> Result<String, String> {
-    let mut command = std::process::Command::new("/bin/sh");
-    command.args(["-c", line]).stdin(Stdio::inherit()).stderr(Stdio::inherit());
-    let output = command.output().map_err(|e| e.to_string())?;
-    if !output.status.success() {
-        return Err(output.status.to_string());
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

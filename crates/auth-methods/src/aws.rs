@@ -9,11 +9,15 @@ mod endpoints;
 mod login;
 mod machine;
 mod profiles;
+mod service;
 mod sign;
 mod signed;
 
+pub use credentials::{AwsSource, aws_credentials};
 pub use login::AwsLogin;
 pub use machine::Machine;
+pub use service::AwsService;
+pub use sign::Keys as AwsKeys;
 
 use crate::{
     Identity,

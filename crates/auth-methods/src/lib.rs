@@ -5,7 +5,8 @@
 //! - `method` reads the settings of a method, and says what it will tell of somebody; `jwt`, `kubernetes`, `aws` and `oidc` each ask
 //!   one kind of proof; `binding` makes permissions of what is known.
 //!
-//! What decides is pure: the time is an argument. It refuses to know HTTP and sockets, and what tokens permit.
+//! What decides is pure: the time is an argument. Only [`HttpFetch`] and [`Machine::of_process`] do I/O. The AWS credential chain and
+//! request signing ([`AwsSource`], [`AwsService`]) also serve cloud auto-join and backups.
 
 mod arn;
 mod aws;
@@ -14,6 +15,7 @@ mod claims;
 mod decode;
 mod documents;
 mod fetch;
+mod http;
 mod jwt;
 mod keys;
 mod kubernetes;
@@ -24,8 +26,9 @@ mod template;
 #[cfg(test)]
 mod tests;
 
-pub use aws::{AwsLogin, Machine};
+pub use aws::{AwsKeys, AwsLogin, AwsService, AwsSource, Machine, aws_credentials};
 pub use fetch::{Answer, Fetch, Request};
+pub use http::HttpFetch;
 pub use logins::{Deps, Logins, State};
 
 /// What is known of somebody, by the names that selectors and templates have for it.

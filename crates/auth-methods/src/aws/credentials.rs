@@ -10,13 +10,81 @@ use super::{
     sign::{Keys, Scope, signed_form},
     text,
 };
-use crate::fetch::{Request, quoted};
+use crate::{
+    HttpFetch,
+    fetch::{Request, quoted},
+};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use runtime::{SystemClock, WallClock as _};
 use serde_json::Value;
-use url::{Url, form_urlencoded::Serializer};
+use url::form_urlencoded::Serializer;
 
 /// Most roles assumed one after another through `source_profile`.
 const ROLE_CHAIN_MAX: usize = 8;
+
+/// Configured AWS credentials. Empty fields are unset; with none set, the provider chain decides.
+#[derive(Clone, Default)]
+pub struct AwsSource {
+    /// A static access key ID.
+    pub access_key_id: String,
+    /// Its secret.
+    pub secret_access_key: String,
+    /// Its session token.
+    pub session_token: String,
+    /// The region of STS.
+    pub region: String,
+    /// Replaces the URL of STS.
+    pub sts_endpoint: String,
+    /// A role to assume.
+    pub role_arn: String,
+    /// The session name for that role.
+    pub role_session_name: String,
+    /// Assumes the role with this web identity token instead of other credentials.
+    pub web_identity_token_file: String,
+}
+
+/// Resolves `source` with the environment, files and metadata services of this process. Nothing is cached.
+///
+/// # Errors
+/// As [`AwsSource::resolve`].
+pub async fn aws_credentials(source: &AwsSource) -> Result<Keys, String> {
+    let web = HttpFetch::new(&outbound::Environment::read(|name| std::env::var(name).ok()));
+    source.resolve(&Machine::of_process(&web, &HttpFetch::for_metadata(), SystemClock.unix_ms())).await
+}
+
+impl AwsSource {
+    /// Returns current credentials.
+    ///
+    /// # Errors
+    /// No source has credentials, or a configured one fails. The message holds no secret.
+    pub async fn resolve(&self, machine: &Machine<'_>) -> Result<Keys, String> {
+        let region = if self.region.is_empty() { machine.region() } else { self.region.clone() };
+        let sts = endpoints::sts(&region);
+        let variable = |name: &str| match name {
+            "AWS_ENDPOINT_URL_STS" if !self.sts_endpoint.is_empty() => Some(self.sts_endpoint.clone()),
+            _ => (machine.variable)(name),
+        };
+        let machine = &Machine { variable: &variable, ..*machine };
+        let chain = Chain { machine, sts: &sts, profiles: Profiles::default() };
+        let session = Some(self.role_session_name.as_str()).filter(|name| !name.is_empty());
+        if !self.role_arn.is_empty() && !self.web_identity_token_file.is_empty() {
+            return chain.web_identity(&self.web_identity_token_file, &self.role_arn, session).await;
+        }
+        let keys = match (self.access_key_id.is_empty(), self.secret_access_key.is_empty()) {
+            (true, true) => resolve(machine, &sts).await?,
+            (false, false) => Keys {
+                id: self.access_key_id.clone(),
+                secret: self.secret_access_key.clone(),
+                session: self.session_token.clone(),
+            },
+            _ => return Err("an AWS access key ID and its secret access key must be set together".to_owned()),
+        };
+        match self.role_arn.as_str() {
+            "" => Ok(keys),
+            role => chain.assume_role(&keys, role, session, None).await,
+        }
+    }
+}
 
 /// Finds credentials in the environment, the shared files, the container or the instance. Roles are assumed at `sts`.
 pub(super) async fn resolve(machine: &Machine<'_>, sts: &Endpoint) -> Result<Keys, String> {
@@ -70,7 +138,7 @@ impl Chain<'_> {
             self.sso(profile, account).await?
         } else if let Some(line) = profile.get("credential_process") {
             let output =
-                (self.machine.process)(line).map_err(|e| format!("credential_process failed: {e}"))?;
+                (self.machine.process)(line).await.map_err(|e| format!("credential_process failed: {e}"))?;
             let output: Value = serde_json::from_str(&output).unwrap_or_default();
             keys_in(&output, ["AccessKeyId", "SecretAccessKey", "SessionToken"])
                 .filter(|_| output["Version"] == 1)
@@ -101,11 +169,21 @@ impl Chain<'_> {
             _ => return Err("role_arn needs either source_profile or credential_source".to_owned()),
         };
         let source = source.ok_or_else(|| format!("the source of role {role} has no credentials"))?;
+        self.assume_role(&source, role, session, profile.get("external_id")).await
+    }
+
+    async fn assume_role(
+        &self,
+        source: &Keys,
+        role: &str,
+        session: Option<&str>,
+        external_id: Option<&str>,
+    ) -> Result<Keys, String> {
         let action = "AssumeRole";
-        let form = role_form(action, role, session, profile.get("external_id").map(|id| ("ExternalId", id)));
+        let form = role_form(action, role, session, external_id.map(|id| ("ExternalId", id)));
         let scope = Scope { region: &self.sts.region, service: "sts", unix_ms: self.machine.now_ms };
-        let url = self.url("AWS_ENDPOINT_URL_STS", &self.sts.url)?;
-        self.assume(action, role, signed_form(&source, scope, &url, Vec::new(), &form)?).await
+        let url = self.machine.endpoint("AWS_ENDPOINT_URL_STS", &self.sts.url)?;
+        self.assume(action, role, signed_form(source, scope, &url, Vec::new(), &form)?).await
     }
 
     async fn web_identity(&self, file: &str, role: &str, session: Option<&str>) -> Result<Keys, String> {
@@ -114,7 +192,7 @@ impl Chain<'_> {
         let action = "AssumeRoleWithWebIdentity";
         let request = Request {
             method: "POST",
-            url: self.url("AWS_ENDPOINT_URL_STS", &self.sts.url)?.into(),
+            url: self.machine.endpoint("AWS_ENDPOINT_URL_STS", &self.sts.url)?.into(),
             headers: vec![("Content-Type".to_owned(), "application/x-www-form-urlencoded".to_owned())],
             body: role_form(action, role, session, Some(("WebIdentityToken", token.trim()))),
             ..Request::default()
@@ -150,7 +228,7 @@ impl Chain<'_> {
             serde_json::from_str(&(self.machine.file)(path.as_ref()).unwrap_or_default()).unwrap_or_default();
         let token = cached["accessToken"].as_str().ok_or("no cached SSO token: run `aws sso login`")?;
         let portal = endpoints::regional("portal.sso", session.require("sso_region")?);
-        let mut url = self.url("AWS_ENDPOINT_URL_SSO", &portal)?;
+        let mut url = self.machine.endpoint("AWS_ENDPOINT_URL_SSO", &portal)?;
         url.set_path("/federation/credentials");
         url.query_pairs_mut()
             .append_pair("account_id", account)
@@ -161,13 +239,6 @@ impl Chain<'_> {
         let body: Value = serde_json::from_str(&answer.body).unwrap_or_default();
         keys_in(&body["roleCredentials"], ["accessKeyId", "secretAccessKey", "sessionToken"])
             .ok_or_else(|| format!("SSO answers {}: run `aws sso login`", answer.status))
-    }
-
-    /// A service's URL, unless the environment overrides it.
-    fn url(&self, variable: &str, default: &str) -> Result<Url, String> {
-        let url =
-            self.machine.first_set(&[variable, "AWS_ENDPOINT_URL"]).unwrap_or_else(|| default.to_owned());
-        Url::parse(&url).map_err(|e| format!("invalid AWS endpoint {url:?}: {e}"))
     }
 }
 

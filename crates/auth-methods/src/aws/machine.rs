@@ -2,13 +2,18 @@
 
 use super::{profiles::Profiles, sign::Keys};
 use crate::fetch::{Fetch, Request};
+use runtime::BoxFuture;
 use serde_json::Value;
-use std::path::PathBuf;
+use std::{path::PathBuf, process::Stdio};
+use url::Url;
 
 /// Lends keys to containers.
 const CONTAINERS: &str = "http://169.254.170.2";
 /// Tells a virtual machine about itself.
 const METADATA: &str = "http://169.254.169.254";
+const METADATA_V6: &str = "http://[fd00:ec2::254]";
+
+type Output = BoxFuture<'static, Result<String, String>>;
 
 /// What a machine knows, and what it can ask.
 pub struct Machine<'a> {
@@ -17,7 +22,7 @@ pub struct Machine<'a> {
     /// The text of a file; `None` if there is none.
     pub file: &'a (dyn Fn(&std::path::Path) -> Option<String> + Sync),
     /// Runs a `credential_process` command line and returns its output.
-    pub process: &'a (dyn Fn(&str) -> Result<String, String> + Sync),
+    pub process: &'a (dyn Fn(&str) -> Output + Sync),
     /// The way to AWS.
     pub fetch: &'a dyn Fetch,
     /// The way to what lends keys on this very machine. It goes through no proxy, which would learn them.
@@ -26,7 +31,19 @@ pub struct Machine<'a> {
     pub now_ms: i64,
 }
 
-impl Machine<'_> {
+impl<'a> Machine<'a> {
+    /// The environment and files of this process.
+    pub fn of_process(fetch: &'a dyn Fetch, near: &'a dyn Fetch, unix_ms: u64) -> Self {
+        Self {
+            variable: &|name| std::env::var(name).ok(),
+            file: &|path| Some(types::text::decode(&std::fs::read(path).ok()?).ok()?.into_owned()),
+            process: &|line| Box::pin(credential_process(line.to_owned())),
+            fetch,
+            near,
+            now_ms: i64::try_from(unix_ms).unwrap_or_default(),
+        }
+    }
+
     pub(super) fn variable(&self, name: &str) -> String {
         (self.variable)(name).unwrap_or_default().trim().to_owned()
     }
@@ -85,22 +102,63 @@ impl Machine<'_> {
 
     /// Keys for the role of the virtual machine.
     pub(super) async fn keys_of_machine(&self) -> Result<Keys, String> {
-        const NONE: &str = "no AWS credentials found: give -aws-access-key-id and -aws-secret-access-key, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY";
-        if self.variable("AWS_EC2_METADATA_DISABLED").eq_ignore_ascii_case("true") {
-            return Err(NONE.to_owned());
-        }
-        let host = match self.variable("AWS_EC2_METADATA_SERVICE_ENDPOINT") {
-            host if host.is_empty() => METADATA.to_owned(),
-            host => host.trim_end_matches('/').to_owned(),
+        let keys = async {
+            let (metadata, token) = self.metadata_session().await?;
+            let roles = format!("{metadata}/iam/security-credentials/");
+            let role = self.ask("GET", &roles, token.clone()).await?;
+            let role = role.lines().next().unwrap_or_default().trim();
+            lent(&self.ask("GET", &format!("{roles}{role}"), token).await?)
         };
-        let none = |e: String| format!("{NONE} ({e})");
+        keys.await.map_err(|e| {
+            format!("no AWS credentials found: configure an access key, a profile or a role, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY ({e})")
+        })
+    }
+
+    /// The region of the environment or profile, or else of this ECS task or EC2 instance.
+    ///
+    /// # Errors
+    /// None of them gives one.
+    pub async fn own_region(&self) -> Result<String, String> {
+        let configured = self.region();
+        if !configured.is_empty() {
+            return Ok(configured);
+        }
+        if let Some(url) = self.first_set(&["ECS_CONTAINER_METADATA_URI_V4"]) {
+            let task = self.ask("GET", &format!("{url}/task"), Vec::new()).await?;
+            let task: Value = serde_json::from_str(&task).unwrap_or_default();
+            let region = task["TaskARN"].as_str().and_then(|arn| arn.split(':').nth(3));
+            return region
+                .map(str::to_owned)
+                .ok_or_else(|| "the ECS task metadata has no TaskARN".to_owned());
+        }
+        let (metadata, token) = self.metadata_session().await?;
+        Ok(self.ask("GET", &format!("{metadata}/placement/region"), token).await?.trim().to_owned())
+    }
+
+    /// The URL of the instance metadata, and the header with an IMDSv2 token. Like the AWS SDKs, it falls back to IMDSv1: the
+    /// default hop limit keeps the token from reaching a container.
+    async fn metadata_session(&self) -> Result<(String, Vec<(&'static str, String)>), String> {
+        let is = |name, value| self.variable(name).eq_ignore_ascii_case(value);
+        if is("AWS_EC2_METADATA_DISABLED", "true") {
+            return Err("AWS_EC2_METADATA_DISABLED is set".to_owned());
+        }
+        let default =
+            if is("AWS_EC2_METADATA_SERVICE_ENDPOINT_MODE", "IPv6") { METADATA_V6 } else { METADATA };
+        let host = self.first_set(&["AWS_EC2_METADATA_SERVICE_ENDPOINT"]);
+        let host = host.as_deref().unwrap_or(default).trim_end_matches('/');
         let ttl = vec![("X-aws-ec2-metadata-token-ttl-seconds", "60".to_owned())];
-        let token = self.ask("PUT", &format!("{host}/latest/api/token"), ttl).await.map_err(none)?;
-        let by = || vec![("X-aws-ec2-metadata-token", token.trim().to_owned())];
-        let roles = format!("{host}/latest/meta-data/iam/security-credentials/");
-        let role = self.ask("GET", &roles, by()).await.map_err(none)?;
-        let role = role.lines().next().unwrap_or_default().trim().to_owned();
-        lent(&self.ask("GET", &format!("{roles}{role}"), by()).await.map_err(none)?)
+        let token = match self.ask("PUT", &format!("{host}/latest/api/token"), ttl).await {
+            Ok(token) => vec![("X-aws-ec2-metadata-token", token.trim().to_owned())],
+            Err(error) if is("AWS_EC2_METADATA_V1_DISABLED", "true") => return Err(error),
+            Err(_) => Vec::new(),
+        };
+        Ok((format!("{host}/latest/meta-data"), token))
+    }
+
+    /// A service's URL, unless `variable` or `AWS_ENDPOINT_URL` overrides it.
+    pub(super) fn endpoint(&self, variable: &str, default: &str) -> Result<Url, String> {
+        let url = self.first_set(&[variable, "AWS_ENDPOINT_URL"]).unwrap_or_else(|| default.to_owned());
+        Url::parse(&url).map_err(|e| format!("invalid AWS endpoint {url:?}: {e}"))
     }
 
     async fn ask(
@@ -117,6 +175,17 @@ impl Machine<'_> {
             status => Err(format!("{url} answers with status {status}")),
         }
     }
+}
+
+/// Runs the `credential_process` of a profile. It may prompt the user on stdin and stderr.
+async fn credential_process(line: String) -> Result<String, String> {
+    let mut command = tokio::process::Command::new("/bin/sh");
+    let child = command.args(["-c", &line]).stdout(Stdio::piped()).kill_on_drop(true).spawn();
+    let output = child.map_err(|e| e.to_string())?.wait_with_output().await.map_err(|e| e.to_string())?;
+    if !output.status.success() {
+        return Err(output.status.to_string());
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 /// Keys as containers and machines get them.

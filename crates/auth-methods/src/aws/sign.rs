@@ -15,11 +15,13 @@ use url::{Position, Url};
 
 /// AWS credentials.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub(super) struct Keys {
-    pub(super) id: String,
-    pub(super) secret: String,
+pub struct Keys {
+    /// The access key ID.
+    pub id: String,
+    /// The secret access key.
+    pub secret: String,
     /// The session token of temporary credentials; otherwise empty.
-    pub(super) session: String,
+    pub session: String,
 }
 
 /// The region, service and time of a signature.
@@ -31,7 +33,7 @@ pub(super) struct Scope<'a> {
     pub(super) unix_ms: i64,
 }
 
-/// Builds a signed form POST. `Host` is signed but not returned, because the HTTP client derives it from the URL.
+/// Builds a signed POST, of a form unless `headers` has a `Content-Type`. `Host` is signed but not returned, because the HTTP client derives it from the URL.
 ///
 /// # Errors
 /// The URL or a header is not valid in HTTP.
@@ -42,7 +44,9 @@ pub(super) fn signed_form(
     mut headers: Vec<(String, String)>,
     form: &str,
 ) -> Result<Request, String> {
-    headers.push(("Content-Type".to_owned(), "application/x-www-form-urlencoded".to_owned()));
+    if !headers.iter().any(|(name, _)| name == "Content-Type") {
+        headers.push(("Content-Type".to_owned(), "application/x-www-form-urlencoded".to_owned()));
+    }
     let signature = signature(keys, scope, url, &headers, form)
         .map_err(|e| format!("cannot sign the AWS request: {e}"))?;
     for name in ["X-Amz-Date", "X-Amz-Security-Token", "Authorization"] {

@@ -25,7 +25,9 @@ async fn bearer(web: &Web, asked: &AwsLogin, has: &Value, files: &Value) -> Resu
     let machine = Machine {
         variable: &|name| text(has, name),
         file: &|path: &Path| text(files, &path.display().to_string()),
-        process: &|line| text(files, line).ok_or_else(|| "exit status: 127".to_owned()),
+        process: &|line| {
+            Box::pin(std::future::ready(text(files, line).ok_or_else(|| "exit status: 127".to_owned())))
+        },
         fetch: web,
         near: web,
         now_ms: NOW * 1000,

@@ -1,6 +1,6 @@
-//! HTTP requests from auth methods to identity providers.
+//! HTTP requests to identity providers and cloud APIs.
 
-use auth_methods::{Answer, Fetch, Request};
+use crate::fetch::{Answer, Fetch, Request};
 use outbound::{Client, Environment};
 use runtime::BoxFuture;
 use std::time::Duration;
@@ -9,16 +9,37 @@ use std::time::Duration;
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// Timeout of one request, including its response body.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// The same for a metadata service, which is either near or absent.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Sends requests through the environment's proxies. Trusts the host's CAs unless a request brings its own.
-pub(super) struct HttpFetch {
+pub struct HttpFetch {
     client: Client,
     environment: Environment,
+    bytes_max: usize,
+    timeout: Duration,
 }
 
 impl HttpFetch {
-    pub(super) fn new(environment: &Environment) -> Self {
-        Self { client: Client::new(environment), environment: environment.clone() }
+    /// A client with the proxies and CAs of `environment`.
+    pub fn new(environment: &Environment) -> Self {
+        Self {
+            client: Client::new(environment),
+            environment: environment.clone(),
+            bytes_max: ANSWER_BYTES_MAX,
+            timeout: TIMEOUT,
+        }
+    }
+
+    /// A client for metadata services. It uses no proxy, which would see the credentials that they return.
+    pub fn for_metadata() -> Self {
+        Self { timeout: METADATA_TIMEOUT, ..Self::new(&Environment::default()) }
+    }
+
+    /// Sets the largest response body and the timeout of a request.
+    #[must_use]
+    pub fn with_limits(self, bytes_max: usize, timeout: Duration) -> Self {
+        Self { bytes_max, timeout, ..self }
     }
 }
 
@@ -33,12 +54,12 @@ impl Fetch for HttpFetch {
                 method: request.method.into(),
                 url: request.url.into(),
                 body: request.body.into(),
-                timeout: TIMEOUT,
+                timeout: self.timeout,
                 ..outbound::Request::default()
             }
             .with_headers(request.headers);
             let outbound::Response { status, content_type, location, body } =
-                client.fetch(&request, ANSWER_BYTES_MAX).await?;
+                client.fetch(&request, self.bytes_max).await?;
             Ok(Answer { status, content_type, location, body })
         })
     }
