@@ -6,6 +6,7 @@
 //!
 //! Start with [`settings::RuntimeConfig`] (what comes out), [`schema`] (what may go in) and [`build()`] (the way).
 
+pub mod auto_join;
 pub mod debug;
 pub mod decode;
 pub mod deprecated;

@@ -41,6 +41,11 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     let sources = load::sources(agent).map_err(|e| failed(e.to_string()))?;
     let machine = load::env(session.env.get("CONSUL_INTRO_TOKEN").map(str::to_owned));
     let built = config::build(&sources, &machine).map_err(|e| failed(e.to_string()))?;
+    // An agent starts with these and skips the entries, so only this command can catch them before a rollout.
+    let problems = config::auto_join::problems(&built.config);
+    if !problems.is_empty() {
+        return Err(failed(problems.join("\n")));
+    }
     if !session.flags.bool("quiet") {
         for warning in built.warnings {
             session.io.warn(warning);

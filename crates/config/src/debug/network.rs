@@ -73,13 +73,13 @@ pub(super) fn timing(c: &RuntimeConfig) -> Json {
             "EncryptVerifyIncoming": c.gossip.encrypt_verify_incoming,
             "EncryptVerifyOutgoing": c.gossip.encrypt_verify_outgoing,
         },
-        "RetryJoinLAN": c.join.lan.iter().map(|j| join_target(j)).collect::<Vec<_>>(),
-        "RetryJoinWAN": c.join.wan.iter().map(|j| join_target(j)).collect::<Vec<_>>(),
+        "RetryJoinLAN": join_targets(&c.join.lan),
+        "RetryJoinWAN": join_targets(&c.join.wan),
         "RetryJoinIntervalLAN": dur(c.join.interval_lan),
         "RetryJoinIntervalWAN": dur(c.join.interval_wan),
         "RetryJoinMaxAttemptsLAN": c.join.max_lan,
         "RetryJoinMaxAttemptsWAN": c.join.max_wan,
-        "PrimaryGateways": c.join.primary_gateways,
+        "PrimaryGateways": join_targets(&c.join.primary_gateways),
         "PrimaryGatewaysInterval": dur(c.join.primary_gateways_interval),
     });
     if let Json::Object(out) = &mut out {
@@ -139,25 +139,9 @@ fn hide(t: &SecretToken) -> Json {
     hidden(!t.is_empty())
 }
 
-/// Cloud queries may hold credentials: what looks like one is hidden.
-fn join_target(text: &str) -> String {
-    if !text.contains("provider=") {
-        return text.to_owned();
-    }
-    let words: Vec<String> = text
-        .split(' ')
-        .map(|word| match word.split_once('=') {
-            Some((key, _))
-                if ["secret", "token", "password", "key_id", "credentials", "api_key"]
-                    .iter()
-                    .any(|s| key.contains(s)) =>
-            {
-                format!("{key}=hidden")
-            }
-            _ => word.to_owned(),
-        })
-        .collect();
-    words.join(" ")
+/// Auto-join queries may hold credentials.
+fn join_targets(entries: &[types::Str]) -> Vec<String> {
+    entries.iter().map(|entry| crate::auto_join::redact(entry)).collect()
 }
 
 pub(super) fn answers(c: &RuntimeConfig) -> Json {

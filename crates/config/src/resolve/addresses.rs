@@ -80,7 +80,7 @@ impl<'a> Expander<'a> {
     pub(super) fn targets(&self, key: &str) -> Vec<Str> {
         let mut out = Vec::new();
         for item in self.r.texts(key) {
-            if item.contains("provider=") {
+            if crate::auto_join::is_query(&item) {
                 out.push(item);
             } else {
                 out.extend(self.words_of(key, &item).into_iter().map(Str::from));

@@ -1,0 +1,320 @@
+//! Cloud auto-join queries: `provider=NAME key=value …` in place of an address.
+//!
+//! A query may hold credentials, and in a malformed one any word may be part of one. Errors therefore never quote a value, and
+//! only [`redact`] may show an entry.
+
+mod pairs;
+#[cfg(test)]
+mod tests;
+
+use crate::RuntimeConfig;
+use pairs::{Pairs, is_name, is_sensitive};
+use types::SecretToken;
+
+/// What to look up, and where.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Query {
+    /// `provider=aws`
+    Aws(Aws),
+    /// `provider=azure`
+    Azure(Azure),
+    /// `provider=gce`
+    Gce(Gce),
+    /// `provider=k8s`
+    Kubernetes(Kubernetes),
+}
+
+/// EC2 instances or ECS tasks with a tag.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Aws {
+    /// `tag_key` and `tag_value`.
+    pub tag: (String, String),
+    /// What to list.
+    pub resource: AwsResource,
+    /// The region; by default the host's.
+    pub region: Option<String>,
+    /// The URL of the EC2 or ECS API.
+    pub endpoint: Option<String>,
+    /// A static access key ID, or empty.
+    pub access_key_id: SecretToken,
+    /// Its secret.
+    pub secret_access_key: SecretToken,
+    /// Its session token.
+    pub session_token: SecretToken,
+}
+
+/// The `service` of an AWS query, with its own keys.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum AwsResource {
+    /// `ec2`
+    Instances(AddressType),
+    /// `ecs`
+    Tasks {
+        /// A cluster's name or ARN; by default all.
+        cluster: Option<String>,
+        /// A task definition family; by default all.
+        family: Option<String>,
+    },
+}
+
+/// Which address of an EC2 instance to use.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum AddressType {
+    /// `private_v4`
+    PrivateV4,
+    /// `public_v4`
+    PublicV4,
+    /// `public_v6`
+    PublicV6,
+}
+
+/// Azure network interfaces. The environment supplies what is unset.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Azure {
+    /// Which ones.
+    pub interfaces: AzureInterfaces,
+    /// The subscription to search.
+    pub subscription_id: Option<String>,
+    /// The tenant of the client.
+    pub tenant_id: Option<String>,
+    /// An application or a user-assigned managed identity.
+    pub client_id: Option<String>,
+    /// `secret_access_key`, or empty.
+    pub client_secret: SecretToken,
+}
+
+/// How Azure network interfaces are selected.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum AzureInterfaces {
+    /// By `tag_name` and `tag_value`.
+    Tag(String, String),
+    /// By `resource_group` and `vm_scale_set`.
+    ScaleSet(String, String),
+}
+
+/// Compute Engine instances with a network tag, a label or both.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Gce {
+    /// `tag_value`
+    pub tag: Option<String>,
+    /// `label_key` and `label_value`.
+    pub label: Option<(String, String)>,
+    /// `project_name`; by default the host's.
+    pub project: Option<String>,
+    /// A valid regular expression for whole zone names.
+    pub zone_pattern: Option<String>,
+    /// Replaces the application default credentials.
+    pub credentials_file: Option<String>,
+}
+
+/// Kubernetes pods.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Kubernetes {
+    /// The path of a kubeconfig file.
+    pub kubeconfig: Option<String>,
+    /// The namespace to search.
+    pub namespace: String,
+    /// A label selector.
+    pub label_selector: Option<String>,
+    /// A field selector.
+    pub field_selector: Option<String>,
+    /// Use the host's address and ports instead of the pod's.
+    pub host_network: bool,
+}
+
+/// Whether a join entry is meant as a query, even a malformed one. No address has `=` outside a template.
+pub fn is_query(entry: &str) -> bool {
+    let mut outside = entry.split("}}").map(|part| part.split("{{").next().unwrap_or_default());
+    entry.contains("provider=") || outside.any(|text| text.contains('='))
+}
+
+/// A join entry without its credentials.
+pub fn redact(entry: &str) -> String {
+    if !is_query(entry) {
+        return entry.to_owned();
+    }
+    let Some(pairs) = Pairs::parse(entry).ok().filter(|pairs| pairs.get("provider").is_some_and(is_name))
+    else {
+        return "hidden".to_owned();
+    };
+    let provider = pairs.get("provider").unwrap_or_default();
+    let valid = Query::parse(entry).is_ok();
+    if !valid && reader(provider).is_some() {
+        return format!("provider={provider} hidden");
+    }
+    let mut words = Vec::new();
+    for (key, value) in pairs.iter() {
+        if !is_name(key) {
+            break;
+        } else if is_sensitive(key) {
+            words.push(format!("{key}=hidden"));
+            // With unknown keys, what follows may be the rest of an unquoted secret.
+            if !valid {
+                break;
+            }
+        } else if value.is_empty() || value.contains([' ', '=', '"', '\\']) {
+            words.push(format!("{key}={value:?}"));
+        } else {
+            words.push(format!("{key}={value}"));
+        }
+    }
+    words.join(" ")
+}
+
+/// One message for each query that cannot be used. An agent starts nevertheless, and skips those entries.
+pub fn problems(config: &RuntimeConfig) -> Vec<String> {
+    let join = &config.join;
+    let lists = [
+        ("retry_join", &join.lan),
+        ("retry_join_wan", &join.wan),
+        ("primary_gateways", &join.primary_gateways),
+    ];
+    let entries = lists.into_iter().flat_map(|(key, list)| list.iter().map(move |entry| (key, entry)));
+    entries
+        .filter(|(_, entry)| is_query(entry))
+        .filter_map(|(key, entry)| Some(format!("{key}: {}", Query::parse(entry).err()?)))
+        .collect()
+}
+
+type Reader = fn(&Pairs) -> Result<Query, String>;
+
+fn reader(provider: &str) -> Option<Reader> {
+    match provider.to_ascii_lowercase().as_str() {
+        "aws" => Some(aws),
+        "azure" => Some(azure),
+        "gce" => Some(gce),
+        "k8s" => Some(kubernetes),
+        _ => None,
+    }
+}
+
+impl Query {
+    /// Parses and validates a query.
+    ///
+    /// # Errors
+    /// A message that names the provider and the key, but no value.
+    pub fn parse(entry: &str) -> Result<Self, String> {
+        let pairs = Pairs::parse(entry).map_err(|e| format!("invalid auto-join query: {e}"))?;
+        let provider = pairs.get("provider").ok_or("invalid auto-join query: provider is missing")?;
+        let read = reader(provider).ok_or_else(|| {
+            let name = if is_name(provider) { format!(" {provider:?}") } else { String::new() };
+            format!("the auto-join provider{name} is not supported: use aws, azure, gce or k8s")
+        })?;
+        read(&pairs).map_err(|e| format!("provider={provider}: {e}"))
+    }
+}
+
+fn aws(pairs: &Pairs) -> Result<Query, String> {
+    let [tag_key, tag_value, service, addr_type, cluster, family, region, endpoint, id, secret, session] =
+        pairs.read([
+            "tag_key",
+            "tag_value",
+            "service",
+            "addr_type",
+            "ecs_cluster",
+            "ecs_family",
+            "region",
+            "endpoint",
+            "access_key_id",
+            "secret_access_key",
+            "session_token",
+        ])?;
+    let address = match addr_type.map(|name| name.to_ascii_lowercase()).as_deref() {
+        None | Some("private_v4") => AddressType::PrivateV4,
+        Some("public_v4") => AddressType::PublicV4,
+        Some("public_v6") => AddressType::PublicV6,
+        Some(_) => return Err("addr_type must be private_v4, public_v4 or public_v6".to_owned()),
+    };
+    let resource = match service.map(|name| name.to_ascii_lowercase()).as_deref() {
+        None | Some("ec2") if cluster.is_none() && family.is_none() => AwsResource::Instances(address),
+        None | Some("ec2") => return Err("ecs_cluster and ecs_family require service=ecs".to_owned()),
+        Some("ecs") if address == AddressType::PrivateV4 => AwsResource::Tasks { cluster, family },
+        Some("ecs") => return Err("service=ecs supports only addr_type=private_v4".to_owned()),
+        Some(_) => return Err("service must be ec2 or ecs".to_owned()),
+    };
+    if endpoint.as_ref().is_some_and(|url| url.contains('@')) {
+        return Err("endpoint must not contain a user or password".to_owned());
+    }
+    let keys = both(("access_key_id", id), ("secret_access_key", secret))?;
+    if keys.is_none() && session.is_some() {
+        return Err("session_token requires access_key_id and secret_access_key".to_owned());
+    }
+    let (id, secret) = keys.unwrap_or_default();
+    Ok(Query::Aws(Aws {
+        tag: both(("tag_key", tag_key), ("tag_value", tag_value))?
+            .ok_or("tag_key and tag_value are missing")?,
+        resource,
+        region,
+        endpoint: endpoint.map(|url| if url.contains("://") { url } else { format!("https://{url}") }),
+        access_key_id: SecretToken::new(id),
+        secret_access_key: SecretToken::new(secret),
+        session_token: SecretToken::new(session.unwrap_or_default()),
+    }))
+}
+
+fn azure(pairs: &Pairs) -> Result<Query, String> {
+    let [tag_name, tag_value, group, scale_set, subscription_id, tenant_id, client_id, secret] =
+        pairs.read([
+            "tag_name",
+            "tag_value",
+            "resource_group",
+            "vm_scale_set",
+            "subscription_id",
+            "tenant_id",
+            "client_id",
+            "secret_access_key",
+        ])?;
+    let tag = both(("tag_name", tag_name), ("tag_value", tag_value))?;
+    let interfaces = match (tag, both(("resource_group", group), ("vm_scale_set", scale_set))?) {
+        (Some((name, value)), None) => AzureInterfaces::Tag(name, value),
+        (None, Some((group, name))) => AzureInterfaces::ScaleSet(group, name),
+        _ => return Err("set either tag_name and tag_value, or resource_group and vm_scale_set".to_owned()),
+    };
+    let client_secret = SecretToken::new(secret.unwrap_or_default());
+    Ok(Query::Azure(Azure { interfaces, subscription_id, tenant_id, client_id, client_secret }))
+}
+
+fn gce(pairs: &Pairs) -> Result<Query, String> {
+    let [tag, label_key, label_value, project, zone_pattern, credentials_file] = pairs.read([
+        "tag_value",
+        "label_key",
+        "label_value",
+        "project_name",
+        "zone_pattern",
+        "credentials_file",
+    ])?;
+    let label = both(("label_key", label_key), ("label_value", label_value))?;
+    if tag.is_none() && label.is_none() {
+        return Err("set tag_value, or label_key and label_value".to_owned());
+    }
+    if zone_pattern.as_ref().is_some_and(|text| pattern::Regex::anchored(text).is_err()) {
+        return Err("zone_pattern is not a valid regular expression".to_owned());
+    }
+    Ok(Query::Gce(Gce { tag, label, project, zone_pattern, credentials_file }))
+}
+
+fn kubernetes(pairs: &Pairs) -> Result<Query, String> {
+    let [kubeconfig, namespace, label_selector, field_selector, host_network] =
+        pairs.read(["kubeconfig", "namespace", "label_selector", "field_selector", "host_network"])?;
+    let host_network = match host_network.map(|value| value.to_ascii_lowercase()).as_deref() {
+        None | Some("false" | "f" | "0") => false,
+        Some("true" | "t" | "1") => true,
+        Some(_) => return Err("host_network must be true or false".to_owned()),
+    };
+    let namespace = namespace.unwrap_or_else(|| "default".to_owned());
+    if !namespace.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-') {
+        return Err("namespace may contain only letters, digits and dashes".to_owned());
+    }
+    Ok(Query::Kubernetes(Kubernetes { kubeconfig, namespace, label_selector, field_selector, host_network }))
+}
+
+/// The values of two keys that must be set together.
+fn both(a: (&str, Option<String>), b: (&str, Option<String>)) -> Result<Option<(String, String)>, String> {
+    match (a, b) {
+        ((_, Some(a)), (_, Some(b))) => Ok(Some((a, b))),
+        ((_, None), (_, None)) => Ok(None),
+        ((set, Some(_)), (missing, None)) | ((missing, None), (set, Some(_))) => {
+            Err(format!("{missing} is missing, which {set} requires"))
+        }
+    }
+}
