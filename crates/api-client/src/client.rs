@@ -153,23 +153,8 @@ impl Client {
         bytes_max: usize,
         mut take: impl FnMut(&[u8]) -> Result<(), String>,
     ) -> Option<String> {
-        let mut asked = self.asked(path, query);
         let reading = async {
-            let mut hops = 0;
-            let response = loop {
-                let mut sender = self.open(&Method::GET, &asked).await.map_err(|e| e.to_string())?;
-                let response = self.send(&mut sender, &Method::GET, &asked, Bytes::new()).await;
-                let response = response.map_err(|e| e.to_string())?;
-                match sent_on(&self.dialer.settings, &Method::GET, &asked, &response) {
-                    Ok(None) => break response,
-                    Ok(Some(next)) if hops < HOPS_MAX => asked = next,
-                    Ok(Some(_)) => {
-                        return Err(circle(&self.dialer.settings, &Method::GET, &asked).to_string());
-                    }
-                    Err(e) => return Err(e.to_string()),
-                }
-                hops += 1;
-            };
+            let response = self.streamed(self.asked(path, query)).await.map_err(|e| e.to_string())?;
             let status = response.status().as_u16();
             let mut body = response.into_body();
             let (mut left, mut refusal) = (bytes_max, Vec::new());
@@ -192,6 +177,38 @@ impl Client {
         };
         let ended: Result<Result<(), String>, _> = tokio::time::timeout(time, reading).await;
         ended.ok().and_then(Result::err)
+    }
+
+    /// The body of a successful `GET`, to be read as it arrives. The caller sets the timeouts.
+    ///
+    /// # Errors
+    /// There is no response, or its status is not 200.
+    pub async fn download(
+        &self,
+        path: impl Into<Path>,
+        query: &[(&'static str, String)],
+    ) -> Result<Incoming, ClientError> {
+        let response = self.streamed(self.asked(path, query)).await?;
+        let status = response.status().as_u16();
+        if status == 200 {
+            return Ok(response.into_body());
+        }
+        let body = Limited::new(response.into_body(), ANSWER_BYTES).collect().await;
+        let body = body.map(|body| body.to_bytes()).unwrap_or_default();
+        Err(ClientError::Status { status, body: String::from_utf8_lossy(&body).trim().to_owned() })
+    }
+
+    /// The response to a `GET` on a connection of its own, after redirects.
+    async fn streamed(&self, mut asked: Ask) -> Result<Response<Incoming>, ClientError> {
+        for _hop in 0..=HOPS_MAX {
+            let mut sender = self.open(&Method::GET, &asked).await?;
+            let response = self.send(&mut sender, &Method::GET, &asked, Bytes::new()).await?;
+            match sent_on(&self.dialer.settings, &Method::GET, &asked, &response)? {
+                Some(next) => asked = next,
+                None => return Ok(response),
+            }
+        }
+        Err(circle(&self.dialer.settings, &Method::GET, &asked))
     }
 
     /// A connection from before that still lives.

@@ -21,7 +21,7 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(60);
 
 /// Why a lock is not held.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum LockError {
+pub(crate) enum LockError {
     /// A signal, or no time left.
     #[error("Shutdown triggered or timeout during lock acquisition")]
     Stopped,
@@ -62,14 +62,14 @@ impl Pair {
 }
 
 /// The store, and our session in it.
-pub(super) struct Kv<'a> {
+pub(crate) struct Kv<'a> {
     link: &'a Client,
     pub(super) session: String,
 }
 
 impl<'a> Kv<'a> {
     /// Makes a session. `delete`: its keys go with it.
-    pub(super) async fn create(link: &'a Client, name: &str, delete: bool) -> Result<Self, String> {
+    pub(crate) async fn create(link: &'a Client, name: &str, delete: bool) -> Result<Self, String> {
         #[derive(Deserialize)]
         struct Created {
             #[serde(rename = "ID")]
@@ -95,7 +95,7 @@ impl<'a> Kv<'a> {
     }
 
     /// Renews the session for as long as this is polled; answers only when that is not possible any more.
-    pub(super) async fn keep_alive(&self) -> LockError {
+    pub(crate) async fn keep_alive(&self) -> LockError {
         let path = format!("/v1/session/renew/{}", self.session);
         let mut renewed = Instant::now();
         loop {
@@ -117,7 +117,7 @@ impl<'a> Kv<'a> {
     }
 
     /// Gives the session up. One that cannot be reached ends by its time to live.
-    pub(super) async fn destroy(&self) {
+    pub(crate) async fn destroy(&self) {
         let path = format!("/v1/session/destroy/{}", self.session);
         if let Err(error) = self.link.call(Method::PUT, &path, &self.query(&[]), "", ANSWER_LIMIT).await {
             tracing::debug!(%error, "failed to destroy the session");
@@ -157,6 +157,12 @@ impl<'a> Kv<'a> {
         Ok((pairs, index))
     }
 
+    /// Whether a consistent read shows that this session holds the key.
+    pub(crate) async fn holds(&self, key: &str) -> bool {
+        let read = self.read(key, false, None, Duration::ZERO, true).await;
+        read.is_ok_and(|(pairs, _)| pairs.first().is_some_and(|pair| pair.session == self.session))
+    }
+
     /// A write under a condition; answers whether it was met.
     pub(super) async fn put(
         &self,
@@ -183,7 +189,7 @@ impl<'a> Kv<'a> {
 
 /// One of both.
 #[derive(Debug)]
-pub(super) enum Claim {
+pub(crate) enum Claim {
     Mutex { key: String },
     Semaphore { prefix: String, limit: u32 },
 }
@@ -205,7 +211,7 @@ impl Claim {
     }
 
     /// Waits until it is ours.
-    pub(super) async fn acquire(&self, kv: &Kv<'_>, until: Option<Instant>) -> Result<(), LockError> {
+    pub(crate) async fn acquire(&self, kv: &Kv<'_>, until: Option<Instant>) -> Result<(), LockError> {
         match self {
             Self::Mutex { key } => mutex::acquire(kv, key, until).await,
             Self::Semaphore { prefix, limit } => semaphore::acquire(kv, prefix, *limit, until).await,
@@ -213,7 +219,7 @@ impl Claim {
     }
 
     /// Answers when it is not ours any more. Failures of the servers are ridden out up to `retries` times in a row.
-    pub(super) async fn watch(&self, kv: &Kv<'_>, retries: u32) {
+    pub(crate) async fn watch(&self, kv: &Kv<'_>, retries: u32) {
         let key = match self {
             Self::Mutex { key } => key.clone(),
             // Our own entry goes when the session does.
@@ -247,7 +253,7 @@ impl Claim {
     }
 
     /// Takes back what was prepared for an acquisition that did not come about.
-    pub(super) async fn abandon(&self, kv: &Kv<'_>) {
+    pub(crate) async fn abandon(&self, kv: &Kv<'_>) {
         if let Err(error) = self.release(kv).await {
             tracing::debug!(%error, "failed to give up the lock; it goes with the session");
         }

@@ -1,6 +1,6 @@
 //! `lock`: a lock or a semaphore held while a child runs.
 
-mod claim;
+pub(super) mod claim;
 mod hold;
 mod mutex;
 mod semaphore;

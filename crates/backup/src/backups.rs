@@ -1,0 +1,223 @@
+//! The schedule. Each destination has its own, so a slow or failing one delays no other.
+
+use crate::{
+    BACKUP_TIMEOUT, Config,
+    destination::{Destination, Failing, Snapshot},
+    plan,
+    scratch::{STALL_TIMEOUT, Scratch},
+    storage::Storage,
+    within,
+};
+use api_client::Client;
+use futures_util::{StreamExt, TryStreamExt, future::join_all};
+use http_body_util::BodyExt;
+use runtime::{Shutdown, WallClock};
+use std::{
+    cell::Cell,
+    convert::Infallible,
+    rc::{Rc, Weak},
+    time::Duration,
+};
+use tokio::{
+    sync::{Mutex, Notify},
+    time::{Instant, sleep, sleep_until},
+};
+
+/// How often the destinations are listed for the metrics, unless backups are more frequent.
+const SURVEY_INTERVAL: Duration = Duration::from_secs(60);
+/// A destination uses a snapshot that another one requested at most this long before it was due.
+const SHARE_WINDOW: Duration = Duration::from_millis(500);
+
+/// What an instance does in the election.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Role {
+    Standby,
+    Leader,
+    /// It no longer holds the lock, and does not know of a successor.
+    FormerLeader,
+}
+
+/// The backups of one instance.
+pub struct Backups<'a> {
+    pub(crate) config: &'a Config,
+    pub(crate) clock: &'a dyn WallClock,
+    pub(crate) destinations: Vec<Destination>,
+    pub(crate) role: Cell<Role>,
+    /// Notified when the role or a destination's status changes.
+    pub(crate) changed: Notify,
+    /// The snapshot that a destination is storing.
+    current: Mutex<Weak<Snapshot>>,
+}
+
+impl<'a> Backups<'a> {
+    /// Makes no request.
+    ///
+    /// # Errors
+    /// The settings of a destination, or the scratch directory, cannot be used.
+    pub fn new(config: &'a Config, clock: &'a dyn WallClock) -> Result<Self, String> {
+        tempfile::tempfile_in(&config.scratch)
+            .map_err(|e| format!("cannot use {} as local_scratch_path: {e}", config.scratch.display()))?;
+        let destinations = config.targets.iter().map(|target| {
+            let storage = Storage::new(&target.place).map_err(|e| format!("{}: {e}", target.label))?;
+            Ok(Destination::new(target.label.clone(), storage))
+        });
+        Ok(Self {
+            config,
+            clock,
+            destinations: destinations.collect::<Result<_, String>>()?,
+            role: Cell::new(Role::Standby),
+            changed: Notify::new(),
+            current: Mutex::default(),
+        })
+    }
+
+    /// Makes one backup in every destination, without an election.
+    ///
+    /// # Errors
+    /// A line for each destination whose backup or retention failed.
+    pub async fn once(&self, client: &Client) -> Result<(), String> {
+        let now = Instant::now();
+        let is_leader = async || true;
+        join_all(self.destinations.iter().map(|d| self.attempt(d, client, now, &is_leader))).await;
+        let errors: Vec<String> = self.destinations.iter().filter_map(problem).collect();
+        if errors.is_empty() { Ok(()) } else { Err(errors.join("\n")) }
+    }
+
+    /// Makes backups on schedule until a destination has failed `max_failures` times and the others have finished theirs.
+    /// `is_leader` is asked before each deletion. Call [`Self::step_down`] afterwards, also if this is cancelled.
+    pub async fn lead(&self, client: &Client, is_leader: impl AsyncFn() -> bool) {
+        self.role.set(Role::Leader);
+        self.changed.notify_one();
+        let resign = Shutdown::new();
+        join_all(self.destinations.iter().map(|d| self.schedule(d, client, &is_leader, &resign))).await;
+    }
+
+    /// Aborts unfinished uploads.
+    pub async fn step_down(&self) {
+        if self.role.get() == Role::Leader {
+            self.role.set(Role::FormerLeader);
+            self.changed.notify_one();
+        }
+        join_all(self.destinations.iter().map(Destination::abort)).await;
+    }
+
+    /// Leaves the health of backups to another instance, which holds the lock.
+    pub fn stand_by(&self) {
+        self.role.set(Role::Standby);
+        self.changed.notify_one();
+    }
+
+    /// Keeps the last good backup of each destination current, whichever instance writes it.
+    pub(crate) async fn follow(&self) -> Infallible {
+        join_all(self.destinations.iter().map(async |destination| {
+            loop {
+                self.survey(destination).await;
+                sleep(SURVEY_INTERVAL.min(self.config.interval)).await;
+            }
+        }))
+        .await;
+        std::future::pending().await
+    }
+
+    async fn survey(&self, destination: &Destination) {
+        if let Err(error) = within(BACKUP_TIMEOUT, destination.survey(&self.config.scratch, self.clock)).await
+        {
+            tracing::warn!(destination = destination.label, error, "cannot find the last backup");
+        }
+    }
+
+    async fn schedule(
+        &self,
+        destination: &Destination,
+        client: &Client,
+        is_leader: &impl AsyncFn() -> bool,
+        resign: &Shutdown,
+    ) {
+        let Config { interval, max_failures, .. } = *self.config;
+        self.survey(destination).await;
+        let mut due = {
+            let mut status = destination.status.lock();
+            let wait = plan::wait(status.last_good.map(|good| good.taken_ms), self.clock.unix_ms(), interval);
+            if !wait.is_zero() {
+                status.failing = None;
+                tracing::info!(
+                    destination = destination.label,
+                    "the next backup is due in {}s",
+                    wait.as_secs()
+                );
+            }
+            status.failing.as_ref().map_or(Instant::now() + wait, |failing| failing.retry_at)
+        };
+        loop {
+            self.changed.notify_one();
+            tokio::select! {
+                biased;
+                () = resign.wait() => return,
+                () = sleep_until(due) => {}
+            }
+            let started = Instant::now();
+            let taken = self.attempt(destination, client, started, is_leader).await;
+            due = match &destination.status.lock().failing {
+                Some(failing) if failing.count.is_multiple_of(max_failures) => return resign.trigger(),
+                Some(failing) => failing.retry_at,
+                None => taken.unwrap_or(started) + interval,
+            };
+        }
+    }
+
+    /// Records the outcome in the destination's status. Returns when the stored snapshot was taken.
+    async fn attempt(
+        &self,
+        destination: &Destination,
+        client: &Client,
+        due: Instant,
+        is_leader: &impl AsyncFn() -> bool,
+    ) -> Option<Instant> {
+        let saved = within(BACKUP_TIMEOUT, async {
+            let snapshot =
+                self.snapshot(client, due).await.map_err(|e| format!("cannot take a snapshot: {e}"))?;
+            destination.save(&snapshot, self.config.retain, is_leader).await.map(|()| snapshot.taken)
+        });
+        let error = match saved.await {
+            Ok(taken) => return Some(taken),
+            Err(error) => error,
+        };
+        tracing::error!(destination = destination.label, error, "Snapshot failed");
+        {
+            let mut status = destination.status.lock();
+            let count = status.failing.as_ref().map_or(1, |failing| failing.count.saturating_add(1));
+            let retry_at = Instant::now() + plan::retry(count, self.config.interval);
+            status.failing = Some(Failing { count, error, retry_at });
+            status.failed_total += 1;
+        }
+        destination.abort().await;
+        None
+    }
+
+    /// Destinations that are due together share one snapshot.
+    async fn snapshot(&self, client: &Client, due: Instant) -> Result<Rc<Snapshot>, String> {
+        let mut current = self.current.lock().await;
+        if let Some(shared) = current.upgrade().filter(|snapshot| snapshot.taken + SHARE_WINDOW >= due) {
+            return Ok(shared);
+        }
+        let (taken, taken_ms) = (Instant::now(), self.clock.unix_ms());
+        let mut query = client.scope();
+        query.retain(|(name, _)| matches!(*name, "dc" | "stale"));
+        let response = async { client.download("/v1/snapshot", &query).await.map_err(|e| e.to_string()) };
+        let chunks = within(STALL_TIMEOUT, response).await?.into_data_stream().map_err(|e| e.to_string());
+        let mut archive = Scratch::download(&self.config.scratch, chunks.boxed()).await?;
+        let index = archive.verify().await.map_err(|e| e.to_string())?.index;
+        let snapshot = Rc::new(Snapshot { archive, index, taken_ms, taken });
+        *current = Rc::downgrade(&snapshot);
+        Ok(snapshot)
+    }
+}
+
+/// What went wrong in the destination's last attempt.
+pub(crate) fn problem(destination: &Destination) -> Option<String> {
+    let status = destination.status.lock();
+    let label = &destination.label;
+    let failed = status.failing.as_ref().map(|failing| format!("{label}: {}", failing.error));
+    failed
+        .or_else(|| Some(format!("{label}: cannot delete old backups: {}", status.retention_error.as_ref()?)))
+}

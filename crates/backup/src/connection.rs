@@ -1,0 +1,59 @@
+//! The API client, and logging in with an auth method.
+
+use crate::{API_TIMEOUT, Config, Lookup};
+use api_client::{Answer, Client, Settings, text::text_file};
+use http::Method;
+use runtime::Tasks;
+use serde_json::{Value, json};
+
+/// A client with the configured token, or with that of a new login. Token and certificate files are read each time.
+///
+/// # Errors
+/// The settings cannot be used, or the login failed.
+pub async fn connect(config: &Config, env: Lookup<'_>, tasks: &Tasks) -> Result<Client, String> {
+    let Some(method) = config.get("login-auth-method") else { return client(config, None, env, tasks) };
+    let bearer = match config.get("login-bearer-token-file") {
+        Some(file) => text_file(file)?,
+        None => config.get("login-bearer-token").unwrap_or_default().to_owned(),
+    };
+    let body = json!({ "AuthMethod": method, "BearerToken": bearer.trim(), "Meta": config.login_meta });
+    let anonymous = client(config, Some(""), env, tasks)?;
+    let query = scope(&anonymous);
+    let answer = anonymous.call(Method::POST, "/v1/acl/login", &query, body.to_string(), API_TIMEOUT).await;
+    let answer = answer.and_then(Answer::ok).map_err(|e| format!("cannot log in: {e}"))?;
+    let token: Value = serde_json::from_slice(&answer).unwrap_or_default();
+    let secret = token["SecretID"].as_str().ok_or("cannot log in: the response has no token")?;
+    client(config, Some(secret), env, tasks)
+}
+
+/// Checks the address, token file and certificates without making a request.
+///
+/// # Errors
+/// The setting that cannot be used.
+pub fn check_settings(config: &Config, env: Lookup<'_>, tasks: &Tasks) -> Result<(), String> {
+    client(config, config.get("login-auth-method").and(Some("")), env, tasks).map(drop)
+}
+
+/// Destroys the token if it came from a login.
+pub async fn disconnect(config: &Config, client: Client) {
+    if config.get("login-auth-method").is_some() {
+        let answer = client.call(Method::POST, "/v1/acl/logout", &scope(&client), "", API_TIMEOUT).await;
+        if let Err(error) = answer.and_then(Answer::ok) {
+            tracing::warn!(%error, "cannot log out");
+        }
+    }
+}
+
+fn scope(client: &Client) -> Vec<(&'static str, String)> {
+    client.scope().into_iter().filter(|(name, _)| *name != "stale").collect()
+}
+
+/// `token` replaces all other sources of a token.
+fn client(config: &Config, token: Option<&str>, env: Lookup<'_>, tasks: &Tasks) -> Result<Client, String> {
+    let flag = |name: &str| match name {
+        "token" | "token-file" if token.is_some() => token.filter(|_| name == "token"),
+        _ => config.get(name),
+    };
+    let env = |name: &str| env(name).filter(|_| token.is_none() || !name.starts_with("CONSUL_HTTP_TOKEN"));
+    Client::new(Settings::read(&flag, &env, |warning| tracing::warn!("{warning}"))?, tasks.clone())
+}

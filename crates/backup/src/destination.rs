@@ -1,0 +1,233 @@
+//! One destination: storing and verifying a backup, retention, and finding the last good backup.
+
+use crate::{
+    plan::{self, Stored},
+    scratch::Scratch,
+    storage::Storage,
+};
+use archive::ArchiveError;
+use parking_lot::Mutex;
+use runtime::WallClock;
+use std::{collections::BTreeMap, path::Path};
+use tokio::time::Instant;
+
+/// A verified snapshot.
+pub(crate) struct Snapshot {
+    pub(crate) archive: Scratch,
+    pub(crate) index: u64,
+    /// When it was requested, by both clocks.
+    pub(crate) taken_ms: u64,
+    pub(crate) taken: Instant,
+}
+
+/// A backup that this process has verified.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Good {
+    pub(crate) taken_ms: u64,
+    pub(crate) size: u64,
+}
+
+/// What metrics and health checks report.
+#[derive(Clone, Default)]
+pub(crate) struct Status {
+    pub(crate) last_good: Option<Good>,
+    pub(crate) saved_total: u64,
+    pub(crate) failed_total: u64,
+    pub(crate) failing: Option<Failing>,
+    /// Why the last backup was not followed by the deletion of old ones.
+    pub(crate) retention_error: Option<String>,
+}
+
+/// Consecutive failures.
+#[derive(Clone)]
+pub(crate) struct Failing {
+    pub(crate) count: u32,
+    pub(crate) error: String,
+    pub(crate) retry_at: Instant,
+}
+
+pub(crate) struct Destination {
+    pub(crate) label: String,
+    pub(crate) status: Mutex<Status>,
+    storage: Storage,
+    /// Whether a backup, by ID and size, proved intact. Locked while the storage is in use.
+    intact: tokio::sync::Mutex<BTreeMap<(u64, u64), bool>>,
+}
+
+impl Destination {
+    pub(crate) fn new(label: String, storage: Storage) -> Self {
+        Self { label, status: Mutex::default(), storage, intact: tokio::sync::Mutex::default() }
+    }
+
+    /// Finds the newest intact backup. A name proves nothing, because its writer may have died before verifying it, so each
+    /// backup that this process did not write is downloaded once.
+    pub(crate) async fn survey(&self, scratch: &Path, clock: &dyn WallClock) -> Result<(), String> {
+        let mut intact = self.intact.lock().await;
+        let mut stored = self.storage.list().await?;
+        stored.sort();
+        forget_deleted(&mut intact, &stored);
+        let mut last_good = None;
+        for backup in stored.iter().rev() {
+            let Some(taken_ms) = backup.taken_ms(clock.unix_ms()) else { continue };
+            let key = (backup.id, backup.size);
+            let good = match intact.get(&key) {
+                Some(good) => *good,
+                None => self.is_intact(backup.id, scratch).await?,
+            };
+            intact.insert(key, good);
+            if good {
+                last_good = Some(Good { taken_ms, size: backup.size });
+                break;
+            }
+        }
+        self.status.lock().last_good = last_good;
+        Ok(())
+    }
+
+    async fn is_intact(&self, id: u64, scratch: &Path) -> Result<bool, String> {
+        match Scratch::download(scratch, self.storage.get(id).await?).await?.verify().await {
+            Ok(_) => Ok(true),
+            Err(ArchiveError::Io(e)) => Err(e.to_string()),
+            Err(error) => {
+                tracing::error!(destination = self.label, id, %error, "a stored backup is corrupt");
+                Ok(false)
+            }
+        }
+    }
+
+    /// Stores the snapshot, reads it back, then deletes expired backups. `is_leader` is asked before each deletion.
+    pub(crate) async fn save(
+        &self,
+        snapshot: &Snapshot,
+        retain: usize,
+        is_leader: &impl AsyncFn() -> bool,
+    ) -> Result<(), String> {
+        let mut intact = self.intact.lock().await;
+        let Snapshot { archive, index, taken_ms, .. } = snapshot;
+        // A backup without retention is better than none.
+        let stored = self.storage.list().await;
+        if let Ok(stored) = &stored {
+            forget_deleted(&mut intact, stored);
+        }
+        let id = plan::next_id(stored.as_deref().unwrap_or_default(), *taken_ms);
+        self.storage.put(id, archive).await?;
+        let read_back = async { archive.compare(self.storage.get(id).await?).await };
+        if let Err(error) = read_back.await {
+            if !self.storage.overwrites()
+                && let Err(error) = self.delete(id, is_leader).await
+            {
+                tracing::error!(destination = self.label, id, error, "cannot delete an unverified backup");
+            }
+            return Err(format!("cannot verify the stored backup: {error}"));
+        }
+        intact.insert((id, archive.size), true);
+        tracing::info!(destination = self.label, id, index, bytes = archive.size, "Saved snapshot");
+        {
+            let mut status = self.status.lock();
+            status.last_good = Some(Good { taken_ms: *taken_ms, size: archive.size });
+            status.saved_total += 1;
+            status.failing = None;
+        }
+        if retain == 0 || self.storage.overwrites() {
+            return Ok(());
+        }
+        let prune = async {
+            let corrupt = |backup: &Stored| intact.get(&(backup.id, backup.size)) == Some(&false);
+            let mut first_error = None;
+            // One backup that cannot be deleted, such as under a legal hold, must not keep all later ones.
+            for id in plan::expired(&stored?, id, retain, corrupt) {
+                if !is_leader().await {
+                    return Err(NOT_LEADER.to_owned());
+                }
+                first_error = first_error.or(self.storage.delete(id).await.err());
+            }
+            first_error.map_or(Ok(()), Err)
+        };
+        let error = prune.await.err();
+        if let Some(error) = &error {
+            tracing::error!(destination = self.label, error, "cannot delete old backups");
+        }
+        self.status.lock().retention_error = error;
+        Ok(())
+    }
+
+    async fn delete(&self, id: u64, is_leader: &impl AsyncFn() -> bool) -> Result<(), String> {
+        if is_leader().await { self.storage.delete(id).await } else { Err(NOT_LEADER.to_owned()) }
+    }
+
+    /// Discards the parts of an upload that failed or was cancelled.
+    pub(crate) async fn abort(&self) {
+        if let Err(error) = self.storage.abort().await {
+            tracing::warn!(destination = self.label, error, "cannot abort an unfinished upload");
+        }
+    }
+}
+
+const NOT_LEADER: &str = "leadership is not confirmed";
+
+fn forget_deleted(intact: &mut BTreeMap<(u64, u64), bool>, stored: &[Stored]) {
+    let keys = stored.iter().map(|backup| (backup.id, backup.size));
+    *intact = keys.filter_map(|key| Some((key, *intact.get(&key)?))).collect();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::{StreamExt, stream};
+    use runtime::SystemClock;
+    use std::{fs, os::unix::fs::PermissionsExt};
+
+    async fn snapshot(scratch: &Path, taken_ms: u64) -> Snapshot {
+        let bytes = archive::write(Vec::new(), &archive::Meta::new(1, 1, 5, 0), 0, &b"state"[..]).unwrap();
+        let archive = Scratch::download(scratch, stream::iter([Ok(bytes.into())]).boxed()).await.unwrap();
+        Snapshot { archive, index: 1, taken_ms, taken: Instant::now() }
+    }
+
+    fn destination(directory: &Path) -> Destination {
+        Destination::new(String::new(), Storage::Directory(directory.to_owned()))
+    }
+
+    fn name(taken_ms: u64) -> String {
+        plan::name(plan::id_at(taken_ms))
+    }
+
+    fn names(directory: &Path) -> Vec<String> {
+        let entries = fs::read_dir(directory).unwrap();
+        let mut names: Vec<_> = entries.map(|e| e.unwrap().file_name().into_string().unwrap()).collect();
+        names.sort();
+        names
+    }
+
+    #[tokio::test]
+    async fn only_the_leader_deletes_and_only_its_own_names() {
+        let dir = tempfile::tempdir().unwrap();
+        let (dir, consul) = (dir.path(), "consul-1479360073448728784.snap");
+        fs::write(dir.join(consul), "").unwrap();
+        let destination = destination(dir);
+        for ms in [1, 2, 3] {
+            destination.save(&snapshot(dir, ms).await, 2, &async || false).await.unwrap();
+        }
+        assert_eq!(names(dir), [&name(1), &name(2), &name(3), consul]);
+        assert_eq!(destination.status.lock().retention_error.as_deref(), Some(NOT_LEADER));
+
+        destination.save(&snapshot(dir, 4).await, 2, &async || true).await.unwrap();
+        assert_eq!(names(dir), [&name(3), &name(4), consul]);
+        assert_eq!(destination.status.lock().retention_error, None);
+        assert_eq!(fs::metadata(dir.join(name(4))).unwrap().permissions().mode() & 0o777, 0o600);
+    }
+
+    #[tokio::test]
+    async fn after_a_restart_a_corrupt_backup_does_not_count() {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        destination(dir).save(&snapshot(dir, 1).await, 2, &async || true).await.unwrap();
+        let good = fs::read(dir.join(name(1))).unwrap();
+        fs::write(dir.join(name(2)), &good[..good.len() - 9]).unwrap();
+
+        let restarted = destination(dir);
+        restarted.survey(dir, &SystemClock).await.unwrap();
+        assert_eq!(restarted.status.lock().last_good, Some(Good { taken_ms: 1, size: good.len() as u64 }));
+        restarted.save(&snapshot(dir, 3).await, 2, &async || true).await.unwrap();
+        assert_eq!(names(dir), [name(1), name(2), name(3)]);
+    }
+}
