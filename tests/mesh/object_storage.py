@@ -50,7 +50,7 @@ class Handler(BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(data)
 
-    do_GET = do_PUT = do_POST = do_DELETE = respond  # noqa: N815
+    do_GET = do_PUT = do_POST = do_DELETE = respond
 
     def route(self, path: str, query: dict[str, str], body: bytes) -> tuple[int, str | bytes]:
         """Issues credentials, checks them, and lists buckets."""
