@@ -13,7 +13,9 @@ pub(super) fn make(parts: &Parts<'_>, out: &Path) -> Result<PathBuf> {
     let tree = Tree::new(out.join(&name))?;
     let packaging = parts.root.join("packaging");
     tree.copy("usr/bin/praetor", 0o755, &parts.program.path)?;
-    tree.copy("usr/lib/systemd/system/praetor.service", 0o644, &packaging.join("praetor.service"))?;
+    for unit in ["praetor.service", "praetor-snapshot.service"] {
+        tree.copy(&format!("usr/lib/systemd/system/{unit}"), 0o644, &packaging.join(unit))?;
+    }
     tree.copy("etc/praetor.d/praetor.hcl", 0o640, &packaging.join("praetor.hcl"))?;
     // Configurations hold keys and tokens.
     fs::set_permissions(tree.0.join("etc/praetor.d"), std::os::unix::fs::PermissionsExt::from_mode(0o750))?;

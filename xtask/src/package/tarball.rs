@@ -16,7 +16,7 @@ pub(super) fn make(parts: &Parts<'_>, out: &Path) -> Result<PathBuf> {
         tree.copy(file, 0o644, &parts.root.join(file))?;
     }
     tree.write("THIRD-PARTY-LICENSES", 0o644, &parts.notices)?;
-    for file in ["praetor.service", "praetor.hcl"] {
+    for file in ["praetor.service", "praetor-snapshot.service", "praetor.hcl"] {
         tree.copy(file, 0o644, &parts.root.join("packaging").join(file))?;
     }
     share::install(&parts.generator, &tree, "share", "site-functions")?;
