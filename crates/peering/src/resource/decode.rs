@@ -152,6 +152,8 @@ fn peer_meta(connect: &[u8], trust_domain: &str) -> Result<PeerMeta, Refusal> {
             2 if meta.spiffe_ids.len() == SPIFFE_IDS_MAX => {
                 return Err(Refusal::Limit("SPIFFE IDs", SPIFFE_IDS_MAX));
             }
+            // Consul lists a TCP service's failover to a peer like this. No certificate has such an ID.
+            2 if value.text()?.contains("/dc//svc/") => {}
             2 => {
                 let id = value.text()?;
                 let is_plain = id.len() <= MAP_TEXT_LEN_MAX && id.bytes().all(|b| b.is_ascii_graphic());

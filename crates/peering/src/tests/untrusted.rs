@@ -136,6 +136,23 @@ fn a_sidecar_waits_for_the_bundle_and_stays_in_its_trust_domain() {
 }
 
 #[test]
+fn an_id_without_a_datacenter_is_left_out() {
+    let mut pair = Pair::new();
+    let roots = token(&pair.east).roots;
+    pair.offer(Kind::TrustBundle, "roots", encode_bundle(DOMAIN, [roots[0].as_str()], "default"));
+    let sni = format!("web.default.default.west.external.{DOMAIN}");
+    let [own, failover] = ["dc1", ""].map(|dc| format!("spiffe://{DOMAIN}/ns/default/dc/{dc}/svc/web"));
+    let refusal = pair.offer(Kind::Service, "web-sidecar-proxy", sidecar(&sni, &failover));
+    assert!(refusal.contains("at least one SPIFFE ID"), "{refusal}");
+
+    let spiffe_ids = vec![own.as_str().into(), failover.into()];
+    let meta = PeerMeta { sni: vec![sni.into()], spiffe_ids, protocol: "tcp".into() };
+    let both = encode::sidecar("web", &[row(instance("gateway", "gateway"))], &meta);
+    assert_eq!(pair.offer(Kind::Service, "web-sidecar-proxy", both), "");
+    assert_eq!(pair.imported("web-sidecar-proxy")[0].service.peer_meta().unwrap().spiffe_ids, [own.as_str()]);
+}
+
+#[test]
 fn invalid_bundles_and_addresses_change_nothing() {
     let mut pair = Pair::new();
     pair.sync();
