@@ -51,6 +51,7 @@ mod rtt;
 mod secure;
 mod services;
 mod snapshot;
+mod snapshot_agent;
 mod snapshot_inspect;
 pub(crate) mod table;
 mod tenancies;

@@ -40,7 +40,11 @@ pub(super) static COMMAND: Command = Command {
 
 const OTHER_FLAGS: [Flag; 3] = [
     Flag::new("config-file", Kind::List, "HCL or JSON file with a snapshot_agent block. May be repeated."),
-    Flag::new("config-dir", Kind::List, "Directory of .hcl and .json files, read before -config-file. May be repeated."),
+    Flag::new(
+        "config-dir",
+        Kind::List,
+        "Directory of .hcl and .json files, read before -config-file. May be repeated.",
+    ),
     Flag::new("login-meta", Kind::Map, "Metadata for the token of the login. May be repeated."),
 ];
 
@@ -49,7 +53,9 @@ const fn flags() -> [Flag; KEYS.len() + OTHER_FLAGS.len()] {
     let mut i = 0;
     while i < flags.len() {
         flags[i] = match i.checked_sub(OTHER_FLAGS.len()) {
-            Some(k) => Flag::new(KEYS[k].flag, if KEYS[k].boolean { Kind::Bool } else { Kind::Text }, KEYS[k].help),
+            Some(k) => {
+                Flag::new(KEYS[k].flag, if KEYS[k].boolean { Kind::Bool } else { Kind::Text }, KEYS[k].help)
+            }
             None => OTHER_FLAGS[i],
         };
         i += 1;

@@ -314,6 +314,7 @@ pub(crate) static ALL: &[Entry] = &[
         "Saves, restores and inspects snapshots, which are backups of the cluster\n\
          state.",
     ),
+    C(&snapshot_agent::COMMAND),
     C(&snapshot_inspect::DECODE),
     C(&snapshot_inspect::INSPECT),
     C(&snapshot::RESTORE),
