@@ -1,9 +1,13 @@
 //! How this agent finds the others.
 
-use crate::{base::Base, bootstrap, gossip_pools::GossipPools, members, server::Server};
-use gossip_driver::{RetryJoin, RetryJoinError};
+use crate::{base::Base, bootstrap, gossip_pools::GossipPools, members, server::Server, tunnels};
+use auto_join::{Host, Targets};
+use config::auto_join::redact;
+use futures_util::future;
+use gossip_driver::{JoinError, RetryJoin, RetryJoinError, Try};
 use rpc::Pool;
 use runtime::Shutdown;
+use std::time::Duration;
 use types::Str;
 
 /// Forms the first cluster and joins the others. Triggers `joined` when others were joined, or nobody is to be joined.
@@ -40,57 +44,105 @@ pub(crate) async fn start(
             );
         }
     }
-    let plan = |targets: &[Str], interval, max| RetryJoin {
-        targets: targets.iter().map(Str::to_string).collect(),
-        interval,
-        max,
-    };
     let join = &config.join;
+    let lan = Plan { pool: gossip_driver::Pool::Lan, interval: join.interval_lan, max: join.max_lan };
+    let wan = Plan { pool: gossip_driver::Pool::Wan, interval: join.interval_wan, max: join.max_wan };
     if join.lan.is_empty() {
         joined.trigger();
     } else {
-        let plan = plan(&join.lan, join.interval_lan, join.max_lan);
-        let (gossip, stop) = (gossip.clone(), base.tasks.shutdown().clone());
-        let join =
-            async move { plan.run(gossip_driver::Pool::Lan, &stop, || gossip.join_lan(&plan.targets)).await };
-        keep_joining(base, join, joined.clone());
+        keep_joining(base, gossip, lan, &join.lan, joined.clone());
     }
     let node = &config.node;
-    if server.is_some_and(|s| s.dialer.is_some())
+    if let Some(dialer) = server.and_then(|server| server.dialer.clone())
         && node.datacenter != node.primary_datacenter
-        && let Some(wan) = gossip.wan.clone()
     {
+        tunnels::discover_gateways(base, dialer);
         // Any server there will do; its name stands for whatever address it has.
         let any = members::any_server(&node.primary_datacenter);
-        let plan = plan(&[Str::from(any)], join.interval_wan, join.max_wan);
-        keep_joining(base, async move { wan.retry_join(plan).await }, Shutdown::new());
+        keep_joining(base, gossip, wan, &[Str::from(any)], Shutdown::new());
     }
     if !join.wan.is_empty() {
-        match gossip.wan.clone() {
-            Some(wan) => {
-                let plan = plan(&join.wan, join.interval_wan, join.max_wan);
-                keep_joining(base, async move { wan.retry_join(plan).await }, Shutdown::new());
-            }
+        match gossip.wan {
+            Some(_) => keep_joining(base, gossip, wan, &join.wan, Shutdown::new()),
             None => tracing::error!(cluster = "WAN", "couldn't join: Must be a server to join WAN cluster"),
         }
     }
 }
 
+/// Which pool to join, and how long to try.
+#[derive(Clone, Copy)]
+struct Plan {
+    pool: gossip_driver::Pool,
+    interval: Duration,
+    max: u32,
+}
+
 /// Triggers `joined` when it has worked.
-fn keep_joining(
-    base: &Base,
-    join: impl Future<Output = Result<usize, RetryJoinError>> + Send + 'static,
-    joined: Shutdown,
-) {
-    let failed = base.tasks.shutdown().clone();
+fn keep_joining(base: &Base, gossip: &GossipPools, plan: Plan, entries: &[Str], joined: Shutdown) {
+    let Plan { pool, interval, max } = plan;
+    let retry = RetryJoin { targets: entries.iter().map(|entry| redact(entry)).collect(), interval, max };
+    let joiner = Joiner {
+        gossip: gossip.clone(),
+        pool,
+        targets: Targets::new(entries),
+        host: Host::new(base.world.clock.clone()),
+        joined,
+    };
+    let shutdown = base.tasks.shutdown().clone();
     base.tasks.spawn("retry join", async move {
-        match join.await {
-            Ok(_) => joined.trigger(),
-            Err(error) if !failed.is_triggered() => {
-                tracing::error!("{error}");
-                failed.trigger();
-            }
-            Err(_) => {}
+        let outcome = tokio::select! {
+            biased;
+            () = shutdown.wait() => return,
+            outcome = retry.run(pool, &shutdown, |occasion| joiner.join_all(occasion)) => outcome,
+        };
+        if let Err(error @ RetryJoinError::Exhausted(_)) = outcome {
+            tracing::error!("{error}");
+            shutdown.trigger();
         }
     });
+}
+
+/// Joins one pool through the entries of a join list.
+struct Joiner {
+    gossip: GossipPools,
+    pool: gossip_driver::Pool,
+    targets: Targets,
+    host: Host,
+    joined: Shutdown,
+}
+
+impl Joiner {
+    /// Joins through the fixed entries and each query concurrently, so that a slow provider delays no other entry. Quiet tries
+    /// reuse the last lookup, because cloud APIs have rate limits.
+    async fn join_all(&self, occasion: Try) -> Result<usize, JoinError> {
+        let discovered = future::join_all(self.targets.sources.iter().map(|source| async move {
+            if occasion == Try::Attempt {
+                source.refresh(&self.host).await;
+            }
+            let addresses: Vec<_> = source.addresses().iter().map(ToString::to_string).collect();
+            self.join(&addresses).await
+        }));
+        let (fixed, discovered) = future::join(self.join(&self.targets.fixed), discovered).await;
+        let (mut joined, mut failures) = (0, Vec::new());
+        for outcome in std::iter::once(fixed).chain(discovered) {
+            match outcome {
+                Ok(agents) => joined += agents,
+                Err(error) => failures.extend(error.failures),
+            }
+        }
+        if failures.is_empty() {
+            failures.push("No servers to join".to_owned());
+        }
+        if joined > 0 { Ok(joined) } else { Err(JoinError { failures }) }
+    }
+
+    async fn join(&self, addresses: &[String]) -> Result<usize, JoinError> {
+        let agents = match (self.pool, &self.gossip.wan) {
+            (gossip_driver::Pool::Lan, _) if !addresses.is_empty() => self.gossip.join_lan(addresses).await?,
+            (gossip_driver::Pool::Wan, Some(wan)) if !addresses.is_empty() => wan.join(addresses).await?,
+            _ => return Ok(0),
+        };
+        self.joined.trigger();
+        Ok(agents)
+    }
 }

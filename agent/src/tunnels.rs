@@ -1,9 +1,16 @@
 //! What a server needs to reach other datacenters through mesh gateways.
 
-use crate::{error::StartError, world::World};
+use crate::{base::Base, error::StartError, world::World};
+use auto_join::{Host, Source, Targets};
 use config::RuntimeConfig;
-use federation::{Dialer, Inbound};
-use std::{net::IpAddr, sync::Arc};
+use federation::{Dialer, Endpoint, Inbound, gateways::Tier};
+use futures_util::future::join_all;
+use std::{net::IpAddr, sync::Arc, time::Duration};
+
+/// The port of a discovered gateway, unless its provider gives one: the default of mesh gateways.
+const GATEWAY_PORT: u16 = 8443;
+/// Shortest `primary_gateways_interval`.
+const DISCOVERY_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 /// Ways out to other datacenters, and what comes in on them.
 pub(crate) type Tunnels = (Arc<Dialer>, Arc<Inbound>);
@@ -32,16 +39,59 @@ pub(crate) fn federate(
             "gateways go by names, and {part:?} has a dot in it; rename the node or the datacenter"
         )));
     }
-    let configured = config.join.primary_gateways.iter().map(|text| federation::Endpoint::parse(text));
-    let configured: Vec<_> = configured
-        .collect::<Result<_, _>>()
-        .map_err(|why| StartError::Setting(format!("primary_gateways: {why}")))?;
+    let configured = fixed_gateways(&Targets::new(&config.join.primary_gateways))?;
     let node = &config.node;
-    if configured.is_empty() && node.datacenter != node.primary_datacenter {
+    if config.join.primary_gateways.is_empty() && node.datacenter != node.primary_datacenter {
         tracing::warn!(primary = %node.primary_datacenter, "this secondary datacenter has no primary_gateways: it cannot find its primary until it knows a gateway there");
     }
     let gateways = federation::Gateways::new(&node.datacenter, &node.primary_datacenter, configured);
     let settings = federation::DialerConfig { domain: config.dns.domain.clone(), source };
     let dialer = Dialer::new(settings, world.net.clone(), tls.clone(), gateways, world.seed);
     Ok(Some((dialer, Inbound::new())))
+}
+
+fn fixed_gateways(targets: &Targets) -> Result<Vec<Endpoint>, StartError> {
+    let parsed: Result<_, _> = targets.fixed.iter().map(|text| Endpoint::parse(text)).collect();
+    parsed.map_err(|why| StartError::Setting(format!("primary_gateways: {why}")))
+}
+
+/// Repeats the auto-join queries of `primary_gateways` whenever no gateway from the catalog carries a tunnel to the primary.
+pub(crate) fn discover_gateways(base: &Base, dialer: Arc<Dialer>) {
+    let config = base.config.load_full();
+    let targets = Targets::new(&config.join.primary_gateways);
+    if targets.sources.is_empty() {
+        return;
+    }
+    // `federate` has refused invalid ones.
+    let fixed = fixed_gateways(&targets).unwrap_or_default();
+    let (host, shutdown) = (Host::new(base.world.clock.clone()), base.tasks.shutdown().clone());
+    base.tasks.spawn("primary gateway discovery", async move {
+        let publish = || {
+            dialer.update(|gateways| {
+                let found = targets.sources.iter().flat_map(Source::addresses).map(|address| Endpoint {
+                    host: address.ip.to_string().into(),
+                    port: address.port.unwrap_or(GATEWAY_PORT),
+                });
+                gateways.with_configured(fixed.iter().cloned().chain(found).collect())
+            });
+        };
+        let needed = || {
+            let known = dialer.view(&config.node.primary_datacenter);
+            !known.iter().any(|gateway| gateway.carries > 0 && gateway.candidate.tier != Tier::Configured)
+        };
+        let interval = config.join.primary_gateways_interval.max(DISCOVERY_INTERVAL_MIN);
+        let loops = join_all(targets.sources.iter().map(|source| async {
+            loop {
+                if needed() {
+                    source.refresh(&host).await;
+                    publish();
+                }
+                tokio::time::sleep(interval).await;
+            }
+        }));
+        tokio::select! {
+            () = shutdown.wait() => {}
+            _ = loops => {}
+        }
+    });
 }

@@ -138,6 +138,15 @@ impl Dialer {
         })
     }
 
+    /// Changes the known gateways. `change` runs again if another update came first.
+    pub fn update(&self, change: impl Fn(&Gateways) -> Gateways) {
+        let before = self.gateways.rcu(|now| change(now));
+        let after = self.gateways.load_full();
+        if after != before {
+            tracing::info!(gateways = %after, "mesh gateways changed");
+        }
+    }
+
     /// Opens a tunnel, within a bound of time for all gateways together.
     ///
     /// # Errors

@@ -33,12 +33,7 @@ pub fn follow(dialer: Arc<Dialer>, query: Arc<dyn Reader>, tasks: &Tasks) {
                     continue;
                 }
             };
-            let now = dialer.gateways.load_full();
-            let next = now.with_states(&states);
-            if next != *now {
-                tracing::info!(gateways = %next, "mesh gateways changed");
-                dialer.gateways.store(Arc::new(next));
-            }
+            dialer.update(|gateways| gateways.with_states(&states));
         }
     });
 }

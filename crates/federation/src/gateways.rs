@@ -47,9 +47,6 @@ impl Endpoint {
     /// What is wrong with the text.
     pub fn parse(text: &str) -> Result<Self, String> {
         let wrong = |why: &str| format!("{text:?} is not an address of a mesh gateway: {why}");
-        if text.contains("provider=") {
-            return Err(wrong("discovery through a provider is not built, name the gateways"));
-        }
         let (host, port) = text.rsplit_once(':').ok_or_else(|| wrong("it has no port, give host:port"))?;
         let port = port.parse().map_err(|_e| wrong("its port is not a number up to 65535"))?;
         let bare = host.strip_prefix('[').and_then(|h| h.strip_suffix(']'));
@@ -110,6 +107,11 @@ impl Gateways {
     /// None known but those configured.
     pub fn new(own: &str, primary: &str, configured: Vec<Endpoint>) -> Self {
         Self { own: fold(own), primary: fold(primary), configured, ..Self::default() }
+    }
+
+    /// The same with other `primary_gateways`.
+    pub fn with_configured(&self, configured: Vec<Endpoint>) -> Self {
+        Self { configured, ..self.clone() }
     }
 
     /// The same with what the datacenters tell. Gateways with a critical check do not count, nor do those that are not for
@@ -393,7 +395,6 @@ mod tests {
             ("10.0.0.1:0", "missing"),
             (":443", "missing"),
             ("2001:db8::1:443", "brackets"),
-            ("provider=aws tag_key=x", "provider"),
         ] {
             let said = Endpoint::parse(bad).unwrap_err();
             assert!(said.contains(why) && said.contains(bad), "{bad}: {said}");

@@ -180,7 +180,7 @@ impl GossipHandle {
     /// # Errors
     /// [`RetryJoinError`] after the last attempt that was allowed.
     pub async fn retry_join(&self, plan: RetryJoin) -> Result<usize, RetryJoinError> {
-        plan.run(self.driver.pool(), self.driver.shutdown(), || self.join(&plan.targets)).await
+        plan.run(self.driver.pool(), self.driver.shutdown(), |_| self.join(&plan.targets)).await
     }
     /// Leaves gracefully: announces it, waits (bounded) until it has spread. Later calls return at once.
     pub async fn leave(&self) {

@@ -25,5 +25,5 @@ pub use error::{ForceLeaveError, JoinError, SetTagsError, StartError};
 pub use gossip::{Counters, Key, KeyError, Keyring, MemberEvent, Timing, UserEvent};
 pub use handle::GossipHandle;
 pub use keyring::{KeyringError, KeyringOp, KeyringResponse};
-pub use retry::{RetryJoin, RetryJoinError};
+pub use retry::{RetryJoin, RetryJoinError, Try};
 pub use shared_port::SharedPort;

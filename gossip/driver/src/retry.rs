@@ -22,6 +22,15 @@ pub struct RetryJoin {
     pub max: u32,
 }
 
+/// The occasion of a call from [`RetryJoin::run`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Try {
+    /// A counted and logged attempt.
+    Attempt,
+    /// One of the frequent tries between two attempts.
+    Quiet,
+}
+
 /// Why joining was given up.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RetryJoinError {
@@ -80,13 +89,13 @@ impl RetryJoin {
         &self,
         pool: Pool,
         shutdown: &Shutdown,
-        join: impl Fn() -> F,
+        join: impl Fn(Try) -> F,
     ) -> Result<usize, RetryJoinError> {
         let cluster = pool.as_str();
         let mut attempt = 0_u32;
         loop {
             tracing::info!(cluster, targets = ?self.targets, "Retry join is attempting to join");
-            match join().await {
+            match join(Try::Attempt).await {
                 Ok(num_agents) => {
                     tracing::info!(cluster, num_agents, "Join cluster completed. Synced with initial agents");
                     return Ok(num_agents);
@@ -116,7 +125,7 @@ impl RetryJoin {
                 if at >= next {
                     break;
                 }
-                if let Ok(num_agents) = join().await {
+                if let Ok(num_agents) = join(Try::Quiet).await {
                     tracing::info!(cluster, num_agents, "Join cluster completed. Synced with initial agents");
                     return Ok(num_agents);
                 }

@@ -1,0 +1,62 @@
+//! The addresses that one lookup collects, and its bounds.
+
+use std::{
+    collections::BTreeSet,
+    fmt,
+    net::{IpAddr, SocketAddr},
+};
+
+/// Most addresses that one lookup returns. It stops there, because a few are enough to join.
+pub(crate) const ADDRESSES_MAX: usize = 256;
+/// Most pages that one lookup reads.
+pub(crate) const PAGES_MAX: usize = 500;
+
+/// A discovered address.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Address {
+    /// The IP address.
+    pub ip: IpAddr,
+    /// The port, if the provider gives one.
+    pub port: Option<u16>,
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.port {
+            Some(port) => SocketAddr::new(self.ip, port).fmt(f),
+            None => self.ip.fmt(f),
+        }
+    }
+}
+
+/// The progress of a lookup.
+#[derive(Default)]
+pub(crate) struct Found {
+    pub(crate) addresses: BTreeSet<Address>,
+    pages: usize,
+}
+
+impl Found {
+    /// Adds an address. Text that is not one, such as the empty address of a starting instance, is skipped.
+    pub(crate) fn add(&mut self, ip: &str, port: Option<u16>) {
+        if let Ok(ip) = ip.parse()
+            && !self.is_full()
+        {
+            self.addresses.insert(Address { ip, port });
+        }
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.addresses.len() >= ADDRESSES_MAX
+    }
+
+    /// Counts a page that was read. Returns the token of the next one, unless it is empty or no more addresses are needed.
+    pub(crate) fn next_page(&mut self, token: Option<&str>) -> Result<Option<String>, String> {
+        self.pages += 1;
+        let next = token.filter(|token| !token.is_empty() && !self.is_full());
+        if self.pages + usize::from(next.is_some()) > PAGES_MAX {
+            return Err(format!("the result has more than {PAGES_MAX} pages: narrow the query"));
+        }
+        Ok(next.map(str::to_owned))
+    }
+}

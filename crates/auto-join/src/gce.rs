@@ -1,0 +1,159 @@
+//! Compute Engine instances.
+
+use crate::{
+    Host,
+    found::Found,
+    host::{install_tls_provider, refused, with_causes},
+};
+use auth_methods::Request;
+use config::auto_join::Gce;
+use google_cloud_auth::credentials::{
+    CacheableResource, Credentials, external_account, external_account_authorized_user, impersonated, mds,
+    service_account, user_account,
+};
+use serde::Deserialize;
+use serde_json::Value;
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
+
+const API: &str = "https://compute.googleapis.com/compute/v1";
+const METADATA_HOST: &str = "metadata.google.internal";
+/// Leaves out disks and metadata, which make up most of an instance.
+const FIELDS: &str = "nextPageToken,items/*/instances(status,tags/items,labels,networkInterfaces/networkIP)";
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Page {
+    /// By `zones/NAME`.
+    items: BTreeMap<String, Zone>,
+    next_page_token: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Zone {
+    instances: Vec<Instance>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Instance {
+    status: String,
+    tags: Tags,
+    labels: BTreeMap<String, String>,
+    network_interfaces: Vec<Interface>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Tags {
+    items: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct Interface {
+    #[serde(default, rename = "networkIP")]
+    ip: String,
+}
+
+pub(crate) async fn lookup(host: &Host, query: &Gce, found: &mut Found) -> Result<(), String> {
+    let headers = authenticate(host, query).await.map_err(|e| format!("Google credentials: {e}"))?;
+    list(host, query, &headers, found).await
+}
+
+pub(crate) async fn list(
+    host: &Host,
+    query: &Gce,
+    headers: &[(String, String)],
+    found: &mut Found,
+) -> Result<(), String> {
+    let project = match &query.project {
+        Some(project) => project.clone(),
+        None => {
+            own_project(host).await.map_err(|e| format!("no Google project found: set project_name ({e})"))?
+        }
+    };
+    let zones =
+        query.zone_pattern.as_deref().map(pattern::Regex::anchored).transpose().map_err(|e| e.to_string())?;
+    let path = ["projects", &project, "aggregated", "instances"];
+    let mut first = host.url("CLOUDSDK_API_ENDPOINT_OVERRIDES_COMPUTE", API, &path)?;
+    // A zone that is down must not hide the others.
+    first.query_pairs_mut().append_pair("returnPartialSuccess", "true").append_pair("fields", FIELDS);
+    let mut url = first.clone();
+    loop {
+        let page: Page = host.get(&url, headers.to_vec()).await?;
+        for (name, zone) in &page.items {
+            if zones.as_ref().is_some_and(|zones| !zones.is_match(name.trim_start_matches("zones/"))) {
+                continue;
+            }
+            for instance in &zone.instances {
+                if instance.status == "RUNNING"
+                    && query.tag.as_ref().is_none_or(|tag| instance.tags.items.contains(tag))
+                    && query.label.as_ref().is_none_or(|(key, value)| instance.labels.get(key) == Some(value))
+                    && let Some(interface) = instance.network_interfaces.first()
+                {
+                    found.add(&interface.ip, None);
+                }
+            }
+        }
+        let Some(token) = found.next_page(page.next_page_token.as_deref())? else { return Ok(()) };
+        url.clone_from(&first);
+        url.query_pairs_mut().append_pair("pageToken", &token);
+    }
+}
+
+async fn own_project(host: &Host) -> Result<String, String> {
+    let server = host.variable(&["GCE_METADATA_HOST"]).unwrap_or_else(|| METADATA_HOST.to_owned());
+    let request = Request {
+        method: "GET",
+        url: format!("http://{server}/computeMetadata/v1/project/project-id"),
+        headers: vec![("Metadata-Flavor".to_owned(), "Google".to_owned())],
+        ..Request::default()
+    };
+    let answer = host.metadata.fetch(request).await?;
+    match answer.status {
+        200 => Ok(answer.body.trim().to_owned()),
+        status => Err(refused("the metadata request", status, "no project ID")),
+    }
+}
+
+/// The headers that authenticate a request.
+async fn authenticate(host: &Host, query: &Gce) -> Result<Vec<(String, String)>, String> {
+    install_tls_provider();
+    // The library panics if it cannot build this client, which happens on a host without CA certificates.
+    reqwest::Client::builder().build().map_err(|e| with_causes(&e))?;
+    let named = query.credentials_file.clone().or_else(|| host.variable(&["GOOGLE_APPLICATION_CREDENTIALS"]));
+    let of_gcloud = host
+        .variable(&["HOME"])
+        .map(|home| Path::new(&home).join(".config/gcloud/application_default_credentials.json"));
+    let credentials = match named.map(PathBuf::from).or(of_gcloud.filter(|path| path.exists())) {
+        Some(path) => from_file(&path).map_err(|e| format!("{}: {e}", path.display()))?,
+        None => mds::Builder::default().build().map_err(|e| with_causes(&e))?,
+    };
+    match credentials.headers(http::Extensions::new()).await.map_err(|e| with_causes(&e))? {
+        CacheableResource::New { data, .. } => Ok(data
+            .iter()
+            .filter_map(|(name, value)| Some((name.to_string(), value.to_str().ok()?.to_owned())))
+            .collect()),
+        CacheableResource::NotModified => Err("no token was issued".to_owned()),
+    }
+}
+
+fn from_file(path: &Path) -> Result<Credentials, String> {
+    let bytes = std::fs::read(path).map_err(|e| e.to_string())?;
+    let text = types::text::decode(&bytes).map_err(|e| e.to_string())?;
+    let json: Value = serde_json::from_str(&text).map_err(|e| format!("invalid JSON: {e}"))?;
+    let built = match json["type"].as_str() {
+        Some("service_account") => service_account::Builder::new(json).build(),
+        Some("authorized_user") => user_account::Builder::new(json).build(),
+        Some("impersonated_service_account") => impersonated::Builder::new(json).build(),
+        Some("external_account") => external_account::Builder::new(json).build(),
+        Some("external_account_authorized_user") => {
+            external_account_authorized_user::Builder::new(json).build()
+        }
+        _ => return Err("\"type\" is missing or not a supported type of credentials".to_owned()),
+    };
+    built.map_err(|e| with_causes(&e))
+}

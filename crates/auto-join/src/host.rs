@@ -1,0 +1,105 @@
+//! What lookups use of the host, and the HTTP helpers that providers share.
+
+use auth_methods::{Fetch, HttpFetch, Request};
+use runtime::WallClock;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use std::{error::Error, sync::Arc, time::Duration};
+use url::Url;
+
+/// Largest page of a provider's response, in bytes.
+pub(crate) const PAGE_BYTES_MAX: usize = 16 << 20;
+/// Timeout of one lookup, with its credentials and all pages.
+pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
+
+type Variables = dyn Fn(&str) -> Option<String> + Send + Sync;
+
+/// The environment, HTTP clients and clock of lookups.
+#[derive(Clone)]
+pub struct Host {
+    pub(crate) variables: Arc<Variables>,
+    /// Uses the proxies of the environment.
+    pub(crate) web: Arc<dyn Fetch>,
+    /// Uses no proxy.
+    pub(crate) metadata: Arc<dyn Fetch>,
+    pub(crate) clock: Arc<dyn WallClock>,
+}
+
+impl Host {
+    /// Those of this process.
+    pub fn new(clock: Arc<dyn WallClock>) -> Self {
+        let variables = |name: &str| std::env::var(name).ok();
+        let web = HttpFetch::new(&outbound::Environment::read(variables));
+        Self {
+            variables: Arc::new(variables),
+            web: Arc::new(web.with_limits(PAGE_BYTES_MAX, LOOKUP_TIMEOUT)),
+            metadata: Arc::new(HttpFetch::for_metadata()),
+            clock,
+        }
+    }
+
+    /// The first of these variables that is set and not empty.
+    pub(crate) fn variable(&self, names: &[&str]) -> Option<String> {
+        names.iter().filter_map(|name| (self.variables)(name)).find(|value| !value.is_empty())
+    }
+
+    /// The URL in `variable`, or else `default`, with `path` appended.
+    pub(crate) fn url(&self, variable: &str, default: &str, path: &[&str]) -> Result<Url, String> {
+        let invalid = || format!("{variable} is not an HTTP URL");
+        let mut url =
+            Url::parse(self.variable(&[variable]).as_deref().unwrap_or(default)).map_err(|_e| invalid())?;
+        url.path_segments_mut().map_err(|()| invalid())?.pop_if_empty().extend(path);
+        Ok(url)
+    }
+
+    /// Reads a JSON document from Google's or Azure's API, which report errors alike.
+    pub(crate) async fn get<T: DeserializeOwned>(
+        &self,
+        url: &Url,
+        headers: Vec<(String, String)>,
+    ) -> Result<T, String> {
+        let request = Request { method: "GET", url: url.to_string(), headers, ..Request::default() };
+        let answer = self.web.fetch(request).await?;
+        decode(url.path(), answer.status, answer.body.as_bytes(), "/error/message")
+    }
+}
+
+/// Decodes the JSON response to `operation`. If it is an error, `message` points to the provider's explanation.
+pub(crate) fn decode<T: DeserializeOwned>(
+    operation: &str,
+    status: u16,
+    body: &[u8],
+    message: &str,
+) -> Result<T, String> {
+    if status != 200 {
+        let body: Value = serde_json::from_slice(body).unwrap_or_default();
+        return Err(refused(
+            operation,
+            status,
+            body.pointer(message).and_then(Value::as_str).unwrap_or_default(),
+        ));
+    }
+    serde_json::from_slice(body).map_err(|e| format!("invalid response to {operation}: {e}"))
+}
+
+/// The error for a response with another status than 200.
+pub(crate) fn refused(operation: &str, status: u16, message: &str) -> String {
+    format!("{operation} failed with status {status}: {message}")
+}
+
+/// An error of a library with its causes, which it may or may not have included.
+pub(crate) fn with_causes(error: &dyn Error) -> String {
+    let mut text = error.to_string();
+    for cause in std::iter::successors(error.source(), |&cause| cause.source()).map(ToString::to_string) {
+        if !text.contains(&cause) {
+            text = format!("{text}: {cause}");
+        }
+    }
+    text
+}
+
+/// The libraries of Google and Kubernetes panic without a process-wide TLS provider.
+pub(crate) fn install_tls_provider() {
+    // It fails only if one is installed already.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+}
