@@ -118,6 +118,16 @@ impl Net {
         Ok(net)
     }
 
+    /// One namespace with only a loopback interface, so that nothing in it has a route out. `name` is unique among the tests.
+    ///
+    /// # Errors
+    /// When this machine does not give namespaces.
+    pub fn isolated(name: &str) -> Result<(Self, Space)> {
+        let mut net = Self { prefix: format!("pf{}", std::process::id()), made: Vec::new() };
+        let space = Space(Some(net.add(name)?));
+        Ok((net, space))
+    }
+
     fn add(&mut self, what: &str) -> Result<String> {
         let name = format!("{}-{what}", self.prefix);
         run("ip", &["netns", "add", &name])?;
