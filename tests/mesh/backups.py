@@ -26,7 +26,7 @@ key "consul-snapshot/lock" { policy = "write" }
 session "server-1" { policy = "write" }
 service "consul-snapshot" { policy = "write" }"""
 CONNECTION = f"""snapshot_agent {{ http_addr = "https://127.0.0.1:8501" token = "{TOKEN}" ca_file = "consul-agent-ca.pem"
-  cert_file = "dc1-cli-consul-0.pem" key_file = "dc1-cli-consul-0-key.pem" log {{ level = "trace" }} }}"""
+  cert_file = "dc1-cli-consul-0.pem" key_file = "dc1-cli-consul-0-key.pem" }}"""
 S3 = {"s3_bucket": "backups", "s3_region": "us-east-1", "s3_endpoint": "http://127.0.0.1:8333"}
 ROLE = {"role_arn": "arn:aws:iam::1:role/backup", "sts_endpoint": f"http://{ADDRESS}"}
 AZURE = {"account_name": "account", "account_key": AZURE_KEY, "container_name": "azure"}
@@ -60,7 +60,7 @@ def prepare(d: Deployment) -> None:
         (d.dir / name).write_text(text)
     (d.dir / "weed").mkdir()
     options = "-master.telemetry=false -master.volumeSizeLimitMB=64 -volume.max=16 -s3 -s3.config=s3.json"
-    d.start("weed", f"weed server -dir=weed -ip=127.0.0.1 {options}")
+    d.start("weed", f"weed server -dir=weed -ip=127.0.0.1 -master.peers=none {options}")
     for command in ("ca create", "cert create -server", "cert create -cli"):
         d.run(f"praetor tls {command}")
     start_server(d, "first")
@@ -90,7 +90,7 @@ def checks() -> list[tuple[str, str]]:
 
 def retention(d: Deployment, storage: Storage) -> None:
     """Single backups go to every kind of destination, and old ones are deleted."""
-    log = "".join(d.run(f"{ALL} -interval 0", CLOUDS) for _ in range(3))
+    log = "".join(d.run(f"{ALL} -interval 0 -log-level trace", CLOUDS) for _ in range(3))
     assert not [s for s in (TOKEN, AZURE_KEY, ROLE_KEYS[1], "user-secret", "gce-token") if s in log], log
     newest = [f"consul-{id_}-praetor.snap" for id_ in sorted(set(re.findall(r"\bid=(\d{19})", log)))[-2:]]
     assert [path.rsplit("/")[-1] for path in in_s3()] == newest, log

@@ -45,6 +45,7 @@ class Handler(BaseHTTPRequestHandler):
         data = reply.encode() if isinstance(reply, str) else reply
         self.send_response(status)
         headers = {"Content-Length": str(len(data)), "ETag": '"1"', "Last-Modified": formatdate(usegmt=True)}
+        headers["Content-Type"] = "multipart/mixed; boundary=b"
         for name, value in headers.items():
             self.send_header(name, value)
         self.end_headers()
@@ -65,6 +66,9 @@ class Handler(BaseHTTPRequestHandler):
             return 403, ""
         if "/" in path:
             return self.object(path, query, body)
+        if query.get("comp") == "batch":
+            del self.server.objects[re.findall(r"DELETE /(\S+)", body.decode())[0]]
+            return 202, "--b\r\nContent-ID: 0\r\n\r\nHTTP/1.1 202 Accepted\r\n\r\n\r\n--b--\r\n"
         sizes = {name: len(self.server.objects[f"{path}/{name}"]) for name in self.server.names(path)}
         if azure:
             time = f"<Last-Modified>{formatdate(usegmt=True)}</Last-Modified><Content-Type>a/b</Content-Type>"
