@@ -5,9 +5,10 @@ use crate::{
     snapshot::{AuthorityState, Parts, Record},
     topic::TableTopic,
 };
+use serde_json::Value;
 use std::sync::Arc;
 use types::{
-    Str,
+    Opaque, Str,
     ca::{CaConfig, CaProviderState, CaRoot, CaRoots},
     command::CommandResponse,
     query::QueryResult,
@@ -54,7 +55,7 @@ impl Authority {
     }
     /// Answers [`types::query::Query::CaConfig`].
     pub fn read_config(&self) -> (QueryResult, u64) {
-        (QueryResult::CaConfig(self.state.as_ref().map(|s| s.config.clone())), self.config_index())
+        (QueryResult::CaConfig(self.state.as_ref().map(|s| shown(&s.config))), self.config_index())
     }
 
     /// Gives a snapshot what it needs to build the table again.
@@ -117,4 +118,21 @@ impl Authority {
         }
         CommandResponse::Bool(true)
     }
+}
+
+/// In a secondary datacenter, earlier releases stored a configuration for Vault, credentials included, as that of the built-in provider.
+fn shown(config: &CaConfig) -> CaConfig {
+    let mut shown = config.clone();
+    if let Some(Value::Object(mut map)) =
+        config.config.as_ref().filter(|_| !config.is_vault()).map(Opaque::to_json)
+    {
+        let before = map.len();
+        map.retain(|key, _| {
+            !matches!(key.replace('_', "").to_ascii_lowercase().as_str(), "token" | "authmethod")
+        });
+        if map.len() < before {
+            shown.config = Some(Opaque::from_json(&Value::Object(map)));
+        }
+    }
+    shown
 }

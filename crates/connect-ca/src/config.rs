@@ -17,7 +17,7 @@ pub fn trust_domain(cluster_id: &str) -> String {
 }
 
 /// Keys of the settings as the API writes them; configuration files may write them in snake case.
-const KEYS: [&str; 10] = [
+pub(crate) const KEYS: [&str; 10] = [
     "LeafCertTTL",
     "IntermediateCertTTL",
     "RootCertTTL",
@@ -38,6 +38,16 @@ const CLUSTER_ID: &str = "clusterid";
 /// # Errors
 /// [`CaError::Config`] when a setting breaks a rule; the text is the public one.
 pub fn default_config(cluster_id: &str, overrides: Option<&Opaque>) -> Result<(CaConfig, Settings), CaError> {
+    config_of(cluster_id, PROVIDER, with_defaults(overrides)?)
+}
+
+/// The `cluster_id` of `connect.ca_config`, which fixes the trust domain.
+pub fn configured_cluster_id(overrides: &Opaque) -> Option<Str> {
+    let given = overrides.to_json();
+    given.as_object()?.iter().find(|(key, _)| plain(key) == CLUSTER_ID)?.1.as_str().map(Str::new)
+}
+
+pub(crate) fn with_defaults(overrides: Option<&Opaque>) -> Result<Map<String, Value>, CaError> {
     let mut map = Map::new();
     for (key, value) in [("LeafCertTTL", "72h"), ("IntermediateCertTTL", "8760h"), ("RootCertTTL", "87600h")]
     {
@@ -49,10 +59,10 @@ pub fn default_config(cluster_id: &str, overrides: Option<&Opaque>) -> Result<(C
         };
         map.extend(canonical(given));
     }
-    config_of(cluster_id, PROVIDER, map)
+    Ok(map)
 }
 
-/// The settings that a request brings; they replace the stored ones whole.
+/// The built-in provider's settings that a request brings; they replace the stored ones whole.
 ///
 /// # Errors
 /// [`CaError::Config`], as [`default_config`].
@@ -63,9 +73,9 @@ pub fn given_config(
 ) -> Result<(CaConfig, Settings), CaError> {
     match provider {
         PROVIDER => {}
-        "vault" | "aws-pca" => {
+        "aws-pca" => {
             return Err(CaError::Config(format!(
-                "could not initialize provider: not built yet: the CA provider \"{provider}\", only \"consul\" is there"
+                "could not initialize provider: the CA provider \"{provider}\" is not supported: use \"consul\" or \"vault\""
             )));
         }
         other => {
@@ -82,8 +92,12 @@ pub fn given_config(
     config_of(cluster_id, provider, map)
 }
 
-fn canonical(given: Map<String, Value>) -> Map<String, Value> {
-    let plain = |key: &str| key.replace('_', "").to_ascii_lowercase();
+/// A key without what its spellings differ in.
+pub(crate) fn plain(key: &str) -> String {
+    key.replace('_', "").to_ascii_lowercase()
+}
+
+pub(crate) fn canonical(given: Map<String, Value>) -> Map<String, Value> {
     given
         .into_iter()
         .filter(|(key, _)| plain(key) != CLUSTER_ID)
@@ -97,13 +111,17 @@ fn canonical(given: Map<String, Value>) -> Map<String, Value> {
 }
 
 /// What is stored never holds a private key: that has its place beside the authority's own.
-fn config_of(
+pub(crate) fn config_of(
     cluster_id: &str,
     provider: &str,
     mut map: Map<String, Value>,
 ) -> Result<(CaConfig, Settings), CaError> {
     let settings = Settings::read(&map)?;
     map.remove(PRIVATE_KEY);
+    if provider == PROVIDER {
+        // Left over from a configuration for Vault.
+        map.retain(|key, _| !matches!(plain(key).as_str(), "token" | "authmethod"));
+    }
     let config = CaConfig {
         cluster_id: Str::new(cluster_id),
         provider: Str::new(provider),
@@ -129,7 +147,7 @@ impl KeyKind {
     }
 }
 
-/// Settings of the built-in provider, looked at.
+/// Validated settings that all providers have, and those of the built-in one.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// Life of a leaf.
@@ -255,7 +273,7 @@ impl KeyKind {
     }
 }
 
-fn refuse(text: &str) -> CaError {
+pub(crate) fn refuse(text: &str) -> CaError {
     CaError::Config(format!("error configuring provider: {text}"))
 }
 
@@ -378,6 +396,6 @@ mod tests {
         assert_eq!(settings.private_key.expose(), "SECRET");
         let text = |p: &str| given_config("id", p, &given).unwrap_err().to_string();
         assert_eq!(text("bogus"), "could not initialize provider: unknown CA provider \"bogus\"");
-        assert!(text("vault").contains("not built yet"));
+        assert!(text("aws-pca").contains("not supported"));
     }
 }

@@ -193,7 +193,7 @@ pub fn leaf_csr(
 pub fn intermediate_csr(key: &KeyPair, cluster_id: &str, name_id: &str) -> Result<String, CaError> {
     let mut params = CertificateParams::default();
     let mut name = DistinguishedName::new();
-    name.push(DnType::CommonName, crate::root::common_name("sec", name_id, cluster_id));
+    name.push(DnType::CommonName, crate::root::common_name("sec", "consul", name_id, cluster_id));
     params.distinguished_name = name;
     let id = SpiffeId::signing(&crate::trust_domain(cluster_id));
     params.subject_alt_names.push(SanType::URI(id.to_string().try_into()?));

@@ -38,6 +38,11 @@ impl Authority {
         Ok(Self { subject: cert.subject().as_raw().to_vec(), issuer: Issuer::new(params, key) })
     }
 
+    /// A CA with the DER name `subject` and a new key, which nobody trusts.
+    pub(crate) fn throwaway(subject: Vec<u8>) -> Result<Self, rcgen::Error> {
+        Ok(Self { subject, issuer: Issuer::new(CertificateParams::default(), KeyPair::generate()?) })
+    }
+
     /// Whether `der` names this authority as its issuer, to the byte.
     pub(crate) fn is_named_by(&self, der: &[u8]) -> bool {
         X509Certificate::from_der(der).is_ok_and(|(_, cert)| cert.issuer().as_raw() == self.subject)

@@ -1,6 +1,7 @@
 //! Roots: the first one, and those that take its place.
 
 use crate::{
+    ca_cert::CaCert,
     config::{KeyKind, Settings, trust_domain},
     csr::key_id,
     facts::CertFacts,
@@ -28,6 +29,7 @@ use x509_parser::{
 };
 
 const ROOT_NAME: &str = "Consul CA Primary Cert";
+const VAULT_ROOT_NAME: &str = "Vault CA Primary Cert";
 /// Certificates are valid from a little before now, for clocks that lag.
 pub(crate) const BACKDATE_S: i64 = 60;
 /// Characters of the cluster id in the common name.
@@ -167,23 +169,7 @@ pub fn new_root(params: &RootParams, settings: &Settings) -> Result<(CaRoot, CaP
     } else {
         given(&key, params, &settings.root_cert)?
     };
-    let bytes = der(&cert_pem)?;
-    let facts = CertFacts::read(&bytes).map_err(|e| CaError::Config(e.to_string()))?;
-    let kind = key_kind(&bytes)?;
-    let root = CaRoot {
-        id: Str::from(colon_hex(&Sha1::digest(&bytes))),
-        name: ROOT_NAME.into(),
-        serial_number: serial_of(&bytes)?,
-        signing_key_id: Str::from(key_id_of(&bytes)?),
-        external_trust_domain: params.cluster_id.clone(),
-        not_before: facts.not_before,
-        not_after: facts.not_after,
-        root_cert: Str::from(cert_pem),
-        active: true,
-        private_key_type: kind.name().into(),
-        private_key_bits: kind.bits,
-        ..CaRoot::default()
-    };
+    let root = record(ROOT_NAME, &params.cluster_id, cert_pem)?;
     let key_pem = if settings.private_key.is_empty() {
         unix_lines(&key.serialize_pem())
     } else {
@@ -191,6 +177,39 @@ pub fn new_root(params: &RootParams, settings: &Settings) -> Result<(CaRoot, CaP
     };
     let state = CaProviderState { private_key_pem: Str::from(key_pem), root_pem: root.root_cert.clone() };
     Ok((root, state))
+}
+
+/// The record of a root in Vault. `chain_pem` begins with it, and continues with its issuers if it is not self-signed.
+///
+/// # Errors
+/// [`CaError::Config`] when it cannot sign an intermediate CA.
+pub fn external_root(cluster_id: &str, chain_pem: &str, now: i64) -> Result<CaRoot, CaError> {
+    let cert = CaCert::read(chain_pem)?;
+    cert.check_path_length(1)?;
+    if cert.not_after() <= now {
+        return Err(CaError::Config("the root certificate has expired".into()));
+    }
+    record(VAULT_ROOT_NAME, cluster_id, format!("{}\n", chain_pem.trim()))
+}
+
+fn record(name: &str, cluster_id: &str, cert_pem: String) -> Result<CaRoot, CaError> {
+    let bytes = der(&cert_pem)?;
+    let facts = CertFacts::read(&bytes).map_err(|e| CaError::Config(e.to_string()))?;
+    let kind = key_kind(&bytes)?;
+    Ok(CaRoot {
+        id: Str::from(colon_hex(&Sha1::digest(&bytes))),
+        name: name.into(),
+        serial_number: serial_of(&bytes)?,
+        signing_key_id: Str::from(key_id_of(&bytes)?),
+        external_trust_domain: cluster_id.into(),
+        not_before: facts.not_before,
+        not_after: facts.not_after,
+        root_cert: Str::from(cert_pem),
+        active: true,
+        private_key_type: kind.name().into(),
+        private_key_bits: kind.bits,
+        ..CaRoot::default()
+    })
 }
 
 /// A self-signed root for the SPIFFE trust domain of the cluster, in PEM.
@@ -201,7 +220,7 @@ fn make(key: &KeyPair, params: &RootParams, ttl: Duration) -> Result<String, CaE
     cert.not_after = unix_time(params.now.saturating_add(life))?;
     cert.serial_number = Some(SerialNumber::from(params.serial_number));
     let mut name = DistinguishedName::new();
-    name.push(DnType::CommonName, common_name("pri", &params.name_id, &params.cluster_id));
+    name.push(DnType::CommonName, common_name("pri", "consul", &params.name_id, &params.cluster_id));
     cert.distinguished_name = name;
     let id = SpiffeId::signing(&trust_domain(&params.cluster_id));
     cert.subject_alt_names = vec![SanType::URI(id.to_string().try_into()?)];
@@ -254,10 +273,10 @@ fn serial_of(der: &[u8]) -> Result<u64, CaError> {
     Ok(cert.raw_serial().iter().fold(0, |n: u64, b| (n << 8) | u64::from(*b)))
 }
 
-/// `pri-<id>.consul.ca.<first part of the cluster id>.consul`
-pub(crate) fn common_name(role: &str, name_id: &str, cluster_id: &str) -> String {
+/// `<role>-<id>.<provider>.ca.<first part of the cluster id>.consul`
+pub fn common_name(role: &str, provider: &str, name_id: &str, cluster_id: &str) -> String {
     let short: String = cluster_id.chars().take(SHORT_ID_CHARS).collect();
-    format!("{role}-{name_id}.consul.ca.{short}.consul")
+    format!("{role}-{name_id}.{provider}.ca.{short}.consul")
 }
 
 pub(crate) fn unix_time(s: i64) -> Result<OffsetDateTime, CaError> {

@@ -1,0 +1,104 @@
+//! A provider's whole configuration: from an agent's files, from a request, or as it is stored.
+
+use crate::{
+    config::{Settings, canonical, config_of, default_config, given_config, refuse, with_defaults},
+    root::{CaError, can_make},
+    vault::{Split, VaultSettings},
+};
+use serde_json::{Map, Value};
+use types::{
+    Opaque,
+    ca::{CaConfig, CaProviderState, VAULT},
+};
+
+/// A validated configuration.
+#[derive(Clone, Debug)]
+pub struct Provider {
+    /// What is stored and shown. It holds no secret.
+    pub config: CaConfig,
+    /// The settings that all providers have.
+    pub settings: Settings,
+    /// `None` for the built-in provider.
+    pub vault: Option<VaultSettings>,
+    /// One for each key that has no effect.
+    pub warnings: Vec<String>,
+}
+
+impl Provider {
+    /// The configuration of a new CA, from `connect.ca_provider` and `connect.ca_config`. Anything but Vault gives the built-in provider.
+    ///
+    /// # Errors
+    /// [`CaError::Config`] when a setting breaks a rule.
+    pub fn initial(provider: &str, overrides: Option<&Opaque>, primary: bool) -> Result<Self, CaError> {
+        if provider == VAULT {
+            return Self::vault(with_defaults(overrides)?, None, primary);
+        }
+        default_config("", overrides).map(Self::built_in)
+    }
+
+    /// The configuration that a request brings to replace `stored`. A Vault credential that it omits is kept, if it would go to the
+    /// same place.
+    ///
+    /// # Errors
+    /// [`CaError::Config`] when a setting breaks a rule.
+    pub fn given(
+        provider: &str,
+        given: &Opaque,
+        stored: Option<(&CaConfig, &CaProviderState)>,
+        primary: bool,
+    ) -> Result<Self, CaError> {
+        if provider != VAULT {
+            return given_config("", provider, given).map(Self::built_in);
+        }
+        let Value::Object(map) = given.to_json() else { return Err(refuse("Config must be an object")) };
+        let stored = stored.filter(|(config, _)| config.is_vault());
+        let stored = stored.and_then(|(config, state)| VaultSettings::of(config, state).ok());
+        Self::vault(canonical(map), stored.as_ref(), primary)
+    }
+
+    /// The stored configuration.
+    ///
+    /// # Errors
+    /// [`CaError::Config`] when it came from a Consul snapshot and cannot be used here.
+    pub fn stored(config: &CaConfig, state: &CaProviderState) -> Result<Self, CaError> {
+        let vault = config.is_vault().then(|| VaultSettings::of(config, state)).transpose()?;
+        Ok(Self { config: config.clone(), settings: Settings::of(config)?, vault, warnings: Vec::new() })
+    }
+
+    fn built_in((config, settings): (CaConfig, Settings)) -> Self {
+        Self { config, settings, vault: None, warnings: Vec::new() }
+    }
+
+    fn vault(
+        map: Map<String, Value>,
+        stored: Option<&VaultSettings>,
+        primary: bool,
+    ) -> Result<Self, CaError> {
+        let Split { public, secret, ignored } = Split::of(map);
+        let vault = VaultSettings::read(&public, secret?, stored)?;
+        if primary && vault.root.is_none() {
+            return Err(refuse("must provide a valid path to a root PKI backend (RootPKIPath)"));
+        }
+        let (config, settings) = config_of("", VAULT, public)?;
+        // Vault can generate P-224 and P-521 keys, but their signatures cannot be verified here.
+        can_make(settings.key).map_err(|_kind| refuse("EC key length must be 256 or 384 bits with Vault"))?;
+        let warnings = ignored.iter().map(|key| format!("the Vault CA provider ignores {key:?}")).collect();
+        Ok(Self { config, settings, vault: Some(vault), warnings })
+    }
+}
+
+/// Checks `connect.ca_provider` with its `connect.ca_config`, unless it is the built-in one, and returns warnings.
+///
+/// # Errors
+/// [`CaError::Config`] when no CA could be initialized with them.
+pub fn check_provider(
+    provider: &str,
+    ca_config: &Map<String, Value>,
+    primary: bool,
+) -> Result<Vec<String>, CaError> {
+    let given = Opaque::from_json(&Value::Object(ca_config.clone()));
+    match provider {
+        "" | "consul" => Ok(Vec::new()),
+        other => Provider::given(other, &given, None, primary).map(|checked| checked.warnings),
+    }
+}

@@ -1,0 +1,119 @@
+use super::*;
+use crate::{Provider, check_provider};
+use serde_json::json;
+
+/// A complete configuration but for the login, with `more` on top.
+fn config(more: Value) -> Opaque {
+    let mut map = object(json!({ "address": "https://vault:8200/", "root_pki_path": "root/" })).unwrap();
+    map.insert("intermediate_pki_path".into(), "/mesh/dc1".into());
+    map.extend(object(more).unwrap());
+    Opaque::from_json(&Value::Object(map))
+}
+
+fn given(more: Value) -> Result<Provider, String> {
+    Provider::given(VAULT, &config(more), None, true).map_err(|e| e.to_string())
+}
+
+fn method(kind: &str, params: Value) -> Value {
+    json!({ "auth_method": [{ "type": kind, "params": params }] })
+}
+
+#[test]
+fn both_spellings_give_the_same_settings() {
+    let snake = given(json!({
+        "token": "t", "namespace": "a", "root_pki_namespace": "b/", "ca_file": "f", "ca_path": "p", "cert_file": "c",
+        "key_file": "k", "tls_server_name": "n", "tls_skip_verify": "true", "leaf_cert_ttl": "2h",
+    }))
+    .unwrap();
+    let mut shown = snake.config.config.as_ref().unwrap().to_json();
+    assert_eq!((&shown["TLSServerName"], &shown["LeafCertTTL"]), (&json!("n"), &json!("2h")));
+    shown["Token"] = "t".into();
+    let camel = Provider::given(VAULT, &Opaque::from_json(&shown), None, true).unwrap();
+    assert_eq!((&camel.config, &camel.vault, camel.warnings.len()), (&snake.config, &snake.vault, 0));
+    let vault = camel.vault.unwrap();
+    assert_eq!((vault.server.address.as_str(), vault.server.tls_skip_verify), ("https://vault:8200", true));
+    assert_eq!(vault.root, Some(VaultMount { namespace: "b".into(), path: "root".into() }));
+    assert_eq!(vault.intermediate, VaultMount { namespace: "a".into(), path: "mesh/dc1".into() });
+}
+
+#[test]
+fn a_secret_is_never_shown_and_follows_no_new_destination() {
+    for login in [
+        json!({ "token": "SECRET", "tokn": "SECRET" }),
+        method("approle", json!({ "role_id": "r", "secret_id": "SECRET", "secret": "SECRET" })),
+        method("jwt", json!({ "role": "r", "jwt": "SECRET", "password": "SECRET" })),
+        method("kubernetes", json!({ "role": "r", "JWT": "SECRET", "path": "SECRET" })),
+    ] {
+        let first = given(login).unwrap();
+        assert!(!format!("{first:?}").contains("SECRET") && first.warnings.len() == 1, "{first:?}");
+        let state = first.vault.as_ref().unwrap().state("");
+        assert_eq!(Provider::stored(&first.config, &state).unwrap().vault, first.vault);
+        let keeps = |key: &str, value: Value| {
+            let mut shown = first.config.config.as_ref().unwrap().to_json();
+            shown[key] = value;
+            let next =
+                Provider::given(VAULT, &Opaque::from_json(&shown), Some((&first.config, &state)), true);
+            next.is_ok_and(|next| next.vault.unwrap().state("").private_key_pem == "SECRET")
+        };
+        assert!(keeps("LeafCertTTL", json!("5h")) && keeps("RootPKIPath", json!("other")));
+        assert!(keeps("Token", json!("hidden")));
+        for key in ["Address", "Namespace", "CAFile", "CAPath", "TLSServerName"] {
+            assert!(!keeps(key, json!("https://other")), "{key}");
+        }
+        assert!(!keeps("TLSSkipVerify", json!(true)));
+        let moved = json!({ "Type": "jwt", "MountPath": "other", "Params": { "role": "r" } });
+        assert!(!keeps("AuthMethod", moved));
+    }
+    let (built_in, _) = crate::given_config("", "consul", &config(json!({ "token": "SECRET" }))).unwrap();
+    assert!(!format!("{built_in:?}").contains("SECRET"));
+}
+
+#[test]
+fn credentials_may_be_in_files() {
+    let login = |kind, params| given(method(kind, params)).unwrap().vault.unwrap().login;
+    let file = |path: &str| Credential::File(path.into());
+    assert_eq!(
+        login("approle", json!({ "role_id_file_path": "r", "secret_id_file_path": "s" })),
+        VaultLogin::AppRole { mount: "approle".into(), role_id: file("r"), secret_id: Some(file("s")) }
+    );
+    assert_eq!(
+        login("kubernetes", json!({ "role": "r" })),
+        VaultLogin::Jwt { mount: "kubernetes".into(), role: "r".into(), jwt: file(SERVICE_ACCOUNT_TOKEN) }
+    );
+}
+
+#[test]
+fn bad_settings_are_refused_by_name() {
+    for (more, why) in [
+        (json!({}), "must provide a Vault token or configure"),
+        (json!({ "token": "hidden" }), "must provide a Vault token or configure"),
+        (json!({ "token": "t", "auth_method": { "type": "jwt" } }), "but not both"),
+        (json!({ "token": 5 }), "Token must be a string"),
+        (json!({ "auth_method": "jwt" }), "AuthMethod must be an object"),
+        (method("aws", json!({ "role": "r" })), "auth method \"aws\" is not supported"),
+        (method("approle", json!({})), "needs role_id or role_id_file_path"),
+        (method("kubernetes", json!({})), "needs role"),
+        (method("jwt", json!({ "jwt": "j", "path": "p" })), "both jwt and path"),
+        (json!({ "token": "t", "address": "vault:8200" }), "Address must have the form"),
+        (json!({ "token": "t", "address": "https://u:SECRET@vault" }), "Address must have the form"),
+        (json!({ "token": "t", "root_pki_path": "" }), "RootPKIPath"),
+        (json!({ "token": "t", "root_pki_path": "a/../sys" }), "RootPKIPath is not a valid Vault path"),
+        (json!({ "token": "t", "root_pki_path": "mesh/dc1" }), "must be different mounts"),
+        (json!({ "token": "t", "cert_file": "c" }), "CertFile and KeyFile"),
+        (json!({ "token": "t", "private_key_bits": 521 }), "256 or 384 bits"),
+        (json!({ "token": "t", "leaf_cert_ttl": "1m" }), "leaf cert TTL"),
+    ] {
+        let error = given(more).unwrap_err();
+        assert!(error.contains(why) && !error.contains("SECRET"), "{error}");
+    }
+    let secondary = object(config(json!({ "token": "t", "root_pki_path": null })).to_json()).unwrap();
+    assert!(check_provider(VAULT, &secondary, false).is_ok());
+    assert!(check_provider("aws-pca", &Map::new(), true).unwrap_err().to_string().contains("aws-pca"));
+}
+
+#[test]
+fn an_unsupported_login_is_imported_without_its_secrets() {
+    let (config, state) = import_vault("id", &config(method("aws", json!({ "secret_key": "SECRET" }))), &[]);
+    assert!(!format!("{config:?}").contains("SECRET") && state.private_key_pem.is_empty());
+    assert!(VaultSettings::of(&config, &state).unwrap_err().to_string().contains("\"aws\""));
+}
