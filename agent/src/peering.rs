@@ -8,7 +8,7 @@ use std::{net::SocketAddr, sync::Arc};
 use types::{SecretToken, Str, member::Member};
 
 #[derive(Debug)]
-struct Certificate(PeeringLeaf);
+struct Certificate(Arc<PeeringLeaf>);
 
 impl tls::PeeringCertificate for Certificate {
     fn current(&self) -> Result<(Str, SecretToken), String> {
@@ -25,12 +25,15 @@ pub(crate) fn start(
 ) -> Arc<Peerings> {
     let (config, world) = (base.config.load(), &base.world);
     if config.connect.peering_enabled {
-        let leaf = PeeringLeaf::new(
+        let leaf = Arc::new(PeeringLeaf::new(
             config.node.datacenter.clone(),
             server.hub.clone(),
             world.clock.clone(),
             world.seed,
-        );
+        ));
+        if config.connect.enabled {
+            leaf.clone().start(Arc::new(service.as_server()), &base.tasks);
+        }
         base.tls.accept_peers(Box::new(Certificate(leaf)));
     }
     let rpc = service.clone();

@@ -13,7 +13,7 @@ use types::query::{Query, QueryResult};
 
 /// After this long with a leader, it is reported even if the initialization is incomplete.
 const INITIALIZATION_WAIT: Duration = Duration::from_secs(15);
-/// How long a new secondary datacenter waits for the primary to sign its CA.
+/// How long a new secondary datacenter waits for the primary to sign its CA, and a new primary for Vault.
 const PRIMARY_WAIT: Duration = Duration::from_secs(3);
 /// Timeout of one question to the leader.
 const ATTEMPT_LIMIT: Duration = Duration::from_secs(2);
@@ -45,8 +45,10 @@ impl Startup {
         self.readiness.initialized_after(0).await;
         let (config, hub) = (self.base.config.load_full(), &self.server.hub);
         let joins_primary = !config.join.wan.is_empty() || self.server.dialer.is_some();
-        if config.connect.enabled && config.node.datacenter != config.node.primary_datacenter && joins_primary
-        {
+        let is_primary = config.node.datacenter == config.node.primary_datacenter;
+        let is_signed_elsewhere =
+            if is_primary { config.connect.ca_provider == types::ca::VAULT } else { joins_primary };
+        if config.connect.enabled && is_signed_elsewhere {
             let signed = async {
                 let mut applied = hub.applied();
                 while hub.load().ca().is_none() {
@@ -54,7 +56,7 @@ impl Startup {
                     hub.wait_applied(applied).await;
                 }
             };
-            // Everything but the mesh works without the primary.
+            // Everything but the mesh works without the primary or Vault.
             let _ = timeout(PRIMARY_WAIT, signed).await;
         }
     }

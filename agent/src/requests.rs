@@ -30,7 +30,9 @@ impl Requests {
         let (config, clock, seed) = (base.config.load(), &base.world.clock, base.world.seed);
         let authority = server.map(|server| {
             let (hub, consensus) = (server.hub.clone(), server.consensus.clone());
-            let deps = authority::Deps { hub, consensus, clock: clock.clone(), seed };
+            let [file, directories] = ["SSL_CERT_FILE", "SSL_CERT_DIR"].map(|name| std::env::var(name).ok());
+            let host_cas = tls::HostAuthorities::at(file.as_deref(), directories.as_deref());
+            let deps = authority::Deps { hub, consensus, clock: clock.clone(), seed, host_cas };
             CertificateAuthority::new(convert::authority(&config), deps)
         });
         let renewals = Arc::<Renewals>::default();

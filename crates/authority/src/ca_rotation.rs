@@ -3,22 +3,26 @@
 use crate::{
     ca_server::{CertificateAuthority, Stored, refused},
     follow::{Step, cluster_id, local_roots, next_step},
-    unix_s,
+    unix_s, upkeep,
 };
-use connect_ca::{Settings, default_config, intermediate_csr, new_key, take_intermediate, trust_domain};
+use connect_ca::{CaCert, Provider, Settings, intermediate_csr, new_key, take_intermediate, trust_domain};
 use rpc::{Follower, Pace, Reader};
 use runtime::Tasks;
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
 use tokio::{
     sync::watch,
     time::{MissedTickBehavior, interval},
 };
 use types::{
     RequestError, Str,
-    ca::{CaAnswer, CaRequest, CaRoots},
+    ca::{CaAnswer, CaConfig, CaRequest, CaRoots},
     query::{Query, QueryOptions, QueryResult},
 };
 
+const NO_ROOT: &str = "it has no certificate authority yet";
 /// How often old roots are looked for.
 const PRUNE_PERIOD: Duration = Duration::from_secs(3600);
 /// How the primary's roots are followed. After each wait the own authority is looked at again.
@@ -28,6 +32,12 @@ const PACE: Pace = Pace {
     pause_max: Duration::from_secs(32),
     gap: Duration::from_secs(1),
 };
+
+/// The way to the primary datacenter. The references are weak because the RPC service owns the authority.
+pub(crate) struct Primary {
+    query: Weak<dyn Reader>,
+    ca: Weak<dyn rpc::Authority>,
+}
 
 /// Duties of the authority while its server leads.
 #[derive(Clone, Copy, Debug)]
@@ -45,15 +55,20 @@ impl CaRotation {
         if !authority.config.enabled {
             return;
         }
+        authority
+            .primary
+            .get_or_init(|| Primary { query: Arc::downgrade(&query), ca: Arc::downgrade(&remote) });
         let stop = tasks.shutdown().clone();
         tasks.spawn_critical("certificate authority", async move {
+            // Keeps `Primary::ca` alive.
+            let _remote = remote;
             loop {
                 let leads = leadership.borrow_and_update().is_some();
                 let duties = async {
                     match (leads, authority.config.is_primary()) {
                         (false, _) => std::future::pending().await,
-                        (true, true) => prune(&authority).await,
-                        (true, false) => follow(&authority, &*query, &*remote).await,
+                        (true, true) => tokio::join!(prune(&authority), upkeep::run(&authority)),
+                        (true, false) => tokio::join!(follow(&authority, &*query), upkeep::run(&authority)),
                     }
                 };
                 // Dropping the duties midway is harmless: every change is one write.
@@ -61,7 +76,7 @@ impl CaRotation {
                     biased;
                     () = stop.wait() => return,
                     changed = leadership.changed() => if changed.is_err() { return },
-                    () = duties => {}
+                    ((), ()) = duties => {}
                 }
             }
         });
@@ -97,40 +112,22 @@ pub(crate) async fn prune_once(authority: &CertificateAuthority) -> Result<(), R
 }
 
 /// Follows the primary until leadership ends.
-pub(crate) async fn follow(
-    authority: &CertificateAuthority,
-    query: &dyn Reader,
-    remote: &dyn rpc::Authority,
-) {
-    let primary = &authority.config.primary;
-    let options = QueryOptions {
-        datacenter: Some(primary.clone()),
-        token: authority.config.token.clone(),
-        ..QueryOptions::default()
-    };
-    let new = || Follower::new(Query::CaRoots, options.clone(), PACE, authority.chance());
+async fn follow(authority: &CertificateAuthority, query: &dyn Reader) {
+    let new = || Follower::new(Query::CaRoots, authority.primary_options(), PACE, authority.chance());
     let mut roots = new();
     loop {
         // Dropping a look midway is harmless: it ends in one write.
         let looked = tokio::select! {
-            looked = look(authority, query, remote, &mut roots) => looked,
+            looked = look(authority, query, &mut roots) => looked,
             () = authority.reconfigured.notified() => {
                 roots = new();
                 continue;
             }
         };
-        if let Err(error) = looked {
-            let why = match error {
-                RequestError::DatacenterUnreachable
-                | RequestError::NoPathToDatacenter
-                | RequestError::Transport { .. } => {
-                    format!("primary datacenter is unreachable: {primary}: {error}")
-                }
-                other => format!("primary datacenter {primary}: {other}"),
-            };
-            if authority.set_problem(&why) {
-                tracing::warn!(error = %why, "certificate authority cannot follow the primary datacenter, trying again");
-            }
+        if let Err(error) = looked
+            && authority.set_problem(&error.to_string())
+        {
+            tracing::warn!(%error, "certificate authority cannot follow the primary datacenter, trying again");
         }
     }
 }
@@ -139,40 +136,35 @@ pub(crate) async fn follow(
 async fn look(
     authority: &CertificateAuthority,
     query: &dyn Reader,
-    remote: &dyn rpc::Authority,
     roots: &mut Follower,
 ) -> Result<(), RequestError> {
-    let QueryResult::CaRoots(primary) = roots.next(query).await?.response.result else {
+    let told = roots.next(query).await.map_err(|error| authority.primary_error(error))?;
+    let QueryResult::CaRoots(primary) = told.response.result else {
         roots.failed();
         return Err(RequestError::Malformed("roots expected".into()));
     };
-    take_over(authority, remote, primary).await.inspect_err(|_error| roots.failed())
+    take_over(authority, primary).await.inspect_err(|_error| roots.failed())
 }
 
-/// Does what the primary's roots ask for.
-async fn take_over(
-    authority: &CertificateAuthority,
-    remote: &dyn rpc::Authority,
-    primary: CaRoots,
-) -> Result<(), RequestError> {
+/// Does what the primary's roots ask for. It does not take `changing`, so that an operator can replace a Vault that does not respond.
+async fn take_over(authority: &CertificateAuthority, primary: CaRoots) -> Result<(), RequestError> {
     let config = &authority.config;
-    let _one = authority.changing.lock().await;
     let stored = authority.stored().await?;
-    let settings = match &stored {
-        Some(stored) => Settings::of(&stored.config),
-        None => default_config("", config.ca_config.as_ref()).map(|(_, settings)| settings),
-    }
-    .map_err(refused)?;
-    let expect = stored.as_ref().map_or(0, |s| s.config.index.modify);
-    match (next_step(stored.as_ref(), &primary, &settings, unix_s(&*authority.clock)), stored) {
-        (Step::NoRoot, _) => return Err(refused("it has no certificate authority yet")),
+    let provider = match &stored {
+        Some(stored) => stored.provider(),
+        None => Provider::initial(&config.ca_provider, config.ca_config.as_ref(), false).map_err(refused),
+    }?;
+    let expect = provider.config.index.modify;
+    match (next_step(stored.as_ref(), &primary, &provider.settings, unix_s(&*authority.clock)), stored) {
+        (Step::NoRoot, _) => return Err(authority.primary_error(refused(NO_ROOT))),
         (Step::Roots(roots), Some(stored)) => {
             authority.store(expect, Stored { roots, ..stored }).await?;
             tracing::info!("roots of the primary datacenter taken over");
         }
-        (Step::Intermediate(why), stored) => {
-            let new = intermediate(authority, remote, &primary, &settings, stored).await?;
-            authority.store(expect, new).await?;
+        (Step::Intermediate(why), _) => {
+            authority.check_format(&provider)?;
+            authority.store(expect, authority.signed_by_primary(&primary, &provider).await?).await?;
+            provider.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
             tracing::info!(%why, primary = %config.primary, "certificate authority signed by the primary datacenter");
         }
         (Step::Wait | Step::Roots(_), _) => {}
@@ -183,33 +175,76 @@ async fn take_over(
     Ok(())
 }
 
-/// An authority that the primary signed, ready to be stored.
-async fn intermediate(
-    authority: &CertificateAuthority,
-    remote: &dyn rpc::Authority,
-    primary: &CaRoots,
-    settings: &Settings,
-    stored: Option<Stored>,
-) -> Result<Stored, RequestError> {
-    let config = &authority.config;
-    let id = cluster_id(primary);
-    let kind = settings.key;
-    let key = runtime::beside(kind.rsa, move || new_key(kind)).await.map_err(refused)?;
-    let csr = intermediate_csr(&key, id, &authority.name_id()).map_err(refused)?;
-    let request = CaRequest::SignIntermediate { csr: Str::from(csr) };
-    let answer = remote.authority(Some(&config.primary), &config.token, request).await?;
-    let CaAnswer::Intermediate(pem) = answer else {
-        return Err(RequestError::Malformed("intermediate authority expected".into()));
-    };
-    let root = primary.roots.iter().find(|r| r.active).ok_or_else(|| refused("it has no active root"))?;
-    let now = unix_s(&*authority.clock);
-    let (signer, state) =
-        take_intermediate(&pem, &key, &trust_domain(id), &root.root_cert, now).map_err(refused)?;
-    let roots = local_roots(primary, &pem, signer.key_id());
-    let mut new = match stored {
-        Some(stored) => stored.config,
-        None => default_config(id, config.ca_config.as_ref()).map_err(refused)?.0,
-    };
-    new.cluster_id = Str::new(id);
-    Ok(Stored { config: new, state, roots })
+impl CertificateAuthority {
+    fn primary_options(&self) -> QueryOptions {
+        QueryOptions {
+            datacenter: Some(self.config.primary.clone()),
+            token: self.config.token.clone(),
+            ..QueryOptions::default()
+        }
+    }
+
+    /// Says that `error` comes from the primary datacenter.
+    fn primary_error(&self, error: RequestError) -> RequestError {
+        let primary = &self.config.primary;
+        refused(match error {
+            RequestError::DatacenterUnreachable
+            | RequestError::NoPathToDatacenter
+            | RequestError::Transport { .. } => {
+                format!("primary datacenter is unreachable: {primary}: {error}")
+            }
+            other => format!("primary datacenter {primary}: {other}"),
+        })
+    }
+
+    pub(crate) async fn primary_roots(&self) -> Result<CaRoots, RequestError> {
+        let query =
+            self.primary.get().and_then(|primary| primary.query.upgrade()).ok_or(RequestError::NotLeader)?;
+        let told = query.query(Query::CaRoots, self.primary_options()).await;
+        match told.map_err(|error| self.primary_error(error))?.result {
+            QueryResult::CaRoots(roots) => Ok(roots),
+            _ => Err(RequestError::Malformed("roots expected".into())),
+        }
+    }
+
+    async fn ask_primary(&self, csr: String) -> Result<String, RequestError> {
+        let ca =
+            self.primary.get().and_then(|primary| primary.ca.upgrade()).ok_or(RequestError::NotLeader)?;
+        let request = CaRequest::SignIntermediate { csr: Str::from(csr) };
+        let answer = ca.authority(Some(&self.config.primary), &self.config.token, request).await;
+        match answer.map_err(|error| self.primary_error(error))? {
+            CaAnswer::Intermediate(pem) => Ok(pem.into()),
+            _ => Err(RequestError::Malformed("intermediate authority expected".into())),
+        }
+    }
+
+    /// A new intermediate of `provider` that the primary signed, ready to be stored.
+    pub(crate) async fn signed_by_primary(
+        &self,
+        primary: &CaRoots,
+        provider: &Provider,
+    ) -> Result<Stored, RequestError> {
+        let root =
+            primary.roots.iter().find(|r| r.active).ok_or_else(|| self.primary_error(refused(NO_ROOT)))?;
+        let (id, kind) = (cluster_id(primary), provider.settings.key);
+        let (key_id, state) = if let Some(settings) = &provider.vault {
+            let root = CaCert::read(&root.root_cert).map_err(refused)?;
+            let ca = self.new_ca("sec", id, provider.settings.intermediate_ttl);
+            let cert = self
+                .vault
+                .open(settings)
+                .new_intermediate(&ca, kind, &root, |csr| self.ask_primary(csr))
+                .await?;
+            (cert.key_id().to_owned(), settings.state(&cert.pem()))
+        } else {
+            let key = runtime::beside(kind.rsa, move || new_key(kind)).await.map_err(refused)?;
+            let pem = self.ask_primary(intermediate_csr(&key, id, &self.name_id()).map_err(refused)?).await?;
+            let now = unix_s(&*self.clock);
+            let (signer, state) =
+                take_intermediate(&pem, &key, &trust_domain(id), &root.root_cert, now).map_err(refused)?;
+            (signer.key_id().to_owned(), state)
+        };
+        let roots = local_roots(primary, &state.root_pem, &key_id);
+        Ok(Stored { config: CaConfig { cluster_id: Str::new(id), ..provider.config.clone() }, state, roots })
+    }
 }

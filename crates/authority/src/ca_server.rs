@@ -1,21 +1,28 @@
 //! What the leader does for others.
 
-use crate::{limit::Limit, unix_s};
+use crate::{
+    ca_rotation::Primary,
+    limit::Limit,
+    peering::peering_name,
+    unix_s,
+    vault_ca::{Connections, ttl_within},
+};
 use acl::{Level, Permission, Resource};
 use catalog::Store;
 use connect_ca::{
-    CaError, Csr, Identity, RootParams, Settings, Signer, Signing, SpiffeId, given_config, needs_new_root,
-    new_root, trust_domain,
+    CaCert, CaError, Csr, Identity, Provider, Signer, Signing, SpiffeId, check_intermediate_csr,
+    configured_cluster_id, trust_domain,
 };
 use parking_lot::Mutex;
 use rand::Rng as _;
 use rand_chacha::ChaCha8Rng;
 use rpc::{Consensus, ViewHub};
 use runtime::{BoxFuture, RngSeed, WallClock};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use tls::HostAuthorities;
 use types::{
     DatacenterName, Opaque, RequestError, SecretToken, Str, Tenancy,
-    ca::{CSR_RATE_LIMITED, CaAnswer, CaConfig, CaProviderState, CaRequest, CaRoot, CaUpdate, SignedLeaf},
+    ca::{CSR_RATE_LIMITED, CaAnswer, CaConfig, CaProviderState, CaRequest, CaRoot, SignedLeaf},
     command::{Command, CommandResponse},
 };
 
@@ -56,13 +63,15 @@ pub struct Deps {
     pub clock: Arc<dyn WallClock>,
     /// Names of authorities.
     pub seed: RngSeed,
+    /// Verify Vault, unless the configuration names its CAs.
+    pub host_cas: HostAuthorities,
 }
 
 /// The certificate authority of a server; only the leader's acts.
 pub struct CertificateAuthority {
     pub(crate) config: AuthorityConfig,
     hub: Arc<ViewHub>,
-    consensus: Arc<dyn Consensus>,
+    pub(crate) consensus: Arc<dyn Consensus>,
     pub(crate) clock: Arc<dyn WallClock>,
     rng: Mutex<ChaCha8Rng>,
     limit: Limit,
@@ -72,9 +81,25 @@ pub struct CertificateAuthority {
     problem: Mutex<Str>,
     /// Told when new settings are stored in a secondary datacenter.
     pub(crate) reconfigured: tokio::sync::Notify,
+    /// Wakes the upkeep of Vault, after a change or a failure.
+    pub(crate) check_vault: tokio::sync::Notify,
+    pub(crate) vault: Connections,
+    /// Set when the duties start.
+    pub(crate) primary: OnceLock<Primary>,
+    /// The cluster ID if this server creates the first CA; the same in each attempt, because a root in Vault names it.
+    pub(crate) new_cluster_id: Str,
+}
+
+/// Whom a request may ask a leaf for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Subject {
+    Workload,
+    Agent,
+    Server,
 }
 
 /// The authority as it is stored.
+#[derive(Clone, PartialEq)]
 pub(crate) struct Stored {
     pub(crate) config: CaConfig,
     pub(crate) state: CaProviderState,
@@ -92,6 +117,20 @@ impl Stored {
         self.roots.iter().find(|r| r.active)
     }
 
+    pub(crate) fn active_root(&self) -> Result<&CaRoot, RequestError> {
+        self.active().ok_or_else(|| refused("there is no active root"))
+    }
+
+    pub(crate) fn provider(&self) -> Result<Provider, RequestError> {
+        Provider::stored(&self.config, &self.state).map_err(refused)
+    }
+
+    /// The CA certificate that signs leaves.
+    pub(crate) fn signing_cert(&self) -> Result<CaCert, CaError> {
+        CaCert::read(&self.state.root_pem)
+    }
+
+    /// That certificate with its key, which only the built-in provider has.
     pub(crate) fn signer(&self) -> Result<Signer, CaError> {
         Signer::read(&self.state.root_pem, &self.state.private_key_pem)
     }
@@ -104,7 +143,10 @@ pub(crate) fn refused(why: impl std::fmt::Display) -> RequestError {
 impl CertificateAuthority {
     /// An authority that acts while its server leads.
     pub fn new(config: AuthorityConfig, deps: Deps) -> Arc<Self> {
-        let Deps { hub, consensus, clock, seed } = deps;
+        let Deps { hub, consensus, clock, seed, host_cas } = deps;
+        let new_cluster_id = config.ca_config.as_ref().and_then(configured_cluster_id).unwrap_or_else(|| {
+            uuid::Builder::from_random_bytes(seed.fork("cluster ID").random()).into_uuid().to_string().into()
+        });
         Arc::new(Self {
             config,
             hub,
@@ -115,6 +157,10 @@ impl CertificateAuthority {
             changing: tokio::sync::Mutex::default(),
             problem: Mutex::default(),
             reconfigured: tokio::sync::Notify::new(),
+            check_vault: tokio::sync::Notify::new(),
+            vault: Connections::new(host_cas),
+            primary: OnceLock::new(),
+            new_cluster_id,
         })
     }
 
@@ -125,10 +171,15 @@ impl CertificateAuthority {
         Ok(Stored::of(&self.hub.load()))
     }
 
-    async fn ready(&self) -> Result<Stored, RequestError> {
+    pub(crate) fn check_enabled(&self) -> Result<(), RequestError> {
         if !self.config.enabled {
             return Err(refused("Connect must be enabled in order to use this endpoint"));
         }
+        Ok(())
+    }
+
+    async fn ready(&self) -> Result<Stored, RequestError> {
+        self.check_enabled()?;
         self.stored().await?.ok_or_else(|| {
             let problem = self.problem.lock();
             match problem.as_str() {
@@ -158,7 +209,7 @@ impl CertificateAuthority {
     }
 
     /// A serial number, and the index at which it was taken.
-    async fn serial(&self) -> Result<(u64, u64), RequestError> {
+    pub(crate) async fn serial(&self) -> Result<(u64, u64), RequestError> {
         match self.consensus.propose(Command::CaSerial).await? {
             (index, CommandResponse::Number(serial)) => Ok((index, serial)),
             (_, other) => Err(RequestError::Malformed(Str::from(format!("serial number: {other:?}")))),
@@ -169,7 +220,9 @@ impl CertificateAuthority {
     pub(crate) async fn store(&self, expect: u64, new: Stored) -> Result<(), RequestError> {
         let Stored { config, state, roots } = new;
         let command = Command::CaSet { expect_index: expect, config, state, roots };
-        match self.consensus.propose(command).await? {
+        let stored = self.consensus.propose(command).await;
+        self.check_vault.notify_one();
+        match stored? {
             (_, CommandResponse::Bool(false)) => {
                 Err(refused("the certificate authority was changed at the same time, try again"))
             }
@@ -178,25 +231,35 @@ impl CertificateAuthority {
         }
     }
 
-    /// `agents`: for an agent, and for nobody else.
-    async fn sign(&self, csr: &str, agents: bool) -> Result<SignedLeaf, RequestError> {
-        let csr = Csr::parse(csr).map_err(refused)?;
+    async fn sign(&self, text: &str, subject: Subject) -> Result<SignedLeaf, RequestError> {
+        let csr = Csr::parse(text).map_err(refused)?;
         let stored = self.ready().await?;
         let domain = trust_domain(&stored.config.cluster_id);
-        let id = self.identity(&csr, &domain, agents)?;
-        let settings = Settings::of(&stored.config).map_err(refused)?;
+        let id = self.identity(&csr, &domain, subject)?;
+        let Provider { settings, vault, .. } = stored.provider()?;
         let Some(_place) = self.limit.admit(&settings).await else { return Err(refused(CSR_RATE_LIMITED)) };
-        let signer = stored.signer().map_err(refused)?;
-        let active = stored.active().ok_or_else(|| refused("there is no active root"))?;
+        let signer = stored.signing_cert().map_err(refused)?;
+        let active = stored.active_root()?;
         let now = unix_s(&*self.clock);
         for (what, end) in [("root", active.not_after), ("intermediate", signer.not_after())] {
             if end <= now {
                 return Err(refused(format!("{what} expired: it ended at {end} (Unix time)")));
             }
         }
-        let (index, serial) = self.serial().await?;
-        let signing = Signing { serial, now, ttl: settings.leaf_ttl };
-        let leaf = signer.leaf(&csr, &id, signing).map_err(refused)?;
+        let (leaf, index) = if let Some(vault) = &vault {
+            let ttl = ttl_within(&signer, settings.leaf_ttl, now);
+            let leaf =
+                self.vault.open(vault).sign_leaf(&signer, (text, &csr), &id, ttl).await.map_err(|why| {
+                    self.check_vault.notify_one();
+                    refused(format!("cannot sign the certificate: {why}"))
+                })?;
+            // Vault chose the serial number, but blocking queries need a new index.
+            (leaf, self.serial().await?.0)
+        } else {
+            let (index, serial) = self.serial().await?;
+            let signing = Signing { serial, now, ttl: settings.leaf_ttl };
+            (stored.signer().and_then(|key| key.leaf(&csr, &id, signing)).map_err(refused)?, index)
+        };
         let mut cert_pem = leaf.cert_pem;
         for pem in &active.intermediate_certs {
             cert_pem.push_str(pem);
@@ -213,13 +276,18 @@ impl CertificateAuthority {
     }
 
     /// Whom a leaf is for, if that is ours to say.
-    fn identity(&self, csr: &Csr, domain: &str, agents: bool) -> Result<SpiffeId, RequestError> {
+    fn identity(&self, csr: &Csr, domain: &str, subject: Subject) -> Result<SpiffeId, RequestError> {
         let id = &csr.id;
-        match &id.who {
-            Identity::Agent { .. } if agents => {}
-            Identity::Service { .. } | Identity::MeshGateway { .. } if !agents => {}
-            _ if agents => return Err(refused(format!("SPIFFE ID in CSR must be an agent: {id}"))),
-            _ => return Err(refused(format!("SPIFFE ID in CSR must be a service or a mesh gateway: {id}"))),
+        let (fits, expected) = match subject {
+            Subject::Workload => (
+                matches!(id.who, Identity::Service { .. } | Identity::MeshGateway { .. }),
+                "a service or a mesh gateway",
+            ),
+            Subject::Agent => (matches!(id.who, Identity::Agent { .. }), "an agent"),
+            Subject::Server => (matches!(id.who, Identity::Server { .. }), "a server"),
+        };
+        if !fits {
+            return Err(refused(format!("SPIFFE ID in CSR must be {expected}: {id}")));
         }
         let (asked, own) = (id.datacenter().unwrap_or_default(), self.config.datacenter.as_str());
         if !asked.eq_ignore_ascii_case(own) {
@@ -231,7 +299,12 @@ impl CertificateAuthority {
         let peering = format!(".peering.{domain}");
         let is_reserved =
             |name: &str| name.starts_with("server.") || name.trim_end_matches('.').ends_with(&peering);
-        if let Some(name) = csr.dns_names.iter().find(|n| is_reserved(&n.to_ascii_lowercase())) {
+        if subject == Subject::Server {
+            let name = peering_name(&self.config.datacenter, domain);
+            if csr.dns_names != [name.as_str()] || !csr.addresses.is_empty() {
+                return Err(refused(format!("CSR SAN of a server must carry only the name {name}")));
+            }
+        } else if let Some(name) = csr.dns_names.iter().find(|n| is_reserved(&n.to_ascii_lowercase())) {
             return Err(refused(format!("CSR SAN must not carry the name of a server: {name}")));
         }
         if matches!(id.who, Identity::Agent { .. }) {
@@ -247,8 +320,8 @@ impl CertificateAuthority {
         Ok(id.clone())
     }
 
-    async fn sign_intermediate(&self, csr: &str) -> Result<Str, RequestError> {
-        let csr = Csr::parse(csr).map_err(refused)?;
+    async fn sign_intermediate(&self, text: &str) -> Result<Str, RequestError> {
+        let csr = Csr::parse(text).map_err(refused)?;
         if !self.config.is_primary() {
             return Err(refused(format!(
                 "only the primary datacenter signs the authorities of others, and that is {}, not {}: primary_datacenter of the one that asks is wrong",
@@ -256,92 +329,21 @@ impl CertificateAuthority {
             )));
         }
         let stored = self.ready().await?;
-        let settings = Settings::of(&stored.config).map_err(refused)?;
-        let signer = stored.signer().map_err(refused)?;
-        let (_, serial) = self.serial().await?;
-        let signing = Signing { serial, now: unix_s(&*self.clock), ttl: settings.intermediate_ttl };
-        let domain = trust_domain(&stored.config.cluster_id);
-        let pem = signer.intermediate(&csr, &domain, signing).map_err(refused)?;
+        let Provider { settings, vault, .. } = stored.provider()?;
+        let (domain, now) = (trust_domain(&stored.config.cluster_id), unix_s(&*self.clock));
+        let pem = if let Some(vault) = &vault {
+            check_intermediate_csr(&csr, &domain).map_err(refused)?;
+            let root = CaCert::read(&stored.active_root()?.root_cert).map_err(refused)?;
+            let ca = self.new_ca("sec", &stored.config.cluster_id, settings.intermediate_ttl);
+            self.vault.open(vault).sign_intermediate(&root, text.to_owned(), ca, now).await?
+        } else {
+            let signer = stored.signer().map_err(refused)?;
+            let (_, serial) = self.serial().await?;
+            let signing = Signing { serial, now, ttl: settings.intermediate_ttl };
+            signer.intermediate(&csr, &domain, signing).map_err(refused)?
+        };
         tracing::info!("signed the certificate authority of a secondary datacenter");
         Ok(Str::from(pem))
-    }
-
-    async fn configure(&self, update: CaUpdate) -> Result<(), RequestError> {
-        let _one = self
-            .changing
-            .try_lock()
-            .map_err(|_busy| refused("the certificate authority is being changed right now, try again"))?;
-        let mut stored = self.ready().await?;
-        let expect = stored.config.index.modify;
-        let (config, settings) =
-            given_config(&stored.config.cluster_id, &update.provider, &update.config).map_err(refused)?;
-        if !self.config.is_primary() {
-            if !settings.private_key.is_empty() || !settings.root_cert.is_empty() {
-                return Err(refused(format!(
-                    "error configuring provider: PrivateKey and RootCert are set in the primary datacenter, {}",
-                    self.config.primary
-                )));
-            }
-            // Refused now rather than at the next renewal.
-            connect_ca::can_make(settings.key).map_err(refused)?;
-            if stored.config.config != config.config {
-                stored.config = CaConfig { index: stored.config.index, ..config };
-                self.store(expect, stored).await?;
-                self.reconfigured.notify_one();
-            }
-            return Ok(());
-        }
-        let active = stored.active().ok_or_else(|| refused("there is no active root"))?;
-        let rotates = needs_new_root(&settings, active, &stored.state).map_err(refused)?;
-        if !rotates && stored.config.config == config.config {
-            return Ok(());
-        }
-        if rotates {
-            self.rotate(&mut stored, &settings, update.force_without_cross_signing).await?;
-        }
-        stored.config = CaConfig { index: stored.config.index, ..config };
-        self.store(expect, stored).await?;
-        tracing::info!(new_root = rotates, "certificate authority configured");
-        Ok(())
-    }
-
-    /// Puts a new root in place of the active one.
-    async fn rotate(
-        &self,
-        stored: &mut Stored,
-        settings: &Settings,
-        force: bool,
-    ) -> Result<(), RequestError> {
-        let now = unix_s(&*self.clock);
-        let (_, serial_number) = self.serial().await?;
-        let params = RootParams {
-            cluster_id: stored.config.cluster_id.clone(),
-            name_id: Str::from(self.name_id()),
-            serial_number,
-            now,
-        };
-        let (makes_rsa, settings) = (settings.key.rsa && settings.private_key.is_empty(), settings.clone());
-        let made = runtime::beside(makes_rsa, move || new_root(&params, &settings)).await;
-        let (mut root, state) = made.map_err(refused)?;
-        if !force {
-            let (_, serial) = self.serial().await?;
-            let cross = stored.signer().and_then(|old| old.cross_sign(&root.root_cert, serial, now));
-            let cross = cross.map_err(|why| {
-                refused(format!(
-                    "The current CA Provider does not support cross-signing ({why}). You can set ForceWithoutCrossSigning to true to change the root at once; connections fail until every proxy has its new certificate."
-                ))
-            })?;
-            root.intermediate_certs = vec![Str::from(cross)];
-        }
-        // One that was rotated out may come back.
-        stored.roots.retain(|r| r.id != root.id);
-        for old in stored.roots.iter_mut().filter(|r| r.active) {
-            old.active = false;
-            old.rotated_out_at = now;
-        }
-        stored.roots.push(root);
-        stored.state = state;
-        Ok(())
     }
 }
 
@@ -372,12 +374,12 @@ impl rpc::Authority for CertificateAuthority {
     ) -> BoxFuture<'_, Result<CaAnswer, RequestError>> {
         Box::pin(async move {
             match request {
-                CaRequest::Sign { csr } => self.sign(&csr, false).await.map(CaAnswer::Leaf),
+                CaRequest::Sign { csr } => self.sign(&csr, Subject::Workload).await.map(CaAnswer::Leaf),
                 CaRequest::SignIntermediate { csr } => {
                     self.sign_intermediate(&csr).await.map(CaAnswer::Intermediate)
                 }
-                CaRequest::Enroll { csr } => self.sign(&csr, true).await.map(CaAnswer::Leaf),
-                CaRequest::SignServer { .. } => Err(refused("servers sign their own peering certificates")),
+                CaRequest::Enroll { csr } => self.sign(&csr, Subject::Agent).await.map(CaAnswer::Leaf),
+                CaRequest::SignServer { csr } => self.sign(&csr, Subject::Server).await.map(CaAnswer::Leaf),
                 CaRequest::Configure(update) => self.configure(update).await.map(|()| CaAnswer::Done),
             }
         })

@@ -35,7 +35,8 @@ pub(crate) fn next_step(stored: Option<&Stored>, primary: &CaRoots, settings: &S
         return Step::Intermediate("the primary has a new root");
     }
     let domain = trust_domain(&stored.config.cluster_id);
-    let Some(signer) = stored.signer().ok().filter(|s| s.is_of(&domain)) else {
+    let has_key = stored.config.is_vault() || stored.signer().is_ok();
+    let Some(signer) = stored.signing_cert().ok().filter(|cert| has_key && cert.is_of(&domain)) else {
         return Step::Intermediate("the stored one is not usable");
     };
     if signer.key_id() == active.signing_key_id {
@@ -44,7 +45,8 @@ pub(crate) fn next_step(stored: Option<&Stored>, primary: &CaRoots, settings: &S
     if signer.key_kind() != settings.key {
         return Step::Intermediate("the settings ask for another kind of key");
     }
-    if signer.is_past_half(now) {
+    // With Vault, `upkeep` renews it.
+    if signer.is_past_half(now) && !stored.config.is_vault() {
         return Step::Intermediate("half of its life is over");
     }
     let wanted = local_roots(primary, &stored.state.root_pem, signer.key_id());

@@ -1,20 +1,24 @@
 //! The certificate authority at work.
 //!
 //! - [`CertificateAuthority`]: what the leader does for others: sign leaves and the authorities of secondary datacenters, change
-//!   settings, rotate the root (`ca.rs`, with the limits of `limit.rs`).
+//!   settings, rotate the root (`ca_server.rs` and `change.rs`, with the limits of `limit.rs`; `vault_ca.rs` for Vault).
 //! - [`CaRotation`]: what the leader does by itself: forget old roots, and in a secondary datacenter follow the primary
-//!   (`ca_rotation.rs`; what to do next is a pure decision, `follow.rs`).
+//!   (`ca_rotation.rs`; what to do next is a pure decision, `follow.rs`). With Vault it also renews the token and the intermediate
+//!   (`upkeep.rs`).
 //! - [`Leaves`]: leaf certificates of this agent, whose keys never leave it (`leaves.rs`; when to renew is pure, `schedule.rs`).
 //!
 //! It refuses to know HTTP and consensus. How certificates look is `connect-ca`'s.
 
 mod ca_rotation;
 mod ca_server;
+mod change;
 mod follow;
 mod leaves;
 mod limit;
 mod peering;
 mod schedule;
+mod upkeep;
+mod vault_ca;
 
 #[cfg(test)]
 mod tests;

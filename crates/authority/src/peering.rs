@@ -1,7 +1,7 @@
 //! The certificate that a server presents to peered clusters.
 //!
-//! Every server holds the CA's key, so each signs its own certificate when a peer connects. That needs no leader and no write, and a
-//! rotation takes effect at the next handshake.
+//! With the built-in provider every server holds the CA's key, so each signs its own certificate when a peer connects. That needs no
+//! leader and no write, and a rotation takes effect at the next handshake. With Vault, each asks the leader in advance.
 
 use crate::{ca_server::Stored, schedule, unix_s};
 use connect_ca::{Csr, Identity, KeyPair, Settings, Signing, SpiffeId, key_pem, leaf_csr, trust_domain};
@@ -9,10 +9,15 @@ use parking_lot::Mutex;
 use rand::Rng as _;
 use rand_chacha::ChaCha8Rng;
 use rpc::ViewHub;
-use runtime::{RngSeed, WallClock};
-use std::{error::Error, fmt, sync::Arc};
-use types::{DatacenterName, SecretToken, Str};
+use runtime::{RngSeed, Tasks, WallClock};
+use std::{error::Error, fmt, sync::Arc, time::Duration};
+use types::{
+    DatacenterName, SecretToken, Str,
+    ca::{CaAnswer, CaRequest},
+};
 
+/// How often the local state is compared with the certificate, and the longest pause after a failed request.
+const PERIOD: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(8));
 /// Set in the random serial numbers, to keep them apart from the CA's counter.
 const SERIAL_MARK: u64 = 1 << 62;
 
@@ -32,6 +37,19 @@ struct Issued {
     issuer: Str,
     /// Unix seconds.
     renew_at: i64,
+    /// Unix seconds.
+    not_after: i64,
+}
+
+impl Issued {
+    fn is_current(&self, issuer: &str, now: i64) -> bool {
+        self.issuer == issuer && now < self.renew_at
+    }
+}
+
+/// The name by which peers dial the servers of a datacenter.
+pub(crate) fn peering_name(datacenter: &DatacenterName, trust_domain: &str) -> String {
+    format!("server.{}.peering.{trust_domain}", datacenter.folded())
 }
 
 impl fmt::Debug for PeeringLeaf {
@@ -41,7 +59,7 @@ impl fmt::Debug for PeeringLeaf {
 }
 
 impl PeeringLeaf {
-    /// Issues nothing until [`Self::current`] is called.
+    /// Issues nothing until [`Self::current`] or [`Self::start`] is called.
     pub fn new(
         datacenter: DatacenterName,
         hub: Arc<ViewHub>,
@@ -66,22 +84,84 @@ impl PeeringLeaf {
         let now = unix_s(&*self.clock);
         let mut cached = self.cached.lock();
         let issued = match cached.take() {
-            Some(issued) if issued.issuer == stored.state.root_pem && now < issued.renew_at => issued,
+            Some(issued) if issued.is_current(&stored.state.root_pem, now) => issued,
+            Some(issued) if stored.config.is_vault() && now < issued.not_after => issued,
+            _ if stored.config.is_vault() => {
+                return Err("Vault has not signed this server's certificate yet".into());
+            }
             _ => self.issue(&stored, now).map_err(|e| format!("the mesh CA cannot sign: {e}"))?,
         };
         let issued = cached.insert(issued);
         Ok((issued.chain.clone(), issued.key.clone()))
     }
 
-    fn issue(&self, stored: &Stored, now: i64) -> Result<Issued, Box<dyn Error>> {
-        let (domain, datacenter) = (trust_domain(&stored.config.cluster_id), self.datacenter.folded());
-        let name = format!("server.{datacenter}.peering.{domain}");
-        let id = SpiffeId {
-            trust_domain: domain.to_string(),
-            who: Identity::Server { datacenter: datacenter.into() },
+    /// Starts the task that has `leader` sign the certificate while Vault is the provider.
+    pub fn start(self: Arc<Self>, leader: Arc<dyn rpc::Authority>, tasks: &Tasks) {
+        let stop = tasks.shutdown().clone();
+        tasks.spawn("peering certificate", async move {
+            tokio::select! {
+                () = stop.wait() => {}
+                () = self.keep_signed(&*leader) => {}
+            }
+        });
+    }
+
+    async fn keep_signed(&self, leader: &dyn rpc::Authority) {
+        let (mut pause, mut logged) = (PERIOD.0, String::new());
+        loop {
+            let applied = self.hub.applied();
+            let Some(stored) = Stored::of(&self.hub.load()) else {
+                self.hub.wait_applied(applied + 1).await;
+                continue;
+            };
+            let is_current =
+                |issued: &Issued| issued.is_current(&stored.state.root_pem, unix_s(&*self.clock));
+            if stored.config.is_vault() && !self.cached.lock().as_ref().is_some_and(is_current) {
+                match self.request(&stored, leader).await.map_err(|error| error.to_string()) {
+                    Ok(issued) => {
+                        *self.cached.lock() = Some(issued);
+                        (pause, logged) = (PERIOD.0, String::new());
+                    }
+                    Err(error) => {
+                        if error != logged {
+                            tracing::warn!(%error, "cannot obtain this server's peering certificate, trying again");
+                        }
+                        (pause, logged) = ((pause * 2).min(PERIOD.1), error);
+                    }
+                }
+            }
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    async fn request(&self, stored: &Stored, leader: &dyn rpc::Authority) -> Result<Issued, Box<dyn Error>> {
+        let (key, _, csr) = self.csr(stored)?;
+        let request = CaRequest::SignServer { csr: csr.into() };
+        let CaAnswer::Leaf(leaf) = leader.authority(None, &SecretToken::default(), request).await? else {
+            return Err("leaf certificate expected".into());
         };
+        Ok(Issued {
+            chain: leaf.cert_pem,
+            key: SecretToken::new(key_pem(&key).ok_or("the key has no PEM form")?),
+            issuer: stored.state.root_pem.clone(),
+            renew_at: schedule::renew_at(leaf.valid_after, leaf.valid_before, 0.0),
+            not_after: leaf.valid_before,
+        })
+    }
+
+    fn csr(&self, stored: &Stored) -> Result<(KeyPair, SpiffeId, String), Box<dyn Error>> {
+        let trust_domain = trust_domain(&stored.config.cluster_id);
+        let name = peering_name(&self.datacenter, &trust_domain);
+        let id =
+            SpiffeId { trust_domain, who: Identity::Server { datacenter: self.datacenter.folded().into() } };
         let key = KeyPair::generate()?;
-        let csr = Csr::parse(&leaf_csr(&key, &id, &[name], &[])?)?;
+        let csr = leaf_csr(&key, &id, &[name], &[])?;
+        Ok((key, id, csr))
+    }
+
+    fn issue(&self, stored: &Stored, now: i64) -> Result<Issued, Box<dyn Error>> {
+        let (key, id, csr) = self.csr(stored)?;
+        let csr = Csr::parse(&csr)?;
         let serial = self.rng.lock().random_range(SERIAL_MARK..2 * SERIAL_MARK);
         let signing = Signing { serial, now, ttl: Settings::of(&stored.config)?.leaf_ttl };
         let leaf = stored.signer()?.leaf(&csr, &id, signing)?;
@@ -94,6 +174,7 @@ impl PeeringLeaf {
             key: SecretToken::new(key_pem(&key).ok_or("the key has no PEM form")?),
             issuer: stored.state.root_pem.clone(),
             renew_at: schedule::renew_at(leaf.not_before, leaf.not_after, 0.0),
+            not_after: leaf.not_after,
         })
     }
 }

@@ -124,7 +124,13 @@ impl Dc {
             token: SecretToken::default(),
         };
         let clock = Arc::new(Clock(Instant::now()));
-        let deps = Deps { hub, consensus: log.clone(), clock, seed: RngSeed::fixed(3) };
+        let deps = Deps {
+            hub,
+            consensus: log.clone(),
+            clock,
+            seed: RngSeed::fixed(3),
+            host_cas: tls::HostAuthorities::default(),
+        };
         let ca = CertificateAuthority::new(config, deps);
         let dc = Arc::new(Self {
             log,
@@ -289,6 +295,16 @@ async fn what_must_not_be_signed_is_refused() {
         panic!("no leaf")
     };
     assert_eq!(agent.uri, format!("spiffe://{ID}.consul/agent/client/dc/dc1/id/n1"));
+    // A server gets its peering name and no other.
+    let as_server = |uri: &str, name: String| {
+        let csr = leaf_csr(&key, &SpiffeId::parse(uri).unwrap(), &[name], &[]).unwrap();
+        dc.request(CaRequest::SignServer { csr: csr.into() })
+    };
+    let (server, name) =
+        (format!("spiffe://{ID}.consul/agent/server/dc/dc1"), format!("server.dc1.peering.{ID}.consul"));
+    assert!(as_server(&server, name.clone()).await.is_ok());
+    assert!(words(as_server(&web, name).await).contains("must be a server"));
+    assert!(words(as_server(&server, "server.dc1.consul".into()).await).contains("only the name"));
     let bad = dc.request(CaRequest::Sign { csr: "x".into() }).await;
     assert!(words(bad).starts_with("failed to parse CSR"));
     let none = Dc::new("dc2", Some(dc.clone())).await;

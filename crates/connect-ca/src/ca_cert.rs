@@ -58,10 +58,14 @@ impl CaCert {
         self.facts.not_after
     }
 
+    /// The middle of its validity, Unix seconds.
+    pub fn half_life(&self) -> i64 {
+        self.facts.not_before.midpoint(self.facts.not_after)
+    }
+
     /// Whether half of its life is over, or all of it.
     pub fn is_past_half(&self, now: i64) -> bool {
-        let (from, to) = (self.facts.not_before, self.facts.not_after);
-        now >= from.saturating_add((to.saturating_sub(from)) / 2)
+        now >= self.half_life()
     }
 
     /// Kind of its key.

@@ -56,7 +56,7 @@ pub(crate) fn first_root(
     };
     if !matches!(provider, "" | "consul") {
         return Err(CaError::Config(format!(
-            "not built yet: connect.ca_provider = \"{provider}\", only \"consul\" is there"
+            "connect.ca_provider = \"{provider}\" is not supported: use \"consul\" or \"vault\""
         )));
     }
     let (config, settings) = default_config(&cluster_id, overrides)?;

@@ -24,7 +24,10 @@ impl<R: RngCore> Duties<'_, R> {
         {
             self.write(Command::AutopilotSet { config: self.config.autopilot.clone(), cas: Some(0) }).await?;
         }
-        if self.config.makes_root && matches!(self.read(Query::CaConfig).await?, QueryResult::CaConfig(None))
+        // A CA in Vault is initialized by `authority`, where waiting for Vault holds up no other duty.
+        if self.config.makes_root
+            && self.config.ca_provider != types::ca::VAULT
+            && matches!(self.read(Query::CaConfig).await?, QueryResult::CaConfig(None))
         {
             let (id, overrides) = (self.config.ca_cluster_id.as_ref(), self.config.ca_config.as_ref());
             let planned = authority::first_root(

@@ -1,0 +1,128 @@
+//! What the leader does while Vault is the provider: initialize the CA, and renew the token and the intermediate.
+
+use crate::{
+    ca_server::{CertificateAuthority, Stored, refused},
+    unix_s,
+    vault_ca::{SKEW_S, VaultCa},
+};
+use connect_ca::{CaCert, Provider, trust_domain};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, sleep_until};
+use types::{RequestError, ca::VAULT};
+
+/// Longest time between two checks.
+const PERIOD: Duration = Duration::from_secs(60);
+/// Shortest time between two checks, and the first pause after a failure.
+const PAUSE: Duration = Duration::from_secs(1);
+/// Longest pause after a failure while no leaf can be signed without the next check.
+const URGENT_PAUSE: Duration = Duration::from_secs(4);
+
+/// The outcome of one check.
+struct Checked {
+    result: Result<(), RequestError>,
+    /// When the next one is due; `None` if only after a change.
+    next: Option<Instant>,
+}
+
+/// Runs until leadership ends.
+pub(crate) async fn run(authority: &CertificateAuthority) {
+    let (mut pause, mut logged) = (PAUSE, None);
+    loop {
+        let Ok(stored) = authority.stored().await else {
+            // Leadership is not confirmed.
+            sleep(PAUSE).await;
+            continue;
+        };
+        let Checked { result, mut next } = match stored {
+            None => initialize(authority).await,
+            Some(stored) => check(authority, &stored).await,
+        };
+        match result {
+            Ok(()) => {
+                pause = PAUSE;
+                if logged.take().is_some() {
+                    tracing::info!("the Vault CA provider has recovered");
+                }
+            }
+            Err(error) => {
+                if logged.as_ref() != Some(&error) {
+                    tracing::error!(%error, "the Vault CA provider failed, trying again");
+                }
+                logged = Some(error);
+                next = next.into_iter().chain([Instant::now() + pause]).min();
+                pause = (pause * 2).min(PERIOD);
+            }
+        }
+        sleep(PAUSE).await;
+        tokio::select! {
+            () = authority.check_vault.notified() => {}
+            () = sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {}
+        }
+    }
+}
+
+/// Creates the first CA of a primary datacenter. The built-in one is `leader`'s to create, and a secondary's follows the primary's roots.
+async fn initialize(authority: &CertificateAuthority) -> Checked {
+    let config = &authority.config;
+    if config.ca_provider != VAULT || !config.is_primary() {
+        return Checked { result: Ok(()), next: None };
+    }
+    let result = match Provider::initial(VAULT, config.ca_config.as_ref(), true) {
+        Ok(wanted) => authority.change(None, wanted, false).await,
+        Err(error) => Err(refused(error)),
+    };
+    authority.set_problem(&result.as_ref().err().map(ToString::to_string).unwrap_or_default());
+    Checked { result, next: Some(Instant::now() + URGENT_PAUSE) }
+}
+
+async fn check(authority: &CertificateAuthority, stored: &Stored) -> Checked {
+    if !stored.config.is_vault() {
+        return Checked { result: Ok(()), next: None };
+    }
+    let provider = match stored.provider() {
+        Ok(provider) => provider,
+        Err(error) => return Checked { result: Err(error), next: None },
+    };
+    let Some(settings) = &provider.vault else { return Checked { result: Ok(()), next: None } };
+    let vault = authority.vault.open(settings);
+    let (token, intermediate) =
+        tokio::join!(vault.renew_token(), keep_intermediate(authority, &vault, stored, &provider));
+    let period = if vault.is_down() { PAUSE } else { intermediate.clone().unwrap_or(PERIOD) };
+    let next = token.iter().flatten().copied().chain([Instant::now() + period]).min();
+    Checked { result: intermediate.and(token.map(drop).map_err(refused)), next }
+}
+
+/// Replaces the intermediate if it is due or gone. Returns the time until the next check.
+async fn keep_intermediate(
+    authority: &CertificateAuthority,
+    vault: &VaultCa<'_>,
+    stored: &Stored,
+    provider: &Provider,
+) -> Result<Duration, RequestError> {
+    let now = unix_s(&*authority.clock);
+    let why = match stored.signing_cert() {
+        Err(_) => "the stored one is not usable",
+        Ok(cert) if !vault.has_issuer(&cert).await.map_err(refused)? => "Vault no longer has it",
+        Ok(cert) => match renewal_in(&cert, stored.active_root()?.not_after, now) {
+            Some(wait) => return Ok(wait),
+            None => "half of its life is over",
+        },
+    };
+    let new = authority.renew(vault, stored, provider).await?;
+    tracing::info!(%why, "renewed the intermediate CA in Vault");
+    let (cert, domain) = (new.signing_cert().map_err(refused)?, trust_domain(&new.config.cluster_id));
+    if let Err(error) = vault.delete_expired(&cert, &domain, now).await {
+        tracing::warn!(%error, "cannot delete expired intermediate CAs in Vault");
+    }
+    Ok(PERIOD)
+}
+
+/// How long `intermediate` needs no attention; `None` if it is to be renewed.
+fn renewal_in(intermediate: &CaCert, root_not_after: i64, now: i64) -> Option<Duration> {
+    // A new one could not last longer.
+    if intermediate.not_after() >= root_not_after.saturating_sub(2 * SKEW_S) {
+        return Some(PERIOD);
+    }
+    let left = u64::try_from(intermediate.half_life().saturating_sub(now)).ok().filter(|left| *left > 0)?;
+    Some(Duration::from_secs(left).min(PERIOD))
+}

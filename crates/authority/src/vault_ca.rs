@@ -1,0 +1,235 @@
+//! Vault as the provider.
+//!
+//! The replicated state says which intermediate signs; Vault's default issuer is not used. A change only adds to Vault before its one
+//! Raft write, so one that fails, or loses its leader, leaves the CA working as before.
+
+use crate::ca_server::refused;
+use connect_ca::{CaCert, Csr, KeyKind, Leaf, SpiffeId, VaultMount, VaultSettings};
+use parking_lot::Mutex;
+use std::{collections::VecDeque, sync::Arc, time::Duration};
+use tls::HostAuthorities;
+use tokio::time::{Instant, timeout};
+use types::RequestError;
+use vault::{Client, Error, NewCa, Pki, TIMEOUT};
+
+/// Logins that are kept: the stored configuration's, and those of recent changes.
+const CONNECTIONS_MAX: usize = 4;
+/// Maximum TTL of a new intermediate mount: the longest valid `LeafCertTTL`.
+const MOUNT_TTL: Duration = Duration::from_secs(8760 * 3600);
+/// How far Vault's clock may be ahead, in seconds, without a certificate outliving its issuer.
+pub(crate) const SKEW_S: i64 = 60;
+
+/// The most recently used connections. A secret ID may be valid for a single login, so a change reuses the one it was tested with.
+pub(crate) struct Connections {
+    host_cas: HostAuthorities,
+    recent: Mutex<VecDeque<Arc<Connection>>>,
+}
+
+struct Connection {
+    client: Client,
+    /// The issuer that was last looked up. Held during a lookup, so that concurrent requests share it.
+    issuer: tokio::sync::Mutex<Option<KnownIssuer>>,
+    /// Set by a timeout. Requests then fail at once, until [`VaultCa::has_issuer`] gets a response.
+    outage: Mutex<Option<Error>>,
+}
+
+struct KnownIssuer {
+    mount: VaultMount,
+    pem: String,
+    id: String,
+}
+
+impl Connections {
+    pub(crate) fn new(host_cas: HostAuthorities) -> Self {
+        Self { host_cas, recent: Mutex::default() }
+    }
+
+    pub(crate) fn open<'a>(&self, settings: &'a VaultSettings) -> VaultCa<'a> {
+        let VaultSettings { server, login, .. } = settings;
+        let mut recent = self.recent.lock();
+        let known = recent.iter().position(|known| known.client.is_for(server, login));
+        let connection = known.and_then(|at| recent.remove(at)).unwrap_or_else(|| {
+            let client = Client::new(server.clone(), login.clone(), self.host_cas.clone());
+            Arc::new(Connection { client, issuer: tokio::sync::Mutex::default(), outage: Mutex::default() })
+        });
+        recent.push_front(connection.clone());
+        recent.truncate(CONNECTIONS_MAX);
+        VaultCa { connection, settings }
+    }
+}
+
+/// The mounts of one configuration.
+pub(crate) struct VaultCa<'a> {
+    connection: Arc<Connection>,
+    pub(crate) settings: &'a VaultSettings,
+}
+
+impl VaultCa<'_> {
+    pub(crate) fn root(&self) -> Result<Pki<'_>, RequestError> {
+        let mount = self.settings.root.as_ref().ok_or_else(|| refused("RootPKIPath is not set"))?;
+        Ok(Pki { client: &self.connection.client, mount })
+    }
+
+    fn intermediate(&self) -> Pki<'_> {
+        Pki { client: &self.connection.client, mount: &self.settings.intermediate }
+    }
+
+    pub(crate) async fn renew_token(&self) -> Result<Option<Instant>, Error> {
+        self.connection.client.renew_token().await
+    }
+
+    /// Whether requests fail without being sent.
+    pub(crate) fn is_down(&self) -> bool {
+        self.connection.outage.lock().is_some()
+    }
+
+    /// The root and the certificates above it. It is generated as `new` if the mount has none.
+    pub(crate) async fn root_chain(&self, new: &NewCa, key: KeyKind) -> Result<String, RequestError> {
+        let root = self.root()?;
+        if let Some(chain) = root.ca_chain().await.map_err(refused)? {
+            return Ok(chain);
+        }
+        root.generate_root(new, key).await.map_err(refused)?;
+        tracing::info!(mount = %root.mount.path, "generated a root CA in Vault");
+        root.ca_chain().await.map_err(refused)?.ok_or_else(|| refused("the root mount has no default issuer"))
+    }
+
+    /// Has `root` sign the key of `csr` as the intermediate `ca`.
+    pub(crate) async fn sign_intermediate(
+        &self,
+        root: &CaCert,
+        csr: String,
+        mut ca: NewCa,
+        now: i64,
+    ) -> Result<String, RequestError> {
+        let parsed = Csr::parse(&csr).map_err(refused)?;
+        ca.ttl = ttl_within(root, ca.ttl, now);
+        let pem = self.root()?.sign_intermediate(&csr, &ca).await.map_err(refused)?;
+        let checked = root.check_intermediate(&pem, &parsed, &ca.id.trust_domain).map_err(|why| {
+            refused(format!(
+                "{why}; if the root in Vault was replaced, set the CA configuration again to rotate to it"
+            ))
+        })?;
+        Ok(checked.pem())
+    }
+
+    /// Adds an intermediate to the mount, with the certificate that `sign` obtains from `root` for its CSR.
+    pub(crate) async fn new_intermediate<F: Future<Output = Result<String, RequestError>>>(
+        &self,
+        ca: &NewCa,
+        key: KeyKind,
+        root: &CaCert,
+        sign: impl FnOnce(String) -> F,
+    ) -> Result<CaCert, RequestError> {
+        let pki = self.intermediate();
+        let (key_id, csr) = pki.generate_intermediate(ca, key, MOUNT_TTL).await.map_err(refused)?;
+        let added = async {
+            // A policy that would not let us sign leaves fails here.
+            pki.write_leaf_role().await.map_err(refused)?;
+            pki.issuer_ids().await.map_err(refused)?;
+            let parsed = Csr::parse(&csr).map_err(refused)?;
+            let pem = sign(csr).await?;
+            let cert = root.check_intermediate(&pem, &parsed, &ca.id.trust_domain).map_err(refused)?;
+            pki.import_issuer(&cert.pem()).await.map_err(refused)?;
+            Ok(cert)
+        }
+        .await;
+        if added.is_err()
+            && let Err(error) = pki.delete_key(&key_id).await
+        {
+            tracing::debug!(%error, %key_id, "cannot delete an unused key in Vault");
+        }
+        added
+    }
+
+    /// Asks Vault whether it can sign with `intermediate`.
+    pub(crate) async fn has_issuer(&self, intermediate: &CaCert) -> Result<bool, Error> {
+        let found = async {
+            let Some(id) = self.issuer_id(intermediate).await? else { return Ok(false) };
+            match self.intermediate().issuer(&id).await {
+                Err(Error::Status { .. }) => *self.connection.issuer.lock().await = None,
+                other => return other.map(|_issuer| true),
+            }
+            Ok(self.issuer_id(intermediate).await?.is_some())
+        }
+        .await;
+        *self.connection.outage.lock() =
+            found.clone().err().filter(|error| matches!(error, Error::Timeout(_)));
+        found
+    }
+
+    /// Finds the issuer, and writes the role for leaves, which a mount that Consul set up lacks.
+    async fn issuer_id(&self, intermediate: &CaCert) -> Result<Option<String>, Error> {
+        let (pki, pem) = (self.intermediate(), intermediate.pem());
+        let mut known = self.connection.issuer.lock().await;
+        if let Some(known) = known.as_ref().filter(|known| known.mount == *pki.mount && known.pem == pem) {
+            return Ok(Some(known.id.clone()));
+        }
+        for id in pki.issuer_ids().await? {
+            let issuer = pki.issuer(&id).await?;
+            if !issuer.key_id.is_empty() && CaCert::read(&issuer.certificate).is_ok_and(|c| c.pem() == pem) {
+                pki.write_leaf_role().await?;
+                *known = Some(KnownIssuer { mount: pki.mount.clone(), pem, id: id.clone() });
+                return Ok(Some(id));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Signs a leaf for `id`, and checks that Vault added nothing. `csr` is the text and its parsed form.
+    pub(crate) async fn sign_leaf(
+        &self,
+        intermediate: &CaCert,
+        csr: (&str, &Csr),
+        id: &SpiffeId,
+        ttl: Duration,
+    ) -> Result<Leaf, Error> {
+        if let Some(error) = self.connection.outage.lock().clone() {
+            return Err(error);
+        }
+        let signed = async {
+            let issuer = self.issuer_id(intermediate).await?.ok_or_else(|| {
+                Error::Unusable("Vault no longer has the intermediate CA; the leader is replacing it".into())
+            })?;
+            let pem = self.intermediate().sign_leaf(&issuer, csr, id, ttl).await?;
+            intermediate.check_leaf(&pem, csr.1, id).map_err(|why| Error::Malformed(why.to_string()))
+        };
+        let signed = timeout(TIMEOUT, signed).await.unwrap_or(Err(Error::Timeout(TIMEOUT.as_secs())));
+        match &signed {
+            Err(error @ Error::Timeout(_)) => *self.connection.outage.lock() = Some(error.clone()),
+            // The issuer or the role may have been changed in Vault. Whoever holds the lock is looking them up already.
+            Err(Error::Status { .. } | Error::Malformed(_)) => {
+                if let Ok(mut known) = self.connection.issuer.try_lock() {
+                    *known = None;
+                }
+            }
+            _ => {}
+        }
+        signed
+    }
+
+    /// Deletes the expired intermediates of `trust_domain`. Older ones that are still valid stay, because a restored snapshot may name one.
+    pub(crate) async fn delete_expired(
+        &self,
+        active: &CaCert,
+        trust_domain: &str,
+        now: i64,
+    ) -> Result<(), Error> {
+        let Some(successor) = self.issuer_id(active).await? else { return Ok(()) };
+        let pki = self.intermediate();
+        for id in pki.issuer_ids().await?.into_iter().filter(|id| *id != successor) {
+            let issuer = pki.issuer(&id).await?;
+            let is_expired = |cert: CaCert| cert.is_of(trust_domain) && cert.not_after() < now;
+            if !issuer.key_id.is_empty() && CaCert::read(&issuer.certificate).is_ok_and(is_expired) {
+                pki.delete_issuer(&issuer, &successor).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// `ttl`, shortened so that a certificate signed now expires before `issuer`.
+pub(crate) fn ttl_within(issuer: &CaCert, ttl: Duration, now: i64) -> Duration {
+    let left = issuer.not_after().saturating_sub(now).max(0);
+    ttl.min(Duration::from_secs((left - (left / 4).min(SKEW_S)).unsigned_abs()))
+}

@@ -1,0 +1,233 @@
+//! Calls on one mount of the PKI secrets engine. Certificates and CSRs are PEM.
+
+use crate::{
+    Client, Error,
+    client::{TIMEOUT, parse},
+    transport::Request,
+};
+use connect_ca::{Csr, KeyKind, SpiffeId, VaultMount};
+use reqwest::Method;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// The role for leaves. Consul's `leaf-cert` copies names from the CSR, and is left as it is.
+const ROLE: &str = "praetor-leaf";
+/// Timeout of a call that generates a key; RSA keys take seconds.
+const KEY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A mount, through a client.
+#[derive(Clone, Copy, Debug)]
+pub struct Pki<'a> {
+    /// Who calls.
+    pub client: &'a Client,
+    /// Where.
+    pub mount: &'a VaultMount,
+}
+
+/// A CA certificate to create.
+#[derive(Clone, Debug)]
+pub struct NewCa {
+    /// Its whole subject.
+    pub common_name: String,
+    /// Its only SAN.
+    pub id: SpiffeId,
+    /// Its validity, as far as the mount and the issuer allow.
+    pub ttl: Duration,
+}
+
+/// A CA certificate in a mount, with the ID of its key.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Issuer {
+    /// Vault's ID of the issuer.
+    pub id: String,
+    /// Empty if Vault has only the certificate.
+    pub key_id: String,
+    /// PEM.
+    pub certificate: String,
+}
+
+impl NewCa {
+    fn params(&self) -> Value {
+        json!({
+            "common_name": self.common_name, "exclude_cn_from_sans": true, "uri_sans": [self.id.to_string()],
+            "ttl": seconds(self.ttl),
+        })
+    }
+
+    fn params_with_key(&self, key: KeyKind) -> Value {
+        let mut params = self.params();
+        params["key_type"] = key.name().into();
+        params["key_bits"] = key.bits.into();
+        params
+    }
+}
+
+impl Pki<'_> {
+    /// The default issuer and the certificates above it; `None` if the mount has none or does not exist.
+    pub async fn ca_chain(&self) -> Result<Option<String>, Error> {
+        let own = match self.call(Method::GET, "ca/pem", None, TIMEOUT).await {
+            Err(error) if error.has_status(404) => return Ok(None),
+            own => own?,
+        };
+        if own.trim().is_empty() {
+            return Ok(None);
+        }
+        let chain = self.call(Method::GET, "ca_chain", None, TIMEOUT).await?;
+        Ok(Some(if chain.trim_start().starts_with(own.trim()) { chain } else { own }))
+    }
+
+    /// Generates a self-signed root, in a new mount if there is none.
+    pub async fn generate_root(&self, ca: &NewCa, key: KeyKind) -> Result<(), Error> {
+        self.generate("root/generate/internal", ca.params_with_key(key), ca.ttl).await.map(drop)
+    }
+
+    /// Generates a key, in a new mount with `max_ttl` if there is none. Returns its ID and a CSR.
+    pub async fn generate_intermediate(
+        &self,
+        ca: &NewCa,
+        key: KeyKind,
+        max_ttl: Duration,
+    ) -> Result<(String, String), Error> {
+        let data = self.generate("intermediate/generate/internal", ca.params_with_key(key), max_ttl).await?;
+        Ok((id(&data["key_id"])?, text(&data, "csr")?))
+    }
+
+    async fn generate(&self, path: &str, params: Value, max_ttl: Duration) -> Result<Value, Error> {
+        let generate = || self.data(Method::POST, path, Some(params.clone()), KEY_TIMEOUT);
+        match generate().await {
+            Err(error) if error.has_status(404) => {}
+            other => return other,
+        }
+        let request = Request {
+            method: Method::POST,
+            namespace: &self.mount.namespace,
+            path: format!("sys/mounts/{}", self.mount.path),
+            body: Some(json!({
+                "type": "pki", "description": "Praetor mesh CA", "config": { "max_lease_ttl": seconds(max_ttl) },
+            })),
+        };
+        self.client.call(&request, TIMEOUT).await?;
+        generate().await
+    }
+
+    /// Signs the key of `csr` as a CA that may sign only leaves. Its names are those of `ca`, not of the CSR.
+    pub async fn sign_intermediate(&self, csr: &str, ca: &NewCa) -> Result<String, Error> {
+        let mut params = ca.params();
+        params["csr"] = csr.into();
+        params["max_path_length"] = 0.into();
+        text(&self.post("root/sign-intermediate", params).await?, "certificate")
+    }
+
+    /// Cross-signs a self-issued certificate. The token needs `sudo`.
+    pub async fn sign_self_issued(&self, certificate: &str) -> Result<String, Error> {
+        text(&self.post("root/sign-self-issued", json!({ "certificate": certificate })).await?, "certificate")
+    }
+
+    /// Adds the issuer for a key of [`Self::generate_intermediate`]. It becomes the default only if it is the first.
+    pub async fn import_issuer(&self, certificate: &str) -> Result<(), Error> {
+        self.post("intermediate/set-signed", json!({ "certificate": certificate })).await.map(drop)
+    }
+
+    /// The IDs of all issuers; none if the mount does not exist.
+    pub async fn issuer_ids(&self) -> Result<Vec<String>, Error> {
+        match self.data(Method::GET, "issuers?list=true", None, TIMEOUT).await {
+            Err(error) if error.has_status(404) => Ok(Vec::new()),
+            data => data?["keys"].as_array().into_iter().flatten().map(id).collect(),
+        }
+    }
+
+    /// Reads an issuer.
+    pub async fn issuer(&self, issuer_id: &str) -> Result<Issuer, Error> {
+        let data = self.data(Method::GET, &format!("issuer/{issuer_id}"), None, TIMEOUT).await?;
+        let key_id = if data["key_id"] == "" { String::new() } else { id(&data["key_id"])? };
+        Ok(Issuer { id: issuer_id.to_owned(), key_id, certificate: text(&data, "certificate")? })
+    }
+
+    /// Deletes an issuer with its key. If it was the default, `successor` takes its place.
+    pub async fn delete_issuer(&self, issuer: &Issuer, successor: &str) -> Result<(), Error> {
+        if self.data(Method::GET, "config/issuers", None, TIMEOUT).await?["default"] == issuer.id.as_str() {
+            self.post("config/issuers", json!({ "default": successor })).await?;
+        }
+        self.call(Method::DELETE, &format!("issuer/{}", issuer.id), None, TIMEOUT).await?;
+        self.delete_key(&issuer.key_id).await
+    }
+
+    /// Deletes a key. Vault refuses while an issuer uses it.
+    pub async fn delete_key(&self, key_id: &str) -> Result<(), Error> {
+        self.call(Method::DELETE, &format!("key/{key_id}"), None, TIMEOUT).await.map(drop)
+    }
+
+    /// Writes the role that [`Self::sign_leaf`] uses, which takes only the key from a CSR.
+    pub async fn write_leaf_role(&self) -> Result<(), Error> {
+        let role = json!({
+            "use_csr_sans": false, "use_csr_common_name": false, "serial_number_source": "json", "require_cn": false,
+            "allow_any_name": true, "enforce_hostnames": false, "allowed_uri_sans": ["spiffe://*"], "key_type": "any",
+            "no_store": true,
+        });
+        self.post(&format!("roles/{ROLE}"), role).await.map(drop)
+    }
+
+    /// Signs a leaf for `id` and the DNS names and addresses in `checked`, which is the parsed form of `csr`.
+    pub async fn sign_leaf(
+        &self,
+        issuer_id: &str,
+        (csr, checked): (&str, &Csr),
+        id: &SpiffeId,
+        ttl: Duration,
+    ) -> Result<String, Error> {
+        // Vault splits the list at commas, and takes a name with `@` as an email address.
+        let is_plain = |name: &&String| name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.*".contains(c));
+        if let Some(name) = checked.dns_names.iter().find(|name| !is_plain(name)) {
+            return Err(Error::Unusable(format!("CSR SAN is not a DNS name: {name:?}")));
+        }
+        let params = json!({
+            "csr": csr, "uri_sans": [id.to_string()], "alt_names": checked.dns_names.join(","),
+            "ip_sans": checked.addresses.iter().map(ToString::to_string).collect::<Vec<_>>(), "ttl": seconds(ttl),
+        });
+        text(&self.post(&format!("issuer/{issuer_id}/sign/{ROLE}"), params).await?, "certificate")
+    }
+
+    async fn post(&self, path: &str, body: Value) -> Result<Value, Error> {
+        self.data(Method::POST, path, Some(body), TIMEOUT).await
+    }
+
+    /// The `data` of the response.
+    async fn data(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<Value>,
+        timeout: Duration,
+    ) -> Result<Value, Error> {
+        let mut response = parse(&self.call(method, path, body, timeout).await?)?;
+        Ok(response.get_mut("data").map(Value::take).unwrap_or_default())
+    }
+
+    async fn call(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<Value>,
+        timeout: Duration,
+    ) -> Result<String, Error> {
+        let (namespace, path) = (&self.mount.namespace, format!("{}/{path}", self.mount.path));
+        self.client.call(&Request { method, namespace, path, body }, timeout).await
+    }
+}
+
+fn seconds(duration: Duration) -> String {
+    // Vault reads 0 as its default.
+    format!("{}s", duration.as_secs().max(1))
+}
+
+fn text(data: &Value, field: &str) -> Result<String, Error> {
+    data[field].as_str().map(str::to_owned).ok_or_else(|| Error::Malformed(format!("{field} is missing")))
+}
+
+/// An ID, which becomes part of a path.
+fn id(value: &Value) -> Result<String, Error> {
+    let id =
+        value.as_str().filter(|id| !id.is_empty() && id.chars().all(|c| c.is_ascii_hexdigit() || c == '-'));
+    id.map(str::to_owned)
+        .ok_or_else(|| Error::Malformed("an ID is missing; Vault 1.11 or later is required".into()))
+}

@@ -1,0 +1,176 @@
+//! HTTP requests to one Vault server, over pooled connections.
+
+use crate::{Error, files};
+use connect_ca::VaultServer;
+use reqwest::{
+    Method, Url,
+    dns::{Addrs, Name, Resolve, Resolving},
+    header::{HOST, HeaderValue},
+    redirect::Policy,
+};
+use serde_json::Value;
+use std::{net::IpAddr, time::Duration};
+use tls::HostAuthorities;
+use tokio::sync::{Mutex, Semaphore};
+
+/// Requests in flight, and so connections.
+const REQUESTS_MAX: usize = 32;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
+/// Shared among the addresses of a name, so that a dead one leaves time for the next.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// One call of Vault's API.
+#[derive(Clone)]
+pub(crate) struct Request<'a> {
+    pub(crate) method: Method,
+    pub(crate) namespace: &'a str,
+    /// Below `/v1/`.
+    pub(crate) path: String,
+    pub(crate) body: Option<Value>,
+}
+
+pub(crate) struct Transport {
+    pub(crate) server: VaultServer,
+    host_cas: HostAuthorities,
+    /// Dropped after a connection error, so that renewed certificate files are read.
+    pool: Mutex<Option<Pool>>,
+    in_flight: Semaphore,
+}
+
+#[derive(Clone)]
+struct Pool {
+    http: reqwest::Client,
+    /// The address, with `TLSServerName` as its host.
+    base: String,
+    /// The address's own host and port, where `base` has others.
+    host: Option<String>,
+}
+
+impl Transport {
+    pub(crate) fn new(server: VaultServer, host_cas: HostAuthorities) -> Self {
+        Self { server, host_cas, pool: Mutex::default(), in_flight: Semaphore::new(REQUESTS_MAX) }
+    }
+
+    /// The body of a successful response. Errors are stripped of `token` and `secrets`. The caller sets the deadline.
+    pub(crate) async fn send(
+        &self,
+        request: &Request<'_>,
+        token: &str,
+        secrets: &[&str],
+    ) -> Result<String, Error> {
+        // The semaphore is never closed.
+        let _permit = self.in_flight.acquire().await;
+        let Pool { http, base, host } = self.pool().await?;
+        let mut builder = http.request(request.method.clone(), format!("{base}/v1/{}", request.path));
+        // A Vault proxy may require it.
+        builder = builder.header("X-Vault-Request", "true");
+        if let Some(host) = host {
+            builder = builder.header(HOST, host);
+        }
+        if !token.is_empty() {
+            let mut token = HeaderValue::from_str(token)
+                .map_err(|_invalid| Error::Unusable("the Vault token has invalid characters".into()))?;
+            token.set_sensitive(true);
+            builder = builder.header("X-Vault-Token", token);
+        }
+        if !request.namespace.is_empty() {
+            builder = builder.header("X-Vault-Namespace", request.namespace);
+        }
+        if let Some(body) = &request.body {
+            builder = builder.json(body);
+        }
+        let (status, body) = match exchange(builder).await {
+            Ok(response) => response,
+            Err(cause) => {
+                *self.pool.lock().await = None;
+                return Err(Error::Unreachable(format!("{}: {cause}", self.server.address)));
+            }
+        };
+        if (200..300).contains(&status) {
+            return Ok(body);
+        }
+        let secrets = [secrets, &[token]].concat();
+        Err(Error::of_response(format!("{} {}", request.method, request.path), status, &body, &secrets))
+    }
+
+    async fn pool(&self) -> Result<Pool, Error> {
+        let mut pool = self.pool.lock().await;
+        if let Some(pool) = &*pool {
+            return Ok(pool.clone());
+        }
+        let (server, host_cas) = (self.server.clone(), self.host_cas.clone());
+        let new = runtime::beside(true, move || Pool::new(&server, &host_cas)).await?;
+        Ok(pool.insert(new).clone())
+    }
+}
+
+impl Pool {
+    fn new(server: &VaultServer, host_cas: &HostAuthorities) -> Result<Self, Error> {
+        let mut url = Url::parse(&server.address).map_err(|e| Error::Unusable(format!("Address: {e}")))?;
+        let real_host = url.host_str().unwrap_or_default().trim_matches(['[', ']']).to_owned();
+        let mut builder = reqwest::Client::builder()
+            .tls_backend_preconfigured(files::tls_config(server, host_cas)?)
+            .connect_timeout(CONNECT_TIMEOUT)
+            .pool_max_idle_per_host(REQUESTS_MAX)
+            .redirect(redirects());
+        if real_host == "localhost" || real_host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()) {
+            builder = builder.no_proxy();
+        }
+        let (name, mut host) = (server.tls_server_name.to_ascii_lowercase(), None);
+        if url.scheme() == "https" && !name.is_empty() && name != real_host {
+            // reqwest takes the TLS server name from the URL.
+            host = Some(url.authority().to_owned());
+            if url.set_host(Some(&name)).is_err() || url.domain() != Some(&name) {
+                return Err(Error::Unusable(format!("TLSServerName: {name:?} is not a DNS name")));
+            }
+            builder = builder.no_proxy().dns_resolver(Alias { name, real_host });
+        }
+        let http = builder.build().map_err(|e| Error::Unusable(cause(&e)))?;
+        Ok(Self { http, base: url.as_str().trim_end_matches('/').to_owned(), host })
+    }
+}
+
+/// A standby server may redirect to the active one. The token goes along, so never from HTTPS to HTTP.
+fn redirects() -> Policy {
+    Policy::custom(|attempt| match attempt.previous() {
+        [first]
+            if attempt.status() == 307 && (first.scheme() == "http" || attempt.url().scheme() == "https") =>
+        {
+            attempt.follow()
+        }
+        _ => attempt.stop(),
+    })
+}
+
+/// Resolves `name` as `real_host`.
+struct Alias {
+    name: String,
+    real_host: String,
+}
+
+impl Resolve for Alias {
+    fn resolve(&self, name: Name) -> Resolving {
+        let host = if name.as_str() == self.name { self.real_host.clone() } else { name.as_str().to_owned() };
+        Box::pin(async move {
+            let found: Addrs = Box::new(tokio::net::lookup_host((host, 0)).await?);
+            Ok(found)
+        })
+    }
+}
+
+async fn exchange(request: reqwest::RequestBuilder) -> Result<(u16, String), String> {
+    let mut response = request.send().await.map_err(|e| cause(&e))?;
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(|e| cause(&e))? {
+        if body.len() + chunk.len() > RESPONSE_BYTES_MAX {
+            return Err(format!("the response is larger than {RESPONSE_BYTES_MAX} bytes"));
+        }
+        body.extend_from_slice(&chunk);
+    }
+    Ok((response.status().as_u16(), String::from_utf8_lossy(&body).into_owned()))
+}
+
+/// The innermost error, such as "Connection refused".
+fn cause(error: &(dyn std::error::Error + 'static)) -> String {
+    error.source().map_or_else(|| error.to_string(), cause)
+}
