@@ -8,7 +8,11 @@ use gossip_driver::{JoinError, RetryJoin, RetryJoinError, Try};
 use rpc::Pool;
 use runtime::Shutdown;
 use std::time::Duration;
+use tokio::{sync::watch, time::timeout};
 use types::Str;
+
+/// The wait between tries of known addresses while a slow lookup keeps an attempt open.
+const RETRY_DURING_LOOKUP: Duration = Duration::from_secs(1);
 
 /// Forms the first cluster and joins the others. Triggers `joined` when others were joined, or nobody is to be joined.
 pub(crate) async fn start(
@@ -115,14 +119,17 @@ impl Joiner {
     /// Joins through the fixed entries and each query concurrently, so that a slow provider delays no other entry. Quiet tries
     /// reuse the last lookup, because cloud APIs have rate limits.
     async fn join_all(&self, occasion: Try) -> Result<usize, JoinError> {
+        let lookups = &watch::Sender::new(self.targets.sources.len());
         let discovered = future::join_all(self.targets.sources.iter().map(|source| async move {
             if occasion == Try::Attempt {
                 source.refresh(&self.host).await;
             }
+            lookups.send_modify(|running| *running -= 1);
             let addresses: Vec<_> = source.addresses().iter().map(ToString::to_string).collect();
-            self.join(&addresses).await
+            self.join_during(lookups, &addresses).await
         }));
-        let (fixed, discovered) = future::join(self.join(&self.targets.fixed), discovered).await;
+        let (fixed, discovered) =
+            future::join(self.join_during(lookups, &self.targets.fixed), discovered).await;
         let (mut joined, mut failures) = (0, Vec::new());
         for outcome in std::iter::once(fixed).chain(discovered) {
             match outcome {
@@ -134,6 +141,23 @@ impl Joiner {
             failures.push("No servers to join".to_owned());
         }
         if joined > 0 { Ok(joined) } else { Err(JoinError { failures }) }
+    }
+
+    /// Joins, and retries for as long as `lookups` counts any that are still running.
+    async fn join_during(
+        &self,
+        lookups: &watch::Sender<usize>,
+        addresses: &[String],
+    ) -> Result<usize, JoinError> {
+        let mut lookups = lookups.subscribe();
+        loop {
+            let outcome = self.join(addresses).await;
+            if outcome.is_ok()
+                || timeout(RETRY_DURING_LOOKUP, lookups.wait_for(|running| *running == 0)).await.is_ok()
+            {
+                return outcome;
+            }
+        }
     }
 
     async fn join(&self, addresses: &[String]) -> Result<usize, JoinError> {

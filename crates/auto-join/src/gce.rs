@@ -3,7 +3,7 @@
 use crate::{
     Host,
     found::Found,
-    host::{install_tls_provider, refused, with_causes},
+    host::{install_tls_provider, refused, root_cause, with_causes},
 };
 use auth_methods::Request;
 use config::auto_join::Gce;
@@ -128,11 +128,21 @@ async fn authenticate(host: &Host, query: &Gce) -> Result<Vec<(String, String)>,
     let of_gcloud = host
         .variable(&["HOME"])
         .map(|home| Path::new(&home).join(".config/gcloud/application_default_credentials.json"));
-    let credentials = match named.map(PathBuf::from).or(of_gcloud.filter(|path| path.exists())) {
-        Some(path) => from_file(&path).map_err(|e| format!("{}: {e}", path.display()))?,
-        None => mds::Builder::default().build().map_err(|e| with_causes(&e))?,
+    let headers = match named.map(PathBuf::from).or(of_gcloud.filter(|path| path.exists())) {
+        Some(path) => {
+            let failed = |error| format!("{}: {error}", path.display());
+            let credentials = from_file(&path).map_err(failed)?;
+            credentials.headers(http::Extensions::new()).await.map_err(|e| failed(with_causes(&e)))?
+        }
+        None => {
+            let credentials = mds::Builder::default().build().map_err(|e| with_causes(&e))?;
+            let headers = credentials.headers(http::Extensions::new()).await;
+            headers.map_err(|e| {
+                format!("no file is set, and the metadata server gave no token: {}", root_cause(&e))
+            })?
+        }
     };
-    match credentials.headers(http::Extensions::new()).await.map_err(|e| with_causes(&e))? {
+    match headers {
         CacheableResource::New { data, .. } => Ok(data
             .iter()
             .filter_map(|(name, value)| Some((name.to_string(), value.to_str().ok()?.to_owned())))

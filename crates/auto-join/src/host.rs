@@ -98,6 +98,11 @@ pub(crate) fn with_causes(error: &dyn Error) -> String {
     text
 }
 
+/// The innermost cause of an error, for libraries whose outer messages only describe their retries.
+pub(crate) fn root_cause(error: &dyn Error) -> String {
+    error.source().map_or_else(|| error.to_string(), root_cause)
+}
+
 /// The libraries of Google and Kubernetes panic without a process-wide TLS provider.
 pub(crate) fn install_tls_provider() {
     // It fails only if one is installed already.

@@ -168,6 +168,7 @@ pub fn problems(config: &RuntimeConfig) -> Vec<String> {
         ("retry_join", &join.lan),
         ("retry_join_wan", &join.wan),
         ("primary_gateways", &join.primary_gateways),
+        ("auto_config.server_addresses", &config.auto_config.server_addresses),
     ];
     let entries = lists.into_iter().flat_map(|(key, list)| list.iter().map(move |entry| (key, entry)));
     entries

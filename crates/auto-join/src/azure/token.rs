@@ -1,6 +1,6 @@
 //! Access tokens from Microsoft Entra ID or a managed identity, through `azure_identity`.
 
-use crate::Host;
+use crate::{Host, host::root_cause};
 use auth_methods::Fetch;
 use azure_core::{
     credentials::{Secret, TokenCredential},
@@ -27,7 +27,7 @@ pub(super) async fn get(host: &Host, query: &Azure, scope: &str) -> Result<Strin
     let client_id = query.client_id.clone().or_else(|| host.variable(&["ARM_CLIENT_ID", "AZURE_CLIENT_ID"]));
     let secret = (!query.client_secret.is_empty()).then(|| query.client_secret.expose().to_owned());
     let secret = secret.or_else(|| host.variable(&["ARM_CLIENT_SECRET", "AZURE_CLIENT_SECRET"]));
-    let failed = |error: Error| format!("Azure credentials: {error}");
+    let failed = |error: Error| format!("Azure credentials: {}", root_cause(&error));
     let credential: Arc<dyn TokenCredential> = if let Some(secret) = secret {
         let (tenant_id, client_id) =
             tenant_id.zip(client_id).ok_or("a client secret requires tenant_id and client_id")?;
