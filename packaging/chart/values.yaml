@@ -231,7 +231,8 @@ client:
   enabled: false
   image: null
   logLevel: ""
-  # The agents to join. Default: the release's servers, or externalServers.hosts.
+  # The agents to join: addresses or cloud auto-join queries. Default: the release's servers, or externalServers.hosts.
+  # With provider=k8s, the clients may list the pods of the release's namespace.
   join: null
   # Serve gRPC on host port 8502.
   grpc: true

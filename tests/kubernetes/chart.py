@@ -181,6 +181,17 @@ def an_old_partition_installs_unchanged() -> None:
 
 
 @test
+def clients_may_list_pods_only_to_join_through_them() -> None:
+    query = 'provider=k8s namespace=mesh label_selector="component=server"'
+    release = Rendered(SECURE, {"client": {"enabled": True, "join": [query]}})
+    equal(release.file("client-config", "agent.json")["retry_join"], [query])
+    equal(release.get("Role", "client")["rules"], [{"apiGroups": [""], "resources": ["pods"], "verbs": ["list"]}])
+    equal(release.get("RoleBinding", "client")["subjects"][0]["name"], "consul-client")
+    other = Rendered(SECURE, {"client": {"enabled": True, "join": ["provider=aws tag_key=role tag_value=server"]}})
+    expect("consul-client" not in other.names("Role"), "clients may list pods without provider=k8s")
+
+
+@test
 def mirroring_is_on_unless_an_old_file_leaves_it_unset() -> None:
     mirror = {"mirror": {"prefix": ""}}
     equal(everything().file("k8s-config", "config.json")["namespaces"], mirror)

@@ -33,7 +33,6 @@
   (list (and $needsServers (not $v.server.enabled) (not $external.enabled)) "there are no servers: set server.enabled or externalServers.enabled")
   (list (and $external.enabled (not $external.hosts)) "externalServers.enabled requires externalServers.hosts")
   (list (and $external.enabled (contains "=" (join " " $external.hosts))) "externalServers.hosts takes DNS names and IP addresses, not exec= or provider=")
-  (list (and $v.client.enabled (contains "provider=" (join " " $v.client.join))) "client.join takes DNS names and IP addresses, not provider=")
   (list (and $v.server.enabled $v.server.bootstrapExpect (lt (int $v.server.bootstrapExpect) (int $v.server.replicas)))
     "server.bootstrapExpect must not be less than server.replicas")
   (list (and $v.server.enabled $v.connectInject.enabled (not $v.server.connect)) "connectInject.enabled requires server.connect")

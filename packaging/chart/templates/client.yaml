@@ -7,6 +7,10 @@
 {{- $this := dict "root" . "component" "client" }}
 {{- $agent := dict "root" . "agent" "client" "data" "data" "certificate" $sign }}
 {{ include "consul.serviceAccount" (dict "root" . "component" "client" "settings" $c) }}
+{{- if regexMatch `provider="?k8s` (join " " $c.join) }}
+---
+{{ include "consul.role" (dict "root" . "component" "client" "rules" `- {apiGroups: [""], resources: [pods], verbs: [list]}`) }}
+{{- end }}
 ---
 apiVersion: v1
 kind: ConfigMap
