@@ -11,7 +11,7 @@ use crate::{
 use api_client::Client;
 use futures_util::{StreamExt, TryStreamExt, future::join_all};
 use http_body_util::BodyExt;
-use runtime::{Shutdown, WallClock};
+use runtime::WallClock;
 use std::{
     cell::Cell,
     convert::Infallible,
@@ -19,7 +19,7 @@ use std::{
     time::Duration,
 };
 use tokio::{
-    sync::{Mutex, Notify},
+    sync::{Mutex, Notify, watch},
     time::{Instant, sleep, sleep_until},
 };
 
@@ -35,6 +35,14 @@ pub(crate) enum Role {
     Leader,
     /// It no longer holds the lock, and does not know of a successor.
     FormerLeader,
+}
+
+/// What decides when a leader steps down.
+struct Term {
+    /// Destinations that are not waiting for their next backup.
+    busy: usize,
+    /// Whether a destination has reached `max_failures`.
+    failed: bool,
 }
 
 /// The backups of one instance.
@@ -83,13 +91,17 @@ impl<'a> Backups<'a> {
         if errors.is_empty() { Ok(()) } else { Err(errors.join("\n")) }
     }
 
-    /// Makes backups on schedule until a destination has failed `max_failures` times and the others have finished theirs.
+    /// Makes backups on schedule until a destination has failed `max_failures` times and no backup is in progress.
     /// `is_leader` is asked before each deletion. Call [`Self::step_down`] afterwards, also if this is cancelled.
     pub async fn lead(&self, client: &Client, is_leader: impl AsyncFn() -> bool) {
         self.role.set(Role::Leader);
         self.changed.notify_one();
-        let resign = Shutdown::new();
-        join_all(self.destinations.iter().map(|d| self.schedule(d, client, &is_leader, &resign))).await;
+        let (term, mut watched) = watch::channel(Term { busy: self.destinations.len(), failed: false });
+        let schedules = self.destinations.iter().map(|d| self.schedule(d, client, &is_leader, &term));
+        tokio::select! {
+            _ = join_all(schedules) => {}
+            _ = watched.wait_for(|term| term.failed && term.busy == 0) => {}
+        }
     }
 
     /// Aborts unfinished uploads.
@@ -104,6 +116,9 @@ impl<'a> Backups<'a> {
     /// Leaves the health of backups to another instance, which holds the lock.
     pub fn stand_by(&self) {
         self.role.set(Role::Standby);
+        for destination in &self.destinations {
+            destination.status.lock().retention_error = None;
+        }
         self.changed.notify_one();
     }
 
@@ -131,7 +146,7 @@ impl<'a> Backups<'a> {
         destination: &Destination,
         client: &Client,
         is_leader: &impl AsyncFn() -> bool,
-        resign: &Shutdown,
+        term: &watch::Sender<Term>,
     ) {
         let Config { interval, max_failures, .. } = *self.config;
         self.survey(destination).await;
@@ -150,16 +165,18 @@ impl<'a> Backups<'a> {
         };
         loop {
             self.changed.notify_one();
-            tokio::select! {
-                biased;
-                () = resign.wait() => return,
-                () = sleep_until(due) => {}
+            if due > Instant::now() {
+                term.send_modify(|term| term.busy -= 1);
+                sleep_until(due).await;
+                term.send_modify(|term| term.busy += 1);
             }
             let started = Instant::now();
             let taken = self.attempt(destination, client, started, is_leader).await;
             due = match &destination.status.lock().failing {
-                Some(failing) if failing.count.is_multiple_of(max_failures) => return resign.trigger(),
-                Some(failing) => failing.retry_at,
+                Some(failing) => {
+                    term.send_modify(|term| term.failed |= failing.count.is_multiple_of(max_failures));
+                    failing.retry_at
+                }
                 None => taken.unwrap_or(started) + interval,
             };
         }
