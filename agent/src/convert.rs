@@ -124,8 +124,12 @@ pub fn tls(config: &RuntimeConfig) -> tls::Settings {
         verify_server_hostname: config.tls.verify_server_hostname,
         server_name: tls::server_name(&config.node.datacenter, &config.dns.domain),
         domain: config.dns.domain.to_string(),
-        learns: config.auto_encrypt.tls,
-        grpc_auto_cert: config.tls.grpc.use_auto_cert,
+        learns: config.auto_encrypt.tls || config.auto_config.enabled,
+        // Consul serves it on `grpc_tls` without being asked to.
+        grpc_auto_cert: config.tls.grpc.use_auto_cert
+            || config.written.get("tls.grpc.use_auto_cert").is_none(),
+        auto_config_client: config.auto_config.enabled,
+        auto_config_server: config.auto_config.authorization_enabled,
         enrolls: config.auto_encrypt.allow_tls,
         federates: config.server && config.connect.mesh_gateway_wan_federation,
     }

@@ -1,6 +1,7 @@
 //! `auto_encrypt`: a client agent gets its certificate from the servers, and servers trust the authority that signed it.
 
 use crate::{base::Base, connections::Connections};
+use config::settings::NodeSettings;
 use connect_ca::{Identity, KeyPair, SpiffeId, key_pem, leaf_csr};
 use rand::Rng as _;
 use rpc::{Follower, Pace, Pool, Reader, ServerList, Service, Update, message::Enrolled};
@@ -12,7 +13,7 @@ use std::{
 };
 use tls::{Learned, Tls};
 use types::{
-    DatacenterName, RequestError, SecretToken, Str, Tenancy,
+    RequestError, SecretToken, Str,
     query::{Consistency, Query, QueryOptions, QueryResponse, QueryResult},
 };
 
@@ -21,21 +22,17 @@ const ANY_TRUST_DOMAIN: &str = "unknown.consul";
 /// How long a server may take for a certificate.
 const LIMIT: Duration = Duration::from_secs(15);
 /// Pause after a failure, doubled up to the second value.
-const RETRY: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(30));
-/// How a server follows the roots of the authority.
-const ROOTS: Pace =
+pub(crate) const RETRY: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(30));
+/// How an agent follows the roots of the CA.
+pub(crate) const ROOTS: Pace =
     Pace { wait: Duration::from_secs(300), pause: RETRY.0, pause_max: RETRY.1, gap: Duration::from_secs(1) };
 /// How often the wall clock is looked at while nothing is due.
 const LOOK: Duration = Duration::from_secs(600);
 
 /// What a client agent asks with.
 struct Applicant {
-    /// Own datacenter.
-    datacenter: DatacenterName,
-    /// Own partition.
-    tenancy: Tenancy,
-    /// Own node name.
-    node: Str,
+    /// Own name, datacenter and partition.
+    node: NodeSettings,
     /// `auto_encrypt.dns_san`
     dns_names: Vec<Str>,
     /// `auto_encrypt.ip_san`
@@ -57,9 +54,7 @@ pub(crate) fn start(base: &Arc<Base>, connections: &Connections, service: &Arc<S
     let config = base.config.load();
     if config.auto_encrypt.tls {
         let applicant = Applicant {
-            datacenter: config.node.datacenter.clone(),
-            tenancy: config.node.tenancy.clone(),
-            node: config.node.name.0.clone(),
+            node: config.node.clone(),
             dns_names: config.auto_encrypt.dns_san.clone(),
             addresses: config.auto_encrypt.ip_san.clone(),
             servers: connections.servers.clone(),
@@ -70,7 +65,7 @@ pub(crate) fn start(base: &Arc<Base>, connections: &Connections, service: &Arc<S
         };
         applicant.start(base.world.seed, &base.tasks);
     }
-    if config.auto_encrypt.allow_tls {
+    if config.auto_encrypt.allow_tls || config.auto_config.authorization_enabled {
         trust(service.clone(), base.tls.clone(), &base.tasks);
     }
 }
@@ -100,15 +95,7 @@ impl Applicant {
                 Ok((after, before)) => {
                     tracing::info!(valid_before = before, "auto_encrypt: received a certificate");
                     (pause, told) = (RETRY.0, String::new());
-                    let at = authority::renew_at(after, before, rng.random());
-                    loop {
-                        let now = i64::try_from(self.clock.unix_ms() / 1000).unwrap_or(i64::MAX);
-                        let left = at.saturating_sub(now);
-                        if left <= 0 {
-                            break;
-                        }
-                        tokio::time::sleep(Duration::from_secs(left.unsigned_abs()).min(LOOK)).await;
-                    }
+                    sleep_until(&*self.clock, authority::renew_at(after, before, rng.random())).await;
                 }
                 Err(why) => {
                     if told != why {
@@ -136,21 +123,8 @@ impl Applicant {
 
     /// Validity of the certificate that is now in use.
     async fn apply(&self, server: SocketAddr) -> Result<(i64, i64), String> {
-        let key = KeyPair::generate().map_err(|e| e.to_string())?;
-        let id = SpiffeId {
-            trust_domain: ANY_TRUST_DOMAIN.to_owned(),
-            who: Identity::Agent {
-                partition: self.tenancy.partition().to_owned(),
-                datacenter: self.datacenter.to_string(),
-                node: self.node.to_string(),
-            },
-        };
-        let names: Vec<_> =
-            ["localhost".to_owned()].into_iter().chain(self.dns_names.iter().map(Str::to_string)).collect();
-        let own = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
-        let addresses: Vec<IpAddr> = own.into_iter().chain(self.addresses.iter().copied()).collect();
-        let csr = leaf_csr(&key, &id, &names, &addresses).map_err(|e| e.to_string())?;
-        let asked = tokio::time::timeout(LIMIT, self.request(server, Str::from(csr))).await;
+        let (key, csr) = signing_request(&self.node, &self.dns_names, &self.addresses)?;
+        let asked = tokio::time::timeout(LIMIT, self.request(server, csr)).await;
         let enrolled = match asked {
             Ok(Ok(enrolled)) => enrolled,
             Ok(Err(e)) => {
@@ -162,16 +136,51 @@ impl Applicant {
                 return Err(format!("no answer from {server} in time"));
             }
         };
-        let key = key_pem(&key).ok_or("the key has no text form")?;
         let (after, before) = (enrolled.cert.valid_after, enrolled.cert.valid_before);
         let learned = Learned {
             server_authorities: enrolled.authorities,
             client_authorities: Vec::new(),
-            own: Some((enrolled.cert.cert_pem, SecretToken::new(key))),
+            own: Some((enrolled.cert.cert_pem, key)),
             verify_server_hostname: enrolled.verify_server_hostname,
         };
         self.tls.learn(learned).map_err(|e| e.to_string())?;
         Ok((after, before))
+    }
+}
+
+/// Generates a private key, and a CSR for the agent's identity, its loopback names and the given SANs. Both are PEM.
+pub(crate) fn signing_request(
+    node: &NodeSettings,
+    dns_names: &[Str],
+    addresses: &[IpAddr],
+) -> Result<(SecretToken, Str), String> {
+    let key = KeyPair::generate().map_err(|e| e.to_string())?;
+    let id = SpiffeId {
+        trust_domain: ANY_TRUST_DOMAIN.to_owned(),
+        who: identity(node.tenancy.partition(), &node.datacenter, &node.name),
+    };
+    let names: Vec<_> =
+        ["localhost".to_owned()].into_iter().chain(dns_names.iter().map(Str::to_string)).collect();
+    let loopback = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
+    let addresses: Vec<IpAddr> = loopback.into_iter().chain(addresses.iter().copied()).collect();
+    let csr = leaf_csr(&key, &id, &names, &addresses).map_err(|e| e.to_string())?;
+    Ok((SecretToken::new(key_pem(&key).ok_or("the key has no text form")?), csr.into()))
+}
+
+/// The SPIFFE identity of a client agent.
+pub(crate) fn identity(partition: &str, datacenter: &str, node: &str) -> Identity {
+    Identity::Agent { partition: partition.into(), datacenter: datacenter.into(), node: node.into() }
+}
+
+/// The wall clock in Unix seconds.
+pub(crate) fn unix_s(clock: &dyn WallClock) -> i64 {
+    i64::try_from(clock.unix_ms() / 1000).unwrap_or(i64::MAX)
+}
+
+/// Sleeps until the wall clock, which may jump, reaches `at`.
+pub(crate) async fn sleep_until(clock: &dyn WallClock, at: i64) {
+    while let left @ 1.. = at.saturating_sub(unix_s(clock)) {
+        tokio::time::sleep(Duration::from_secs(left.unsigned_abs()).min(LOOK)).await;
     }
 }
 

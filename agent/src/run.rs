@@ -1,6 +1,12 @@
 //! The `agent` command: configuration, logs, start, signals, end.
 
-use crate::{agent::Agent, data_dir::DataDir, gauges, reload::Reloader, world::World};
+use crate::{
+    agent::Agent,
+    auto_config::{self, Loader},
+    data_dir::DataDir,
+    gauges,
+    world::World,
+};
 use config::RuntimeConfig;
 use runtime::{RngSeed, ServiceManager, ServiceState, Shutdown, SystemClock, TokioNet};
 use std::{
@@ -69,10 +75,7 @@ pub fn agent_command(args: Vec<String>) -> i32 {
             return 1;
         }
     };
-    let reloader = Box::new(move || {
-        config::load::load(&flags).map(|built| (built.config, built.warnings)).map_err(|e| e.to_string())
-    });
-    let code = runtime.block_on(run(config, built.warnings, logs.clone(), reloader));
+    let code = runtime.block_on(run(config, built.warnings, logs.clone(), Loader::new(flags)));
     tracing::info!("Exit code: code={code}");
     logs.flush();
     // What still runs is either detached on purpose or stuck; the process ends either way.
@@ -127,7 +130,7 @@ fn start_audit(config: &RuntimeConfig) -> Result<Option<Audit>, AuditError> {
     if sinks.is_empty() { Ok(None) } else { Audit::start(&sinks, Arc::new(SystemClock)).map(Some) }
 }
 
-async fn run(config: RuntimeConfig, warnings: Vec<String>, logs: Logs, reloader: Reloader) -> i32 {
+async fn run(mut config: RuntimeConfig, mut warnings: Vec<String>, logs: Logs, loader: Loader) -> i32 {
     let manager = ServiceManager::of(std::process::id(), |name| std::env::var_os(name));
     let manager = Arc::new(manager.unwrap_or_else(|error| {
         tracing::warn!(%error, "the service manager is not told how far this agent is");
@@ -157,7 +160,6 @@ async fn run(config: RuntimeConfig, warnings: Vec<String>, logs: Logs, reloader:
         }
     };
     let json = config.log.json;
-    let banner = banner(&config);
     let process = config.process.clone();
     let world = World {
         net: Arc::new(TokioNet),
@@ -171,7 +173,24 @@ async fn run(config: RuntimeConfig, warnings: Vec<String>, logs: Logs, reloader:
     if !json {
         say("==> Starting Consul agent...", false);
     }
-    let started = Agent::start(config, world, shutdown.clone(), reloader).await;
+    let mut configured = None;
+    if config.auto_config.enabled {
+        manager.status("waiting for auto_config");
+        let prepared = tokio::select! {
+            prepared = auto_config::prepare(&config, &loader, &world) => prepared,
+            () = signals.stop_requested() => return 0,
+        };
+        match prepared {
+            Ok(Some((client, built))) => {
+                (config, warnings, configured) = (built.config, built.warnings, Some(client));
+            }
+            Ok(None) => {}
+            Err(text) => return failed(text),
+        }
+    }
+    let banner = banner(&config);
+    let reloader = Box::new(move || loader.load().map(|built| (built.config, built.warnings)));
+    let started = Agent::start_with(config, world, shutdown.clone(), reloader, configured).await;
     let agent = match started {
         Ok(agent) => agent,
         Err(error) => {
@@ -247,6 +266,14 @@ impl Signals {
             terminate: signal(SignalKind::terminate())?,
             hangup: signal(SignalKind::hangup())?,
         })
+    }
+
+    async fn stop_requested(&mut self) {
+        let name = tokio::select! {
+            _ = self.interrupt.recv() => "interrupt",
+            _ = self.terminate.recv() => "terminated",
+        };
+        tracing::info!("Caught: signal={name}");
     }
 }
 

@@ -1,7 +1,7 @@
 //! Serves the RPC requests that need parts of the agent other than the replicated state.
 
 use crate::{
-    autopilot,
+    auto_config, autopilot,
     base::Base,
     consensus::Addresses,
     coordinates::{self, Gathered},
@@ -15,7 +15,7 @@ use auth_methods::Logins;
 use peering_driver::Peerings;
 use rpc::{
     Datacenters, ServerTasks, Service,
-    message::{DeskAnswer, DeskRequest, FederationView},
+    message::{AutoConfigRequest, AutoConfigured, DeskAnswer, DeskRequest, Enrolled, FederationView},
     report::AutopilotReport,
 };
 use runtime::BoxFuture;
@@ -42,6 +42,16 @@ pub(crate) struct AgentServerTasks {
     pub(crate) peerings: Weak<Peerings>,
     /// `None` on a client agent.
     pub(crate) logins: Option<Logins>,
+    /// `None` unless `auto_config.authorization` is enabled.
+    pub(crate) auto_config: Option<auto_config::Issuer>,
+}
+
+impl AgentServerTasks {
+    fn issuer(&self) -> Result<&auto_config::Issuer, RequestError> {
+        let disabled =
+            || RequestError::Refused("auto_config.authorization is not enabled on this server".into());
+        self.auto_config.as_ref().ok_or_else(disabled)
+    }
 }
 
 impl ServerTasks for AgentServerTasks {
@@ -99,6 +109,25 @@ impl ServerTasks for AgentServerTasks {
         Box::pin(
             async move { self.peerings.upgrade().ok_or(RequestError::ShuttingDown)?.handle(request).await },
         )
+    }
+
+    fn auto_config<'a>(
+        &'a self,
+        service: &'a Service,
+        request: AutoConfigRequest,
+    ) -> BoxFuture<'a, Result<AutoConfigured, RequestError>> {
+        Box::pin(async move {
+            let logins = self.logins.as_ref().ok_or(RequestError::NoServers)?;
+            self.issuer()?.configure(service, logins, request).await
+        })
+    }
+
+    fn renew_certificate<'a>(
+        &'a self,
+        service: &'a Service,
+        csr: Str,
+    ) -> BoxFuture<'a, Result<Enrolled, RequestError>> {
+        Box::pin(async move { self.issuer()?.sign(service, csr, None).await })
     }
 
     fn federation(&self) -> Option<FederationView> {

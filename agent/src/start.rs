@@ -2,6 +2,7 @@
 
 use crate::{
     agent::{Agent, Milestones},
+    auto_config,
     base::Base,
     certificates,
     connections::Connections,
@@ -40,7 +41,21 @@ impl Agent {
         shutdown: Shutdown,
         reloader: Reloader,
     ) -> Result<Arc<Self>, StartError> {
+        Self::start_with(config, world, shutdown, reloader, None).await
+    }
+
+    /// As [`Self::start`], with what `auto_config` has obtained.
+    pub(crate) async fn start_with(
+        config: RuntimeConfig,
+        world: World,
+        shutdown: Shutdown,
+        reloader: Reloader,
+        configured: Option<auto_config::Client>,
+    ) -> Result<Arc<Self>, StartError> {
         let base = Base::start(config, world, shutdown).await?;
+        if let Some(client) = &configured {
+            client.install(&base.tls)?;
+        }
         let listeners = Listeners::bind(&base).await?;
         let connections = Connections::new(&base)?;
         let server = Server::start(&base, &connections).await?;
@@ -82,6 +97,7 @@ impl Agent {
             server: server.clone(),
             peerings: peerings.as_ref().map(Arc::downgrade).unwrap_or_default(),
             logins: server.is_some().then(|| logins::build(&base, &environment)),
+            auto_config: auto_config::Issuer::new(&base, &gossip.members),
         }));
         let leaves = Leaves::new(LeavesDeps {
             datacenter: base.config.load().node.datacenter.clone(),
@@ -129,6 +145,9 @@ impl Agent {
         coordinates::start(base, gossip, coordinate_updates, service);
         gauges::start(&agent.gauges);
         certificates::start(base, agent.server.as_ref());
+        if let Some(client) = configured {
+            client.start_renewals(&agent, &connections.pool);
+        }
         if let Some(server) = &agent.server {
             readiness::start(base, server, &connections.pool, readiness);
         }

@@ -101,6 +101,17 @@ impl Tokens {
         crate::data_dir::write_secret(path, &text)
     }
 
+    /// Replaces the agent token that `auto_config` issued, unless another one is in force.
+    pub(crate) fn replace_agent(&self, old: &SecretToken, new: &SecretToken) {
+        self.slots.rcu(|slots| {
+            let mut slots = Slots::clone(slots);
+            if slots.get(&Kind::Agent) == Some(old) {
+                slots.insert(Kind::Agent, new.clone());
+            }
+            slots
+        });
+    }
+
     /// The first of these that is set, else an empty one: the anonymous token.
     fn first(&self, kinds: &[Kind]) -> SecretToken {
         let slots = self.slots.load();

@@ -122,7 +122,14 @@ fn token(write: &mut TokenWrite, now_ms: u64) -> Result<(), RequestError> {
         }
     }
     write.ttl_ns = 0;
-    grants(&token.grants, &token.tenancy, token.local, "token")
+    let mut checked = token.grants.clone();
+    if write.purpose == TokenPurpose::Login {
+        // `auto_config` issues tokens for real node names, which may have capitals and dots.
+        for identity in &mut checked.nodes {
+            identity.node = identity.node.to_ascii_lowercase().replace('.', "-").into();
+        }
+    }
+    grants(&checked, &token.tenancy, token.local, "token")
 }
 
 fn grants(grants: &AclGrants, tenancy: &Tenancy, local: bool, whose: &str) -> Result<(), RequestError> {

@@ -29,7 +29,7 @@ mod tests;
 pub use aws::{AwsKeys, AwsLogin, AwsService, AwsSource, Machine, aws_credentials};
 pub use fetch::{Answer, Fetch, Request};
 pub use http::HttpFetch;
-pub use logins::{Deps, Logins, State};
+pub use logins::{AutoConfigAuthorizer, Deps, Logins, State};
 
 /// What is known of somebody, by the names that selectors and templates have for it.
 type Identity = filter::Named;

@@ -1,5 +1,9 @@
 //! What a server does about auth methods: look at new ones, recognise people, and make their tokens.
 
+mod auto_config;
+
+pub use auto_config::AutoConfigAuthorizer;
+
 use crate::{
     Identity, aws,
     binding::{self, Bound, fits},
@@ -154,22 +158,7 @@ impl Logins {
         let method = existing(state, &login.tenancy, &login.method).await?;
         let (bearer, fetch) = (login.bearer.expose(), self.documents.fetch());
         let (known, namespace) = match Method::read(&method).map_err(refused)? {
-            Method::Jwt(jwt) => {
-                let now_s = self.now_s();
-                let asked = limited(async {
-                    let token = crate::jwt::Token::read(bearer)?;
-                    let keys = self.documents.keys_for(&jwt.source, &token).await?;
-                    let mut expected = jwt.expected.clone();
-                    if let KeySource::Provider(place) = &jwt.source
-                        && expected.issuer.is_empty()
-                    {
-                        // Several issuers may sign with the same keys.
-                        expected.issuer = self.documents.issuer(place).await?;
-                    }
-                    jwt.mappings.identity(&token.claims(&keys, &expected, now_s)?)
-                });
-                (asked.await?, None)
-            }
+            Method::Jwt(jwt) => (self.verify_jwt(&jwt, bearer).await?, None),
             Method::Kubernetes(settings) => limited(kubernetes::identify(&settings, bearer, fetch)).await?,
             Method::Aws(settings) => (limited(aws::identify(&settings, bearer, fetch)).await?, None),
             Method::Oidc(_) => {
@@ -182,6 +171,23 @@ impl Logins {
         };
         let description = described("token created via login", &login.meta);
         self.token(state, &method, &known, namespace, description).await
+    }
+
+    async fn verify_jwt(&self, jwt: &method::Jwt, bearer: &str) -> Result<Identity, RequestError> {
+        let now_s = self.now_s();
+        let verified = limited(async {
+            let token = crate::jwt::Token::read(bearer)?;
+            let keys = self.documents.keys_for(&jwt.source, &token).await?;
+            let mut expected = jwt.expected.clone();
+            if let KeySource::Provider(place) = &jwt.source
+                && expected.issuer.is_empty()
+            {
+                // Several issuers may sign with the same keys.
+                expected.issuer = self.documents.issuer(place).await?;
+            }
+            jwt.mappings.identity(&token.claims(&keys, &expected, now_s)?)
+        });
+        verified.await
     }
 
     async fn start(&self, state: &dyn State, start: OidcStart) -> Result<LoginAnswer, RequestError> {

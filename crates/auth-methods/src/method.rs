@@ -127,6 +127,23 @@ pub(crate) fn check(method: &AuthMethod, stored: Option<&AuthMethod>, primary: b
     }
 }
 
+impl Jwt {
+    /// Reads the `Config` of a method of type `jwt`.
+    pub(crate) fn read(config: &Value) -> Result<Self, String> {
+        claimed(config).and_then(Claimed::jwt)
+    }
+}
+
+/// What a name in a selector over claims stands for.
+pub(crate) fn claim_shape(name: &str) -> Option<Shape> {
+    match name.split_once('.') {
+        Some(("value", _)) => Some(Shape::Text),
+        Some(("list", _)) => Some(Shape::List),
+        None if matches!(name, "value" | "list") => Some(Shape::List),
+        _ => None,
+    }
+}
+
 impl Method {
     /// Reads the settings.
     ///
@@ -135,7 +152,7 @@ impl Method {
     pub(crate) fn read(method: &AuthMethod) -> Result<Self, String> {
         let config = method.config.as_ref().map_or(Value::Null, |config| config.to_json());
         let read = match method.kind.as_str() {
-            "jwt" => claimed(&config).and_then(Claimed::jwt).map(|jwt| Self::Jwt(Box::new(jwt))),
+            "jwt" => Jwt::read(&config).map(|jwt| Self::Jwt(Box::new(jwt))),
             "oidc" => claimed(&config).and_then(Claimed::oidc).map(|oidc| Self::Oidc(Box::new(oidc))),
             "kubernetes" => kubernetes(&config).map(Self::Kubernetes),
             "aws-iam" => aws::Settings::read(&config).map(|aws| Self::Aws(Box::new(aws))),
@@ -163,12 +180,7 @@ impl Method {
     /// What a name in a selector stands for. Claims may get their names later than the selectors that use them.
     pub(crate) fn shape(&self, name: &str) -> Option<Shape> {
         match self {
-            Self::Jwt(_) | Self::Oidc(_) => match name.split_once('.') {
-                Some(("value", _)) => Some(Shape::Text),
-                Some(("list", _)) => Some(Shape::List),
-                None if matches!(name, "value" | "list") => Some(Shape::List),
-                _ => None,
-            },
+            Self::Jwt(_) | Self::Oidc(_) => claim_shape(name),
             Self::Kubernetes(_) | Self::Aws(_) => self.blank().shape(name),
         }
     }

@@ -6,6 +6,7 @@ pub use interfaces::interfaces;
 
 use crate::{
     flags::AgentFlags,
+    merge::Value,
     resolve::{Built, ConfigError, Disk, Env, PathKind, SourceText, Sources},
     text::Format,
 };
@@ -59,7 +60,7 @@ pub enum Error {
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// Arguments that are no flags.
-    #[error("Unexpected extra arguments: [{}]", .0.join(" "))]
+    #[error("Unexpected extra arguments: [{}]", crate::auto_join::redact(&.0.join(" ")))]
     ExtraArguments(Vec<String>),
 }
 
@@ -68,11 +69,19 @@ pub enum Error {
 /// # Errors
 /// [`Error`], whose text is for the operator.
 pub fn load(flags: &AgentFlags) -> Result<Built, Error> {
+    load_over(&[], flags)
+}
+
+/// As [`load`], on top of the settings that `auto_config` has `received`.
+///
+/// # Errors
+/// [`Error`], whose text is for the operator.
+pub fn load_over(received: &[(&str, Value)], flags: &AgentFlags) -> Result<Built, Error> {
     if !flags.extra.is_empty() {
         return Err(Error::ExtraArguments(flags.extra.clone()));
     }
     let sources = sources(flags.clone())?;
-    Ok(crate::resolve::build(&sources, &env(std::env::var("CONSUL_INTRO_TOKEN").ok()))?)
+    Ok(crate::resolve::build_over(received, &sources, &env(std::env::var("CONSUL_INTRO_TOKEN").ok()))?)
 }
 
 /// The text of an I/O error, as it has always been shown.

@@ -95,7 +95,7 @@ fn walk(found: &mut BTreeMap<String, Found>, fields: &[Field], path: &str, reloa
         };
         match inner {
             // The parts of `tls` are alike.
-            Some(_) if matches!(key.as_str(), "tls.https" | "auto_config" | "cloud") => {}
+            Some(_) if matches!(key.as_str(), "tls.https" | "cloud") => {}
             _ if key == "snapshot_agent" || key.starts_with("telemetry.circonus_") => {}
             Some(f) if !repeated(f) && key != "service.tagged_addresses" => walk(found, f, &key, reloads),
             _ => drop(found.insert(key, Found { kind: field.kind, reloads, status })),
@@ -170,7 +170,7 @@ fn page() -> String {
     let paid: Vec<_> = enterprise(schema::TOP, "").iter().map(|k| format!("`{k}`")).collect();
     let _ = writeln!(
         out,
-        "{}. `auto_config`, `cloud`, `snapshot_agent` and \
+        "{}. `cloud`, `snapshot_agent` and \
          `telemetry.circonus_*` are accepted but not implemented.",
         paid.join(", ")
     );

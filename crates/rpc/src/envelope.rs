@@ -3,7 +3,7 @@
 //! Servers of other versions read and send the variants of [`Request`], each with a datacenter and a token of its own, or without;
 //! this file alone translates. One that never had a place for a token travels within [`Request::As`], which has.
 
-use crate::message::{DeskRequest, Request};
+use crate::message::{AutoConfigRequest, DeskRequest, Request};
 use types::{
     DatacenterName, SecretToken, Str, Tenancy,
     ca::CaRequest,
@@ -69,6 +69,10 @@ pub enum Body {
     Autopilot,
     Login(LoginRequest),
     Peering(PeeringRequest),
+    AutoConfig(Box<AutoConfigRequest>),
+    RenewCertificate {
+        csr: Str,
+    },
 }
 
 impl Envelope {
@@ -125,6 +129,8 @@ impl From<Request> for Envelope {
             Request::Autopilot { datacenter } => (datacenter, SecretToken::default(), Body::Autopilot),
             Request::Login { datacenter, token, request } => (datacenter, token, Body::Login(request)),
             Request::Peering { token, request } => (None, token, Body::Peering(request)),
+            Request::AutoConfig(request) => (None, SecretToken::default(), Body::AutoConfig(request)),
+            Request::RenewCertificate { token, csr } => (None, token, Body::RenewCertificate { csr }),
             Request::As { token, request } => return Self { token, ..Self::from(*request) },
         };
         Self { datacenter, token, body }
@@ -142,7 +148,8 @@ impl Body {
             | Self::SnapshotOpen { .. }
             | Self::Desk(_)
             | Self::Login(_)
-            | Self::Peering(_) => true,
+            | Self::Peering(_)
+            | Self::RenewCertificate { .. } => true,
             Self::ReadPoint
             | Self::Status
             | Self::Datacenters
@@ -153,6 +160,7 @@ impl Body {
             | Self::PromiseBootstrap { .. }
             | Self::Enroll { .. }
             | Self::SnapshotNext { .. }
+            | Self::AutoConfig(_)
             | Self::Autopilot => false,
         }
     }
@@ -187,6 +195,8 @@ impl From<Envelope> for Request {
             Body::Autopilot => Self::Autopilot { datacenter },
             Body::Login(request) => Self::Login { datacenter, token, request },
             Body::Peering(request) => Self::Peering { token, request },
+            Body::AutoConfig(request) => Self::AutoConfig(request),
+            Body::RenewCertificate { csr } => Self::RenewCertificate { token, csr },
         }
     }
 }

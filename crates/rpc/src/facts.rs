@@ -213,6 +213,9 @@ impl Body {
                 CaRequest::SignServer { .. } => of(Sender::Server, Leader, Needs::Server),
             },
             Self::Enroll { .. } => of(Sender::Newcomer, This, Needs::Content),
+            // The intro token authorizes it.
+            Self::AutoConfig(_) => of(Sender::Newcomer, This, Needs::Open),
+            Self::RenewCertificate { .. } => of(Sender::Agent, This, Needs::Content),
             Self::RenewSession { .. } => counted(Load::Write, of(Sender::Agent, Leader, Needs::Content)),
             Self::SnapshotOpen { .. } => Facts {
                 // Whoever opens it has to give its pieces, too.

@@ -39,7 +39,7 @@ pub struct Rates {
 
 /// A bucket of tokens that fills with time.
 #[derive(Debug)]
-struct Bucket {
+pub(crate) struct Bucket {
     rate: f64,
     most: f64,
     left: f64,
@@ -47,12 +47,12 @@ struct Bucket {
 }
 
 impl Bucket {
-    fn new(rate: f64, burst: f64) -> Self {
+    pub(crate) fn new(rate: f64, burst: f64) -> Self {
         // Any rate above zero must be able to admit a request; zero without a burst admits none.
         let most = if rate > 0.0 { burst.max(1.0) } else { burst };
         Self { rate, most, left: most, filled: None }
     }
-    fn take(&mut self, now: Instant) -> bool {
+    pub(crate) fn take(&mut self, now: Instant) -> bool {
         let since = self.filled.map_or(0.0, |at| now.saturating_duration_since(at).as_secs_f64());
         self.filled = Some(now);
         self.left = (self.left + since * self.rate).min(self.most);

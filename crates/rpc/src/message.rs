@@ -102,6 +102,34 @@ pub enum Request {
     Login { datacenter: Option<Str>, token: SecretToken, request: LoginRequest },
     /// A peering operation, served by the leader of the local datacenter. Needs format 3.
     Peering { token: SecretToken, request: PeeringRequest },
+    /// The settings and first certificate of a client agent (`auto_config`). Needs format 3.
+    AutoConfig(Box<AutoConfigRequest>),
+    /// A new certificate for a client agent that `auto_config` has set up. Needs format 3.
+    RenewCertificate { token: SecretToken, csr: Str },
+}
+
+/// What a client agent claims to be. Nothing in it is verified yet.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct AutoConfigRequest {
+    /// Its datacenter.
+    pub datacenter: Str,
+    /// Its partition.
+    pub partition: Str,
+    /// Its node name.
+    pub node: Str,
+    /// The JWT that authorizes the request.
+    pub intro_token: SecretToken,
+    /// The certificate signing request, as PEM.
+    pub csr: Str,
+}
+
+/// The answer to an [`AutoConfigRequest`].
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct AutoConfigured {
+    /// A JSON object, so that later releases can add settings. It holds the gossip key and the agent token.
+    pub settings: SecretToken,
+    /// The certificate and the CAs.
+    pub enrolled: Enrolled,
 }
 
 /// An archive that has begun.
@@ -372,6 +400,8 @@ pub enum Response {
     Login(LoginAnswer),
     /// The result of a peering operation.
     Peering(PeeringAnswer),
+    /// The settings and certificate of a client agent.
+    AutoConfig(Box<AutoConfigured>),
 }
 
 /// What travels back for a [`Request`].

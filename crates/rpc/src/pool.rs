@@ -3,7 +3,7 @@
 use crate::{
     conn::Conn,
     envelope::{Body, Envelope},
-    message::{Answer, Enrolled, Request, Response},
+    message::{Answer, AutoConfigRequest, AutoConfigured, Enrolled, Request, Response},
     tunnel::Tunnels,
 };
 use bytes::Bytes;
@@ -184,6 +184,32 @@ impl Pool {
         token: &types::SecretToken,
         csr: Str,
     ) -> Result<Enrolled, RequestError> {
+        let request = Request::from(Envelope::new(None, token, Body::Enroll { csr }));
+        if let Response::Enrolled(enrolled) = self.call_as_newcomer(to, &request).await? {
+            Ok(enrolled)
+        } else {
+            Err(RequestError::Malformed("certificate expected".into()))
+        }
+    }
+
+    /// Sends an `auto_config` request to the server at `to`, once that is verified. The caller sets the deadline.
+    ///
+    /// # Errors
+    /// Those of the server, or [`RequestError::Transport`].
+    pub async fn auto_config(
+        &self,
+        to: SocketAddr,
+        request: AutoConfigRequest,
+    ) -> Result<AutoConfigured, RequestError> {
+        let answer = self.call_as_newcomer(to, &Request::AutoConfig(Box::new(request))).await?;
+        if let Response::AutoConfig(configured) = answer {
+            Ok(*configured)
+        } else {
+            Err(RequestError::Malformed("settings expected".into()))
+        }
+    }
+
+    async fn call_as_newcomer(&self, to: SocketAddr, request: &Request) -> Answer {
         let opened = match Conn::connect_to_enroll(&*self.net, &self.tls, self.local, to).await {
             Ok(tunnel) => Conn::start(tunnel, &self.tasks, || {}).await,
             Err(e) => Err(e),
@@ -192,12 +218,7 @@ impl Pool {
             text: Str::from(format!("failed to connect to {to}: {e}")),
             sent: false,
         })?;
-        let request = Request::from(Envelope::new(None, token, Body::Enroll { csr }));
-        if let Response::Enrolled(enrolled) = conn.call(&request).await? {
-            Ok(enrolled)
-        } else {
-            Err(RequestError::Malformed("certificate expected".into()))
-        }
+        conn.call(request).await
     }
 
     /// Sends an opaque raft request.

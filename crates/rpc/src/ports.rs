@@ -2,7 +2,7 @@
 
 use crate::{
     Service,
-    message::{DeskAnswer, DeskRequest, FederationView},
+    message::{AutoConfigRequest, AutoConfigured, DeskAnswer, DeskRequest, Enrolled, FederationView},
     report::AutopilotReport,
 };
 use acl::Permission;
@@ -76,6 +76,26 @@ pub trait ServerTasks: Send + Sync + 'static {
     /// # Errors
     /// The request is invalid, the peer refuses it, or the write failed.
     fn peering(&self, request: PeeringRequest) -> BoxFuture<'_, Result<PeeringAnswer, RequestError>>;
+
+    /// Verifies an intro token, and returns the settings and certificate of the client agent.
+    ///
+    /// # Errors
+    /// `auto_config` is off, the request is invalid or denied, or a write failed.
+    fn auto_config<'a>(
+        &'a self,
+        service: &'a Service,
+        request: AutoConfigRequest,
+    ) -> BoxFuture<'a, Result<AutoConfigured, RequestError>>;
+
+    /// Signs an authorized request of an `auto_config` client for a new certificate.
+    ///
+    /// # Errors
+    /// `auto_config` is off, or the CSR is refused.
+    fn renew_certificate<'a>(
+        &'a self,
+        service: &'a Service,
+        csr: Str,
+    ) -> BoxFuture<'a, Result<Enrolled, RequestError>>;
 
     /// This server's view of the other datacenters.
     fn federation(&self) -> Option<FederationView>;

@@ -1,5 +1,7 @@
 //! The server port: accepts connections and answers requests.
 
+mod newcomer;
+
 use crate::{
     conn::write_frames,
     envelope::{Body, Envelope},
@@ -65,6 +67,7 @@ struct Door {
     limit: Duration,
     sinks: Sinks,
     refusals: Refusals<IpAddr>,
+    auto_config_rate: newcomer::RateLimit,
 }
 
 impl Door {
@@ -112,7 +115,14 @@ pub fn serve(
     tasks: &Tasks,
 ) {
     let shutdown = tasks.shutdown().clone();
-    let door = Arc::new(Door { tls, meter: Arc::new(meter), limit, sinks, refusals: Refusals::default() });
+    let door = Arc::new(Door {
+        tls,
+        meter: Arc::new(meter),
+        limit,
+        sinks,
+        refusals: Refusals::default(),
+        auto_config_rate: newcomer::RateLimit::default(),
+    });
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     tasks.spawn_critical("rpc listener", async move {
         let mut connections = JoinSet::new();
@@ -165,6 +175,9 @@ async fn serve_connection(
         sink.serve(peer.lane, stream, from).await;
         return Ok(());
     }
+    if peer.enrolls {
+        return newcomer::serve(stream, from, &peer, door, &*handler).await;
+    }
     if peer.not_server.is_none() {
         door.refusals.forget(&from.ip());
     }
@@ -211,6 +224,10 @@ async fn read_requests(
                     let sender = body.map_or(Sender::Agent, |body| body.facts().sender);
                     if let Some((what, why)) = sender.refusal(peer) {
                         return Err(refuse(what, why));
+                    }
+                    if matches!(body, Some(Body::AutoConfig(_))) {
+                        // This connection has no rate limit for it, and may lack TLS.
+                        return Err(std::io::Error::other("auto_config on an ordinary connection"));
                     }
                     let meter = meter.clone();
                     let renewal = matches!(body, Some(Body::RenewSession { .. })).then(Instant::now);

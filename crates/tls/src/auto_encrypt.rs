@@ -1,4 +1,4 @@
-//! Certificates and CAs that an agent receives at run time through `auto_encrypt`, in addition to its configured files.
+//! Certificates and CAs that an agent receives at run time through `auto_encrypt` or `auto_config`, in addition to its configured files.
 
 use crate::{
     load::{Fault, LocalIdentity, add, certified},

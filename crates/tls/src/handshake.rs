@@ -103,7 +103,7 @@ impl Tls {
         if head == ENROLL {
             let config = material.rpc_enroll.clone().ok_or_else(|| {
                 Refused::Tls(
-                    "it asks for a certificate, but auto_encrypt.allow_tls is not set here, or tls.internal_rpc has no cert_file and key_file"
+                    "it asks for a certificate, but auto_encrypt.allow_tls is not set here, nor auto_config.authorization.enabled, or tls.internal_rpc has no cert_file and key_file"
                         .to_owned(),
                 )
             })?;

@@ -222,7 +222,8 @@ impl Material {
             })
         });
         let open = Part { verify_incoming: false, ..settings.internal_rpc.clone() };
-        let rpc_enroll = if settings.enrolls { rpc.server(&open, clock)? } else { None };
+        let accepts_newcomers = settings.enrolls || settings.auto_config_server;
+        let rpc_enroll = if accepts_newcomers { rpc.server(&open, clock)? } else { None };
         let rpc_enroll_client =
             if settings.learns { Some(first_client(&settings, &rpc, names, clock)?) } else { None };
         let enrollment = Enrollment {
@@ -262,7 +263,11 @@ fn first_client(
         .with_protocol_versions(suites::versions(part))
         .map_err(|e| fail(&e))?
         .dangerous();
+    let names = names || settings.auto_config_client;
     let builder = match rpc.roots.clone().filter(|_| part.verify_outgoing) {
+        None if settings.auto_config_client => {
+            return Err(Fault(part.name).plain("auto_config requires verify_outgoing and a CA"));
+        }
         Some(roots) => {
             builder.with_custom_certificate_verifier(Arc::new(ServerVerifier { roots, algorithms, names }))
         }

@@ -41,12 +41,16 @@ pub struct Settings {
     pub server_name: String,
     /// The domain in it, for the names of servers of other datacenters.
     pub domain: String,
-    /// The servers give this client its certificate (`auto_encrypt.tls`), see [`crate::Learned`].
+    /// The servers give this client its certificate (`auto_encrypt.tls` or `auto_config`), see [`crate::Learned`].
     pub learns: bool,
     /// The gRPC port may use that certificate (`tls.grpc.use_auto_cert`).
     pub grpc_auto_cert: bool,
     /// Clients without a certificate may ask this server for one (`auto_encrypt.allow_tls`).
     pub enrolls: bool,
+    /// This client gets its settings and certificate through `auto_config`. It sends its intro token only to a verified server.
+    pub auto_config_client: bool,
+    /// Clients without a certificate may send this server an `auto_config` request.
+    pub auto_config_server: bool,
     /// Mesh gateways lead to this server (`connect.enable_mesh_gateway_wan_federation`): who comes with TLS may come from
     /// outside, so it must show a certificate, whatever `verify_incoming` says.
     pub federates: bool,

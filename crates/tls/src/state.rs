@@ -86,6 +86,11 @@ impl Tls {
         material.settings.enrolls.then(|| material.enrollment.clone())
     }
 
+    /// How clients are to verify the servers.
+    pub fn server_trust(&self) -> Enrollment {
+        self.material().enrollment.clone()
+    }
+
     /// Handshakes that begin from now on use `material`.
     pub fn install(&self, material: Material) {
         self.now.store(Arc::new(material));

@@ -450,3 +450,19 @@ async fn a_client_without_a_certificate_asks_and_then_shows_what_it_got() {
     let (refused, _) = enroll(&tls(files.strict("a", "a-server")), &client).await;
     assert!(refused.unwrap_err().contains("auto_encrypt.allow_tls is not set"));
 }
+
+#[tokio::test]
+async fn an_auto_config_client_always_verifies_the_name_of_the_server() {
+    let files = Files::new();
+    let server = |cert| tls(Settings { auto_config_server: true, ..files.strict("a", cert) });
+    let mut settings = Settings { learns: true, auto_config_client: true, ..files.strict("a", "a-client") };
+    settings.verify_server_hostname = false;
+    let client = tls(settings.clone());
+    assert_eq!(enroll(&server("a-server"), &client).await.1, Ok(()));
+    assert!(enroll(&server("a-client"), &client).await.1.is_err());
+    assert_eq!(server("a-server").enrollment(), None, "auto_encrypt stays off");
+
+    settings.internal_rpc.verify_outgoing = false;
+    let refused = client.prepare(settings).unwrap_err().to_string();
+    assert!(refused.contains("auto_config requires verify_outgoing"), "{refused}");
+}

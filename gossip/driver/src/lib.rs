@@ -27,3 +27,4 @@ pub use handle::GossipHandle;
 pub use keyring::{KeyringError, KeyringOp, KeyringResponse};
 pub use retry::{RetryJoin, RetryJoinError, Try};
 pub use shared_port::SharedPort;
+pub use target::resolve as resolve_target;

@@ -42,7 +42,10 @@ pub(crate) fn parse(text: &str, default_port: u16) -> Result<Target, String> {
 }
 
 /// The addresses of a target.
-pub(crate) async fn resolve(text: &str, default_port: u16) -> Result<Vec<SocketAddr>, String> {
+///
+/// # Errors
+/// It is malformed, or its name does not resolve.
+pub async fn resolve(text: &str, default_port: u16) -> Result<Vec<SocketAddr>, String> {
     let failed = |why: String| format!("Failed to resolve {text}: {why}");
     match parse(text, default_port).map_err(failed)? {
         Target::Addr(addr) => Ok(vec![addr]),

@@ -170,8 +170,14 @@ pub(super) fn mesh(c: &RuntimeConfig) -> Json {
             "Enabled": c.auto_config.enabled,
             "IntroToken": secret(&c.auto_config.intro_token),
             "IntroTokenFile": c.auto_config.intro_token_file,
-            "ServerAddresses": c.auto_config.server_addresses,
-            "Authorizer": { "Enabled": c.auto_config.authorization_enabled },
+            "ServerAddresses": crate::settings::redacted(&c.auto_config.server_addresses),
+            "DNSSANs": c.auto_config.dns_sans,
+            "IPSANs": c.auto_config.ip_sans,
+            "Authorizer": {
+                "Enabled": c.auto_config.authorization_enabled,
+                "AllowReuse": c.auto_config.allow_reuse,
+                "ClaimAssertions": c.auto_config.claim_assertions,
+            },
         },
         "TLS": {
             "Domain": c.dns.domain,

@@ -194,7 +194,9 @@ pub(super) fn acl(r: &Reader<'_>) -> AclSettings {
 }
 
 pub(super) fn connect(r: &Reader<'_>) -> ConnectSettings {
-    let forced = r.bool("auto_encrypt.allow_tls", false) || r.bool("auto_config.enabled", false);
+    let forced = ["auto_encrypt.allow_tls", "auto_config.enabled", "auto_config.authorization.enabled"]
+        .iter()
+        .any(|key| r.bool(key, false));
     ConnectSettings {
         enabled: r.bool("connect.enabled", true) || forced,
         ca_provider: r.str("connect.ca_provider"),

@@ -5,6 +5,7 @@
 
 mod addresses;
 mod audit;
+mod auto_config;
 mod config_entry;
 mod env;
 mod error;
@@ -70,10 +71,23 @@ pub struct Built {
 /// # Errors
 /// The first [`ConfigError`].
 pub fn build(sources: &Sources, env: &Env<'_>) -> Result<Built, ConfigError> {
+    build_over(&[], sources, env)
+}
+
+/// Builds the configuration on top of the settings that `auto_config` has `received`, given by dotted path.
+///
+/// # Errors
+/// The first [`ConfigError`].
+pub fn build_over(
+    received: &[(&str, Value)],
+    sources: &Sources,
+    env: &Env<'_>,
+) -> Result<Built, ConfigError> {
     let mut warnings = sources.warnings.clone();
     warnings.extend(sources.flags.warnings.iter().cloned());
     let mut merged = merge_sources(sources, &mut warnings)?;
     deprecated::rewrite_merged(&mut merged);
+    auto_config::fill_in(&mut merged, received);
     lenient::client(&mut merged, &mut warnings);
     if !sources.flags.dev {
         // There both ports are open: the plain one comes from the mode, not from an old file.

@@ -1,11 +1,11 @@
 //! The order in which a configuration is put together and checked; whoever meets two mistakes sees the same one first.
 
 use super::{
-    ConfigError, Env, Reader, addresses, audit, config_entry, groups, limits, names, rules, services, tls, ui,
+    ConfigError, Env, Reader, addresses, audit, auto_config, config_entry, groups, limits, names, rules,
+    services, tls, ui,
 };
-use crate::settings::{AutoConfigSettings, AutoEncryptSettings, RuntimeConfig};
+use crate::settings::{AutoEncryptSettings, RuntimeConfig};
 use std::path::PathBuf;
-use types::SecretToken;
 
 pub(super) fn config(r: &Reader<'_>, env: &Env<'_>, dev: bool) -> Result<RuntimeConfig, ConfigError> {
     let server = r.bool("server", false);
@@ -42,7 +42,7 @@ pub(super) fn config(r: &Reader<'_>, env: &Env<'_>, dev: bool) -> Result<Runtime
         tls,
         connect: groups::connect(r),
         auto_encrypt: auto_encrypt(r),
-        auto_config: auto_config(r, env, &x),
+        auto_config: auto_config::settings(r, env, &x),
         telemetry: groups::telemetry(r),
         log: groups::log(r),
         audit: audit::sinks(r),
@@ -65,41 +65,10 @@ pub(super) fn config(r: &Reader<'_>, env: &Env<'_>, dev: bool) -> Result<Runtime
 }
 
 fn auto_encrypt(r: &Reader<'_>) -> AutoEncryptSettings {
-    let ip_san = r
-        .texts("auto_encrypt.ip_san")
-        .iter()
-        .filter_map(|text| {
-            let ip = text.parse().ok();
-            if ip.is_none() {
-                r.warn(format!("Cannot parse ip {} from AutoEncrypt.IPSAN", crate::quote(text)));
-            }
-            ip
-        })
-        .collect();
     AutoEncryptSettings {
         tls: r.bool("auto_encrypt.tls", false),
         allow_tls: r.bool("auto_encrypt.allow_tls", false),
         dns_san: r.texts("auto_encrypt.dns_san"),
-        ip_san,
-    }
-}
-
-fn auto_config(r: &Reader<'_>, env: &Env<'_>, x: &addresses::Expander<'_>) -> AutoConfigSettings {
-    let written = r.text("auto_config.intro_token");
-    let intro_token = match env.intro_token.as_deref().filter(|t| !t.is_empty()) {
-        Some(t) => {
-            if !written.is_empty() {
-                r.warn("Both auto_config.intro_token and the CONSUL_INTRO_TOKEN environment variable are set. Using the value from the environment variable");
-            }
-            t
-        }
-        None => written,
-    };
-    AutoConfigSettings {
-        enabled: r.bool("auto_config.enabled", false),
-        intro_token: SecretToken::new(intro_token),
-        intro_token_file: r.str("auto_config.intro_token_file"),
-        server_addresses: x.targets("auto_config.server_addresses"),
-        authorization_enabled: r.bool("auto_config.authorization.enabled", false),
+        ip_san: r.ips("auto_encrypt.ip_san", "AutoEncrypt.IPSAN"),
     }
 }

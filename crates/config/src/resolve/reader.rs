@@ -8,6 +8,7 @@ use api::duration;
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
     time::Duration,
 };
 use types::Str;
@@ -132,6 +133,17 @@ impl<'a> Reader<'a> {
             }
             _ => BTreeMap::new(),
         }
+    }
+    /// IP addresses; a bad one is skipped with a warning that calls the setting `shown`.
+    pub(super) fn ips(&self, path: &str, shown: &str) -> Vec<IpAddr> {
+        let parse = |text: &Str| {
+            let ip = text.parse().ok();
+            if ip.is_none() {
+                self.warn(format!("Cannot parse ip {} from {shown}", crate::quote(text)));
+            }
+            ip
+        };
+        self.texts(path).iter().filter_map(parse).collect()
     }
     /// Networks; bad ones are returned as written.
     pub(super) fn cidrs(&self, path: &str) -> (Vec<Cidr>, Vec<Str>) {

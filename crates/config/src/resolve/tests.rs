@@ -96,6 +96,42 @@ fn sources_override_in_order() {
 }
 
 #[test]
+fn received_settings_rank_below_local_ones() {
+    let text = |s: &str| Value::Text(Str::new(s));
+    let received = [
+        ("acl.enabled", Value::Bool(true)),
+        ("acl.tokens.agent", text("received")),
+        ("retry_join", Value::List(vec![text("10.0.0.1:8301")])),
+        ("tls.internal_rpc.verify_server_hostname", Value::Bool(true)),
+        ("tls.internal_rpc.tls_cipher_suites", text("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256")),
+    ];
+    let over = |local: &str, args: &[&str]| {
+        build_over(&received, &sources(&[BASE, local], args), &machine()).unwrap().config
+    };
+    let c = over("", &[]);
+    assert!(c.acl.enabled && c.tls.verify_server_hostname && c.tls.internal_rpc.cipher_suites.len() == 1);
+    let local = r#"acl { tokens { agent = "own" } }
+        tls { defaults { verify_server_hostname = false } internal_rpc { tls_min_version = "TLSv1_3" } }"#;
+    let c = over(local, &["-retry-join", "a"]);
+    assert!(c.acl.enabled && !c.tls.verify_server_hostname && c.tls.internal_rpc.cipher_suites.is_empty());
+    assert_eq!(c.acl.tokens.agent.expose(), "own");
+    assert_eq!(c.join.lan, ["a", "10.0.0.1:8301"]);
+}
+
+#[test]
+fn weak_auto_config_authorization_is_warned_of() {
+    let warnings = |more: &str| {
+        let server = r#"server = true tls { defaults { cert_file = "c" } }"#;
+        let text =
+            format!("{server} auto_config {{ authorization {{ enabled = true static {{ {more} }} }} }}");
+        build(&sources(&[BASE, &text], &[]), &machine()).unwrap().warnings.join("\n")
+    };
+    assert!(!warnings(r#"claim_assertions = ["value.a == ${node}"]"#).contains("auto_config"));
+    let weak = warnings(r#"allow_reuse = false clock_skew_leeway = "x""#);
+    assert!(weak.contains("allow_reuse = false has no effect") && weak.contains("do not check ${node}"));
+}
+
+#[test]
 fn reload_report_names_what_needs_a_restart() {
     let old = built(&[BASE, "log_level = \"INFO\"\nports { http = 1 }"], &[]);
     let new = built(

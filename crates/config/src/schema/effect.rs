@@ -7,7 +7,6 @@ pub const NO_EFFECT_YET: &[&str] = &[
     "acl.role_ttl",
     "advertise_reconnect_timeout",
     "audit.rpc_enabled",
-    "auto_config",
     "auto_reload_config",
     "cache",
     "cloud",

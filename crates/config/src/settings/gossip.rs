@@ -81,7 +81,7 @@ pub struct GossipSettings {
 }
 
 /// Whom to join and how long to try.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct JoinSettings {
     /// LAN targets after template expansion.
     pub lan: Vec<Str>,
@@ -99,4 +99,20 @@ pub struct JoinSettings {
     pub primary_gateways: Vec<Str>,
     /// How often those are resolved again.
     pub primary_gateways_interval: Duration,
+}
+
+/// Auto-join entries may hold credentials.
+impl std::fmt::Debug for JoinSettings {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("JoinSettings")
+            .field("lan", &redacted(&self.lan))
+            .field("wan", &redacted(&self.wan))
+            .field("primary_gateways", &redacted(&self.primary_gateways))
+            .finish_non_exhaustive()
+    }
+}
+
+/// Join addresses without their credentials.
+pub(crate) fn redacted(entries: &[Str]) -> Vec<String> {
+    entries.iter().map(|entry| crate::auto_join::redact(entry)).collect()
 }

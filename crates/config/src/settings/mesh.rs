@@ -38,7 +38,7 @@ pub struct AutoEncryptSettings {
 }
 
 /// `auto_config`.
-#[derive(Clone, Default, PartialEq, Eq, Debug)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct AutoConfigSettings {
     /// Client: fetch the configuration from the servers.
     pub enabled: bool,
@@ -48,6 +48,27 @@ pub struct AutoConfigSettings {
     pub intro_token_file: Str,
     /// Servers to ask.
     pub server_addresses: Vec<Str>,
+    /// Additional DNS names of the certificate.
+    pub dns_sans: Vec<Str>,
+    /// Additional addresses of the certificate.
+    pub ip_sans: Vec<IpAddr>,
     /// Server: answer such requests.
     pub authorization_enabled: bool,
+    /// How intro tokens are verified, in the shape of a `jwt` auth method's `Config`.
+    pub jwt: serde_json::Value,
+    /// Filter expressions that their claims must satisfy.
+    pub claim_assertions: Vec<Str>,
+    /// As written. Tokens can always be reused.
+    pub allow_reuse: bool,
+}
+
+/// `server_addresses` may hold credentials.
+impl std::fmt::Debug for AutoConfigSettings {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("AutoConfigSettings")
+            .field("enabled", &self.enabled)
+            .field("server_addresses", &super::redacted(&self.server_addresses))
+            .field("authorization_enabled", &self.authorization_enabled)
+            .finish_non_exhaustive()
+    }
 }

@@ -14,6 +14,7 @@ pub use agent::{
     AclSettings, AclTokens, AuditSink, CheckSettings, LogSettings, NodeSettings, ProcessSettings,
     TelemetrySettings, WatchDefinition,
 };
+pub(crate) use gossip::redacted;
 pub use gossip::{GossipSettings, GossipTiming, JoinSettings};
 pub use http::{
     CacheSettings, DnsSettings, DnsSoa, HttpSettings, LimitSettings, MetricsProxy, RequestLimitMode,

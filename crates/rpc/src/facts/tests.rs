@@ -117,6 +117,8 @@ pub(crate) fn samples() -> Vec<(&'static str, Request)> {
         ("delete a peering", peering(PeeringOp::Delete { name: "n".into() })),
         ("peering streams", peering(PeeringOp::Streams)),
         ("exchange a secret", peering(PeeringOp::Exchange { id: "i".into(), secret: token() })),
+        ("AutoConfig", Request::AutoConfig(Box::default())),
+        ("RenewCertificate", Request::RenewCertificate { token: token(), csr: "c".into() }),
     ]
 }
 
@@ -233,4 +235,6 @@ establish a peering       Agent      Leader   once   Commit  Write  Content
 delete a peering          Agent      Leader   once   Commit  Write  Content
 peering streams           Agent      Leader   again  Hold    Read   Content
 exchange a secret         Server     Leader   once   Commit  Write  Open
+AutoConfig                Newcomer   This     again  Hold    -      Open
+RenewCertificate          Agent      This     again  Hold    -      Content
 ";

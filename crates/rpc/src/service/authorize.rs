@@ -149,9 +149,9 @@ impl Service {
                     &row.tenancy.node_scope(),
                     &row.node,
                 )),
-                Body::Authority(CaRequest::Sign { csr }) | Body::Enroll { csr } => {
-                    server.authority.needs(csr).and_then(need)
-                }
+                Body::Authority(CaRequest::Sign { csr })
+                | Body::Enroll { csr }
+                | Body::RenewCertificate { csr } => server.authority.needs(csr).and_then(need),
                 Body::Peering(request) => {
                     let level = if request.op == PeeringOp::Streams { Level::Read } else { Level::Write };
                     let tenancy = Tenancy::new(&request.partition, "");

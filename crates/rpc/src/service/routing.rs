@@ -12,7 +12,7 @@ use runtime::BoxFuture;
 use std::{net::SocketAddr, time::Duration};
 use tokio::time::Instant;
 use types::{
-    DatacenterName, RequestError, Str,
+    DatacenterName, RequestError, SecretToken, Str,
     ca::{CaAnswer, CaRequest},
     query::QueryOptions,
 };
@@ -218,6 +218,13 @@ impl Service {
                 server.authority.authority(None, &token, request).await.map(Response::Authority)
             }),
             Body::Enroll { csr } => Box::pin(async move { self.enroll(csr).await.map(Response::Enrolled) }),
+            Body::AutoConfig(request) => Box::pin(async move {
+                let configured = self.server_tasks()?.auto_config(self, *request).await?;
+                Ok(Response::AutoConfig(Box::new(configured)))
+            }),
+            Body::RenewCertificate { csr } => Box::pin(async move {
+                self.server_tasks()?.renew_certificate(self, csr).await.map(Response::Enrolled)
+            }),
             Body::RenewSession { tenancy, id } => Box::pin(async move {
                 let renewed = tokio::time::timeout_at(deadline, self.renew_here(server, &tenancy, &id));
                 renewed.await.map_err(|_elapsed| RequestError::NoLeader)?.map(Response::Session)
@@ -238,17 +245,39 @@ impl Service {
         }
     }
 
+    /// Asks a server for a new certificate, over a connection that presents the current one.
+    ///
+    /// # Errors
+    /// No server answers, or `token` lacks `node:write`.
+    pub async fn renew_certificate(&self, token: &SecretToken, csr: Str) -> Result<Enrolled, RequestError> {
+        let answer = self.ask(Envelope::new(None, token, Body::RenewCertificate { csr })).await;
+        if let (Err(_), Some(server)) = (&answer, self.servers.pick()) {
+            // It may be of an older release, or have `auto_config` switched off.
+            self.servers.failed(server);
+        }
+        let answer = answer?;
+        if let Response::Enrolled(enrolled) = answer { Ok(enrolled) } else { Err(unexpected(&answer)) }
+    }
+
     /// A certificate for an agent that has none.
     async fn enroll(&self, csr: Str) -> Result<Enrolled, RequestError> {
         let told = self.pool.enrollment().ok_or_else(|| {
             RequestError::Refused(Str::new_static("auto_encrypt.allow_tls is not set on this server"))
         })?;
+        self.sign_for_agent(csr, told).await
+    }
+
+    /// Has the CA sign the certificate of a client agent. The caller has authorized the request.
+    ///
+    /// # Errors
+    /// The CA is not ready, or refuses the request.
+    pub async fn sign_for_agent(&self, csr: Str, trust: tls::Enrollment) -> Result<Enrolled, RequestError> {
         let request = CaRequest::Enroll { csr };
         let answer = ports::Authority::authority(self, None, self.access.own_token(), request);
         let CaAnswer::Leaf(cert) = answer.await? else {
             return Err(RequestError::Malformed("certificate expected".into()));
         };
-        let tls::Enrollment { authorities, verify_server_hostname } = told;
+        let tls::Enrollment { authorities, verify_server_hostname } = trust;
         Ok(Enrolled { cert, authorities, verify_server_hostname })
     }
 }
@@ -273,6 +302,7 @@ pub(super) fn unexpected(response: &Response) -> RequestError {
         Response::Autopilot(_) => "autopilot",
         Response::Login(_) => "login",
         Response::Peering(_) => "peering",
+        Response::AutoConfig(_) => "auto_config",
     };
     RequestError::Malformed(Str::from(format!("unexpected answer of kind {what}")))
 }

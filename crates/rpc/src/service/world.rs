@@ -5,7 +5,10 @@ use super::{ServerSide, Service, ServiceConfig};
 use crate::{
     AccessConfig, Datacenters, Pool, Renewals, ServerList, ViewHub,
     consensus::{Consensus, Leadership},
-    message::{DeskAnswer, DeskRequest, FederationView, RaftConfiguration},
+    message::{
+        AutoConfigRequest, AutoConfigured, DeskAnswer, DeskRequest, Enrolled, FederationView,
+        RaftConfiguration,
+    },
     ports,
     report::AutopilotReport,
     server::{ServerMeter, serve},
@@ -240,6 +243,20 @@ impl ports::ServerTasks for Mock {
     }
     fn peering(&self, _request: PeeringRequest) -> BoxFuture<'_, Result<PeeringAnswer, RequestError>> {
         Box::pin(async { Ok(PeeringAnswer::Done) })
+    }
+    fn auto_config<'a>(
+        &'a self,
+        _service: &'a Service,
+        _request: AutoConfigRequest,
+    ) -> BoxFuture<'a, Result<AutoConfigured, RequestError>> {
+        Box::pin(async { Ok(AutoConfigured::default()) })
+    }
+    fn renew_certificate<'a>(
+        &'a self,
+        _service: &'a Service,
+        _csr: Str,
+    ) -> BoxFuture<'a, Result<Enrolled, RequestError>> {
+        Box::pin(async { Ok(Enrolled::default()) })
     }
     fn federation(&self) -> Option<FederationView> {
         None

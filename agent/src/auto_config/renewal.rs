@@ -1,0 +1,105 @@
+//! Keeps the certificate of an `auto_config` client current.
+
+use super::{Client, client::request, issuer::join_addresses, saved::Saved};
+use crate::{
+    agent::Agent,
+    enroll::{RETRY, ROOTS, signing_request, sleep_until, unix_s},
+};
+use rand::Rng as _;
+use rpc::{Follower, Pool};
+use std::sync::Arc;
+use types::{
+    RequestError, Str,
+    query::{Consistency, Query, QueryOptions, QueryResult},
+};
+
+/// Seconds over which the clients spread their renewals after a root rotation.
+const ROTATION_SPREAD_S: i64 = 30;
+/// Shortest time between scheduled renewals, in seconds. It matters only if the clock is wrong.
+const INTERVAL_MIN_S: i64 = 30;
+
+impl Client {
+    /// Renews the certificate before it expires, after a root rotation, and at once if it lacks a configured SAN.
+    pub(crate) fn start_renewals(self, agent: &Arc<Agent>, pool: &Pool) {
+        let (tasks, agent, pool) = (&agent.base.tasks, agent.clone(), pool.clone());
+        tasks.spawn_critical("auto_config", async move {
+            tokio::select! {
+                () = agent.base.tasks.shutdown().wait() => {}
+                () = self.run(&agent, &pool) => {}
+            }
+        });
+    }
+
+    async fn run(mut self, agent: &Agent, pool: &Pool) {
+        let (clock, mut rng) = (&*agent.base.world.clock, agent.base.world.seed.fork("auto_config renewal"));
+        let options = QueryOptions { consistency: Consistency::Stale, ..QueryOptions::default() };
+        let mut roots = Follower::new(Query::CaRoots, options, ROOTS, rng.random());
+        let (mut active_root, mut pause) = (Str::default(), RETRY.0);
+        let (from, until) = self.saved.validity();
+        let complete = self.saved.covers(&agent.base.config.load().auto_config);
+        let mut due = if complete { authority::renew_at(from, until, rng.random()) } else { 0 };
+        loop {
+            let update = tokio::select! {
+                () = sleep_until(clock, due) => None,
+                update = roots.next(&*agent.service) => Some(update),
+            };
+            if let Some(update) = update {
+                // The follower pauses after an error.
+                if let Ok(QueryResult::CaRoots(found)) = update.map(|update| update.response.result)
+                    && let Some(root) = found.roots.iter().find(|root| root.active && root.id != active_root)
+                {
+                    active_root = root.id.clone();
+                    let (chain, now) = (&self.saved.certificate.chain, unix_s(clock));
+                    if connect_ca::verify_chain(chain, [root.root_cert.as_str()], now).is_err() {
+                        due = due.min(now + rng.random_range(0..ROTATION_SPREAD_S));
+                    }
+                }
+            } else if let Err(error) = self.renew(agent, pool).await {
+                tracing::warn!(%error, "auto_config: failed to renew the certificate, retrying");
+                tokio::time::sleep(pause.mul_f64(rng.random_range(0.5..1.0))).await;
+                pause = (pause * 2).min(RETRY.1);
+            } else {
+                let (from, until) = self.saved.validity();
+                tracing::info!(valid_before = until, "auto_config: renewed the certificate");
+                due = authority::renew_at(from, until, rng.random()).max(unix_s(clock) + INTERVAL_MIN_S);
+                pause = RETRY.0;
+            }
+        }
+    }
+
+    /// Uses the agent token, or the intro token once the certificate has expired or the agent token is denied.
+    async fn renew(&mut self, agent: &Agent, pool: &Pool) -> Result<(), String> {
+        let (base, config) = (&agent.base, agent.base.config.load_full());
+        let (key, csr) =
+            signing_request(&config.node, &config.auto_config.dns_sans, &config.auto_config.ip_sans)?;
+        let renewed = match agent.service.renew_certificate(&base.tokens.agent(), csr).await {
+            Ok(enrolled) => {
+                let mut received = self.saved.config.clone();
+                // The next start must find the servers, which may have been replaced.
+                let servers = join_addresses(&agent.gossip.members);
+                if !servers.is_empty() {
+                    received.gossip.servers = servers;
+                }
+                Saved::new(received, enrolled, key)
+            }
+            Err(error) => {
+                let expired = self.saved.validity().1 <= unix_s(&*base.world.clock);
+                if !expired && !matches!(error, RequestError::PermissionDenied(_)) {
+                    return Err(error.to_string());
+                }
+                let fresh = request(&config, pool, &base.world).await;
+                let fresh = fresh.map_err(|second| format!("{error}; with the intro token: {second}"))?;
+                self.loader.set(&fresh.config);
+                base.tokens.replace_agent(&self.saved.config.agent_token(), &fresh.config.agent_token());
+                agent.use_tokens();
+                fresh
+            }
+        };
+        base.tls.learn(renewed.learned()).map_err(|e| e.to_string())?;
+        self.saved = renewed;
+        if let Err(error) = self.saved.write(&self.file) {
+            tracing::error!(%error, "auto_config: the new certificate is in use, but will not survive a restart");
+        }
+        Ok(())
+    }
+}
