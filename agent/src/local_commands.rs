@@ -1,9 +1,12 @@
 //! What the program does on the command line without an agent.
 
 use checks::FileDefinitions;
-use cli::{AwsLogin, Local, RecoveryPlan, ServerRecord, StateRecord};
+use cli::{AwsLogin, Local, Loss, RecoveryPlan, ServerRecord, StateRecord};
 use config::RuntimeConfig;
-use std::{io::Read, path::Path};
+use std::{
+    io::{self, BufReader, Read},
+    path::Path,
+};
 
 /// This program.
 #[derive(Clone, Copy, Default, Debug)]
@@ -21,11 +24,44 @@ impl Local for Program {
     }
 
     fn walk_state(&self, state: &mut dyn Read, each: &mut dyn FnMut(&StateRecord<'_>)) -> Result<(), String> {
+        let mut state = BufReader::new(state);
+        if consul_snapshot::is_consul(&mut state).map_err(|e| e.to_string())? {
+            let walked = consul_snapshot::walk(state, |seen| {
+                let (key, data) = (seen.key(), || seen.data().to_string());
+                each(&StateRecord {
+                    kind: &seen.kind(),
+                    bytes: seen.bytes,
+                    key: key.as_deref(),
+                    data: &data,
+                });
+            });
+            return walked.map_err(|e| e.to_string());
+        }
         let walked = catalog::snapshot::walk(state, |seen| {
             let data = || seen.data().to_string();
             each(&StateRecord { kind: seen.kind, bytes: seen.bytes, key: seen.key, data: &data });
         });
         walked.map_err(|e| e.to_string())
+    }
+
+    fn state_losses(&self, state: &mut dyn Read) -> Result<Vec<Loss>, String> {
+        let mut state = BufReader::new(state);
+        if !consul_snapshot::is_consul(&mut state).map_err(|e| e.to_string())? {
+            return Ok(Vec::new());
+        }
+        let mut nowhere = io::sink();
+        let converted = consul_snapshot::convert(state, &mut nowhere, auth_methods::Logins::check_stored);
+        let losses = converted.map_err(|e| e.to_string())?.losses.into_iter().map(|loss| {
+            let summary = loss.to_string();
+            Loss {
+                kind: loss.kind.into(),
+                reason: loss.reason,
+                count: loss.count,
+                names: loss.names,
+                summary,
+            }
+        });
+        Ok(losses.collect())
     }
 
     fn server_record(&self, data_dir: &Path) -> Result<ServerRecord, String> {

@@ -7,6 +7,7 @@
 //! All numbers are little-endian. A record is a binary message of `record::Record`; the last one says how many there were.
 //! Only rows and those indexes that rows do not tell are stored; groups and other derived maps are built again.
 
+mod builder;
 mod parts;
 mod reader;
 mod record;
@@ -17,6 +18,7 @@ mod writer;
 pub(crate) use parts::{Part, Parts, Rows, Sink};
 pub(crate) use record::{AclState, AuthorityState, Record};
 
+pub use builder::{Builder, Head, Row};
 pub use reader::restore;
 pub use verify::Verifier;
 pub use walk::{Seen, walk};

@@ -79,10 +79,14 @@ impl Iterator for Writer {
         if chunk.len() == frame + 8 || self.failed() {
             return None;
         }
-        let payload = &chunk[frame + 8..];
-        let (length, crc) = (u32::try_from(payload.len()).ok()?, crc32fast::hash(payload));
-        chunk[frame..frame + 4].copy_from_slice(&length.to_le_bytes());
-        chunk[frame + 4..frame + 8].copy_from_slice(&crc.to_le_bytes());
+        let head = frame_head(&chunk[frame + 8..]);
+        chunk[frame..frame + 8].copy_from_slice(&head);
         Some(chunk)
     }
+}
+
+/// The length and checksum that precede a payload. No reader accepts the length of one that is too long.
+pub(super) fn frame_head(payload: &[u8]) -> [u8; 8] {
+    let length = u32::try_from(payload.len()).unwrap_or(u32::MAX);
+    (u64::from(crc32fast::hash(payload)) << 32 | u64::from(length)).to_le_bytes()
 }

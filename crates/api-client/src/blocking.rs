@@ -178,7 +178,7 @@ impl Client {
         self.call(Method::DELETE, path, query, body.into(), false)
     }
 
-    /// Sends a file as it is read; its size must be known to be `length`.
+    /// Sends a file as it is read; its size must be known to be `length`. `progress` is called with the bytes sent so far.
     ///
     /// # Errors
     /// No answer, or another status than 200.
@@ -188,8 +188,9 @@ impl Client {
         query: Params,
         file: std::fs::File,
         length: u64,
+        progress: impl Fn(u64) + Send + Sync + 'static,
     ) -> Result<Answer, ClientError> {
-        self.call_with(Method::PUT, path, query, FileBody::new(file, length), false)
+        self.call_with(Method::PUT, path, query, FileBody::new(file, length, progress), false)
     }
 
     fn call(

@@ -24,11 +24,12 @@ pub(crate) struct FileBody {
     /// Not the file's own position: a body that is sent again begins anew while the one before may still be read.
     at: u64,
     left: u64,
+    progress: Arc<dyn Fn(u64) + Send + Sync>,
 }
 
 impl FileBody {
-    pub(crate) fn new(file: File, length: u64) -> Self {
-        Self { file: Arc::new(file), at: 0, left: length }
+    pub(crate) fn new(file: File, length: u64, progress: impl Fn(u64) + Send + Sync + 'static) -> Self {
+        Self { file: Arc::new(file), at: 0, left: length, progress: Arc::new(progress) }
     }
 }
 
@@ -52,6 +53,7 @@ impl Body for FileBody {
             Ok(n) => {
                 self.at += n as u64;
                 self.left -= n as u64;
+                (self.progress)(self.at);
                 piece.truncate(n);
                 Ok(Frame::data(piece.into()))
             }

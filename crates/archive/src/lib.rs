@@ -22,7 +22,7 @@ mod writer;
 
 pub use error::ArchiveError;
 pub use meta::{Configuration, ConfigurationServer, Meta, VERSION};
-pub use reader::{Limits, read, read_meta};
+pub use reader::{Limits, read, read_meta, read_with};
 pub use writer::{SnapshotWriter, write};
 
 /// Name of the file with the facts.

@@ -3,7 +3,7 @@
 use crate::{ArchiveError, META, Meta, STATE, SUMS, tar::TarReader, writer::hex};
 use flate2::read::GzDecoder;
 use sha2::{Digest, Sha256};
-use std::io::{self, Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 
 /// Most bytes of the facts; a thousand servers fit.
 const META_BYTES_MAX: u64 = 1 << 20;
@@ -34,6 +34,22 @@ impl Default for Limits {
 /// # Errors
 /// The archive is truncated, damaged, too large or not one; or `state` fails.
 pub fn read(input: impl Read, limits: Limits, mut state: impl Write) -> Result<Meta, ArchiveError> {
+    let (meta, _bytes) = read_with(input, limits, |file| {
+        io::copy(&mut BufReader::with_capacity(BUFFER_BYTES, file), &mut state)
+    })?;
+    state.flush().map_err(ArchiveError::Io)?;
+    Ok(meta)
+}
+
+/// As [`read`], for a caller that reads the state itself. What `state` leaves unread is verified too.
+///
+/// # Errors
+/// As [`read`]. An error of `state` is [`ArchiveError::Io`], unless the archive's damage caused it.
+pub fn read_with<T>(
+    input: impl Read,
+    limits: Limits,
+    mut state: impl FnMut(&mut dyn BufRead) -> io::Result<T>,
+) -> Result<(Meta, T), ArchiveError> {
     let mut tar = TarReader::new(decompress(input)?);
     let (mut meta, mut state_sum, mut sums) = (None, None, None);
     while let Some(entry) = tar.next_file()? {
@@ -44,7 +60,7 @@ pub fn read(input: impl Read, limits: Limits, mut state: impl Write) -> Result<M
         }
         let twice = match name {
             META => meta.replace(whole(&mut tar)?).is_some(),
-            STATE => state_sum.replace((copy(&mut tar, &mut state)?, entry.size)).is_some(),
+            STATE => state_sum.replace((checksummed(&mut tar, &mut state)?, entry.size)).is_some(),
             _ => sums.replace(whole(&mut tar)?).is_some(),
         };
         if twice {
@@ -58,15 +74,14 @@ pub fn read(input: impl Read, limits: Limits, mut state: impl Write) -> Result<M
         return Err(ArchiveError::Tar(format!("more than {PADDING_BYTES_MAX} bytes follow its last file")));
     }
     let meta_json = meta.ok_or(ArchiveError::Missing(META))?;
-    let (state_sum, size) = state_sum.ok_or(ArchiveError::Missing(STATE))?;
+    let ((state_sum, result), size) = state_sum.ok_or(ArchiveError::Missing(STATE))?;
     let sums = sums.ok_or(ArchiveError::Missing(SUMS))?;
     verify(&sums, &[(META, hex(&Sha256::digest(&meta_json))), (STATE, state_sum)])?;
     let meta = Meta::decode(&meta_json)?;
     if meta.size != size {
         return Err(ArchiveError::Size { announced: meta.size, got: size });
     }
-    state.flush().map_err(ArchiveError::Io)?;
-    Ok(meta)
+    Ok((meta, result))
 }
 
 /// The facts alone, unverified, without reading the state.
@@ -119,19 +134,42 @@ fn whole(file: &mut impl Read) -> Result<Vec<u8>, ArchiveError> {
     Ok(out)
 }
 
-/// Hands a file on; its checksum.
-fn copy(file: &mut impl Read, to: &mut impl Write) -> Result<String, ArchiveError> {
-    let mut buffer = vec![0; BUFFER_BYTES];
-    let mut sum = Sha256::new();
-    loop {
-        let n = match file.read(&mut buffer) {
-            Ok(0) => return Ok(hex(&sum.finalize())),
-            Ok(n) => n,
-            Err(e) if e.kind() == io::ErrorKind::Interrupted => continue,
-            Err(e) => return Err(ArchiveError::of_read(e, "within the state")),
-        };
-        sum.update(&buffer[..n]);
-        to.write_all(&buffer[..n]).map_err(ArchiveError::Io)?;
+/// Computes the checksum of what is read, and remembers why reading failed.
+struct Checksummed<R> {
+    file: R,
+    sum: Sha256,
+    failure: Option<ArchiveError>,
+}
+
+impl<R: Read> Read for Checksummed<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        match self.file.read(buffer) {
+            Ok(n) => {
+                self.sum.update(&buffer[..n]);
+                Ok(n)
+            }
+            Err(e) if e.kind() == io::ErrorKind::Interrupted => Err(e),
+            Err(e) => {
+                let kind = e.kind();
+                self.failure.get_or_insert(ArchiveError::of_read(e, "within the state"));
+                Err(kind.into())
+            }
+        }
+    }
+}
+
+/// Lets `consume` read a file. Returns the file's checksum with the result.
+fn checksummed<T>(
+    file: impl Read,
+    consume: impl FnOnce(&mut dyn BufRead) -> io::Result<T>,
+) -> Result<(String, T), ArchiveError> {
+    let file = Checksummed { file, sum: Sha256::new(), failure: None };
+    let mut file = BufReader::with_capacity(BUFFER_BYTES, file);
+    let result = consume(&mut file).and_then(|result| io::copy(&mut file, &mut io::sink()).map(|_| result));
+    let Checksummed { sum, failure, .. } = file.into_inner();
+    match failure {
+        Some(failure) => Err(failure),
+        None => Ok((hex(&sum.finalize()), result.map_err(ArchiveError::Io)?)),
     }
 }
 

@@ -94,6 +94,16 @@ async fn limited<T>(asking: impl Future<Output = Result<T, String>>) -> Result<T
 }
 
 impl Logins {
+    /// Checks a method that another cluster stored, with its rules, without contacting its identity provider.
+    ///
+    /// # Errors
+    /// Why logins would not work as configured.
+    pub fn check_stored(method: &AuthMethod, rules: &[BindingRule]) -> Result<(), String> {
+        method::check(method, None, true)?;
+        let settings = Method::read(method)?;
+        rules.iter().try_for_each(|rule| binding::check(rule, &settings))
+    }
+
     /// Asks nobody yet.
     pub fn new(deps: Deps) -> Self {
         Self {

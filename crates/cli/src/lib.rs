@@ -23,7 +23,7 @@ mod tests;
 mod text;
 
 pub use io::{Env, StdIo, Streams};
-pub use local::{AwsLogin, Local, RecoveryPlan, RecoveryServer, ServerRecord, StateRecord};
+pub use local::{AwsLogin, Local, Loss, RecoveryPlan, RecoveryServer, ServerRecord, StateRecord};
 pub use product::product;
 
 use std::ffi::OsString;

@@ -1,6 +1,7 @@
 //! What the binary does itself, without asking an agent.
 
-use std::{io::Read, path::Path};
+use serde::Serialize;
+use std::{fmt, io::Read, path::Path};
 
 /// The parts of the program that know its files.
 pub trait Local {
@@ -18,6 +19,12 @@ pub trait Local {
     /// # Errors
     /// What is wrong with the state.
     fn walk_state(&self, state: &mut dyn Read, each: &mut dyn FnMut(&StateRecord<'_>)) -> Result<(), String>;
+
+    /// The records of the state in a snapshot archive that a restore would drop. Only Consul's snapshots have any.
+    ///
+    /// # Errors
+    /// What is wrong with the state.
+    fn state_losses(&self, state: &mut dyn Read) -> Result<Vec<Loss>, String>;
 
     /// What the data directory of a server that does not run holds.
     ///
@@ -67,6 +74,29 @@ pub struct StateRecord<'a> {
     pub key: Option<&'a str>,
     /// Makes its JSON.
     pub data: &'a dyn Fn() -> String,
+}
+
+/// Records of one kind that cannot be restored for one reason.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Loss {
+    /// What they are, such as `ACL policy`.
+    pub kind: String,
+    /// Why they cannot be restored.
+    pub reason: String,
+    /// How many there are.
+    pub count: u64,
+    /// The names of the first few.
+    pub names: Vec<String>,
+    /// All of this in one line.
+    #[serde(skip)]
+    pub summary: String,
+}
+
+impl fmt::Display for Loss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.summary)
+    }
 }
 
 /// A server that a data directory knows.

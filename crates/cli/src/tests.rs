@@ -32,6 +32,9 @@ impl crate::Local for Nothing {
     fn check_startup(&self, config: &config::RuntimeConfig) -> Result<(), String> {
         config::startup::check(config)
     }
+    fn state_losses(&self, _state: &mut dyn Read) -> Result<Vec<crate::Loss>, String> {
+        Ok(Vec::new())
+    }
     fn walk_state(
         &self,
         state: &mut dyn Read,

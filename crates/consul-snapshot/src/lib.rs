@@ -1,1 +1,54 @@
-//! Reads the state in Consul's snapshots.
+//! Reads the state in Consul's snapshots: a MessagePack header, then records of one type byte and one MessagePack value.
+//!
+//! [`convert`] streams the records into Praetor's snapshot format and reports each [`Loss`]. [`walk`] shows them as they are.
+//! The archive around the state is read by the `archive` crate.
+//!
+//! Rows are loaded as state and keep their indexes. Where Consul stores the shapes of its HTTP API, the decoders of `api` read them.
+
+mod access;
+mod ca;
+mod config_entry;
+mod convert;
+mod loss;
+mod nodes;
+mod peering;
+mod records;
+mod rows;
+mod value;
+
+pub use convert::{CheckAuthMethod, Converted, convert};
+pub use loss::Loss;
+pub use records::{Seen, is_consul, walk};
+
+use catalog::snapshot::SnapshotError;
+use std::io;
+
+/// Why a state could not be read or converted.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The input could not be read.
+    #[error("cannot read the Consul snapshot: {0}")]
+    Read(#[source] io::Error),
+    /// The output could not be written.
+    #[error("cannot store the converted snapshot: {0}")]
+    Write(#[source] io::Error),
+    /// The input is malformed or exceeds a limit.
+    #[error("the Consul snapshot is damaged: {0}")]
+    Damaged(String),
+}
+
+type Result<T> = std::result::Result<T, Error>;
+
+fn damaged(why: impl std::fmt::Display) -> Error {
+    Error::Damaged(why.to_string())
+}
+
+impl From<SnapshotError> for Error {
+    fn from(error: SnapshotError) -> Self {
+        match error {
+            SnapshotError::Io(error) => Self::Write(error),
+            SnapshotError::Damaged(why) => damaged(why),
+            other => damaged(other),
+        }
+    }
+}

@@ -25,6 +25,14 @@ use types::entry::{ConfigEntry, IntentionSource};
 /// [`Refusal`], in the words that clients know.
 pub fn prepare(entry: &mut ConfigEntry) -> Result<(), Refusal> {
     rules::forget_legacy(entry);
+    prepare_stored(entry)
+}
+
+/// As [`prepare`] for an entry that another cluster stored: it keeps the IDs of intentions.
+///
+/// # Errors
+/// As [`prepare`].
+pub fn prepare_stored(entry: &mut ConfigEntry) -> Result<(), Refusal> {
     finish(entry)?;
     rules::patterns::check(&entry.body)?;
     Ok(proxy::check(&entry.body)?)

@@ -7,6 +7,7 @@ use crate::{
 };
 use api_client::blocking::Params;
 use archive::{Limits, Meta};
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use serde::Deserialize;
 use std::{
     fs::File,
@@ -35,9 +36,13 @@ pub(super) static RESTORE: Command = Command {
     path: "snapshot restore",
     synopsis: "Restore the cluster state from a snapshot",
     usage: "[options] FILE",
-    about: "Replaces the entire cluster state with the backup in FILE. A corrupt file\n\
-            changes nothing.",
-    flags: &[],
+    about: "Replaces the entire cluster state with the backup in FILE, which Praetor or\n\
+            Consul has saved. A corrupt file changes nothing.",
+    flags: &[Flag::new(
+        "allow-loss",
+        Kind::Bool,
+        "Restore a Consul snapshot without the records that cannot be carried. `snapshot inspect` lists them.",
+    )],
     common: Common::Server,
     run: restore,
 };
@@ -49,6 +54,13 @@ pub(super) fn file_argument(session: &Context<'_, '_>) -> Result<PathBuf, Failur
         [file] => Ok(PathBuf::from(file)),
         more => Err(Failure::with_help(format!("Too many arguments (expected 1, got {})", more.len()))),
     }
+}
+
+/// Shows progress through `length` bytes until it is dropped, if standard error is a terminal.
+pub(super) fn progress(message: &'static str, length: u64) -> ProgressBar {
+    let style = ProgressStyle::with_template("{msg} {wide_bar} {bytes}/{total_bytes}")
+        .unwrap_or_else(|_template| ProgressStyle::default_bar());
+    ProgressBar::new(length).with_style(style).with_message(message).with_finish(ProgressFinish::AndClear)
 }
 
 #[derive(Deserialize)]
@@ -159,9 +171,20 @@ fn restore(session: &mut Context<'_, '_>) -> Outcome {
         ))
     })?;
     let client = session.client()?;
-    client
-        .put_file("/v1/snapshot", client.scoped(Params::new()), file, length)
-        .map_err(Failure::request("Error restoring snapshot"))?;
+    let params = client.scoped(Params::new().flag("allow-loss", session.flags.bool("allow-loss")));
+    let bar = progress("Sending", length);
+    let shown = bar.clone();
+    let answer = client.put_file("/v1/snapshot", params, file, length, move |sent| {
+        shown.set_position(sent);
+        if sent == length {
+            shown.set_message("Sent; the servers are loading it");
+        }
+    });
+    bar.finish_and_clear();
+    let dropped = answer.map_err(Failure::request("Error restoring snapshot"))?.text();
+    if !dropped.is_empty() {
+        session.io.warn(dropped.trim_end());
+    }
     session.io.say("Restored snapshot");
     Ok(())
 }

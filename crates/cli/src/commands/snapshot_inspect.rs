@@ -1,8 +1,11 @@
 //! `snapshot inspect` and `snapshot decode`: what an archive holds, without an agent.
 
-use super::{Command, Common, Context, Failure, Outcome, snapshot::file_argument};
+use super::{
+    Command, Common, Context, Failure, Outcome,
+    snapshot::{file_argument, progress},
+};
 use crate::{
-    StateRecord,
+    Loss, StateRecord,
     flags::{Flag, Kind},
     table::{columns, row},
     text::{os_error, os_words, text_file},
@@ -21,7 +24,8 @@ pub(super) static INSPECT: Command = Command {
     synopsis: "Display information about a snapshot",
     usage: "[options] FILE",
     about: "Verifies a snapshot and summarizes its contents. FILE is an archive from\n\
-            `snapshot save`, or its state.bin with meta.json in the same directory.",
+            `snapshot save`, or its state.bin with meta.json in the same directory. For a\n\
+            snapshot of Consul, it also lists the records that cannot be restored.",
     flags: &[
         Flag::new("kvdetails", Kind::Bool, "Show the space used by each KV prefix."),
         Flag::new("kvdepth", Kind::Int, "Number of key segments in a prefix. Default: 2."),
@@ -36,8 +40,8 @@ pub(super) static DECODE: Command = Command {
     path: "snapshot decode",
     synopsis: "Decode a snapshot",
     usage: "FILE",
-    about: "Prints each snapshot record as a line of JSON. Private keys of the mesh CA are\n\
-            omitted; other secrets, such as KV values, are included.",
+    about: "Prints each snapshot record as a line of JSON. Private keys of the mesh CA and\n\
+            peering secrets are omitted; other secrets, such as ACL tokens, are included.",
     flags: &[],
     common: Common::None,
     run: decode,
@@ -58,6 +62,7 @@ fn open(path: &Path) -> Result<(Meta, File), Failure> {
         return Ok((Meta::from_json(json.as_bytes()).map_err(|e| bad(e.to_string()))?, file));
     }
     let mut state = scratch(path).map_err(|e| bad(format!("no room to unpack it: {}", os_words(&e))))?;
+    let file = progress("Verifying", file.metadata().map_or(0, |m| m.len())).wrap_read(file);
     let meta =
         archive::read(BufReader::new(file), Limits::default(), &mut state).map_err(|e| bad(e.to_string()))?;
     state.seek(SeekFrom::Start(0)).map_err(|e| bad(os_words(&e)))?;
@@ -89,6 +94,14 @@ fn walk(session: &Context<'_, '_>, state: impl Read, mut each: impl FnMut(&State
     walked.map_err(|e| Failure::new(format!("Error extracting snapshot data: {e}")))
 }
 
+/// Verifies a snapshot archive and returns the records that a restore would drop.
+pub(super) fn losses(session: &Context<'_, '_>, archive: impl Read) -> Result<Vec<Loss>, String> {
+    let read = archive::read_with(archive, Limits::default(), |mut state| {
+        session.local.state_losses(&mut state).map_err(io::Error::other)
+    });
+    read.map(|(_meta, losses)| losses).map_err(|e| e.to_string())
+}
+
 #[derive(Serialize, Clone, PartialEq, Debug)]
 #[serde(rename_all = "PascalCase")]
 struct Stat {
@@ -118,6 +131,8 @@ struct Report<'a> {
     total_size: u64,
     #[serde(rename = "TotalSizeKV")]
     total_size_kv: u64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    losses: Vec<Loss>,
 }
 
 /// Counts by name.
@@ -146,7 +161,7 @@ impl Counts {
 
 fn inspect(session: &mut Context<'_, '_>) -> Outcome {
     let path = file_argument(session)?;
-    let (meta, state) = open(&path)?;
+    let (meta, mut state) = open(&path)?;
     let flags = &session.flags;
     let (details, filter) = (flags.bool("kvdetails"), flags.text("kvfilter").to_owned());
     let depth = usize::try_from(flags.number::<i64>("kvdepth").unwrap_or(2)).unwrap_or(0);
@@ -157,17 +172,22 @@ fn inspect(session: &mut Context<'_, '_>) -> Outcome {
         )));
     }
     let (mut kinds, mut keys) = (Counts::default(), Counts::default());
-    walk(session, state, |record| {
+    walk(session, progress("Reading", meta.size).wrap_read(&state), |record| {
         kinds.add(record.kind, record.bytes);
         if let Some(key) = record.key.filter(|k| details && k.starts_with(&filter)) {
             let prefix: Vec<&str> = key.splitn(depth + 1, '/').take(depth.max(1)).collect();
             keys.add(&prefix.join("/"), record.bytes);
         }
     })?;
+    let losses = state
+        .rewind()
+        .map_err(|e| os_words(&e))
+        .and_then(|()| session.local.state_losses(&mut progress("Checking", meta.size).wrap_read(state)))
+        .map_err(|e| Failure::new(format!("Error extracting snapshot data: {e}")))?;
     let ((stats, total_size), (stats_kv, total_size_kv)) = (kinds.sorted(), keys.sorted());
     let facts =
         Facts { id: &meta.id, size: meta.size, index: meta.index, term: meta.term, version: meta.version };
-    let report = Report { meta: facts, stats, stats_kv, total_size, total_size_kv };
+    let report = Report { meta: facts, stats, stats_kv, total_size, total_size_kv, losses };
     if format == "json" {
         let json = serde_json::to_string(&report).map_err(|e| Failure::new(e.to_string()))?;
         session.io.say(::watch::indent(&json, 3));
@@ -191,6 +211,10 @@ fn pretty(report: &Report<'_>, details: bool) -> String {
     let mut out = format!("{}\n\n{}", columns(&facts), table(" Type", &report.stats, report.total_size));
     if details {
         out.push_str(&format!("\n\n{}", table(" Key Name", &report.stats_kv, report.total_size_kv)));
+    }
+    if !report.losses.is_empty() {
+        out.push_str("\n\n Records that cannot be restored");
+        out.extend(report.losses.iter().map(|loss| format!("\n - {loss}")));
     }
     out
 }

@@ -8,6 +8,7 @@ use crate::{
 };
 use archive::Limits;
 use bytes::{Buf, Bytes};
+use consul_snapshot::Loss;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use rpc::SnapshotVerifier;
@@ -56,18 +57,32 @@ pub(crate) fn save<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<R
 }
 
 /// Replaces the state of a datacenter by an archive. All of it is received and verified before anything is sent on, and the
-/// servers replace their state when the last piece has come, so a broken archive changes nothing.
+/// servers replace their state when the last piece has come, so a broken archive changes nothing. Consul's archives are converted
+/// first; records that cannot be carried refuse the restore unless `allow-loss` is set.
 pub(crate) fn restore<'a>(ctx: &'a Ctx<'a>, body: Incoming) -> BoxFuture<'a, Result<Reply, HttpError>> {
     Box::pin(async move {
         if ctx.params.has("stale") {
             return Err(HttpError::internal("stale not allowed for restore"));
         }
+        let allow_loss = match ctx.params.get("allow-loss") {
+            "" | "true" => ctx.params.has("allow-loss"),
+            "false" => false,
+            _ => return Err(HttpError::bad_request("Invalid value for ?allow-loss: use true or false")),
+        };
         let (dc, token) = (ctx.datacenter(), ctx.token());
         if dc.is_some() {
             // Before gigabytes are sent for a datacenter that is not there.
             ctx.agent().raft_leader(dc.as_deref()).await?;
         }
-        let mut state = receive(body).await?;
+        let (mut state, losses) = receive(body).await?;
+        let count: u64 = losses.iter().map(|loss| loss.count).sum();
+        let list: String = losses.iter().map(|loss| format!("\n- {loss}")).collect();
+        if count > 0 && !allow_loss {
+            return Err(HttpError::bad_request(format!(
+                "nothing was changed: {count} of the snapshot's records cannot be restored. Fix them in Consul, or drop them \
+                 with -allow-loss (?allow-loss in the API):{list}"
+            )));
+        }
         let id = ctx.agent().fresh_id();
         let send =
             async |command: Command| match ctx.server.submit.submit(dc.as_deref(), &token, command).await {
@@ -94,22 +109,45 @@ pub(crate) fn restore<'a>(ctx: &'a Ctx<'a>, body: Incoming) -> BoxFuture<'a, Res
         }
         send(Command::RestoreCommit { id, chunks }).await?;
         tracing::info!(chunks, "the state was replaced by a snapshot");
+        if count > 0 {
+            losses.iter().for_each(|loss| tracing::warn!(%loss, "records of the snapshot were not restored"));
+            let text = format!("{count} of the snapshot's records could not be restored:{list}\n");
+            return Ok(Reply::new(http::StatusCode::OK, Content::Text, text));
+        }
         Ok(Reply::new(http::StatusCode::OK, Content::Other("application/octet-stream"), Bytes::new()))
     })
 }
 
-/// The state of a verified archive, as a file without a name.
-async fn receive(mut body: Incoming) -> Result<File, HttpError> {
-    let (pieces, arrived) = mpsc::channel(AHEAD);
-    let verified = tokio::task::spawn_blocking(move || {
-        let mut state = SnapshotVerifier::new(io::BufWriter::new(tempfile::tempfile()?));
-        let limits = Limits { state_bytes_max: STATE_BYTES_MAX };
-        archive::read(Arrived { pieces: arrived, now: Bytes::new() }, limits, &mut state)
-            .map_err(io::Error::other)?;
-        let mut file = state.finish().map_err(io::Error::other)?.into_inner()?;
-        file.rewind()?;
-        Ok::<_, io::Error>(file)
+/// A state in Praetor's format: its first bytes, then an unnamed temporary file.
+type State = io::Chain<io::Cursor<Vec<u8>>, File>;
+
+/// Verifies an archive and stores its state. Also returns the records of a Consul snapshot that the state lacks.
+fn unpack(archive: impl Read) -> io::Result<(State, Vec<Loss>)> {
+    let mut out = io::BufWriter::with_capacity(PIECE_BYTES, tempfile::tempfile()?);
+    let limits = Limits { state_bytes_max: STATE_BYTES_MAX };
+    let read = archive::read_with(archive, limits, |state| {
+        if consul_snapshot::is_consul(state)? {
+            let converted = consul_snapshot::convert(state, &mut out, auth_methods::Logins::check_stored);
+            return converted.map(Some).map_err(io::Error::other);
+        }
+        let mut verifier = SnapshotVerifier::new(&mut out);
+        io::copy(state, &mut verifier)?;
+        verifier.finish().map(|_out| None).map_err(io::Error::other)
     });
+    let (head, losses) = match read.map_err(io::Error::other)? {
+        (meta, Some(converted)) => (converted.head(meta.index).map_err(io::Error::other)?, converted.losses),
+        (_, None) => Default::default(),
+    };
+    let mut file = out.into_inner()?;
+    file.rewind()?;
+    Ok((Read::chain(io::Cursor::new(head), file), losses))
+}
+
+/// Unpacks an archive while it arrives.
+async fn receive(mut body: Incoming) -> Result<(State, Vec<Loss>), HttpError> {
+    let (pieces, arrived) = mpsc::channel(AHEAD);
+    let verified =
+        tokio::task::spawn_blocking(move || unpack(Arrived { pieces: arrived, now: Bytes::new() }));
     loop {
         let frame = match tokio::time::timeout(SILENCE_MAX, body.frame()).await {
             Err(_elapsed) => {
@@ -130,7 +168,7 @@ async fn receive(mut body: Incoming) -> Result<File, HttpError> {
     drop(pieces);
     let told = |e: &dyn std::fmt::Display| HttpError::internal(format!("failed to read snapshot file: {e}"));
     match verified.await {
-        Ok(Ok(file)) => Ok(file),
+        Ok(Ok(unpacked)) => Ok(unpacked),
         Ok(Err(e)) => Err(told(&e)),
         Err(e) => Err(told(&e)),
     }

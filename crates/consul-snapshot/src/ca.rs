@@ -1,0 +1,110 @@
+//! The mesh CA: its configuration, roots, signing key and serial number.
+
+use crate::{Result, convert::Output, value::Value};
+use catalog::snapshot::Row;
+use connect_ca::Signer;
+use types::{
+    Opaque, Str, Tenancy,
+    ca::{CaConfig, CaProviderState, CaRoot},
+};
+
+/// Serial numbers that are skipped, because Consul may go on signing after the snapshot was saved.
+const SERIAL_GAP: u64 = 1 << 32;
+
+#[derive(Default)]
+pub(crate) struct Ca {
+    config: Option<CaConfig>,
+    roots: Vec<CaRoot>,
+    /// Every key that the built-in provider has had. The certificate is empty unless it is a secondary datacenter's intermediate.
+    keys: Vec<CaProviderState>,
+    serial: u64,
+}
+
+impl Ca {
+    pub(crate) fn root(&mut self, record: &Value, out: &mut Output<'_>) -> Result<()> {
+        self.roots.push(CaRoot {
+            id: record.text("ID")?,
+            name: record.text("Name")?,
+            serial_number: record.int("SerialNumber")?,
+            signing_key_id: record.text("SigningKeyID")?,
+            external_trust_domain: record.text("ExternalTrustDomain")?,
+            not_before: record.time_ms("NotBefore")? / 1000,
+            not_after: record.time_ms("NotAfter")? / 1000,
+            root_cert: record.text("RootCert")?,
+            intermediate_certs: record.texts("IntermediateCerts")?,
+            active: record.flag("Active")?,
+            rotated_out_at: record.time_ms("RotatedOutAt")? / 1000,
+            private_key_type: record.text("PrivateKeyType")?,
+            private_key_bits: record.int("PrivateKeyBits")?,
+            index: out.index_of(record)?,
+        });
+        Ok(())
+    }
+
+    pub(crate) fn key(&mut self, record: &Value) -> Result<()> {
+        let (private_key_pem, root_pem) = (record.text("PrivateKey")?, record.text("IntermediateCert")?);
+        self.keys.push(CaProviderState { private_key_pem, root_pem });
+        Ok(())
+    }
+
+    pub(crate) fn config(&mut self, record: &Value, out: &mut Output<'_>) -> Result<()> {
+        let config = CaConfig {
+            cluster_id: record.text("ClusterID")?,
+            provider: record.text("Provider")?,
+            config: Some(Opaque::from_json(&record.get("Config").json())),
+            index: out.index_of(record)?,
+        };
+        self.config = Some(config).filter(|config| !config.provider.is_empty());
+        Ok(())
+    }
+
+    pub(crate) fn saw_serial(&mut self, serial: u64) {
+        self.serial = self.serial.max(serial);
+    }
+
+    pub(crate) fn finish(self, out: &mut Output<'_>) -> Result<()> {
+        // Without an active root, Consul had not initialized its CA.
+        let (Some(stored), Some(active)) = (&self.config, self.roots.iter().find(|root| root.active)) else {
+            return Ok(());
+        };
+        let given = stored.config.clone().unwrap_or_else(|| Opaque::from_json(&serde_json::Value::Null));
+        let carried = connect_ca::given_config(&stored.cluster_id, &stored.provider, &given)
+            .map_err(|e| e.to_string())
+            .and_then(|(config, _settings)| Ok((config, self.signing_state(&stored.provider, active)?)));
+        match carried {
+            Ok((config, provider)) => {
+                let config = CaConfig { index: stored.index, ..config };
+                out.add(Row::Ca { config, provider, roots: self.roots, serial: self.serial + SERIAL_GAP })
+            }
+            Err(why) => {
+                let reason = format!("replaced by a new CA and trust domain: {why}");
+                out.losses.add("Mesh CA", &Tenancy::default(), &stored.provider, reason);
+                Ok(())
+            }
+        }
+    }
+
+    /// Finds the key of the certificate that signs leaves. Consul's IDs for its keys differ between versions.
+    fn signing_state(&self, provider: &str, active: &CaRoot) -> std::result::Result<CaProviderState, String> {
+        let without_key = || CaProviderState {
+            private_key_pem: Str::default(),
+            root_pem: active.intermediate_certs.last().unwrap_or(&active.root_cert).clone(),
+        };
+        if provider != "consul" {
+            return Ok(without_key());
+        }
+        let newest = active.intermediate_certs.last().map(|pem| pem.trim());
+        let found = self.keys.iter().find_map(|key| {
+            let is_intermediate = Some(key.root_pem.trim()) == newest;
+            let cert = if is_intermediate { &key.root_pem } else { &active.root_cert };
+            Signer::read(cert, &key.private_key_pem).ok()?;
+            Some(CaProviderState { private_key_pem: key.private_key_pem.clone(), root_pem: cert.clone() })
+        });
+        // A secondary datacenter without a usable key gets a new intermediate from the primary.
+        let is_secondary = self.keys.iter().any(|key| !key.root_pem.is_empty());
+        found.or_else(|| is_secondary.then(without_key)).ok_or_else(|| {
+            let (kind, bits) = (&active.private_key_type, active.private_key_bits);
+            format!("the key of the active root ({kind}, {bits} bits) is missing or not supported")
+        })
+    }
+}

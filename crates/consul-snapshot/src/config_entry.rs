@@ -1,0 +1,145 @@
+//! Config entries, and the intentions of Consul before 1.9, which become entries.
+
+use crate::{
+    Result,
+    convert::Output,
+    records::with,
+    value::{self, Value},
+};
+use catalog::snapshot::Row;
+use serde_json::{Value as Json, json};
+use std::collections::BTreeMap;
+use types::{
+    Str, Tenancy,
+    entry::{ConfigEntry, EntryBody, EntryKind, IntentionSource, ServiceIntentions},
+    names::{ANY, DEFAULT, fold},
+    record::RaftIndex,
+};
+
+/// Returns the kind and the entry of a record, which is a raw value that holds the kind and a request.
+pub(crate) fn unwrap(record: &Value) -> Result<(Str, Value)> {
+    let mut raw = record.as_bytes("it")?;
+    let kind = Str::new(String::from_utf8_lossy(value::read(&mut raw)?.0.as_bytes("its kind")?));
+    match value::read(&mut raw)?.0.take("Entry") {
+        // `proxy-defaults` is encoded once more.
+        Value::Raw(inner) => Ok((kind, value::read(&mut inner.as_slice())?.0)),
+        entry => Ok((kind, entry)),
+    }
+}
+
+pub(crate) fn entry(record: &Value, out: &mut Output<'_>) -> Result<()> {
+    let (kind, mut entry) = unwrap(record)?;
+    let index = out.index_of(&entry)?;
+    // What Consul derives from other fields and entries is derived here too.
+    match EntryKind::parse(&kind) {
+        Some(EntryKind::BoundApiGateway) => return Ok(()),
+        Some(EntryKind::ProxyDefaults) => drop(entry.take("Protocol")),
+        Some(EntryKind::ApiGateway | EntryKind::HttpRoute | EntryKind::TcpRoute) => {
+            drop(entry.take("Status"))
+        }
+        _ => {}
+    }
+    let json = with(entry.json(), "Kind", json!(kind));
+    add(&json, &entry.tenancy()?, index, out)
+}
+
+fn text(json: &Json, key: &str) -> Str {
+    Str::new(json[key].as_str().unwrap_or_default())
+}
+
+fn add(json: &Json, tenancy: &Tenancy, index: RaftIndex, out: &mut Output<'_>) -> Result<()> {
+    let read = api::entry::decode(json).map_err(|e| e.to_string()).and_then(|mut entry| {
+        if tenancy.namespace() == ANY {
+            return Err(
+                "a wildcard namespace is not supported; default_intention_policy applies instead".to_owned()
+            );
+        }
+        entries::prepare_stored(&mut entry).map_err(|e| e.to_string())?;
+        Ok(entry)
+    });
+    let mut reason = match read {
+        Ok(entry) => return out.add(Row::Entry(ConfigEntry { index, ..entry })),
+        Err(reason) => reason,
+    };
+    let (kind, name) = (text(json, "Kind"), text(json, "Name"));
+    if kind == EntryKind::ServiceIntentions.as_str() && tenancy.namespace() != ANY {
+        reason.insert_str(0, "replaced by intentions that deny every source: ");
+        let mut entry = ConfigEntry {
+            tenancy: tenancy.clone(),
+            index,
+            ..ConfigEntry::new(EntryKind::ServiceIntentions, &name)
+        };
+        entry.body = EntryBody::ServiceIntentions(Box::new(deny_all(json)));
+        // This computes the precedences. Whatever else it objects to, the entry only denies.
+        let _refused = entries::prepare_stored(&mut entry);
+        out.add(Row::Entry(entry))?;
+    }
+    out.losses.add("Config entry", tenancy, &format!("{kind}/{name}"), reason);
+    Ok(())
+}
+
+/// Stands in for intentions that cannot be carried. Without it, wildcards or the default policy could allow what they deny.
+fn deny_all(entry: &Json) -> ServiceIntentions {
+    let everyone = json!({ "Name": ANY });
+    let mut sources = BTreeMap::new();
+    for source in entry["Sources"].as_array().into_iter().flatten().chain([&everyone]) {
+        let key = ["Name", "Namespace", "Partition", "Peer", "SamenessGroup"].map(|key| text(source, key));
+        let [name, namespace, partition, peer, sameness_group] = key.clone();
+        let denied = IntentionSource {
+            name,
+            namespace,
+            partition,
+            peer,
+            sameness_group,
+            action: "deny".into(),
+            ..Default::default()
+        };
+        sources.insert(key, denied);
+    }
+    ServiceIntentions { sources: sources.into_values().collect(), jwt: None }
+}
+
+/// Intentions by destination, as sources of an entry.
+#[derive(Default)]
+pub(crate) struct LegacyIntentions {
+    /// Whether Consul has moved them to config entries, and ignores them.
+    pub(crate) migrated: bool,
+    destinations: BTreeMap<(Tenancy, Str), (Str, RaftIndex, Vec<Json>)>,
+}
+
+impl LegacyIntentions {
+    pub(crate) fn add(&mut self, record: &Value, out: &mut Output<'_>) -> Result<()> {
+        let (name, index, json) = (record.text("DestinationName")?, out.index_of(record)?, record.json());
+        let (namespace, tenancy) =
+            (record.text("SourceNS")?, Tenancy::new("", &record.text("DestinationNS")?));
+        let inherited = namespace == DEFAULT && tenancy.is_default();
+        let (_, of_entry, sources) =
+            self.destinations.entry((tenancy, fold(&name))).or_insert((name, index, Vec::new()));
+        *of_entry = RaftIndex {
+            create: of_entry.create.min(index.create),
+            modify: of_entry.modify.max(index.modify),
+        };
+        sources.push(json!({
+            "Name": record.text("SourceName")?,
+            "Namespace": if inherited { "" } else { namespace.as_str() },
+            "Action": record.text("Action")?,
+            "Description": record.text("Description")?,
+            "LegacyID": record.text("ID")?,
+            "LegacyMeta": json["Meta"],
+            "LegacyCreateTime": json["CreatedAt"],
+            "LegacyUpdateTime": json["UpdatedAt"],
+        }));
+        Ok(())
+    }
+
+    pub(crate) fn finish(self, out: &mut Output<'_>) -> Result<()> {
+        for ((tenancy, _), (name, index, sources)) in self.destinations.into_iter().filter(|_| !self.migrated)
+        {
+            let kind = EntryKind::ServiceIntentions.as_str();
+            let json =
+                json!({ "Kind": kind, "Name": name, "Namespace": tenancy.namespace(), "Sources": sources });
+            add(&json, &tenancy, index, out)?;
+        }
+        Ok(())
+    }
+}
