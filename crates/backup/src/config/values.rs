@@ -18,7 +18,8 @@ struct Value {
 }
 
 impl Values {
-    fn set(&mut self, key: &'static Key, text: String, origin: String) -> Result<(), String> {
+    fn set(&mut self, key: &'static Key, text: &str, origin: String) -> Result<(), String> {
+        let text = text.trim().to_owned();
         if text.is_empty() {
             return Ok(());
         }
@@ -82,7 +83,7 @@ impl Collected {
             self.values.0.remove("token-file");
         }
         for key in keys::all() {
-            self.values.set(key, flag(key.flag).unwrap_or_default().to_owned(), format!("-{}", key.flag))?;
+            self.values.set(key, flag(key.flag).unwrap_or_default(), format!("-{}", key.flag))?;
         }
         Ok(())
     }
@@ -143,7 +144,7 @@ fn set(values: &mut Values, file: &str, block: &str, member: &Member) -> Result<
     let origin = format!("{file}:{}: {block}{dot}{}", member.line, member.key);
     let key = keys::all().find(|key| key.block == block && key.name.eq_ignore_ascii_case(&member.key));
     let key = key.ok_or_else(|| format!("{origin}: unknown key"))?;
-    values.set(key, scalar(&member.value, &origin)?, origin)
+    values.set(key, &scalar(&member.value, &origin)?, origin)
 }
 
 fn scalar(node: &Node, origin: &str) -> Result<String, String> {
@@ -151,8 +152,9 @@ fn scalar(node: &Node, origin: &str) -> Result<String, String> {
         Data::Null => Ok(String::new()),
         Data::Bool(value) => Ok(value.to_string()),
         Data::Int(value) => Ok(value.to_string()),
+        Data::Float(value) => Ok(value.to_string()),
         Data::Text(value) => Ok(value.clone()),
-        _ => Err(format!("{origin}: must be a string, a whole number or a boolean")),
+        _ => Err(format!("{origin}: must be a string, a number or a boolean")),
     }
 }
 

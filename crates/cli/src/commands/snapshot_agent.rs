@@ -164,6 +164,9 @@ async fn unless_stopped<T>(signals: &mut Signals, work: impl Future<Output = T>)
 async fn contend(config: &Config, backups: &Backups<'_>, client: &Client, signals: &mut Signals) -> bool {
     match unless_stopped(signals, Kv::create(client, &config.service, false)).await {
         None => return false,
+        Some(Err(error)) if client.scope().iter().any(|(name, _)| *name == "dc") => {
+            tracing::error!(target: "backup", error, "cannot create a session; a remote datacenter needs -interval=0");
+        }
         Some(Err(error)) => tracing::error!(target: "backup", error, "cannot create a session"),
         Some(Ok(kv)) => {
             let lock = Claim::Mutex { key: config.lock_key.clone() };
