@@ -65,7 +65,7 @@ class Handler(BaseHTTPRequestHandler):
         if not self.headers.get("Authorization", "").startswith("SharedKey account:" if azure else "Bearer gce-token"):
             return 403, ""
         if "/" in path:
-            return self.object(path, query, body)
+            return self.blob(path, query, body)
         if query.get("comp") == "batch":
             del self.server.objects[re.findall(r"DELETE /(\S+)", body.decode())[0]]
             return 202, "--b\r\nContent-ID: 0\r\n\r\nHTTP/1.1 202 Accepted\r\n\r\n\r\n--b--\r\n"
@@ -78,7 +78,7 @@ class Handler(BaseHTTPRequestHandler):
         entry = "<Contents><Key>{}</Key><Size>{}</Size><LastModified>2100-01-01T00:00:00Z</LastModified></Contents>"
         return 200, f"<ListBucketResult>{''.join(entry.format(*item) for item in sizes.items())}</ListBucketResult>"
 
-    def object(self, key: str, query: dict[str, str], body: bytes) -> tuple[int, str | bytes]:
+    def blob(self, key: str, query: dict[str, str], body: bytes) -> tuple[int, str | bytes]:
         """Reads, writes and deletes objects."""
         objects, uploads = self.server.objects, self.server.uploads
         if self.command == "GET":
