@@ -2,10 +2,10 @@
 
 use crate::{Result, convert::Output, value::Value};
 use catalog::snapshot::Row;
-use connect_ca::Signer;
+use connect_ca::{Signer, VaultSettings};
 use types::{
-    Opaque, Str, Tenancy,
-    ca::{CaConfig, CaProviderState, CaRoot},
+    Opaque, Tenancy,
+    ca::{CaConfig, CaProviderState, CaRoot, VAULT},
 };
 
 /// Serial numbers that are skipped, because Consul may go on signing after the snapshot was saved.
@@ -68,9 +68,19 @@ impl Ca {
             return Ok(());
         };
         let given = stored.config.clone().unwrap_or_else(|| Opaque::from_json(&serde_json::Value::Null));
-        let carried = connect_ca::given_config(&stored.cluster_id, &stored.provider, &given)
-            .map_err(|e| e.to_string())
-            .and_then(|(config, _settings)| Ok((config, self.signing_state(&stored.provider, active)?)));
+        let carried = if stored.provider == VAULT {
+            let (config, state) = connect_ca::import_vault(&stored.cluster_id, &given, &self.roots);
+            if let Err(why) = VaultSettings::of(&config, &state) {
+                let reason =
+                    format!("the roots are kept, but signing stops until `connect ca set-config`: {why}");
+                out.losses.add("Mesh CA setting", &Tenancy::default(), VAULT, reason);
+            }
+            Ok((config, state))
+        } else {
+            connect_ca::given_config(&stored.cluster_id, &stored.provider, &given)
+                .map_err(|e| e.to_string())
+                .and_then(|(config, _settings)| Ok((config, self.signing_state(active)?)))
+        };
         match carried {
             Ok((config, provider)) => {
                 let config = CaConfig { index: stored.index, ..config };
@@ -85,14 +95,7 @@ impl Ca {
     }
 
     /// Finds the key of the certificate that signs leaves. Consul's IDs for its keys differ between versions.
-    fn signing_state(&self, provider: &str, active: &CaRoot) -> std::result::Result<CaProviderState, String> {
-        let without_key = || CaProviderState {
-            private_key_pem: Str::default(),
-            root_pem: active.intermediate_certs.last().unwrap_or(&active.root_cert).clone(),
-        };
-        if provider != "consul" {
-            return Ok(without_key());
-        }
+    fn signing_state(&self, active: &CaRoot) -> std::result::Result<CaProviderState, String> {
         let newest = active.intermediate_certs.last().map(|pem| pem.trim());
         let found = self.keys.iter().find_map(|key| {
             let is_intermediate = Some(key.root_pem.trim()) == newest;
@@ -102,7 +105,7 @@ impl Ca {
         });
         // A secondary datacenter without a usable key gets a new intermediate from the primary.
         let is_secondary = self.keys.iter().any(|key| !key.root_pem.is_empty());
-        found.or_else(|| is_secondary.then(without_key)).ok_or_else(|| {
+        found.or_else(|| is_secondary.then(CaProviderState::default)).ok_or_else(|| {
             let (kind, bits) = (&active.private_key_type, active.private_key_bits);
             format!("the key of the active root ({kind}, {bits} bits) is missing or not supported")
         })
