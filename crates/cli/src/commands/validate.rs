@@ -46,8 +46,15 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     if !problems.is_empty() {
         return Err(failed(problems.join("\n")));
     }
+    let (node, connect) = (&built.config.node, &built.config.connect);
+    let mut ca_warnings = Vec::new();
+    if built.config.server && connect.enabled {
+        let primary = node.datacenter == node.primary_datacenter;
+        ca_warnings = connect_ca::check_provider(&connect.ca_provider, &connect.ca_config, primary)
+            .map_err(|e| failed(format!("connect.ca_config: {e}")))?;
+    }
     if !session.flags.bool("quiet") {
-        for warning in built.warnings {
+        for warning in built.warnings.into_iter().chain(ca_warnings) {
             session.io.warn(warning);
         }
         // Only a warning: Consul accepts these files, and flags of the agent may still complete them.
