@@ -90,6 +90,8 @@ pub struct Rules {
     pub warnings: Vec<String>,
     /// Where it reaches outside the policy's partition or namespace. Such a policy cannot be written, but earlier releases stored them.
     pub outside: Vec<String>,
+    /// Whether it has `namespace` or `partition` blocks, which Consul's community edition accepts and ignores.
+    pub has_tenancy_blocks: bool,
 }
 
 /// Why a text is refused. `Display` is what clients read.
@@ -268,6 +270,7 @@ impl Reader<'_> {
 
     /// `partition "p" { … }`, `namespace "n" { … }`.
     fn owners(&mut self, member: &Member, is_partition: bool, is_prefix: bool) -> Result<(), RulesError> {
+        self.out.has_tenancy_blocks = true;
         if self.tenancy.namespace() != "default" {
             return Err(RulesError::Namespace(format!(
                 "line {}: only policies of the namespace \"default\" can have {} blocks",

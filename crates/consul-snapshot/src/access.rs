@@ -125,6 +125,12 @@ impl Access {
             {
                 policy.rules = own.rules;
             }
+            let read = acl::rules::read(&policy.rules, &policy.tenancy).map_err(|e| e.to_string())?;
+            if read.has_tenancy_blocks && !record.is_enterprise() {
+                return Err(
+                    "its namespace or partition blocks, which Consul ignores, would take effect".to_owned()
+                );
+            }
             check(AclCommand::PolicySet { policy: Box::new(policy.clone()), create: true }).map(|()| policy)
         });
         match read {

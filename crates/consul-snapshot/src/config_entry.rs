@@ -39,8 +39,37 @@ pub(crate) fn entry(record: &Value, out: &mut Output<'_>) -> Result<()> {
         }
         _ => {}
     }
-    let json = with(entry.json(), "Kind", json!(kind));
+    let mut json = with(entry.json(), "Kind", json!(kind));
+    if !entry.is_enterprise() && remove_ignored_tenancy(&mut json) {
+        let reason = "a destination's Namespace or Partition, which Consul ignores, would take effect; the rest is restored";
+        out.losses.add(
+            "Config entry field",
+            &Tenancy::default(),
+            &format!("{kind}/{}", entry.text("Name")?),
+            reason,
+        );
+    }
     add(&json, &entry.tenancy()?, index, out)
+}
+
+/// The community edition stores any namespace and partition in routes and splits. Returns whether there was one.
+fn remove_ignored_tenancy(entry: &mut Json) -> bool {
+    let mut found = false;
+    for (list, destination) in [("Routes", "/Destination"), ("Splits", "")] {
+        let items = entry.get_mut(list).and_then(Json::as_array_mut).into_iter().flatten();
+        for fields in items.filter_map(|item| item.pointer_mut(destination)?.as_object_mut()) {
+            for key in ["Namespace", "Partition"] {
+                if fields
+                    .get(key)
+                    .and_then(Json::as_str)
+                    .is_some_and(|name| !name.is_empty() && name != DEFAULT)
+                {
+                    found |= fields.remove(key).is_some();
+                }
+            }
+        }
+    }
+    found
 }
 
 fn text(json: &Json, key: &str) -> Str {

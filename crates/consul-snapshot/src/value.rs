@@ -265,6 +265,11 @@ impl Value {
         Ok(Tenancy::new(&self.text("Partition")?, &self.text("Namespace")?))
     }
 
+    /// Whether Consul Enterprise wrote this object. The community edition has neither field.
+    pub(crate) fn is_enterprise(&self) -> bool {
+        !(self.get("Partition").is_nil() && self.get("Namespace").is_nil())
+    }
+
     /// The value as the HTTP API shows it, except that durations stay nanoseconds.
     pub(crate) fn json(&self) -> Json {
         self.json_of("", "")
