@@ -7,6 +7,7 @@ use crate::{
     read::Read,
     reply::{MetaHeaders, Reply},
 };
+use acl::{Level, Permission, Resource};
 use bytes::Bytes;
 use runtime::BoxFuture;
 use types::{
@@ -86,15 +87,30 @@ pub(crate) fn execute(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
 pub(crate) fn create<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
     Box::pin(async move {
         let mut given = api::request::prepared_query(&body).map_err(|e| HttpError::decode(&e))?;
-        if !given.query.id.is_empty() {
+        if ctx.params.has("keep-id") {
+            given.query.id = kept_id(ctx, &given.query.id).await?;
+        } else if given.query.id.is_empty() {
+            given.query.id = ctx.agent().fresh_id();
+        } else {
             return Err(HttpError::internal("ID must be empty when creating a new prepared query"));
         }
         given.query.check(given.bad_ttl.as_deref()).map_err(|text| HttpError::internal(text.as_str()))?;
-        given.query.id = ctx.agent().fresh_id();
         let id = given.query.id.clone();
         submit(ctx, Command::PreparedQuerySet { query: Box::new(given.query), create: true }).await?;
         Ok(Reply::json(serde_json::json!({ "ID": id }).to_string()))
     })
+}
+
+/// The ID that a client chose. Lookups try IDs before names, so choosing one can capture another query's clients: it needs `acl:write`.
+async fn kept_id(ctx: &Ctx<'_>, id: &str) -> Result<Str, HttpError> {
+    if ctx.config.acl_enabled {
+        let caller = ctx.agent().caller(&ctx.token()).await?;
+        caller.require(&Permission::of(Resource::Acl, Level::Write))?;
+    }
+    if !acl::objects::is_uuid(id) {
+        return Err(HttpError::bad_request("keep-id needs a UUID in the field ID"));
+    }
+    Ok(types::names::fold(id))
 }
 
 pub(crate) fn update<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
