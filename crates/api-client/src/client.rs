@@ -7,7 +7,7 @@ use crate::{
     request::{ask, authorize, circle, network, parameter, sent_on},
 };
 use bytes::Bytes;
-use http::{Method, Request, Response};
+use http::{HeaderMap, Method, Request, Response};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{
     body::Incoming,
@@ -40,6 +40,8 @@ pub struct Answer {
     pub index: u64,
     /// `X-Consul-ContentHash`.
     pub hash: Option<String>,
+    /// All response headers.
+    pub headers: HeaderMap,
     /// The whole body.
     pub body: Bytes,
 }
@@ -271,7 +273,8 @@ impl Client {
         let index = response.headers().get("x-consul-index").and_then(|v| v.to_str().ok()?.parse().ok());
         let hash = response.headers().get("x-consul-contenthash").and_then(|v| v.to_str().ok());
         let hash = hash.map(str::to_owned);
-        let body = Limited::new(response.into_body(), ANSWER_BYTES).collect().await;
+        let (head, body) = response.into_parts();
+        let body = Limited::new(body, ANSWER_BYTES).collect().await;
         let body =
             body.map_err(|e| network(&self.dialer.settings, method, ask, e.to_string(), None))?.to_bytes();
         if let Ok(mut idle) = self.idle.lock()
@@ -279,6 +282,6 @@ impl Client {
         {
             idle.push((ask.place.clone(), sender));
         }
-        Ok((next?, Answer { status, index: index.unwrap_or(0), hash, body }))
+        Ok((next?, Answer { status, index: index.unwrap_or(0), hash, headers: head.headers, body }))
     }
 }

@@ -1,1 +1,167 @@
 //! `migrate check` and `migrate copy`.
+
+use anyhow::{Context, Result, ensure};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use std::{fs::File, process::Command, time::Duration};
+use tests::{
+    cluster::{Cluster, wait_for},
+    process::{Child, binary, call, clean_command},
+};
+
+const ACCESSOR: &str = "a0000000-0000-4000-8000-00000000000a";
+const SECRET: &str = "b0000000-0000-4000-8000-00000000000b";
+
+/// A single server with ACLs.
+struct Side {
+    cluster: Cluster,
+    token: &'static str,
+}
+
+impl Side {
+    fn start(token: &'static str) -> Result<Self> {
+        let mut cluster = Cluster::new(1, 0)?;
+        let hcl = format!(
+            "bootstrap_expect = 1\nconnect {{ enabled = true }}\n\
+             acl {{ enabled = true, default_policy = \"deny\", tokens {{ initial_management = {token:?} }} }}"
+        );
+        cluster.nodes[0].args = vec!["-hcl".into(), hcl];
+        cluster.start()?;
+        Ok(Self { cluster, token })
+    }
+
+    fn wait_ready(&self) -> Result<()> {
+        let ready =
+            || self.status("/v1/acl/tokens", self.token) == 200 && self.has("/v1/connect/ca/roots", "BEGIN");
+        wait_for("ACLs and the CA", || ready().then_some(())).map(drop)
+    }
+
+    fn send(&self, method: &str, path: &str, body: &Value) -> Result<Value> {
+        let answer = call(self.cluster.nodes[0].http(), method, path, &body.to_string(), self.token);
+        ensure!(answer.status == 200, "{method} {path}: {answer:?}");
+        Ok(serde_json::from_str(&answer.body).unwrap_or_default())
+    }
+
+    fn status(&self, path: &str, token: &str) -> u16 {
+        call(self.cluster.nodes[0].http(), "GET", path, "", token).status
+    }
+
+    fn has(&self, path: &str, text: &str) -> bool {
+        call(self.cluster.nodes[0].http(), "GET", path, "", self.token).body.contains(text)
+    }
+}
+
+fn copy(source: &Side, dest: &Side, state: &Side, args: &[&str]) -> Result<Command> {
+    let mut command = clean_command(&binary()?);
+    command.args(["migrate", "copy", "-state-dir"]).arg(state.cluster.dir().join("state"));
+    command.arg(format!("-source-addr={}", source.cluster.nodes[0].http()));
+    command.arg(format!("-dest-addr={}", dest.cluster.nodes[0].http())).args(args);
+    command.env("SOURCE_CONSUL_HTTP_TOKEN", source.token).env("DEST_CONSUL_HTTP_TOKEN", dest.token);
+    Ok(command)
+}
+
+/// Runs a command that must exit with `code` and print each of `texts`, and no secret.
+fn expect(mut command: Command, code: i32, texts: &[&str]) -> Result<()> {
+    let output = command.output()?;
+    let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let complete = texts.iter().all(|text| printed.contains(text)) && !printed.contains(SECRET);
+    ensure!(
+        output.status.code() == Some(code) && complete,
+        "{}, expected {texts:?}:\n{printed}",
+        output.status
+    );
+    Ok(())
+}
+
+/// Writes one object of each kind, and returns the ID of the prepared query.
+fn fill(side: &Side) -> Result<String> {
+    let rules = "key_prefix \"app/\" { policy = \"read\" }\noperator = \"read\"\nacl = \"read\"";
+    let check = json!({"CheckID": "c", "Name": "c", "ServiceID": "db", "Status": "warning"});
+    let writes = [
+        ("/v1/namespace", json!({"Name": "team"})),
+        ("/v1/kv/app/a?flags=7", json!(1)),
+        ("/v1/kv/app/b", json!(1)),
+        ("/v1/kv/other?ns=team", json!(1)),
+        ("/v1/kv/large", json!("x".repeat(500_000))),
+        ("/v1/acl/policy", json!({"Name": "app", "Rules": rules})),
+        ("/v1/acl/role", json!({"Name": "app", "Policies": [{"Name": "app"}]})),
+        (
+            "/v1/acl/token",
+            json!({"AccessorID": ACCESSOR, "SecretID": SECRET, "Roles": [{"Name": "app"}], "ExpirationTTL": "1h"}),
+        ),
+        ("/v1/config", json!({"Kind": "service-resolver", "Name": "b", "Subsets": {"v1": {}}})),
+        (
+            "/v1/config",
+            json!({"Kind": "service-resolver", "Name": "a", "Redirect": {"Service": "b", "ServiceSubset": "v1"}}),
+        ),
+        (
+            "/v1/catalog/register",
+            json!({"Node": "ext", "Address": "h", "Service": {"Service": "db"}, "Check": check}),
+        ),
+    ];
+    for (path, body) in writes {
+        side.send("PUT", path, &body)?;
+    }
+    let query = side.send("POST", "/v1/query", &json!({"Name": "q", "Service": {"Service": "db"}}))?;
+    Ok(query["ID"].as_str().context("no ID")?.to_owned())
+}
+
+#[test]
+fn a_cluster_is_copied_followed_and_copied_back() -> Result<()> {
+    let old = Side::start("e0000000-0000-4000-8000-000000000001")?;
+    let new = Side::start("e0000000-0000-4000-8000-000000000002")?;
+    old.wait_ready().and_then(|()| new.wait_ready())?;
+    let query = fill(&old)?;
+    let forward = |args: &[&str]| copy(&old, &new, &old, args);
+
+    let check = |token: &str| -> Result<Command> {
+        let mut command = clean_command(&binary()?);
+        command.args([
+            "migrate",
+            "check",
+            "-token",
+            token,
+            &format!("-http-addr={}", old.cluster.nodes[0].http()),
+        ]);
+        Ok(command)
+    };
+    expect(check(old.token)?, 0, &["KV: 4 objects checked", "0 errors"])?;
+    expect(check(SECRET)?, 2, &["KV: not checked", "its secret is hidden"])?;
+
+    expect(copy(&old, &old, &old, &[])?, 1, &["the same cluster"])?;
+    expect(forward(&["-dry-run"])?, 0, &["create kv other ns=team", "15 objects, 15 to write"])?;
+    expect(forward(&[])?, 0, &["In sync: 15 objects, 15 written"])?;
+    expect(forward(&[])?, 0, &["In sync: 15 objects, 0 written, 0 deleted"])?;
+    ensure!(new.status("/v1/kv/app/a", SECRET) == 200 && new.status("/v1/kv/large", SECRET) == 403);
+    ensure!(
+        new.has("/v1/kv/app/a", "\"Flags\":7") && new.has(&format!("/v1/query/{query}/execute"), "warning")
+    );
+    let chosen = json!({"ID": ACCESSOR, "Name": "x", "Service": {"Service": "db"}}).to_string();
+    let refused = call(new.cluster.nodes[0].http(), "POST", "/v1/query?keep-id", &chosen, SECRET);
+    ensure!(refused.status == 403 && refused.body.contains("acl:write"), "{refused:?}");
+
+    // A token that sees little deletes nothing.
+    expect(
+        forward(&["-source-token", SECRET, "-overwrite"])?,
+        2,
+        &["ACLs hide some", "0 written, 0 deleted"],
+    )?;
+
+    new.send("PUT", "/v1/kv/app/b", &json!("moved"))?;
+    old.send("DELETE", "/v1/kv/other?ns=team", &Value::Null)?;
+    old.send("DELETE", "/v1/namespace/team", &Value::Null)?;
+    let log = old.cluster.dir().join("follow.log");
+    let mut follower = Child::start(forward(&["-follow"])?.stdout(File::create(&log)?))?;
+    let printed =
+        |text: &str| wait_for(text, || std::fs::read_to_string(&log).ok()?.contains(text).then_some(()));
+    printed("In sync except for 1 conflict: 13 objects, 0 written, 2 deleted")?;
+    expect(copy(&new, &old, &new, &[])?, 1, &["another `migrate copy -follow`"])?;
+    old.send("DELETE", &format!("/v1/acl/token/{ACCESSOR}"), &Value::Null)?;
+    old.send("DELETE", "/v1/kv/app/?recurse", &Value::Null)?;
+    printed(&format!("delete token {ACCESSOR}")).and_then(|_| printed("delete kv app/a"))?;
+    ensure!(new.status("/v1/acl/token/self", SECRET) == 403 && new.has("/v1/kv/app/b?raw", "moved"));
+    follower.signal(Signal::TERM)?;
+    ensure!(follower.wait_end(Duration::from_secs(20)).is_some_and(|status| status.success()));
+
+    expect(copy(&new, &old, &old, &["-overwrite", "-include=kv"])?, 0, &["create kv app/b", "1 written"])
+}

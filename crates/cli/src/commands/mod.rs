@@ -37,6 +37,7 @@ mod login;
 mod maint;
 mod man;
 mod members;
+mod migrate;
 mod monitor;
 mod operator_autopilot;
 mod operator_federation;

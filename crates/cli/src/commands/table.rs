@@ -127,6 +127,13 @@ pub(crate) static ALL: &[Entry] = &[
     C(&maint::COMMAND),
     C(&man::COMMAND),
     C(&members::COMMAND),
+    group(
+        "migrate",
+        "Migrate from or to Consul",
+        "Checks a Consul cluster, and copies data between clusters.",
+    ),
+    C(&migrate::check::COMMAND),
+    C(&migrate::copy::COMMAND),
     C(&monitor::COMMAND),
     group(
         "namespace",

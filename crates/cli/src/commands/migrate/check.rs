@@ -1,0 +1,70 @@
+//! `migrate check`.
+
+use super::{PROBLEMS, in_runtime};
+use crate::{
+    commands::{Command, Common, Context, Failure, Outcome},
+    flags::{Flag, Kind},
+};
+use config::{flags::AgentFlags, load};
+use migrate::{
+    Cluster,
+    check::{self, Machine, Summary},
+};
+use runtime::{SystemClock, WallClock as _};
+
+pub(crate) static COMMAND: Command = Command {
+    path: "migrate check",
+    synopsis: "List what would differ or not work in Praetor",
+    usage: "[options] [FILE_OR_DIRECTORY...]",
+    about: "Checks the configuration files of one Consul agent or, without files, a running\n\
+            Consul cluster. It only reads. Exits with status 2 if it finds errors.",
+    flags: &[
+        Flag::new(
+            "config-format",
+            Kind::Text,
+            "Format of all files: hcl or json. Default: by file extension.",
+        ),
+        Flag::new("format", Kind::Text, "Output format: text or json. Default: text."),
+        Flag::new(
+            "live",
+            Kind::Bool,
+            "Check the running cluster as well as the files. Implied by -http-addr.",
+        ),
+    ],
+    common: Common::Client,
+    run,
+};
+
+fn run(session: &mut Context<'_, '_>) -> Outcome {
+    let flags = &session.flags;
+    let json = match flags.text("format") {
+        "" | "text" => false,
+        "json" => true,
+        other => return Err(Failure::new(format!("Invalid -format {other:?}: must be text or json"))),
+    };
+    let (local, env) = (session.local, load::env(session.env.get("CONSUL_INTRO_TOKEN").map(str::to_owned)));
+    let machine = Machine { env: &env, startup: &|config| local.check_startup(config) };
+    let mut findings = Vec::new();
+    if !flags.args.is_empty() {
+        let agent = AgentFlags {
+            config_paths: flags.args.clone(),
+            config_format: flags.given("config-format").map(str::to_owned),
+            ..AgentFlags::default()
+        };
+        findings = check::files(load::sources(agent).map_err(|e| Failure::new(e.to_string()))?, &machine);
+    }
+    if flags.args.is_empty() || flags.bool("live") || flags.given("http-addr").is_some() {
+        let settings = session.settings()?;
+        findings.extend(in_runtime(async |tasks| {
+            let cluster = Cluster::new("agent", settings, tasks).map_err(Failure::new)?;
+            let found = check::cluster(&cluster, &machine, SystemClock.unix_ms()).await;
+            found.map_err(|e| Failure::new(format!("Error checking the cluster: {e}")))
+        })?);
+    }
+    let summary = Summary::new(findings);
+    session.io.say(match json {
+        true => serde_json::to_string_pretty(&summary).map_err(|e| Failure::new(e.to_string()))?,
+        false => summary.to_string(),
+    });
+    if summary.errors > 0 { Err(Failure::silent(PROBLEMS)) } else { Ok(()) }
+}

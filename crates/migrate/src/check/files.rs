@@ -1,0 +1,155 @@
+//! Checks an agent's configuration, and finds the file and key of each message.
+
+use super::{Finding, Severity};
+use config::{
+    Built, ConfigError, Env, RuntimeConfig, Sources,
+    resolve::SourceText,
+    text::{self, Data, Node},
+};
+
+/// What a configuration is checked with.
+pub struct Machine<'a> {
+    /// The host, as the resolver sees it.
+    pub env: &'a Env<'a>,
+    /// The checks that an agent makes when it starts.
+    pub startup: &'a dyn Fn(&RuntimeConfig) -> Result<(), String>,
+}
+
+/// Checks the configuration of one agent.
+pub fn files(mut sources: Sources, machine: &Machine<'_>) -> Vec<Finding> {
+    let mut keys = Vec::new();
+    for file in &sources.files {
+        if let Ok(root) = text::read(&file.text, file.format) {
+            collect_keys(&file.name, "", &root, &mut keys);
+        }
+    }
+    let located = |severity, message: &str, file: Option<&str>| locate(&keys, severity, message, file);
+    let mut findings = Vec::new();
+    // The resolver stops at the first file that it cannot read, so that file is taken out to reach the others.
+    let built = loop {
+        let built = config::build(&sources, machine.env);
+        let (name, message) = match &built {
+            Err(ConfigError::Syntax { name, error }) => (name, error.to_string()),
+            Err(ConfigError::Decode { name, error }) => (name, error.to_string()),
+            _ => break built,
+        };
+        let Some(at) = sources.files.iter().position(|file| file.name == *name) else { break built };
+        let SourceText { name, .. } = sources.files.remove(at);
+        findings.extend(list_items(&message).map(|item| located(Severity::Error, item, Some(&name))));
+    };
+    // What is left without those files is not the agent's configuration.
+    if !findings.is_empty() {
+        return findings;
+    }
+    let built = match built {
+        Ok(built) => built,
+        Err(e) => {
+            return list_items(&e.to_string()).map(|item| located(Severity::Error, item, None)).collect();
+        }
+    };
+    let Built { config, mut warnings } = built;
+    // An agent starts despite these, and then cannot join or sign.
+    let mut errors = config::auto_join::problems(&config);
+    let primary = ["", config.node.datacenter.as_str()].contains(&config.node.primary_datacenter.as_str());
+    match connect_ca::check_provider(&config.connect.ca_provider, &config.connect.ca_config, primary) {
+        Ok(ignored) => warnings.extend(ignored.iter().map(|warning| format!("connect.ca_config: {warning}"))),
+        Err(e) => errors.push(format!("connect.ca_provider: {e}")),
+    }
+    errors.extend((machine.startup)(&config).err());
+    // Every server logs how it bootstraps, in Consul too.
+    warnings.retain(|warning| !warning.to_lowercase().starts_with("bootstrap"));
+    findings.extend(errors.iter().map(|error| located(Severity::Error, error, None)));
+    findings.extend(warnings.iter().map(|warning| located(Severity::Warning, warning, None)));
+    findings
+}
+
+/// The items of "2 errors occurred: * … * …", or the message itself.
+fn list_items(message: &str) -> impl Iterator<Item = &str> {
+    message.split("\n\t* ").skip(usize::from(message.contains("\n\t* ")))
+}
+
+/// A key that a file sets.
+struct Key {
+    file: String,
+    line: u32,
+    path: String,
+}
+
+fn collect_keys(file: &str, path: &str, node: &Node, out: &mut Vec<Key>) {
+    match &node.data {
+        Data::List(list) => list.iter().for_each(|item| collect_keys(file, path, item, out)),
+        Data::Object(members) => {
+            for member in members {
+                let path = format!("{path}{}", member.key.to_lowercase());
+                collect_keys(file, &format!("{path}."), &member.value, out);
+                out.push(Key { file: file.to_owned(), line: member.line, path });
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Attributes a message to the first key that it names, in the last file that sets it.
+fn locate(keys: &[Key], severity: Severity, message: &str, file: Option<&str>) -> Finding {
+    let lower = message.to_lowercase();
+    let words =
+        lower.split(|c: char| !c.is_alphanumeric() && !matches!(c, '_' | '.')).map(|w| w.trim_matches('.'));
+    // A plain word such as "server" is a key only in quotes.
+    let mut names = words.filter(|word| {
+        word.contains(['_', '.'])
+            || lower.contains(&format!("'{word}'"))
+            || lower.contains(&format!("\"{word}\""))
+    });
+    let candidates = || keys.iter().rev().filter(|key| file.is_none_or(|file| key.file == file));
+    let key = names.find_map(|name| {
+        let ending = format!(".{name}");
+        candidates()
+            .find(|key| key.path == name)
+            .or_else(|| candidates().find(|key| key.path.ends_with(&ending)))
+    });
+    let finding = Finding::new(severity, key.map_or("configuration", |key| &key.path), message);
+    let file = key.map(|key| key.file.as_str()).or(file).map(str::to_owned);
+    Finding { file, line: key.map(|key| key.line), ..finding }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(texts: &[&str]) -> Vec<(Severity, String, Option<u32>, String)> {
+        let file = |(at, text): (usize, &&str)| SourceText {
+            name: format!("{at}.hcl"),
+            text: (*text).to_owned(),
+            format: text::Format::Hcl,
+        };
+        let sources = Sources { files: texts.iter().enumerate().map(file).collect(), ..Sources::default() };
+        let machine = Machine { env: &config::load::env(None), startup: &config::startup::check };
+        let findings = files(sources, &machine).into_iter();
+        findings.map(|f| (f.severity, f.file.unwrap_or_default(), f.line, f.subject)).collect()
+    }
+
+    const BASE: &str =
+        "data_dir = \"d\"\nbind_addr = \"127.0.0.1\"\nnode_name = \"n\"\nserver = true\nbootstrap = true";
+
+    #[test]
+    fn a_setting_without_effect_is_located() {
+        assert_eq!(check(&[BASE]), []);
+        let found = check(&[BASE, "acl {\n  role_ttl = \"1m\"\n}"]);
+        assert_eq!(found, [(Severity::Warning, "1.hcl".into(), Some(2), "acl.role_ttl".into())]);
+    }
+
+    #[test]
+    fn providers_that_praetor_lacks_are_errors() {
+        let found =
+            check(&[BASE, "retry_join = [\"provider=linode\"]\nconnect { ca_provider = \"aws-pca\" }"]);
+        let error = |line, key: &str| (Severity::Error, "1.hcl".into(), Some(line), key.into());
+        assert_eq!(found, [error(1, "retry_join"), error(2, "connect.ca_provider")]);
+    }
+
+    #[test]
+    fn every_unreadable_file_is_reported() {
+        let found = check(&["no_such_key = 1", BASE, "ports {"]);
+        let first = (Severity::Error, "0.hcl".into(), Some(1), "no_such_key".into());
+        assert_eq!(found, [first, (Severity::Error, "2.hcl".into(), None, "configuration".into())]);
+    }
+}

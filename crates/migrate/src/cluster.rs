@@ -1,0 +1,153 @@
+//! Requests to one cluster.
+
+use crate::{
+    carry::Profile,
+    object::{items, short_hash, text},
+};
+use api_client::{Answer, Client, Path, Settings};
+use http::Method;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use std::{cell::RefCell, collections::BTreeMap, time::Duration};
+
+/// How long one request may take.
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
+
+pub(crate) type Params = Vec<(&'static str, String)>;
+
+/// Why work could not go on.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// A request failed. It may succeed later.
+    #[error("{0}")]
+    Request(String),
+    /// Going on would be unsafe.
+    #[error("{0}")]
+    Fatal(String),
+}
+
+/// A cluster, reached through one of its agents.
+pub struct Cluster {
+    client: Client,
+    /// Its name in messages.
+    role: &'static str,
+    has_token: bool,
+    /// Objects that their listing shows only in part, by ID, with the row of the listing for which they were read.
+    pub(crate) details: RefCell<BTreeMap<String, (Value, Value)>>,
+}
+
+impl Cluster {
+    /// `role` names the cluster in messages. No connection is opened yet.
+    ///
+    /// # Errors
+    /// Settings that cannot be used.
+    pub fn new(role: &'static str, settings: Settings, tasks: runtime::Tasks) -> Result<Self, String> {
+        let has_token = !settings.token().is_empty();
+        Ok(Self { client: Client::new(settings, tasks)?, role, has_token, details: RefCell::default() })
+    }
+
+    pub(crate) fn error(&self, what: impl std::fmt::Display) -> Error {
+        Error::Request(format!("{} {}: {what}", self.role, self.client.shown()))
+    }
+
+    /// The response, of any status.
+    pub(crate) async fn call(
+        &self,
+        method: Method,
+        path: impl Into<Path>,
+        params: &[(&'static str, String)],
+        body: Vec<u8>,
+    ) -> Result<Answer, Error> {
+        self.client.call(method, path, params, body, REQUEST_TIMEOUT).await.map_err(|e| self.error(e))
+    }
+
+    /// A linearizable read, of any status. A stale one could undo a deletion or cause one.
+    pub(crate) async fn get(&self, path: impl Into<Path>, mut params: Params) -> Result<Answer, Error> {
+        params.push(("consistent", String::new()));
+        self.call(Method::GET, path, &params, Vec::new()).await
+    }
+
+    /// The body of a response with status 200.
+    pub(crate) fn decode<T: DeserializeOwned>(&self, path: &str, answer: &Answer) -> Result<T, Error> {
+        if answer.status != 200 {
+            return Err(self.error(format!("{path}: {}", refusal(answer))));
+        }
+        // serde's message may quote a value.
+        let invalid =
+            |e: serde_json::Error| format!("{path}: unexpected JSON at {}:{}", e.line(), e.column());
+        serde_json::from_slice(&answer.body).map_err(|e| self.error(invalid(e)))
+    }
+
+    /// A response that must be complete.
+    pub(crate) async fn json(&self, path: &str) -> Result<Value, Error> {
+        let answer = self.get(path, Vec::new()).await?;
+        if is_filtered(&answer) {
+            return Err(self.error(format!("{path}: ACLs hide part of the response from the token")));
+        }
+        self.decode(path, &answer)
+    }
+
+    /// Finds out which cluster this is, and what it supports.
+    pub(crate) async fn profile(&self) -> Result<Profile, Error> {
+        let own = self.get("/v1/acl/token/self", Vec::new()).await?;
+        let acls = own.status != 401;
+        // Without a token, filtered listings are not marked as such.
+        if acls && !self.has_token && matches!(own.status, 200 | 403) {
+            return Err(Error::Fatal(self.error("ACLs are enabled, so a token is required").to_string()));
+        }
+        if acls {
+            self.decode::<Value>("/v1/acl/token/self", &own)?;
+        }
+        let version = self.get("/v1/agent/version", Vec::new()).await?;
+        let praetor = version.status != 404
+            && text(&self.decode("/v1/agent/version", &version)?, "SHA").starts_with("praetor");
+        let namespaces = self.get("/v1/namespaces", Vec::new()).await?;
+        if !matches!(namespaces.status, 200 | 403 | 404) {
+            return Err(self.error(format!("/v1/namespaces: {}", refusal(&namespaces))));
+        }
+        let datacenters = self.json("/v1/catalog/datacenters").await?;
+        let datacenter = datacenters[0].as_str().unwrap_or_default().to_owned();
+        let id = short_hash(&json!([praetor, datacenter, self.identity().await?]));
+        Ok(Profile { id, datacenter, praetor, tenancy: namespaces.status != 404, acls })
+    }
+
+    /// The trust domain or, without a mesh, the lowest server ID.
+    async fn identity(&self) -> Result<String, Error> {
+        let roots = self.get("/v1/connect/ca/roots", Vec::new()).await?;
+        let identity = if roots.status == 500 && refusal(&roots).contains("Connect must be enabled") {
+            let raft = self.json("/v1/operator/raft/configuration").await?;
+            items(&raft["Servers"])
+                .iter()
+                .map(|server| text(server, "ID"))
+                .min()
+                .unwrap_or_default()
+                .to_owned()
+        } else {
+            text(&self.decode("/v1/connect/ca/roots", &roots)?, "TrustDomain").to_owned()
+        };
+        if identity.is_empty() {
+            return Err(self.error("its mesh CA is not initialized yet"));
+        }
+        Ok(identity)
+    }
+
+    /// Whether a request without a matching ACL rule is denied.
+    pub(crate) async fn denies_by_default(&self) -> Result<bool, Error> {
+        let answer = self.get("/v1/status/leader", Vec::new()).await?;
+        Ok(answer.headers.get("x-consul-default-acl-policy").is_some_and(|policy| policy == "deny"))
+    }
+}
+
+pub(crate) fn is_filtered(answer: &Answer) -> bool {
+    answer.headers.get("x-consul-results-filtered-by-acls").is_some_and(|value| value == "true")
+}
+
+/// The status and message of a failed request, on one line.
+pub(crate) fn refusal(answer: &Answer) -> String {
+    let body = String::from_utf8_lossy(&answer.body[..answer.body.len().min(2000)]);
+    format!("status {} ({})", answer.status, one_line(&body))
+}
+
+pub(crate) fn one_line(text: &str) -> String {
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
+}

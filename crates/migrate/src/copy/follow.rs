@@ -1,0 +1,59 @@
+//! Waits until a group must be copied again.
+
+use crate::{Cluster, read::Watch};
+use futures_util::future::{pending, select_all};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// Blocking queries for one group. An agent allows 200 connections per client by default.
+const WATCHES_MAX: usize = 32;
+/// How often a group with more listings than that is compared.
+const POLL: Duration = Duration::from_secs(5);
+/// How often a group without problems is compared, which finds changes in the destination.
+const RESYNC: Duration = Duration::from_secs(300);
+/// How often a group with conflicts is compared.
+const CONFLICT_RESYNC: Duration = Duration::from_secs(30);
+/// The longest wait after an error.
+const RETRY_MAX: Duration = Duration::from_secs(15);
+/// The shortest time between two copies of a group.
+const GAP: Duration = Duration::from_millis(200);
+
+/// How the last copy of a group went.
+#[derive(Default)]
+pub(super) struct Round {
+    pub(super) watches: Vec<Watch>,
+    pub(super) took: Duration,
+    pub(super) conflicts: bool,
+    /// Copies in a row that ended with errors.
+    pub(super) failures: u32,
+}
+
+/// Returns when the source has changed, or when it is time to compare anyway.
+pub(super) async fn until_due(source: &Cluster, round: Round) {
+    let mut limit = match round.failures {
+        0 if round.conflicts => CONFLICT_RESYNC,
+        0 => RESYNC,
+        failures => (GAP * (1 << failures.min(10))).min(RETRY_MAX),
+    };
+    if round.watches.len() > WATCHES_MAX || round.watches.iter().any(|watch| watch.index == 0) {
+        limit = limit.min(POLL);
+    }
+    // A source that changes all the time is read for at most half of the time.
+    sleep(round.took.clamp(GAP, RETRY_MAX)).await;
+    let watches = round.watches.iter().filter(|watch| watch.index != 0).take(WATCHES_MAX);
+    let changes: Vec<_> = watches.map(|watch| Box::pin(until_changed(source, watch))).collect();
+    let any = async { if changes.is_empty() { pending().await } else { select_all(changes).await.0 } };
+    let _timed_out = timeout(limit, any).await;
+}
+
+/// Also returns on an error, or an index that went back: the source may have been restarted or restored.
+async fn until_changed(source: &Cluster, watch: &Watch) {
+    let mut params = watch.params.clone();
+    params.extend([("index", watch.index.to_string()), ("wait", "60s".into())]);
+    while let Ok(answer) = source.get(watch.path.clone(), params.clone()).await
+        && matches!(answer.status, 200 | 404)
+        && answer.index == watch.index
+    {
+        sleep(GAP).await;
+    }
+}

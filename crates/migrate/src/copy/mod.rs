@@ -1,0 +1,334 @@
+//! `migrate copy`: reads both clusters, plans, writes, and reads the destination back until nothing is left to do.
+
+mod follow;
+mod guard;
+mod plan;
+mod record;
+pub(crate) mod report;
+mod write;
+
+use crate::{
+    Cluster, Error, Selection,
+    carry::{Profile, Route},
+    object::{Group, Kind, Listing, Scope},
+    read::{Watch, read},
+};
+use follow::Round;
+use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
+use plan::{Action, Level, Planner, Step};
+use record::Record;
+use report::{Findings, Report};
+use runtime::WallClock;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+    time::Duration,
+};
+use tokio::time::Instant;
+use write::Writer;
+
+/// How long a follower that is told to stop tries to remove its key.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How to copy.
+#[derive(Debug)]
+pub struct Options {
+    /// Which objects.
+    pub selection: Selection,
+    /// Keep the destination current until stopped.
+    pub follow: bool,
+    /// Write nothing.
+    pub dry_run: bool,
+    /// Resolve conflicts in favour of the source.
+    pub overwrite: bool,
+    /// Where the record of what was copied is kept.
+    pub state_dir: PathBuf,
+}
+
+/// Copies `source` to `dest`, and passes each line of output to `print`. Returns whether no conflict or error remains; a follower
+/// returns `true` when `stop` completes.
+///
+/// # Errors
+/// The copy could not start or go on, or a single copy was stopped.
+pub async fn run(
+    (source, dest): (&Cluster, &Cluster),
+    mut options: Options,
+    clock: &dyn WallClock,
+    stop: impl Future<Output = ()>,
+    print: &mut dyn FnMut(&str),
+) -> Result<bool, Error> {
+    let mut report = Report::new(print, options.dry_run);
+    let mut stop =
+        std::pin::pin!(stop.map(|()| Error::Fatal("interrupted; run it again to continue".into())));
+    let (from, to) = tokio::select! {
+        profiles = compare((source, dest), &mut options.selection, &mut report) => profiles?,
+        stopped = &mut stop => return Err(stopped),
+    };
+    let record = Record::open(&options.state_dir, &from.id, &to.id, options.dry_run).map_err(Error::Fatal)?;
+    let mut copy =
+        Copier { source, dest, from, to, options, clock, record, report, simulated: BTreeSet::new() };
+    let (follow, owner) = (copy.options.follow, copy.record.owner.clone());
+    if follow {
+        guard::claim(dest, &copy.from.id, &owner).await?;
+    }
+    if !copy.options.dry_run {
+        guard::check(dest, &copy.from.id, &owner, follow).await?;
+    }
+    let outcome = tokio::select! {
+        outcome = copy.run() => outcome,
+        stopped = stop => if follow { Ok(true) } else { Err(stopped) },
+    };
+    if follow
+        && !matches!(
+            tokio::time::timeout(RELEASE_TIMEOUT, guard::release(dest, &copy.from.id)).await,
+            Ok(Ok(()))
+        )
+    {
+        copy.report
+            .warn(&format!("could not delete the key {} in the destination", guard::key(&copy.from.id)));
+    }
+    outcome
+}
+
+/// Checks that one cluster may be copied to the other.
+async fn compare(
+    (source, dest): (&Cluster, &Cluster),
+    selection: &mut Selection,
+    report: &mut Report<'_>,
+) -> Result<(Profile, Profile), Error> {
+    let (from, to) = (source.profile().await?, dest.profile().await?);
+    if from.id == to.id {
+        let text = "the source and the destination are the same cluster, or one was restored from the other";
+        return Err(Error::Fatal(text.into()));
+    }
+    if !from.acls {
+        selection.exclude_acls();
+        return Ok((from, to));
+    }
+    if !to.acls && selection.covers_acls() {
+        let text = "the source has ACLs and the destination does not; enable them, or pass -exclude=acl to copy the \
+                    data unprotected";
+        return Err(Error::Fatal(text.into()));
+    }
+    if source.denies_by_default().await? && !(to.acls && dest.denies_by_default().await?) {
+        report.warn("the source denies requests by default, and the destination allows them");
+    }
+    Ok((from, to))
+}
+
+struct Copier<'a> {
+    source: &'a Cluster,
+    dest: &'a Cluster,
+    from: Profile,
+    to: Profile,
+    options: Options,
+    clock: &'a dyn WallClock,
+    record: Record,
+    report: Report<'a>,
+    /// The namespaces that a dry run would have created.
+    simulated: BTreeSet<Scope>,
+}
+
+impl Copier<'_> {
+    async fn run(&mut self) -> Result<bool, Error> {
+        if !self.options.dry_run {
+            // After our own claim, so that of two opposite followers at least one sees the other.
+            guard::check(self.source, &self.to.id, &self.record.owner, self.options.follow).await?;
+        }
+        let mut due: BTreeMap<Group, u32> = Group::ALL
+            .into_iter()
+            .filter(|g| self.options.selection.covers_group(*g))
+            .map(|g| (g, 0))
+            .collect();
+        let mut waiting = FuturesUnordered::new();
+        loop {
+            let mut rounds = Vec::new();
+            for (group, failures) in std::mem::take(&mut due) {
+                rounds.push((group, failures, self.round(group).await?));
+            }
+            for (group, failures, (mut findings, mut round)) in rounds {
+                // A namespace can be deleted only after the other groups have emptied it.
+                let failed = |findings: &Findings| findings.count(Level::Error) > 0;
+                if group == Group::Access
+                    && failed(&findings)
+                    && self.report.changes() > 0
+                    && !self.options.dry_run
+                {
+                    (findings, round) = self.round(group).await?;
+                }
+                let failures = if failed(&findings) { failures + 1 } else { 0 };
+                let round = Round { failures, conflicts: findings.count(Level::Conflict) > 0, ..round };
+                waiting.push(follow::until_due(self.source, round).map(move |()| (group, failures)));
+                self.report.group(group, findings);
+            }
+            let in_sync = self.report.status();
+            if !self.options.follow || waiting.is_empty() {
+                return Ok(in_sync);
+            }
+            due.extend(waiting.next().await);
+            while let Some(Some((group, failures))) = waiting.next().now_or_never() {
+                due.insert(group, failures);
+            }
+        }
+    }
+
+    /// Copies one group. A failed request becomes a finding.
+    async fn round(&mut self, group: Group) -> Result<(Findings, Round), Error> {
+        let (started, mut findings) = (Instant::now(), Findings::default());
+        let watches = match self.copy(group, &mut findings).await {
+            Ok(watches) => watches,
+            Err(Error::Request(why)) => {
+                findings.note(Level::Error, group.name(), why);
+                Vec::new()
+            }
+            Err(fatal) => return Err(fatal),
+        };
+        Ok((findings, Round { watches, took: started.elapsed(), ..Round::default() }))
+    }
+
+    /// Reads the source, and holds back what must not be written.
+    async fn read_source(
+        &self,
+        group: Group,
+        findings: &mut Findings,
+    ) -> Result<(Listing, Vec<Watch>), Error> {
+        let selection = &self.options.selection;
+        let (mut source, watches) = read(self.source, &self.from, group, selection).await?;
+        if source.filtered {
+            findings.note(
+                Level::Error,
+                group.name(),
+                "ACLs hide some from the source's token, so none is deleted",
+            );
+        }
+        let route = Route {
+            source: &self.from,
+            dest: &self.to,
+            acls: selection.covers_acls(),
+            now_ms: self.clock.unix_ms(),
+        };
+        for (id, object) in source.objects.iter_mut().filter(|(_, object)| object.hold.is_none()) {
+            object.hold = route.hold(id, object);
+            if let Some(why) =
+                route.warning(id, object).filter(|_| object.hold.is_none() && selection.covers(id))
+            {
+                findings.note(Level::Warning, id, why);
+            }
+        }
+        Ok((source, watches))
+    }
+
+    async fn read_dest(&self, group: Group) -> Result<Listing, Error> {
+        let (mut dest, _) = read(self.dest, &self.to, group, &self.options.selection).await?;
+        if dest.filtered {
+            return Err(self.dest.error("ACLs hide some from the token, so none is written"));
+        }
+        dest.scopes.extend(self.simulated.iter().cloned());
+        Ok(dest)
+    }
+
+    /// Fails if an address now leads to another cluster, whose listings say nothing about what was copied.
+    async fn confirm_clusters(&self) -> Result<(), Error> {
+        for (cluster, profile) in [(self.source, &self.from), (self.dest, &self.to)] {
+            if cluster.profile().await? != *profile {
+                let text = "it is no longer the same cluster, or ACLs were turned on or off";
+                return Err(Error::Fatal(cluster.error(text).to_string()));
+            }
+        }
+        Ok(())
+    }
+
+    async fn copy(&mut self, group: Group, findings: &mut Findings) -> Result<Vec<Watch>, Error> {
+        let (source, watches) = self.read_source(group, findings).await?;
+        let mut dest = self.read_dest(group).await?;
+        let mut outcomes: BTreeMap<Step, write::Outcome> = BTreeMap::new();
+        let mut written = BTreeSet::new();
+        let mut progress = false;
+        let plan = loop {
+            let Options { selection, overwrite, .. } = &self.options;
+            let (record, overwrite) = (&self.record, *overwrite);
+            let mut plan = Planner {
+                group,
+                source: &source,
+                dest: &dest,
+                record,
+                selection,
+                overwrite,
+                written: &written,
+            }
+            .plan();
+            // What the destination refused may depend on what was written since, as config entries do.
+            let is_open =
+                |step: &&Step| outcomes.get(step).is_none_or(|outcome| outcome.is_err() && progress);
+            let steps: Vec<Step> = plan.steps.iter().filter(is_open).cloned().collect();
+            if outcomes.is_empty() && !(steps.is_empty() && plan.record.is_empty()) {
+                self.confirm_clusters().await?;
+            }
+            self.record.update(std::mem::take(&mut plan.record)).map_err(Error::Fatal)?;
+            if steps.is_empty() {
+                break plan;
+            }
+            let done = self.write(&steps, &source, &dest, &mut outcomes).await?;
+            progress = !done.is_empty();
+            if self.options.dry_run {
+                done.iter().for_each(|step| plan::simulate(step, &source, &mut dest));
+                self.simulated.clone_from(&dest.scopes);
+            } else {
+                drop(dest);
+                dest = self.read_dest(group).await?;
+            }
+            written =
+                done.into_iter().filter(|step| step.action != Action::Delete).map(|step| step.id).collect();
+        };
+        findings.objects = plan.objects;
+        plan.notes.into_iter().for_each(|(level, id, why)| findings.note(level, id, why));
+        for step in plan.steps {
+            let why = outcomes.remove(&step).and_then(Result::err);
+            findings.note(
+                Level::Error,
+                step.id,
+                why.as_deref().unwrap_or("it changed in the destination meanwhile"),
+            );
+        }
+        for (id, query) in source.objects.iter().filter(|(id, _)| id.kind == Kind::Query) {
+            if let Some(copy) = dest.objects.get(id).filter(|copy| copy.handles != query.handles)
+                && self.options.selection.covers(id)
+            {
+                findings.note(
+                    Level::Warning,
+                    id,
+                    format!("its ID in the destination is {}", copy.handles.concat()),
+                );
+            }
+        }
+        Ok(watches)
+    }
+
+    /// Carries out steps and records them. Returns those that succeeded.
+    async fn write(
+        &mut self,
+        steps: &[Step],
+        source: &Listing,
+        dest: &Listing,
+        outcomes: &mut BTreeMap<Step, write::Outcome>,
+    ) -> Result<Vec<Step>, Error> {
+        let mut done = Vec::new();
+        let mut finished = |step: &Step, outcome: write::Outcome| {
+            if outcome.is_ok() {
+                self.report.step(step);
+                done.push(step.clone());
+            }
+            outcomes.insert(step.clone(), outcome);
+        };
+        let result = if self.options.dry_run {
+            steps.iter().for_each(|step| finished(step, Ok(())));
+            Ok(())
+        } else {
+            Writer { cluster: self.dest, profile: &self.to, source, dest }.apply(steps, finished).await
+        };
+        self.record
+            .update(done.iter().map(|step| plan::recorded(step, source)).collect())
+            .map_err(Error::Fatal)?;
+        result.map(|()| done)
+    }
+}

@@ -1,0 +1,185 @@
+//! The record of what was copied: a local file of JSON lines for each direction, in which the last line about an object counts.
+//!
+//! It is not kept in the destination, because whoever can write it decides what a copy overwrites and deletes.
+
+use crate::object::{Digest, Id};
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::BTreeMap,
+    fs::{self, DirBuilder, File, OpenOptions, TryLockError},
+    io::{self, Read as _, Write as _},
+    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
+    path::{Path, PathBuf},
+};
+
+/// Outdated lines that are tolerated in a small file before it is rewritten.
+const SLACK_LINES: usize = 10_000;
+
+/// What is known about one object.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Entry {
+    /// Its content in the source and in the destination when they last agreed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) base: Option<(Digest, Digest)>,
+    /// Content whose write was begun. It is recorded first, so that an interrupted run does not disown its writes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) pending: Option<Digest>,
+    /// A copy wrote it, so a copy may change and delete it.
+    #[serde(default)]
+    pub(crate) ours: bool,
+}
+
+impl Entry {
+    pub(crate) fn written(digest: &Digest) -> Self {
+        Self { base: Some((digest.clone(), digest.clone())), pending: None, ours: true }
+    }
+}
+
+pub(crate) type Entries = BTreeMap<Id, Entry>;
+
+/// The records of one pair of clusters.
+#[derive(Default)]
+pub(crate) struct Record {
+    pub(crate) entries: Entries,
+    /// What copies in the opposite direction recorded.
+    pub(crate) opposite: Entries,
+    /// Identifies this state directory to the clusters.
+    pub(crate) owner: String,
+    /// `None` in a dry run.
+    journal: Option<Journal>,
+}
+
+struct Journal {
+    path: PathBuf,
+    file: File,
+    lines: usize,
+    _lock: File,
+}
+
+impl Record {
+    /// Opens the records, and locks both directions against other processes. A dry run only reads.
+    pub(crate) fn open(dir: &Path, source: &str, dest: &str, dry_run: bool) -> Result<Self, String> {
+        let path = dir.join(format!("{source}-to-{dest}.jsonl"));
+        let lock = dir.join(format!("{}-{}.lock", source.min(dest), source.max(dest)));
+        let locked = if dry_run { None } else { Some(take_lock(dir, &lock).map_err(at(&lock))?) };
+        let opposite = dir.join(format!("{dest}-to-{source}.jsonl"));
+        let entries = load(&path).map_err(at(&path))?;
+        let mut record =
+            Self { entries, opposite: load(&opposite).map_err(at(&opposite))?, ..Self::default() };
+        if let Some((lock, owner)) = locked {
+            let file = rewrite(&path, &record.entries).map_err(at(&path))?;
+            record.journal = Some(Journal { path, file, lines: record.entries.len(), _lock: lock });
+            record.owner = owner;
+        }
+        Ok(record)
+    }
+
+    /// Applies changes, which are on disk when this returns. `None` forgets an object.
+    pub(crate) fn update(&mut self, changes: Vec<(Id, Option<Entry>)>) -> Result<(), String> {
+        let (text, count) = (lines(changes.iter().map(|(id, entry)| (id, entry.as_ref()))), changes.len());
+        for (id, entry) in changes {
+            set(&mut self.entries, id, entry);
+        }
+        let Some(Journal { path, file, lines, .. }) = self.journal.as_mut().filter(|_| count > 0) else {
+            return Ok(());
+        };
+        text.and_then(|text| file.write_all(&text)).and_then(|()| file.sync_data()).map_err(at(path))?;
+        *lines += count;
+        if *lines > 3 * self.entries.len() + SLACK_LINES {
+            (*file, *lines) = (rewrite(path, &self.entries).map_err(at(path))?, self.entries.len());
+        }
+        Ok(())
+    }
+}
+
+fn at(path: &Path) -> impl Fn(io::Error) -> String {
+    move |e| format!("{}: {e}", path.display())
+}
+
+fn set(entries: &mut Entries, id: Id, entry: Option<Entry>) {
+    match entry {
+        Some(entry) => entries.insert(id, entry),
+        None => entries.remove(&id),
+    };
+}
+
+fn private() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).create(true).mode(0o600);
+    options
+}
+
+fn take_lock(dir: &Path, path: &Path) -> io::Result<(File, String)> {
+    DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    let mut file = private().open(path)?;
+    file.try_lock().map_err(|e| match e {
+        TryLockError::WouldBlock => io::Error::other("another copy between these two clusters is running"),
+        TryLockError::Error(e) => e,
+    })?;
+    let mut owner = String::new();
+    if file.read_to_string(&mut owner)? == 0 {
+        owner = uuid::Uuid::new_v4().to_string();
+        file.write_all(owner.as_bytes())?;
+        file.sync_data()?;
+    }
+    Ok((file, owner))
+}
+
+fn load(path: &Path) -> io::Result<Entries> {
+    let text = match fs::read(path) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Vec::new(),
+        read => read?,
+    };
+    let mut entries = Entries::new();
+    // A last line without its end was cut off by a crash, before the write that it announced.
+    for (at, line) in text.split_inclusive(|byte| *byte == b'\n').filter(|l| l.ends_with(b"\n")).enumerate() {
+        let damaged = |e| io::Error::other(format!("line {} is damaged: {e}", at + 1));
+        let (id, entry) = serde_json::from_slice(line).map_err(damaged)?;
+        set(&mut entries, id, entry);
+    }
+    Ok(entries)
+}
+
+fn lines<'a>(entries: impl Iterator<Item = (&'a Id, Option<&'a Entry>)>) -> io::Result<Vec<u8>> {
+    let mut text = Vec::new();
+    for line in entries {
+        serde_json::to_writer(&mut text, &line)?;
+        text.push(b'\n');
+    }
+    Ok(text)
+}
+
+/// Replaces the file atomically, and returns it positioned at its end.
+fn rewrite(path: &Path, entries: &Entries) -> io::Result<File> {
+    let temporary = path.with_extension("tmp");
+    let mut file = private().truncate(true).open(&temporary)?;
+    file.write_all(&lines(entries.iter().map(|(id, entry)| (id, Some(entry))))?)?;
+    file.sync_data()?;
+    fs::rename(&temporary, path)?;
+    File::open(path.parent().unwrap_or(path))?.sync_all()?;
+    Ok(file)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::object::{Kind, Scope};
+
+    #[test]
+    fn a_record_survives_a_torn_line_and_locks_both_directions() {
+        let dir = tempfile::tempdir().unwrap();
+        let id = |name| Id::new(Kind::Kv, &Scope::new("p", "n"), name);
+        let entry = Entry::written(&Digest::of(&1.into()));
+        let mut record = Record::open(dir.path(), "a", "b", false).unwrap();
+        record.update(vec![(id("x"), Some(entry.clone())), (id("y"), Some(entry.clone()))]).unwrap();
+        record.update(vec![(id("x"), None)]).unwrap();
+        assert!(Record::open(dir.path(), "b", "a", false).err().unwrap().contains("is running"));
+        record.journal.as_mut().unwrap().file.write_all(b"[{\"kind\":").unwrap();
+        let owner = std::mem::take(&mut record).owner;
+
+        let back = Record::open(dir.path(), "b", "a", false).unwrap();
+        assert_eq!((&back.opposite, &back.owner), (&Entries::from([(id("y"), entry)]), &owner));
+        fs::write(dir.path().join("a-to-b.jsonl"), "nonsense\n").unwrap();
+        assert!(Record::open(dir.path(), "a", "b", true).err().unwrap().contains("line 1 is damaged"));
+    }
+}

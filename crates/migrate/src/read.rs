@@ -1,0 +1,221 @@
+//! Reads one group of objects from a cluster. A read that fails is an error, never an empty listing.
+
+use crate::{
+    Cluster, Error, Selection,
+    carry::Profile,
+    cluster::{Params, is_filtered},
+    object::{Group, Kind, Listing, Scope, items, text},
+    shape::{self, KvRow},
+};
+use api_client::{Answer, Path};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use http::Method;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use types::txn::TXN_OPS_MAX;
+
+/// Policies or auth methods that are read at once.
+const DETAILS_AT_ONCE: usize = 8;
+
+/// A blocking query that returns when a listing changes.
+pub(crate) struct Watch {
+    pub(crate) path: Path,
+    pub(crate) params: Params,
+    pub(crate) index: u64,
+}
+
+/// The route of one ACL object, partition or namespace, and of their listing.
+pub(crate) fn routes(kind: Kind) -> (String, String) {
+    let one = match kind {
+        Kind::Partition | Kind::Namespace => format!("/v1/{}", kind.name()),
+        _ => format!("/v1/acl/{}", kind.name()),
+    };
+    let all = if kind == Kind::Policy { "/v1/acl/policies".to_owned() } else { format!("{one}s") };
+    (one, all)
+}
+
+/// Reads a group, and returns the queries that watch it.
+pub(crate) async fn read(
+    cluster: &Cluster,
+    profile: &Profile,
+    group: Group,
+    selection: &Selection,
+) -> Result<(Listing, Vec<Watch>), Error> {
+    let mut reader = Reader { cluster, listing: Listing::default(), watches: Vec::new() };
+    if profile.tenancy && group != Group::Query {
+        reader.tenancies().await?;
+    }
+    if group != Group::Access {
+        reader.listing.objects.clear();
+    }
+    let scopes: Vec<Scope> = [Scope::default()].into_iter().chain(reader.listing.scopes.clone()).collect();
+    for scope in &scopes {
+        match group {
+            Group::Access if selection.covers_acls() => reader.access(scope).await?,
+            Group::Access => {}
+            Group::Config => reader.objects(Kind::Config, "/v1/config/", scope).await?,
+            Group::Query => reader.objects(Kind::Query, "/v1/query", scope).await?,
+            Group::Catalog => reader.catalog(scope).await?,
+            Group::Kv => {
+                for prefix in selection.prefixes() {
+                    reader.keys(scope, prefix).await?;
+                }
+            }
+        }
+    }
+    Ok((reader.listing, reader.watches))
+}
+
+struct Reader<'a> {
+    cluster: &'a Cluster,
+    listing: Listing,
+    watches: Vec<Watch>,
+}
+
+impl Reader<'_> {
+    fn watch(&mut self, path: Path, params: Params, answer: &Answer) {
+        self.listing.filtered |= is_filtered(answer);
+        self.watches.push(Watch { path, params, index: answer.index });
+    }
+
+    async fn rows(&mut self, path: &str, scope: &Scope) -> Result<Vec<Value>, Error> {
+        let answer = self.cluster.get(path, scope.params()).await?;
+        self.watch(path.into(), scope.params(), &answer);
+        Ok(self.cluster.decode::<Option<_>>(path, &answer)?.unwrap_or_default())
+    }
+
+    fn add(&mut self, kind: Kind, scope: &Scope, rows: Vec<Value>) {
+        for object in rows.into_iter().filter_map(|row| shape::object(kind, scope, row)) {
+            self.listing.add(object);
+        }
+    }
+
+    async fn objects(&mut self, kind: Kind, path: &str, scope: &Scope) -> Result<(), Error> {
+        let rows = self.rows(path, scope).await?;
+        self.add(kind, scope, rows);
+        Ok(())
+    }
+
+    async fn tenancies(&mut self) -> Result<(), Error> {
+        let top = Scope::default();
+        self.objects(Kind::Partition, "/v1/partitions", &top).await?;
+        for partition in [top].into_iter().chain(self.listing.scopes.clone()) {
+            self.objects(Kind::Namespace, "/v1/namespaces", &partition).await?;
+        }
+        Ok(())
+    }
+
+    /// Tokens come last, so that a link to a policy that was just created is not missed.
+    async fn access(&mut self, scope: &Scope) -> Result<(), Error> {
+        for kind in Kind::ACL {
+            let (one, all) = routes(kind);
+            let mut rows = self.rows(&all, scope).await?;
+            if kind == Kind::Policy && scope.is_default() && rows.is_empty() {
+                // Not even the built-in policies: a secondary datacenter that does not replicate.
+                return Err(self.cluster.error("it lists no ACL policies; use the primary datacenter"));
+            }
+            if matches!(kind, Kind::Policy | Kind::AuthMethod) {
+                let (route, field) = (format!("{one}/"), if kind == Kind::Policy { "ID" } else { "Name" });
+                let details = stream::iter(rows).map(|row| detail(self.cluster, &route, field, scope, row));
+                rows = details.buffered(DETAILS_AT_ONCE).try_collect().await?;
+            }
+            self.add(kind, scope, rows);
+        }
+        Ok(())
+    }
+
+    async fn catalog(&mut self, scope: &Scope) -> Result<(), Error> {
+        // The one listing with nodes, services and checks at the same index. It lacks only a node's locality.
+        let dump = self.rows("/v1/internal/ui/nodes", scope).await?;
+        let nodes = if scope.namespace.is_empty() {
+            self.rows("/v1/catalog/nodes", scope).await?
+        } else {
+            Vec::new()
+        };
+        let localities: BTreeMap<_, _> =
+            nodes.iter().map(|row| (text(row, "Node"), &row["Locality"])).collect();
+        for row in dump.iter().filter(|row| text(row, "PeerName").is_empty()) {
+            let name = text(row, "Node");
+            if shape::has_agent(row) {
+                self.listing.add(shape::agent_node(scope, name));
+                continue;
+            }
+            for object in shape::external_node(scope, row, localities.get(name).unwrap_or(&&Value::Null)) {
+                self.listing.add(object);
+            }
+        }
+        Ok(())
+    }
+
+    async fn keys(&mut self, scope: &Scope, prefix: &str) -> Result<(), Error> {
+        let path = Path::of("/v1/kv/", prefix);
+        let with = |name| [scope.params(), vec![(name, String::new())]].concat();
+        let (answer, whole) = match self.cluster.get(path.clone(), with("recurse")).await {
+            // More than the client takes in one response.
+            Err(e) if e.to_string().contains("length limit exceeded") => {
+                (self.cluster.get(path.clone(), with("keys")).await?, false)
+            }
+            answer => (answer?, true),
+        };
+        // The same index, with a small response.
+        self.watch(path, [with("keys"), vec![("separator", "/".into())]].concat(), &answer);
+        // The index shows that this 404 is the agent's, and not that of a proxy in front of it.
+        if answer.status == 404 && answer.index != 0 {
+            return Ok(());
+        }
+        if whole {
+            let rows: Vec<KvRow> = self.cluster.decode("/v1/kv", &answer)?;
+            rows.into_iter().for_each(|row| self.listing.add(shape::key(scope, row)));
+            return Ok(());
+        }
+        for names in self.cluster.decode::<Vec<String>>("/v1/kv", &answer)?.chunks(TXN_OPS_MAX) {
+            self.values(scope, names).await?;
+        }
+        Ok(())
+    }
+
+    async fn values(&mut self, scope: &Scope, keys: &[String]) -> Result<(), Error> {
+        let ops = keys.iter().map(|key| kv_op(scope, json!({ "Verb": "get-or-empty", "Key": key })));
+        let body = ops.collect::<Value>().to_string().into_bytes();
+        let answer =
+            self.cluster.call(Method::PUT, "/v1/txn", &[("consistent", String::new())], body).await?;
+        let reply: Value = self.cluster.decode("/v1/txn", &answer)?;
+        self.listing.filtered |= items(&reply["Results"]).len() != keys.len();
+        for result in items(&reply["Results"]) {
+            let row: Option<KvRow> = serde::Deserialize::deserialize(&result["KV"]).ok();
+            let row = row.ok_or_else(|| self.cluster.error("/v1/txn: unexpected JSON"))?;
+            if row.modify_index != 0 {
+                self.listing.add(shape::key(scope, row));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A KV operation of a transaction, in a namespace.
+pub(crate) fn kv_op(scope: &Scope, mut op: Value) -> Value {
+    for (field, name) in [("Partition", &scope.partition), ("Namespace", &scope.namespace)] {
+        if !name.is_empty() {
+            op[field] = name.as_str().into();
+        }
+    }
+    json!({ "KV": op })
+}
+
+/// The whole object for a row of a listing. It is read again only when the row, which has its `ModifyIndex`, changes.
+async fn detail(
+    cluster: &Cluster,
+    route: &str,
+    field: &str,
+    scope: &Scope,
+    row: Value,
+) -> Result<Value, Error> {
+    let key = format!("{route}{}/{}/{}", scope.partition, scope.namespace, text(&row, field));
+    if let Some((_, whole)) = cluster.details.borrow().get(&key).filter(|(seen, _)| *seen == row) {
+        return Ok(whole.clone());
+    }
+    let answer = cluster.get(Path::of(route, text(&row, field)), scope.params()).await?;
+    let whole: Value = cluster.decode(route, &answer)?;
+    cluster.details.borrow_mut().insert(key, (row, whole.clone()));
+    Ok(whole)
+}

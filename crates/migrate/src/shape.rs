@@ -1,0 +1,294 @@
+//! Turns API responses into objects. Fields that a cluster assigns are removed; unknown fields stay, so that a destination which
+//! cannot store them says so.
+
+use crate::object::{Hold, Id, Kind, Object, Scope, items, short_hash, text};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use types::acl::{ANONYMOUS, GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY, HIDDEN};
+
+/// Why a node with an agent is held.
+const AGENT: &str = "an agent runs on this node";
+/// Fields whose keys and values are the user's.
+const OPAQUE: [&str; 9] =
+    ["Meta", "NodeMeta", "ServiceMeta", "Config", "Arguments", "Add", "Set", "Header", "TaggedAddresses"];
+/// Fields that name a partition or namespace.
+pub(crate) const TENANCY: [&str; 4] =
+    ["Namespace", "Partition", "DestinationNamespace", "DestinationPartition"];
+/// The lists of a token or role that grant permissions.
+pub(crate) const GRANTS: [&str; 5] =
+    ["Policies", "Roles", "ServiceIdentities", "NodeIdentities", "TemplatedPolicies"];
+
+pub(crate) fn is_opaque(key: &str, value: &Value) -> bool {
+    value.is_object() && OPAQUE.contains(&key)
+}
+
+pub(crate) fn remove(row: &mut Value, keys: &[&str]) {
+    if let Some(fields) = row.as_object_mut() {
+        fields.retain(|key, _| !keys.contains(&key.as_str()));
+    }
+}
+
+fn each(row: &mut Value, key: &str, change: impl FnMut(&mut Value)) {
+    row.get_mut(key).and_then(Value::as_array_mut).into_iter().flatten().for_each(change);
+}
+
+fn sort(row: &mut Value, key: &str) {
+    if let Some(list) = row.get_mut(key).and_then(Value::as_array_mut) {
+        list.sort_by_cached_key(Value::to_string);
+    }
+}
+
+/// Removes the values that mean "not set". `false`, `0` and `{}` stay: in optional blocks they override a default.
+fn prune(value: &mut Value, scope: &Scope) {
+    match value {
+        Value::Array(list) => list.iter_mut().for_each(|item| prune(item, scope)),
+        Value::Object(fields) => fields.retain(|key, field| {
+            if is_opaque(key, field) {
+                return field.as_object().is_some_and(|map| !map.is_empty());
+            }
+            prune(field, scope);
+            match field {
+                Value::Null => false,
+                Value::Array(list) => !list.is_empty(),
+                Value::String(s) if s == "default" => {
+                    !(scope.is_default() && TENANCY.contains(&key.as_str()))
+                }
+                Value::String(s) => !s.is_empty(),
+                _ => true,
+            }
+        }),
+        _ => {}
+    }
+}
+
+/// The steps that all kinds share. `assigned` are more fields to remove.
+fn finish(scope: &Scope, mut row: Value, assigned: &[&str], needs: Vec<Id>) -> Object {
+    let index = row["ModifyIndex"].as_u64().unwrap_or(0);
+    let handles = row["ID"].as_str().map(str::to_owned).into_iter().collect();
+    remove(&mut row, &["CreateIndex", "ModifyIndex", "Hash", "Namespace", "Partition"]);
+    remove(&mut row, assigned);
+    prune(&mut row, scope);
+    Object { handles, index, needs, ..Object::new(row) }
+}
+
+fn is_builtin_policy(row: &Value) -> bool {
+    [GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY].contains(&text(row, "ID"))
+}
+
+/// Rewrites links to use names. Built-in policies can be renamed, so they are linked by their fixed IDs.
+fn links(row: &mut Value, key: &str, kind: Kind, scope: &Scope) -> Vec<Id> {
+    let mut needs = Vec::new();
+    each(row, key, |link| {
+        *link = if kind == Kind::Policy && is_builtin_policy(link) {
+            json!({ "ID": link["ID"] })
+        } else {
+            needs.push(Id::new(kind, scope, text(link, "Name")));
+            json!({ "Name": link["Name"] })
+        };
+    });
+    sort(row, key);
+    needs
+}
+
+fn grants(row: &mut Value, scope: &Scope) -> Vec<Id> {
+    let mut needs = links(row, "Policies", Kind::Policy, scope);
+    needs.extend(links(row, "Roles", Kind::Role, scope));
+    for key in GRANTS {
+        each(row, key, |grant| {
+            remove(grant, &["TemplateID"]);
+            sort(grant, "Datacenters");
+        });
+        sort(row, key);
+    }
+    needs
+}
+
+/// The object for a row of a listing. `None` for what every cluster creates itself.
+pub(crate) fn object(kind: Kind, scope: &Scope, mut row: Value) -> Option<(Id, Object)> {
+    let mut name = text(&row, "Name").to_owned();
+    let object = match kind {
+        Kind::Partition if name == "default" => return None,
+        Kind::Partition => finish(scope, row, &["DeletedAt"], Vec::new()),
+        Kind::Namespace => namespace(scope, row)?,
+        Kind::Policy if is_builtin_policy(&row) => return None,
+        Kind::Policy => {
+            sort(&mut row, "Datacenters");
+            finish(scope, row, &["ID"], Vec::new())
+        }
+        Kind::Role => {
+            let needs = grants(&mut row, scope);
+            finish(scope, row, &["ID"], needs)
+        }
+        Kind::AuthMethod => finish(scope, row, &[], Vec::new()),
+        // A rule has no name, so its content identifies it.
+        Kind::BindingRule => {
+            let method = Id::new(Kind::AuthMethod, scope, text(&row, "AuthMethod"));
+            let rule = finish(scope, row, &["ID"], vec![method]);
+            name = format!("{}/{}", rule.text("AuthMethod"), short_hash(&rule.body));
+            rule
+        }
+        Kind::Token => return token(scope, row),
+        Kind::Config if text(&row, "Kind") == "bound-api-gateway" => return None,
+        Kind::Config => {
+            let entry_kind = text(&row, "Kind");
+            name = format!("{entry_kind}/{}", if name.is_empty() { entry_kind } else { &name });
+            each(&mut row, "Sources", |source| {
+                remove(
+                    source,
+                    &["Precedence", "LegacyID", "LegacyMeta", "LegacyCreateTime", "LegacyUpdateTime"],
+                );
+            });
+            finish(scope, row, &["Status"], Vec::new())
+        }
+        Kind::Query => return Some(query(scope, row)),
+        Kind::Node | Kind::Service | Kind::Check | Kind::Kv => return None,
+    };
+    Some((Id::new(kind, scope, &name), object))
+}
+
+/// Of a default namespace only the ACL defaults are copied; without any, it counts as absent.
+fn namespace(scope: &Scope, mut row: Value) -> Option<Object> {
+    let mut acls = row["ACLs"].clone();
+    let mut needs = links(&mut acls, "PolicyDefaults", Kind::Policy, scope);
+    needs.extend(links(&mut acls, "RoleDefaults", Kind::Role, scope));
+    let has_defaults = ["PolicyDefaults", "RoleDefaults"].iter().any(|key| !items(&acls[key]).is_empty());
+    if text(&row, "Name") == "default" {
+        row = has_defaults.then(|| json!({ "Name": "default" }))?;
+    }
+    row.as_object_mut()?.insert("ACLs".into(), if has_defaults { acls } else { Value::Null });
+    Some(finish(scope, row, &["DeletedAt"], needs))
+}
+
+fn token(scope: &Scope, mut row: Value) -> Option<(Id, Object)> {
+    let method = text(&row, "AuthMethod");
+    if !method.is_empty() {
+        // There may be very many, so one object stands for all of a method.
+        let hold =
+            Some(Hold::Skip("login tokens cannot be created through the API; their holders log in again"));
+        let id = Id::new(Kind::Token, scope, &format!("login/{method}"));
+        return Some((id, Object { hold, ..Object::new(Value::Null) }));
+    }
+    let id = Id::new(Kind::Token, scope, text(&row, "AccessorID"));
+    let mut needs = grants(&mut row, scope);
+    let namespace = if scope.namespace.is_empty() { "default" } else { &scope.namespace };
+    needs.push(Id::new(Kind::Namespace, &scope.top(), namespace));
+    let hidden = text(&row, "SecretID") == HIDDEN;
+    // Without grants, the anonymous token counts as absent.
+    if id.name == ANONYMOUS {
+        if GRANTS.iter().all(|key| items(&row[key]).is_empty()) {
+            return None;
+        }
+        remove(&mut row, &["Description"]);
+    }
+    // Consul has nanoseconds and a time zone, Praetor milliseconds.
+    if let Some(at) = api::time::parse_rfc3339(text(&row, "ExpirationTime")) {
+        row["ExpirationTime"] = api::time::rfc3339(at).into();
+    }
+    let mut token = finish(scope, row, &["CreateTime", "ExpirationTTL"], needs);
+    token.hold = hidden.then(hidden_secret);
+    Some((id, token))
+}
+
+fn hidden_secret() -> Hold {
+    Hold::Refuse("its secret is hidden; reading secrets needs acl:write".into())
+}
+
+fn query(scope: &Scope, row: Value) -> (Id, Object) {
+    let name = match (text(&row, "Name"), text(&row, "Session")) {
+        ("", "") => "(catch-all)",
+        ("", _) => text(&row, "ID"),
+        (name, _) => name,
+    };
+    let id = Id::new(Kind::Query, scope, name);
+    let mut query = finish(scope, row, &["ID"], Vec::new());
+    if !query.text("Session").is_empty() {
+        query.hold = Some(Hold::Skip("it is bound to a session"));
+    } else if query.text("Token") == HIDDEN {
+        query.hold = Some(hidden_secret());
+    }
+    (id, query)
+}
+
+/// Whether an agent maintains this row of `/v1/internal/ui/nodes`. Its metadata can arrive before its gossip check.
+pub(crate) fn has_agent(node: &Value) -> bool {
+    items(&node["Checks"]).iter().any(|check| text(check, "CheckID") == "serfHealth")
+        || node["Meta"].get("consul-network-segment").is_some()
+}
+
+/// Stands for a node with an agent, which must not be written.
+pub(crate) fn agent_node(scope: &Scope, name: &str) -> (Id, Object) {
+    let hold = Some(Hold::Skip(AGENT));
+    (Id::new(Kind::Node, &scope.top(), name), Object { hold, ..Object::new(Value::Null) })
+}
+
+pub(crate) fn is_agent(object: &Object) -> bool {
+    object.hold == Some(Hold::Skip(AGENT))
+}
+
+/// An external node with its services and checks in one namespace. Bodies are those of `/v1/catalog/register`.
+pub(crate) fn external_node(scope: &Scope, row: &Value, locality: &Value) -> Vec<(Id, Object)> {
+    let name = text(row, "Node");
+    let node = Id::new(Kind::Node, &scope.top(), name);
+    if text(&row["Meta"], "synthetic-node") == "true" {
+        let hold = Some(Hold::Skip("a Kubernetes controller registers its pods"));
+        return vec![(node, Object { hold, ..Object::new(Value::Null) })];
+    }
+    let child = |kind, id: &str| Id::new(kind, scope, &format!("{}/{id}", name.replace('/', "%2F")));
+    let registration = |key: &str, mut part: Value, assigned: &[&str], needs| {
+        // Each cluster assigns its own virtual IPs.
+        if let Some(addresses) = part.get_mut("TaggedAddresses").and_then(Value::as_object_mut) {
+            addresses.retain(|tag, _| !tag.starts_with("consul-virtual"));
+        }
+        let part = finish(scope, part, assigned, Vec::new()).body;
+        Object { needs, ..Object::new(json!({ "Node": name, "SkipNodeUpdate": true, key: part })) }
+    };
+    let mut out = Vec::new();
+    for service in items(&row["Services"]) {
+        let object = registration("Service", service.clone(), &[], vec![node.clone()]);
+        out.push((child(Kind::Service, text(service, "ID")), object));
+    }
+    for check in items(&row["Checks"]) {
+        let needs = match text(check, "ServiceID") {
+            "" if !scope.namespace.is_empty() => continue,
+            "" => vec![node.clone()],
+            service => vec![node.clone(), child(Kind::Service, service)],
+        };
+        let object = registration("Check", check.clone(), &["ServiceName", "ServiceTags"], needs);
+        out.push((child(Kind::Check, text(check, "CheckID")), object));
+    }
+    if scope.namespace.is_empty() {
+        let body = json!({
+            "ID": row["ID"], "Node": name, "Address": row["Address"],
+            "TaggedAddresses": row["TaggedAddresses"], "NodeMeta": row["Meta"], "Locality": locality,
+        });
+        out.push((node, finish(scope, body, &[], Vec::new())));
+    }
+    out
+}
+
+/// A row of a KV listing.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct KvRow {
+    key: String,
+    flags: u64,
+    value: Option<String>,
+    session: Option<String>,
+    /// 0 for a key that does not exist.
+    pub(crate) modify_index: u64,
+}
+
+pub(crate) fn key(scope: &Scope, row: KvRow) -> (Id, Object) {
+    let hold = if row.session.is_some_and(|session| !session.is_empty()) {
+        Some(Hold::Skip("it is locked by a session"))
+    } else {
+        // Consul stores any bytes, and lists the invalid ones as this character.
+        row.key.contains('\u{fffd}').then(|| Hold::Refuse("the key is not valid UTF-8".into()))
+    };
+    let body = Value::Array(vec![row.flags.into(), row.value.unwrap_or_default().into()]);
+    let id = Id { kind: Kind::Kv, scope: scope.clone(), name: row.key };
+    (id, Object { index: row.modify_index, hold, ..Object::new(body) })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,52 @@
+use super::*;
+
+/// Each line has a kind, and the responses of Consul 1.21.4 and of Praetor after the same write.
+const RESPONSES: &str = include_str!("responses.jsonl");
+
+fn bodies(kind: Kind, row: Value) -> std::collections::BTreeMap<Id, Value> {
+    let objects = match kind {
+        Kind::Node => external_node(&Scope::default(), &row, &Value::Null),
+        _ => object(kind, &Scope::default(), row).into_iter().collect(),
+    };
+    objects.into_iter().map(|(id, object)| (id, object.body)).collect()
+}
+
+fn body(kind: Kind, row: Value) -> Option<Value> {
+    bodies(kind, row).into_values().next()
+}
+
+#[test]
+fn both_products_give_the_same_objects() {
+    for line in RESPONSES.lines() {
+        let (kind, consul, praetor): (Kind, Value, Value) = serde_json::from_str(line).unwrap();
+        assert_ne!(consul, praetor);
+        let objects = bodies(kind, consul);
+        assert!(!objects.is_empty(), "{line}");
+        assert_eq!(objects, bodies(kind, praetor));
+    }
+}
+
+#[test]
+fn empty_values_that_have_a_meaning_are_kept() {
+    let entry = json!({
+        "Kind": "k", "Name": "n", "Subsets": {"v1": {}}, "TLS": {"Enabled": false}, "Limit": 0,
+        "Config": {"a": "", "b": null, "Namespace": "default"},
+    });
+    let mut row = entry.clone();
+    (row["Mode"], row["Meta"], row["Hosts"]) = (json!(""), json!({}), json!([]));
+    assert_eq!(body(Kind::Config, row), Some(entry));
+}
+
+#[test]
+fn a_token_is_linked_by_name_except_to_built_in_policies() {
+    let row = json!({
+        "AccessorID": "a", "ExpirationTime": "2030-01-01T02:00:00.123456789+02:00",
+        "Policies": [{"ID": "x", "Name": "global-management"}, {"ID": GLOBAL_MANAGEMENT, "Name": "root"}],
+    });
+    let expected = json!({
+        "AccessorID": "a", "ExpirationTime": "2030-01-01T00:00:00.123Z",
+        "Policies": [{"ID": GLOBAL_MANAGEMENT}, {"Name": "global-management"}],
+    });
+    assert_eq!(body(Kind::Token, row), Some(expected));
+    assert_eq!(body(Kind::Token, json!({"AccessorID": ANONYMOUS, "SecretID": "anonymous"})), None);
+}
