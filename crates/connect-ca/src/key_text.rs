@@ -1,4 +1,4 @@
-//! Keys as the text that openssl and every agent read: `EC PRIVATE KEY` (SEC 1, RFC 5915) out, that and PKCS #8 in.
+//! Keys as the text that openssl and every agent read: `EC PRIVATE KEY` (SEC 1, RFC 5915) out, that, PKCS #1 and PKCS #8 in.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData as _};
@@ -16,6 +16,8 @@ const BEFORE_SCALAR: &[u8] = &[
 ];
 /// 1.2.840.10045.2.1, a key on an elliptic curve.
 const EC_KEY: &[u8] = &[0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01];
+/// 1.2.840.113549.1.1.1, an RSA key, and its empty parameters.
+const RSA_KEY: &[u8] = &[0x06, 0x09, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x01, 0x05, 0x00];
 /// 1.2.840.10045.3.1.7
 const P256: &[u8] = &[0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07];
 /// 1.3.132.0.34
@@ -40,16 +42,20 @@ pub fn write(key: &KeyPair) -> Option<String> {
     Some(pem("EC PRIVATE KEY", &tagged(0x30, &body)))
 }
 
-/// A key for signing from PEM text: SEC 1 on P-256 or P-384, or PKCS #8 of any kind that the signature library knows.
+/// A key for signing from PEM text: SEC 1 on P-256 or P-384, PKCS #1, or PKCS #8 of any kind that the signature library knows.
 pub(crate) fn read(text: &str) -> Option<KeyPair> {
     let key = PrivateKeyDer::from_pem_slice(text.as_bytes()).ok()?;
-    let PrivateKeyDer::Sec1(sec1) = &key else { return KeyPair::try_from(&key).ok() };
-    [P256, P384].into_iter().find_map(|curve| {
-        let algorithm = tagged(0x30, &[EC_KEY, curve].concat());
-        let body = [vec![0x02, 0x01, 0x00], algorithm, tagged(0x04, sec1.secret_sec1_der())].concat();
-        let pkcs8 = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(tagged(0x30, &body)));
-        KeyPair::try_from(&pkcs8).ok()
-    })
+    let as_pkcs8 = |algorithm: &[&[u8]], der: &[u8]| {
+        let body = [vec![0x02, 0x01, 0x00], tagged(0x30, &algorithm.concat()), tagged(0x04, der)].concat();
+        KeyPair::try_from(&PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(tagged(0x30, &body)))).ok()
+    };
+    match &key {
+        PrivateKeyDer::Sec1(sec1) => {
+            [P256, P384].into_iter().find_map(|curve| as_pkcs8(&[EC_KEY, curve], sec1.secret_sec1_der()))
+        }
+        PrivateKeyDer::Pkcs1(pkcs1) => as_pkcs8(&[RSA_KEY], pkcs1.secret_pkcs1_der()),
+        _ => KeyPair::try_from(&key).ok(),
+    }
 }
 
 /// DER: tag, length, content (of less than 64 KiB).
