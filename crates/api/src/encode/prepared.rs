@@ -54,12 +54,8 @@ fn prepared_query(out: &mut Vec<u8>, q: &PreparedQuery) {
             for t in targets {
                 let mut target = Object::open(list.item());
                 let location = Location::from_stored(&t.peer);
-                if !location.peer.is_empty() {
-                    target.str(key!("Peer"), &location.peer);
-                }
-                if !t.datacenter.is_empty() {
-                    target.str(key!("Datacenter"), &t.datacenter);
-                }
+                target.str(key!("Peer"), &location.peer);
+                target.str(key!("Datacenter"), &t.datacenter);
                 tenancy(&mut target, &location);
                 target.close();
             }
