@@ -212,9 +212,12 @@ impl Leaves {
         let fresh = async {
             let roots = self.roots(token).await?;
             let Some(active) = roots.roots.iter().find(|r| r.active) else {
-                return Err(refused(
-                    "Failed to find the active CA root: the certificate authority is not initialized yet, try again later",
-                ));
+                // The leader's refusal says why, for example that Vault is sealed.
+                let why = match self.ask(entry, "uninitialized.consul", token).await {
+                    Err(RequestError::Refused(why)) => why,
+                    _ => "the certificate authority is not initialized yet, try again later".into(),
+                };
+                return Err(refused(format!("Failed to find the active CA root: {why}")));
             };
             match &known {
                 Some(leaf)
