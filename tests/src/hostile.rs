@@ -21,6 +21,7 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("rpc_frame", rpc_frame),
     ("log_entry", log_entry),
     ("snapshot", snapshot),
+    ("consul_snapshot", consul_state),
     ("gossip_packet", gossip_packet),
     ("gossip_stream", gossip_stream),
     ("tls_preface", tls_preface),
@@ -258,4 +259,14 @@ fn log_entry(input: &[u8]) {
 
 fn snapshot(input: &[u8]) {
     let _ = catalog::snapshot::restore(input);
+}
+
+/// The state in a snapshot of Consul. Servers must be able to load whatever it is converted to.
+fn consul_state(input: &[u8]) {
+    let _ = consul_snapshot::walk(input, |record| drop(record.data()));
+    let mut rest = Vec::new();
+    if let Ok(converted) = consul_snapshot::convert(input, &mut rest, |_, _| Ok(())) {
+        let snapshot = [converted.head(0).expect("index 0 is valid"), rest].concat();
+        catalog::snapshot::restore(snapshot.as_slice()).expect("a converted state can be loaded");
+    }
 }
