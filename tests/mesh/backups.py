@@ -58,9 +58,11 @@ def prepare(d: Deployment) -> None:
     }
     for name, text in files.items():
         (d.dir / name).write_text(text)
-    (d.dir / "weed").mkdir()
-    options = "-master.telemetry=false -master.volumeSizeLimitMB=64 -volume.max=16 -s3 -s3.config=s3.json"
-    d.start("weed", f"weed server -dir=weed -ip=127.0.0.1 -master.peers=none {options}")
+    # It creates sockets at fixed paths in /tmp. Its second write waits for a fixed warm-up of 15 s.
+    private = "exec 3<bin/weed && mount -t tmpfs tmpfs /tmp && exec /proc/self/fd/3"
+    server = "server -dir=/tmp -ip=127.0.0.1 -master.peers=none -master.telemetry=false -master.volumeSizeLimitMB=64"
+    growth = {"WEED_MASTER_VOLUME_GROWTH_COPY_1": "1"}
+    d.start("weed", f"unshare --mount sh -c '{private} {server} -s3 -s3.config=s3.json'", growth)
     for command in ("ca create", "cert create -server", "cert create -cli"):
         d.run(f"praetor tls {command}")
     start_server(d, "first")
