@@ -107,7 +107,8 @@ fn locate(keys: &[Key], severity: Severity, message: &str, file: Option<&str>) -
             .find(|key| key.path == name)
             .or_else(|| candidates().find(|key| key.path.ends_with(&ending)))
     });
-    let finding = Finding::new(severity, key.map_or("configuration", |key| &key.path), message);
+    let subject = key.map_or("configuration", |key| &key.path);
+    let finding = Finding::new(severity, subject, message.trim_start_matches(&format!("{subject}: ")));
     let file = key.map(|key| key.file.as_str()).or(file).map(str::to_owned);
     Finding { file, line: key.map(|key| key.line), ..finding }
 }

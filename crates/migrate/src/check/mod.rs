@@ -41,7 +41,8 @@ pub struct Finding {
 }
 
 impl Finding {
-    fn new(severity: Severity, subject: impl ToString, message: impl ToString) -> Self {
+    /// A finding that concerns no file.
+    pub fn new(severity: Severity, subject: impl ToString, message: impl ToString) -> Self {
         let (subject, message) = (subject.to_string(), one_line(&message.to_string()));
         Self { severity, file: None, line: None, subject, message }
     }

@@ -2,22 +2,24 @@
 
 use super::{PROBLEMS, in_runtime};
 use crate::{
-    commands::{Command, Common, Context, Failure, Outcome},
+    commands::{Command, Common, Context, Failure, Outcome, snapshot_inspect::losses},
     flags::{Flag, Kind},
 };
 use config::{flags::AgentFlags, load};
 use migrate::{
     Cluster,
-    check::{self, Machine, Summary},
+    check::{self, Finding, Machine, Severity, Summary},
 };
 use runtime::{SystemClock, WallClock as _};
+use std::{fs::File, io::BufReader};
 
 pub(crate) static COMMAND: Command = Command {
     path: "migrate check",
     synopsis: "List what would differ or not work in Praetor",
     usage: "[options] [FILE_OR_DIRECTORY...]",
-    about: "Checks the configuration files of one Consul agent or, without files, a running\n\
-            Consul cluster. It only reads. Exits with status 2 if it finds errors.",
+    about: "Checks the configuration files of one Consul agent, a snapshot or, without\n\
+            either, a running Consul cluster. It only reads. Exits with status 2 if it\n\
+            finds errors.",
     flags: &[
         Flag::new(
             "config-format",
@@ -30,6 +32,7 @@ pub(crate) static COMMAND: Command = Command {
             Kind::Bool,
             "Check the running cluster as well as the files. Implied by -http-addr.",
         ),
+        Flag::new("snapshot", Kind::Text, "Snapshot file to check for records that cannot be restored."),
     ],
     common: Common::Client,
     run,
@@ -53,7 +56,17 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         };
         findings = check::files(load::sources(agent).map_err(|e| Failure::new(e.to_string()))?, &machine);
     }
-    if flags.args.is_empty() || flags.bool("live") || flags.given("http-addr").is_some() {
+    let snapshot = flags.given("snapshot");
+    if let Some(path) = snapshot {
+        let file = File::open(path).map_err(|e| e.to_string());
+        let lost = file.and_then(|file| losses(session, BufReader::new(file)));
+        let lost = lost.map_err(|e| Failure::new(format!("Error reading {path}: {e}")))?;
+        findings.extend(lost.iter().map(|loss| Finding::new(Severity::Error, "snapshot", loss)));
+    }
+    if (flags.args.is_empty() && snapshot.is_none())
+        || flags.bool("live")
+        || flags.given("http-addr").is_some()
+    {
         let settings = session.settings()?;
         findings.extend(in_runtime(async |tasks| {
             let cluster = Cluster::new("agent", settings, tasks).map_err(Failure::new)?;
