@@ -14,6 +14,7 @@ mod dns;
 mod gateway;
 mod growth;
 mod http;
+mod import;
 mod load;
 mod mesh;
 mod peering;

@@ -263,6 +263,12 @@ pub const ALL: &[Target] = &[
         run: scale::snapshot,
     },
     Target {
+        id: "IMPORT",
+        what: "Consul snapshot of 1 GB with values of 1 KiB into an empty server",
+        first: "–",
+        run: crate::import::restore,
+    },
+    Target {
         id: "ACL kv",
         what: "KV GET, 64 connections, 1,000 tokens, 1 server",
         first: ">= 90 %",
