@@ -184,9 +184,10 @@ pub(super) async fn request(config: &RuntimeConfig, pool: &Pool, world: &World) 
                     Ok(received) => return Ok(Saved::new(received, answer.enrolled, key)),
                     Err(error) => error,
                 },
-                // Servers of earlier releases just close the connection.
                 Ok(Err(RequestError::Transport { text, .. })) => {
-                    format!("{text} (the server must support and enable auto_config.authorization)")
+                    format!(
+                        "{text} (a server of an earlier release, or without auto_config.authorization, closes the connection)"
+                    )
                 }
                 Ok(Err(error)) => error.to_string(),
                 Err(_elapsed) => "timed out".to_owned(),

@@ -107,6 +107,9 @@ pub(super) fn join_addresses(members: &Members) -> Vec<Str> {
 
 fn check_csr(pem: &str, identity: Option<&Identity>, domain: &str) -> Result<(), String> {
     let csr = Csr::parse(pem).map_err(|e| e.to_string())?;
+    if !matches!(csr.id.who, Identity::Agent { .. }) {
+        return Err("the SPIFFE ID in the CSR must be that of a client agent".to_owned());
+    }
     if identity.is_some_and(|identity| *identity != csr.id.who) {
         return Err("the SPIFFE ID in the CSR does not match the node of the request".to_owned());
     }
@@ -147,6 +150,16 @@ mod tests {
         {
             let other = enroll::identity(partition, datacenter, name);
             assert!(check("a", Some(other)).unwrap_err().contains("does not match the node"));
+        }
+    }
+
+    #[test]
+    fn a_renewal_is_only_for_a_client_agent() {
+        let key = connect_ca::KeyPair::generate().unwrap();
+        for path in ["/ns/default/dc/dc1/svc/web", "/agent/server/dc/dc1", "/gateway/mesh/dc/dc1", ""] {
+            let id = connect_ca::SpiffeId::parse(&format!("spiffe://x.consul{path}")).unwrap();
+            let csr = connect_ca::leaf_csr(&key, &id, &[], &[]).unwrap();
+            assert!(check_csr(&csr, None, "consul.").unwrap_err().contains("client agent"), "{path}");
         }
     }
 }

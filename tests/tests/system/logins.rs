@@ -30,21 +30,28 @@ const LATER: u64 = 4_102_444_800;
 const EARLIER: u64 = 1_600_000_000;
 
 /// Signs tokens.
-struct Signer(EcdsaKeyPair);
+pub(super) struct Signer(EcdsaKeyPair);
 
 impl Signer {
-    fn new() -> Result<Self> {
+    pub(super) fn new() -> Result<Self> {
         let (kind, random) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
         let odd = |_e| anyhow::anyhow!("no key");
         let made = EcdsaKeyPair::generate_pkcs8(kind, &random).map_err(odd)?;
         let pair = EcdsaKeyPair::from_pkcs8(kind, made.as_ref(), &random);
         Ok(Self(pair.map_err(|e| anyhow::anyhow!("{e}"))?))
     }
-    fn token(&self, claims: &Value) -> String {
+    pub(super) fn token(&self, claims: &Value) -> String {
         let part = |value: &Value| BASE64.encode(value.to_string());
         let message = format!("{}.{}", part(&json!({"alg": "ES256"})), part(claims));
         let signature = self.0.sign(&SystemRandom::new(), message.as_bytes()).expect("a signature");
         format!("{message}.{}", BASE64.encode(signature))
+    }
+    /// The public key as PEM.
+    pub(super) fn pem(&self) -> String {
+        // The SubjectPublicKeyInfo of a P-256 key up to its point, which starts with 4.
+        const PREFIX: &str = "MFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAE";
+        let point = STANDARD.encode(&self.0.public_key().as_ref()[1..]);
+        format!("-----BEGIN PUBLIC KEY-----\n{PREFIX}{point}\n-----END PUBLIC KEY-----\n")
     }
     fn keys(&self) -> Value {
         let point = self.0.public_key().as_ref();

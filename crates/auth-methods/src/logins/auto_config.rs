@@ -24,6 +24,8 @@ use types::{
 pub struct AutoConfigAuthorizer {
     jwt: Jwt,
     assertions: Vec<Str>,
+    /// Whether an assertion uses `${partition}`. If none does, intro tokens are valid only for the default partition.
+    checks_partition: bool,
 }
 
 impl AutoConfigAuthorizer {
@@ -39,7 +41,8 @@ impl AutoConfigAuthorizer {
                 .and_then(|sample| Filter::over_names(&sample, claim_shape).map_err(|e| e.to_string()))
                 .map_err(|e| format!("{KEY}.claim_assertion {:?} is invalid: {e}", assertion.as_str()))?;
         }
-        Ok(Self { jwt, assertions: assertions.to_vec() })
+        let checks_partition = assertions.iter().any(|text| expand(text, "", "a") != expand(text, "", "b"));
+        Ok(Self { jwt, assertions: assertions.to_vec(), checks_partition })
     }
 }
 
@@ -111,6 +114,11 @@ impl Logins {
         let claims = self.verify_jwt(&authorizer.jwt, intro_token.expose()).await;
         let claims =
             claims.map_err(|e| denied(&format!("Failed JWT authorization: {}", quoted(&e.to_string()))))?;
+        if !authorizer.checks_partition && !Tenancy::new(partition, "").is_default() {
+            return Err(denied(
+                "a claim assertion must check ${partition} to admit clients of other partitions",
+            ));
+        }
         let holds = |assertion: &Str| {
             expand(assertion, node, partition).is_ok_and(|text| !text.is_empty() && fits(&text, &claims))
         };

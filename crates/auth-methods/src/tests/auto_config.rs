@@ -28,6 +28,12 @@ async fn assertions_bind_the_token_to_the_node() {
         (pattern, "web.1.example", "default", failed),
         (r#""${node}" in list.nodes"#, "a", "default", None),
         (team, "n", "shop", None),
+        (
+            equal,
+            "web-1.example",
+            "shop",
+            Some("Permission denied: a claim assertion must check ${partition}"),
+        ),
         (team, "n", "default", failed),
         (r#"value.unmapped != "${node}""#, "n", "default", failed),
         (equal, r#"x" or value.node != "x"#, "default", invalid),
