@@ -17,6 +17,10 @@ impl Local for Program {
         crate::run::agent_command(args)
     }
 
+    fn check_auto_config(&self, settings: &config::settings::AutoConfigSettings) -> Result<(), String> {
+        auth_methods::AutoConfigAuthorizer::new(&settings.jwt, &settings.claim_assertions).map(drop)
+    }
+
     fn check_startup(&self, config: &RuntimeConfig) -> Result<(), String> {
         config::startup::check(config)?;
         let files = FileDefinitions { services: config.services.clone(), checks: config.checks.clone() };

@@ -14,6 +14,14 @@ pub trait Local {
     /// The message with which the agent would exit.
     fn check_startup(&self, config: &config::RuntimeConfig) -> Result<(), String>;
 
+    /// Validates `auto_config.authorization.static`.
+    ///
+    /// # Errors
+    /// Why a server would refuse all intro tokens.
+    fn check_auto_config(&self, _settings: &config::settings::AutoConfigSettings) -> Result<(), String> {
+        Ok(())
+    }
+
     /// Shows each record of the state in a snapshot archive.
     ///
     /// # Errors

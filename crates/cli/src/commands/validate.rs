@@ -46,6 +46,9 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     if !problems.is_empty() {
         return Err(failed(problems.join("\n")));
     }
+    if built.config.auto_config.authorization_enabled {
+        session.local.check_auto_config(&built.config.auto_config).map_err(failed)?;
+    }
     let (node, connect) = (&built.config.node, &built.config.connect);
     let mut ca_warnings = Vec::new();
     if built.config.server && connect.enabled {
