@@ -55,9 +55,7 @@ impl CaRotation {
         if !authority.config.enabled {
             return;
         }
-        authority
-            .primary
-            .get_or_init(|| Primary { query: Arc::downgrade(&query), ca: Arc::downgrade(&remote) });
+        authority.set_primary(&query, &remote);
         let stop = tasks.shutdown().clone();
         tasks.spawn_critical("certificate authority", async move {
             // Keeps `Primary::ca` alive.
@@ -112,7 +110,7 @@ pub(crate) async fn prune_once(authority: &CertificateAuthority) -> Result<(), R
 }
 
 /// Follows the primary until leadership ends.
-async fn follow(authority: &CertificateAuthority, query: &dyn Reader) {
+pub(crate) async fn follow(authority: &CertificateAuthority, query: &dyn Reader) {
     let new = || Follower::new(Query::CaRoots, authority.primary_options(), PACE, authority.chance());
     let mut roots = new();
     loop {
@@ -176,6 +174,10 @@ async fn take_over(authority: &CertificateAuthority, primary: CaRoots) -> Result
 }
 
 impl CertificateAuthority {
+    pub(crate) fn set_primary(&self, query: &Arc<dyn Reader>, ca: &Arc<dyn rpc::Authority>) {
+        self.primary.get_or_init(|| Primary { query: Arc::downgrade(query), ca: Arc::downgrade(ca) });
+    }
+
     fn primary_options(&self) -> QueryOptions {
         QueryOptions {
             datacenter: Some(self.config.primary.clone()),

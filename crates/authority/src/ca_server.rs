@@ -29,8 +29,8 @@ use types::{
 /// Characters that tell authorities apart by name.
 const NAME_ID_CHARS: usize = 8;
 
-/// Settings of the authority.
-#[derive(Clone, Debug)]
+/// Settings of the authority. No `Debug`: `ca_config` may hold secrets.
+#[derive(Clone)]
 pub struct AuthorityConfig {
     /// Own datacenter.
     pub datacenter: DatacenterName,

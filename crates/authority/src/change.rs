@@ -83,6 +83,7 @@ impl CertificateAuthority {
             }
             (None, _) => self.built_in_root(&config, settings).await?,
         };
+        let own = CaCert::read(&root.root_cert).map_err(refused)?.pem();
         match stored.zip(active) {
             Some((stored, active)) if active.id == root.id => {
                 if let Some(vault) = &vault
@@ -93,9 +94,10 @@ impl CertificateAuthority {
                 }
                 root.intermediate_certs = cross_signed(active, now);
             }
-            // Two mounts below one company CA are trusted through it.
-            Some((_, active))
-                if vault.is_some() && verify_chain(&root.root_cert, [&*active.root_cert], now).is_ok() => {}
+            // Below the same company CA, the new root's own certificate links it to what is trusted already.
+            Some((_, active)) if vault.is_some() && verify_chain(&own, [&*active.root_cert], now).is_ok() => {
+                root.intermediate_certs = vec![Str::from(own)];
+            }
             Some((stored, active)) if !force => {
                 let cross = self.cross_sign(stored, active, &root, wanted).await.map_err(|why| match why {
                     RequestError::Refused(why) => refused(format!(

@@ -519,8 +519,9 @@ async fn roots_are_followed_through_failures_and_a_restored_state() {
     let roots = |index| Ok((index, QueryResult::CaRoots(one.roots())));
     let empty = Ok((4, QueryResult::CaRoots(CaRoots::default())));
     let script = rpc::Script::new([Err(RequestError::NoLeader), roots(9), empty, roots(4), roots(5)]);
+    two.ca.set_primary(&(two.clone() as _), &(two.clone() as _));
     tokio::select! {
-        () = crate::ca_rotation::follow(&two.ca, &script, &*two) => {}
+        () = crate::ca_rotation::follow(&two.ca, &script) => {}
         asked = script.played() => assert_eq!(asked, [0, 0, 9, 0, 4, 5]),
     }
     assert_eq!(two.trusted(), one.trusted());

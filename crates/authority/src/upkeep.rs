@@ -126,3 +126,25 @@ fn renewal_in(intermediate: &CaCert, root_not_after: i64, now: i64) -> Option<Du
     let left = u64::try_from(intermediate.half_life().saturating_sub(now)).ok().filter(|left| *left > 0)?;
     Some(Duration::from_secs(left).min(PERIOD))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::vault_ca::ttl_within;
+    use connect_ca::{RootParams, default_config, new_root};
+
+    #[test]
+    fn an_intermediate_is_renewed_at_half_life_and_outlives_its_leaves() {
+        let params =
+            RootParams { cluster_id: "c".into(), name_id: "x".into(), serial_number: 1, now: 1_760_000_000 };
+        let (root, _) = new_root(&params, &default_config("c", None).unwrap().1).unwrap();
+        let cert = CaCert::read(&root.root_cert).unwrap();
+        let (half, end, s) = (cert.half_life(), cert.not_after(), Duration::from_secs);
+        assert_eq!(renewal_in(&cert, i64::MAX, params.now), Some(PERIOD));
+        assert_eq!(renewal_in(&cert, i64::MAX, half - 5), Some(s(5)));
+        assert_eq!(renewal_in(&cert, i64::MAX, half), None);
+        assert_eq!(renewal_in(&cert, end + SKEW_S, half), Some(PERIOD), "it ends with its root");
+        let leaf_ttl = |now| ttl_within(&cert, s(3600), now);
+        assert_eq!([half, end - 1000, end - 8, end + 1].map(leaf_ttl), [3600, 940, 6, 0].map(s));
+    }
+}

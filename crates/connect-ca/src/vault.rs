@@ -140,18 +140,19 @@ impl VaultSettings {
         stored: Option<&Self>,
     ) -> Result<Self, CaError> {
         let server = server(public)?;
-        let kept = stored.filter(|stored| secret.is_empty() && stored.server == server).and_then(|stored| {
-            let secret = stored.secret()?.clone();
-            (login(public, secret).ok()? == stored.login).then(|| stored.login.clone())
-        });
-        let login = match kept {
-            Some(kept) => kept,
-            None => login(public, secret).map_err(|error| match stored.and_then(Self::secret) {
-                Some(_) if stored.is_some_and(|stored| stored.server != server) => CaError::Config(format!(
-                    "{error} (the stored credential is not kept when Address, Namespace or a TLS setting changes)"
-                )),
-                _ => error,
-            })?,
+        let is_same_login = |stored: &&Self| {
+            stored
+                .secret()
+                .is_some_and(|kept| login(public, kept.clone()).is_ok_and(|same| same == stored.login))
+        };
+        let login = match stored.filter(|_| secret.is_empty()).filter(is_same_login) {
+            Some(stored) if stored.server == server => stored.login.clone(),
+            Some(_) => {
+                return Err(refuse(
+                    "give the Token, secret_id or jwt again: the stored one is not kept when Address, Namespace or a TLS setting changes",
+                ));
+            }
+            None => login(public, secret)?,
         };
         let mount = |path_key, namespace_key| {
             let namespace = Some(text(public, namespace_key)?).filter(|own| !own.is_empty());

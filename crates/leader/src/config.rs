@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, time::Duration};
 use types::{DatacenterName, SecretToken, Str, command::AutopilotConfig};
 
-/// Settings of the leader's duties.
-#[derive(Clone, Debug)]
+/// Settings of the leader's duties. No `Debug`: `ca_config` may hold secrets.
+#[derive(Clone)]
 pub struct LeaderConfig {
     /// The local datacenter.
     pub datacenter: DatacenterName,

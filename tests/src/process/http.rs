@@ -22,6 +22,11 @@ pub struct Answer {
 
 /// Asks `addr` by HTTP/1.0, whose answers end with the connection and are never chunked.
 pub fn call(addr: SocketAddr, method: &str, path: &str, body: &str, token: &str) -> Answer {
+    call_with(addr, method, path, body, ("X-Consul-Token", token))
+}
+
+/// The same, with the token in a header of another name.
+pub fn call_with(addr: SocketAddr, method: &str, path: &str, body: &str, token: (&str, &str)) -> Answer {
     ask(addr, method, path, body, token).unwrap_or_else(|e| Answer {
         status: 0,
         head: String::new(),
@@ -29,10 +34,16 @@ pub fn call(addr: SocketAddr, method: &str, path: &str, body: &str, token: &str)
     })
 }
 
-fn ask(addr: SocketAddr, method: &str, path: &str, body: &str, token: &str) -> Result<Answer> {
+fn ask(
+    addr: SocketAddr,
+    method: &str,
+    path: &str,
+    body: &str,
+    (header, token): (&str, &str),
+) -> Result<Answer> {
     let mut stream = TcpStream::connect_timeout(&addr, LIMIT)?;
     stream.set_read_timeout(Some(LIMIT))?;
-    let token = if token.is_empty() { String::new() } else { format!("X-Consul-Token: {token}\r\n") };
+    let token = if token.is_empty() { String::new() } else { format!("{header}: {token}\r\n") };
     write!(
         stream,
         "{method} {path} HTTP/1.0\r\nHost: {addr}\r\n{token}Content-Length: {}\r\n\r\n{body}",

@@ -7,6 +7,6 @@ mod ports;
 
 pub use binary::{binary, k8s_binary};
 pub use child::{Child, clean_command, now};
-pub use http::{Answer, call};
+pub use http::{Answer, call, call_with};
 pub(crate) use ports::claim;
 pub use ports::free_ports;

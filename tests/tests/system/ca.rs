@@ -37,7 +37,7 @@ fn text<'a>(value: &'a Value, key: &str) -> Result<&'a str> {
 }
 
 /// Certificates of the roots alone, the active one last.
-fn roots(node: &Node) -> Option<Vec<String>> {
+pub(crate) fn roots(node: &Node) -> Option<Vec<String>> {
     let roots = node.get("/v1/connect/ca/roots")?;
     let mut list: Vec<_> = roots["Roots"].as_array()?.clone();
     list.sort_by_key(|r| r["Active"].as_bool());
@@ -45,13 +45,13 @@ fn roots(node: &Node) -> Option<Vec<String>> {
     (!list.is_empty()).then(|| list.iter().map(pem).collect())?
 }
 
-fn active(node: &Node) -> Option<String> {
+pub(crate) fn active(node: &Node) -> Option<String> {
     let id = node.get("/v1/connect/ca/roots")?["ActiveRootID"].as_str()?.to_owned();
     (!id.is_empty()).then_some(id)
 }
 
 /// A leaf, once there is one.
-fn leaf(cluster: &Cluster, node: &str, service: &str) -> Result<Value> {
+pub(crate) fn leaf(cluster: &Cluster, node: &str, service: &str) -> Result<Value> {
     let path = format!("/v1/agent/connect/ca/leaf/{service}");
     let found = wait_for("a leaf", || cluster.node(node).ok()?.get(&path));
     match found {
@@ -64,7 +64,7 @@ fn leaf(cluster: &Cluster, node: &str, service: &str) -> Result<Value> {
 }
 
 /// Has openssl look at a leaf, trusting only `roots`.
-fn verify(dir: &Path, leaf: &Value, roots: &[String]) -> Result<()> {
+pub(crate) fn verify(dir: &Path, leaf: &Value, roots: &[String]) -> Result<()> {
     let (trusted, bundle) = (dir.join("trusted.pem"), dir.join("leaf.pem"));
     fs::write(&trusted, roots.concat())?;
     fs::write(&bundle, text(leaf, "CertPEM")?)?;
