@@ -35,7 +35,7 @@ pub(crate) fn entry(record: &Value, out: &mut Output<'_>) -> Result<()> {
         Some(EntryKind::BoundApiGateway) => return Ok(()),
         Some(EntryKind::ProxyDefaults) => drop(entry.take("Protocol")),
         Some(EntryKind::ApiGateway | EntryKind::HttpRoute | EntryKind::TcpRoute) => {
-            drop(entry.take("Status"))
+            drop(entry.take("Status"));
         }
         _ => {}
     }

@@ -44,8 +44,8 @@ pub(crate) enum Value {
     Int(i128),
     Float(f64),
     Raw(Vec<u8>),
-    List(Vec<Value>),
-    Map(Vec<(Str, Value)>),
+    List(Vec<Self>),
+    Map(Vec<(Str, Self)>),
 }
 
 /// Reads one value. Returns it with its size in bytes.
