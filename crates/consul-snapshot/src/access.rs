@@ -14,7 +14,7 @@ use types::{
     Str, Tenancy,
     acl::{
         ANONYMOUS, AclCommand, AclGrants, AclLink, AclPolicy, AclRole, AclToken, AuthMethod, BindingRule,
-        GLOBAL_READ_ONLY, TokenPurpose, TokenWrite, builtin,
+        GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY, TokenPurpose, TokenWrite, builtin,
     },
     names::fold,
 };
@@ -87,7 +87,13 @@ fn same_rules(a: &str, b: &str) -> bool {
 }
 
 impl Access {
-    pub(crate) fn token(&mut self, record: &Value, out: &mut Output<'_>) -> Result<()> {
+    pub(crate) fn token(&mut self, mut record: Value, out: &mut Output<'_>) -> Result<()> {
+        // Older versions mark tokens with a type of the legacy ACL system, which their links have replaced.
+        let is_management = |link: &Value| link.text("ID").is_ok_and(|id| id == GLOBAL_MANAGEMENT);
+        if record.text("Type")? != "management" || record.list("Policies")?.iter().any(is_management) {
+            record.take("Type");
+        }
+        let record = &record;
         let (index, created_at_ms) = (out.index_of(record)?, record.time_ms("CreateTime")?.unsigned_abs());
         let auth_method_namespace = record.text("AuthMethodNamespace")?;
         let read = api::request::acl_token(&record.body(), &Tenancy::default()).map_err(|e| e.to_string());
@@ -115,7 +121,12 @@ impl Access {
         out.losses.add("ACL token", tenancy, accessor, format!("{outcome}{reason}"));
     }
 
-    pub(crate) fn policy(&mut self, record: &Value, out: &mut Output<'_>) -> Result<()> {
+    pub(crate) fn policy(&mut self, mut record: Value, out: &mut Output<'_>) -> Result<()> {
+        // Older versions store the syntax of the rules; 0 is the current one.
+        if record.int::<u64>("Syntax")? == 0 {
+            record.take("Syntax");
+        }
+        let record = &record;
         let index = out.index_of(record)?;
         let read = api::request::acl_policy(&record.body(), &Tenancy::default()).map_err(|e| e.to_string());
         let read = read.and_then(|mut policy| {

@@ -155,13 +155,11 @@ fn older_versions_are_brought_up_to_date() {
     let native = |name: &str| {
         (0, json!({"Node": "n", "Service": {"ID": name, "Service": name, "Connect": {"Native": true}}}))
     };
-    let intention = json!({"ID": "i", "SourceNS": "default", "SourceName": "web", "DestinationNS": "default", "DestinationName": "db", "Action": "deny"});
     let (store, losses) = load(&state(&[
         (32, json!({"Service": {"Name": "db"}, "IP": "\0\0\0\u{7}"})),
         native("db"),
         native("web"),
         (3, json!({"ID": "s", "Node": "n", "Checks": ["serfHealth"], "ModifyIndex": 90})),
-        (12, intention),
         (19, json!({"ID": GLOBAL_MANAGEMENT, "Name": "global-management", "Rules": "acl = \"write\""})),
         (16, json!({"Key": "connect-ca-builtin-serial", "Value": 5000})),
     ]))
@@ -177,10 +175,18 @@ fn older_versions_are_brought_up_to_date() {
         store.acl_policy(GLOBAL_MANAGEMENT).unwrap().rules,
         builtin::policy(GLOBAL_MANAGEMENT).unwrap().rules
     );
-    let EntryBody::ServiceIntentions(body) = entry(&store, "service-intentions", "db").unwrap().body else {
-        panic!()
-    };
-    assert_eq!((body.sources[0].legacy_id.as_str(), body.sources[0].action.as_str()), ("i", "deny"));
+}
+
+#[test]
+fn legacy_acl_objects_are_losses() {
+    let (_, losses) = load(&state(&[
+        (17, json!({"AccessorID": "a", "SecretID": "s", "Type": "client", "Rules": "key \"\" { policy = \"deny\" }"})),
+        (17, json!({"AccessorID": "b", "SecretID": "t", "Type": "management"})),
+        (19, json!({"ID": "p", "Name": "p", "Syntax": 1})),
+        (4, json!({"ID": "secret"})),
+    ]))
+    .unwrap();
+    assert!(losses.len() == 4 && !losses.concat().contains("secret"), "{losses:?}");
 }
 
 #[test]

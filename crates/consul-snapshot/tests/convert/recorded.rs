@@ -1,10 +1,10 @@
-//! Snapshots that Consul 1.21.4 saved.
+//! Snapshots that Consul saved.
 
 use super::{entry, fixture, load, unpack};
 use catalog::{Store, snapshot::Writer};
 use connect_ca::Signer;
 use serde_json::Value;
-use types::{PeerName, Tenancy, peering::PeeringState};
+use types::{PeerName, Tenancy, entry::EntryBody, peering::PeeringState};
 
 fn rich() -> (Store, Value) {
     let (store, losses) = load(&unpack("rich.snap")).expect("the fixture is intact");
@@ -69,6 +69,21 @@ fn the_key_that_signs_leaves_is_found_after_a_rotation_and_in_a_secondary() {
         assert_eq!((signer.key_id(), signer.key_kind().name()), (active.signing_key_id.as_str(), key_type));
         assert_eq!((provider.root_pem == active.root_cert, losses.len()), (signs_with_root, 0));
     }
+}
+
+#[test]
+fn a_snapshot_of_consul_1_7_is_restored_whole() {
+    let (store, losses) = load(&unpack("1.7.snap")).unwrap();
+    assert_eq!(losses, [""; 0]);
+    assert!(
+        store.ca().is_some() && store.acl_token_by_secret("11111111-2222-4333-8444-000000000001").is_some()
+    );
+    let EntryBody::ServiceIntentions(body) = entry(&store, "service-intentions", "db").unwrap().body else {
+        panic!()
+    };
+    let sources: Vec<_> =
+        body.sources.iter().map(|s| (s.name.as_str(), s.action.as_str(), s.legacy_id.len())).collect();
+    assert_eq!(sources, [("web", "allow", 36), ("*", "deny", 36)]);
 }
 
 /// A table without an index would be missing from the server's next snapshot.
