@@ -68,7 +68,8 @@ impl Output<'_> {
 
     pub(crate) fn raft_index(&mut self, create: u64, modify: u64) -> Result<RaftIndex> {
         self.index = checked_index(self.index.max(create).max(modify))?;
-        Ok(RaftIndex { create, modify })
+        // Older versions do not save the indexes of nodes. To a check-and-set, 0 means that a row does not exist.
+        Ok(RaftIndex { create: create.max(1), modify: modify.max(1) })
     }
 }
 

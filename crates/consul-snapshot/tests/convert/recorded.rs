@@ -74,6 +74,7 @@ fn the_key_that_signs_leaves_is_found_after_a_rotation_and_in_a_secondary() {
 #[test]
 fn a_snapshot_of_consul_1_7_is_restored_whole() {
     let (store, losses) = load(&unpack("1.7.snap")).unwrap();
+    assert_eq!(store.node(&Tenancy::default(), &PeerName::default(), "ext").unwrap().index.modify, 1);
     assert_eq!(losses, [""; 0]);
     assert!(
         store.ca().is_some() && store.acl_token_by_secret("11111111-2222-4333-8444-000000000001").is_some()
