@@ -4,9 +4,8 @@ use crate::{
     object::{Hold, Id, Kind, Object, items, text},
     shape::{TENANCY, is_opaque},
 };
-use config::text::{Data, Format};
 use serde_json::Value;
-use types::acl::TOKEN_LIFE_MIN_MS;
+use types::{Tenancy, acl::TOKEN_LIFE_MIN_MS};
 
 /// Allows for the time until the write, and for clock skew.
 const EXPIRY_MARGIN_MS: u64 = 5_000;
@@ -117,12 +116,9 @@ fn enterprise_field(value: &Value) -> Option<&str> {
     }
 }
 
+/// Rules that cannot be read are refused by Praetor's server.
 fn has_tenancy_blocks(rules: &str) -> bool {
-    let Ok(Data::Object(blocks)) = config::text::read(rules, Format::Hcl).map(|root| root.data) else {
-        return false;
-    };
-    let is_tenancy = |key: &str| matches!(key.trim_end_matches("_prefix"), "namespace" | "partition");
-    blocks.iter().any(|block| is_tenancy(&block.key.to_lowercase()))
+    acl::rules::read(rules, &Tenancy::default()).is_ok_and(|rules| rules.has_tenancy_blocks)
 }
 
 #[cfg(test)]

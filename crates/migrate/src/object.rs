@@ -24,7 +24,6 @@ pub(crate) enum Kind {
     Query,
     Node,
     Service,
-    Check,
     Kv,
 }
 
@@ -54,7 +53,7 @@ impl Group {
 }
 
 /// Every kind with its name and group.
-pub(crate) const KINDS: [(Kind, &str, Group); 13] = [
+pub(crate) const KINDS: [(Kind, &str, Group); 12] = [
     (Kind::Partition, "partition", Group::Access),
     (Kind::Policy, "policy", Group::Access),
     (Kind::Role, "role", Group::Access),
@@ -66,7 +65,6 @@ pub(crate) const KINDS: [(Kind, &str, Group); 13] = [
     (Kind::Query, "query", Group::Query),
     (Kind::Node, "node", Group::Catalog),
     (Kind::Service, "service", Group::Catalog),
-    (Kind::Check, "check", Group::Catalog),
     (Kind::Kv, "kv", Group::Kv),
 ];
 

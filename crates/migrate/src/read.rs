@@ -12,7 +12,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use types::txn::TXN_OPS_MAX;
+use types::{entry::EntryKind, txn::TXN_OPS_MAX};
 
 /// Policies or auth methods that are read at once.
 const DETAILS_AT_ONCE: usize = 8;
@@ -53,7 +53,8 @@ pub(crate) async fn read(
         match group {
             Group::Access if selection.covers_acls() => reader.access(scope).await?,
             Group::Access => {}
-            Group::Config => reader.objects(Kind::Config, "/v1/config/", scope).await?,
+            Group::Config if profile.praetor => reader.objects(Kind::Config, "/v1/config/", scope).await?,
+            Group::Config => reader.consul_entries(scope).await?,
             Group::Query => reader.objects(Kind::Query, "/v1/query", scope).await?,
             Group::Catalog => reader.catalog(scope).await?,
             Group::Kv => {
@@ -80,8 +81,9 @@ impl Reader<'_> {
 
     async fn rows(&mut self, path: &str, scope: &Scope) -> Result<Vec<Value>, Error> {
         let answer = self.cluster.get(path, scope.params()).await?;
+        let rows: Option<_> = self.cluster.decode(path, &answer)?;
         self.watch(path.into(), scope.params(), &answer);
-        Ok(self.cluster.decode::<Option<_>>(path, &answer)?.unwrap_or_default())
+        Ok(rows.unwrap_or_default())
     }
 
     fn add(&mut self, kind: Kind, scope: &Scope, rows: Vec<Value>) {
@@ -93,6 +95,18 @@ impl Reader<'_> {
     async fn objects(&mut self, kind: Kind, path: &str, scope: &Scope) -> Result<(), Error> {
         let rows = self.rows(path, scope).await?;
         self.add(kind, scope, rows);
+        Ok(())
+    }
+
+    /// Only Consul's leader can list all kinds at once.
+    async fn consul_entries(&mut self, scope: &Scope) -> Result<(), Error> {
+        for kind in EntryKind::ALL.iter().map(|kind| kind.as_str()).chain(["control-plane-request-limit"]) {
+            match self.objects(Kind::Config, &format!("/v1/config/{kind}"), scope).await {
+                // This version or edition does not have the kind.
+                Err(e) if e.to_string().contains(&format!("invalid config entry kind: {kind}")) => {}
+                listed => listed?,
+            }
+        }
         Ok(())
     }
 

@@ -25,7 +25,7 @@ impl Selector {
         let (word, pattern) = text.split_once(':').unwrap_or((text, "*"));
         let kinds = match word.to_lowercase().as_str() {
             "acl" => Kind::ACL.to_vec(),
-            "catalog" => vec![Kind::Node, Kind::Service, Kind::Check],
+            "catalog" => vec![Kind::Node, Kind::Service],
             word => KINDS.iter().filter(|row| row.1 == word).map(|row| row.0).collect(),
         };
         if kinds.is_empty() {

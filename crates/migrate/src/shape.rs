@@ -141,7 +141,7 @@ pub(crate) fn object(kind: Kind, scope: &Scope, mut row: Value) -> Option<(Id, O
             finish(scope, row, &["Status"], Vec::new())
         }
         Kind::Query => return Some(query(scope, row)),
-        Kind::Node | Kind::Service | Kind::Check | Kind::Kv => return None,
+        Kind::Node | Kind::Service | Kind::Kv => return None,
     };
     Some((Id::new(kind, scope, &name), object))
 }
@@ -225,7 +225,8 @@ pub(crate) fn is_agent(object: &Object) -> bool {
     object.hold == Some(Hold::Skip(AGENT))
 }
 
-/// An external node with its services and checks in one namespace. Bodies are those of `/v1/catalog/register`.
+/// An external node with its services in one namespace. Bodies are those of `/v1/catalog/register`. Checks are part of their node or
+/// service, which would count as healthy for as long as it existed without them.
 pub(crate) fn external_node(scope: &Scope, row: &Value, locality: &Value) -> Vec<(Id, Object)> {
     let name = text(row, "Node");
     let node = Id::new(Kind::Node, &scope.top(), name);
@@ -233,32 +234,29 @@ pub(crate) fn external_node(scope: &Scope, row: &Value, locality: &Value) -> Vec
         let hold = Some(Hold::Skip("a Kubernetes controller registers its pods"));
         return vec![(node, Object { hold, ..Object::new(Value::Null) })];
     }
-    let child = |kind, id: &str| Id::new(kind, scope, &format!("{}/{id}", name.replace('/', "%2F")));
-    let registration = |key: &str, mut part: Value, assigned: &[&str], needs| {
-        // Each cluster assigns its own virtual IPs.
-        if let Some(addresses) = part.get_mut("TaggedAddresses").and_then(Value::as_object_mut) {
-            addresses.retain(|tag, _| !tag.starts_with("consul-virtual"));
-        }
-        let part = finish(scope, part, assigned, Vec::new()).body;
-        Object { needs, ..Object::new(json!({ "Node": name, "SkipNodeUpdate": true, key: part })) }
+    let checks = |service: &str| {
+        let mut own: Vec<_> =
+            items(&row["Checks"]).iter().filter(|c| text(c, "ServiceID") == service).collect();
+        own.sort_by_key(|check| text(check, "CheckID"));
+        let shaped =
+            |check: &Value| finish(scope, check.clone(), &["ServiceName", "ServiceTags"], Vec::new()).body;
+        own.into_iter().map(shaped).collect::<Value>()
     };
     let mut out = Vec::new();
     for service in items(&row["Services"]) {
-        let object = registration("Service", service.clone(), &[], vec![node.clone()]);
-        out.push((child(Kind::Service, text(service, "ID")), object));
-    }
-    for check in items(&row["Checks"]) {
-        let needs = match text(check, "ServiceID") {
-            "" if !scope.namespace.is_empty() => continue,
-            "" => vec![node.clone()],
-            service => vec![node.clone(), child(Kind::Service, service)],
-        };
-        let object = registration("Check", check.clone(), &["ServiceName", "ServiceTags"], needs);
-        out.push((child(Kind::Check, text(check, "CheckID")), object));
+        let (id, mut service) = (text(service, "ID"), service.clone());
+        // Each cluster assigns its own virtual IPs.
+        if let Some(addresses) = service.get_mut("TaggedAddresses").and_then(Value::as_object_mut) {
+            addresses.retain(|tag, _| !tag.starts_with("consul-virtual"));
+        }
+        let service = finish(scope, service, &[], Vec::new()).body;
+        let body = json!({ "Node": name, "SkipNodeUpdate": true, "Service": service, "Checks": checks(id) });
+        let id = Id::new(Kind::Service, scope, &format!("{}/{id}", name.replace('/', "%2F")));
+        out.push((id, finish(scope, body, &[], vec![node.clone()])));
     }
     if scope.namespace.is_empty() {
         let body = json!({
-            "ID": row["ID"], "Node": name, "Address": row["Address"],
+            "ID": row["ID"], "Node": name, "Address": row["Address"], "Checks": checks(""),
             "TaggedAddresses": row["TaggedAddresses"], "NodeMeta": row["Meta"], "Locality": locality,
         });
         out.push((node, finish(scope, body, &[], Vec::new())));

@@ -129,9 +129,9 @@ fn a_cluster_is_copied_followed_and_copied_back() -> Result<()> {
     expect(check(SECRET)?, 2, &["KV: not checked", "its secret is hidden"])?;
 
     expect(copy(&old, &old, &old, &[])?, 1, &["the same cluster"])?;
-    expect(forward(&["-dry-run"])?, 0, &["create kv other ns=team", "15 objects, 15 to write"])?;
-    expect(forward(&[])?, 0, &["In sync: 15 objects, 15 written"])?;
-    expect(forward(&[])?, 0, &["In sync: 15 objects, 0 written, 0 deleted"])?;
+    expect(forward(&["-dry-run"])?, 0, &["create kv other ns=team", "14 objects, 14 to write"])?;
+    expect(forward(&[])?, 0, &["In sync: 14 objects, 14 written"])?;
+    expect(forward(&[])?, 0, &["In sync: 14 objects, 0 written, 0 deleted"])?;
     ensure!(new.status("/v1/kv/app/a", SECRET) == 200 && new.status("/v1/kv/large", SECRET) == 403);
     ensure!(
         new.has("/v1/kv/app/a", "\"Flags\":7") && new.has(&format!("/v1/query/{query}/execute"), "warning")
@@ -154,7 +154,7 @@ fn a_cluster_is_copied_followed_and_copied_back() -> Result<()> {
     let mut follower = Child::start(forward(&["-follow"])?.stdout(File::create(&log)?))?;
     let printed =
         |text: &str| wait_for(text, || std::fs::read_to_string(&log).ok()?.contains(text).then_some(()));
-    printed("In sync except for 1 conflict: 13 objects, 0 written, 2 deleted")?;
+    printed("In sync except for 1 conflict: 12 objects, 0 written, 2 deleted")?;
     expect(copy(&new, &old, &new, &[])?, 1, &["another `migrate copy -follow`"])?;
     old.send("DELETE", &format!("/v1/acl/token/{ACCESSOR}"), &Value::Null)?;
     old.send("DELETE", "/v1/kv/app/?recurse", &Value::Null)?;

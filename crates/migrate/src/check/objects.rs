@@ -6,6 +6,7 @@ use crate::{
     object::{Hold, Id, Kind, Listing, Object},
 };
 use api::request;
+use auth_methods::Logins;
 use catalog::{ApplyCtx, ChangeSet, Store};
 use std::fmt::Display;
 use types::{
@@ -35,7 +36,10 @@ pub(super) fn check(listing: &Listing, route: &Route<'_>) -> Vec<Finding> {
             },
         }
     }
-    findings.extend(combine(entries));
+    // With some entries hidden, valid ones would seem to lack what they need.
+    if !listing.filtered {
+        findings.extend(combine(entries));
+    }
     findings
 }
 
@@ -69,14 +73,14 @@ fn validate<'a>(
             write.purpose = if id.name == ANONYMOUS { TokenPurpose::Update } else { TokenPurpose::Create };
             acl(AclCommand::TokenSet(write.into()))?;
         }
-        Kind::AuthMethod => auth_methods::validate(&method(object)?, &[])?,
+        Kind::AuthMethod => Logins::check_stored(&method(object)?, &[])?,
         Kind::BindingRule => {
             let rule = request::binding_rule(&bytes(object), &tenancy).map_err(message)?;
             let parent = object.needs.first().and_then(|need| listing.objects.get(need));
             // An invalid method has its own finding.
             let parent = parent.and_then(|parent| method(parent).ok());
-            if let Some(parent) = parent.filter(|parent| auth_methods::validate(parent, &[]).is_ok()) {
-                auth_methods::validate(&parent, &[rule])?;
+            if let Some(parent) = parent.filter(|parent| Logins::check_stored(parent, &[]).is_ok()) {
+                Logins::check_stored(&parent, &[rule])?;
             }
         }
         Kind::Config => {
@@ -92,7 +96,7 @@ fn validate<'a>(
             let command = Command::PreparedQuerySet { query: given.query.into(), create: true };
             Store::new().admit(&command).and_then(|()| catalog::prepare(command)).map_err(message)?;
         }
-        Kind::Node | Kind::Service | Kind::Check => {
+        Kind::Node | Kind::Service => {
             types::validate::limits::register(&request::register(&bytes(object)).map_err(message)?)
                 .map_err(message)?;
         }

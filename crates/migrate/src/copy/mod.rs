@@ -270,12 +270,15 @@ impl Copier<'_> {
             }
             let done = self.write(&steps, &source, &dest, &mut outcomes).await?;
             progress = !done.is_empty();
-            if self.options.dry_run {
+            // Keys are stored as written, so there is no need to read a large store back.
+            if self.options.dry_run || (group == Group::Kv && done.len() == steps.len()) {
                 done.iter().for_each(|step| plan::simulate(step, &source, &mut dest));
-                self.simulated.clone_from(&dest.scopes);
             } else {
                 drop(dest);
                 dest = self.read_dest(group).await?;
+            }
+            if self.options.dry_run {
+                self.simulated.clone_from(&dest.scopes);
             }
             written =
                 done.into_iter().filter(|step| step.action != Action::Delete).map(|step| step.id).collect();

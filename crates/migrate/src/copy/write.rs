@@ -111,7 +111,7 @@ impl Writer<'_> {
                 Some(handle) => Path::of("/v1/query/", handle),
                 None => return self.create_query(source).await,
             },
-            Kind::Node | Kind::Service | Kind::Check => "/v1/catalog/register".into(),
+            Kind::Node | Kind::Service => return self.register(id, source, dest).await,
             _ if dest.is_none() && !is_builtin(id) => (&routes(id.kind).0).into(),
             _ => {
                 remove(&mut body, &["ExpirationTime"]);
@@ -125,6 +125,31 @@ impl Writer<'_> {
             }
         };
         self.request(Method::PUT, path, &params, &body).await
+    }
+
+    /// Registering only adds checks, so those that the source no longer has are removed afterwards.
+    async fn register(&self, id: &Id, source: &Object, dest: Option<&Object>) -> Result<Outcome, Error> {
+        let (params, node) = (id.scope.params(), source.text("Node"));
+        let mut outcome =
+            self.request(Method::PUT, "/v1/catalog/register".into(), &params, &source.body).await?;
+        for check in dest.map_or(&[][..], |dest| items(&dest.body["Checks"])) {
+            let check = text(check, "CheckID");
+            let has_it = |object: &Object| {
+                object.text("Node") == node
+                    && items(&object.body["Checks"])
+                        .iter()
+                        .any(|c| text(c, "CheckID").eq_ignore_ascii_case(check))
+            };
+            // It may have moved to another service of the node.
+            let moved = || {
+                self.source.objects.iter().any(|(other, object)| other.scope == id.scope && has_it(object))
+            };
+            if outcome.is_ok() && !has_it(source) && !moved() {
+                let body = json!({ "Node": node, "CheckID": check });
+                outcome = self.request(Method::PUT, "/v1/catalog/deregister".into(), &params, &body).await?;
+            }
+        }
+        Ok(outcome)
     }
 
     /// Clients execute queries by ID, so it is kept where the destination allows that.
@@ -148,7 +173,6 @@ impl Writer<'_> {
         let (path, body) = match id.kind {
             Kind::Node => deregister(json!({ "Node": node })),
             Kind::Service => deregister(json!({ "Node": node, "ServiceID": dest.body["Service"]["ID"] })),
-            Kind::Check => deregister(json!({ "Node": node, "CheckID": dest.body["Check"]["CheckID"] })),
             Kind::Token if is_builtin(id) => {
                 (path_of(id, dest, None), json!({ "Description": "Anonymous Token" }))
             }

@@ -27,6 +27,15 @@ fn both_products_give_the_same_objects() {
 }
 
 #[test]
+fn a_node_or_service_is_registered_together_with_its_checks() {
+    let checks =
+        json!([{"CheckID": "b", "ServiceID": "s"}, {"CheckID": "n"}, {"CheckID": "a", "ServiceID": "s"}]);
+    let objects = bodies(Kind::Node, json!({"Node": "x", "Services": [{"ID": "s"}], "Checks": checks}));
+    let found: Vec<_> = objects.values().map(|body| body["Checks"].clone()).collect();
+    assert_eq!(found, [json!([checks[1]]), json!([checks[2], checks[0]])]);
+}
+
+#[test]
 fn empty_values_that_have_a_meaning_are_kept() {
     let entry = json!({
         "Kind": "k", "Name": "n", "Subsets": {"v1": {}}, "TLS": {"Enabled": false}, "Limit": 0,

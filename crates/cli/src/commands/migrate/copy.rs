@@ -25,7 +25,7 @@ pub(crate) static COMMAND: Command = Command {
             A selector is KIND, KIND:NAME or KIND:PREFIX*, such as kv:app/* or\n\
             config:service-resolver/web. The kinds are kv, config, query, namespace,\n\
             partition, acl (policy, role, token, auth-method, binding-rule) and catalog\n\
-            (node, service, check).",
+            (node, service).",
     flags: &[
         Flag::new("dry-run", Kind::Bool, "Print what would change, and change nothing."),
         Flag::new("exclude", Kind::List, "Leave out what this selector matches. May be repeated."),
