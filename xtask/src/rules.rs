@@ -33,6 +33,7 @@ const PURE: &[(&str, &[&str])] = &[
     ("k8s-core", &["types", "api", "entries", "mesh", "service-config"]),
     ("exemplar", &["types"]),
     ("peering", &["types", "catalog", "connect-ca", "service-config"]),
+    ("consul-snapshot", &["types", "acl", "api", "catalog", "connect-ca", "entries"]),
     // They stand for libraries under openraft.
     ("base2histogram", &[]),
 ];
@@ -44,7 +45,25 @@ const SHELLS: &[(&str, &[&str])] = &[
     ("gossip-driver", &["gossip", "types", "runtime", "telemetry"]),
     ("raft", &["types", "catalog", "faults", "runtime", "telemetry"]),
     ("tls", &["types", "connect-ca", "runtime"]),
-    ("auth-methods", &["types", "api", "filter", "runtime"]),
+    ("auth-methods", &["types", "api", "filter", "outbound", "runtime"]),
+    ("auto-join", &["types", "auth-methods", "config", "outbound", "pattern", "runtime"]),
+    ("vault", &["types", "connect-ca", "runtime", "tls"]),
+    ("backup", &["types", "api", "api-client", "archive", "auth-methods", "runtime", "syntax", "telemetry"]),
+    (
+        "migrate",
+        &[
+            "types",
+            "acl",
+            "api",
+            "api-client",
+            "auth-methods",
+            "catalog",
+            "config",
+            "connect-ca",
+            "entries",
+            "runtime",
+        ],
+    ),
     (
         "rpc",
         &["types", "acl", "archive", "catalog", "poll", "faults", "filter", "runtime", "telemetry", "tls"],
@@ -56,8 +75,10 @@ const SHELLS: &[(&str, &[&str])] = &[
             "acl",
             "api",
             "archive",
+            "auth-methods",
             "service-config",
             "connect-ca",
+            "consul-snapshot",
             "entries",
             "filter",
             "local",
@@ -72,7 +93,7 @@ const SHELLS: &[(&str, &[&str])] = &[
     ("checks", &["types", "api", "local", "outbound", "rpc", "runtime", "telemetry", "tls"]),
     ("federation", &["types", "rpc", "runtime", "tls"]),
     ("leader", &["types", "connect-ca", "rpc", "runtime", "telemetry", "api"]),
-    ("authority", &["types", "acl", "catalog", "connect-ca", "rpc", "runtime"]),
+    ("authority", &["types", "acl", "catalog", "connect-ca", "rpc", "runtime", "tls", "vault"]),
     ("gateway", &["poll", "runtime"]),
     ("api-client", &["types", "runtime", "tls"]),
     (
@@ -87,6 +108,7 @@ const SHELLS: &[(&str, &[&str])] = &[
             "api",
             "api-client",
             "archive",
+            "backup",
             "service-config",
             "entries",
             "config",
@@ -94,6 +116,7 @@ const SHELLS: &[(&str, &[&str])] = &[
             "gateway",
             "gateway-process",
             "mesh",
+            "migrate",
             "pattern",
             "proxy",
             "runtime",
@@ -137,8 +160,8 @@ const WRAPPED: &[(&str, &[&str])] = &[
     ("bincode", &["types"]),
     ("regex", &["tests"]),
     ("regex-automata", &["pattern"]),
-    ("kube", &["praetor-k8s"]),
-    ("k8s-openapi", &["k8s-core", "praetor-k8s"]),
+    ("kube", &["praetor-k8s", "auto-join"]),
+    ("k8s-openapi", &["k8s-core", "praetor-k8s", "auto-join"]),
 ];
 
 /// Looks at everything and prints what is wrong.
