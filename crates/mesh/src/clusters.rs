@@ -75,6 +75,9 @@ pub(crate) fn chain(
     Some(compile(&View::new(&service_config::chain::EntryIndex::new(&parts.entries), owner), &request))
 }
 
+/// Starts the name of each member of an aggregate cluster.
+pub(crate) const FAILOVER_PREFIX: &str = "failover-target~";
+
 /// A cluster without endpoints, for routes and failover to name.
 pub(crate) fn empty(name: &str) -> Json {
     json!({ "name": name, "type": "STATIC" })
@@ -196,7 +199,7 @@ impl Clusters<'_> {
         let members: Vec<Cluster> = targets
             .enumerate()
             .map(|(i, target)| Cluster {
-                name: format!("failover-target~{i}~{name}"),
+                name: format!("{FAILOVER_PREFIX}{i}~{name}"),
                 target,
                 connect_timeout_ns,
             })

@@ -11,6 +11,7 @@
 //! sent alone, and replaced if the proxy refuses them.
 
 use crate::{
+    clusters::FAILOVER_PREFIX,
     kind::Kind,
     nack_fallback,
     peers::SECRET_PREFIX,
@@ -309,6 +310,13 @@ impl Session {
                 offers.partition(|(name, _)| is_peer_roots(kind, name));
             if changed.is_empty() {
                 changed.extend(of_peers.into_iter().take(1));
+            }
+            // An aggregate cluster replaces the running one at once, so its members must be warm by then.
+            let is_new = |name: &Str| !channel.has.contains_key(name);
+            if kind == Kind::Cluster
+                && changed.iter().any(|(name, _)| name.starts_with(FAILOVER_PREFIX) && is_new(name))
+            {
+                changed.retain(|(name, _)| is_new(name));
             }
             if kind == Kind::Endpoints {
                 let gone = channel.due.iter().filter(|name| resources.get(kind, name).is_none());

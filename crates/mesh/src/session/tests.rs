@@ -87,6 +87,18 @@ fn a_proxy_starts_as_envoy_does() {
 }
 
 #[test]
+fn failover_targets_are_warm_before_their_aggregate_replaces_a_cluster() {
+    let mut session = settled(&resources(&[("a", 1), ("b", 1)], 1));
+    let found = resources(&[("a", 2), ("b", 1), ("failover-target~0~a", 1)], 1);
+    session.changed();
+    let (members, text) = next(&mut session, &found).unwrap();
+    assert_eq!(text, "Cluster failover-target~0~a");
+    assert_eq!(next(&mut session, &found), None);
+    session.hear(Kind::Cluster, take(&members));
+    assert_eq!(next(&mut session, &found).unwrap().1, "Cluster a");
+}
+
+#[test]
 fn what_waits_for_something_gets_it_again() {
     let before = resources(&[("a", 1), ("b", 1)], 1);
     let mut session = settled(&before);
