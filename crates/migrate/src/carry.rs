@@ -20,6 +20,8 @@ pub(crate) struct Profile {
     /// It has namespaces: Praetor or Consul Enterprise.
     pub(crate) tenancy: bool,
     pub(crate) acls: bool,
+    /// The accessor ID of the token in use.
+    pub(crate) accessor: String,
 }
 
 /// The circumstances of a copy.

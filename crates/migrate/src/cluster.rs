@@ -8,7 +8,11 @@ use api_client::{Answer, Client, Path, Settings};
 use http::Method;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use std::{cell::RefCell, collections::BTreeMap, time::Duration};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 /// How long one request may take.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
@@ -95,9 +99,8 @@ impl Cluster {
         if acls && !self.has_token && matches!(own.status, 200 | 403) {
             return Err(Error::Fatal(self.error("ACLs are enabled, so a token is required").to_string()));
         }
-        if acls {
-            self.decode::<Value>("/v1/acl/token/self", &own)?;
-        }
+        let own = if acls { self.decode("/v1/acl/token/self", &own)? } else { Value::Null };
+        let accessor = text(&own, "AccessorID").to_lowercase();
         let version = self.get("/v1/agent/version", Vec::new()).await?;
         let praetor = version.status != 404
             && text(&self.decode("/v1/agent/version", &version)?, "SHA").starts_with("praetor");
@@ -108,20 +111,14 @@ impl Cluster {
         let datacenters = self.json("/v1/catalog/datacenters").await?;
         let datacenter = datacenters[0].as_str().unwrap_or_default().to_owned();
         let id = short_hash(&json!([praetor, datacenter, self.identity().await?]));
-        Ok(Profile { id, datacenter, praetor, tenancy: namespaces.status != 404, acls })
+        Ok(Profile { id, datacenter, praetor, tenancy: namespaces.status != 404, acls, accessor })
     }
 
     /// The trust domain or, without a mesh, the lowest server ID.
     async fn identity(&self) -> Result<String, Error> {
         let roots = self.get("/v1/connect/ca/roots", Vec::new()).await?;
         let identity = if roots.status == 500 && refusal(&roots).contains("Connect must be enabled") {
-            let raft = self.json("/v1/operator/raft/configuration").await?;
-            items(&raft["Servers"])
-                .iter()
-                .map(|server| text(server, "ID"))
-                .min()
-                .unwrap_or_default()
-                .to_owned()
+            self.servers().await?.pop_first().unwrap_or_default()
         } else {
             text(&self.decode("/v1/connect/ca/roots", &roots)?, "TrustDomain").to_owned()
         };
@@ -129,6 +126,12 @@ impl Cluster {
             return Err(self.error("its mesh CA is not initialized yet"));
         }
         Ok(identity)
+    }
+
+    /// The IDs of its servers.
+    pub(crate) async fn servers(&self) -> Result<BTreeSet<String>, Error> {
+        let raft = self.json("/v1/operator/raft/configuration").await?;
+        Ok(items(&raft["Servers"]).iter().map(|server| text(server, "ID").to_owned()).collect())
     }
 
     /// Whether a request without a matching ACL rule is denied.

@@ -75,7 +75,7 @@ fn expect(mut command: Command, code: i32, texts: &[&str]) -> Result<()> {
 
 /// Writes one object of each kind, and returns the ID of the prepared query.
 fn fill(side: &Side) -> Result<String> {
-    let rules = "key_prefix \"app/\" { policy = \"read\" }\noperator = \"read\"\nacl = \"read\"";
+    let rules = "key_prefix \"app/\" { policy = \"read\" }\noperator = \"read\"\nnamespace_prefix \"\" { acl = \"read\" }";
     let check = json!({"CheckID": "c", "Name": "c", "ServiceID": "db", "Status": "warning"});
     let writes = [
         ("/v1/namespace", json!({"Name": "team"})),
@@ -163,5 +163,7 @@ fn a_cluster_is_copied_followed_and_copied_back() -> Result<()> {
     follower.signal(Signal::TERM)?;
     ensure!(follower.wait_end(Duration::from_secs(20)).is_some_and(|status| status.success()));
 
-    expect(copy(&new, &old, &old, &["-overwrite", "-include=kv"])?, 0, &["create kv app/b", "1 written"])
+    old.send("PUT", "/v1/kv/stale", &json!(1))?;
+    let back = copy(&new, &old, &old, &["-overwrite", "-prune", "-include=kv"])?;
+    expect(back, 0, &["create kv app/b", "delete kv stale", "1 written, 1 deleted"])
 }

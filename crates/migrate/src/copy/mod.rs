@@ -10,7 +10,7 @@ mod write;
 use crate::{
     Cluster, Error, Selection,
     carry::{Profile, Route},
-    object::{Group, Kind, Listing, Scope},
+    object::{Group, Kind, Listing, Scope, short_hash},
     read::{Watch, read},
 };
 use follow::Round;
@@ -19,6 +19,7 @@ use plan::{Action, Level, Planner, Step};
 use record::Record;
 use report::{Findings, Report};
 use runtime::WallClock;
+use serde_json::json;
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
@@ -31,7 +32,7 @@ use write::Writer;
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How to copy.
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub struct Options {
     /// Which objects.
     pub selection: Selection,
@@ -41,6 +42,8 @@ pub struct Options {
     pub dry_run: bool,
     /// Resolve conflicts in favour of the source.
     pub overwrite: bool,
+    /// Also delete the selected objects that only the destination has.
+    pub prune: bool,
     /// Where the record of what was copied is kept.
     pub state_dir: PathBuf,
 }
@@ -60,50 +63,72 @@ pub async fn run(
     let mut report = Report::new(print, options.dry_run);
     let mut stop =
         std::pin::pin!(stop.map(|()| Error::Fatal("interrupted; run it again to continue".into())));
-    let (from, to) = tokio::select! {
-        profiles = compare((source, dest), &mut options.selection, &mut report) => profiles?,
+    let starting = async {
+        let (from, to) = (source.profile().await?, dest.profile().await?);
+        let names = names((source, dest), &from, &to).await?;
+        compare_acls((source, dest), &from, &to, &mut options.selection, &mut report).await?;
+        Ok::<_, Error>((from, to, names))
+    };
+    let (from, to, (source_name, dest_name)) = tokio::select! {
+        started = starting => started?,
         stopped = &mut stop => return Err(stopped),
     };
-    let record = Record::open(&options.state_dir, &from.id, &to.id, options.dry_run).map_err(Error::Fatal)?;
+    let record =
+        Record::open(&options.state_dir, &source_name, &dest_name, options.dry_run).map_err(Error::Fatal)?;
     let mut copy =
         Copier { source, dest, from, to, options, clock, record, report, simulated: BTreeSet::new() };
     let (follow, owner) = (copy.options.follow, copy.record.owner.clone());
     if follow {
-        guard::claim(dest, &copy.from.id, &owner).await?;
+        guard::claim(dest, &source_name, &owner).await?;
     }
     if !copy.options.dry_run {
-        guard::check(dest, &copy.from.id, &owner, follow).await?;
+        guard::check(dest, &source_name, &owner, follow).await?;
     }
     let outcome = tokio::select! {
-        outcome = copy.run() => outcome,
+        outcome = copy.run(&dest_name) => outcome,
         stopped = stop => if follow { Ok(true) } else { Err(stopped) },
     };
     if follow
         && !matches!(
-            tokio::time::timeout(RELEASE_TIMEOUT, guard::release(dest, &copy.from.id)).await,
+            tokio::time::timeout(RELEASE_TIMEOUT, guard::release(dest, &source_name)).await,
             Ok(Ok(()))
         )
     {
         copy.report
-            .warn(&format!("could not delete the key {} in the destination", guard::key(&copy.from.id)));
+            .warn(&format!("could not delete the key {} in the destination", guard::key(&source_name)));
     }
     outcome
 }
 
-/// Checks that one cluster may be copied to the other.
-async fn compare(
+/// The names of both clusters in the record and in a follower's key. Fails if they are the same cluster.
+async fn names(
     (source, dest): (&Cluster, &Cluster),
+    from: &Profile,
+    to: &Profile,
+) -> Result<(String, String), Error> {
+    if from.id != to.id {
+        return Ok((from.id.clone(), to.id.clone()));
+    }
+    // One may have been restored from the other.
+    let (ours, theirs) = (source.servers().await?, dest.servers().await?);
+    if !ours.is_disjoint(&theirs) {
+        return Err(Error::Fatal("the source and the destination are the same cluster".into()));
+    }
+    let name = |servers: BTreeSet<String>| short_hash(&json!([from.id, servers.first()]));
+    Ok((name(ours), name(theirs)))
+}
+
+/// Checks that the destination protects what it gets.
+async fn compare_acls(
+    (source, dest): (&Cluster, &Cluster),
+    from: &Profile,
+    to: &Profile,
     selection: &mut Selection,
     report: &mut Report<'_>,
-) -> Result<(Profile, Profile), Error> {
-    let (from, to) = (source.profile().await?, dest.profile().await?);
-    if from.id == to.id {
-        let text = "the source and the destination are the same cluster, or one was restored from the other";
-        return Err(Error::Fatal(text.into()));
-    }
+) -> Result<(), Error> {
     if !from.acls {
         selection.exclude_acls();
-        return Ok((from, to));
+        return Ok(());
     }
     if !to.acls && selection.covers_acls() {
         let text = "the source has ACLs and the destination does not; enable them, or pass -exclude=acl to copy the \
@@ -113,7 +138,7 @@ async fn compare(
     if source.denies_by_default().await? && !(to.acls && dest.denies_by_default().await?) {
         report.warn("the source denies requests by default, and the destination allows them");
     }
-    Ok((from, to))
+    Ok(())
 }
 
 struct Copier<'a> {
@@ -130,10 +155,10 @@ struct Copier<'a> {
 }
 
 impl Copier<'_> {
-    async fn run(&mut self) -> Result<bool, Error> {
+    async fn run(&mut self, dest_name: &str) -> Result<bool, Error> {
         if !self.options.dry_run {
             // After our own claim, so that of two opposite followers at least one sees the other.
-            guard::check(self.source, &self.to.id, &self.record.owner, self.options.follow).await?;
+            guard::check(self.source, dest_name, &self.record.owner, self.options.follow).await?;
         }
         let mut due: BTreeMap<Group, u32> = Group::ALL
             .into_iter()
@@ -245,18 +270,10 @@ impl Copier<'_> {
         let mut written = BTreeSet::new();
         let mut progress = false;
         let plan = loop {
-            let Options { selection, overwrite, .. } = &self.options;
-            let (record, overwrite) = (&self.record, *overwrite);
-            let mut plan = Planner {
-                group,
-                source: &source,
-                dest: &dest,
-                record,
-                selection,
-                overwrite,
-                written: &written,
-            }
-            .plan();
+            let (record, options, accessor) = (&self.record, &self.options, &*self.to.accessor);
+            let mut plan =
+                Planner { group, source: &source, dest: &dest, record, options, accessor, written: &written }
+                    .plan();
             // What the destination refused may depend on what was written since, as config entries do.
             let is_open =
                 |step: &&Step| outcomes.get(step).is_none_or(|outcome| outcome.is_err() && progress);

@@ -3,9 +3,11 @@
 //! A plan has only the writes whose prerequisites were seen in the destination. It is made again after each round of writes, so a
 //! token is linked to a policy only after that policy was read back.
 
-use super::record::{Entry, Record};
+use super::{
+    Options,
+    record::{Entry, Record},
+};
 use crate::{
-    Selection,
     object::{Group, Hold, Id, Kind, Listing, Object},
     shape::{GRANTS, is_agent},
 };
@@ -68,8 +70,9 @@ pub(crate) struct Planner<'a> {
     pub(crate) source: &'a Listing,
     pub(crate) dest: &'a Listing,
     pub(crate) record: &'a Record,
-    pub(crate) selection: &'a Selection,
-    pub(crate) overwrite: bool,
+    pub(crate) options: &'a Options,
+    /// The token that writes to the destination.
+    pub(crate) accessor: &'a str,
     /// The objects that were written just before `dest` was read.
     pub(crate) written: &'a BTreeSet<Id>,
 }
@@ -111,7 +114,7 @@ impl<'a> Planner<'a> {
             if id.kind != Kind::Kv && source.or(dest).is_some() && !(same && source.is_some_and(sound)) {
                 context.differing.insert(id);
             }
-            if !self.selection.covers(id) || (source.is_none() && self.source.filtered) {
+            if !self.options.selection.covers(id) || (source.is_none() && self.source.filtered) {
                 continue;
             }
             plan.objects += usize::from(source.is_some());
@@ -175,12 +178,14 @@ impl<'a> Planner<'a> {
         let conflict = |why: &str| Err((Level::Conflict, why.to_owned()));
         let shared = entry.base.is_some() || self.record.opposite.get(id).is_some_and(|e| e.base.is_some());
         let Some(dest) = dest else {
-            if shared && !self.overwrite {
+            if shared && !self.options.overwrite {
                 return conflict("it was deleted in the destination");
             }
             return source.map_or(Ok(None), |source| self.write(id, source, None, context));
         };
-        if source.is_none() && !shared {
+        let in_use = id.kind == Kind::Token && id.name == self.accessor;
+        let pruned = self.options.prune && source.is_none() && dest.hold.is_none() && !in_use;
+        if source.is_none() && !shared && !pruned {
             return Ok(None);
         }
         if let Some(hold) = &dest.hold {
@@ -196,7 +201,7 @@ impl<'a> Planner<'a> {
         }
         // A revoked token must stop working, whatever was done to its copy.
         let revoked = id.kind == Kind::Token && source.is_none();
-        if !(self.overwrite || (entry.ours && (unchanged || revoked))) {
+        if !(self.options.overwrite || pruned || (entry.ours && (unchanged || revoked))) {
             return conflict(match (source, entry.ours) {
                 (Some(_), true) => "it was changed in the destination",
                 (Some(_), false) => "the destination has its own, which differs",

@@ -32,6 +32,7 @@ pub(crate) static COMMAND: Command = Command {
         Flag::new("follow", Kind::Bool, "Keep the destination current until interrupted."),
         Flag::new("include", Kind::List, "Copy only what this selector matches. May be repeated."),
         Flag::new("overwrite", Kind::Bool, "Resolve conflicts in favour of the source."),
+        Flag::new("prune", Kind::Bool, "Also delete the selected objects that only the destination has."),
         text(
             "state-dir",
             "Directory for the record of what was copied. Default: ~/.local/state/praetor/migrate.",
@@ -89,10 +90,11 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         follow: flags.bool("follow"),
         dry_run: flags.bool("dry-run"),
         overwrite: flags.bool("overwrite"),
+        prune: flags.bool("prune"),
         state_dir: state_dir(session)?,
     };
-    if options.follow && options.dry_run {
-        return Err(Failure::new("-follow cannot be combined with -dry-run"));
+    if options.follow && (options.dry_run || options.prune) {
+        return Err(Failure::new("-follow cannot be combined with -dry-run or -prune"));
     }
     let (source, dest) = (settings(session, "source")?, settings(session, "dest")?);
     let in_sync = in_runtime(async |tasks| {

@@ -8,7 +8,7 @@ struct World {
     source: Listing,
     dest: Listing,
     record: Record,
-    overwrite: bool,
+    options: Options,
 }
 
 impl World {
@@ -18,16 +18,23 @@ impl World {
             source: listing(source),
             dest: listing(dest),
             record: Record::default(),
-            overwrite: false,
+            options: Options::default(),
         }
     }
 
     /// Plans once and stores the plan's record.
     fn plan(&mut self) -> Plan {
-        let (selection, written) = (&Selection::default(), &BTreeSet::new());
-        let Self { group, source, dest, record, overwrite } = self;
-        let plan =
-            Planner { group: *group, source, dest, record, selection, overwrite: *overwrite, written }.plan();
+        let Self { group, source, dest, record, options } = self;
+        let plan = Planner {
+            group: *group,
+            source,
+            dest,
+            record,
+            options,
+            accessor: "in-use",
+            written: &BTreeSet::new(),
+        }
+        .plan();
         self.record.update(plan.record.clone()).unwrap();
         plan
     }
@@ -100,7 +107,7 @@ fn only_unchanged_copies_are_updated_and_deleted() {
         [&["Update kv changed".into(), "Delete kv gone".into()], &conflicts[..]].concat()
     );
 
-    world.overwrite = true;
+    world.options.overwrite = true;
     assert_eq!(world.copy().len(), 5);
     let left: Vec<_> = world.dest.objects.keys().map(|id| id.name.as_str()).collect();
     assert_eq!(left, ["changed", "dropped", "edited", "own", "theirs"]);
@@ -110,7 +117,8 @@ fn only_unchanged_copies_are_updated_and_deleted() {
 fn a_filtered_listing_deletes_and_forgets_nothing() {
     let mut world = World::new(Group::Kv, vec![key("a", "1")], Vec::new());
     world.copy();
-    (world.source, world.overwrite) = (Listing { filtered: true, ..listing(vec![key("b", "1")]) }, true);
+    (world.source, world.options.overwrite) =
+        (Listing { filtered: true, ..listing(vec![key("b", "1")]) }, true);
     assert_eq!(world.copy(), ["Create kv b"]);
     world.source.filtered = false;
     assert_eq!(world.copy(), ["Delete kv a"]);
@@ -122,7 +130,7 @@ fn locked_keys_are_left_alone_on_either_side() {
     world.copy();
     world.source = listing(vec![locked_key("a", "2", "s"), key("b", "2"), key("praetor-migrate/x", "1")]);
     world.dest.add(locked_key("b", "1", "s"));
-    world.overwrite = true;
+    world.options.overwrite = true;
     assert_eq!(world.copy(), ["Skip kv a", "Conflict kv b"]);
 }
 
@@ -157,7 +165,7 @@ fn nothing_is_linked_to_a_different_policy_of_the_same_name() {
         "Error token indirect",
     ];
     assert_eq!(world.copy(), expected);
-    world.overwrite = true;
+    world.options.overwrite = true;
     assert_eq!(world.copy()[0], "Update policy web");
     assert_eq!(world.dest.objects.len(), source.len());
 }
@@ -193,8 +201,20 @@ fn the_way_back_knows_what_was_deleted_on_either_side() {
     let mut back = World::new(Group::Access, vec![token("b", &[])], vec![token("a", &[]), token("own", &[])]);
     back.record.opposite = there.record.entries;
     assert_eq!(back.copy(), ["Conflict token a", "Conflict token b"]);
-    back.overwrite = true;
+    back.options.overwrite = true;
     assert_eq!(back.copy(), ["Delete token a", "Create token b"]);
+}
+
+#[test]
+fn pruning_spares_the_token_in_use_and_what_belongs_to_the_cluster() {
+    let login = acl(Kind::Token, json!({"AccessorID": "l", "AuthMethod": "m"}));
+    let dest =
+        vec![policy("admin", ""), policy("p", ""), token("in-use", &["admin"]), token("t", &["p"]), login];
+    let mut world = World::new(Group::Access, Vec::new(), dest);
+    (world.options.prune, world.source.filtered) = (true, true);
+    assert!(world.copy().is_empty());
+    world.source.filtered = false;
+    assert_eq!(world.copy(), ["Delete token t", "Delete policy p", "Conflict policy admin"]);
 }
 
 #[test]
@@ -204,6 +224,6 @@ fn a_node_with_an_agent_is_never_written() {
     let mut source = shape::external_node(&scope, &node, &Value::Null);
     source.push(shape::agent_node(&scope, "host"));
     let mut world = World::new(Group::Catalog, source, vec![shape::agent_node(&scope, "DB")]);
-    world.overwrite = true;
+    world.options.overwrite = true;
     assert_eq!(world.copy(), ["Conflict node db", "Error service db/s"]);
 }
