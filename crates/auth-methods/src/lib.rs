@@ -31,15 +31,5 @@ pub use fetch::{Answer, Fetch, Request};
 pub use http::HttpFetch;
 pub use logins::{AutoConfigAuthorizer, Deps, Logins, State};
 
-/// Validates an auth method and its binding rules as a server of the primary datacenter does, without contacting the identity provider.
-///
-/// # Errors
-/// The message with which the server refuses the method or a rule.
-pub fn validate(method: &types::acl::AuthMethod, rules: &[types::acl::BindingRule]) -> Result<(), String> {
-    method::check(method, None, true)?;
-    let settings = method::Method::read(method)?;
-    rules.iter().try_for_each(|rule| binding::check(rule, &settings))
-}
-
 /// What is known of somebody, by the names that selectors and templates have for it.
 type Identity = filter::Named;

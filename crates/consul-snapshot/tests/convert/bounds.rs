@@ -46,7 +46,7 @@ fn the_report_is_bounded() {
 fn mutated_records_never_panic() {
     let (original, mut ends) = (unpack("rich.snap"), Vec::new());
     consul_snapshot::walk(original.as_slice(), |seen| {
-        ends.push(ends.last().unwrap_or(&0) + seen.bytes as usize)
+        ends.push(ends.last().unwrap_or(&0) + seen.bytes as usize);
     })
     .unwrap();
     let mut seed = 1u64;
