@@ -49,11 +49,40 @@ def _enter(namespace: int) -> None:
         raise OSError(ctypes.get_errno(), "setns")
 
 
-class Cluster:
+class Network:
+    """A network namespace with one address on the bridge `wan`."""
+
+    def __init__(self, d: Deployment, name: str, wan: str) -> None:
+        self.d, self.name, self.wan = d, name, wan
+        d.run(f"touch {name}.net")
+        d.run(f"unshare --net={name}.net ip link set lo up")
+        self.namespace = os.open(d.dir / f"{name}.net", os.O_RDONLY)
+        d.run(f"ip link add {name} master wan up type veth peer name eth0 netns {d.dir}/{name}.net")
+        with self.inside():
+            d.run(f"ip address add {wan}/24 dev eth0")
+            d.run("ip link set eth0 up")
+
+    @contextlib.contextmanager
+    def inside(self) -> Iterator[None]:
+        """Moves this thread into the cluster's network. Sockets and processes that it creates stay there."""
+        with Path("/proc/thread-self/ns/net").open("rb") as before:
+            _enter(self.namespace)
+            try:
+                yield
+            finally:
+                _enter(before.fileno())
+
+    def ask(self, port: int, path: str = "/", **how: Any) -> Answer:
+        with self.inside():
+            return ask(port, path, **how)
+
+
+class Cluster(Network):
     """One server, and the proxies and applications around it. Everything but the mesh gateways listens on loopback."""
 
     def __init__(self, d: Deployment, name: str, program: str, wan: str) -> None:
-        self.d, self.name, self.program, self.wan = d, name, program, wan
+        super().__init__(d, name, wan)
+        self.program = program
         self.is_praetor = not d.run(f"{program} version").startswith("Consul")
         self.token, cluster_id = str(uuid.uuid4()), str(uuid.uuid4())
         self.trust_domain = f"{cluster_id}.consul"
@@ -65,13 +94,7 @@ class Cluster:
         self.public: dict[str, int] = {}
         """The public listener of each sidecar."""
 
-        d.run(f"touch {name}.net")
-        d.run(f"unshare --net={name}.net ip link set lo up")
-        self.namespace = os.open(d.dir / f"{name}.net", os.O_RDONLY)
-        d.run(f"ip link add {name} master wan up type veth peer name eth0 netns {d.dir}/{name}.net")
         with self.inside():
-            d.run(f"ip address add {wan}/24 dev eth0")
-            d.run("ip link set eth0 up")
             d.run(f"nft '{FIREWALL}'")
 
         # With the CA's key, a test can issue the certificates that a compromised peer could.
@@ -79,16 +102,6 @@ class Cluster:
         (d.dir / f"{name}-ca.key").write_text(key)
         connect = {"enabled": True, "ca_config": {"private_key": key, "cluster_id": cluster_id, "csr_max_per_second": 0}}
         self.agent("server", {"server": True, "bootstrap": True, "connect": connect, "performance": {"raft_multiplier": 1}})
-
-    @contextlib.contextmanager
-    def inside(self) -> Iterator[None]:
-        """Moves this thread into the cluster's network. Sockets and processes that it creates stay there."""
-        with Path("/proc/thread-self/ns/net").open("rb") as before:
-            _enter(self.namespace)
-            try:
-                yield
-            finally:
-                _enter(before.fileno())
 
     def start(self, name: str, command: str, env: dict[str, str] | None = None) -> None:
         self.commands[name] = (command, env or {})
@@ -234,10 +247,6 @@ class Cluster:
         return sum(int(value) for line in text.splitlines() if (value := line.rpartition(": ")[2]).isdigit())
 
     # Traffic
-
-    def ask(self, port: int, path: str = "/", **how: Any) -> Answer:
-        with self.inside():
-            return ask(port, path, **how)
 
     def reaches(self, port: int, outcome: str, path: str = "/", **how: Any) -> Answer:
         """Waits until a request has this outcome: an application's name, a status, or "0" for a closed connection."""

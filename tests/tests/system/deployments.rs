@@ -11,7 +11,7 @@ use std::{
 };
 use tests::process::{binary, clean_command};
 
-fn run(script: &str, programs: &[PathBuf]) -> Result<()> {
+pub(crate) fn run(script: &str, programs: &[PathBuf]) -> Result<()> {
     let isolation =
         Command::new("unshare").args(["--net", "--pid", "--fork", "--mount-proc", "ip", "link"]).output();
     if !isolation.is_ok_and(|out| out.status.success()) {

@@ -1,1 +1,15 @@
-//! The migration rehearsal.
+//! The migration rehearsal, which runs the commands of `docs/from-consul.md`.
+
+use crate::{clients::agent::installed, deployments::run};
+use anyhow::Result;
+use tests::process::binary;
+
+/// Praetor also plays the old cluster, unless `PRAETOR_TEST_CONSUL` is the path of a Consul binary.
+#[test]
+fn both_migration_paths_lose_nothing() -> Result<()> {
+    if !(installed("dig", "-v") && installed("jq", "--version")) {
+        return Ok(());
+    }
+    let old = std::env::var_os("PRAETOR_TEST_CONSUL").map_or_else(binary, |path| Ok(path.into()))?;
+    run("rehearsal.py", &[old])
+}
