@@ -55,12 +55,30 @@ pub fn files(mut sources: Sources, machine: &Machine<'_>) -> Vec<Finding> {
         Ok(ignored) => warnings.extend(ignored.iter().map(|warning| format!("connect.ca_config: {warning}"))),
         Err(e) => errors.push(format!("connect.ca_provider: {e}")),
     }
+    unsupported(&config, &mut errors, &mut warnings);
     errors.extend((machine.startup)(&config).err());
     // Every server logs how it bootstraps, in Consul too.
     warnings.retain(|warning| !warning.to_lowercase().starts_with("bootstrap"));
     findings.extend(errors.iter().map(|error| located(Severity::Error, error, None)));
     findings.extend(warnings.iter().map(|warning| located(Severity::Warning, warning, None)));
     findings
+}
+
+/// Values that the resolver accepts without a warning, and that Praetor does not implement.
+fn unsupported(config: &RuntimeConfig, errors: &mut Vec<String>, warnings: &mut Vec<String>) {
+    if config.dns.use_cache {
+        warnings.push("dns_config.use_cache: it has no effect; DNS queries go to the servers".into());
+    }
+    let parts = [&config.tls.internal_rpc, &config.tls.https, &config.tls.grpc];
+    if parts.iter().any(|part| matches!(part.min_version.as_str(), "TLSv1_0" | "TLSv1_1")) {
+        warnings.push("tls_min_version: clients need TLS 1.2 or later".into());
+    }
+    let is_cbc = |suite: &types::Str| suite.contains("_CBC_");
+    if parts.iter().any(|part| !part.cipher_suites.is_empty() && part.cipher_suites.iter().all(is_cbc)) {
+        errors.push("tls_cipher_suites: CBC suites are not supported; add a GCM or CHACHA20 suite".into());
+    } else if parts.iter().any(|part| part.cipher_suites.iter().any(is_cbc)) {
+        warnings.push("tls_cipher_suites: the CBC suites are ignored".into());
+    }
 }
 
 /// The items of "2 errors occurred: * … * …", or the message itself.
@@ -145,6 +163,13 @@ mod tests {
             check(&[BASE, "retry_join = [\"provider=linode\"]\nconnect { ca_provider = \"aws-pca\" }"]);
         let error = |line, key: &str| (Severity::Error, "1.hcl".into(), Some(line), key.into());
         assert_eq!(found, [error(1, "retry_join"), error(2, "connect.ca_provider")]);
+    }
+
+    #[test]
+    fn old_tls_settings_are_reported() {
+        let tls = "tls { defaults {\ntls_min_version = \"TLSv1_0\"\ntls_cipher_suites = \"TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA\"\n} }";
+        let found: Vec<_> = check(&[BASE, tls]).into_iter().map(|found| (found.0, found.2)).collect();
+        assert_eq!(found, [(Severity::Error, Some(3)), (Severity::Warning, Some(2))]);
     }
 
     #[test]

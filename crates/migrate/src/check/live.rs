@@ -32,6 +32,9 @@ const SETTINGS: [(&str, &str); 14] = [
     ("/HTTPMaxHeaderBytes", "http_config.max_header_bytes"),
 ];
 
+/// Judges one response.
+type Check<'a> = &'a dyn Fn(&Value) -> Vec<Finding>;
+
 fn unreadable(subject: &str, why: impl std::fmt::Display) -> Finding {
     Finding::new(Severity::Error, subject, format!("not checked: {why}"))
 }
@@ -51,7 +54,7 @@ pub async fn cluster(cluster: &Cluster, machine: &Machine<'_>, now_ms: u64) -> R
         }
         Err(e) => findings.push(unreadable("agent", e)),
     }
-    let parts: [(_, _, &dyn Fn(&Value) -> Vec<Finding>); 4] = [
+    let parts: [(_, _, Check<'_>); 4] = [
         ("members", "/v1/agent/members", &members),
         ("federation", "/v1/catalog/datacenters", &federation),
         ("peerings", "/v1/peerings", &peerings),
