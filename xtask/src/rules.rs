@@ -48,7 +48,7 @@ const SHELLS: &[(&str, &[&str])] = &[
     ("auth-methods", &["types", "api", "filter", "outbound", "runtime"]),
     ("auto-join", &["types", "auth-methods", "config", "outbound", "pattern", "runtime"]),
     ("vault", &["types", "connect-ca", "runtime", "tls"]),
-    ("backup", &["types", "api", "api-client", "archive", "auth-methods", "runtime", "syntax", "telemetry"]),
+    ("backup", &["api", "api-client", "archive", "auth-methods", "runtime", "syntax", "telemetry"]),
     (
         "migrate",
         &[
