@@ -161,8 +161,33 @@ pub fn redact(entry: &str) -> String {
     words.join(" ")
 }
 
-/// One message for each query that cannot be used. An agent starts nevertheless, and skips those entries.
-pub fn problems(config: &RuntimeConfig) -> Vec<String> {
+/// Consul's providers that Praetor lacks.
+const CONSUL_ONLY: [&str; 12] = [
+    "aliyun",
+    "digitalocean",
+    "hcp",
+    "linode",
+    "mdns",
+    "os",
+    "packet",
+    "scaleway",
+    "softlayer",
+    "tencentcloud",
+    "triton",
+    "vsphere",
+];
+
+/// A query that cannot be used. An agent starts nevertheless, and skips it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Problem {
+    /// Names the setting and the cause, but no value.
+    pub message: String,
+    /// Whether Consul has the provider and Praetor does not.
+    pub unsupported: bool,
+}
+
+/// The problems of all join lists.
+pub fn problems(config: &RuntimeConfig) -> Vec<Problem> {
     let join = &config.join;
     let lists = [
         ("retry_join", &join.lan),
@@ -173,8 +198,16 @@ pub fn problems(config: &RuntimeConfig) -> Vec<String> {
     let entries = lists.into_iter().flat_map(|(key, list)| list.iter().map(move |entry| (key, entry)));
     entries
         .filter(|(_, entry)| is_query(entry))
-        .filter_map(|(key, entry)| Some(format!("{key}: {}", Query::parse(entry).err()?)))
+        .filter_map(|(key, entry)| {
+            let message = format!("{key}: {}", Query::parse(entry).err()?);
+            Some(Problem { message, unsupported: is_consul_only(entry) })
+        })
         .collect()
+}
+
+fn is_consul_only(entry: &str) -> bool {
+    let Ok(pairs) = Pairs::parse(entry) else { return false };
+    pairs.get("provider").is_some_and(|name| CONSUL_ONLY.contains(&name.to_ascii_lowercase().as_str()))
 }
 
 type Reader = fn(&Pairs) -> Result<Query, String>;

@@ -41,11 +41,15 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     let sources = load::sources(agent).map_err(|e| failed(e.to_string()))?;
     let machine = load::env(session.env.get("CONSUL_INTRO_TOKEN").map(str::to_owned));
     let built = config::build(&sources, &machine).map_err(|e| failed(e.to_string()))?;
-    // An agent starts with these and skips the entries, so only this command can catch them before a rollout.
+    // A provider that only Consul has must stop a rollout. Other mistakes are warnings, because Consul accepts them too.
     let problems = config::auto_join::problems(&built.config);
-    if !problems.is_empty() {
-        return Err(failed(problems.join("\n")));
+    if problems.iter().any(|problem| problem.unsupported) {
+        let messages: Vec<_> = problems.into_iter().map(|problem| problem.message).collect();
+        return Err(failed(messages.join("\n")));
     }
+    let skipped = problems
+        .iter()
+        .map(|problem| format!("Warning: an agent would skip an entry of {}", problem.message));
     if built.config.auto_config.authorization_enabled {
         session.local.check_auto_config(&built.config.auto_config).map_err(failed)?;
     }
@@ -57,7 +61,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
             .map_err(|e| failed(format!("connect.ca_config: {e}")))?;
     }
     if !session.flags.bool("quiet") {
-        for warning in built.warnings.into_iter().chain(ca_warnings) {
+        for warning in built.warnings.into_iter().chain(ca_warnings).chain(skipped) {
             session.io.warn(warning);
         }
         // Only a warning: Consul accepts these files, and flags of the agent may still complete them.

@@ -49,7 +49,8 @@ pub fn files(mut sources: Sources, machine: &Machine<'_>) -> Vec<Finding> {
     };
     let Built { config, mut warnings } = built;
     // An agent starts despite these, and then cannot join or sign.
-    let mut errors = config::auto_join::problems(&config);
+    let mut errors: Vec<_> =
+        config::auto_join::problems(&config).into_iter().map(|problem| problem.message).collect();
     let primary = ["", config.node.datacenter.as_str()].contains(&config.node.primary_datacenter.as_str());
     match connect_ca::check_provider(&config.connect.ca_provider, &config.connect.ca_config, primary) {
         Ok(ignored) => warnings.extend(ignored.iter().map(|warning| format!("connect.ca_config: {warning}"))),
