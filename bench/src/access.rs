@@ -1,9 +1,9 @@
 //! Access control: the same reads with it and without it, what tokens cost, and how soon a change counts everywhere.
 
 use crate::{
-    Options,
     cluster::{Agent, Plan},
     cpu, dns, http, load,
+    options::Options,
     targets::{Figure, less, more, registration},
 };
 use anyhow::{Result, ensure};

@@ -3,10 +3,10 @@
 //! Each measurement uses a new server, and counts what the workload adds to its CPU time and peak memory.
 
 use crate::{
-    Options,
     cluster::{Agent, Plan},
     cpu, http,
     mesh::{push_routes, put},
+    options::Options,
     watchers::settle_below,
 };
 use anyhow::{Context, Result, ensure};

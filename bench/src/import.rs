@@ -1,9 +1,9 @@
 //! Restoring a large snapshot in Consul's format into an empty server.
 
 use crate::{
-    Options,
     cluster::{Agent, Plan},
     cpu, http,
+    options::Options,
     targets::{Figure, less},
 };
 use anyhow::{Result, ensure};

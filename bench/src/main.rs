@@ -17,6 +17,7 @@ mod http;
 mod import;
 mod load;
 mod mesh;
+mod options;
 mod peering;
 mod proxy;
 mod report;
@@ -24,45 +25,8 @@ mod scale;
 mod targets;
 mod watchers;
 
-use anyhow::{Context, Result, bail};
-use std::path::PathBuf;
-
-/// What was asked for on the command line.
-pub struct Options {
-    /// Our binary.
-    pub ours: PathBuf,
-    /// A real Consul to compare with.
-    pub consul: Option<PathBuf>,
-    /// Only these targets; empty = all.
-    pub only: Vec<String>,
-    /// Length of each measurement, seconds.
-    pub seconds: u64,
-    /// How often each program is measured.
-    pub rounds: usize,
-}
-
-fn options(mut args: impl Iterator<Item = String>) -> Result<Options> {
-    let own = std::env::current_exe()?;
-    let ours = own.parent().context("directory of the benchmark")?.join("praetor");
-    let mut out = Options { ours, consul: None, only: vec![], seconds: 6, rounds: 2 };
-    while let Some(flag) = args.next() {
-        let mut value = || args.next().with_context(|| format!("{flag} needs a value"));
-        match flag.as_str() {
-            "--ours" => out.ours = value()?.into(),
-            "--consul" => out.consul = Some(value()?.into()),
-            "--only" => out.only = value()?.split(',').map(str::to_uppercase).collect(),
-            "--seconds" => out.seconds = value()?.parse()?,
-            "--rounds" => out.rounds = value()?.parse()?,
-            _ => bail!(
-                "unknown flag {flag}; there are gateway, proxy and growth as the first argument, and there are --ours, --consul, --only, --seconds, --rounds"
-            ),
-        }
-    }
-    if !out.ours.exists() {
-        bail!("{} does not exist: build it first with cargo build --release -p praetor", out.ours.display());
-    }
-    Ok(out)
-}
+use anyhow::Result;
+use options::options;
 
 fn main() -> Result<()> {
     if std::env::args().nth(1).as_deref() == Some("gateway") {

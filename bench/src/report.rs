@@ -1,7 +1,7 @@
 //! Runs a target for both programs in turn and prints what came out.
 
 use crate::{
-    Options,
+    options::Options,
     targets::{Figure, Target},
 };
 use anyhow::Result;

@@ -1,10 +1,10 @@
 //! What is measured with much of something: watchers, keys, bytes, nodes.
 
 use crate::{
-    Options,
     cluster::{Agent, Plan, servers},
     cpu, http,
     load::{self, Shape},
+    options::Options,
     targets::{Figure, cpu_of, figures, leader, less, more, registration},
     watchers::{Watchers, settle},
 };

@@ -1,12 +1,13 @@
 //! What is measured: one function a target.
 
 use crate::{
-    Options,
     access::{self, Read},
     cluster::{Agent, Plan, servers},
     cpu, dns, http,
     load::{self, Measured},
-    mesh, peering, scale,
+    mesh,
+    options::Options,
+    peering, scale,
 };
 use anyhow::{Context, Result, ensure};
 use rand::{Rng, SeedableRng, rngs::SmallRng};

@@ -1,0 +1,42 @@
+//! The command line of the agent benchmarks.
+
+use anyhow::{Context, Result, bail};
+use std::path::PathBuf;
+
+/// What was asked for on the command line.
+pub struct Options {
+    /// Our binary.
+    pub ours: PathBuf,
+    /// A real Consul to compare with.
+    pub consul: Option<PathBuf>,
+    /// Only these targets; empty = all.
+    pub only: Vec<String>,
+    /// Length of each measurement, seconds.
+    pub seconds: u64,
+    /// How often each program is measured.
+    pub rounds: usize,
+}
+
+/// Reads the flags.
+pub fn options(mut args: impl Iterator<Item = String>) -> Result<Options> {
+    let own = std::env::current_exe()?;
+    let ours = own.parent().context("directory of the benchmark")?.join("praetor");
+    let mut out = Options { ours, consul: None, only: vec![], seconds: 6, rounds: 2 };
+    while let Some(flag) = args.next() {
+        let mut value = || args.next().with_context(|| format!("{flag} needs a value"));
+        match flag.as_str() {
+            "--ours" => out.ours = value()?.into(),
+            "--consul" => out.consul = Some(value()?.into()),
+            "--only" => out.only = value()?.split(',').map(str::to_uppercase).collect(),
+            "--seconds" => out.seconds = value()?.parse()?,
+            "--rounds" => out.rounds = value()?.parse()?,
+            _ => bail!(
+                "unknown flag {flag}; there are gateway, proxy and growth as the first argument, and there are --ours, --consul, --only, --seconds, --rounds"
+            ),
+        }
+    }
+    if !out.ours.exists() {
+        bail!("{} does not exist: build it first with cargo build --release -p praetor", out.ours.display());
+    }
+    Ok(out)
+}
