@@ -66,6 +66,12 @@ const fn flags() -> [Flag; KEYS.len() + OTHER_FLAGS.len()] {
 fn run(session: &mut Context<'_, '_>) -> Outcome {
     session.at_most(0)?;
     let flags = &session.flags;
+    // A bare command would start to fill the working directory with the cluster's secrets.
+    if COMMAND.all_flags().iter().all(|flag| flags.list(flag.name).is_empty()) {
+        return Err(Failure::new(
+            "Give -config-file, -config-dir or a destination such as -local-path. See -help for all options.",
+        ));
+    }
     let env = |name: &str| session.env.get(name);
     let config = backup::config::read_files(flags.list("config-dir"), flags.list("config-file"))
         .and_then(|files| Config::new(&files, &|name| flags.given(name), &flags.map("login-meta"), &env))
