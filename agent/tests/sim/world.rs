@@ -42,8 +42,9 @@ const SERVERS: usize = 3;
 const HOSTS: usize = 5;
 /// How long applications run, simulated.
 const BUSY: Duration = Duration::from_secs(25);
-/// How long everything may take to be whole again, simulated.
-const HEALING: Duration = Duration::from_secs(90);
+/// How long everything may take to be whole again, simulated. A registration that was in flight when its agent crashed can
+/// commit after the restarted agent's first sync, and only the next full sync, up to 120 s later, removes it.
+const HEALING: Duration = Duration::from_secs(150);
 
 /// Wall time that goes with tokio's.
 struct SimClock(Instant);
