@@ -155,7 +155,7 @@ fn applies(clause: &Clause<'_>, peers: &[Peer<'_>], denies: bool) -> bool {
         return true;
     }
     let cause = match terms().flat_map(|term| &term.patterns).all(|pattern| pattern.is_local) {
-        true => "a wildcard, or a service with several accounts, leaves open whom it matches",
+        true => "a wildcard, or a service with several accounts, does not determine which principals match",
         false => "its trust domain is not known to be the mesh's (add the ConfigMap istio to the input)",
     };
     clause
