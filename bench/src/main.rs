@@ -1,4 +1,4 @@
-//! The benchmark command: `cargo run --release -p bench -- [--ours PATH] [--consul PATH] [--only T3,T9] [--seconds N]`,
+//! The benchmark command: `cargo run --release -p bench -- [--ours PATH] [--consul PATH] [--etcd PATH] [--only T3,T9] [--seconds N]`,
 //! and for the built-in mesh gateway and sidecar `cargo run --release -p bench -- gateway|proxy [--ours PATH] [--envoy PATH] [--seconds N]`.
 //! `-- growth [--ours PATH] [--only tags,rules] [--rounds N]` compares the cost of N and 10 N items.
 //!
@@ -11,6 +11,7 @@ mod access;
 mod cluster;
 mod cpu;
 mod dns;
+mod etcd;
 mod gateway;
 mod growth;
 mod http;

@@ -9,6 +9,8 @@ pub struct Options {
     pub ours: PathBuf,
     /// A real Consul to compare with.
     pub consul: Option<PathBuf>,
+    /// An etcd to compare KV with.
+    pub etcd: Option<PathBuf>,
     /// Only these targets; empty = all.
     pub only: Vec<String>,
     /// Length of each measurement, seconds.
@@ -21,17 +23,18 @@ pub struct Options {
 pub fn options(mut args: impl Iterator<Item = String>) -> Result<Options> {
     let own = std::env::current_exe()?;
     let ours = own.parent().context("directory of the benchmark")?.join("praetor");
-    let mut out = Options { ours, consul: None, only: vec![], seconds: 6, rounds: 2 };
+    let mut out = Options { ours, consul: None, etcd: None, only: vec![], seconds: 6, rounds: 2 };
     while let Some(flag) = args.next() {
         let mut value = || args.next().with_context(|| format!("{flag} needs a value"));
         match flag.as_str() {
             "--ours" => out.ours = value()?.into(),
             "--consul" => out.consul = Some(value()?.into()),
+            "--etcd" => out.etcd = Some(value()?.into()),
             "--only" => out.only = value()?.split(',').map(str::to_uppercase).collect(),
             "--seconds" => out.seconds = value()?.parse()?,
             "--rounds" => out.rounds = value()?.parse()?,
             _ => bail!(
-                "unknown flag {flag}; there are gateway, proxy and growth as the first argument, and there are --ours, --consul, --only, --seconds, --rounds"
+                "unknown flag {flag}; there are gateway, proxy and growth as the first argument, and there are --ours, --consul, --etcd, --only, --seconds, --rounds"
             ),
         }
     }

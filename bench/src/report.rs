@@ -1,6 +1,7 @@
-//! Runs a target for both programs in turn and prints what came out.
+//! Runs a target for each program in turn and prints what came out.
 
 use crate::{
+    etcd,
     options::Options,
     targets::{Figure, Target},
 };
@@ -8,8 +9,7 @@ use anyhow::Result;
 use std::path::Path;
 
 /// Head of the table.
-pub const HEAD: &str =
-    "| target | what | figure | ours | Consul | ratio | first |\n|---|---|---|---|---|---|---|";
+pub const HEAD: &str = "| target | what | figure | ours | Consul | ratio | etcd | ratio | first |\n|---|---|---|---|---|---|---|---|---|";
 
 fn median(mut v: Vec<f64>) -> f64 {
     v.sort_by(f64::total_cmp);
@@ -31,36 +31,42 @@ fn show(x: f64) -> String {
 
 /// Measures one target and prints its lines.
 pub fn run(target: &Target, options: &Options) -> Result<()> {
-    let mut ours: Vec<Vec<Figure>> = vec![];
-    let mut theirs: Vec<Vec<Figure>> = vec![];
-    let attempt = |program: &Path, into: &mut Vec<Vec<Figure>>| match (target.run)(program, options) {
+    let [mut ours, mut consul, mut etcd]: [Vec<Vec<Figure>>; 3] = Default::default();
+    let record = |program: &Path, result: Result<Vec<Figure>>, into: &mut Vec<Vec<Figure>>| match result {
         Ok(figures) => into.push(figures),
         Err(e) => eprintln!("{} with {}: {e:#}", target.id, program.display()),
     };
     for _ in 0..options.rounds {
-        attempt(&options.ours, &mut ours);
-        if let Some(consul) = &options.consul {
-            attempt(consul, &mut theirs);
+        record(&options.ours, (target.run)(&options.ours, options), &mut ours);
+        if let Some(program) = &options.consul {
+            record(program, (target.run)(program, options), &mut consul);
+        }
+        if let Some((program, scenario)) = options.etcd.as_ref().zip(etcd::scenario(target.id)) {
+            record(program, etcd::run(program, scenario, options), &mut etcd);
         }
     }
     let Some(first) = ours.first() else {
-        println!("| {} | {} | failed | – | – | – | {} |", target.id, target.what, target.first);
+        println!("| {} | {} | failed | – | – | – | – | – | {} |", target.id, target.what, target.first);
         return Ok(());
     };
     for (i, figure) in first.iter().enumerate() {
         let of =
             |runs: &[Vec<Figure>]| median(runs.iter().filter_map(|r| r.get(i).map(|f| f.value)).collect());
-        let (a, b) = (of(&ours), of(&theirs));
-        // A ratio above one is always better for us.
-        let ratio = if figure.more_is_better { a / b } else { b / a };
+        let own = of(&ours);
+        let beside = |other: f64| {
+            // A ratio above one is always better for us.
+            let ratio = if figure.more_is_better { own / other } else { other / own };
+            let ratio = if ratio.is_normal() { format!("{ratio:.1}x") } else { "–".into() };
+            format!("{} | {ratio}", show(other))
+        };
         println!(
             "| {} | {} | {} | {} | {} | {} | {} |",
             target.id,
             target.what,
             figure.name,
-            show(a),
-            show(b),
-            if ratio.is_nan() { "–".into() } else { format!("{ratio:.1}x") },
+            show(own),
+            beside(of(&consul)),
+            beside(of(&etcd)),
             target.first
         );
     }
