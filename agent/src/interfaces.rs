@@ -47,6 +47,7 @@ pub(crate) async fn start_dns(
     let deps = dns_server::Deps {
         config: settings.clone(),
         query: requests.query.clone(),
+        limits: requests.service.client_limits().cloned(),
         net: base.world.net.clone(),
         tasks: base.tasks.clone(),
         seed: base.world.seed,

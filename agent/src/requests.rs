@@ -51,6 +51,9 @@ impl Requests {
         let (servers, datacenters) = (servers.clone(), datacenters.clone());
         let service = Service::new(convert::service(&config), side, servers, datacenters, pool.clone(), seed);
         service.limits().set(convert::rates(&config));
+        if let Some(limits) = service.client_limits() {
+            limits.measure(&base.metrics);
+        }
         service.set_replication_token(base.tokens.replication());
         let (query, submit) = metering::ports(&service, config.server, &base.metrics);
         if let Some(listener) = listener {

@@ -20,26 +20,29 @@ const CLIENTS: u64 = 1000;
 const LIMIT: Duration = Duration::from_secs(300);
 const READER: &str = r#"key_prefix "bench/" { policy = "read" } service_prefix "" { policy = "read" } node_prefix "" { policy = "read" }"#;
 
-fn secret(client: u64) -> String {
+/// The token of a client.
+pub fn secret(client: u64) -> String {
     format!("{client:08x}-0000-4000-8000-000000000001")
 }
 
 /// The request with the token of somebody, which has no effect without access control.
-fn with(method: &str, path: &str, body: &[u8], token: &str) -> Vec<u8> {
+pub fn with(method: &str, path: &str, body: &[u8], token: &str) -> Vec<u8> {
     let request = http::request(method, path, body);
     let line = request.iter().position(|b| *b == b'\n').map_or(0, |end| end + 1);
     let header = format!("X-Consul-Token: {token}\r\n");
     [&request[..line], header.as_bytes(), &request[line..]].concat()
 }
 
-fn manage(to: &Agent, path: &str, body: &serde_json::Value) -> Result<()> {
+/// Writes with the management token.
+pub fn manage(to: &Agent, path: &str, body: &serde_json::Value) -> Result<()> {
     let (status, text) =
         http::once(to.http, "PUT", &format!("{path}?token={ROOT}"), body.to_string().as_bytes())?;
     ensure!(status == 200, "{path}: {status} {}", String::from_utf8_lossy(&text));
     Ok(())
 }
 
-fn servers(program: &Path, n: u8, on: bool) -> Result<Vec<Agent>> {
+/// Starts `n` servers, with ACLs if `on`.
+pub fn servers(program: &Path, n: u8, on: bool) -> Result<Vec<Agent>> {
     let tokens = json!({"initial_management": ROOT, "agent": ROOT, "dns": secret(0)});
     let acl = json!({"acl": {"enabled": on, "default_policy": if on { "deny" } else { "allow" }, "tokens": tokens}});
     let mut out: Vec<Agent> = Vec::new();
@@ -63,7 +66,8 @@ fn servers(program: &Path, n: u8, on: bool) -> Result<Vec<Agent>> {
     Ok(out)
 }
 
-fn give_tokens(agent: &Agent, many: u64) -> Result<()> {
+/// Creates the tokens of the first `many` clients.
+pub fn give_tokens(agent: &Agent, many: u64) -> Result<()> {
     load::run(agent.http, 64, LIMIT, many, |i| {
         let body = json!({
             "SecretID": secret(i), "Policies": [{"Name": "reader"}], "ServiceIdentities": [{"ServiceName": format!("client-{i}")}],

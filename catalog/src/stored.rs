@@ -4,11 +4,13 @@ use crate::{
     query::execute::execute,
     scope::Scope,
     store::{Store, nodes::RowKey},
+    topic::Topic,
 };
 use std::sync::Arc;
 use types::{
     PeerName, SecretToken, Tenancy,
     acl::{AclPolicy, AclRole, AclToken, BindingRule},
+    entry::{ConfigEntry, EntryKind},
     names::fold,
     prepared::{Execute, PreparedQuery},
     record::{HealthCheck, Node, NodeService, Session},
@@ -23,6 +25,15 @@ impl Store {
     ) -> Option<&crate::store::nodes::NodeRow> {
         let table = self.catalog.nodes.get(&Scope::new(tenancy, peer).of_nodes())?;
         table.rows.get(&fold(node)).map(|row| &**row)
+    }
+    /// The `control-plane-request-limit` entries.
+    pub fn request_limits(&self) -> Vec<Arc<ConfigEntry>> {
+        let table = self.entry_table(&Tenancy::default());
+        table.into_iter().flat_map(|table| table.list(Some(EntryKind::RequestLimit))).cloned().collect()
+    }
+    /// Changes whenever [`Self::request_limits`] does.
+    pub fn request_limits_index(&self) -> u64 {
+        self.topic_index(&Topic::ConfigKind(Tenancy::default(), EntryKind::RequestLimit))
     }
     /// The node of this name.
     pub fn node(&self, tenancy: &Tenancy, peer: &PeerName, node: &str) -> Option<&Arc<Node>> {

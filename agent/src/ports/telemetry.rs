@@ -26,6 +26,9 @@ impl TelemetryPort for Agent {
         }
         admitted
     }
+    fn client_limits(&self) -> Option<&rpc::limits::ClientLimits> {
+        self.service.client_limits().map(AsRef::as_ref)
+    }
     fn metrics_json(&self) -> Bytes {
         self.gauges.sample();
         serde_json::to_vec(&self.base.metrics.display()).unwrap_or_default().into()

@@ -190,6 +190,7 @@ fn add(store: &Store, entry: &ConfigEntry, rows: &mut Rows) {
         | EntryBody::HttpRoute(_)
         | EntryBody::TcpRoute(_)
         | EntryBody::InlineCertificate(_)
+        | EntryBody::RequestLimit(_)
         | EntryBody::FileSystemCertificate(_) => {}
     }
 }

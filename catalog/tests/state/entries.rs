@@ -764,3 +764,17 @@ fn a_route_binds_to_a_gateway_and_certificate_of_other_namespaces() {
     assert_eq!(routes, [("shop", "far")]);
     assert!(bound.services.contains_key("shop/db"));
 }
+
+#[test]
+fn request_limits_are_few_and_need_format_3() {
+    let mut w = World::default();
+    let limit = |name: &str| ConfigEntry::new(EntryKind::RequestLimit, name);
+    for name in ["a", "b", "c", "d", "a"] {
+        put(&mut w, limit(name));
+    }
+    assert_eq!(refused(&mut w, limit("e")), "there can be at most 4 control-plane-request-limit entries");
+    assert_eq!((w.store.request_limits().len(), w.store.format()), (4, 3));
+    let before = w.store.request_limits_index();
+    remove(&mut w, EntryKind::RequestLimit, "a", None);
+    assert!(w.store.request_limits_index() > before);
+}

@@ -24,6 +24,7 @@ pub fn entry_permission(kind: EntryKind, tenancy: &Tenancy, name: &str) -> Optio
     use Level::Read;
     match kind {
         EntryKind::ProxyDefaults | EntryKind::Mesh | EntryKind::SamenessGroup => None,
+        EntryKind::RequestLimit => Some(Permission::of(Resource::Operator, Read)),
         EntryKind::ServiceIntentions => Some(Permission::named(Resource::Intention, Read, tenancy, name)),
         EntryKind::ServiceDefaults
         | EntryKind::ServiceRouter
@@ -313,6 +314,7 @@ pub(crate) fn references(entry: &ConfigEntry) -> Vec<(Tenancy, Str)> {
         | EntryBody::HttpRoute(_)
         | EntryBody::TcpRoute(_)
         | EntryBody::InlineCertificate(_)
+        | EntryBody::RequestLimit(_)
         | EntryBody::FileSystemCertificate(_) => Vec::new(),
     };
     let is_itself = |(owner, name): &(Tenancy, Str)| *name == entry.name && *owner == entry.tenancy;

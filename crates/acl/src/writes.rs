@@ -293,6 +293,7 @@ pub(crate) fn entry_write(
         | EntryKind::ServiceSplitter
         | EntryKind::ServiceResolver => named(Resource::Service),
         EntryKind::ServiceIntentions => named(Resource::Intention),
+        EntryKind::RequestLimit => Permission::of(Resource::Operator, Level::Write),
         EntryKind::BoundApiGateway => {
             return Err(RequestError::PermissionDenied(Str::new_static(CONTROLLER_ONLY)));
         }
@@ -337,6 +338,7 @@ fn other_partitions(entry: &ConfigEntry) -> BTreeSet<Tenancy> {
         | EntryBody::HttpRoute(_)
         | EntryBody::TcpRoute(_)
         | EntryBody::InlineCertificate(_)
+        | EntryBody::RequestLimit(_)
         | EntryBody::FileSystemCertificate(_) => BTreeSet::new(),
     };
     out.remove(&own);

@@ -34,6 +34,18 @@ impl Peer {
         Self { addr, addr_len: 0, control: [0; CONTROL_WORDS], control_len: 0 }
     }
 
+    /// The sender's address.
+    pub fn ip(&self) -> std::net::IpAddr {
+        let addr = &raw const self.addr;
+        if libc::c_int::from(self.addr.ss_family) == libc::AF_INET {
+            // SAFETY: sockaddr_storage is initialised, and has the size and alignment of every socket address.
+            unsafe { addr.cast::<libc::sockaddr_in>().read() }.sin_addr.s_addr.to_ne_bytes().into()
+        } else {
+            // SAFETY: as above.
+            unsafe { addr.cast::<libc::sockaddr_in6>().read() }.sin6_addr.s6_addr.into()
+        }
+    }
+
     /// The reply leaves from the address that was asked; the route decides the interface.
     fn clear_interface(&mut self) {
         let header = size_of::<libc::cmsghdr>();

@@ -9,7 +9,7 @@ use dns::{
     View, answer, parse, plan,
 };
 use rand::{RngCore, SeedableRng, rngs::SmallRng};
-use rpc::Version;
+use rpc::{Version, limits::REFUSAL_INTERVAL};
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 use tokio::time::Instant;
 
@@ -33,6 +33,8 @@ pub(crate) struct Hot {
     rng: SmallRng,
     /// When the batch began.
     begun: Instant,
+    /// When a datagram above a limit last got a response.
+    refused: Option<Instant>,
     pub counts: Counts,
 }
 
@@ -58,6 +60,7 @@ impl Hot {
             names: Compressor::default(),
             rng: SmallRng::seed_from_u64(seed),
             begun: Instant::now(),
+            refused: None,
             counts: Counts::default(),
         }
     }
@@ -169,6 +172,20 @@ impl Hot {
     /// Writes `SERVFAIL`, for a question that cannot even wait.
     pub fn overloaded(&mut self, packet: &[u8], transport: Transport, out: &mut Vec<u8>) -> Done {
         self.shared.counters.refused_overload.fetch_add(1, Relaxed);
+        self.fail(packet, transport, out)
+    }
+
+    /// Refuses a datagram above its source's limit. Most get no response, so that a flood gets nothing to react to.
+    pub fn limited(&mut self, packet: &[u8], out: &mut Vec<u8>) -> Done {
+        if self.refused.is_some_and(|at| self.begun.saturating_duration_since(at) < REFUSAL_INTERVAL) {
+            return Done::Dropped;
+        }
+        self.refused = Some(self.begun);
+        self.fail(packet, Transport::Udp, out)
+    }
+
+    /// Writes `SERVFAIL`.
+    pub fn fail(&mut self, packet: &[u8], transport: Transport, out: &mut Vec<u8>) -> Done {
         let Parsed::Question(request) = parse(packet, transport) else { return Done::Dropped };
         let ctx = context(&self.shared, &self.config, 0, 0);
         answer(&request, Source::Failure, &ctx, &mut self.names, out);

@@ -5,10 +5,11 @@ use arc_swap::ArcSwap;
 use dns::{Compressor, DnsConfig, Zone};
 use parking_lot::Mutex;
 use rand::RngCore;
+use rpc::limits::{Call, ClientLimits, Source};
 use runtime::{Net, RngSeed, Tasks, WallClock};
 use std::{io, net::SocketAddr, os::fd::AsFd, sync::Arc, time::Duration};
 use tokio::{sync::Semaphore, time::Instant};
-use types::{Denial, RequestError, SecretToken};
+use types::{Denial, RequestError, SecretToken, entry::RequestArea};
 
 /// Questions that wait for another server or a recursor at the same time; further ones get `SERVFAIL`.
 const WAITING_MAX: usize = 4096;
@@ -24,6 +25,8 @@ pub struct Deps {
     pub config: Arc<ArcSwap<DnsConfig>>,
     /// Reads of the catalog.
     pub query: Arc<dyn rpc::Reader>,
+    /// The limits per source address, on a server.
+    pub limits: Option<Arc<ClientLimits>>,
     /// Sockets towards recursors.
     pub net: Arc<dyn Net>,
     /// Owner of the loops.
@@ -39,6 +42,7 @@ pub(crate) struct Shared {
     pub zone: Zone,
     pub config: Arc<ArcSwap<DnsConfig>>,
     pub query: Arc<dyn rpc::Reader>,
+    limits: Option<Arc<ClientLimits>>,
     pub net: Arc<dyn Net>,
     pub tasks: Tasks,
     pub clock: Arc<dyn WallClock>,
@@ -58,6 +62,11 @@ const TELL_EVERY: Duration = Duration::from_secs(60);
 impl Shared {
     pub fn now(&self) -> u32 {
         (self.clock.unix_ms() / 1000) as u32
+    }
+
+    /// The limits per source address, if any are in force.
+    pub fn limits(&self) -> Option<&ClientLimits> {
+        self.limits.as_deref().filter(|limits| limits.is_active())
     }
 
     /// Writes down why a question was not answered.
@@ -104,6 +113,11 @@ impl Shared {
     }
 }
 
+/// Counts a query, and returns whether its source is above its limit. All queries have the agent's token, which is not counted.
+pub(crate) fn exceeds(limits: &ClientLimits, source: Source) -> bool {
+    limits.admit(Call { source, area: RequestArea::Dns, writes: false }, None, Instant::now()).is_err()
+}
+
 /// A running DNS interface. Its loops end when the owner of its tasks shuts down.
 pub struct DnsServer {
     addrs: Vec<SocketAddr>,
@@ -120,6 +134,7 @@ impl DnsServer {
             zone,
             config: deps.config,
             query: deps.query,
+            limits: deps.limits,
             net: deps.net,
             tasks: deps.tasks,
             clock: deps.clock,
@@ -152,6 +167,11 @@ impl DnsServer {
     /// Addresses it answers on.
     pub fn addrs(&self) -> &[SocketAddr] {
         &self.addrs
+    }
+
+    /// The limits that a relayed query must pass first, on a server.
+    pub fn client_limits(&self) -> Option<&Arc<ClientLimits>> {
+        self.shared.limits.as_ref()
     }
 
     /// Its totals.

@@ -1,7 +1,12 @@
 //! DNS over TCP: length-prefixed messages, any number on a connection, answered in order.
 
-use crate::{hot::Done, resolve, server::Shared};
+use crate::{
+    hot::Done,
+    resolve,
+    server::{Shared, exceeds},
+};
 use dns::Transport;
+use rpc::limits::Source;
 use std::{
     io,
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -60,6 +65,7 @@ pub(crate) async fn run(listener: TcpListener, shared: Arc<Shared>) {
 
 async fn serve(stream: TcpStream, shared: &Arc<Shared>) -> io::Result<()> {
     stream.set_nodelay(true)?;
+    let source = Source::Connection(stream.peer_addr()?.ip());
     let (read, mut write) = stream.into_split();
     let mut read = BufReader::with_capacity(4096, read);
     let mut packet = Vec::new();
@@ -75,7 +81,14 @@ async fn serve(stream: TcpStream, shared: &Arc<Shared>) -> io::Result<()> {
         packet.resize(len, 0);
         timeout(TRANSFER, read.read_exact(&mut packet)).await??;
         let now = shared.now();
+        let exceeded = shared.limits().filter(|limits| exceeds(limits, source));
+        if let Some(limits) = exceeded {
+            limits.hold().await;
+        }
         let done = shared.with_hot(|hot| {
+            if exceeded.is_some() {
+                return hot.fail(&packet, Transport::Tcp, &mut out);
+            }
             let done = hot.handle(&packet, Transport::Tcp, now, &mut out);
             hot.flush_counts(Transport::Tcp);
             done
@@ -93,7 +106,7 @@ async fn serve(stream: TcpStream, shared: &Arc<Shared>) -> io::Result<()> {
             }
         }
         // Further questions that are here already are answered in the same write.
-        if !holds_message(read.buffer()) || gathered.len() > GATHER_BYTES {
+        if exceeded.is_some() || !holds_message(read.buffer()) || gathered.len() > GATHER_BYTES {
             timeout(TRANSFER, write.write_all(&gathered)).await??;
             gathered.clear();
         }

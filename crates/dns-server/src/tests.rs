@@ -92,6 +92,7 @@ impl World {
         let deps = Deps {
             config: Arc::clone(&config),
             query: Arc::clone(&mock) as Arc<dyn Reader>,
+            limits: None,
             net: Arc::new(TokioNet),
             tasks: tasks.clone(),
             seed: RngSeed::fixed(1),

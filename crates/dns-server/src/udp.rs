@@ -4,9 +4,10 @@ use crate::{
     batch::{self, BATCH, Batch, Peer},
     hot::{Done, Hot},
     resolve,
-    server::Shared,
+    server::{Shared, exceeds},
 };
 use dns::Transport;
+use rpc::limits::Source;
 use std::{
     io,
     os::fd::AsFd,
@@ -54,11 +55,14 @@ pub(crate) async fn run(socket: Arc<UdpSocket>, mut hot: Hot, shared: Arc<Shared
             };
             errors = 0;
             hot.refresh();
-            let now = shared.now();
+            let (now, limits) = (shared.now(), shared.limits());
             let mut answered: smallvec::SmallVec<[(Peer, usize); BATCH]> = smallvec::SmallVec::new();
             for (i, out) in outs.iter_mut().enumerate().take(n) {
                 let (packet, peer) = (batch.packet(i), batch.peer(i));
-                let mut done = hot.handle(packet, Transport::Udp, now, out);
+                let mut done = match limits {
+                    Some(limits) if exceeds(limits, Source::Datagram(peer.ip())) => hot.limited(packet, out),
+                    _ => hot.handle(packet, Transport::Udp, now, out),
+                };
                 if done == Done::Wait {
                     done = wait(packet, peer, &socket, &mut hot, &shared, out);
                 }

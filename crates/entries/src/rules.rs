@@ -7,6 +7,7 @@ mod intention;
 mod jwt;
 mod mesh;
 pub(crate) mod patterns;
+mod request_limit;
 mod resolver;
 mod sameness;
 mod service;
@@ -53,6 +54,7 @@ pub(crate) fn normalize(entry: &mut ConfigEntry) {
         EntryBody::ServiceIntentions(b) => intention::normalize(&entry.name, b),
         EntryBody::IngressGateway(b) => gateway::normalize_ingress(b),
         EntryBody::JwtProvider(b) => jwt::normalize(b),
+        EntryBody::RequestLimit(b) => request_limit::normalize(b),
         EntryBody::ApiGateway(b) => api_gateway::normalize_gateway(&entry.tenancy, b),
         EntryBody::HttpRoute(b) => api_gateway::normalize_http_route(&entry.tenancy, b),
         EntryBody::TcpRoute(b) => api_gateway::normalize_tcp_route(&entry.tenancy, b),
@@ -109,6 +111,7 @@ pub(crate) fn check(entry: &ConfigEntry) -> Checked {
             pem::check_pair(&b.certificate, &b.private_key)?;
         }
         EntryBody::FileSystemCertificate(_) => named(name)?,
+        EntryBody::RequestLimit(b) => request_limit::check(name, &entry.tenancy, b)?,
     }
     all_of(&meta(&entry.meta))
 }
@@ -127,6 +130,7 @@ pub(crate) fn doubts(entry: &ConfigEntry) -> Vec<String> {
         EntryBody::FileSystemCertificate(b) if b.certificate.is_empty() || b.private_key.is_empty() => {
             vec!["a listener cannot use it without both Certificate and PrivateKey".to_owned()]
         }
+        EntryBody::RequestLimit(b) => request_limit::doubts(b),
         _ => Vec::new(),
     }
 }

@@ -4,6 +4,7 @@ mod chain;
 mod gateway;
 mod intention;
 mod proxy;
+mod request_limit;
 mod service;
 
 use crate::read;

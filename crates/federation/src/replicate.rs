@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use types::{
     acl::AclQuery,
     command::Command,
-    entry::ConfigEntry,
+    entry::{ConfigEntry, EntryKind},
     query::{Query, QueryResult},
     record::{CheckServiceNode, FederationState, RaftIndex},
 };
@@ -83,7 +83,12 @@ fn entries(local: &[Arc<ConfigEntry>], remote: &[Arc<ConfigEntry>]) -> Vec<Comma
         .map(|(_, e)| ConfigEntry::clone(e))
         .collect();
     let delete: Vec<_> = ours.into_keys().filter(|place| !theirs.contains_key(place)).collect();
-    batches(set, delete, |set, delete| Command::ReplicateConfigEntries { set, delete })
+    // Request limits go last and alone: while an older server makes the leader refuse them, the others still replicate.
+    let (limits, set) = set.into_iter().partition(|e| e.kind() == EntryKind::RequestLimit);
+    let command = |set, delete| Command::ReplicateConfigEntries { set, delete };
+    let mut commands = batches(set, delete, command);
+    commands.extend(batches(limits, Vec::new(), command));
+    commands
 }
 
 fn states(local: &[Arc<FederationState>], remote: &[Arc<FederationState>]) -> Vec<Command> {
@@ -165,7 +170,7 @@ pub fn same_instances(a: &[CheckServiceNode], b: &[CheckServiceNode]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use types::{Str, entry::EntryKind, record::HealthCheck};
+    use types::{Str, record::HealthCheck};
 
     fn entry(kind: EntryKind, name: &str) -> ConfigEntry {
         ConfigEntry::new(kind, name)
@@ -197,6 +202,13 @@ mod tests {
         assert_eq!(plan, [want]);
         assert!(Kind::ConfigEntries.plan(&remote, &remote).unwrap().is_empty());
         assert!(Kind::FederationStates.plan(&local, &remote).is_none());
+    }
+
+    #[test]
+    fn request_limits_are_replicated_after_what_older_servers_accept() {
+        let entries = [entry(EntryKind::RequestLimit, "global"), entry(EntryKind::ServiceDefaults, "web")];
+        let plan = super::entries(&[], &entries.map(Arc::new));
+        assert_eq!(plan.iter().map(|command| command.facts().format).collect::<Vec<_>>(), [1, 3]);
     }
 
     #[test]

@@ -15,6 +15,7 @@ use tonic::{Request, Response, Status};
 use types::{
     RequestError,
     ca::{CaAnswer, CaRequest, CaRoot},
+    entry::RequestArea,
     query::{Consistency, Query, QueryOptions, QueryResult},
 };
 
@@ -60,12 +61,18 @@ impl ConnectCaService for Ca {
         self.require_connect()?;
         // Stale, so that the stream outlives an election.
         let options = QueryOptions { consistency: Consistency::Stale, ..QueryOptions::default() };
-        self.0.stream(request, Roots(Follower::new(Query::CaRoots, options, PACE, self.0.seed))).await
+        self.0
+            .stream(
+                request,
+                RequestArea::ConnectCa,
+                Roots(Follower::new(Query::CaRoots, options, PACE, self.0.seed)),
+            )
+            .await
     }
 
     async fn sign(&self, request: Request<SignRequest>) -> Result<Response<SignResponse>, Status> {
         self.require_connect()?;
-        self.0.admit_write()?;
+        self.0.admit_write(&request, RequestArea::ConnectCa).await?;
         let token = token(&request)?;
         let csr = request.into_inner().csr;
         if csr.is_empty() {

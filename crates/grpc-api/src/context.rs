@@ -2,12 +2,12 @@
 
 use crate::status::status;
 use acl::Caller;
-use rpc::Service;
+use rpc::{Service, limits};
 use runtime::Shutdown;
 use std::{net::IpAddr, sync::Arc, time::Duration};
 use tokio::{sync::watch, time::Instant};
 use tonic::{Request, Response, Status};
-use types::{RequestError, SecretToken, Str};
+use types::{RequestError, SecretToken, Str, entry::RequestArea};
 
 /// Largest request to a public gRPC service other than xDS, in bytes.
 pub(crate) const REQUEST_BYTES_MAX: usize = 128 << 10;
@@ -46,13 +46,23 @@ pub struct Context {
 }
 
 impl Context {
-    /// Counts a call against `limits.request_limits.read_rate`.
-    pub(crate) fn admit_read(&self) -> Result<(), Status> {
+    /// Counts a read against the limits of its client and `limits.request_limits.read_rate`.
+    pub(crate) async fn admit_read<T: Sync>(
+        &self,
+        request: &Request<T>,
+        area: RequestArea,
+    ) -> Result<(), Status> {
+        admit_client(self.rpc.client_limits(), request, area, false).await?;
         self.rpc.admit(false, Instant::now()).map_err(status)
     }
 
-    /// Counts a call against `limits.request_limits.write_rate`.
-    pub(crate) fn admit_write(&self) -> Result<(), Status> {
+    /// Counts a write against the limits of its client and `limits.request_limits.write_rate`.
+    pub(crate) async fn admit_write<T: Sync>(
+        &self,
+        request: &Request<T>,
+        area: RequestArea,
+    ) -> Result<(), Status> {
+        admit_client(self.rpc.client_limits(), request, area, true).await?;
         self.rpc.admit(true, Instant::now()).map_err(status)
     }
 
@@ -72,12 +82,13 @@ impl Context {
     }
 
     /// Streams each distinct value of `source` for as long as the request's token is valid.
-    pub(crate) async fn stream<R, S: Source>(
+    pub(crate) async fn stream<R: Sync, S: Source>(
         self: &Arc<Self>,
         request: Request<R>,
+        area: RequestArea,
         mut source: S,
     ) -> Result<Response<grpc::ResponseStream<S::Message>>, Status> {
-        self.admit_read()?;
+        self.admit_read(&request, area).await?;
         let (context, token) = (self.clone(), token(&request)?);
         context.authenticate(&token).await?;
         Ok(grpc::streaming(|sender| async move {
@@ -108,6 +119,25 @@ impl Context {
         }
         status(RequestError::ShuttingDown)
     }
+}
+
+/// Counts a call against the limits of its source address and token. A refusal is delayed.
+pub(crate) async fn admit_client<T: Sync>(
+    limits: Option<&Arc<limits::ClientLimits>>,
+    request: &Request<T>,
+    area: RequestArea,
+    writes: bool,
+) -> Result<(), Status> {
+    let Some(limits) = limits.filter(|limits| limits.is_active()) else { return Ok(()) };
+    // The listener puts the connection's remote address there.
+    let address = request.extensions().get::<IpAddr>().copied();
+    let source = address.map_or(limits::Source::Local, limits::Source::Connection);
+    let token = token(request).unwrap_or_default();
+    let admitted = limits.admit(limits::Call { source, area, writes }, Some(&token), Instant::now());
+    if admitted.is_err() {
+        limits.hold().await;
+    }
+    admitted.map_err(status)
 }
 
 /// The values of a response stream.

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use tonic::{Request, Response, Status};
 use types::{
     NodeName, Tenancy,
+    entry::RequestArea,
     query::{Query, QueryOptions, QueryResult},
     record::NodeService,
 };
@@ -67,7 +68,7 @@ impl DataplaneService for Dataplane {
         &self,
         request: Request<FeaturesRequest>,
     ) -> Result<Response<FeaturesResponse>, Status> {
-        self.0.admit_read()?;
+        self.0.admit_read(&request, RequestArea::DataPlane).await?;
         self.0.authenticate(&token(&request)?).await?;
         let features =
             FEATURES.map(|(name, supported)| FeatureSupport { feature_name: name.into(), supported });
@@ -78,7 +79,7 @@ impl DataplaneService for Dataplane {
         &self,
         request: Request<BootstrapRequest>,
     ) -> Result<Response<BootstrapResponse>, Status> {
-        self.0.admit_read()?;
+        self.0.admit_read(&request, RequestArea::DataPlane).await?;
         let token = token(&request)?;
         // After the linearizable read, a follower also knows every token that was created or deleted before the call.
         let found = self.find(request.get_ref()).await;

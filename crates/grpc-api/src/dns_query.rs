@@ -1,6 +1,6 @@
 //! `DNSService`: answers the DNS queries that a sidecar relays, with the sidecar's token and namespace.
 
-use crate::context::{REQUEST_BYTES_MAX, metadata, token};
+use crate::context::{REQUEST_BYTES_MAX, admit_client, metadata, token};
 use dns::Transport;
 use dns_server::{DnsServer, RelayError, Relayed};
 use proto::{
@@ -8,6 +8,7 @@ use proto::{
     dns_service_server::{DnsService, DnsServiceServer},
 };
 use tonic::{Request, Response, Status};
+use types::entry::RequestArea;
 
 grpc::include_proto!("hashicorp.consul.dns");
 
@@ -20,6 +21,7 @@ struct Dns(DnsServer);
 #[tonic::async_trait]
 impl DnsService for Dns {
     async fn query(&self, request: Request<QueryRequest>) -> Result<Response<QueryResponse>, Status> {
+        admit_client(self.0.client_limits(), &request, RequestArea::Dns, false).await?;
         let query = Relayed {
             packet: &request.get_ref().msg,
             transport: match request.get_ref().protocol() {

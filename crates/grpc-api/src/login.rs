@@ -15,6 +15,7 @@ use types::{
     DatacenterName, Denial, RequestError, SecretToken, Tenancy,
     acl::{AclAnswer, AclCommand, AclQuery},
     command::Command,
+    entry::RequestArea,
     login::{self, Login, LoginAnswer},
     query::{Query, QueryOptions, QueryResult},
 };
@@ -28,11 +29,11 @@ pub(crate) fn service(context: Arc<Context>) -> AclServiceServer<impl AclService
 struct Logins(Arc<Context>);
 
 impl Logins {
-    fn admit(&self) -> Result<(), Status> {
+    async fn admit<T: Sync>(&self, request: &Request<T>) -> Result<(), Status> {
         if !self.0.acls_enabled {
             return Err(Status::failed_precondition("ACL support disabled"));
         }
-        self.0.admit_write()
+        self.0.admit_write(request, RequestArea::Acl).await
     }
 
     async fn delete(&self, token: SecretToken, datacenter: Option<&str>) -> Result<(), RequestError> {
@@ -54,7 +55,7 @@ impl Logins {
 #[tonic::async_trait]
 impl AclService for Logins {
     async fn login(&self, request: Request<LoginRequest>) -> Result<Response<LoginResponse>, Status> {
-        self.admit()?;
+        self.admit(&request).await?;
         let request = request.into_inner();
         let login = login::LoginRequest::Login(Box::new(Login {
             tenancy: Tenancy::new(&request.partition, &request.namespace),
@@ -82,7 +83,7 @@ impl AclService for Logins {
     }
 
     async fn logout(&self, request: Request<LogoutRequest>) -> Result<Response<LogoutResponse>, Status> {
-        self.admit()?;
+        self.admit(&request).await?;
         let LogoutRequest { token, datacenter } = request.into_inner();
         if token.is_empty() {
             return Err(Status::invalid_argument("token is required"));

@@ -11,7 +11,7 @@ use proto::{
 use std::sync::Arc;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
-use types::RequestError;
+use types::{RequestError, entry::RequestArea};
 
 grpc::include_proto!("hashicorp.consul.serverdiscovery");
 
@@ -31,7 +31,7 @@ impl ServerDiscoveryService for Discovery {
     ) -> Result<Response<Self::WatchServersStream>, Status> {
         let mut servers = Servers { list: self.0.servers.clone(), wan: request.get_ref().wan };
         servers.list.mark_changed();
-        self.0.stream(request, servers).await
+        self.0.stream(request, RequestArea::ServerDiscovery, servers).await
     }
 }
 

@@ -44,6 +44,11 @@ impl HttpError {
     pub(crate) fn new(status: StatusCode, text: impl Into<String>) -> Self {
         Self { status, text: text.into(), denial: None }
     }
+    /// Seconds after which a request that a rate limit refused may be repeated.
+    pub(crate) fn retry_after(&self) -> Option<u64> {
+        let limited = matches!(self.denial, Some(Denial::RateLimited | Denial::WriteRateLimited));
+        limited.then(|| types::error::text::retry_seconds(&self.text).unwrap_or(1))
+    }
     /// 400.
     pub(crate) fn bad_request(text: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, text)

@@ -213,6 +213,7 @@ impl Writer<'_> {
             EntryBody::TerminatingGateway(_) => "TerminatingGateway",
             EntryBody::ExportedServices(_) => "ExportedServices",
             EntryBody::SamenessGroup(_) => "SamenessGroup",
+            EntryBody::RequestLimit(_) => "ControlPlaneRequestLimit",
         };
         let mut spec = Tree::Record(tree::fields(&entry.body)).to_json(camel_case);
         if kind == "ServiceIntentions" {

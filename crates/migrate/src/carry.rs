@@ -52,6 +52,7 @@ impl Route<'_> {
         let feature = match id.kind {
             _ if !id.scope.is_default() || id.provides().is_some() => "namespaces and partitions",
             Kind::Config if object.text("Kind") == "sameness-group" => "sameness groups",
+            Kind::Config if object.text("Kind") == "control-plane-request-limit" => "request limits",
             Kind::AuthMethod if object.text("Type") == "oidc" => "OIDC login",
             _ => enterprise_field(&object.body)?,
         };

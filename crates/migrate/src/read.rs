@@ -100,7 +100,7 @@ impl Reader<'_> {
 
     /// Only Consul's leader can list all kinds at once.
     async fn consul_entries(&mut self, scope: &Scope) -> Result<(), Error> {
-        for kind in EntryKind::ALL.iter().map(|kind| kind.as_str()).chain(["control-plane-request-limit"]) {
+        for kind in EntryKind::ALL.iter().map(|kind| kind.as_str()) {
             match self.objects(Kind::Config, &format!("/v1/config/{kind}"), scope).await {
                 // This version or edition does not have the kind.
                 Err(e) if e.to_string().contains(&format!("invalid config entry kind: {kind}")) => {}

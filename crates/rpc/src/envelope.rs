@@ -8,6 +8,7 @@ use types::{
     DatacenterName, SecretToken, Str, Tenancy,
     ca::CaRequest,
     command::Command,
+    format::{FIRST, FORMAT},
     login::LoginRequest,
     peering::PeeringRequest,
     query::{Query, QueryOptions},
@@ -36,6 +37,8 @@ pub enum Body {
     Query {
         query: Query,
         options: QueryOptions,
+        /// For a list of entries of all kinds: the highest format of a kind that its sender decodes.
+        format: u8,
     },
     ReadPoint,
     Status,
@@ -87,10 +90,25 @@ impl Envelope {
     }
 
     /// A read, whose options say where and for whom.
-    pub(crate) fn read(query: Query, mut options: QueryOptions) -> Self {
-        let (datacenter, token) = (options.datacenter.take(), std::mem::take(&mut options.token));
-        Self { datacenter: datacenter.map(|name| name.0), token, body: Body::Query { query, options } }
+    pub(crate) fn read(query: Query, options: QueryOptions) -> Self {
+        let format = if lists_all_kinds(&query) { FORMAT } else { FIRST };
+        Self::read_as(query, options, format)
     }
+
+    fn read_as(query: Query, mut options: QueryOptions, format: u8) -> Self {
+        let (datacenter, token) = (options.datacenter.take(), std::mem::take(&mut options.token));
+        Self {
+            datacenter: datacenter.map(|name| name.0),
+            token,
+            body: Body::Query { query, options, format },
+        }
+    }
+}
+
+/// Whether the result can have entries of a kind that the query does not name.
+pub(crate) fn lists_all_kinds(query: &Query) -> bool {
+    let query = if let Query::AllNamespaces { query, .. } = query { &**query } else { query };
+    matches!(query, Query::AllConfigEntries | Query::ConfigEntries { kind: None, .. })
 }
 
 impl From<Request> for Envelope {
@@ -99,7 +117,8 @@ impl From<Request> for Envelope {
             Request::Submit { datacenter, token, command, hops } => {
                 (datacenter, token, Body::Submit { command, hops })
             }
-            Request::Query { query, options } => return Self::read(query, options),
+            Request::Query { query, options } => return Self::read_as(query, options, FIRST),
+            Request::ListEntries { query, options, format } => return Self::read_as(query, options, format),
             Request::ReadPoint => (None, SecretToken::default(), Body::ReadPoint),
             Request::Status { datacenter } => (datacenter, SecretToken::default(), Body::Status),
             Request::Datacenters => (None, SecretToken::default(), Body::Datacenters),
@@ -174,9 +193,12 @@ impl From<Envelope> for Request {
         }
         match body {
             Body::Submit { command, hops } => Self::Submit { datacenter, token, command, hops },
-            Body::Query { query, options } => {
-                let datacenter = datacenter.map(DatacenterName);
-                Self::Query { query, options: QueryOptions { datacenter, token, ..options } }
+            Body::Query { query, options, format } => {
+                let options = QueryOptions { datacenter: datacenter.map(DatacenterName), token, ..options };
+                match format {
+                    FIRST => Self::Query { query, options },
+                    format => Self::ListEntries { query, options, format },
+                }
             }
             Body::ReadPoint => Self::ReadPoint,
             Body::Status => Self::Status { datacenter },

@@ -2,8 +2,20 @@
 //!
 //! What a server asks of itself (its duties, its anti-entropy) and what servers ask of each other are not counted: a flood of
 //! clients must not cost a datacenter its leader.
+//!
+//! [`RateLimits`] has the limits of the agent's configuration, [`ClientLimits`] those per source address and per token.
+
+mod area;
+mod clients;
+mod hold;
+mod limiter;
+
+pub use clients::ClientLimits;
+pub use hold::REFUSAL_INTERVAL;
+pub use limiter::{Call, Source};
 
 use parking_lot::Mutex;
+use std::time::Duration;
 use tokio::time::Instant;
 use types::{
     RequestError, Str,
@@ -52,10 +64,22 @@ impl Bucket {
         let most = if rate > 0.0 { burst.max(1.0) } else { burst };
         Self { rate, most, left: most, filled: None }
     }
-    pub(crate) fn take(&mut self, now: Instant) -> bool {
+    fn level(&self, now: Instant) -> f64 {
         let since = self.filled.map_or(0.0, |at| now.saturating_duration_since(at).as_secs_f64());
-        self.filled = Some(now);
-        self.left = (self.left + since * self.rate).min(self.most);
+        (self.left + since * self.rate).min(self.most)
+    }
+    fn is_full(&self, now: Instant) -> bool {
+        self.level(now) >= self.most
+    }
+    /// Time until it admits a request; `None` if it does now.
+    fn wait(&self, now: Instant) -> Option<Duration> {
+        let missing = 1.0 - self.level(now);
+        (missing > 0.0).then(|| Duration::try_from_secs_f64(missing / self.rate).unwrap_or(Duration::MAX))
+    }
+    pub(crate) fn take(&mut self, now: Instant) -> bool {
+        self.left = self.level(now);
+        // Threads read the clock before they get the lock, so `now` may go back.
+        self.filled = self.filled.max(Some(now));
         if self.left < 1.0 {
             return false;
         }
@@ -78,7 +102,7 @@ struct Buckets {
 pub struct RateLimits(Mutex<Buckets>);
 
 /// Between two lines of the log about refused requests.
-const TELL_EVERY: std::time::Duration = std::time::Duration::from_secs(10);
+const TELL_EVERY: Duration = Duration::from_secs(10);
 
 impl RateLimits {
     /// New settings; the same ones change nothing.
@@ -134,7 +158,6 @@ impl RateLimits {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
 
     #[test]
     fn a_write_rate_of_zero_admits_no_write() {

@@ -106,6 +106,8 @@ pub enum Request {
     AutoConfig(Box<AutoConfigRequest>),
     /// A new certificate for a client agent that `auto_config` has set up. Needs format 3.
     RenewCertificate { token: SecretToken, csr: Str },
+    /// A [`Self::Query`] for config entries of all kinds, whose sender decodes the kinds up to `format`. Needs format 3.
+    ListEntries { query: Query, options: QueryOptions, format: u8 },
 }
 
 /// What a client agent claims to be. Nothing in it is verified yet.

@@ -34,10 +34,32 @@ const IN_FLIGHT_MAX: usize = 16_384;
 /// Answers that wait for the writer of one connection.
 const ANSWER_QUEUE: usize = 1024;
 
+/// What the certificate of a connection says about its agent.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Standing {
+    /// It is a server, of any datacenter.
+    Server,
+    /// It is no server.
+    Client,
+    /// Certificates are not checked for that.
+    Unverified,
+}
+
+/// The other end of a connection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Origin {
+    /// Its remote address.
+    pub address: IpAddr,
+    /// What its certificate says.
+    pub standing: Standing,
+}
+
 /// Answers requests that arrive on the server port.
 pub trait Handler: Send + Sync + 'static {
     /// Answers one request. Writes run to the end even if the future is dropped; reads end with it.
     fn handle(&self, request: Envelope) -> BoxFuture<'_, Answer>;
+    /// The same, within the limits of `origin`.
+    fn handle_from(&self, origin: Origin, request: Envelope) -> BoxFuture<'_, Answer>;
     /// Answers one raft request.
     fn handle_raft(&self, request: Bytes) -> BoxFuture<'_, Bytes>;
 }
@@ -185,10 +207,16 @@ async fn serve_connection(
         door.refuse(from, &format!("it asks for what only servers do ({what}), but {why}"));
         std::io::Error::other("not a server")
     };
+    let standing = match &peer.no_server {
+        Some(_) => Standing::Client,
+        None if door.tls.proves_server(&peer) => Standing::Server,
+        None => Standing::Unverified,
+    };
+    let origin = Origin { address: from.ip(), standing };
     let (read, write) = tokio::io::split(stream);
     let (answers, outbox) = mpsc::channel(ANSWER_QUEUE);
     tokio::select! {
-        r = read_requests(read, answers, handler, &peer, &door.meter, refuse) => r,
+        r = read_requests(read, answers, handler, &peer, origin, &door.meter, refuse) => r,
         r = write_frames(write, outbox) => r,
     }
 }
@@ -198,6 +226,7 @@ async fn read_requests(
     answers: mpsc::Sender<(Kind, u64, Bytes)>,
     handler: Arc<dyn Handler>,
     peer: &Peer,
+    origin: Origin,
     meter: &Arc<ServerMeter>,
     refuse: impl Fn(&str, &str) -> std::io::Error,
 ) -> std::io::Result<()> {
@@ -233,7 +262,7 @@ async fn read_requests(
                     let renewal = matches!(body, Some(Body::RenewSession { .. })).then(Instant::now);
                     let task = running.spawn(async move {
                         let answer = match request {
-                            Ok(request) => handler.handle(request).await,
+                            Ok(request) => handler.handle_from(origin, request).await,
                             Err(e) => Err(RequestError::Malformed(Str::from(e.to_string()))),
                         };
                         if answer.is_err() {

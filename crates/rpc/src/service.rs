@@ -1,5 +1,6 @@
 //! `Reader` and `Writer` for one agent: local on servers, forwarded otherwise.
 
+mod admission;
 mod as_server;
 mod authorize;
 mod desk;
@@ -26,7 +27,7 @@ use crate::{
     datacenters::Datacenters,
     envelope::{Body, Envelope},
     hub::ViewHub,
-    limits::RateLimits,
+    limits::{ClientLimits, RateLimits},
     message::{Response, StatusAnswer},
     pool::Pool,
     ports,
@@ -103,6 +104,7 @@ pub struct Service {
     jitter: parking_lot::Mutex<rand_chacha::ChaCha8Rng>,
     snapshots: snapshot::Snapshots,
     limits: RateLimits,
+    client_limits: Option<Arc<ClientLimits>>,
     server_tasks: OnceLock<Arc<dyn ports::ServerTasks>>,
     access: Access,
     learned: resolve_token::Learned,
@@ -120,7 +122,11 @@ impl Service {
         seed: RngSeed,
     ) -> Arc<Self> {
         let meter = server.as_ref().and_then(|server| server.access_meter.clone());
+        // A client agent that waits for longer than the hold time tries another server.
+        let limits =
+            |s: &ServerSide| ClientLimits::new(s.hub.clone(), config.access.enabled, config.hold / 2);
         Arc::new(Self {
+            client_limits: server.as_ref().map(limits).map(Arc::new),
             access: Access::new(config.access.clone(), &config.datacenter, &config.primary, seed, meter),
             config,
             server,

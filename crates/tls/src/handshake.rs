@@ -86,7 +86,17 @@ pub struct Peer {
     pub enrolls: bool,
 }
 
+/// Whether the server port tells servers from client agents by their certificates.
+fn checks_names(settings: &crate::Settings) -> bool {
+    settings.federates || (settings.internal_rpc.verify_incoming && settings.verify_server_hostname)
+}
+
 impl Tls {
+    /// Whether a certificate has proved `peer` to be a server of some datacenter.
+    pub fn proves_server(&self, peer: &Peer) -> bool {
+        peer.secure && peer.no_server.is_none() && checks_names(&self.material().settings)
+    }
+
     /// Looks at the first bytes (`head`, at least one) of a connection to the server port and makes a session of it, or turns it
     /// away. The caller sets the deadline.
     ///
@@ -157,9 +167,7 @@ impl Tls {
                 return Err(Refused::Tls(not_a_server(facts.as_ref(), &wanted)));
             }
         }
-        let looks_at_names = chosen.is_some()
-            || settings.federates
-            || (settings.internal_rpc.verify_incoming && settings.verify_server_hostname);
+        let looks_at_names = chosen.is_some() || checks_names(settings);
         let (not_server, no_server) = if looks_at_names {
             let shown = session.get_ref().1.peer_certificates().and_then(|chain| chain.first());
             let facts = shown.and_then(|cert| CertFacts::read(cert).ok());

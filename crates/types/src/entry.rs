@@ -12,6 +12,7 @@ mod gateway;
 mod intention;
 mod jwt;
 mod mesh;
+mod request_limit;
 mod service;
 mod service_ref;
 mod stored;
@@ -24,6 +25,7 @@ pub use gateway::*;
 pub use intention::*;
 pub use jwt::*;
 pub use mesh::*;
+pub use request_limit::*;
 pub use service::*;
 pub use service_ref::ServiceRef;
 pub use traffic::*;
@@ -143,6 +145,8 @@ kinds! {
     InlineCertificate(Certificate) = "inline-certificate";
     /// Files with a certificate and its key on a gateway's machine.
     FileSystemCertificate(Certificate) = "file-system-certificate";
+    /// Request rates per source address and per token.
+    RequestLimit(RequestLimit) = "control-plane-request-limit";
 }
 
 impl EntryKind {
@@ -222,6 +226,7 @@ impl ConfigEntry {
             | EntryBody::HttpRoute(_)
             | EntryBody::TcpRoute(_)
             | EntryBody::InlineCertificate(_)
+            | EntryBody::RequestLimit(_)
             | EntryBody::FileSystemCertificate(_) => self.services().any(ServiceRef::names_its_owner),
         };
         self.kind().format().max(if with_owner { 2 } else { FIRST })
@@ -296,6 +301,7 @@ impl ConfigEntry {
             | EntryBody::ApiGateway(_)
             | EntryBody::BoundApiGateway(_)
             | EntryBody::InlineCertificate(_)
+            | EntryBody::RequestLimit(_)
             | EntryBody::FileSystemCertificate(_) => Vec::new(),
         };
         found.into_iter()
@@ -330,6 +336,7 @@ impl ConfigEntry {
             | EntryBody::HttpRoute(_)
             | EntryBody::TcpRoute(_)
             | EntryBody::InlineCertificate(_)
+            | EntryBody::RequestLimit(_)
             | EntryBody::FileSystemCertificate(_) => self.services().any(ServiceRef::names_its_owner),
         };
         names || !self.tenancy.is_default()

@@ -42,6 +42,7 @@ mod peering;
 mod peering_api;
 mod primary;
 mod probes;
+mod rate_limits;
 mod recovery;
 mod rehearsal;
 mod requests;

@@ -21,6 +21,9 @@ use types::{
 
 type Checked = Result<(), String>;
 
+/// Most `control-plane-request-limit` entries. Every request is counted against each.
+const REQUEST_LIMITS_MAX: usize = 4;
+
 /// A service with its owner; its name is folded.
 type Named = (Tenancy, Str);
 
@@ -222,7 +225,13 @@ impl<'a> Looker<'a> {
                 self.check_ingress(&own())
             }
             EntryKind::JwtProvider if after.get(key).is_none() => self.unused_provider(before, owner, key),
+            EntryKind::RequestLimit
+                if before.get(key).is_none() && after.list(Some(key.kind)).count() > REQUEST_LIMITS_MAX =>
+            {
+                Err(format!("there can be at most {REQUEST_LIMITS_MAX} {} entries", key.kind))
+            }
             EntryKind::Mesh
+            | EntryKind::RequestLimit
             | EntryKind::JwtProvider
             | EntryKind::ExportedServices
             | EntryKind::ApiGateway

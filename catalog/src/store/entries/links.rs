@@ -91,6 +91,7 @@ fn links(entry: &ConfigEntry) -> Vec<(Str, Option<Link>)> {
         | EntryBody::HttpRoute(_)
         | EntryBody::TcpRoute(_)
         | EntryBody::InlineCertificate(_)
+        | EntryBody::RequestLimit(_)
         | EntryBody::FileSystemCertificate(_) => Vec::new(),
     }
 }

@@ -105,6 +105,7 @@ impl<'a> StatusReader<'a> {
             | EntryBody::JwtProvider(_)
             | EntryBody::BoundApiGateway(_)
             | EntryBody::InlineCertificate(_)
+            | EntryBody::RequestLimit(_)
             | EntryBody::FileSystemCertificate(_) => return None,
         }
         out.index.modify = self.tracker.highest.get();

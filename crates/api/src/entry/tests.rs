@@ -59,10 +59,6 @@ fn what_is_no_entry_is_refused_by_name() {
         (json!({"Kind":1}), "Kind value in payload is not a string"),
         (json!({"Kind":"bogus"}), "invalid config entry kind: bogus"),
         (
-            json!({"Kind":"control-plane-request-limit","Name":"x"}),
-            "invalid config entry kind: control-plane-request-limit",
-        ),
-        (
             json!({"Kind":"service-defaults","MeshGateway":{"Bogus":1}}),
             "1 error occurred:\n\t* invalid config key \"MeshGateway.Bogus\"\n\n",
         ),

@@ -66,17 +66,14 @@ fn an_unknown_field_loses_an_entry_and_lost_intentions_deny() {
         (22, json!({"Kind": "service-intentions", "Name": "db", "Sources": sources})),
         (22, json!({"Kind": "service-defaults", "Name": "db", "Future": "x"})),
         (22, json!({"Kind": "service-defaults", "Name": "web", "Future": ""})),
-        (22, json!({"Kind": "control-plane-request-limit", "Name": "global"})),
+        (22, json!({"Kind": "future-kind", "Name": "global"})),
+        (22, json!({"Kind": "control-plane-request-limit", "Name": "global", "ReadRate": 0.5, "KV": {"WriteRate": 9}})),
         (22, json!({"Kind": "service-intentions", "Name": "*", "Namespace": "*", "Sources": [{"Name": "*", "Action": "deny"}]})),
     ]))
     .unwrap();
     assert_eq!(losses.len(), 4);
-    for named in [
-        "Sources[0].OnlyOnWeekdays",
-        "\"Future\"",
-        "control-plane-request-limit/global",
-        "wildcard namespace",
-    ] {
+    assert!(entry(&store, "control-plane-request-limit", "global").is_some());
+    for named in ["Sources[0].OnlyOnWeekdays", "\"Future\"", "future-kind/global", "wildcard namespace"] {
         assert!(losses.concat().contains(named), "{named}: {losses:?}");
     }
     assert!(

@@ -89,10 +89,11 @@ fn decide(resources: &[Resource], stored: &[Value]) -> String {
 fn every_kind_that_the_servers_know_has_a_schema() {
     let free: Vec<_> =
         KINDS.iter().filter(|kind| *Shape::of(kind) == Shape::Free).map(|kind| kind.kind).collect();
-    assert_eq!(free, ["ControlPlaneRequestLimit"]);
+    assert!(free.is_empty(), "{free:?}");
+    let limits = json!({ "readRate": 5, "connectCA": { "writeRate": 0.5 }, "tokens": { "readRate": -2 } });
     assert_eq!(
-        error("ControlPlaneRequestLimit", "x", json!({ "mode": "permissive" })),
-        "invalid config entry kind: control-plane-request-limit"
+        error("ControlPlaneRequestLimit", "x", limits),
+        "Tokens.ReadRate must be a positive number, 0 for unset or -1 for unlimited"
     );
 }
 

@@ -119,6 +119,14 @@ pub(crate) fn samples() -> Vec<(&'static str, Request)> {
         ("exchange a secret", peering(PeeringOp::Exchange { id: "i".into(), secret: token() })),
         ("AutoConfig", Request::AutoConfig(Box::default())),
         ("RenewCertificate", Request::RenewCertificate { token: token(), csr: "c".into() }),
+        (
+            "ListEntries",
+            Request::ListEntries {
+                query: Query::AllConfigEntries,
+                options: QueryOptions::default(),
+                format: 3,
+            },
+        ),
     ]
 }
 
@@ -237,4 +245,5 @@ peering streams           Agent      Leader   again  Hold    Read   Content
 exchange a secret         Server     Leader   once   Commit  Write  Open
 AutoConfig                Newcomer   This     again  Hold    -      Open
 RenewCertificate          Agent      This     again  Hold    -      Content
+ListEntries               Agent      Any*     again  Hold    Read   Rows
 ";

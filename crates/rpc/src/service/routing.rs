@@ -3,7 +3,7 @@
 use super::{ServerSide, Service};
 use crate::{
     Reader as _,
-    envelope::{Body, Envelope},
+    envelope::{Body, Envelope, lists_all_kinds},
     facts::{Answerer, Load, WRITE_LIMIT, Wait},
     message::{Answer, Enrolled, Request, Response, StatusAnswer},
     ports,
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use types::{
     DatacenterName, RequestError, SecretToken, Str,
     ca::{CaAnswer, CaRequest},
-    query::QueryOptions,
+    query::{QueryOptions, QueryResult},
 };
 
 /// Smallest pause between attempts while there is no leader; the real wake-up is the change of leadership.
@@ -38,7 +38,20 @@ impl Service {
         deadline: Instant,
     ) -> Answer {
         let begun = Instant::now();
-        match tokio::time::timeout_at(deadline, self.pool.call(to, datacenter, request)).await {
+        let call = async {
+            match (self.pool.call(to, datacenter, request).await, request) {
+                // An older server cannot decode it, and has no entry of a newer kind.
+                (Err(RequestError::Malformed(_)), Request::ListEntries { query, options, .. }) => {
+                    Box::pin(async {
+                        let older = Request::Query { query: query.clone(), options: options.clone() };
+                        self.pool.call(to, datacenter, &older).await
+                    })
+                    .await
+                }
+                (answer, _) => answer,
+            }
+        };
+        match tokio::time::timeout_at(deadline, call).await {
             Ok(answer) => answer,
             Err(_elapsed) => Err({
                 self.pool.stalled(to, begun);
@@ -182,10 +195,18 @@ impl Service {
                 let written = self.submit_inner(datacenter, token, command, hops);
                 Box::pin(async move { written.await.map(|(index, answer)| Response::Submit(index, answer)) })
             }
-            Body::Query { query, options } => {
+            Body::Query { query, options, format } => {
                 let options = QueryOptions { datacenter: datacenter.map(DatacenterName), token, ..options };
+                let all_kinds = lists_all_kinds(&query);
                 let found = self.query(query, options);
-                Box::pin(async move { found.await.map(Response::Query) })
+                Box::pin(async move {
+                    let mut found = found.await?;
+                    // One entry of an unknown kind would make the whole list undecodable.
+                    if all_kinds && let QueryResult::ConfigEntries(rows) = &mut found.result {
+                        rows.retain(|entry| entry.kind().format() <= format);
+                    }
+                    Ok(Response::Query(found))
+                })
             }
             Body::ReadPoint => Box::pin(async move {
                 let point = tokio::time::timeout_at(deadline, consensus.read_point()).await;
@@ -318,6 +339,10 @@ impl crate::server::Handler for Service {
             Ok(()) => self.ask(envelope),
             Err(e) => Box::pin(std::future::ready(Err(e))),
         }
+    }
+
+    fn handle_from(&self, origin: crate::server::Origin, envelope: Envelope) -> BoxFuture<'_, Answer> {
+        self.limited(origin, envelope)
     }
 
     fn handle_raft(&self, request: bytes::Bytes) -> BoxFuture<'_, bytes::Bytes> {

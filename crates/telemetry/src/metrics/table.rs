@@ -219,6 +219,7 @@ pub const TABLE: &[Described] = &[
     gauge("rpc.queries_blocking", "queries", NONE, Servers, "Blocking queries currently waiting on this server."),
     counter("rpc.query", "requests", NONE, Servers, "Read requests received by this server from other agents or its own HTTP API."),
     counter("rpc.raft_handoff", "connections", NONE, Servers, "Raft connections accepted from other servers."),
+    counter("rpc.rate_limit.client_exceeded", "requests", &["limit_type", "op", "mode"], Servers, "Requests above a rate of a control-plane-request-limit entry."),
     counter("rpc.rate_limit.exceeded", "requests", NONE, Servers, "Requests that this server rejected because of limits.request_limits."),
     counter("rpc.request", "requests", NONE, Servers, "RPC requests received from other agents."),
     counter("rpc.request_error", "requests", NONE, Servers, "RPC requests from other agents that returned an error."),

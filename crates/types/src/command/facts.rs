@@ -96,8 +96,10 @@ impl TxnOp {
 }
 
 impl EntryKind {
-    pub(crate) fn format(self) -> u8 {
+    /// Lowest format that an agent must understand to decode an entry of this kind.
+    pub fn format(self) -> u8 {
         match self {
+            Self::RequestLimit => 3,
             Self::ServiceDefaults
             | Self::ProxyDefaults
             | Self::Mesh

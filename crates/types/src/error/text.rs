@@ -46,3 +46,16 @@ pub(super) fn is_bootstrap_closed(message: &str) -> bool {
     let index = message.strip_prefix(BOOTSTRAP_CLOSED).and_then(|rest| rest.strip_suffix(')'));
     index.is_some_and(|index| index.parse::<u64>().is_ok())
 }
+
+const RETRY_IN: &str = ", retry in ";
+
+/// The message for a client above its own rate; `limit` is "token" or "address". Older agents answer 429 to it because it
+/// contains [`OVERLOADED`].
+pub fn client_limited(limit: &str, retry_seconds: u64) -> String {
+    format!("{OVERLOADED} (limit per {limit}{RETRY_IN}{retry_seconds}s)")
+}
+
+/// The seconds in a message from [`client_limited`].
+pub fn retry_seconds(message: &str) -> Option<u64> {
+    message.rsplit_once(RETRY_IN)?.1.strip_suffix("s)")?.parse().ok()
+}

@@ -1,0 +1,85 @@
+//! control-plane-request-limit.
+
+use crate::{
+    fields::named,
+    refusal::{Checked, ensure, quote},
+};
+use std::collections::BTreeSet;
+use types::{
+    Str, Tenancy,
+    entry::{RequestArea, RequestLimit, RequestRates},
+};
+
+/// Most items in `Tokens.Overrides`.
+const TOKEN_OVERRIDES_MAX: usize = 1024;
+/// Consul's areas in which no request is counted.
+const UNUSED: [RequestArea; 5] = [
+    RequestArea::AutoConfig,
+    RequestArea::FederationState,
+    RequestArea::PeerStream,
+    RequestArea::Subscribe,
+    RequestArea::Resource,
+];
+
+pub(super) fn normalize(b: &mut RequestLimit) {
+    if b.mode.is_empty() {
+        b.mode = Str::new_static(RequestLimit::PERMISSIVE);
+    }
+}
+
+pub(super) fn check(name: &Str, tenancy: &Tenancy, b: &RequestLimit) -> Checked {
+    named(name)?;
+    ensure(!name.contains(|c: char| c.is_control() || c == '*' || c == '/'), || {
+        format!("Name {} must not contain '*', '/' or control characters", quote(name))
+    })?;
+    ensure(tenancy.is_default(), || {
+        "Partition and Namespace must be \"default\": the entry applies to all of them".to_owned()
+    })?;
+    let modes = [RequestLimit::ENFORCING, RequestLimit::PERMISSIVE, RequestLimit::DISABLED];
+    ensure(modes.contains(&b.mode.as_str()), || {
+        format!("Mode must be \"enforcing\", \"permissive\" or \"disabled\", not {}", quote(&b.mode))
+    })?;
+    check_rates("", &b.rates)?;
+    for area in RequestArea::ALL {
+        if let Some(rates) = b.block(*area) {
+            check_rates(&format!("{}.", area.as_str()), rates)?;
+        }
+    }
+    let Some(tokens) = &b.tokens else { return Ok(()) };
+    check_rates("Tokens.", &tokens.rates)?;
+    ensure(tokens.overrides.len() <= TOKEN_OVERRIDES_MAX, || {
+        format!("Tokens.Overrides exceeds maximum element count {TOKEN_OVERRIDES_MAX}")
+    })?;
+    let mut seen = BTreeSet::new();
+    for (i, token) in tokens.overrides.iter().enumerate() {
+        let place = format!("Tokens.Overrides[{i}].");
+        // The value is not quoted, because it may be a secret that was pasted by mistake.
+        ensure(is_uuid(&token.accessor), || format!("{place}AccessorID must be a UUID"))?;
+        ensure(seen.insert(token.accessor.to_ascii_lowercase()), || {
+            format!("{place}AccessorID is listed more than once")
+        })?;
+        check_rates(&place, &token.rates)?;
+    }
+    Ok(())
+}
+
+fn is_uuid(text: &str) -> bool {
+    text.split('-').map(str::len).eq([8, 4, 4, 4, 12])
+        && text.bytes().all(|b| b == b'-' || b.is_ascii_hexdigit())
+}
+
+fn check_rates(place: &str, rates: &RequestRates) -> Checked {
+    [("ReadRate", rates.read_rate), ("WriteRate", rates.write_rate)].into_iter().try_for_each(
+        |(key, rate)| {
+            ensure(rate.0 >= 0 || rate == RequestRates::UNLIMITED, || {
+                format!("{place}{key} must be a positive number, 0 for unset or -1 for unlimited")
+            })
+        },
+    )
+}
+
+pub(super) fn doubts(b: &RequestLimit) -> Vec<String> {
+    let is_set = |area: &RequestArea| b.block(*area).is_some_and(|rates| *rates != RequestRates::default());
+    let unused = UNUSED.into_iter().filter(is_set);
+    unused.map(|area| format!("no request is counted in {}", area.as_str())).collect()
+}

@@ -1,0 +1,157 @@
+//! A server's limits per source address and per token, from the `control-plane-request-limit` entries in its state.
+
+use super::{
+    TELL_EVERY,
+    hold::Holds,
+    limiter::{Call, Excess, Holder, LimitType, Limiter},
+};
+use crate::hub::ViewHub;
+use catalog::Store;
+use parking_lot::Mutex;
+use std::{
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+use telemetry::{Counter, Metrics};
+use tokio::time::Instant;
+use types::{
+    RequestError, SecretToken, Str,
+    entry::{EntryBody, RequestLimit},
+    error::text::client_limited,
+};
+
+/// An entry that is not disabled.
+struct Entry {
+    name: Str,
+    limiter: Limiter,
+    logged: Option<Instant>,
+}
+
+/// `rpc.rate_limit.client_exceeded`, by type of limit, then for reads and writes, then permissive and enforcing.
+type Counters = [[[Counter; 2]; 2]; 2];
+
+/// The limits of one server. Every interface counts its clients' requests here.
+pub struct ClientLimits {
+    hub: Arc<ViewHub>,
+    acls_enabled: bool,
+    /// [`Store::request_limits_index`] of `entries`.
+    loaded: AtomicU64,
+    /// Whether `entries` has any, so that requests take no lock otherwise.
+    active: AtomicBool,
+    entries: Mutex<Vec<Entry>>,
+    holds: Holds,
+    counters: OnceLock<Counters>,
+}
+
+impl ClientLimits {
+    /// Follows the entries in `hub`. Refusals are held for at most `patience`.
+    pub(crate) fn new(hub: Arc<ViewHub>, acls_enabled: bool, patience: Duration) -> Self {
+        Self {
+            hub,
+            acls_enabled,
+            loaded: AtomicU64::new(0),
+            active: AtomicBool::new(false),
+            entries: Mutex::default(),
+            holds: Holds::new(patience),
+            counters: OnceLock::new(),
+        }
+    }
+
+    /// Registers the metric. Only the first call has an effect.
+    pub fn measure(&self, metrics: &Metrics) {
+        let counter = |limit: LimitType, op, mode| {
+            let labels = [("limit_type", limit.as_str()), ("op", op), ("mode", mode)];
+            metrics.counter("rpc.rate_limit.client_exceeded", &labels)
+        };
+        let modes = [RequestLimit::PERMISSIVE, RequestLimit::ENFORCING];
+        self.counters.get_or_init(|| {
+            [LimitType::Address, LimitType::Token]
+                .map(|limit| ["read", "write"].map(|op| modes.map(|mode| counter(limit, op, mode))))
+        });
+    }
+
+    /// Takes up changed entries, and returns whether any is in force. Call it before [`Self::admit`].
+    pub fn is_active(&self) -> bool {
+        if self.hub.load().request_limits_index() != self.loaded.load(Ordering::Acquire) {
+            self.reload();
+        }
+        self.active.load(Ordering::Relaxed)
+    }
+
+    /// An entry whose limits are unchanged keeps its counts.
+    fn reload(&self) {
+        let mut entries = self.entries.lock();
+        // Read under the lock, so that an older state never replaces a newer one.
+        let store = self.hub.load();
+        let mut before = std::mem::take(&mut *entries);
+        for entry in store.request_limits() {
+            let EntryBody::RequestLimit(limit) = &entry.body else { continue };
+            let same = |old: &Entry| old.name == entry.name && *old.limiter.limit() == **limit;
+            if let Some(at) = before.iter().position(same) {
+                entries.push(before.swap_remove(at));
+            } else if limit.mode != RequestLimit::DISABLED {
+                if limit.tokens.is_some() && !self.acls_enabled {
+                    tracing::warn!(entry = %entry.name, "Tokens of a control-plane-request-limit has no effect while ACLs are disabled");
+                }
+                let limiter = Limiter::new(RequestLimit::clone(limit));
+                entries.push(Entry { name: entry.name.clone(), limiter, logged: None });
+            }
+        }
+        // Permissive entries come last, and so count only what is admitted.
+        entries.sort_by_key(|entry| entry.limiter.limit().mode != RequestLimit::ENFORCING);
+        self.active.store(!entries.is_empty(), Ordering::Relaxed);
+        self.loaded.store(store.request_limits_index(), Ordering::Release);
+    }
+
+    /// Counts a request. Without a `token`, only its address counts.
+    ///
+    /// # Errors
+    /// [`RequestError::RateLimited`], which the caller sends after [`Self::hold`].
+    pub fn admit(&self, call: Call, token: Option<&SecretToken>, now: Instant) -> Result<(), RequestError> {
+        let holder = match token.filter(|_| self.acls_enabled) {
+            Some(token) => holder(&self.hub.load(), token),
+            None => Holder::Unchecked,
+        };
+        for entry in self.entries.lock().iter_mut() {
+            let Err(Excess { limit, wait }) = entry.limiter.count(call, &holder, now) else { continue };
+            let enforced = entry.limiter.limit().mode == RequestLimit::ENFORCING;
+            if let Some(counters) = self.counters.get() {
+                counters[limit as usize][usize::from(call.writes)][usize::from(enforced)].incr();
+            }
+            if entry.logged.is_none_or(|at| now.saturating_duration_since(at) >= TELL_EVERY) {
+                entry.logged = Some(now);
+                let accessor = if let Holder::Token(accessor) = &holder { accessor.as_str() } else { "" };
+                tracing::warn!(
+                    entry = %entry.name,
+                    limit_type = limit.as_str(),
+                    source = ?call.source,
+                    accessor,
+                    area = call.area.as_str(),
+                    op = if call.writes { "write" } else { "read" },
+                    enforced,
+                    "a client exceeds a control-plane-request-limit"
+                );
+            }
+            if enforced {
+                let seconds = wait.as_secs() + u64::from(wait.subsec_nanos() > 0);
+                return Err(RequestError::RateLimited(client_limited(limit.as_str(), seconds.max(1)).into()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Delays a refusal, the longer the more are waiting. Cancel safe.
+    pub async fn hold(&self) {
+        self.holds.wait().await;
+    }
+}
+
+fn holder(store: &Store, token: &SecretToken) -> Holder {
+    match store.acl_token_by_secret(token.expose()) {
+        Some(row) => Holder::Token(types::names::fold(&row.accessor)),
+        None => Holder::Unknown,
+    }
+}

@@ -1,0 +1,60 @@
+//! Delays refusals, so that a client that retries at once cannot keep a core busy with them.
+
+use parking_lot::Mutex;
+use std::time::Duration;
+use tokio::{sync::Semaphore, time::Instant};
+
+/// Refusals that are held at once. Further ones are sent without delay.
+const HELD_MAX: usize = 4096;
+/// Longest delay of a refusal.
+const HOLD_MAX: Duration = Duration::from_secs(1);
+/// Time between two refusals, which spreads their retries evenly.
+pub const REFUSAL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// A queue that releases one refusal per [`REFUSAL_INTERVAL`]: a single one is hardly delayed, those of a flood are.
+pub(super) struct Holds {
+    longest: Duration,
+    slots: Semaphore,
+    /// When the newest refusal is released.
+    last: Mutex<Option<Instant>>,
+}
+
+impl Holds {
+    /// No refusal is held for longer than `patience`.
+    pub(super) fn new(patience: Duration) -> Self {
+        Self { longest: HOLD_MAX.min(patience), slots: Semaphore::new(HELD_MAX), last: Mutex::default() }
+    }
+
+    /// Waits for the turn of one refusal. Cancel safe.
+    pub(super) async fn wait(&self) {
+        let Ok(_slot) = self.slots.try_acquire() else { return };
+        let now = Instant::now();
+        let release = {
+            let mut last = self.last.lock();
+            let turn = last.unwrap_or(now).max(now) + REFUSAL_INTERVAL;
+            *last.insert(turn.min(now + self.longest))
+        };
+        tokio::time::sleep_until(release).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::Arc;
+
+    #[tokio::test(start_paused = true)]
+    async fn refusals_are_spread_and_bounded_in_time_and_number() {
+        let (holds, start) = (Arc::new(Holds::new(Duration::from_secs(60))), Instant::now());
+        let held = (0..HELD_MAX + 2).map(|_| holds.clone()).map(|holds| async move {
+            holds.wait().await;
+            start.elapsed().as_millis()
+        });
+        let mut delays = held.collect::<tokio::task::JoinSet<_>>().join_all().await;
+        delays.sort_unstable();
+        assert_eq!(delays[..5], [0, 0, 10, 20, 30]);
+        assert_eq!(delays.last(), Some(&1000));
+        holds.wait().await;
+        assert_eq!(start.elapsed(), HOLD_MAX + REFUSAL_INTERVAL, "a flood leaves no backlog");
+    }
+}

@@ -1,0 +1,87 @@
+//! Counts the requests on the server port against the limits per client.
+
+use super::Service;
+use crate::{
+    ServerList,
+    envelope::{Body, Envelope},
+    facts::{Answerer, Load},
+    limits::{Call, ClientLimits, Source},
+    message::Answer,
+    server::{Handler as _, Origin, Standing},
+};
+use acl::{Level, Permission, Resource};
+use runtime::BoxFuture;
+use std::sync::Arc;
+use tokio::time::Instant;
+use types::{SecretToken, acl::AclQuery, query::Query};
+
+impl Service {
+    /// The limits per source address and per token; `None` on a client agent.
+    pub fn client_limits(&self) -> Option<&Arc<ClientLimits>> {
+        self.client_limits.as_ref()
+    }
+
+    /// Answers a request from `origin`, or refuses it after a delay.
+    pub(super) fn limited(&self, origin: Origin, envelope: Envelope) -> BoxFuture<'_, Answer> {
+        let Some(limits) = self.client_limits().filter(|limits| limits.is_active()) else {
+            return self.handle(envelope);
+        };
+        let call = self.call(origin, &envelope);
+        let Some(Err(refusal)) = call.map(|call| limits.admit(call, Some(&envelope.token), Instant::now()))
+        else {
+            return self.handle(envelope);
+        };
+        // An agent that cannot resolve a token applies its down policy, which may allow more. So that is only delayed.
+        let resolves = matches!(envelope.body, Body::Query { query: Query::Acl(AclQuery::Resolve), .. });
+        let delayed = resolves.then_some(envelope);
+        Box::pin(async move {
+            limits.hold().await;
+            match delayed {
+                Some(envelope) => self.handle(envelope).await,
+                None => Err(refusal),
+            }
+        })
+    }
+
+    /// What a request counts as; `None` if it is exempt.
+    fn call(&self, origin: Origin, envelope: &Envelope) -> Option<Call> {
+        let (load, area) = (envelope.body.facts().load?, envelope.body.area()?);
+        let exempt = self.is_from_server(origin, envelope)
+            || (envelope.body.manages_limits() && self.is_operator(&envelope.token));
+        (!exempt).then_some(Call {
+            source: Source::Connection(origin.address),
+            area,
+            writes: load == Load::Write,
+        })
+    }
+
+    /// Whether a server sent it: for itself, or for a client whose request it has counted.
+    fn is_from_server(&self, origin: Origin, envelope: &Envelope) -> bool {
+        match origin.standing {
+            Standing::Server => return true,
+            Standing::Client => return false,
+            Standing::Unverified => {}
+        }
+        // A client agent may share a server's address, so only requests that such a server would send are exempt.
+        let sent_by = |servers: &ServerList| {
+            servers.all().iter().any(|server| server.ip().to_canonical() == origin.address.to_canonical())
+        };
+        let facts = envelope.body.facts();
+        let own_secret = |server: &super::ServerSide| envelope.token == *server.hub.load().server_secret();
+        (!envelope.token.is_empty() && self.server.as_ref().is_some_and(own_secret))
+            || (facts.answerer == Answerer::Leader && !facts.self_routing && sent_by(&self.servers))
+            || (envelope.datacenter.is_some()
+                && self.datacenters.remotes().iter().any(|remote| sent_by(&remote.servers)))
+    }
+
+    fn is_operator(&self, token: &SecretToken) -> bool {
+        self.server.as_ref().is_some_and(|server| {
+            let caller = self.access.caller(&server.hub.load(), token, server.clock.unix_ms());
+            caller
+                .is_ok_and(|caller| caller.require(&Permission::of(Resource::Operator, Level::Write)).is_ok())
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;

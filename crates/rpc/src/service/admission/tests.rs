@@ -1,0 +1,105 @@
+use crate::{
+    Reader as _, Writer as _,
+    envelope::{Body, Envelope},
+    message::{Request, Response},
+    server::{Handler as _, Origin, Standing},
+    service::world::{World, put},
+};
+use types::{
+    RequestError, SecretToken, Tenancy,
+    acl::AclQuery,
+    command::Command,
+    entry::{ConfigEntry, Decimal, EntryBody, EntryKind, RequestLimit, RequestRates},
+    error::text::{OVERLOADED, retry_seconds},
+    query::{Query, QueryOptions, QueryResult},
+};
+
+/// Stores an entry that allows one read and one write in 100 s.
+async fn limit(service: &crate::Service, mode: &str) {
+    let rates = RequestRates { read_rate: Decimal(100), write_rate: Decimal(100) };
+    let limit = RequestLimit { mode: mode.into(), rates, ..RequestLimit::default() };
+    let body = EntryBody::RequestLimit(Box::new(limit));
+    let entry = Box::new(ConfigEntry { body, ..ConfigEntry::new(EntryKind::RequestLimit, "global") });
+    service
+        .submit(None, &SecretToken::default(), Command::ConfigEntrySet { entry, cas: None })
+        .await
+        .unwrap();
+}
+
+fn read(query: Query) -> Envelope {
+    Envelope::read(query, QueryOptions::default())
+}
+
+fn key() -> Query {
+    Query::KvGet { tenancy: Tenancy::default(), key: "k".into() }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_is_counted_once_and_the_entry_can_always_be_changed() {
+    let world = World::start().await;
+    let (client, token) = (world.client([1, 2, 0]), SecretToken::default());
+    limit(&client, "enforcing").await;
+    client.submit(None, &token, put("k", 1)).await.unwrap();
+    let refused = client.submit(None, &token, put("k", 2)).await.unwrap_err();
+    let RequestError::RateLimited(text) = &refused else { panic!("{refused}") };
+    assert!(text.contains(OVERLOADED), "older agents answer 429 to this text");
+    assert_eq!(retry_seconds(text), Some(100));
+    assert_eq!(world.dc1(0).consensus.proposed.lock().len(), 2, "the agent tries no other server");
+    // The leader has counted nothing of what followers forward.
+    for n in [1, 2, 1] {
+        world.dc1(n).service.submit(None, &token, put("k", 3)).await.unwrap();
+    }
+    for mode in ["permissive", "disabled"] {
+        limit(&client, mode).await;
+        for flags in 0..3 {
+            client.submit(None, &token, put("k", flags)).await.unwrap();
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_what_servers_send_is_exempt() {
+    let world = World::start().await;
+    let service = &world.dc1(0).service;
+    service.servers.set(&[world.dc1(1).at]);
+    limit(service, "enforcing").await;
+    let renew = || Envelope::bare(None, Body::RenewSession { tenancy: Tenancy::default(), id: "s".into() });
+    let remote = || Envelope { datacenter: Some("dc1".into()), ..read(key()) };
+    let (near, far, other) = (world.dc1(1).at.ip(), world.dc2(1).at.ip(), [127, 0, 9, 9].into());
+    for (address, standing, request, exempt) in [
+        (other, Standing::Server, read(key()), true),
+        (near, Standing::Unverified, renew(), true),
+        (far, Standing::Unverified, remote(), true),
+        (near, Standing::Unverified, read(key()), false),
+        (near, Standing::Client, renew(), false),
+        (far, Standing::Client, remote(), false),
+        (other, Standing::Unverified, remote(), false),
+        (other, Standing::Unverified, renew(), false),
+        (other, Standing::Client, read(Query::Acl(AclQuery::Resolve)), true),
+        (other, Standing::Client, read(Query::Autopilot), true),
+    ] {
+        let origin = Origin { address, standing };
+        let _first = service.handle_from(origin, request.clone()).await;
+        let second = service.handle_from(origin, request.clone()).await;
+        assert_eq!(!matches!(second, Err(RequestError::RateLimited(_))), exempt, "{origin:?} {request:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn older_agents_are_not_sent_a_kind_that_they_cannot_decode() {
+    let world = World::start().await;
+    let service = &world.dc1(0).service;
+    limit(service, "permissive").await;
+    let count = |result| if let QueryResult::ConfigEntries(rows) = result { rows.len() } else { panic!() };
+    let list = Query::ConfigEntries { tenancy: Tenancy::default(), kind: None };
+    let everywhere = Query::AllNamespaces { partition: "default".into(), query: Box::new(list.clone()) };
+    for query in [Query::AllConfigEntries, list, everywhere] {
+        let released = Request::Query { query: query.clone(), options: QueryOptions::default() };
+        let Ok(Response::Query(older)) = service.handle(released.into()).await else { panic!("{query:?}") };
+        assert_eq!(count(older.result), 0);
+        let options = QueryOptions { datacenter: Some("dc1".into()), ..QueryOptions::default() };
+        for asker in [&world.client([1, 2, 0]), &world.dc2(0).service] {
+            assert_eq!(count(asker.query(query.clone(), options.clone()).await.unwrap().result), 1);
+        }
+    }
+}

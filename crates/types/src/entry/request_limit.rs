@@ -1,0 +1,106 @@
+//! control-plane-request-limit: how many requests a server accepts from one source address and with one token.
+
+use super::{Decimal, fields::record};
+use crate::names::Str;
+
+record!(
+    /// Requests per second. Zero is unset, as Consul's clients send it, and -1 is unlimited.
+    RequestRates {
+        read_rate: Decimal = "ReadRate" | "read_rate" keep,
+        write_rate: Decimal = "WriteRate" | "write_rate" keep,
+    }
+);
+record!(
+    /// The rates of one token.
+    TokenOverride {
+        accessor: Str = "AccessorID" | "accessor_id" keep,
+        rates: RequestRates = "" flat,
+    }
+);
+record!(
+    /// The rates of each token.
+    TokenLimits {
+        rates: RequestRates = "" flat,
+        overrides: Vec<TokenOverride> = "Overrides" omit,
+    }
+);
+
+macro_rules! areas {
+    ($($area:ident $field:ident = $name:literal $(| $alias:literal)*,)*) => {
+        record!(
+            /// The rates of each source address, overall and by area, and of each token.
+            RequestLimit {
+                mode: Str = "Mode" keep,
+                rates: RequestRates = "" flat,
+                $($field: Option<RequestRates> = $name $(| $alias)* omit,)*
+            } added {
+                tokens: Option<TokenLimits> = "Tokens" praetor,
+            }
+        );
+
+        /// A part of the API that can have its own rates.
+        #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+        pub enum RequestArea { $(#[doc = concat!("The block `", $name, "`.")] $area),* }
+
+        impl RequestArea {
+            /// All areas.
+            pub const ALL: &'static [Self] = &[$(Self::$area),*];
+            /// The name of its block.
+            pub fn as_str(self) -> &'static str {
+                match self { $(Self::$area => $name),* }
+            }
+        }
+
+        impl RequestLimit {
+            /// The block of an area, if it is set.
+            pub fn block(&self, area: RequestArea) -> Option<&RequestRates> {
+                match area { $(RequestArea::$area => self.$field.as_ref()),* }
+            }
+        }
+    };
+}
+
+areas! {
+    Acl acl = "ACL",
+    Catalog catalog = "Catalog",
+    ConfigEntry config_entry = "ConfigEntry" | "config_entry",
+    ConnectCa connect_ca = "ConnectCA" | "connect_ca",
+    Coordinate coordinate = "Coordinate",
+    DiscoveryChain discovery_chain = "DiscoveryChain" | "discovery_chain",
+    ServerDiscovery server_discovery = "ServerDiscovery" | "server_discovery",
+    Health health = "Health",
+    Intention intention = "Intention",
+    Kv kv = "KV",
+    Tenancy tenancy = "Tenancy",
+    PreparedQuery prepared_query = "PreparedQuery" | "prepared_query",
+    Session session = "Session",
+    Txn txn = "Txn",
+    AutoConfig auto_config = "AutoConfig" | "auto_config",
+    FederationState federation_state = "FederationState" | "federation_state",
+    Internal internal = "Internal",
+    PeerStream peer_stream = "PeerStream" | "peer_stream",
+    Peering peering = "Peering",
+    DataPlane data_plane = "DataPlane" | "data_plane",
+    Dns dns = "DNS",
+    Subscribe subscribe = "Subscribe",
+    Resource resource = "Resource",
+}
+
+impl RequestRates {
+    /// The rate that lifts a limit.
+    pub const UNLIMITED: Decimal = Decimal(-Decimal::ONE.0);
+
+    /// The write rate or the read rate, if it is set.
+    pub fn get(&self, writes: bool) -> Option<Decimal> {
+        Some(if writes { self.write_rate } else { self.read_rate }).filter(|rate| rate.0 != 0)
+    }
+}
+
+impl RequestLimit {
+    /// The mode that refuses requests above a rate.
+    pub const ENFORCING: &'static str = "enforcing";
+    /// The mode that only logs and counts them.
+    pub const PERMISSIVE: &'static str = "permissive";
+    /// The mode in which the entry has no effect.
+    pub const DISABLED: &'static str = "disabled";
+}
