@@ -27,6 +27,8 @@ struct Question {
     node_meta: Vec<(Str, Str)>,
     near: Str,
     rights: u64,
+    /// The caller's token, for ACL queries: some are about that token, whatever its permissions are.
+    accessor: Option<Str>,
 }
 
 struct Last {
@@ -48,6 +50,7 @@ impl SharedRuns {
             node_meta: options.node_meta.clone(),
             near: options.near.clone(),
             rights: caller.rights.id(),
+            accessor: matches!(query, Query::Acl(_)).then(|| caller.accessor.clone()),
         };
         let cell = {
             let mut all = self.0.lock();
@@ -68,7 +71,7 @@ impl SharedRuns {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use types::Tenancy;
+    use types::{Tenancy, acl::AclQuery};
 
     #[test]
     fn one_version_is_asked_once_and_the_next_one_again() {
@@ -90,5 +93,18 @@ mod tests {
             &shared.run(&two, &query, &other, &caller),
             &shared.run(&two, &query, &QueryOptions::default(), &caller)
         ));
+    }
+
+    #[test]
+    fn a_callers_own_token_is_not_shared() {
+        let (shared, options, store) =
+            (SharedRuns::default(), QueryOptions::default(), Arc::new(Store::new()));
+        let all = Arc::new(acl::Authorizer::allow_all());
+        let [a, b] = ["a", "b"].map(|accessor| Caller::named(accessor.into(), all.clone()));
+        let is_shared = |query: Query| {
+            Arc::ptr_eq(&shared.run(&store, &query, &options, &a), &shared.run(&store, &query, &options, &b))
+        };
+        assert!(is_shared(Query::CaRoots));
+        assert!(!is_shared(Query::Acl(AclQuery::Own)) && !is_shared(Query::Acl(AclQuery::Resolve)));
     }
 }
