@@ -1,7 +1,10 @@
 //! The blocking-query driver: read, subscribe, look again, park.
 
-use crate::{consensus::Leadership, hub::ViewHub};
-use acl::{Caller, exports, reads};
+use crate::{
+    consensus::Leadership,
+    hub::{Subscription, ViewHub},
+};
+use acl::{Authorizer, Caller, exports, reads};
 use catalog::{AclTopic, Store, Topic, wake_topics};
 use std::sync::Arc;
 use tokio::{sync::watch, time::Instant};
@@ -43,57 +46,86 @@ pub async fn blocking_query(
     mut leads: Option<(u64, watch::Receiver<Leadership>)>,
     rights: Rights<'_>,
 ) -> Result<Found, RequestError> {
-    let mut min_index = options.min_index;
-    let mut was_absent = false;
-    // A restored state may have gone back; who waits for an old future must hear of it.
-    let restores = hub.restores();
-    let mut begun_with = None;
-    loop {
+    if options.min_index == 0 {
         let store = hub.load().clone();
-        let caller = rights(&store)?;
-        let found = match begun_with {
-            None => run(&store, query, options, &caller)?,
-            // Others may have been woken by the same change.
-            Some(_) => Result::clone(&hub.shared().run(&store, query, options, &caller))?,
-        };
-        if options.min_index == 0 {
-            return Ok(found);
-        }
-        let (result, index) = (&found.result, found.index);
-        // An empty list would say that there is nothing. Any change of any policy gives the permissions a new id, so only the
-        // answer under the earlier ones tells whether this token lost access.
-        let earlier = begun_with.get_or_insert_with(|| caller.rights.clone());
-        if earlier.id() != found.rights && found.filtered && is_empty(result) {
-            let earlier = Caller { rights: earlier.clone(), ..caller.clone() };
-            if matches!(&*hub.shared().run(&store, query, options, &earlier), Ok(seen) if !is_empty(&seen.result))
-            {
-                return Err(RequestError::PermissionDenied(Str::new_static(RIGHTS_CHANGED)));
-            }
-        }
-        // A thing that stays absent keeps its watchers asleep although the table's index moves.
-        let absent = is_absent(result);
-        if absent && was_absent {
-            min_index = min_index.max(index);
-        }
-        was_absent = absent;
-        if index > min_index || hub.restores() != restores {
-            return Ok(found);
-        }
-        let mut topics =
-            wake_topics(&store, query, is_narrowed(options) || !caller.rights.allows_everything());
-        if !caller.rights.allows_everything() {
-            topics.push(Topic::Acl(AclTopic::Token(caller.accessor.clone())));
-            topics.extend(exports::topics(&caller, query).iter().cloned());
-        }
-        let Some(subscription) = hub.subscribe(topics.clone()) else { return Err(RequestError::Overloaded) };
-        if version(&hub.load(), &topics) != version(&store, &topics) {
-            continue;
-        }
-        drop(store);
+        return run(&store, query, options, &rights(&store)?);
+    }
+    let mut progress = Progress {
+        min_index: options.min_index,
+        was_absent: false,
+        restores: hub.restores(),
+        begun_with: None,
+    };
+    let mut subscription = None;
+    loop {
+        let found = progress.look(hub, query, options, rights, &mut subscription)?;
+        let Some(subscription) = &subscription else { return Result::clone(&found) };
         tokio::select! {
-            () = subscription.changed() => {}
-            () = tokio::time::sleep_until(deadline) => return Ok(found),
+            // Leadership first: a server that has lost it must not look at its state again.
+            biased;
             () = leadership_lost(&mut leads) => return Err(RequestError::NotLeader),
+            () = subscription.changed() => {}
+            () = tokio::time::sleep_until(deadline) => return Result::clone(&found),
+        }
+    }
+}
+
+/// What a blocking query keeps between two looks at the state. Thousands wait at a time, so everything else stays out of its future.
+struct Progress {
+    min_index: u64,
+    was_absent: bool,
+    /// A restored state may have gone back; who waits for an old future must hear of it.
+    restores: u64,
+    /// The permissions at the first look.
+    begun_with: Option<Arc<Authorizer>>,
+}
+
+impl Progress {
+    /// Runs the query, sharing the result with all that ask the same of this version. Leaves a subscription if it has to wait.
+    fn look(
+        &mut self,
+        hub: &ViewHub,
+        query: &Query,
+        options: &QueryOptions,
+        rights: Rights<'_>,
+        subscription: &mut Option<Subscription>,
+    ) -> Result<Arc<Result<Found, RequestError>>, RequestError> {
+        loop {
+            *subscription = None;
+            let store = hub.load().clone();
+            let caller = rights(&store)?;
+            let shared = hub.shared().run(&store, query, options, &caller);
+            let found = Result::as_ref(&shared).map_err(RequestError::clone)?;
+            let (result, index) = (&found.result, found.index);
+            // An empty list would say that there is nothing. Any change of any policy gives the permissions a new id, so only the
+            // answer under the earlier ones tells whether this token lost access.
+            let earlier = self.begun_with.get_or_insert_with(|| caller.rights.clone());
+            if earlier.id() != found.rights && found.filtered && is_empty(result) {
+                let earlier = Caller { rights: earlier.clone(), ..caller.clone() };
+                if matches!(&*hub.shared().run(&store, query, options, &earlier), Ok(seen) if !is_empty(&seen.result))
+                {
+                    return Err(RequestError::PermissionDenied(Str::new_static(RIGHTS_CHANGED)));
+                }
+            }
+            // A thing that stays absent keeps its watchers asleep although the table's index moves.
+            let absent = is_absent(result);
+            if absent && self.was_absent {
+                self.min_index = self.min_index.max(index);
+            }
+            self.was_absent = absent;
+            if index > self.min_index || hub.restores() != self.restores {
+                return Ok(shared);
+            }
+            let mut topics =
+                wake_topics(&store, query, is_narrowed(options) || !caller.rights.allows_everything());
+            if !caller.rights.allows_everything() {
+                topics.push(Topic::Acl(AclTopic::Token(caller.accessor.clone())));
+                topics.extend(exports::topics(&caller, query).iter().cloned());
+            }
+            *subscription = Some(hub.subscribe(topics.clone()).ok_or(RequestError::Overloaded)?);
+            if version(&hub.load(), &topics) == version(&store, &topics) {
+                return Ok(shared);
+            }
         }
     }
 }

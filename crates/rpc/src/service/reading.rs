@@ -103,21 +103,22 @@ impl Service {
         })
     }
 
-    /// Answers from the state of this server.
-    pub(super) async fn read_with_retry(
+    /// Answers from the state of this server. An `async fn` would store its arguments twice in each parked query.
+    pub(super) fn read_with_retry(
         &self,
         server: &ServerSide,
         query: Query,
         options: QueryOptions,
-    ) -> Result<QueryResponse, RequestError> {
-        let hold = Instant::now() + self.config.hold;
-        let deadline = Instant::now() + self.wait(&options);
-        loop {
-            match self.read_local(server, &query, &options, deadline, hold).await {
-                Err(e) if e.is_transient() && !matches!(e, RequestError::Overloaded) => {
-                    self.wait_for_leader(hold.max(deadline.min(hold + self.config.hold))).await?;
+    ) -> impl Future<Output = Result<QueryResponse, RequestError>> {
+        let now = Instant::now();
+        let (hold, deadline) = (now + self.config.hold, now + self.wait(&options));
+        async move {
+            loop {
+                match self.read_local(server, &query, &options, deadline, hold).await {
+                    Err(e) if e.is_transient() && !matches!(e, RequestError::Overloaded) => {}
+                    other => return other,
                 }
-                other => return other,
+                self.wait_for_leader(hold.max(deadline.min(hold + self.config.hold))).await?;
             }
         }
     }

@@ -81,3 +81,16 @@ async fn a_follower_reads_while_the_log_ends_in_a_membership_change() {
     let found = world.dc1(1).service.query(key("k"), of_dc1()).await.unwrap();
     assert!(matches!(found.result, QueryResult::Kv(Some(_))), "{found:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_parked_read_is_small_and_gives_up_its_subscription() {
+    let world = World::start().await;
+    let server = world.dc1(0);
+    let (min_index, _) = server.service.submit(None, &SecretToken::default(), put("k", 1)).await.unwrap();
+    let mut parked = server.service.query(key("k"), QueryOptions { min_index, ..of_dc1() });
+    assert!(size_of_val(&*parked) <= 1280, "{} bytes", size_of_val(&*parked));
+    assert!(tokio::time::timeout(Duration::from_secs(1), &mut parked).await.is_err());
+    assert_eq!(server.hub.watchers(), 1);
+    drop(parked);
+    assert_eq!(server.hub.watchers(), 0);
+}
