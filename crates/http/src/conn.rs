@@ -1,22 +1,43 @@
 //! One connection.
 
+mod latch;
+mod parking;
+mod transport;
+
 use crate::{
     accept::Io,
     dispatch::{Dispatcher, answer},
-    heads::Heads,
+    heads::{Heads, Line},
     reply::ReplyBody,
     timer::PatientTimer,
 };
-use futures_util::FutureExt as _;
-use http::{HeaderValue, Request, Response, StatusCode, header};
+use futures_util::{FutureExt as _, future::Either};
+use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use hyper::{
     body::{Body as _, Incoming},
+    rt::Timer as _,
     server::conn::http1,
     service::service_fn,
 };
 use hyper_util::rt::TokioIo;
-use runtime::Shutdown;
-use std::{convert::Infallible, net::IpAddr, panic::AssertUnwindSafe, pin::pin, sync::Arc, time::Duration};
+use latch::Latch;
+use parking::Parked;
+use parking_lot::Mutex;
+use runtime::{BoxFuture, Shutdown};
+use std::{
+    convert::Infallible,
+    future::{Ready, poll_fn, ready},
+    net::IpAddr,
+    panic::AssertUnwindSafe,
+    pin::{Pin, pin},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    task::{Context, Poll, Waker},
+    time::Duration,
+};
+use transport::{Lent, Transport};
 
 /// How long input is discarded before a connection closes. Closing with unread input resets the connection, and a client that
 /// is still sending would miss the response.
@@ -25,11 +46,27 @@ const LINGER: Duration = Duration::from_secs(2);
 /// To a client that greets as if this were HTTPS: it shows an answer of plain text, and load balancers say what it was.
 fn not_http() -> Response<ReplyBody> {
     let text = "400 Bad Request: the client sent an HTTPS request to an HTTP server";
-    let mut r = Response::new(ReplyBody::Bytes(text.into()));
-    *r.status_mut() = StatusCode::BAD_REQUEST;
+    let mut r = closing(StatusCode::BAD_REQUEST, text);
     r.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+    r
+}
+
+/// A response after which the connection closes.
+fn closing(status: StatusCode, text: &'static str) -> Response<ReplyBody> {
+    let mut r = Response::new(ReplyBody::Bytes(text.into()));
+    *r.status_mut() = status;
     r.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     r
+}
+
+/// A defect of one handler must not take other requests with it.
+fn guarded(handler: impl Future<Output = Response<ReplyBody>>) -> impl Future<Output = Response<ReplyBody>> {
+    AssertUnwindSafe(handler).catch_unwind().map(|answered| {
+        answered.unwrap_or_else(|_panic| {
+            tracing::error!("a request handler panicked");
+            closing(StatusCode::INTERNAL_SERVER_ERROR, "internal error")
+        })
+    })
 }
 
 /// Serves requests on `io` until the client is gone or the agent ends.
@@ -39,57 +76,203 @@ pub(crate) async fn drive(
     peer: Option<IpAddr>,
     shutdown: Shutdown,
 ) {
-    let header_read_timeout = dispatcher.shared.config.load().header_read_timeout;
-    let stop = shutdown.clone();
-    let (mut io, line) = Heads::new(io);
+    let (stream, line) = Heads::new(io);
+    let mut transport = Transport::new(stream);
     let timer = PatientTimer::default();
-    let of_requests = timer.clone();
-    let service = service_fn(move |mut request: Request<Incoming>| {
-        let (dispatcher, stop, timer) = (dispatcher.clone(), stop.clone(), of_requests.clone());
-        let odd = line.requested(request.body().size_hint().exact());
-        let greeted = odd.as_ref().is_some_and(|o| o.tls);
-        if let Some(odd) = odd {
+    let connection = Connection { dispatcher: &dispatcher, peer, shutdown: &shutdown, line, timer };
+    let signal = pin!(shutdown.wait());
+    let mut stop = Latch::new(signal);
+    let mut woken = None;
+    loop {
+        // Boxed, so that a parked connection does not keep the space.
+        let mut parked = match Box::pin(connection.serve(&mut transport, &mut stop, woken.take())).await {
+            Served::Parked(parked) => Some(parked),
+            Served::Idle => None,
+            Served::Closed => break,
+            Served::Failed(e) => {
+                // Clients go away in all kinds of ways; none of them is our trouble.
+                tracing::trace!(error = %e, ?peer, "HTTP connection ended");
+                return;
+            }
+        };
+        let goes_on = match &mut parked {
+            Some(parked) => {
+                connection.timer.rest();
+                woken = poll_fn(|cx| poll_parked(parked, &mut transport, cx)).await;
+                woken.is_some()
+            }
+            None => connection.idle(&mut transport, &mut stop).await,
+        };
+        if !goes_on {
+            return;
+        }
+    }
+    if let Some(io) = transport.stream.unfinished() {
+        Box::pin(linger(io, &mut stop)).await;
+    }
+}
+
+/// The response of a parked request, with its placeholder queued for hyper; `None` if the client has gone.
+fn poll_parked(
+    parked: &mut Parked<'_>,
+    transport: &mut Transport,
+    cx: &mut Context<'_>,
+) -> Poll<Option<Box<Response<ReplyBody>>>> {
+    if let Poll::Ready(response) = parked.handler.as_mut().poll(cx) {
+        transport.unread(&parked.placeholder);
+        return Poll::Ready(Some(Box::new(response)));
+    }
+    match transport.poll_input(cx) {
+        // A pipelined request waits for its turn.
+        Poll::Pending | Poll::Ready(Ok(true)) => Poll::Pending,
+        Poll::Ready(Ok(false) | Err(_)) => Poll::Ready(None),
+    }
+}
+
+async fn linger(io: &mut Box<dyn Io>, stop: impl Future<Output = ()>) {
+    let mut sink = tokio::io::sink();
+    tokio::select! {
+        _ = tokio::time::timeout(LINGER, tokio::io::copy(io, &mut sink)) => {}
+        () = stop => {}
+    }
+}
+
+/// What the requests of a connection share.
+struct Connection<'a> {
+    dispatcher: &'a Dispatcher,
+    peer: Option<IpAddr>,
+    shutdown: &'a Shutdown,
+    line: Arc<Line>,
+    timer: PatientTimer,
+}
+
+/// Why hyper has returned the transport.
+enum Served<'a> {
+    /// A request waits.
+    Parked(Parked<'a>),
+    /// The response of a parked request is sent. Many wake at once, so they do not keep buffers until their next request.
+    Idle,
+    Closed,
+    Failed(hyper::Error),
+}
+
+/// What hyper's service tells the loop that polls hyper.
+struct Handover<'a> {
+    /// The response to the first request, if that is a placeholder.
+    woken: Option<Box<Response<ReplyBody>>>,
+    /// Set while hyper is needed only to flush.
+    release: Option<Served<'a>>,
+}
+
+impl<'a> Connection<'a> {
+    fn header_read_timeout(&self) -> Duration {
+        self.dispatcher.shared.config.load().header_read_timeout
+    }
+
+    /// Runs hyper on the transport for as long as it is needed.
+    async fn serve(
+        &self,
+        transport: &mut Transport,
+        stop: &mut (impl Future<Output = ()> + Unpin),
+        woken: Option<Box<Response<ReplyBody>>>,
+    ) -> Served<'a> {
+        let (handover, flushed) = (&Mutex::new(Handover { woken, release: None }), &AtomicBool::new(false));
+        let service =
+            service_fn(move |request| self.call(request, handover, flushed).map(Ok::<_, Infallible>));
+        let mut hyper = http1::Builder::new()
+            .timer(self.timer.clone())
+            .header_read_timeout(self.header_read_timeout())
+            .title_case_headers(true)
+            .serve_connection(TokioIo::new(Lent { transport, flushed }), service);
+        let mut draining = false;
+        let served = poll_fn(|cx| {
+            loop {
+                // Before the signal: a shutdown would close a connection that has not read its placeholder yet.
+                if let Poll::Ready(ended) = Pin::new(&mut hyper).poll(cx) {
+                    return Poll::Ready(ended.map_or_else(Served::Failed, |()| Served::Closed));
+                }
+                if draining {
+                    return Poll::Pending;
+                }
+                if Pin::new(&mut *stop).poll(cx).is_pending() {
+                    let release = flushed.load(Relaxed).then(|| handover.lock().release.take());
+                    return release.flatten().map_or(Poll::Pending, Poll::Ready);
+                }
+                draining = true;
+                Pin::new(&mut hyper).graceful_shutdown();
+            }
+        })
+        .await;
+        let parts = hyper.into_parts();
+        parts.io.into_inner().transport.unread(&parts.read_buf);
+        served
+    }
+
+    /// Starts the handler of a request that hyper has read.
+    fn call<'s>(
+        &self,
+        mut request: Request<Incoming>,
+        handover: &'s Mutex<Handover<'a>>,
+        flushed: &'s AtomicBool,
+    ) -> Either<Ready<Response<ReplyBody>>, BoxFuture<'s, Response<ReplyBody>>> {
+        let mut state = handover.lock();
+        state.release = None;
+        if let Some(mut response) = state.woken.take() {
+            if self.shutdown.is_triggered() {
+                response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+            }
+            // Hyper buffers such a body together with the head. A stream needs hyper until it ends.
+            state.release = matches!(response.body(), ReplyBody::Bytes(_)).then_some(Served::Idle);
+            flushed.store(false, Relaxed);
+            return Either::Left(ready(*response));
+        }
+        let length = request.body().size_hint().exact();
+        if let Some(odd) = self.line.requested(length) {
+            if odd.tls {
+                return Either::Left(ready(not_http()));
+            }
             odd.restore(&mut request);
         }
-        async move {
-            if greeted {
-                return Ok(not_http());
+        let (mut parts, body) = request.into_parts();
+        let reads = length == Some(0) && parts.method == Method::GET;
+        let placeholder = (reads && parking::may_wait(&parts)).then(|| {
+            parking::detach(&mut parts);
+            parking::placeholder(&parts)
+        });
+        let mut handler = Box::pin(guarded(answer(self.dispatcher, parts, body, self.peer, self.shutdown)));
+        let Some(placeholder) = placeholder else {
+            // Hyper reads again before it polls the handler, and allocates a new buffer for that if the request still refers to
+            // the old one. Most reads complete at once; the others get their waker when hyper polls them.
+            if reads
+                && let Poll::Ready(response) = handler.as_mut().poll(&mut Context::from_waker(Waker::noop()))
+            {
+                return Either::Left(ready(response));
             }
-            // A defect of one handler must not take other requests with it.
-            let answered =
-                AssertUnwindSafe(answer(&dispatcher, request, peer, &timer, &stop)).catch_unwind().await;
-            Ok::<_, Infallible>(answered.unwrap_or_else(|_panic| {
-                tracing::error!("a request handler panicked");
-                let mut r = Response::new(ReplyBody::Bytes("internal error".into()));
-                *r.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
-                r.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
-                r
-            }))
-        }
-    });
-    let connection = http1::Builder::new()
-        .timer(timer)
-        .header_read_timeout(header_read_timeout)
-        .title_case_headers(true)
-        .serve_connection(TokioIo::new(&mut io), service);
-    let ended = {
-        let mut connection = pin!(connection);
-        tokio::select! {
-            ended = connection.as_mut() => ended,
-            () = shutdown.wait() => {
-                connection.as_mut().graceful_shutdown();
-                connection.await
-            }
-        }
-    };
-    if let Err(e) = ended {
-        // Clients go away in all kinds of ways; none of them is our trouble.
-        tracing::trace!(error = %e, ?peer, "HTTP connection ended");
-    } else if let Some(io) = io.unfinished() {
-        let mut sink = tokio::io::sink();
-        tokio::select! {
-            _ = tokio::time::timeout(LINGER, tokio::io::copy(io, &mut sink)) => {}
-            () = shutdown.wait() => {}
-        }
+            return Either::Right(handler);
+        };
+        state.release = Some(Served::Parked(Parked { placeholder, handler }));
+        flushed.store(false, Relaxed);
+        // Hyper polls the handler until earlier responses are flushed, and writes a response that needs no waiting as usual.
+        Either::Right(Box::pin(poll_fn(move |cx| {
+            let mut state = handover.lock();
+            let Some(Served::Parked(parked)) = &mut state.release else { return Poll::Pending };
+            let response = std::task::ready!(parked.handler.as_mut().poll(cx));
+            state.release = None;
+            Poll::Ready(response)
+        })))
+    }
+
+    /// Waits until hyper has something to do: a request, the end of the stream or a shutdown. `false` after a timeout or an error.
+    fn idle(
+        &self,
+        transport: &mut Transport,
+        stop: &mut (impl Future<Output = ()> + Unpin),
+    ) -> impl Future<Output = bool> {
+        let mut timeout = self.timer.sleep(self.header_read_timeout());
+        poll_fn(move |cx| match transport.poll_input(cx) {
+            Poll::Ready(input) => Poll::Ready(input.is_ok()),
+            Poll::Pending if Pin::new(&mut *stop).poll(cx).is_ready() => Poll::Ready(true),
+            Poll::Pending => timeout.as_mut().poll(cx).map(|()| false),
+        })
     }
 }

@@ -12,16 +12,16 @@ use crate::{
     params::{Params, escapes_are_valid, unescape},
     port::Load,
     read,
-    read::{Form, Meta},
+    read::{Form, Meta, Read},
     reply::{Content, Reply, ReplyBody},
     respond::{Wants, accepts_gzip, api_response, plain_response},
     route::{BodyLimit, Handler, Needs, Owner, Place, ReadFn, Route, Router, Target, clean},
     shared::Shared,
-    timer::PatientTimer,
 };
 use acl::{Level, Permission, Resource};
-use http::{HeaderValue, Method, Request, Response, StatusCode, header, request::Parts};
+use http::{HeaderValue, Method, Response, StatusCode, header, request::Parts};
 use hyper::body::Incoming;
+use rpc::Version;
 use runtime::Shutdown;
 use std::{borrow::Cow, net::IpAddr, sync::Arc};
 use tokio::time::Instant;
@@ -42,39 +42,123 @@ impl Dispatcher {
 }
 
 /// Answers one request.
-pub(crate) async fn answer(
-    dispatcher: &Dispatcher,
-    request: Request<Incoming>,
+///
+/// Thousands of these futures wait at a time, so what is not needed for waiting is boxed. An `async fn` would store its arguments
+/// twice.
+pub(crate) fn answer<'a>(
+    dispatcher: &'a Dispatcher,
+    mut parts: Parts,
+    body: Incoming,
     peer: Option<IpAddr>,
-    timer: &PatientTimer,
-    stop: &Shutdown,
-) -> Response<ReplyBody> {
+    stop: &'a Shutdown,
+) -> impl Future<Output = Response<ReplyBody>> + use<'a> {
     let config = dispatcher.shared.config.load_full();
     let begun = Instant::now();
-    let (mut parts, body) = request.into_parts();
     let mut body = RequestBody::Unread(body);
-    if may_wait(&parts) {
-        take_over(&mut parts);
-        timer.rest();
-    }
-    let routed = route(dispatcher, &config, &parts, &mut body, peer, begun, stop).await;
-    dispatcher.shared.request_log.record(&parts, peer, begun, routed.status(), routed.error());
-    if !body.is_consumed() {
-        Box::pin(body.discard(&parts.headers)).await;
-    }
-    let mut response = match routed {
-        Routed::Other(response) => response,
-        Routed::Api(reply, wants) => {
-            // What held the request's headers has room for those of the answer.
-            let mut headers = std::mem::take(&mut parts.headers);
-            headers.clear();
-            api_response(reply, wants, &config, headers)
+    async move {
+        let routed = 'routed: {
+            let (query, accounting) =
+                match Box::pin(route(dispatcher, &config, &parts, &mut body, peer, begun, stop)).await {
+                    Step::Done(routed) => break 'routed routed,
+                    Step::Query(query, accounting) => (query, accounting),
+                };
+            let concluded = {
+                let (plan, gzip) = (&query.plan, accounting.wants.gzip);
+                let reply = tokio::select! {
+                    biased;
+                    reply = read::ask(&dispatcher.shared, plan, query.version, gzip) => reply,
+                    () = stop.wait() => plan.fail(RequestError::ShuttingDown),
+                };
+                Box::pin(async {
+                    let params = Params::parse(heads::Target::of(&parts).1.unwrap_or("")).unwrap_or_default();
+                    let ctx = Ctx::new(&dispatcher.shared, &config, &parts, peer, "", params);
+                    accounting.conclude(dispatcher, &ctx, reply, begun).await
+                })
+            };
+            concluded.await
+        };
+        dispatcher.shared.request_log.record(&parts, peer, begun, routed.status(), routed.error());
+        if !body.is_consumed() {
+            Box::pin(body.discard(&parts.headers)).await;
         }
-    };
-    if !body.is_consumed() {
-        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        let mut response = match routed {
+            Routed::Other(response) => response,
+            Routed::Api(reply, wants) => {
+                // What held the request's headers has room for those of the answer.
+                let mut headers = std::mem::take(&mut parts.headers);
+                headers.clear();
+                api_response(reply, wants, &config, headers)
+            }
+        };
+        if !body.is_consumed() {
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        response
     }
-    response
+}
+
+/// How far routing gets a request.
+enum Step {
+    Done(Routed),
+    Query(Box<PendingRead>, Accounting),
+}
+
+/// What a handler returns.
+enum Handled {
+    Reply(Reply),
+    Query(Box<PendingRead>),
+}
+
+impl<T: Into<Reply>> From<T> for Handled {
+    fn from(reply: T) -> Self {
+        Self::Reply(reply.into())
+    }
+}
+
+/// A read that cannot be answered at once.
+struct PendingRead {
+    plan: Read,
+    /// The version that the response will at least have.
+    version: Option<Version>,
+}
+
+/// What remains to be done for an API request once it has a reply.
+struct Accounting {
+    /// The route under which it is measured.
+    route: &'static Route,
+    wants: Wants,
+    audited: Option<Box<Audited>>,
+}
+
+impl Accounting {
+    /// Explains a denial, and completes the audit record and the metrics.
+    async fn conclude(
+        &self,
+        dispatcher: &Dispatcher,
+        ctx: &Ctx<'_>,
+        mut reply: Reply,
+        begun: Instant,
+    ) -> Routed {
+        // A shortened message no longer names the resource that an explanation would be about.
+        let shortened = reply.shorten_error();
+        if reply.status == StatusCode::FORBIDDEN && ctx.config.acl_enabled && !shortened {
+            reply = Box::pin(explained(ctx, &dispatcher.explanations, reply)).await;
+        }
+        if let Some(audited) = &self.audited {
+            audited.end(ctx, &reply);
+        }
+        self.measure(ctx.server, ctx.method, reply, begun)
+    }
+
+    fn measure(&self, server: &Shared, method: &Method, reply: Reply, begun: Instant) -> Routed {
+        server.agent.request_done(
+            self.route.pattern,
+            self.route.rules.load,
+            method.as_str(),
+            begun.elapsed(),
+        );
+        Routed::Api(reply, self.wants)
+    }
 }
 
 /// The result of a request.
@@ -85,11 +169,17 @@ enum Routed {
     Other(Response<ReplyBody>),
 }
 
-impl Routed {
+impl Step {
     fn empty(status: StatusCode) -> Self {
-        Self::Other(plain_response(Reply::new(status, Content::None, ""), None))
+        Self::other(plain_response(Reply::new(status, Content::None, ""), None))
     }
 
+    fn other(response: Response<ReplyBody>) -> Self {
+        Self::Done(Routed::Other(response))
+    }
+}
+
+impl Routed {
     fn status(&self) -> StatusCode {
         match self {
             Self::Api(reply, _) => reply.status,
@@ -119,13 +209,13 @@ async fn route(
     peer: Option<IpAddr>,
     begun: Instant,
     stop: &Shutdown,
-) -> Routed {
+) -> Step {
     let (path, query) = heads::Target::of(parts);
     let path = fallback::api_below(config, path).unwrap_or(path);
     if !path.starts_with('/') {
         // `OPTIONS *` asks whether somebody is there; nothing else asks for no path.
         let status = if parts.method == Method::OPTIONS { StatusCode::OK } else { StatusCode::BAD_REQUEST };
-        return Routed::empty(status);
+        return Step::empty(status);
     }
     // Earlier releases stored names with control characters, which must stay removable.
     let removes = parts.method == Method::DELETE
@@ -133,80 +223,45 @@ async fn route(
             .iter()
             .any(|p| path.starts_with(p));
     let Ok(decoded) = decode_path(path, config.allow_unprintable || removes) else {
-        return Routed::empty(StatusCode::BAD_REQUEST);
+        return Step::empty(StatusCode::BAD_REQUEST);
     };
     if let Some(cleaned) = clean(path) {
-        return Routed::Other(redirect(&parts.method, &cleaned, query));
+        return Step::other(redirect(&parts.method, &cleaned, query));
     }
     let (place, tail) = match dispatcher.router.find(path) {
         Target::Place { place, tail } => (place, tail),
-        Target::AddSlash => return Routed::Other(redirect(&parts.method, &format!("{path}/"), query)),
+        Target::AddSlash => return Step::other(redirect(&parts.method, &format!("{path}/"), query)),
         Target::Profile(name) => {
             let query = query.unwrap_or("");
             let params = Params::parse(query).unwrap_or_default();
             let ctx = Ctx::new(&dispatcher.shared, config, parts, peer, name, params);
-            return Routed::Other(Box::pin(fallback::profiling(&ctx, &decoded, query, stop)).await);
+            return Step::other(Box::pin(fallback::profiling(&ctx, &decoded, query, stop)).await);
         }
         Target::None => {
-            return Routed::Other(
+            return Step::other(
                 Box::pin(fallback::outside_the_api(config, path, &decoded, &parts.headers)).await,
             );
         }
     };
     let tail = unescape(tail);
     let (route, tail) = place.answering(&tail);
-    let mut wants = Wants { pretty: config.dev_mode, gzip: accepts_gzip(&parts.headers) };
-    let reply = match Params::parse(query.unwrap_or("")) {
-        Err(_bad) => Reply::new(StatusCode::INTERNAL_SERVER_ERROR, Content::Text, ""),
-        Ok(params) => {
-            wants.pretty |= params.has("pretty");
-            let mut ctx = Ctx::new(&dispatcher.shared, config, parts, peer, tail, params);
-            let audited = match dispatcher.shared.agent.audits() {
-                true => Some(Box::new(Box::pin(Audited::begin(&ctx, &decoded)).await)),
-                false => None,
-            };
-            let mut reply = respond(&mut ctx, (place, route), &decoded, body, (wants, begun), stop).await;
-            // A shortened message no longer names the resource that an explanation would be about.
-            let shortened = reply.shorten_error();
-            if reply.status == StatusCode::FORBIDDEN && config.acl_enabled && !shortened {
-                reply = Box::pin(explained(&ctx, &dispatcher.explanations, reply)).await;
-            }
-            if let Some(audited) = audited {
-                audited.end(&ctx, &reply);
-            }
-            reply
-        }
+    let wants = Wants { pretty: config.dev_mode, gzip: accepts_gzip(&parts.headers) };
+    let mut accounting = Accounting { route: place.route, wants, audited: None };
+    let Ok(params) = Params::parse(query.unwrap_or("")) else {
+        let reply = Reply::new(StatusCode::INTERNAL_SERVER_ERROR, Content::Text, "");
+        return Step::Done(accounting.measure(&dispatcher.shared, &parts.method, reply, begun));
     };
-    let counted = place.route;
-    dispatcher.shared.agent.request_done(
-        counted.pattern,
-        counted.rules.load,
-        parts.method.as_str(),
-        begun.elapsed(),
-    );
-    Routed::Api(reply, wants)
-}
-
-/// Whether a request is one of those that are answered when something changes.
-fn may_wait(parts: &Parts) -> bool {
-    let waits = |query: &str| {
-        let named = |at: usize| query[..at].ends_with("index") || query[..at].ends_with("hash");
-        memchr::memchr_iter(b'=', query.as_bytes()).any(named)
+    accounting.wants.pretty |= params.has("pretty");
+    let mut ctx = Ctx::new(&dispatcher.shared, config, parts, peer, tail, params);
+    if dispatcher.shared.agent.audits() {
+        accounting.audited = Some(Box::new(Box::pin(Audited::begin(&ctx, &decoded)).await));
+    }
+    let reply = match respond(&mut ctx, (place, route), &decoded, body, (accounting.wants, begun), stop).await
+    {
+        Handled::Reply(reply) => reply,
+        Handled::Query(query) => return Step::Query(query, accounting),
     };
-    parts.method == Method::GET && heads::Target::of(parts).1.is_some_and(waits)
-}
-
-/// Copies what a request shares with the buffer that it was read into: as long as that is in use, the connection takes another
-/// one to read on, and who waits would hold two.
-fn take_over(parts: &mut Parts) {
-    if let Ok(uri) = parts.uri.to_string().parse() {
-        parts.uri = uri;
-    }
-    for value in parts.headers.values_mut() {
-        if let Ok(own) = HeaderValue::from_bytes(value.as_bytes()) {
-            *value = own;
-        }
-    }
+    Step::Done(accounting.conclude(dispatcher, &ctx, reply, begun).await)
 }
 
 /// Block list, OPTIONS, method, write address, handler.
@@ -217,17 +272,17 @@ async fn respond(
     body: &mut RequestBody,
     (wants, begun): (Wants, Instant),
     stop: &Shutdown,
-) -> Reply {
+) -> Handled {
     if ctx.config.block_endpoints.iter().any(|prefix| path.starts_with(prefix.as_str())) {
         return HttpError::new(StatusCode::FORBIDDEN, "Endpoint is blocked by agent configuration").into();
     }
     if *ctx.method == Method::OPTIONS {
-        return Reply::empty().with("allow", &place.route.allow());
+        return Reply::empty().with("allow", &place.route.allow()).into();
     }
     let Some((needs, handler)) = route.handler(ctx.method) else {
         let text = format!("method {} not allowed", ctx.method);
         let refused = HttpError::new(StatusCode::METHOD_NOT_ALLOWED, text);
-        return Reply::from(refused).with("allow", &route.allow_instead());
+        return Reply::from(refused).with("allow", &route.allow_instead()).into();
     };
     if *ctx.method != Method::GET && fallback::is_foreign(ctx) {
         let text = "A page of another origin may not write here; http_config.response_headers can allow it with \
@@ -240,7 +295,7 @@ async fn respond(
     if route.rules.load != Load::Agent
         && let Err(e) = ctx.agent().admit(*ctx.method != Method::GET, begun)
     {
-        return Reply::from(HttpError::from(e)).with("retry-after", RETRY_AFTER);
+        return Reply::from(HttpError::from(e)).with("retry-after", RETRY_AFTER).into();
     }
     if route.rules.acl && !ctx.config.acl_enabled {
         return HttpError::acl_disabled().into();
@@ -286,7 +341,7 @@ async fn respond(
             Err(e) => Err(e),
         },
     };
-    handled.unwrap_or_else(Reply::from)
+    handled.unwrap_or_else(Reply::from).into()
 }
 
 /// Finds out who asks, and refuses who may not.
@@ -316,9 +371,14 @@ const TXN_LIMIT_PAGE: &str = "https://developer.hashicorp.com/docs/agent/config/
 const KV_LIMIT_PAGE: &str =
     "https://developer.hashicorp.com/docs/agent/config/config-files#kv_max_value_size";
 
-/// Runs a read, giving up when the agent ends. Many of these wait at a time: what is rare has a box of its own, so that they are
-/// small.
-async fn read(ctx: &Ctx<'_>, plan: ReadFn, shown: (Form, Meta), wants_gzip: bool, stop: &Shutdown) -> Reply {
+/// Answers a read from a cache or the local state, or returns what the servers have to be asked.
+async fn read(
+    ctx: &Ctx<'_>,
+    plan: ReadFn,
+    shown: (Form, Meta),
+    wants_gzip: bool,
+    stop: &Shutdown,
+) -> Handled {
     let server = ctx.server;
     let mut plan = match plan(ctx) {
         Ok(plan) => plan,
@@ -327,21 +387,16 @@ async fn read(ctx: &Ctx<'_>, plan: ReadFn, shown: (Form, Meta), wants_gzip: bool
     (plan.form, plan.meta) = shown;
     plan.wan_addrs = ctx.config.translate_wan_addrs && plan.options.datacenter.is_some();
     if let Some(control) = plan.cached {
-        return Box::pin(stop_or(server.agent_cache.answer(server, &plan, control), stop)).await;
+        return Box::pin(stop_or(server.agent_cache.answer(server, &plan, control), stop)).await.into();
     }
     match ctx.params.get("watch") {
         "" => {}
-        "sse" => return crate::sse::stream(ctx, plan).unwrap_or_else(Reply::from),
+        "sse" => return crate::sse::stream(ctx, plan).unwrap_or_else(Reply::from).into(),
         other => return crate::sse::unknown(other).into(),
     }
     match read::begin(server, &plan, wants_gzip) {
-        read::Begun::Done(reply) => reply,
-        read::Begun::Ask(version) => {
-            tokio::select! {
-                reply = read::ask(server, &plan, version, wants_gzip) => reply,
-                () = stop.wait() => plan.fail(RequestError::ShuttingDown),
-            }
-        }
+        read::Begun::Done(reply) => reply.into(),
+        read::Begun::Ask(version) => Handled::Query(Box::new(PendingRead { plan, version })),
     }
 }
 
@@ -384,7 +439,8 @@ fn decode_path(path: &str, allow_unprintable: bool) -> Result<Cow<'_, str>, ()> 
     } else {
         Cow::Borrowed(path)
     };
-    if allow_unprintable || decoded.chars().all(is_printable) { Ok(decoded) } else { Err(()) }
+    let is_ascii = decoded.bytes().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
+    if is_ascii || allow_unprintable || decoded.chars().all(is_printable) { Ok(decoded) } else { Err(()) }
 }
 
 fn is_printable(c: char) -> bool {

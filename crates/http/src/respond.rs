@@ -117,10 +117,12 @@ fn meta_headers(headers: &mut HeaderMap, m: &MetaHeaders) {
     headers.insert(INDEX, HeaderValue::from(m.meta.index.max(1)));
     headers
         .insert(KNOWN_LEADER, HeaderValue::from_static(if m.meta.known_leader { "true" } else { "false" }));
-    headers.insert(
-        LAST_CONTACT,
-        HeaderValue::from(u64::try_from(m.meta.last_contact.as_millis()).unwrap_or(u64::MAX)),
-    );
+    let last_contact = match u64::try_from(m.meta.last_contact.as_millis()).unwrap_or(u64::MAX) {
+        // The usual value, without an allocation.
+        0 => const { HeaderValue::from_static("0") },
+        ms => HeaderValue::from(ms),
+    };
+    headers.insert(LAST_CONTACT, last_contact);
     headers.insert(BACKEND, HeaderValue::from_static("blocking-query"));
     if m.effective {
         headers.insert(

@@ -227,8 +227,9 @@ impl Router {
 
 /// The path without `//`, `.` and `..`; `None` when it is clean.
 pub(crate) fn clean(path: &str) -> Option<String> {
-    let dirty =
-        path.contains("//") || path.split('/').any(|s| s == "." || s == "..") || !path.starts_with('/');
+    let suspect = path.as_bytes().windows(2).any(|pair| matches!(pair, [b'/', b'/' | b'.']));
+    let dirty = !path.starts_with('/')
+        || (suspect && (path.contains("//") || path.split('/').any(|s| s == "." || s == "..")));
     if !dirty {
         return None;
     }

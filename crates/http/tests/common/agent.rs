@@ -27,12 +27,19 @@ pub struct MockAgent {
     pub fired: Mutex<Vec<Arc<UserEvent>>>,
     /// Rules by secret; other tokens do not exist.
     pub rules: Mutex<BTreeMap<String, String>>,
+    /// Rate limit checks, audit records and measurements, in order; `None` turns recording and the audit log off.
+    pub accounted: Mutex<Option<Vec<String>>>,
 }
 
 impl MockAgent {
     fn call(&self, what: String) -> PortFuture<'_, ()> {
         self.calls.lock().push(what);
         Box::pin(async { Ok(()) })
+    }
+    fn account(&self, what: String) {
+        if let Some(accounted) = &mut *self.accounted.lock() {
+            accounted.push(what);
+        }
     }
     pub fn put(&self, s: NodeService) {
         self.services.lock().insert(s.id.0.clone(), Arc::new(s));
@@ -348,6 +355,20 @@ impl OperatorPort for MockAgent {
 }
 
 impl TelemetryPort for MockAgent {
+    fn admit(&self, _writes: bool, _now: tokio::time::Instant) -> Result<(), RequestError> {
+        self.account("admitted".into());
+        Ok(())
+    }
+    fn audits(&self) -> bool {
+        self.accounted.lock().is_some()
+    }
+    fn audit(&self, record: String) {
+        let record: serde_json::Value = serde_json::from_str(&record).unwrap();
+        self.account(record["payload"]["stage"].as_str().unwrap().into());
+    }
+    fn request_done(&self, path: &'static str, _load: Load, method: &str, _took: std::time::Duration) {
+        self.account(format!("{method} {path}"));
+    }
     fn metrics_json(&self) -> Bytes {
         Bytes::from_static(b"{}")
     }

@@ -1,0 +1,55 @@
+//! Requests that wait without hyper's buffers.
+//!
+//! The handler of a blocking query runs as a future of its own. When it has to wait, the hyper connection is dropped and the future
+//! lives on. Once it completes, a new hyper connection reads a placeholder request and writes the response to that. The handler
+//! runs once and knows nothing of this.
+
+use crate::{heads::Target, reply::ReplyBody};
+use http::{HeaderMap, HeaderValue, Response, Version, header, request::Parts};
+use runtime::BoxFuture;
+use std::borrow::Cow;
+
+/// A request that waits.
+pub(super) struct Parked<'a> {
+    /// See [`placeholder`].
+    pub(super) placeholder: Cow<'static, [u8]>,
+    pub(super) handler: BoxFuture<'a, Response<ReplyBody>>,
+}
+
+/// Whether a GET is one of those that are answered when something changes.
+pub(super) fn may_wait(parts: &Parts) -> bool {
+    let waits = |query: &str| {
+        let named = |at: usize| query[..at].ends_with("index") || query[..at].ends_with("hash");
+        memchr::memchr_iter(b'=', query.as_bytes()).any(named)
+    };
+    Target::of(parts).1.is_some_and(waits)
+}
+
+/// Copies what a request shares with hyper's read buffer, so that the buffer can be freed. The header map is replaced too: hyper
+/// reuses that of the previous response, which is larger.
+pub(super) fn detach(parts: &mut Parts) {
+    if let Ok(uri) = parts.uri.to_string().parse() {
+        parts.uri = uri;
+    }
+    let Ok(mut headers) = HeaderMap::try_with_capacity(parts.headers.keys_len()) else { return };
+    for (name, value) in &parts.headers {
+        let copy = HeaderValue::from_bytes(value.as_bytes()).unwrap_or_else(|_invalid| value.clone());
+        if headers.try_append(name, copy).is_err() {
+            return;
+        }
+    }
+    parts.headers = headers;
+}
+
+/// The head of a GET whose response hyper frames like that of this one: it has the same version and `Connection` headers.
+pub(super) fn placeholder(parts: &Parts) -> Cow<'static, [u8]> {
+    let empty: &[u8] =
+        if parts.version == Version::HTTP_10 { b"GET / HTTP/1.0\r\n\r\n" } else { b"GET / HTTP/1.1\r\n\r\n" };
+    let mut head = Cow::Borrowed(empty);
+    for value in parts.headers.get_all(header::CONNECTION) {
+        let head = head.to_mut();
+        head.truncate(head.len() - b"\r\n".len());
+        head.extend([b"connection:", value.as_bytes(), b"\r\n\r\n"].concat());
+    }
+    head
+}
