@@ -13,8 +13,9 @@ use std::{
 #[derive(Clone, Copy, Default, Debug)]
 pub struct OsFiles;
 
-/// Zeros are written in pieces of this size.
-const ZEROS: usize = 1 << 20;
+/// Zeros are written in pieces of this size. Linux sizes the folios of the page cache by the write that creates them, and every
+/// later write and sync visits each block of its folio.
+const ZEROS: usize = 16 << 10;
 
 impl File for fs::File {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
