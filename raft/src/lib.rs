@@ -28,6 +28,7 @@ mod network;
 mod newer;
 mod opened;
 mod peer_log_state;
+mod piggyback;
 mod ports;
 mod reads;
 pub mod recovery;

@@ -3,6 +3,7 @@
 use crate::{
     Peer, ServerId, Transport, TransportError,
     peer_log_state::PeerLogState,
+    piggyback,
     round_trips::RoundTrips,
     snapshot::SnapshotFile,
     type_config::{C, LogId, Raft, Vote},
@@ -10,16 +11,18 @@ use crate::{
 };
 use bytes::Bytes;
 use faults::Fault;
+use futures_util::{Stream, stream::BoxStream};
 use openraft::{
     RPCTypes, RaftNetworkFactory, RaftNetworkV2,
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
-    network::RPCOption,
+    network::{RPCOption, stream_append_sequential},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-        TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 use parking_lot::Mutex;
+use runtime::BoxFuture;
 use std::{
     collections::BTreeSet,
     future::Future,
@@ -258,6 +261,17 @@ impl RaftNetworkV2<C> for Client {
         }
     }
 
+    fn stream_append<'s, S>(
+        &'s mut self,
+        requests: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<C>, RPCError<C>>>, RPCError<C>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<C>> + Send + Unpin + 'static,
+    {
+        stream_append_sequential(self, Box::pin(piggyback::coalesce(requests)), option)
+    }
+
     async fn vote(
         &mut self,
         rpc: VoteRequest<C>,
@@ -347,7 +361,6 @@ impl Client {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use runtime::BoxFuture;
 
     struct FailsWith(&'static str);
 

@@ -1,0 +1,82 @@
+//! Lets the commit index travel with the next entries while writes follow each other closely.
+//!
+//! After every commit, openraft sends each follower a request that carries only the new commit index. A follower has one request
+//! in flight, so that round trip delays the next write, whose request carries the index anyway.
+
+use crate::type_config::C;
+use futures_util::{Stream, StreamExt, stream};
+use openraft::raft::AppendEntriesRequest;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+/// How long a request without entries waits for one with entries. Writes that are further apart cause no waiting.
+const COMMIT_DELAY: Duration = Duration::from_millis(1);
+
+/// `requests`, without those that have no entries and are superseded within [`COMMIT_DELAY`].
+///
+/// The successor of such a request has the same vote and previous entry, and no lower commit index, so its response also answers
+/// the omitted one. The first request of a stream never waits: heartbeats, and thus linearizable reads, are not delayed.
+pub fn coalesce(
+    requests: impl Stream<Item = AppendEntriesRequest<C>> + Unpin,
+) -> impl Stream<Item = AppendEntriesRequest<C>> {
+    stream::unfold((requests.fuse(), false), |(mut requests, busy)| async move {
+        let idle_since = Instant::now();
+        let mut request = requests.next().await?;
+        let arrived = Instant::now();
+        while busy
+            && request.entries.is_empty()
+            && let Ok(Some(next)) = timeout_at(arrived + COMMIT_DELAY, requests.next()).await
+        {
+            request = next;
+        }
+        let busy = !request.entries.is_empty() && arrived - idle_since <= COMMIT_DELAY;
+        Some((request, (requests, busy)))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        ServerId,
+        type_config::{Entry, LogId, Payload, Vote, index},
+    };
+
+    /// Takes and returns requests as (time in ms, number of entries, commit index). The stream ends at 100 ms.
+    async fn sent(script: &[(u64, usize, u64)]) -> Vec<(u64, usize, u64)> {
+        let start = Instant::now();
+        let at = |ms| tokio::time::sleep_until(start + Duration::from_millis(ms));
+        let requests = stream::iter(script).then(|&(ms, entries, commit)| async move {
+            at(ms).await;
+            let log_id = LogId::new_term_index(1, commit);
+            AppendEntriesRequest {
+                vote: Vote::new_committed(1, ServerId(1)),
+                prev_log_id: None,
+                entries: vec![Entry { log_id, payload: Payload::Blank }; entries],
+                leader_commit: Some(log_id),
+            }
+        });
+        coalesce(Box::pin(requests.chain(stream::pending()).take_until(at(100))))
+            .map(|r| (start.elapsed().as_millis() as u64, r.entries.len(), index(r.leader_commit.as_ref())))
+            .collect()
+            .await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn heartbeats_and_the_commits_of_isolated_writes_do_not_wait() {
+        let script = [(0, 0, 1), (10, 1, 1), (11, 0, 2), (20, 1, 2), (21, 0, 3)];
+        assert_eq!(sent(&script).await, script);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn in_a_burst_only_the_last_commit_is_sent_alone() {
+        let script = [(0, 1, 1), (1, 0, 2), (1, 2, 2), (2, 0, 3), (3, 0, 4), (4, 0, 5)];
+        assert_eq!(sent(&script).await, [(0, 1, 1), (1, 2, 2), (3, 0, 4), (4, 0, 5)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_waiting_request_is_sent_when_the_stream_ends() {
+        let script = [(99, 0, 1), (99, 1, 1), (99, 0, 2)];
+        assert_eq!(sent(&script).await.last(), Some(&(100, 0, 2)));
+    }
+}
