@@ -261,12 +261,7 @@ impl Consensus for RaftConsensus {
         self.leadership.subscribe()
     }
     fn last_contact(&self) -> Duration {
-        let status = self.raft.status_now();
-        if status.is_leader() {
-            Duration::ZERO
-        } else {
-            status.last_contact.map_or(Duration::MAX, |at| at.elapsed())
-        }
+        self.raft.since_leader_contact().unwrap_or(Duration::MAX)
     }
     fn is_stopped(&self) -> bool {
         self.raft.stopped().is_some()

@@ -288,20 +288,26 @@ impl RaftHandle {
         self.shared.published.store.load_full()
     }
 
-    /// State of consensus. It wakes who waits when role, term, leader or members change; the rest is up to date whenever it is looked at.
+    /// State of consensus. It wakes who waits when role, term, leader or members change. Indexes and times may
+    /// lag by some milliseconds; [`Self::status_now`] has the current ones.
     pub fn status(&self) -> watch::Receiver<RaftStatus> {
         self.status.clone()
     }
 
     /// State of consensus now.
     pub fn status_now(&self) -> RaftStatus {
-        let mut status = self.status.borrow().clone();
-        if status.role != Role::Leader
-            && let Some((leader, _)) = &status.leader
-        {
-            status.last_contact = self.shared.heard.last(*leader).or(status.last_contact);
+        let published = self.status.borrow().clone();
+        // After a panic, openraft's metrics keep the last role.
+        if published.role == Role::Stopped { published } else { status::update(&self.shared, &published) }
+    }
+
+    /// Time since the leader was last heard from: zero on the leader, `None` if there is none or it was never heard.
+    pub fn since_leader_contact(&self) -> Option<Duration> {
+        let status = self.status.borrow();
+        if status.is_leader() {
+            return Some(Duration::ZERO);
         }
-        status
+        Some(self.shared.heard.last(status.leader.as_ref()?.0).or(status.last_contact)?.elapsed())
     }
 
     /// This server's id.

@@ -8,7 +8,10 @@ use crate::{
 use openraft::{ServerState, async_runtime::watch::WatchReceiver};
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
-use tokio::{sync::watch, time::Instant};
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout},
+};
 
 /// Part that a server plays.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -152,7 +155,8 @@ pub(crate) fn of(shared: &Shared) -> RaftStatus {
     update(shared, &RaftStatus::default())
 }
 
-fn update(shared: &Shared, old: &RaftStatus) -> RaftStatus {
+/// State of consensus now, sharing what has not changed with `old`.
+pub(crate) fn update(shared: &Shared, old: &RaftStatus) -> RaftStatus {
     let metrics = shared.raft.metrics();
     let m = metrics.borrow_watched();
     let now = Instant::now();
@@ -218,11 +222,18 @@ fn update(shared: &Shared, old: &RaftStatus) -> RaftStatus {
 /// How long a half-way membership change of a former leader is left alone.
 const CHANGE_GRACE: Duration = Duration::from_secs(5);
 
+/// Pause after an update that changed only counters. They change several times for each write.
+const COUNTERS_PAUSE: Duration = Duration::from_millis(10);
+
 /// Publishes the state of consensus until it ends; ends the agent when a failing disk or a panic ended it.
 pub(crate) async fn run(shared: Arc<Shared>, out: watch::Sender<RaftStatus>) {
     let mut metrics = shared.raft.metrics();
+    let mut server_metrics = shared.server_metrics.clone();
     let mut changing_since: Option<Instant> = None;
+    let mut pause = false;
     loop {
+        // A change of role, vote, leader or members ends the pause, as does the end of consensus.
+        let interrupted = pause && timeout(COUNTERS_PAUSE, server_metrics.changed()).await.is_ok();
         let ended = tokio::select! {
             biased;
             result = metrics.changed() => result.is_err(),
@@ -249,11 +260,13 @@ pub(crate) async fn run(shared: Arc<Shared>, out: watch::Sender<RaftStatus>) {
             changing_since = None;
         }
         // Whoever waits is woken when something happened, not for each write.
-        out.send_if_modified(|old| {
+        let news = out.send_if_modified(|old| {
             let news = status.differs(old);
             *old = status;
             news
         });
+        // openraft sends `server_metrics` first, so the update for an interruption may still be to come.
+        pause = !news && !interrupted && shared.disk_guard.is_complete();
         if let Some(e) = failed
             && !shared.stop.is_triggered()
         {
