@@ -8,7 +8,7 @@ use crate::{
     machine::Published,
     newer::Newer,
     peer_log_state::PeerLogState,
-    reads,
+    proposals, reads,
     round_trips::RoundTrips,
     serve,
     snapshot::SnapshotDir,
@@ -89,6 +89,13 @@ impl Shared {
     }
 }
 
+fn enqueue<T>(queue: &mpsc::Sender<T>, item: T) -> Result<(), RequestError> {
+    queue.try_send(item).map_err(|e| match e {
+        mpsc::error::TrySendError::Full(_) => RequestError::Overloaded,
+        mpsc::error::TrySendError::Closed(_) => RequestError::ShuttingDown,
+    })
+}
+
 /// Consensus on this server. Clones share it.
 ///
 /// Its futures are boxed, so that openraft is compiled here alone: what an `async fn` does is compiled by each crate that awaits it.
@@ -97,6 +104,7 @@ pub struct RaftHandle {
     shared: Arc<Shared>,
     status: watch::Receiver<RaftStatus>,
     reads: mpsc::Sender<reads::Waiter>,
+    proposals: mpsc::Sender<proposals::Queued>,
 }
 
 impl RaftHandle {
@@ -139,14 +147,16 @@ impl RaftHandle {
         tasks: Tasks,
     ) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(async move {
+            let (proposals, queued) = mpsc::channel(config.proposals_max.max(1));
             let (shared, status) =
                 crate::start::start(config, storage, transport, observer, clock, seed, tasks).await?;
             let shared = Arc::new(shared);
             let (reads, waiting) = mpsc::channel(READERS_MAX);
             shared.tasks.spawn("raft-reads", reads::run(shared.clone(), waiting));
+            shared.tasks.spawn("raft-proposals", proposals::run(shared.clone(), queued));
             let (tx, status_rx) = watch::channel(status);
             shared.tasks.spawn("raft-status", status::run(shared.clone(), tx));
-            Ok(Self { shared, status: status_rx, reads })
+            Ok(Self { shared, status: status_rx, reads, proposals })
         })
     }
 
@@ -227,9 +237,7 @@ impl RaftHandle {
             let proposal = Proposal { proposed_at_ms: shared.clock.unix_ms(), command };
             let bytes = proposal.encode().map_err(|e| RequestError::Malformed(e.to_string().into()))?;
             let (responder, mut committed, mut answer) = ProgressResponder::new();
-            if shared.raft.client_write_ff(Data(bytes.into()), Some(responder)).await.is_err() {
-                return Err(RequestError::ShuttingDown);
-            }
+            enqueue(&self.proposals, (Data(bytes.into()), responder))?;
             let outcome = loop {
                 let outcome = timeout(shared.propose_limit, &mut answer).await;
                 // The limit is for reaching a quorum. A committed entry will be applied, however long that takes, and the only
@@ -260,11 +268,7 @@ impl RaftHandle {
             return Ok(index);
         }
         let (tx, rx) = oneshot::channel();
-        match self.reads.try_send(tx) {
-            Ok(()) => {}
-            Err(mpsc::error::TrySendError::Full(_)) => return Err(RequestError::Overloaded),
-            Err(mpsc::error::TrySendError::Closed(_)) => return Err(RequestError::ShuttingDown),
-        }
+        enqueue(&self.reads, tx)?;
         rx.await.unwrap_or(Err(RequestError::ShuttingDown))
     }
 

@@ -30,6 +30,7 @@ mod opened;
 mod peer_log_state;
 mod piggyback;
 mod ports;
+mod proposals;
 mod reads;
 pub mod recovery;
 mod round_trips;

@@ -224,6 +224,11 @@ impl LogStore {
         self.wal.flush().await
     }
 
+    /// Index of the last entry.
+    pub fn last_index(&self) -> u64 {
+        self.index.read().last().map_or(0, |id| id.index)
+    }
+
     /// Term of the last entry.
     pub fn last_term(&self) -> u64 {
         self.index.read().last().as_ref().map_or(0, term)
