@@ -110,25 +110,18 @@ fn read_member(r: &mut Reader<'_>) -> Result<Member<NodeId>, WireError> {
     Ok(Member::new(id, incarnation, state))
 }
 
-/// Whether a message of foca's is the answer to a direct probe.
-pub(crate) fn is_ack(message: &[u8]) -> bool {
-    let mut r = Reader::new(message);
-    let tag = r.node().and_then(|_| r.u16()).and_then(|_| r.node()).and_then(|_| r.u8());
-    tag == Ok(1)
-}
-
 /// A well-formed packet of foca, taken apart.
 pub(crate) struct SwimPacket<'a> {
     pub(crate) header: Header<NodeId>,
-    /// Each update and its bytes.
-    pub(crate) updates: Vec<(Member<NodeId>, &'a [u8])>,
-    head: &'a [u8],
+    pub(crate) updates: Vec<Member<NodeId>>,
+    /// The encoded header, which is all that foca is given.
+    pub(crate) head: &'a [u8],
     /// Broadcasts of ours that rode along.
     pub(crate) items: Vec<&'a [u8]>,
 }
 
 impl<'a> SwimPacket<'a> {
-    /// Checks a packet as a whole, so that foca never stops halfway through one.
+    /// Checks a packet as a whole, so that none is applied in part.
     pub(crate) fn parse(data: &'a [u8]) -> Result<Self, WireError> {
         let mut r = Reader::new(data);
         let header = read_header(&mut r)?;
@@ -137,9 +130,7 @@ impl<'a> SwimPacket<'a> {
         let bare = matches!(header.message, Message::Announce | Message::TurnUndead);
         if !bare && header.message != Message::Broadcast && !r.is_empty() {
             for _ in 0..r.u16()? {
-                let start = r.rest();
-                let member = read_member(&mut r)?;
-                updates.push((member, &start[..start.len() - r.rest().len()]));
+                updates.push(read_member(&mut r)?);
             }
         }
         let mut items = Vec::new();
@@ -154,25 +145,5 @@ impl<'a> SwimPacket<'a> {
             items.push(r.bytes(n)?);
         }
         Ok(Self { header, updates, head, items })
-    }
-
-    /// The packet as foca is given it: header, and the updates that are news. foca compares every update with every
-    /// member it knows, and nine of ten updates in a large pool are repeats.
-    pub(crate) fn condensed(&self, news: impl Fn(&Member<NodeId>) -> bool) -> Vec<u8> {
-        let mut out = self.head.to_vec();
-        if matches!(self.header.message, Message::Announce | Message::TurnUndead | Message::Broadcast) {
-            return out;
-        }
-        let count_at = out.len();
-        out.extend([0; 2]);
-        let mut count = 0_u16;
-        for (member, bytes) in &self.updates {
-            if news(member) {
-                out.extend_from_slice(bytes);
-                count += 1;
-            }
-        }
-        out[count_at..count_at + 2].copy_from_slice(&count.to_be_bytes());
-        out
     }
 }

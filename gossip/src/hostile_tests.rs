@@ -17,11 +17,12 @@ fn addr(n: u16) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, 1], n))
 }
 
-fn core(n: u16) -> Core {
+pub(crate) fn core(n: u16) -> Core {
     let config = CoreConfig {
         name: Str::from(format!("n{n}")),
         addr: addr(n),
         bump: 5,
+        wall_clock: Duration::ZERO,
         label: Str::new("l"),
         tags: BTreeMap::from([(Str::new("role"), Str::new("node"))]),
         timing: Timing::lan(),

@@ -11,28 +11,47 @@ const BUMP_MAX: u64 = (1 << 48) - 1;
 
 /// Identity of one run of one member: 17 bytes on the wire (29 with IPv6).
 ///
-/// The address is what foca tells members apart by; of two identities with one address the higher `bump` wins, so a
+/// Members are told apart by address; of two identities with one address the higher `bump` wins, so a
 /// restart and a refuted death replace their past. `short` is a hash of the name: it tells a member that came back
 /// from another one that was given its address.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId {
-    /// As IPv6, mapped where it is IPv4: foca looks members up by comparing addresses one by one, so this is its
-    /// innermost loop.
-    ip: u128,
+    ip: Ip,
     port: u16,
     short: u32,
     bump: u64,
 }
 
-/// What foca tells members apart by.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct AddrKey(u128, u16);
+/// As IPv6, mapped where it is IPv4. In two halves, because the alignment of `u128` would pad every table entry; the half that usually
+/// differs is compared first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+struct Ip {
+    low: u64,
+    high: u64,
+}
 
-fn bits(ip: IpAddr) -> u128 {
-    match ip {
+/// What members are told apart by.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct AddrKey(Ip, u16);
+
+impl AddrKey {
+    pub(crate) fn of(addr: SocketAddr) -> Self {
+        Self(bits(addr.ip()), addr.port())
+    }
+    /// The queue key of a message about this address.
+    pub(crate) fn hashed(&self, kind: u8, detail: u32) -> u64 {
+        let Self(Ip { low, high }, port) = self;
+        let rest = u64::from(kind) << 48 | u64::from(*port) << 32 | u64::from(detail);
+        crate::seal::fnv64(&[&high.to_be_bytes(), &low.to_be_bytes(), &rest.to_be_bytes()])
+    }
+}
+
+fn bits(ip: IpAddr) -> Ip {
+    let bits = match ip {
         IpAddr::V4(ip) => ip.to_ipv6_mapped().to_bits(),
         IpAddr::V6(ip) => ip.to_bits(),
-    }
+    };
+    Ip { low: bits as u64, high: (bits >> 64) as u64 }
 }
 
 impl NodeId {
@@ -52,7 +71,8 @@ impl NodeId {
     }
     /// Gossip address.
     pub fn addr(&self) -> SocketAddr {
-        SocketAddr::new(IpAddr::V6(Ipv6Addr::from_bits(self.ip)).to_canonical(), self.port)
+        let bits = u128::from(self.ip.high) << 64 | u128::from(self.ip.low);
+        SocketAddr::new(IpAddr::V6(Ipv6Addr::from_bits(bits)).to_canonical(), self.port)
     }
     /// Grows with each run.
     pub fn bump(&self) -> u64 {

@@ -1,6 +1,6 @@
 //! Membership core: who is in a pool, under which name and tags, and who has failed or left.
 //!
-//! Owns: the SWIM protocol (foca is the engine and is named nowhere else), Lifeguard around it, sealing of packets and
+//! Owns: the SWIM protocol (foca runs its probe cycle and is named nowhere else), Lifeguard around it, sealing of packets and
 //! streams under a keyring, names and tags, the full state exchange, leave, force-leave, reaping, user events, and the
 //! place of this member in the network.
 //! Refuses: sockets, clocks, tasks, files, OS randomness. Time and a generator are handed in; what comes out is a list
@@ -22,13 +22,16 @@ mod membership;
 mod meta;
 mod packet;
 mod pool_id;
+mod queue;
 mod replay;
+mod ring;
 mod rng;
 mod roster;
 mod seal;
 mod sink;
 mod suspicion;
 mod sync;
+mod table;
 mod timing;
 mod user;
 mod vivaldi;

@@ -1,45 +1,45 @@
 //! The protocol as a value: datagrams, stream messages, commands and time go in; sends, probes and events come out.
 //!
-//! # How Lifeguard is laid around foca
-//! foca is the SWIM engine: it alone decides who is probed, which update is newer, and what is passed on. Three of its
-//! seams carry what it lacks:
-//! - *Timers are ours.* foca says "after" and takes the timer back whenever it fires. Probe timers are stretched by the
-//!   local health factor. The timer that turns a suspect into a dead member is never armed at all: it starts a
-//!   suspicion of ours, and foca is handed a timer of the same content when that has run out. foca checks the
-//!   incarnation then, so a suspect that refuted in time stays alive whatever we believed.
-//! - *Packets pass through us.* Each is parsed before foca sees it, so every member that hears of a suspicion starts
-//!   its own clock, as in the paper, and not just the one whose probe failed.
-//! - *Broadcasts are ours.* Who suspects whom independently travels beside foca's updates, which do not say.
-//!   A few members chosen by lot ask the suspect at once, which tells it, and confirm only if it does not answer.
+//! # What foca does
+//! foca runs SWIM's probe cycle (direct and indirect probes and their answers), refutes suspicions of this member, and renews its
+//! identity. Its member list and its queues are searched linearly for every packet, so it is given neither the pool nor updates:
+//! - *Members* are in the roster. foca's view holds only those in the current probe, which also lets `probe` choose the target.
+//! - *Updates and broadcasts* wait in queues here (`spread`). foca receives and produces only the headers of packets.
+//! - *Timers* follow Lifeguard. Probes are stretched by the local health factor. Every member that hears of a suspicion starts its own
+//!   clock (`update`), and a few chosen at random ask the suspect at once, which tells it, and confirm only if it does not answer.
 
 mod commands;
 mod datagram;
 mod peek;
 mod probe;
+mod spread;
 mod stream;
 mod tick;
+mod update;
 mod user;
 
 use crate::{
     Keyring, MemberEvent, NameConflict, NodeId, Timing,
     awareness::Awareness,
-    codec::{WireCodec, is_ack},
+    codec::WireCodec,
     counters::Counters,
     meta::Meta,
-    packet::{COORDINATE_BYTES, Item, Items, Packet},
+    packet::{Item, Packet},
+    queue::Queue,
     rng::FocaRng,
     roster::{Roster, Told},
     seal::{OVERHEAD, Seal},
-    sink::{Note, Sink},
+    sink::Sink,
     suspicion::Suspicion,
     user::{UserEvent, UserEvents},
     vivaldi::Vivaldi,
 };
-use foca::{Foca, PeriodicParams, Timer, TimerToken};
+use foca::{Foca, Message, NoCustomBroadcast};
+use probe::{Probe, Relay, Schedule};
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, HashMap, VecDeque},
     net::SocketAddr,
     num::{NonZeroU8, NonZeroUsize},
     time::Duration,
@@ -57,8 +57,6 @@ pub const PACKET_BYTES_MAX: usize = 1400;
 const CONTENT_BYTES_MAX: usize = PACKET_BYTES_MAX - OVERHEAD;
 /// Outputs that wait to be fetched; beyond it packets are dropped, which gossip survives.
 const OUTPUTS_MAX: usize = 16_384;
-/// Broadcasts of ours that wait in foca.
-const BROADCASTS_MAX: usize = 8_192;
 
 /// What a core is made from.
 #[derive(Clone, Debug)]
@@ -69,6 +67,8 @@ pub struct CoreConfig {
     pub addr: SocketAddr,
     /// Higher than in any earlier run; see [`NodeId::new`].
     pub bump: u64,
+    /// Time since the Unix epoch. Members whose clocks agree coordinate their probes; a wrong clock only slows detection.
+    pub wall_clock: Duration,
     /// What both sides of every message must share: pool and datacenter. At most 255 bytes count.
     pub label: Str,
     /// Tags.
@@ -110,7 +110,7 @@ pub enum Output {
         /// Where to.
         to: SocketAddr,
     },
-    /// A probe by datagram got no answer: try a stream ([`Core::ping_request`], [`Core::ping_answered`]).
+    /// A probe by datagram got no answer: try a stream ([`Core::ping_request`], [`Core::ping_answered`], [`Core::ping_refused`]).
     Ping {
         /// Who.
         id: NodeId,
@@ -121,13 +121,7 @@ pub enum Output {
     Left,
 }
 
-#[derive(Clone, Debug)]
-enum Due {
-    Foca(Timer<NodeId>),
-    Tick,
-    Sync,
-    Reconnect,
-}
+type Engine = Foca<NodeId, WireCodec, FocaRng, NoCustomBroadcast>;
 
 /// A member whose record is still to be fetched.
 #[derive(Clone, Copy, Debug)]
@@ -135,25 +129,6 @@ struct Want {
     informant: Option<NodeId>,
     tries: u32,
     next: Duration,
-}
-
-/// The probe that foca is at.
-#[derive(Clone, Copy, Default, Debug)]
-struct Probe {
-    number: u8,
-    /// Whom it asks, since when.
-    sent: Option<(NodeId, Duration)>,
-    answered: bool,
-    asked: u32,
-    nacks: u32,
-}
-
-/// A probe that we make for another.
-#[derive(Clone, Copy, Debug)]
-struct Relay {
-    origin: NodeId,
-    target: NodeId,
-    due: Duration,
 }
 
 /// Finding members whose view differs from ours although nothing has moved for a while: gossip passed one of us by,
@@ -176,22 +151,33 @@ enum Leave {
 
 /// One member of one pool.
 pub struct Core {
-    foca: Foca<NodeId, WireCodec, FocaRng, Items>,
+    foca: Engine,
     sink: Sink,
-    token: Option<TimerToken>,
+    /// Wall clock time at `now` zero.
+    wall_origin: Duration,
     timing: Timing,
     reconnect_timeout: Duration,
     tombstone_timeout: Duration,
-    transmissions: u8,
     seal: Seal,
     roster: Roster,
     meta: Meta,
     tags: BTreeMap<Str, Str>,
-    suspicions: BTreeMap<NodeId, Suspicion>,
+    suspicions: HashMap<NodeId, Suspicion, ahash::RandomState>,
+    /// No suspicion needs attention before this.
+    next_judgment: Duration,
+    judgment_deferred: bool,
     awareness: Awareness,
     probe: Probe,
+    rounds: Schedule,
+    /// In the order in which they are due.
     relays: Vec<Relay>,
+    updates: Queue,
+    broadcasts: Queue,
+    /// Something was queued since the last gossip round.
+    fresh: bool,
     wants: BTreeMap<NodeId, Want>,
+    /// Some of `wants` were not asked for yet.
+    new_wants: bool,
     /// Forgotten on an operator's word: not taken back from others' memory.
     pruned: BTreeMap<NodeId, Duration>,
     leave: Leave,
@@ -199,9 +185,13 @@ pub struct Core {
     /// Highest bump that anybody ascribes to our address.
     rumoured_bump: u64,
     next_reap: Duration,
+    next_gossip: Duration,
+    next_tick: Duration,
+    next_sync: Duration,
+    /// No periodic state exchange was due yet.
+    first_sync: bool,
+    next_reconnect: Duration,
     repair: Repair,
-    timers: BTreeMap<(Duration, u64), Due>,
-    timer_count: u64,
     outputs: VecDeque<Output>,
     counters: Counters,
     user: UserEvents,
@@ -222,34 +212,32 @@ impl Core {
             return Err(format!("others cannot reach the address {}", config.addr));
         }
         let meta = Meta::new(id, 1, false, config.name.clone(), &config.tags)?;
-        let transmissions = config.timing.transmissions(1);
         let mut label = config.label;
         if label.len() > 255 {
             label = Str::new(format!("{:016x}", crate::seal::fnv64(&[label.as_bytes()])));
         }
-        let longest_memory = config.reconnect_timeout.max(config.tombstone_timeout);
-        let foca = Foca::with_custom_broadcast(
-            id,
-            foca_config(&config.timing, transmissions, longest_memory),
-            FocaRng(foca_rng),
-            WireCodec,
-            Items,
-        );
+        let foca = Foca::new(id, foca_config(&config.timing), FocaRng(foca_rng), WireCodec);
         let mut core = Self {
             foca,
             sink: Sink::default(),
-            token: None,
+            wall_origin: config.wall_clock.saturating_sub(now),
             awareness: Awareness::new(config.timing.health_max),
             timing: config.timing,
             reconnect_timeout: config.reconnect_timeout,
             tombstone_timeout: config.tombstone_timeout,
-            transmissions,
             seal: Seal::new(label, config.keyring, config.verify_incoming, config.verify_outgoing, seal_rng),
             roster: Roster::new(config.name),
             meta,
             tags: config.tags,
-            suspicions: BTreeMap::new(),
+            suspicions: HashMap::default(),
+            next_judgment: now,
+            judgment_deferred: false,
             probe: Probe::default(),
+            rounds: Schedule::default(),
+            updates: Queue::default(),
+            broadcasts: Queue::default(),
+            fresh: false,
+            new_wants: false,
             relays: Vec::new(),
             wants: BTreeMap::new(),
             pruned: BTreeMap::new(),
@@ -258,8 +246,11 @@ impl Core {
             rumoured_bump: 0,
             next_reap: now,
             repair: Repair { digest: 0, since: now, next: now, tries: 0 },
-            timers: BTreeMap::new(),
-            timer_count: 0,
+            next_gossip: now,
+            next_tick: now,
+            next_sync: now,
+            first_sync: true,
+            next_reconnect: now,
             outputs: VecDeque::new(),
             counters: Counters::default(),
             user: UserEvents::default(),
@@ -268,13 +259,25 @@ impl Core {
         };
         core.roster.up(id, now);
         core.roster.learn(core.meta.clone());
-        core.arm(now + core.timing.gossip_interval, Due::Tick);
-        let first_sync = core.jitter(core.timing.push_pull_interval);
-        core.arm(now + first_sync, Due::Sync);
-        let first_reconnect = core.jitter(core.timing.reconnect_interval);
-        core.arm(now + first_reconnect, Due::Reconnect);
+        core.next_sync = now + core.jitter(core.timing.push_pull_interval);
+        core.next_reconnect = now + core.jitter(core.timing.reconnect_interval);
         core.tell();
         Ok(core)
+    }
+
+    /// Turns new `cores` into a pool that has converged, without messages or events. They share the memory of their member tables, so one
+    /// process can simulate 10,000 members.
+    pub fn converge(cores: &mut [Self], now: Duration) {
+        let mut roster = Roster::default();
+        for core in &*cores {
+            roster.up(core.id(), now);
+            roster.learn(core.meta.clone());
+        }
+        roster.told.clear();
+        for core in cores {
+            core.roster = roster.shared_with(core.meta.name.clone());
+            core.start_or_stop_probing(now);
+        }
     }
 
     /// Identity of this run.
@@ -284,6 +287,10 @@ impl Core {
     /// All members, sorted by name: self, failed and left ones included.
     pub fn members(&self) -> Vec<Member> {
         self.roster.records().map(crate::roster::Record::member).collect()
+    }
+    /// Turns `members`, which is [`Self::members`] as of version `since`, into the current list. It reuses unchanged entries.
+    pub fn refresh_members(&self, members: &mut Vec<Member>, since: u64) {
+        self.roster.refresh(members, since);
     }
     /// Grows with each change of [`Self::members`].
     pub fn version(&self) -> u64 {
@@ -316,7 +323,7 @@ impl Core {
     }
     /// Broadcasts and updates that wait to be sent on.
     pub fn backlog(&self) -> (usize, usize) {
-        (self.foca.custom_broadcast_backlog(), self.foca.updates_backlog())
+        (self.broadcasts.len(), self.updates.len())
     }
     /// Counts since start.
     pub fn counters(&self) -> &Counters {
@@ -339,26 +346,21 @@ impl Core {
         self.leave != Leave::No
     }
 
-    /// When [`Self::handle_timers`] wants to be called next.
-    pub fn next_deadline(&self) -> Option<Duration> {
-        self.timers.first_key_value().map(|((at, _), _)| *at)
-    }
-    /// The next thing to do. Fetch until empty after each call that takes `now`.
+    /// The next thing to do. Fetch until empty after each call that changes the core.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
 
     fn members_alive(&self) -> usize {
-        self.foca.num_members() + 1
+        self.roster.ring().len()
+    }
+
+    fn is_active(&self, id: &NodeId) -> bool {
+        self.roster.run(id).is_some_and(|n| n.active)
     }
 
     fn jitter(&mut self, of: Duration) -> Duration {
         of.mul_f64(self.rng.random_range(0.0..1.0))
-    }
-
-    fn arm(&mut self, at: Duration, due: Due) {
-        self.timer_count += 1;
-        self.timers.insert((at, self.timer_count), due);
     }
 
     fn output(&mut self, output: Output) {
@@ -378,22 +380,11 @@ impl Core {
         self.output(Output::Send { to, packet });
     }
 
-    fn broadcast(&mut self, item: &Item<'_>) {
-        if self.foca.custom_broadcast_backlog() < BROADCASTS_MAX {
-            // An item of ours always decodes, and always fits: records are bounded below the size of a packet.
-            if let Err(error) = self.foca.add_broadcast(&item.encode()) {
-                tracing::debug!(%error, "broadcast refused");
-            }
-        } else {
-            self.counters.dropped_full += 1;
-        }
-    }
-
     /// Runs foca and does what it asks for.
     fn with_foca(
         &mut self,
         now: Duration,
-        call: impl FnOnce(&mut Foca<NodeId, WireCodec, FocaRng, Items>, &mut Sink) -> Result<(), foca::Error>,
+        call: impl FnOnce(&mut Engine, &mut Sink) -> Result<(), foca::Error>,
     ) {
         let mut sink = std::mem::take(&mut self.sink);
         if let Err(error) = call(&mut self.foca, &mut sink) {
@@ -409,49 +400,34 @@ impl Core {
         for (timer, after) in timers {
             self.schedule(now, timer, after);
         }
-        for (to, bytes) in sends {
-            let digest = self.roster.digest();
-            // A coordinate rides along where there is room; under churn the updates come first.
-            let room = bytes.len() + COORDINATE_BYTES + 9 <= CONTENT_BYTES_MAX;
-            match self.vivaldi.as_ref().filter(|_| room && is_ack(&bytes)) {
-                Some(v) => {
-                    let coordinate = *v.own();
-                    self.send(to.addr(), &Packet::Placed { digest, coordinate, bytes: &bytes });
-                }
-                None => self.send(to.addr(), &Packet::Swim { digest, bytes: &bytes }),
+        let mut gossip = false;
+        for header in sends {
+            match header.message {
+                Message::Gossip => gossip = true,
+                _ => self.send_swim(&header),
+            }
+        }
+        // foca announces a new incarnation or identity to its view. Random members of the pool get it instead.
+        if gossip {
+            for peer in self.random_peers(self.timing.indirect_checks.max(1), None) {
+                self.send_message(peer, Message::Gossip);
             }
         }
     }
 
-    fn note(&mut self, now: Duration, note: Note) {
-        match note {
-            Note::Up(id) => {
-                self.roster.up(id, now);
-                self.want(now, id);
-            }
-            Note::Down(id) => {
-                self.displaced(&id);
-                self.suspicions.remove(&id);
-                self.wants.remove(&id);
-                if self.roster.down(&id, now) && self.roster.run(&id).is_some_and(|n| !n.left) {
-                    self.counters.members_failed += 1;
-                }
-            }
-            Note::Renamed(old, new) => {
-                self.displaced(&old);
-                self.suspicions.remove(&old);
-                self.wants.remove(&old);
-                self.roster.renamed(new, now);
-                self.want(now, new);
-            }
-            Note::Rejoined => self.rejoined(now),
-            other => self.note_probe(now, other),
+    /// Ends the handling of a message or of timers.
+    fn finish(&mut self, now: Duration) {
+        self.start_or_stop_probing(now);
+        if std::mem::take(&mut self.new_wants) {
+            self.ask(now);
         }
+        self.tell();
     }
 
     fn want(&mut self, now: Duration, id: NodeId) {
         if self.roster.wants(&id) {
             self.wants.insert(id, Want { informant: self.informant, tries: 0, next: now });
+            self.new_wants = true;
         }
     }
 
@@ -470,6 +446,7 @@ impl Core {
         self.sink.incarnation = 0;
         self.roster.renamed(id, now);
         self.roster.up(id, now);
+        self.spread(&foca::Member::alive(id));
         // The tags fitted before, and an identity of the same address has the same size.
         let _ = self.publish(self.tags.clone(), self.leave != Leave::No);
     }
@@ -486,27 +463,21 @@ impl Core {
     }
 }
 
-fn foca_config(timing: &Timing, transmissions: u8, longest_memory: Duration) -> foca::Config {
+fn foca_config(timing: &Timing) -> foca::Config {
     let at_least_one = |n: usize| NonZeroUsize::new(n).unwrap_or(NonZeroUsize::MIN);
     foca::Config {
         probe_period: timing.probe_interval,
         probe_rtt: timing.probe_timeout,
         num_indirect_probes: at_least_one(timing.indirect_checks),
-        max_transmissions: NonZeroU8::new(transmissions).unwrap_or(NonZeroU8::MIN),
-        // Never armed as such: see the head of this file.
+        max_packet_size: at_least_one(spread::SWIM_BYTES_MAX),
+        // The rest is not left to foca: see the head of this file.
+        max_transmissions: NonZeroU8::MIN,
         suspect_to_down_after: timing.probe_interval,
-        remove_down_after: Some(longest_memory),
-        max_packet_size: at_least_one(CONTENT_BYTES_MAX - 9),
-        notify_down_members: true,
+        remove_down_after: None,
+        notify_down_members: false,
         periodic_announce: None,
-        periodic_announce_to_down_members: Some(PeriodicParams {
-            frequency: timing.reconnect_interval,
-            num_members: NonZeroUsize::MIN,
-        }),
-        periodic_gossip: Some(PeriodicParams {
-            frequency: timing.gossip_interval,
-            num_members: at_least_one(timing.gossip_nodes),
-        }),
+        periodic_announce_to_down_members: None,
+        periodic_gossip: None,
     }
 }
 

@@ -42,9 +42,20 @@ pub(crate) const KNOWN_KEYS: [&str; 24] = [
 const KEY_SPELLED: u8 = 255;
 const VALUE_UUID: u16 = 0xffff;
 
-/// What a member says of itself in one version.
+/// What a member says of itself in one version. Clones share it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Meta {
+pub(crate) struct Meta(Arc<Fields>);
+
+impl std::ops::Deref for Meta {
+    type Target = Fields;
+    fn deref(&self) -> &Fields {
+        &self.0
+    }
+}
+
+/// The content of a [`Meta`].
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) struct Fields {
     /// Which run of the member speaks.
     pub(crate) id: NodeId,
     /// Grows with each change within one run.
@@ -54,7 +65,7 @@ pub(crate) struct Meta {
     /// Name.
     pub(crate) name: Str,
     /// The encoded record, kept because it is sent far more often than its tags are read.
-    encoded: Arc<[u8]>,
+    encoded: Box<[u8]>,
     tags_at: usize,
 }
 
@@ -111,7 +122,7 @@ impl Meta {
                 out.len()
             ));
         }
-        Ok(Self { id, version, leaving, name, encoded: out.into(), tags_at })
+        Ok(Self(Arc::new(Fields { id, version, leaving, name, encoded: out.into(), tags_at })))
     }
 
     /// Reads one record that fills `bytes` and checks all of it.
@@ -132,9 +143,9 @@ impl Meta {
             return Err(WireError::Malformed("empty name"));
         }
         let tags_at = bytes.len() - r.rest().len();
-        read_tags(&mut r)?;
+        read_tags(&mut r, |_, _| ())?;
         r.end()?;
-        Ok(Self { id, version, leaving, name, encoded: bytes.into(), tags_at })
+        Ok(Self(Arc::new(Fields { id, version, leaving, name, encoded: bytes.into(), tags_at })))
     }
 
     /// The record as it is sent.
@@ -144,8 +155,12 @@ impl Meta {
 
     /// Its tags.
     pub(crate) fn tags(&self) -> BTreeMap<Str, Str> {
+        let mut tags = BTreeMap::new();
         // The record was checked when it was made, so this cannot fail.
-        read_tags(&mut Reader::new(&self.encoded[self.tags_at..])).unwrap_or_default()
+        let _ = read_tags(&mut Reader::new(&self.encoded[self.tags_at..]), |key, value| {
+            tags.insert(key, value);
+        });
+        tags
     }
 
     /// Node id of the agent; empty if it tells none.
@@ -164,12 +179,11 @@ impl Meta {
     }
 }
 
-fn read_tags(r: &mut Reader<'_>) -> Result<BTreeMap<Str, Str>, WireError> {
+fn read_tags(r: &mut Reader<'_>, mut each: impl FnMut(Str, Str)) -> Result<(), WireError> {
     let n = usize::from(r.u8()?);
     if n > TAGS_MAX {
         return Err(WireError::Malformed("too many tags"));
     }
-    let mut tags = BTreeMap::new();
     for _ in 0..n {
         let key = match r.u8()? {
             KEY_SPELLED => r.text()?,
@@ -179,9 +193,9 @@ fn read_tags(r: &mut Reader<'_>) -> Result<BTreeMap<Str, Str>, WireError> {
             VALUE_UUID => spelled_uuid(r.bytes(16)?),
             n => r.text_of(usize::from(n))?,
         };
-        tags.insert(key, value);
+        each(key, value);
     }
-    Ok(tags)
+    Ok(())
 }
 
 /// The 16 bytes of a lower-case UUID, or nothing if the text is not exactly one.
@@ -210,16 +224,12 @@ fn packed_uuid(text: &str) -> Option<[u8; 16]> {
 }
 
 fn spelled_uuid(bytes: &[u8]) -> Str {
-    let mut text = String::with_capacity(36);
-    for (i, b) in bytes.iter().enumerate() {
-        if matches!(i, 4 | 6 | 8 | 10) {
-            text.push('-');
-        }
-        for nibble in [b >> 4, b & 15] {
-            text.push(char::from_digit(u32::from(nibble), 16).unwrap_or('0'));
-        }
+    let mut text = [b'-'; 36];
+    for (byte, at) in bytes.iter().zip([0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 30, 32, 34]) {
+        text[at] = b"0123456789abcdef"[usize::from(byte >> 4)];
+        text[at + 1] = b"0123456789abcdef"[usize::from(byte & 15)];
     }
-    Str::from(text)
+    Str::new(std::str::from_utf8(&text).unwrap_or_default())
 }
 
 #[cfg(test)]

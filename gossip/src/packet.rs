@@ -156,6 +156,23 @@ pub(crate) enum Item<'a> {
 }
 
 impl<'a> Item<'a> {
+    /// In the queue, a broadcast replaces the one with the same key.
+    pub(crate) fn key(&self) -> u64 {
+        match self {
+            Self::Meta(record) => Reader::new(record).node().map_or(0, |id| id.key().hashed(0, 0)),
+            Self::Suspect { target, from, .. } => Self::suspect_key(target, from.short()),
+            Self::ForceLeave { target, .. } => target.key().hashed(2, 0),
+            Self::User { ltime, name, payload } => {
+                crate::seal::fnv64(&[&ltime.to_be_bytes(), name.as_bytes(), payload])
+            }
+        }
+    }
+
+    /// The key of a confirmation by the member with the name hash `by`.
+    pub(crate) fn suspect_key(target: &NodeId, by: u32) -> u64 {
+        target.key().hashed(1, by)
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(64);
         match self {
@@ -197,38 +214,5 @@ impl<'a> Item<'a> {
         };
         r.end()?;
         Ok(item)
-    }
-}
-
-/// Which older broadcast a newer one replaces in foca's queue.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum ItemKey {
-    Meta(std::net::SocketAddr),
-    Suspect(std::net::SocketAddr, NodeId),
-    ForceLeave(std::net::SocketAddr),
-    User(u64, u64),
-}
-
-impl foca::Invalidates for ItemKey {
-    fn invalidates(&self, other: &Self) -> bool {
-        self == other
-    }
-}
-
-/// foca's view of our broadcasts: whatever the core hands over was found to be news, so all of it is passed on.
-/// The core takes broadcasts out of incoming packets itself, because only it knows what is news.
-pub(crate) struct Items;
-
-impl foca::BroadcastHandler<NodeId> for Items {
-    type Key = ItemKey;
-    type Error = WireError;
-
-    fn receive_item(&mut self, data: &[u8], _sender: Option<&NodeId>) -> Result<Option<ItemKey>, WireError> {
-        Ok(Some(match Item::decode(data)? {
-            Item::Meta(record) => ItemKey::Meta(Reader::new(record).node()?.addr()),
-            Item::Suspect { target, from, .. } => ItemKey::Suspect(target.addr(), from),
-            Item::ForceLeave { target, .. } => ItemKey::ForceLeave(target.addr()),
-            Item::User { ltime, .. } => ItemKey::User(ltime, crate::seal::fnv64(&[data])),
-        }))
     }
 }

@@ -1,12 +1,11 @@
-//! Who is who: the mirror of foca's members by address, and the members by name that the rest of the agent sees.
+//! Who is who: the members by address for the failure detector, and by name for the rest of the agent.
 //!
-//! foca knows identities and whether they answer. Names, tags and the difference between *left* and *failed* are kept
-//! here. A name is held by one address; another living member that claims it is a conflict, reported once, and gets
+//! A name is held by one address; another living member that claims it is a conflict, reported once, and gets
 //! the name when the holder is gone. A holder that is gone gives the name up at once: that is the rejoin of a member
 //! under a new address. Another name at the address that a member had is that member renamed if the node id is the same, and
 //! else another machine that was given the address.
 
-use crate::{MemberEvent, NameConflict, NodeId, identity::AddrKey, meta::Meta};
+use crate::{MemberEvent, NameConflict, NodeId, identity::AddrKey, meta::Meta, ring::Ring, table::Table};
 use foca::Incarnation;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -43,13 +42,15 @@ pub(crate) struct Node {
     pub(crate) forced: Option<u32>,
     /// When it went up or down.
     pub(crate) since: Duration,
-    /// Name of the member that had the address, and since when it has not: until the record of the one that has it now is here.
-    former: Option<(Str, Duration)>,
     /// Its share of the digest.
     share: u64,
 }
 
 impl Node {
+    fn new(id: NodeId, left: bool, since: Duration) -> Self {
+        Self { id, active: false, incarnation: 0, meta: None, left, forced: None, since, share: 0 }
+    }
+
     /// Two members that count the same runs alive, with the same records, have the same sum of shares.
     fn current_share(&self) -> u64 {
         if !self.active {
@@ -80,6 +81,8 @@ pub(crate) struct Record {
     pub(crate) status: MemberStatus,
     pub(crate) since: Duration,
     meta: Meta,
+    /// The first roster version that has it in this state.
+    version: u64,
 }
 
 impl Record {
@@ -101,16 +104,23 @@ pub(crate) enum Told {
 }
 
 /// Everybody.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Roster {
-    nodes: BTreeMap<AddrKey, Node>,
-    names: BTreeMap<Str, Record>,
+    nodes: Table<AddrKey, Node>,
+    ring: Ring,
+    names: Table<Str, Record>,
+    /// Records by status.
+    counts: [usize; 5],
+    /// Name of the member that had an address, and since when it has not: until the record of the one that has it now is here.
+    formers: BTreeMap<AddrKey, (Str, Duration)>,
+    /// No member that is still remembered failed (first) or left (second) before this.
+    oldest_gone: [Option<Duration>; 2],
     conflicts: BTreeSet<(Str, NodeId)>,
     /// Members that came up elsewhere: the name, the run that had it, and when it lost it.
     pasts: Vec<(Str, NodeId, Duration)>,
     own_name: Str,
-    /// Latest time that it was told, a second old at most.
-    clock: Duration,
+    /// Latest time that it was told.
+    pub(crate) clock: Duration,
     version: u64,
     digest: u64,
     pub(crate) told: Vec<Told>,
@@ -119,6 +129,11 @@ pub(crate) struct Roster {
 impl Roster {
     pub(crate) fn new(own_name: Str) -> Self {
         Self { own_name, ..Self::default() }
+    }
+
+    /// The same members as seen by `own_name`. Both rosters share their memory until they differ.
+    pub(crate) fn shared_with(&self, own_name: Str) -> Self {
+        Self { own_name, ..self.clone() }
     }
 
     /// Grows with each outward change.
@@ -146,29 +161,50 @@ impl Roster {
         self.names.get(name)
     }
     pub(crate) fn count(&self, status: MemberStatus) -> usize {
-        self.names.values().filter(|r| r.status == status).count()
+        self.counts[status as usize]
+    }
+    /// Addresses whose member has failed or left.
+    pub(crate) fn gone_count(&self) -> usize {
+        self.nodes.len() - self.ring.len()
+    }
+    pub(crate) fn ring(&self) -> &Ring {
+        &self.ring
     }
 
-    /// foca counts `id` among the living.
+    /// Brings `members`, a list of version `since`, up to date. Only records that changed are decoded.
+    pub(crate) fn refresh(&self, members: &mut Vec<Member>, since: u64) {
+        let mut old = std::mem::replace(members, Vec::with_capacity(self.names.len())).into_iter().peekable();
+        for record in self.names.values() {
+            while old.next_if(|m| m.name < record.meta.name).is_some() {}
+            let unchanged = old.next_if(|m| m.name == record.meta.name).filter(|_| record.version <= since);
+            members.push(unchanged.unwrap_or_else(|| record.member()));
+        }
+    }
+
+    fn put_record(&mut self, record: Record) {
+        self.counts[record.status as usize] += 1;
+        if let Some(old) = self.names.insert(record.meta.name.clone(), record) {
+            self.counts[old.status as usize] -= 1;
+        }
+    }
+
+    /// Removes a record, and reports that.
+    fn reap_record(&mut self, name: &str) -> Option<Record> {
+        let record = self.names.remove(name)?;
+        self.counts[record.status as usize] -= 1;
+        self.told.push(Told::Event(MemberEvent::Reap(record.member())));
+        self.version += 1;
+        Some(record)
+    }
+
+    /// `id` is among the living.
     pub(crate) fn up(&mut self, id: NodeId, now: Duration) {
         self.clock = now;
-        if self.nodes.len() >= NODES_MAX && !self.nodes.contains_key(&id.key()) {
-            return;
+        if self.nodes.len() < NODES_MAX && self.nodes.get(&id.key()).is_none() {
+            self.nodes.insert(id.key(), Node::new(id, false, now));
         }
-        let node = self.nodes.entry(id.key()).or_insert_with(|| Node {
-            id,
-            active: false,
-            incarnation: 0,
-            meta: None,
-            left: false,
-            forced: None,
-            since: now,
-            former: None,
-            share: 0,
-        });
-        if node.id != id {
-            Self::replace(node, id, now);
-        }
+        self.replace(id, now);
+        let Some(node) = self.nodes.get_mut(&id.key()) else { return };
         if !node.active {
             node.active = true;
             node.left = false;
@@ -177,20 +213,19 @@ impl Roster {
         self.settle(&id.key());
     }
 
-    /// foca replaced `old` by `new` at the same address; whether it is up does not change by this.
+    /// `new` replaces the run at its address; whether it is up does not change by this.
     pub(crate) fn renamed(&mut self, new: NodeId, now: Duration) {
         self.clock = now;
-        if let Some(node) = self.nodes.get_mut(&new.key()) {
-            Self::replace(node, new, now);
-            self.settle(&new.key());
-        }
+        self.replace(new, now);
+        self.settle(&new.key());
     }
 
-    fn replace(node: &mut Node, new: NodeId, now: Duration) {
+    fn replace(&mut self, new: NodeId, now: Duration) {
+        let Some(node) = self.nodes.get_mut(&new.key()).filter(|n| n.id != new) else { return };
         if !node.id.same_member(&new)
             && let Some(meta) = node.meta.take()
         {
-            node.former = Some((meta.name, now));
+            self.formers.insert(new.key(), (meta.name.clone(), now));
         }
         node.id = new;
         node.incarnation = 0;
@@ -200,23 +235,22 @@ impl Roster {
 
     /// Says what became of the member that had the address, once that is known or has been waited for.
     fn succeed(&mut self, addr: &AddrKey) {
-        let Some(node) = self.nodes.get_mut(addr) else { return };
-        let Some((name, _)) = node.former.take() else { return };
+        let Some((name, _)) = self.formers.remove(addr) else { return };
+        let Some(node) = self.nodes.get(addr) else { return };
         let id = node.meta.as_ref().map(Meta::node_id).unwrap_or_default();
-        let Some(record) = self.names.get_mut(&name).filter(|r| r.id.key() == *addr) else { return };
-        let event = if !id.is_empty() && record.meta.node_id() == id {
-            let renamed = MemberEvent::Reap(record.member());
-            self.names.remove(&name);
-            renamed
+        let Some(record) = self.names.get(&name).filter(|r| r.id.key() == *addr).cloned() else { return };
+        if !id.is_empty() && record.meta.node_id() == id {
+            self.reap_record(&name);
         } else if living(record.status) {
-            record.status = MemberStatus::Failed;
-            record.since = self.clock;
-            MemberEvent::Failed(record.member())
+            self.version += 1;
+            let failed =
+                Record { status: MemberStatus::Failed, since: self.clock, version: self.version, ..record };
+            self.told.push(Told::Event(MemberEvent::Failed(failed.member())));
+            note_gone(&mut self.oldest_gone, false, failed.since);
+            self.put_record(failed);
         } else {
             return;
-        };
-        self.told.push(Told::Event(event));
-        self.version += 1;
+        }
         self.free(&name);
     }
 
@@ -232,7 +266,7 @@ impl Roster {
         }
     }
 
-    /// foca gave `id` up. Answers whether that was news.
+    /// `id` is down. Answers whether that was news.
     pub(crate) fn down(&mut self, id: &NodeId, now: Duration) -> bool {
         let Some(node) = self.nodes.get_mut(&id.key()).filter(|n| n.id == *id && n.active) else {
             return false;
@@ -246,26 +280,17 @@ impl Roster {
 
     /// Another member tells of one that is gone and that we did not know.
     pub(crate) fn gone(&mut self, id: NodeId, left: bool, since: Duration) {
-        if self.nodes.len() >= NODES_MAX {
-            return;
+        if self.nodes.len() < NODES_MAX && self.nodes.get(&id.key()).is_none() {
+            self.nodes.insert(id.key(), Node::new(id, left, since));
+            self.settle(&id.key());
         }
-        self.nodes.entry(id.key()).or_insert(Node {
-            id,
-            active: false,
-            incarnation: 0,
-            meta: None,
-            left,
-            forced: None,
-            since,
-            former: None,
-            share: 0,
-        });
-        self.settle(&id.key());
     }
 
     /// A gone member is known elsewhere to have left on its own.
     pub(crate) fn mark_left(&mut self, id: &NodeId) {
-        if let Some(node) = self.nodes.get_mut(&id.key()).filter(|n| n.id == *id && !n.active && !n.left) {
+        if self.run(id).is_some_and(|n| !n.active && !n.left)
+            && let Some(node) = self.nodes.get_mut(&id.key())
+        {
             node.left = true;
             self.settle(&id.key());
         }
@@ -273,9 +298,17 @@ impl Roster {
 
     /// Heard of an incarnation of `id`.
     pub(crate) fn heard(&mut self, id: &NodeId, incarnation: Incarnation) {
-        if let Some(node) = self.nodes.get_mut(&id.key()).filter(|n| n.id == *id) {
+        if incarnation > 0
+            && let Some(node) = self.nodes.get_mut(&id.key()).filter(|n| n.id == *id)
+        {
             node.incarnation = node.incarnation.max(incarnation);
         }
+    }
+
+    /// Whether exactly this encoded record is known, which saves decoding it.
+    pub(crate) fn holds(&self, record: &[u8]) -> bool {
+        let node = crate::wire::Reader::new(record).node().ok().and_then(|id| self.run(&id));
+        node.and_then(|n| n.meta.as_ref()).is_some_and(|meta| meta.encoded() == record)
     }
 
     /// Takes a record if it says more than what is known. Answers whether it did.
@@ -295,10 +328,8 @@ impl Roster {
         node.meta = Some(meta);
         if let Some(old) = renamed
             && self.names.get(&old).is_some_and(|r| r.id.key() == addr)
-            && let Some(record) = self.names.remove(&old)
         {
-            self.told.push(Told::Event(MemberEvent::Reap(record.member())));
-            self.version += 1;
+            self.reap_record(&old);
         }
         self.settle(&addr);
         self.succeed(&addr);
@@ -331,55 +362,52 @@ impl Roster {
         if !matches!(record.status, MemberStatus::Left | MemberStatus::Failed) {
             return None;
         }
-        let record = self.names.remove(name)?;
-        self.told.push(Told::Event(MemberEvent::Reap(record.member())));
-        self.version += 1;
+        let record = self.reap_record(name)?;
         if self.nodes.get(&record.id.key()).is_some_and(|n| n.id == record.id && !n.active) {
             self.nodes.remove(&record.id.key());
         }
         Some(record.id)
     }
 
-    /// Forgets who has been gone for too long. Answers their identities.
-    pub(crate) fn reap(
-        &mut self,
-        now: Duration,
-        failed_after: Duration,
-        left_after: Duration,
-    ) -> Vec<NodeId> {
+    /// When [`Self::reap`] may have something to do.
+    pub(crate) fn reap_deadline(&self, failed_after: Duration, left_after: Duration) -> Option<Duration> {
+        if !self.formers.is_empty() || !self.pasts.is_empty() {
+            return Some(Duration::ZERO);
+        }
+        let timeouts = self.oldest_gone.iter().zip([failed_after, left_after]);
+        timeouts.filter_map(|(since, after)| since.map(|since| since.saturating_add(after))).min()
+    }
+
+    /// Forgets who has been gone for too long.
+    pub(crate) fn reap(&mut self, now: Duration, failed_after: Duration, left_after: Duration) {
         self.clock = now;
         self.look_back(now);
-        let due = |since: Duration, left: bool| {
-            now.saturating_sub(since) >= if left { left_after } else { failed_after }
-        };
-        let names: Vec<Str> = self
-            .names
-            .iter()
-            .filter(|(_, r)| match r.status {
-                MemberStatus::Failed => due(r.since, false),
-                MemberStatus::Left => due(r.since, true),
-                _ => false,
-            })
-            .map(|(name, _)| name.clone())
-            .collect();
-        let mut forgotten: Vec<NodeId> = names.iter().filter_map(|name| self.forget(name)).collect();
-        // Addresses whose name was never learned, or is held elsewhere now.
-        self.nodes.retain(|_, n| {
-            let drop = !n.active && due(n.since, n.left);
-            if drop {
-                forgotten.push(n.id);
+        let mut oldest = [None; 2];
+        let mut due = |since: Duration, left: bool| {
+            let due = now.saturating_sub(since) >= if left { left_after } else { failed_after };
+            if !due {
+                note_gone(&mut oldest, left, since);
             }
-            !drop
-        });
-        forgotten
+            due
+        };
+        let records =
+            self.records().filter(|r| !living(r.status) && due(r.since, r.status == MemberStatus::Left));
+        for name in records.map(|r| r.meta.name.clone()).collect::<Vec<_>>() {
+            self.forget(&name);
+        }
+        // Addresses whose name was never learned, or is held elsewhere now.
+        let nodes = self.nodes().filter(|n| !n.active && due(n.since, n.left));
+        for addr in nodes.map(|n| n.id.key()).collect::<Vec<_>>() {
+            self.nodes.remove(&addr);
+        }
+        self.oldest_gone = oldest;
     }
 
     /// Ends what has been waited for: the record of whoever took an address, and the silence where a member had been.
     fn look_back(&mut self, now: Duration) {
         let over = |since: Duration, limit: Duration| now.saturating_sub(since) >= limit;
-        let unknown = |n: &Node| n.former.as_ref().is_some_and(|(_, since)| over(*since, UNKNOWN_FOR));
-        let unknown: Vec<AddrKey> = self.nodes.iter().filter(|(_, n)| unknown(n)).map(|(k, _)| *k).collect();
-        for addr in unknown {
+        let unknown = self.formers.iter().filter(|(_, (_, since))| over(*since, UNKNOWN_FOR));
+        for addr in unknown.map(|(addr, _)| *addr).collect::<Vec<_>>() {
             self.succeed(&addr);
         }
         let (old, pasts): (Vec<_>, Vec<_>) =
@@ -407,6 +435,10 @@ impl Roster {
         self.digest = self.digest.wrapping_sub(node.share);
         node.share = node.current_share();
         self.digest = self.digest.wrapping_add(node.share);
+        self.ring.set(*addr, node.active);
+        if !node.active {
+            note_gone(&mut self.oldest_gone, node.left, node.since);
+        }
         let Some(meta) = node.meta.clone() else { return };
         let (id, status, since) = (node.id, node.status(), node.since);
         let before = match self.names.get(&meta.name) {
@@ -446,7 +478,7 @@ impl Roster {
                 Some((record.status, record.meta.clone(), true))
             }
         };
-        let record = Record { id, status, since, meta };
+        let record = Record { id, status, since, meta, version: self.version + 1 };
         let (changed, event) = match before {
             None => (true, event_of(None, status)),
             Some((was, old, moved)) => {
@@ -464,7 +496,7 @@ impl Roster {
         }
         let name = record.meta.name.clone();
         let gone = !living(status);
-        self.names.insert(name.clone(), record);
+        self.put_record(record);
         if changed {
             self.version += 1;
         }
@@ -472,6 +504,11 @@ impl Roster {
             self.free(&name);
         }
     }
+}
+
+fn note_gone(oldest: &mut [Option<Duration>; 2], left: bool, since: Duration) {
+    let oldest = &mut oldest[usize::from(left)];
+    *oldest = Some(oldest.map_or(since, |oldest| oldest.min(since)));
 }
 
 fn living(status: MemberStatus) -> bool {

@@ -9,15 +9,30 @@ use std::time::Duration;
 pub(crate) struct Suspicion {
     pub(crate) incarnation: Incarnation,
     start: Duration,
-    /// Who suspects it independently; bounded by the number that still shortens anything.
-    from: Vec<NodeId>,
+    deadline: Duration,
+    /// The name hashes of those who suspect it independently; bounded by the number that still shortens anything.
+    from: Vec<u32>,
+    /// Its host refused a connection of ours.
+    refused: bool,
     /// Until when the suspect may answer us before we confirm.
     pub(crate) asked_until: Option<Duration>,
+    /// How long before the deadline we ask the suspect a last time.
+    pub(crate) last_call: Option<Duration>,
 }
 
 impl Suspicion {
-    pub(crate) fn new(incarnation: Incarnation, now: Duration) -> Self {
-        Self { incarnation, start: now, from: Vec::new(), asked_until: None }
+    pub(crate) fn new(incarnation: Incarnation, now: Duration, timing: &Timing, members: usize) -> Self {
+        let mut new = Self {
+            incarnation,
+            start: now,
+            deadline: now,
+            from: Vec::new(),
+            refused: false,
+            asked_until: None,
+            last_call: None,
+        };
+        new.reschedule(timing, members);
+        new
     }
 
     /// Confirmations that bring the time down to its least, in a pool of `members`.
@@ -26,27 +41,46 @@ impl Suspicion {
     }
 
     /// Adds a suspector; answers whether that was news worth passing on.
-    pub(crate) fn confirm(&mut self, by: NodeId, timing: &Timing, members: usize) -> bool {
+    pub(crate) fn confirm(&mut self, by: &NodeId, timing: &Timing, members: usize) -> bool {
         // The first suspector is no confirmation, so one more than the wanted number counts.
-        if self.from.len() > Self::wanted(timing, members) || self.from.contains(&by) {
+        if self.from.len() > Self::wanted(timing, members) || self.from.contains(&by.short()) {
             return false;
         }
-        self.from.push(by);
+        self.from.push(by.short());
+        self.reschedule(timing, members);
         true
     }
 
-    pub(crate) fn is_confirmed_by(&self, who: &NodeId) -> bool {
-        self.from.contains(who)
+    /// Records that its host refused a connection.
+    pub(crate) fn refuse(&mut self, timing: &Timing, members: usize) {
+        self.refused = true;
+        self.reschedule(timing, members);
+    }
+
+    pub(crate) fn suspectors(&self) -> &[u32] {
+        &self.from
     }
 
     /// When the suspect is declared failed.
-    pub(crate) fn deadline(&self, timing: &Timing, members: usize) -> Duration {
+    pub(crate) fn deadline(&self) -> Duration {
+        self.deadline
+    }
+
+    /// When it is over, the last call is due, or our question has gone unanswered.
+    pub(crate) fn due(&self) -> Duration {
+        let end = self.deadline.saturating_sub(self.last_call.unwrap_or_default());
+        self.asked_until.map_or(end, |at| at.min(end))
+    }
+
+    fn reschedule(&mut self, timing: &Timing, members: usize) {
         let (max, min) = timing.suspicion_bounds(members);
         let wanted = Self::wanted(timing, members);
         let confirmations = self.from.len().saturating_sub(1).min(wanted);
         let share =
             if wanted == 0 { 0.0 } else { ((confirmations + 1) as f64).ln() / ((wanted + 1) as f64).ln() };
-        self.start + max.saturating_sub((max - min).mul_f64(share.clamp(0.0, 1.0)))
+        let margin = if self.refused { Duration::ZERO } else { timing.silence_margin(members) };
+        let shortened = max.saturating_sub((max - min).mul_f64(share.clamp(0.0, 1.0)));
+        self.deadline = self.start + (shortened + margin).min(max);
     }
 }
 
@@ -56,31 +90,35 @@ mod tests {
     use types::Str;
 
     fn id(n: u16) -> NodeId {
-        NodeId::new(([127, 0, 0, 1], 1000 + n).into(), &Str::new("n"), 1)
+        NodeId::new(([127, 0, 0, 1], 1000 + n).into(), &Str::from(format!("n{n}")), 1)
     }
 
     #[test]
     fn independent_confirmations_shorten_it_and_repeats_do_not() {
         let t = Timing::lan();
-        let mut s = Suspicion::new(0, Duration::from_secs(10));
-        assert!(s.confirm(id(1), &t, 1000));
-        assert_eq!(s.deadline(&t, 1000), Duration::from_secs(22));
-        assert!(!s.confirm(id(1), &t, 1000));
-        let mut last = s.deadline(&t, 1000);
+        let mut s = Suspicion::new(0, Duration::from_secs(10), &t, 1000);
+        let margin = t.silence_margin(1000);
+        assert_eq!(margin.as_secs_f64().round(), 1.0);
+        assert!(s.confirm(&id(1), &t, 1000));
+        assert_eq!(s.deadline(), Duration::from_secs(22));
+        assert!(!s.confirm(&id(1), &t, 1000));
+        let mut last = s.deadline();
         for n in 2..=4 {
-            assert!(s.confirm(id(n), &t, 1000));
-            assert!(s.deadline(&t, 1000) < last);
-            last = s.deadline(&t, 1000);
+            assert!(s.confirm(&id(n), &t, 1000));
+            assert!(s.deadline() < last);
+            last = s.deadline();
         }
-        assert_eq!(last, Duration::from_secs(13));
-        assert!(!s.confirm(id(5), &t, 1000), "enough is enough");
+        assert_eq!(last, Duration::from_secs(13) + margin);
+        s.refuse(&t, 1000);
+        assert_eq!(s.deadline(), Duration::from_secs(13));
+        assert!(!s.confirm(&id(5), &t, 1000), "enough is enough");
     }
 
     #[test]
     fn two_members_have_nobody_to_confirm() {
         let t = Timing::lan();
-        let mut s = Suspicion::new(0, Duration::ZERO);
-        s.confirm(id(1), &t, 2);
-        assert_eq!(s.deadline(&t, 2), Duration::from_secs(4));
+        let mut s = Suspicion::new(0, Duration::ZERO, &t, 2);
+        s.confirm(&id(1), &t, 2);
+        assert_eq!(s.deadline(), Duration::from_secs(4));
     }
 }

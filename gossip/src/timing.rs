@@ -98,6 +98,13 @@ impl Timing {
         let min = (self.probe_interval * 2).max(max / 4).min(max);
         (max, min)
     }
+
+    /// How much longer a suspicion lasts if the suspect's host is silent, rather than refusing connections.
+    ///
+    /// Coordinated probes notice a paused member sooner than random ones would, except in the smallest pools. This gives it that time back.
+    pub fn silence_margin(&self, members: usize) -> Duration {
+        self.probe_interval.mul_f64(members.saturating_sub(3) as f64 / members.max(1) as f64)
+    }
 }
 
 #[cfg(test)]

@@ -3,11 +3,16 @@
 mod simnet;
 
 use gossip::{Key, Keyring, Timing};
-use simnet::{Sim, form};
+use simnet::{
+    Sim, converged,
+    faults::{Trouble, detect, false_alarm, pool},
+    form,
+};
 use std::time::Duration;
 use types::member::MemberStatus;
 
 const MINUTE: Duration = Duration::from_secs(60);
+const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
 fn a_thousand_form_and_a_crash_is_seen_by_all() {
@@ -24,6 +29,106 @@ fn a_thousand_form_and_a_crash_is_seen_by_all() {
     println!("{nodes} nodes: all see all in {formed:?}, a crash in {seen:?}, {bytes} bytes sent per node");
     assert!(formed < Duration::from_secs(15), "{formed:?}");
     assert!(seen < Duration::from_secs(15), "{seen:?}");
+}
+
+fn lan(seed: u64) -> Sim {
+    pool(seed, Timing::lan(), Duration::from_millis(20))
+}
+
+#[test]
+fn five_of_63_are_known_dead_within_5_s_if_killed_and_7_s_if_silent() {
+    for seed in 0..8 {
+        let apart = 1 + seed as usize % 3;
+        let (killed, silent) =
+            (detect(lan(seed), 5, apart, Sim::kill), detect(lan(seed), 5, apart, Sim::crash));
+        assert!(killed.known < SECOND * 5 && silent.known < SECOND * 7, "{seed}: {killed:?} {silent:?}");
+    }
+}
+
+#[test]
+fn detection_follows_the_settings_and_survives_wrong_clocks() {
+    let declared = |timing| detect(pool(1, timing, Duration::ZERO), 1, 1, Sim::kill).declared;
+    assert!(declared(Timing { suspicion_mult: 16, ..Timing::lan() }) > SECOND * 7);
+    assert!(declared(Timing { probe_interval: SECOND * 4, ..Timing::lan() }) > SECOND * 8);
+    assert!(detect(pool(1, Timing::lan(), MINUTE * 60), 5, 1, Sim::kill).known < SECOND * 10);
+}
+
+#[test]
+fn paused_slow_and_lossy_members_are_not_declared_failed() {
+    for trouble in [
+        Trouble::Pause(SECOND.mul_f64(3.8)),
+        Trouble::LossyHost(0.3),
+        Trouble::LossyHostWithoutTcp(0.3),
+        Trouble::SlowHost(SECOND * 2),
+        Trouble::Saturated(SECOND),
+    ] {
+        for seed in 0..3 {
+            assert!(!false_alarm(lan(seed), trouble), "{trouble:?}, seed {seed}");
+        }
+    }
+    assert!(false_alarm(lan(0), Trouble::Pause(SECOND * 10)), "a long pause is a failure");
+}
+
+#[test]
+fn a_member_that_resumes_reads_refutations_before_it_judges() {
+    let mut sim = lan(1);
+    sim.hosts[10].paused_until = sim.now + SECOND.mul_f64(3.8);
+    sim.run_until(MINUTE, |s| s.cores.iter().any(|c| c.counters().probes_failed > 0)).expect("suspected");
+    sim.run(SECOND);
+    sim.hosts[40].paused_until = sim.now + SECOND * 10;
+    sim.run(SECOND * 15);
+    assert!(sim.cores[10].counters().suspicions_refuted > 0);
+    assert!(sim.failures.iter().all(|(_, _, who)| *who == Sim::name(40)), "{:?}", sim.failures);
+}
+
+#[test]
+fn an_idle_member_wakes_only_to_probe() {
+    let mut sim = Sim::new(1, Timing::lan(), None);
+    converged(&mut sim, 200);
+    assert!(sim.all_see(200));
+    sim.run(SECOND * 10);
+    assert!((1900..2200).contains(&sim.wakeups), "{}", sim.wakeups);
+    assert!((3900..=4000).contains(&sim.packets), "a ping and its ack each second: {}", sim.packets);
+}
+
+#[test]
+fn a_refreshed_list_follows_joins_tags_failures_and_reaping() {
+    let mut sim = Sim::new(1, Timing::lan(), None);
+    let (mut list, mut version) = (Vec::new(), 0);
+    let mut check = |sim: &Sim, members: usize| {
+        sim.cores[0].refresh_members(&mut list, version);
+        version = sim.cores[0].version();
+        assert_eq!((&list, list.len()), (&sim.cores[0].members(), members));
+    };
+    form(&mut sim, 3, MINUTE).expect("all see all");
+    check(&sim, 3);
+    form(&mut sim, 1, MINUTE).expect("all see all");
+    sim.cores[2].set_tags([("colour".into(), "blue".into())].into()).unwrap();
+    sim.drain(2);
+    sim.run(SECOND);
+    check(&sim, 4);
+    sim.cores[1].leave(sim.now);
+    sim.drain(1);
+    sim.run(SECOND * 5);
+    (1..4).for_each(|i| sim.crash(i));
+    // Members that left are remembered for 24 hours, and failed ones for 72.
+    for (hours, members) in [(23, 4), (2, 3), (46, 3), (2, 1)] {
+        sim.run(MINUTE * 60 * hours);
+        check(&sim, members);
+    }
+}
+
+#[test]
+fn a_member_that_left_and_restarts_without_joining_is_found() {
+    let mut sim = Sim::new(1, Timing::lan(), None);
+    form(&mut sim, 4, MINUTE).expect("all see all");
+    sim.cores[3].leave(sim.now);
+    sim.drain(3);
+    sim.run(SECOND * 5);
+    assert_eq!(sim.cores[0].count(MemberStatus::Left), 1);
+    sim.crash(3);
+    sim.start_as(&Sim::name(3), Sim::addr(3), 2000);
+    sim.run_until(MINUTE, |s| s.all_see(4)).expect("it answers an announcement");
 }
 
 #[test]

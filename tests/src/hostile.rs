@@ -116,6 +116,7 @@ fn member() -> gossip::Core {
         name: "n1".into(),
         addr: ([10, 0, 0, 1], 8301).into(),
         bump: 5,
+        wall_clock: Duration::ZERO,
         label: "l".into(),
         tags: BTreeMap::new(),
         timing: gossip::Timing::lan(),

@@ -5,7 +5,6 @@ use crate::{
     files::{self, Former, Snapshot},
     net_error, stream,
 };
-use arc_swap::ArcSwap;
 use gossip::{
     Core, Keyring, KeyringAction, KeysAnswer, MemberEvent, NodeId, Output, PoolId, StreamBinding, UserEvent,
 };
@@ -13,6 +12,7 @@ use parking_lot::Mutex;
 use runtime::{Shutdown, Stream, Tasks};
 use std::{
     collections::VecDeque,
+    io,
     net::SocketAddr,
     sync::{
         Arc,
@@ -34,15 +34,18 @@ const STREAMS_IN_MAX: usize = 64;
 const STREAMS_OUT_MAX: usize = 8;
 /// Packets that wait for the socket.
 pub(crate) const PACKETS_MAX: usize = 4096;
-/// Up to this many members each change is published at once; in larger pools changes are gathered for a moment.
+/// Up to this many members, each change is published at once.
 const PUBLISH_AT_ONCE_MAX: usize = 128;
-const PUBLISH_AFTER: Duration = Duration::from_millis(50);
+/// Every reader goes through the whole list, so a larger pool publishes at most once in this time for each member.
+const PUBLISH_PAUSE_EACH: Duration = Duration::from_micros(500);
+const PUBLISH_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The core and what waits to be told of it.
 struct State {
     core: Core,
     published: u64,
-    publish_at: Option<Instant>,
+    /// Changes are not published before this.
+    next_publish: Duration,
     events: VecDeque<MemberEvent>,
 }
 
@@ -56,7 +59,7 @@ pub(crate) struct Driver {
     pub(crate) tasks: Tasks,
     state: Mutex<State>,
     origin: Instant,
-    members: ArcSwap<Vec<Member>>,
+    members: Mutex<Arc<Vec<Member>>>,
     changes: watch::Sender<u64>,
     left: watch::Sender<bool>,
     events: mpsc::Sender<MemberEvent>,
@@ -106,9 +109,14 @@ impl Driver {
             local_addr: port.local_addr(),
             port,
             tasks,
-            state: Mutex::new(State { core, published: 0, publish_at: None, events: VecDeque::new() }),
+            state: Mutex::new(State {
+                core,
+                published: 0,
+                next_publish: Duration::ZERO,
+                events: VecDeque::new(),
+            }),
             origin,
-            members: ArcSwap::default(),
+            members: Mutex::default(),
             changes: watch::Sender::new(0),
             left: watch::Sender::new(false),
             events,
@@ -133,7 +141,7 @@ impl Driver {
         self.tasks.shutdown()
     }
     pub(crate) fn members(&self) -> Arc<Vec<Member>> {
-        self.members.load_full()
+        self.members.lock().clone()
     }
     pub(crate) fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
@@ -151,8 +159,8 @@ impl Driver {
     /// Lets the core do something, and does what it asks for. Never waits: packets and events go to bounded queues.
     pub(crate) fn with_core<R>(&self, f: impl FnOnce(&mut Core, Duration) -> R) -> R {
         let mut state = self.state.lock();
-        let deadline = self.core_deadline(&state.core);
-        let result = f(&mut state.core, self.now());
+        let (deadline, now) = (self.deadline(&state), self.now());
+        let result = f(&mut state.core, now);
         while let Some(output) = state.core.poll_output() {
             match output {
                 Output::Send { to, packet } => {
@@ -190,29 +198,31 @@ impl Driver {
                 }
             }
         }
-        self.publish(&mut state);
-        // A deadline that moved away needs no bell: the old one rings for nothing, once.
-        let sooner = self.core_deadline(&state.core).is_some_and(|at| deadline.is_none_or(|old| at < old));
-        if sooner || state.publish_at.is_some() {
+        self.publish(&mut state, now);
+        // Also when it moved away, as after each answered probe: that saves waking a thread for nothing.
+        if self.deadline(&state) != deadline {
             self.timers.notify_one();
         }
         result
     }
 
     /// Shows changes to readers, and only then tells of them.
-    fn publish(&self, state: &mut State) {
+    fn publish(&self, state: &mut State, now: Duration) {
         let version = state.core.version();
         if version != state.published {
-            let now = Instant::now();
-            if self.members.load().len() > PUBLISH_AT_ONCE_MAX {
-                let at = *state.publish_at.get_or_insert(now + PUBLISH_AFTER);
-                if at > now {
-                    return;
-                }
+            if now < state.next_publish {
+                return;
             }
-            state.publish_at = None;
+            let mut members = self.members.lock();
+            match Arc::get_mut(&mut members) {
+                Some(unshared) => state.core.refresh_members(unshared, state.published),
+                None => *members = Arc::new(state.core.members()),
+            }
+            if members.len() > PUBLISH_AT_ONCE_MAX {
+                state.next_publish = now + (PUBLISH_PAUSE_EACH * members.len() as u32).min(PUBLISH_PAUSE_MAX);
+            }
+            drop(members);
             state.published = version;
-            self.members.store(Arc::new(state.core.members()));
             self.changes.send_replace(version);
         }
         while let Some(event) = state.events.pop_front() {
@@ -223,25 +233,18 @@ impl Driver {
         }
     }
 
-    /// A server has many pools of partitions, so those in which it is alone sleep.
-    fn core_deadline(&self, core: &Core) -> Option<Duration> {
+    /// When the core's timers are due or changes are to be published.
+    fn deadline(&self, state: &State) -> Option<Duration> {
+        let core = &state.core;
+        // A server has many pools of partitions, so those in which it is alone sleep.
         let asleep = self.id.is_some() && core.is_alone() && !core.is_leaving();
-        core.next_deadline().filter(|_| !asleep)
+        let publish = (core.version() != state.published).then_some(state.next_publish);
+        core.next_deadline().filter(|_| !asleep).into_iter().chain(publish).min()
     }
 
     /// When the timers are due next.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        let state = self.state.lock();
-        let core = self.core_deadline(&state.core).map(|at| self.origin + at);
-        match (core, state.publish_at) {
-            (Some(a), Some(b)) => Some(a.min(b)),
-            (a, b) => a.or(b),
-        }
-    }
-
-    pub(crate) async fn dial(&self, to: SocketAddr, limit: Duration) -> Result<Box<dyn Stream>, String> {
-        let local = Some(self.local_addr.ip()).filter(|ip| !ip.is_unspecified());
-        self.port.net().connect(local, to, limit).await.map_err(|e| net_error::dial(to, &e))
+        self.deadline(&self.state.lock()).map(|at| self.origin + at)
     }
 
     /// One request and its answer.
@@ -251,8 +254,21 @@ impl Driver {
         body: &[u8],
         limit: Duration,
     ) -> Result<Vec<u8>, String> {
+        self.exchange_or(to, body, limit, |_| ()).await
+    }
+
+    /// As [`Self::exchange`]; `unreachable` is told why no connection came about.
+    async fn exchange_or(
+        &self,
+        to: SocketAddr,
+        body: &[u8],
+        limit: Duration,
+        unreachable: impl FnOnce(&io::Error),
+    ) -> Result<Vec<u8>, String> {
         let work = async {
-            let mut stream = self.dial(to, limit).await?;
+            let local = Some(self.local_addr.ip()).filter(|ip| !ip.is_unspecified());
+            let connected = self.port.net().connect(local, to, limit).await;
+            let mut stream = connected.inspect_err(unreachable).map_err(|e| net_error::dial(to, &e))?;
             let binding = stream::write(self, &mut *stream, self.id, body, StreamBinding::REQUEST).await?;
             Ok(stream::read(self, &mut *stream, binding, None).await?.0)
         };
@@ -283,7 +299,13 @@ impl Driver {
         self.spawn_stream(move |driver| async move {
             let body = driver.with_core(|core, _| core.ping_request(id));
             let limit = driver.config.timing.probe_interval;
-            match driver.exchange(id.addr(), &body, limit).await {
+            let unreachable = |e: &io::Error| {
+                // In the WAN pool, a refusal may come from a mesh gateway on the way.
+                if e.kind() == io::ErrorKind::ConnectionRefused && driver.pool() == Pool::Lan {
+                    driver.with_core(|core, now| core.ping_refused(now, id, number));
+                }
+            };
+            match driver.exchange_or(id.addr(), &body, limit, unreachable).await {
                 Ok(answer) => {
                     if let Err(error) = driver.with_core(|core, now| core.ping_answered(now, number, &answer))
                     {
@@ -407,17 +429,15 @@ impl Driver {
 
     /// Whom to write down for the next run.
     pub(crate) fn snapshot(&self) -> Snapshot {
+        let (own, leaving) = self.with_core(|core, _| (core.id(), core.is_leaving()));
         let members = self.members();
-        self.with_core(|core, _| {
-            let own = core.id();
-            let others = members
-                .iter()
-                .filter(|m| {
-                    m.addr != own.addr() && matches!(m.status, MemberStatus::Alive | MemberStatus::Failed)
-                })
-                .map(|m| Former { name: m.name.clone(), addr: m.addr });
-            Snapshot::new(own.bump(), core.is_leaving(), others.collect())
-        })
+        let others = members
+            .iter()
+            .filter(|m| {
+                m.addr != own.addr() && matches!(m.status, MemberStatus::Alive | MemberStatus::Failed)
+            })
+            .map(|m| Former { name: m.name.clone(), addr: m.addr });
+        Snapshot::new(own.bump(), leaving, others.collect())
     }
 
     pub(crate) fn stats(&self) -> Vec<(&'static str, String)> {

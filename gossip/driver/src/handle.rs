@@ -80,6 +80,7 @@ impl GossipHandle {
             name: config.name.clone(),
             addr: advertise,
             bump: clock.unix_ms().max(former.bump + 1),
+            wall_clock: Duration::from_millis(clock.unix_ms()),
             label: Str::from(match &config.partition {
                 None => format!("{pool}:{}", config.label),
                 Some(partition) => format!("{pool}/{partition}:{}", config.label),
@@ -143,7 +144,7 @@ impl GossipHandle {
         Ok((handle, events_rx))
     }
 
-    /// All members, self, failed and left ones included, sorted by name. Takes no lock.
+    /// All members, self, failed and left ones included, sorted by name. It does not wait for the core.
     pub fn members(&self) -> Arc<Vec<Member>> {
         self.driver.members()
     }

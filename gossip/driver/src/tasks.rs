@@ -7,6 +7,9 @@ use tokio::sync::mpsc;
 
 /// Changes are gathered this long before the members are written down.
 const SNAPSHOT_AFTER: Duration = Duration::from_secs(1);
+/// A file with many members finds the pool again even when it is stale, and costs more to write. The wait is at least this for each.
+const SNAPSHOT_AFTER_EACH: Duration = Duration::from_millis(50);
+const SNAPSHOT_AFTER_MAX: Duration = Duration::from_secs(60);
 
 /// Packets out.
 pub(crate) async fn send(
@@ -61,10 +64,11 @@ pub(crate) async fn persist(driver: Arc<Driver>, path: PathBuf, mut written: Sna
             changed = changes.changed() => changed.is_err(),
         };
         if !ending {
+            let wait = SNAPSHOT_AFTER_EACH * written.members.len() as u32;
             tokio::select! {
                 biased;
                 () = driver.shutdown().wait() => {}
-                () = tokio::time::sleep(SNAPSHOT_AFTER) => {}
+                () = tokio::time::sleep(wait.clamp(SNAPSHOT_AFTER, SNAPSHOT_AFTER_MAX)) => {}
             }
             changes.mark_unchanged();
         }

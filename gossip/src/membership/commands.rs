@@ -2,9 +2,11 @@
 
 use super::{Core, Leave, Output};
 use crate::{NodeId, packet::Item};
-use foca::Timer;
 use std::{collections::BTreeMap, time::Duration};
 use types::{Str, member::MemberStatus};
+
+/// Pruned members that are remembered.
+const PRUNED_MAX: usize = 4096;
 
 impl Core {
     /// Replaces the tags of this member.
@@ -26,16 +28,16 @@ impl Core {
         self.leave = Leave::Announcing { until: now + self.timing.leave_propagate };
         // The same tags fitted before.
         let _ = self.publish(self.tags.clone(), true);
-        self.with_foca(now, |foca, sink| foca.broadcast(sink));
     }
 
     pub(super) fn leave_step(&mut self, now: Duration) {
         match self.leave {
             Leave::No | Leave::Done => {}
             Leave::Announcing { until } => {
-                let alone = self.foca.num_members() == 0;
-                if alone || now >= until || self.foca.custom_broadcast_backlog() == 0 {
+                let alone = self.members_alive() == 1;
+                if alone || now >= until || self.broadcasts.is_empty() {
                     self.leave = Leave::Spreading { rounds: if alone { 0 } else { 3 } };
+                    self.spread(&foca::Member::down(self.id()));
                     self.with_foca(now, |foca, sink| foca.leave_cluster(sink));
                 }
             }
@@ -45,11 +47,8 @@ impl Core {
                 self.roster.down(&own, now);
                 self.output(Output::Left);
             }
-            Leave::Spreading { rounds } => {
-                // foca tells a few once; should those packets be lost, nobody would know.
-                self.leave = Leave::Spreading { rounds: rounds - 1 };
-                self.with_foca(now, |foca, sink| foca.gossip(sink));
-            }
+            // Gossip repeats it meanwhile, in case the first packets are lost.
+            Leave::Spreading { rounds } => self.leave = Leave::Spreading { rounds: rounds - 1 },
         }
     }
 
@@ -82,7 +81,9 @@ impl Core {
                 && let Some(id) = self.roster.forget(&name)
             {
                 self.pruned.insert(id, now);
-                self.with_foca(now, |foca, sink| foca.handle_timer(Timer::RemoveDown(id), sink));
+                if self.pruned.len() > PRUNED_MAX {
+                    self.pruned.pop_first();
+                }
                 news = true;
             }
         }

@@ -7,9 +7,12 @@ use crate::{
     meta::Meta,
     packet::{Item, Packet},
 };
-use foca::{Header, Incarnation, Member, Message, State};
+use foca::{Header, Member, Message, State};
 use std::{net::SocketAddr, time::Duration};
 use types::coordinate::Coordinate;
+
+/// With more suspects than this, views are about to change and are not compared.
+const SETTLED_SUSPECTS_MAX: usize = 16;
 
 impl Core {
     /// A datagram arrived.
@@ -32,6 +35,7 @@ impl Core {
                 return;
             }
         };
+        self.roster.clock = now;
         match packet {
             Packet::Swim { digest, bytes } => self.swim(now, from, digest, None, bytes),
             Packet::Placed { digest, coordinate, bytes } => {
@@ -51,17 +55,16 @@ impl Core {
                 }
             }
             Packet::Alive { src, dst, incarnation } => {
-                if dst == self.id() && self.roster.run(&src).is_some_and(|n| n.active) {
+                if dst == self.id() && self.is_active(&src) {
                     if let Some(s) = self.suspicions.get_mut(&src) {
                         s.asked_until = None;
                     }
-                    let alive = Member::new(src, incarnation, State::Alive);
-                    self.apply(now, vec![alive], true);
+                    self.update(now, &Member::new(src, incarnation, State::Alive), true);
                 }
             }
-            Packet::Nack { dst, target: _, .. } => {
+            Packet::Nack { dst, target, .. } => {
                 if dst == self.id() {
-                    self.probe.nacks += 1;
+                    self.nacked(target);
                 }
             }
             Packet::Dead { dst } => {
@@ -70,8 +73,7 @@ impl Core {
                 }
             }
         }
-        self.ask(now);
-        self.tell();
+        self.finish(now);
     }
 
     fn swim(
@@ -105,24 +107,28 @@ impl Core {
             return;
         }
         self.informant = Some(src);
-        // foca stops refuting once it has bumped its incarnation, so this is the moment to notice that it did.
-        let before = self.sink.incarnation;
-        let condensed = swim.condensed(|update| self.is_news(update));
-        self.with_foca(now, |foca, sink| foca.handle_data(&condensed, sink));
-        if self.id() == own && self.sink.incarnation > before {
-            self.refuted();
-        }
-        if self.roster.run(&src).is_some_and(|n| n.active) {
-            self.heard_alive(&src, src_incarnation);
-            for (update, _) in &swim.updates {
-                self.heard(now, update);
+        self.update(now, &Member::new(src, src_incarnation, State::Alive), true);
+        let trusted = self.is_active(&src);
+        if trusted {
+            for update in &swim.updates {
+                self.update(now, update, true);
             }
             for item in &swim.items {
                 match Item::decode(item) {
-                    Ok(decoded) => self.handle_item(now, item, &decoded),
+                    Ok(item) => self.handle_item(now, &item),
                     Err(_) => self.counters.dropped_malformed += 1,
                 }
             }
+        }
+        match message {
+            Message::TurnUndead if self.id() == own => self.declared_dead(now),
+            Message::TurnUndead | Message::Gossip | Message::Broadcast | Message::Feed => {}
+            _ if trusted => self.with_foca(now, |foca, sink| foca.handle_data(swim.head, sink)),
+            _ => {}
+        }
+        // What a dead member says is stale. It is told, so that it comes back as a new run.
+        if !trusted && self.roster.node(&src.key()).is_some() {
+            self.send_message(src, Message::TurnUndead);
         }
         self.informant = None;
         self.outrun_rumours(now);
@@ -135,90 +141,41 @@ impl Core {
             self.repair = super::Repair { digest: ours, since: now, next: now, tries: 0 };
         }
         // News needs a moment to get around, so only a view that has settled is worth comparing.
-        let settled = now.saturating_sub(self.repair.since) >= self.timing.gossip_interval * 5;
+        // That takes longer in a very large pool, where an exchange also costs more.
+        let moment = self.timing.gossip_interval * 5 * (self.members_alive() as u32 / 1000).max(1);
+        let settled =
+            now.saturating_sub(self.repair.since) >= moment && self.suspicions.len() <= SETTLED_SUSPECTS_MAX;
         if digest != ours
             && settled
             && now >= self.repair.next
             && self.leave == Leave::No
-            && self.roster.run(&src).is_some_and(|n| n.active)
+            && self.is_active(&src)
         {
-            let wait = self.timing.gossip_interval * 5 * (1 << self.repair.tries.min(6));
+            let wait = moment * (1 << self.repair.tries.min(6));
             self.repair.tries += 1;
             self.repair.next = now + wait / 2 + self.jitter(wait);
             self.output(super::Output::Sync { to: src.addr() });
         }
     }
 
-    /// Whether an update could change anything in foca. In doubt it does.
-    fn is_news(&self, update: &Member<NodeId>) -> bool {
-        let (id, incarnation) = (update.id(), update.incarnation());
-        let Some(node) = self.roster.run(id) else { return true };
-        match update.state() {
-            // What we have heard foca has seen first, so it knows of no earlier incarnation than we do.
-            State::Alive => !node.active || incarnation > node.incarnation || *id == self.id(),
-            State::Suspect => {
-                !node.active
-                    || self.suspicions.get(id).is_none_or(|s| s.incarnation < incarnation)
-                    || *id == self.id()
-            }
-            State::Down => node.active,
-        }
-    }
-
-    /// An update that foca has seen, too.
-    pub(super) fn heard(&mut self, now: Duration, update: &Member<NodeId>) {
-        let (id, incarnation) = (update.id(), update.incarnation());
-        if id.addr() == self.id().addr() {
-            self.rumoured_bump = self.rumoured_bump.max(id.bump());
-            return;
-        }
-        match update.state() {
-            State::Alive => self.heard_alive(id, incarnation),
-            State::Suspect => self.suspect(now, *id, incarnation, None),
-            State::Down => {}
-        }
-    }
-
-    fn heard_alive(&mut self, id: &NodeId, incarnation: Incarnation) {
-        self.roster.heard(id, incarnation);
-        if self.suspicions.get(id).is_some_and(|s| s.incarnation < incarnation) {
-            self.suspicions.remove(id);
-        }
-    }
-
-    /// Hands updates to foca and keeps the mirror in step.
-    pub(super) fn apply(&mut self, now: Duration, updates: Vec<Member<NodeId>>, spread: bool) {
-        let copy = updates.clone();
-        self.with_foca(now, |foca, sink| foca.apply_many(updates.into_iter(), spread, sink));
-        for update in &copy {
-            self.heard(now, update);
-        }
-    }
-
-    fn handle_item(&mut self, now: Duration, raw: &[u8], item: &Item<'_>) {
+    fn handle_item(&mut self, now: Duration, item: &Item<'_>) {
         match *item {
             Item::User { ltime, ref name, payload } => {
                 if self.hear(ltime, name.clone(), payload) {
-                    self.pass_on(raw);
+                    self.broadcast(item);
                 }
             }
             Item::Meta(record) => {
                 if self.learn(record) {
-                    self.pass_on(raw);
+                    self.broadcast(item);
                 }
             }
             Item::Suspect { target, incarnation, from } => {
-                if target == self.id() {
-                    self.suspected(now, incarnation);
-                } else if self.roster.run(&target).is_some_and(|n| n.active && incarnation >= n.incarnation) {
-                    let known = self.suspicions.get(&target).is_some_and(|s| s.is_confirmed_by(&from));
-                    if !known {
-                        self.apply(now, vec![Member::new(target, incarnation, State::Suspect)], true);
-                        if self.confirm(&target, from) {
-                            self.pass_on(raw);
-                        }
-                    }
+                let current = self.suspicions.get(&target).is_some_and(|s| s.incarnation >= incarnation);
+                if !current && self.is_active(&target) {
+                    self.update(now, &Member::new(target, incarnation, State::Suspect), true);
                 }
+                self.confirm(target, incarnation, from);
             }
             Item::ForceLeave { target, version, prune } => {
                 if target == self.id() {
@@ -228,22 +185,17 @@ impl Core {
                         let _ = self.publish(self.tags.clone(), false);
                     }
                 } else if self.force(now, &target, version, prune) {
-                    self.pass_on(raw);
+                    self.broadcast(item);
                 }
             }
         }
     }
 
-    fn pass_on(&mut self, raw: &[u8]) {
-        if self.foca.custom_broadcast_backlog() >= super::BROADCASTS_MAX {
-            self.counters.dropped_full += 1;
-        } else if let Err(error) = self.foca.add_broadcast(raw) {
-            tracing::debug!(%error, "broadcast refused");
-        }
-    }
-
     /// Takes a record. Answers whether it was news.
     pub(super) fn learn(&mut self, record: &[u8]) -> bool {
+        if self.roster.holds(record) {
+            return false;
+        }
         let Ok(meta) = Meta::decode(record) else {
             self.counters.dropped_malformed += 1;
             return false;

@@ -52,5 +52,5 @@ pub(super) fn member(entry: &SyncEntry<'_>) -> Option<Member> {
         SyncState::Failed => MemberStatus::Failed,
         SyncState::Left => MemberStatus::Left,
     };
-    Some(Member { addr: entry.id.addr(), tags: meta.tags(), name: meta.name, status })
+    Some(Member { addr: entry.id.addr(), tags: meta.tags(), name: meta.name.clone(), status })
 }

@@ -1,39 +1,173 @@
-//! Probes, suspicion and our own health.
+//! Probes and our own health.
 
-use super::{Core, Output, Probe, Relay};
-use crate::{
-    NodeId,
-    packet::{Item, Packet},
-    sink::Note,
-    suspicion::Suspicion,
-};
-use foca::{Codec as _, Header, Incarnation, Member, Message, State};
-use rand::Rng as _;
+use super::{Core, Output};
+use crate::{NodeId, packet::Packet, sink::Note};
+use foca::{Codec as _, Header, Incarnation, Member, Message, State, Timer, TimerToken};
 use std::time::Duration;
 
 /// Probes that we make for others at a time.
 const RELAYS_MAX: usize = 256;
+/// Probe intervals between two sweeps that others' suspicions cause.
+const SWEEP_INTERVALS: u32 = 4;
+
+/// The probe that foca is at.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Probe {
+    pub(super) number: u8,
+    /// Whom it asks, since when; taken when the round trip is measured.
+    pub(super) sent: Option<(NodeId, Duration)>,
+    /// The target and its incarnation at the start.
+    target: Option<(NodeId, Incarnation)>,
+    /// No answer has arrived on any path.
+    pending: bool,
+    answered_directly: bool,
+    /// The target's host refused the TCP fallback.
+    refused: bool,
+    asked: u32,
+    nacks: u32,
+    /// When other members are asked to probe, and foca's timer for that.
+    indirect: Option<(Duration, Timer<NodeId>)>,
+    fails_at: Duration,
+}
+
+/// When to probe next.
+#[derive(Default, Debug)]
+pub(super) struct Schedule {
+    /// Of foca's probe timer, which changes when the cycle restarts.
+    token: Option<TimerToken>,
+    armed: bool,
+    next_round: Duration,
+    /// An extra probe of the successor is due. Members often fail together, and this finds the others at once.
+    sweep: bool,
+    next_sweep: Duration,
+}
+
+/// A probe that we make for another.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Relay {
+    origin: NodeId,
+    target: NodeId,
+    pub(super) due: Duration,
+}
 
 impl Core {
-    pub(super) fn note_probe(&mut self, now: Duration, note: Note) {
-        match note {
-            Note::PingSent(number, to) => {
-                self.probe = Probe { number, sent: Some((to, now)), ..Probe::default() };
+    /// Makes `ids` the only members in foca's view.
+    fn stage(&mut self, now: Duration, ids: &[NodeId]) {
+        self.with_foca(now, |foca, sink| {
+            foca.apply_many(ids.iter().copied().map(Member::alive), false, &mut *sink)?;
+            let others = foca.iter_membership_state().map(|m| *m.id()).filter(|id| !ids.contains(id));
+            for id in others.collect::<Vec<_>>() {
+                foca.apply_many(std::iter::once(Member::down(id)), false, &mut *sink)?;
+                foca.handle_timer(Timer::RemoveDown(id), &mut *sink)?;
             }
-            Note::AckReceived(number) => {
-                if number == self.probe.number && !self.probe.answered {
-                    self.probe.answered = true;
-                    self.awareness.better();
+            Ok(())
+        });
+    }
+
+    /// foca probes while its view is not empty, which must be while we have peers.
+    pub(super) fn start_or_stop_probing(&mut self, now: Duration) {
+        if (self.members_alive() > 1) != (self.foca.num_members() > 0) {
+            let peer = self.random_peers(1, None);
+            self.stage(now, &peer);
+        }
+    }
+
+    /// foca wants `timer` back after a while.
+    pub(super) fn schedule(&mut self, now: Duration, timer: Timer<NodeId>, after: Duration) {
+        let at = now + after * self.awareness.factor();
+        match timer {
+            Timer::ProbeRandomMember(token) => {
+                self.rounds.armed = true;
+                self.probe.fails_at = at;
+                if self.rounds.token.replace(token) != Some(token) {
+                    self.probe = Probe::default();
+                    // A first probe at a random moment keeps members that started together apart.
+                    self.rounds.next_round = now + self.jitter(after);
+                } else if now >= self.rounds.next_round {
+                    self.rounds.next_round = at;
+                }
+            }
+            Timer::SendIndirectProbe { .. } => self.probe.indirect = Some((at, timer)),
+            // Suspicions are timed here, and foca's periodic tasks are off.
+            _ => {}
+        }
+    }
+
+    pub(super) fn probe_deadline(&self) -> Option<Duration> {
+        self.rounds.armed.then_some(match (self.probe.pending, &self.probe.indirect) {
+            (true, Some((at, _))) => *at,
+            (true, None) => self.probe.fails_at,
+            (false, _) if self.rounds.sweep => Duration::ZERO,
+            (false, _) => self.rounds.next_round,
+        })
+    }
+
+    /// Asks others to probe a target that is silent, or ends the probe and starts the next.
+    pub(super) fn probe_step(&mut self, now: Duration) {
+        let pending = self.probe.target.filter(|_| self.probe.pending).map(|(id, _)| id);
+        if let Some((_, timer)) = self.probe.indirect.take() {
+            if let Some(id) = pending.filter(|id| self.is_active(id)) {
+                let mut view = self.random_peers(self.timing.indirect_checks.max(1), Some(id));
+                view.push(id);
+                self.stage(now, &view);
+                self.output(Output::Ping { id, number: self.probe.number });
+                // If this process was stalled, the answers still get their time.
+                let wait = self.timing.probe_interval.saturating_sub(self.timing.probe_timeout);
+                self.probe.fails_at = self.probe.fails_at.max(now + wait);
+            } else if pending.is_some() {
+                // The target is down by now. Out of foca's view, it is not probed further.
+                self.probe.pending = false;
+                let view = self.random_peers(1, None);
+                self.stage(now, &view);
+            }
+            // foca needs this timer even for a probe that was answered.
+            self.with_foca(now, |foca, sink| foca.handle_timer(timer, sink));
+            if pending.is_some() {
+                return;
+            }
+        }
+        let extra = now < self.rounds.next_round;
+        let target = self.successor(pending).filter(|_| extra).or_else(|| self.round_target(now));
+        self.stage(now, target.as_slice());
+        if let Some(token) = self.rounds.token {
+            self.rounds.armed = false;
+            self.with_foca(now, |foca, sink| foca.handle_timer(Timer::ProbeRandomMember(token), sink));
+        }
+        self.rounds.sweep &= !extra;
+    }
+
+    fn round_target(&self, now: Duration) -> Option<NodeId> {
+        let round = (self.wall_origin + now).as_millis() / self.timing.probe_interval.as_millis().max(1);
+        let addr = self.roster.ring().probe_target(&self.id().key(), round as u64)?;
+        self.roster.node(addr).map(|node| node.id)
+    }
+
+    /// A new suspicion was heard of. A member that doubts its own health adds no probes.
+    pub(super) fn plan_sweep(&mut self, now: Duration) {
+        if now >= self.rounds.next_sweep && self.awareness.score() == 0 {
+            self.rounds.sweep = true;
+            self.rounds.next_sweep = now + self.timing.probe_interval * SWEEP_INTERVALS;
+        }
+    }
+
+    pub(super) fn note(&mut self, now: Duration, note: Note) {
+        match note {
+            Note::Rejoined => self.rejoined(now),
+            Note::PingSent(number, to) => {
+                let target = self.roster.run(&to).map(|node| (to, node.incarnation));
+                self.probe =
+                    Probe { number, sent: Some((to, now)), target, pending: true, ..Probe::default() };
+            }
+            Note::AckReceived { number, target, direct } => {
+                if self.is_probing(target, number) {
+                    self.probe.pending = false;
+                    if direct && !std::mem::replace(&mut self.probe.answered_directly, true) {
+                        self.awareness.better();
+                    }
                 }
             }
             Note::PingReqSent => self.probe.asked += 1,
-            Note::ProbeFailed => {
-                self.counters.probes_failed += 1;
-                // Helpers that are well say so even if the target is not; their silence speaks against our own link.
-                let silent =
-                    if self.probe.asked > 0 { self.probe.asked.saturating_sub(self.probe.nacks) } else { 1 };
-                self.awareness.worse(silent);
-            }
+            Note::ProbeFailed => self.probe_failed(now),
             Note::PingReqReceived { origin, target } => {
                 if self.relays.len() < RELAYS_MAX {
                     let due = now + self.timing.probe_timeout.mul_f64(0.8);
@@ -43,94 +177,47 @@ impl Core {
             Note::IndirectAckReceived { origin, target } => {
                 self.relays.retain(|r| r.origin != origin || r.target != target);
             }
-            Note::Up(_) | Note::Down(_) | Note::Renamed(..) | Note::Rejoined => {}
         }
     }
 
-    /// Somebody suspects `id`. `by` is the suspector, where that is known.
-    pub(super) fn suspect(
-        &mut self,
-        now: Duration,
-        id: NodeId,
-        incarnation: Incarnation,
-        by: Option<NodeId>,
-    ) {
-        let Some(node) = self.roster.run(&id).filter(|n| n.active && incarnation >= n.incarnation) else {
+    fn is_probing(&self, id: NodeId, number: u8) -> bool {
+        number == self.probe.number && self.probe.target.is_some_and(|(target, _)| target == id)
+    }
+
+    fn probe_failed(&mut self, now: Duration) {
+        let Some((id, incarnation)) = self.probe.target.filter(|_| self.probe.pending) else { return };
+        self.counters.probes_failed += 1;
+        // Helpers that are well say so even if the target is not; their silence speaks against our own link. A refusal shows that it works.
+        if !self.probe.refused {
+            let Probe { asked, nacks, .. } = self.probe;
+            self.awareness.worse(if asked > 0 { asked.saturating_sub(nacks) } else { 1 });
+        }
+        if !self.is_active(&id) {
             return;
-        };
-        let own = self.id();
-        let _ = node;
-        self.roster.heard(&id, incarnation);
-        let known = self.suspicions.get(&id).is_some_and(|s| s.incarnation == incarnation);
-        if !known {
-            self.suspicions.insert(id, Suspicion::new(incarnation, now));
-            if by != Some(own) && self.drawn() {
-                // The suspect hears of it from us, and if it cannot answer we have seen so ourselves.
-                let wait = self.timing.probe_timeout * self.awareness.factor();
-                if let Some(s) = self.suspicions.get_mut(&id) {
-                    s.asked_until = Some(now + wait);
-                }
-                self.send(id.addr(), &Packet::Poke { src: own, dst: id, incarnation });
+        }
+        self.update(now, &Member::new(id, incarnation, State::Suspect), true);
+        let members = self.members_alive();
+        if let Some(suspicion) = self.suspicions.get_mut(&id).filter(|s| s.incarnation == incarnation) {
+            if self.probe.refused {
+                suspicion.refuse(&self.timing, members);
             }
-        }
-        if by == Some(own) {
-            self.raise(id, incarnation);
-            self.send(id.addr(), &Packet::Poke { src: own, dst: id, incarnation });
-        }
-    }
-
-    /// Whether the lot falls on us to ask a suspect: about twice as many members as can shorten anything.
-    fn drawn(&mut self) -> bool {
-        let members = self.members_alive();
-        let wanted = 2 * (Suspicion::wanted(&self.timing, members) + 1);
-        self.rng.random_range(0..members.max(1)) < wanted
-    }
-
-    /// Our own finding: count it and tell the others.
-    pub(super) fn raise(&mut self, id: NodeId, incarnation: Incarnation) {
-        let own = self.id();
-        if self.confirm(&id, own) {
-            self.counters.suspicions_raised += 1;
-            self.broadcast(&Item::Suspect { target: id, incarnation, from: own });
+            self.confirm(id, incarnation, self.id());
+            self.poke(id, incarnation);
+            self.rounds.sweep |= self.awareness.score() == 0;
         }
     }
 
-    pub(super) fn confirm(&mut self, id: &NodeId, by: NodeId) -> bool {
-        let members = self.members_alive();
-        self.suspicions.get_mut(id).is_some_and(|s| s.confirm(by, &self.timing, members))
+    /// A helper is well, and got no answer from `target` either.
+    pub(super) fn nacked(&mut self, target: NodeId) {
+        self.probe.nacks += u32::from(self.is_probing(target, self.probe.number));
     }
 
-    /// We are suspected: foca refutes it if it is not an old story.
-    pub(super) fn suspected(&mut self, now: Duration, incarnation: Incarnation) {
-        let (own, before) = (self.id(), self.sink.incarnation);
-        self.with_foca(now, |foca, sink| {
-            foca.apply_many(std::iter::once(Member::new(own, incarnation, State::Suspect)), true, sink)
-        });
-        if self.id() == own && self.sink.incarnation > before {
-            self.refuted();
-        }
-    }
-
-    /// We were suspected without reason, so perhaps we were slow.
-    pub(super) fn refuted(&mut self) {
-        self.counters.suspicions_refuted += 1;
-        self.awareness.worse(1);
-    }
-
-    /// Others count us among the dead: come back as a new run.
-    pub(super) fn declared_dead(&mut self, now: Duration) {
-        let own = self.id();
-        self.with_foca(now, |foca, sink| foca.apply_many(std::iter::once(Member::down(own)), true, sink));
-    }
-
-    /// A rumour of a later run at our address (our clock went back, or our files were lost): be later still.
-    pub(super) fn outrun_rumours(&mut self, now: Duration) {
-        let own = self.id();
-        if self.rumoured_bump > own.bump()
-            && let Some(next) = own.after(self.rumoured_bump)
-        {
-            self.with_foca(now, |foca, sink| foca.change_identity(next, sink));
-            self.rejoined(now);
+    /// Tells those we probe for that their target is silent.
+    pub(super) fn send_nacks(&mut self, now: Duration) {
+        let src = self.id();
+        let due = self.relays.partition_point(|relay| relay.due <= now);
+        for Relay { origin, target, .. } in self.relays.drain(..due).collect::<Vec<_>>() {
+            self.send(origin.addr(), &Packet::Nack { src, dst: origin, target });
         }
     }
 
@@ -139,25 +226,28 @@ impl Core {
         crate::sync::StreamMessage::Ping { dst: id }.encode()
     }
 
+    /// The host of `id` refused the connection for [`Output::Ping`]: its process is probably gone, not slow.
+    ///
+    /// A firewall may refuse too, so the indirect probes get a moment to succeed, and the member can refute the suspicion as usual.
+    pub fn ping_refused(&mut self, now: Duration, id: NodeId, number: u8) {
+        if self.is_probing(id, number) {
+            self.probe.refused = true;
+            let wait = self.timing.probe_timeout / 4 * self.awareness.factor();
+            self.probe.fails_at = self.probe.fails_at.min(now + wait);
+        }
+    }
+
     /// A member answered on a stream to the probe `number`: as good as an answer by datagram.
     pub(super) fn pong(&mut self, now: Duration, id: NodeId, incarnation: Incarnation, number: u8) {
-        if number != self.probe.number || self.roster.run(&id).is_none() {
+        if number != self.probe.number || !self.is_active(&id) {
             return;
         }
+        self.update(now, &Member::new(id, incarnation, State::Alive), true);
         let header =
             Header { src: id, src_incarnation: incarnation, dst: self.id(), message: Message::Ack(number) };
         let mut bytes = Vec::new();
         if crate::codec::WireCodec.encode_header(&header, &mut bytes).is_ok() {
             self.with_foca(now, |foca, sink| foca.handle_data(&bytes, sink));
-        }
-        self.tell();
-    }
-
-    /// The direct probe of `id` was not answered in time; others are being asked. Try a stream as well.
-    pub(super) fn try_stream(&mut self, id: NodeId) {
-        if !self.probe.answered {
-            let number = self.probe.number;
-            self.output(Output::Ping { id, number });
         }
     }
 }

@@ -190,7 +190,7 @@ impl Core {
             StreamMessage::Sync { clock, events, entries, .. } => {
                 let first = entries.first().ok_or(StreamError::Unexpected)?.id;
                 // Whoever comes alone tells the pool nothing new about the pool.
-                let spread = self.foca.num_members() > 0;
+                let spread = self.members_alive() > 1;
                 self.merge(now, &entries, spread);
                 self.catch_up(clock, &events, joining);
                 Ok(first)
@@ -217,6 +217,7 @@ impl Core {
 
     fn merge(&mut self, now: Duration, entries: &[SyncEntry<'_>], spread: bool) {
         self.counters.syncs += 1;
+        self.roster.clock = now;
         let own = self.id();
         self.informant = entries.first().map(|e| e.id);
         let (mut updates, mut quiet, mut dead, mut unknown) =
@@ -237,6 +238,7 @@ impl Core {
                 .map_or((None, false, 0), |n| (Some(n.id), n.active, n.incarnation));
             let same = known == Some(e.id);
             match e.state {
+                SyncState::Alive if same && active && e.incarnation <= here => {}
                 // Dead to us, alive to them: only a new run of it can settle that, so it has to hear of it.
                 SyncState::Alive | SyncState::Suspect if same && !active => dead.push(e.id),
                 SyncState::Alive => updates.push(Member::new(e.id, e.incarnation, State::Alive)),
@@ -251,10 +253,7 @@ impl Core {
                     updates.push(Member::new(e.id, e.incarnation.max(here), State::Suspect));
                 }
                 SyncState::Failed | SyncState::Left => match known {
-                    None if !self.pruned.contains_key(&e.id) => {
-                        quiet.push(Member::new(e.id, e.incarnation, State::Down));
-                        unknown.push(e);
-                    }
+                    None if !self.pruned.contains_key(&e.id) => unknown.push(e),
                     Some(other) if e.id.bump() > other.bump() => {
                         quiet.push(Member::new(e.id, e.incarnation, State::Down));
                     }
@@ -262,8 +261,12 @@ impl Core {
                 },
             }
         }
-        self.apply(now, updates, spread);
-        self.apply(now, quiet, false);
+        for update in &updates {
+            self.update(now, update, spread);
+        }
+        for update in &quiet {
+            self.update(now, update, false);
+        }
         for e in unknown {
             let since = now.saturating_sub(Duration::from_secs(u64::from(e.ago_s)));
             self.roster.gone(e.id, e.state == SyncState::Left, since);
@@ -279,8 +282,7 @@ impl Core {
         }
         self.informant = None;
         self.outrun_rumours(now);
-        self.ask(now);
-        self.tell();
+        self.finish(now);
     }
 
     /// A request to do something with the keys of another member.

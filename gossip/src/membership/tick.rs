@@ -1,167 +1,113 @@
 //! Time.
 
-use super::{CONTENT_BYTES_MAX, Core, Due, Leave, Output};
+use super::{Core, Leave, Output};
 use crate::{
     NodeId,
     packet::{Packet, WANTED_MAX},
 };
-use foca::Timer;
+use foca::Message;
 use rand::Rng as _;
 use std::{collections::BTreeMap, time::Duration};
 
 const REAP_EVERY: Duration = Duration::from_secs(1);
-const PRUNED_MAX: usize = 4096;
 /// After this many requests a record is asked for no more until the next full exchange.
 const TRIES_MAX: u32 = 12;
 
 impl Core {
+    /// When [`Self::handle_timers`] wants to be called next, which may be in the past. An idle member wakes only to probe.
+    pub fn next_deadline(&self) -> Option<Duration> {
+        let deadlines = [
+            self.probe_deadline(),
+            self.relays.first().map(|relay| relay.due),
+            self.gossip_deadline(),
+            self.tick_deadline(),
+            self.reap_deadline(),
+            Some(self.next_sync.min(self.next_reconnect)),
+        ];
+        deadlines.into_iter().flatten().min().filter(|_| self.leave != Leave::Done)
+    }
+
     /// Does what is due. Call it when [`Self::next_deadline`] has come; being late is harmless.
     pub fn handle_timers(&mut self, now: Duration) {
-        // Timers that are armed meanwhile wait for the next call, so this ends.
-        let later = self.timers.split_off(&(now + Duration::from_nanos(1), 0));
-        let due = std::mem::replace(&mut self.timers, later);
-        for due in due.into_values() {
-            match due {
-                Due::Foca(timer) => self.fire(now, timer),
-                Due::Tick => self.tick(now),
-                Due::Sync => self.sync_due(now),
-                Due::Reconnect => self.reconnect_due(now),
-            }
-        }
-        self.ask(now);
-        self.tell();
-    }
-
-    /// foca wants `timer` back after a while.
-    pub(super) fn schedule(&mut self, now: Duration, timer: Timer<NodeId>, after: Duration) {
-        let factor = self.awareness.factor();
-        let at = match timer {
-            Timer::ChangeSuspectToDown { member_id, incarnation, token } => {
-                self.token = Some(token);
-                let own = self.id();
-                self.suspect(now, member_id, incarnation, Some(own));
-                return;
-            }
-            Timer::ProbeRandomMember(token) => {
-                // A first probe at a random moment keeps members that started together apart.
-                let first = self.token.replace(token) != Some(token);
-                if first { now + self.jitter(after) } else { now + after * factor }
-            }
-            Timer::SendIndirectProbe { .. } => now + after * factor,
-            Timer::PeriodicAnnounceDown(_) => now + after / 2 + self.jitter(after),
-            Timer::PeriodicGossip(_) | Timer::PeriodicAnnounce(_) | Timer::RemoveDown(_) => now + after,
-        };
-        self.arm(at, Due::Foca(timer));
-    }
-
-    fn fire(&mut self, now: Duration, timer: Timer<NodeId>) {
         if self.leave == Leave::Done {
             return;
         }
-        match &timer {
-            Timer::SendIndirectProbe { probed_id, .. } => self.try_stream(*probed_id),
-            Timer::PeriodicGossip(_) => {
-                // Broadcasts ride in what room membership updates leave. Under churn that is none, so they get
-                // packets of their own then.
-                let full = self.foca.updates_backlog() * 20 > CONTENT_BYTES_MAX / 2;
-                if full && self.foca.custom_broadcast_backlog() > 0 {
-                    self.with_foca(now, |foca, sink| foca.broadcast(sink));
-                }
-            }
-            _ => {}
+        self.roster.clock = now;
+        let due = |deadline: Option<Duration>| deadline.is_some_and(|at| at <= now);
+        if due(self.probe_deadline()) {
+            self.probe_step(now);
         }
-        self.with_foca(now, |foca, sink| foca.handle_timer(timer, sink));
+        self.send_nacks(now);
+        if due(self.tick_deadline()) {
+            let late = now.saturating_sub(self.next_tick.max(self.next_judgment)) > self.timing.probe_timeout;
+            self.next_tick = now + self.timing.gossip_interval;
+            self.judge_suspects(now, late);
+            self.ask(now);
+            self.leave_step(now);
+        }
+        if self.leave != Leave::Done {
+            if due(self.gossip_deadline()) {
+                self.gossip(now);
+            }
+            if due(self.reap_deadline()) {
+                self.next_reap = now + REAP_EVERY;
+                self.roster.reap(now, self.reconnect_timeout, self.tombstone_timeout);
+            }
+            if self.next_sync <= now {
+                self.sync_due(now);
+            }
+            if self.next_reconnect <= now {
+                self.reconnect_due(now);
+            }
+        }
+        self.finish(now);
     }
 
-    fn tick(&mut self, now: Duration) {
-        if self.leave == Leave::Done {
-            return;
+    fn tick_deadline(&self) -> Option<Duration> {
+        if !self.wants.is_empty() || self.is_leaving() {
+            return Some(self.next_tick);
         }
-        self.arm(now + self.timing.gossip_interval, Due::Tick);
-        self.judge_suspects(now);
-        let own = self.id();
-        for relay in std::mem::take(&mut self.relays) {
-            if relay.due > now {
-                self.relays.push(relay);
-            } else {
-                self.send(
-                    relay.origin.addr(),
-                    &Packet::Nack { src: own, dst: relay.origin, target: relay.target },
-                );
-            }
-        }
-        self.leave_step(now);
-        let transmissions = self.timing.transmissions(self.members_alive());
-        if transmissions != self.transmissions {
-            self.transmissions = transmissions;
-            let longest = self.reconnect_timeout.max(self.tombstone_timeout);
-            let config = super::foca_config(&self.timing, transmissions, longest);
-            // Only fields that may change differ.
-            self.with_foca(now, |foca, _| foca.set_config(config));
-        }
-        if now >= self.next_reap {
-            self.next_reap = now + REAP_EVERY;
-            for id in self.roster.reap(now, self.reconnect_timeout, self.tombstone_timeout) {
-                self.with_foca(now, |foca, sink| foca.handle_timer(Timer::RemoveDown(id), sink));
-            }
-            let memory = self.reconnect_timeout;
-            self.pruned.retain(|_, at| now.saturating_sub(*at) < memory);
-            while self.pruned.len() > PRUNED_MAX {
-                self.pruned.pop_first();
-            }
-        }
+        (!self.suspicions.is_empty()).then_some(self.next_tick.max(self.next_judgment))
     }
 
-    fn judge_suspects(&mut self, now: Duration) {
-        let members = self.members_alive();
-        let mut silent = Vec::new();
-        let mut over = Vec::new();
-        for (id, s) in &mut self.suspicions {
-            if s.asked_until.is_some_and(|at| at <= now) {
-                s.asked_until = None;
-                silent.push((*id, s.incarnation));
-            }
-            if s.deadline(&self.timing, members) <= now {
-                over.push((*id, s.incarnation));
-            }
-        }
-        for (id, incarnation) in silent {
-            self.raise(id, incarnation);
-        }
-        for (id, incarnation) in over {
-            self.suspicions.remove(&id);
-            let Some(token) = self.token else { continue };
-            let timer = Timer::ChangeSuspectToDown { member_id: id, incarnation, token };
-            self.with_foca(now, |foca, sink| foca.handle_timer(timer, sink));
-        }
+    fn reap_deadline(&self) -> Option<Duration> {
+        let at = self.roster.reap_deadline(self.reconnect_timeout, self.tombstone_timeout)?;
+        Some(at.max(self.next_reap))
     }
 
     fn sync_due(&mut self, now: Duration) {
-        if self.leave != Leave::No {
+        let every = self.timing.push_pull_every(self.members_alive());
+        // The first one was timed before the pool's size was known. Members that start together spread theirs over the whole period.
+        if std::mem::take(&mut self.first_sync) && every > self.timing.push_pull_interval {
+            self.next_sync = now + self.jitter(every);
             return;
         }
-        let every = self.timing.push_pull_every(self.members_alive());
-        let next = every.mul_f64(0.75) + self.jitter(every / 2);
-        self.arm(now + next, Due::Sync);
-        let known: Vec<NodeId> = self.foca.iter_members().map(|m| *m.id()).collect();
-        if !known.is_empty() {
-            let chosen = known[self.rng.random_range(0..known.len())];
-            self.output(Output::Sync { to: chosen.addr() });
+        self.next_sync = now + every.mul_f64(0.75) + self.jitter(every / 2);
+        if let Some(peer) = self.random_peers(1, None).pop().filter(|_| !self.is_leaving()) {
+            self.output(Output::Sync { to: peer.addr() });
         }
     }
 
     fn reconnect_due(&mut self, now: Duration) {
-        if self.leave != Leave::No {
+        let every = self.timing.reconnect_interval;
+        self.next_reconnect = now + every.mul_f64(0.75) + self.jitter(every / 2);
+        let memory = self.reconnect_timeout;
+        self.pruned.retain(|_, at| now.saturating_sub(*at) < memory);
+        let gone = self.roster.gone_count();
+        if self.is_leaving() || gone == 0 {
             return;
         }
-        let every = self.timing.reconnect_interval;
-        let next = every.mul_f64(0.75) + self.jitter(every / 2);
-        self.arm(now + next, Due::Reconnect);
+        let alone = self.members_alive() == 1;
+        // Whoever runs at a former member's address answers an announcement, even in a new run.
+        let chosen = self.rng.random_range(0..gone);
+        let former = self.roster.nodes().filter(|n| !n.active).nth(chosen).map(|n| n.id);
+        if let Some(former) = former.filter(|_| !alone) {
+            self.send_message(former, Message::Announce);
+        }
         let failed: Vec<NodeId> =
             self.roster.nodes().filter(|n| !n.active && !n.left).map(|n| n.id).collect();
         // The more have failed the more often one is tried, so that a large half is found again as soon as a small one.
         let share = failed.len() as f64 / (self.members_alive() + failed.len()) as f64;
-        let alone = self.foca.num_members() == 0;
         if !failed.is_empty() && (alone || self.rng.random_range(0.0..1.0) < (share * 4.0).max(0.1)) {
             let chosen = failed[self.rng.random_range(0..failed.len())];
             self.output(Output::Sync { to: chosen.addr() });
@@ -170,9 +116,6 @@ impl Core {
 
     /// Asks for records: first whoever told us of the member, then the member, then anybody.
     pub(super) fn ask(&mut self, now: Duration) {
-        if self.wants.values().all(|w| w.next > now) {
-            return;
-        }
         let own = self.id();
         let mut asks: BTreeMap<NodeId, Vec<NodeId>> = BTreeMap::new();
         let mut done = Vec::new();

@@ -3,6 +3,7 @@
 use super::{Core, Output};
 use crate::{
     NodeId,
+    identity::AddrKey,
     packet::Item,
     sync::SyncEvent,
     user::{USER_EVENT_BYTES_MAX, UserEvent},
@@ -86,7 +87,7 @@ impl Core {
         if addr == self.id().addr() {
             return Some(vivaldi.own());
         }
-        let id = self.roster.nodes().find(|n| n.id.addr() == addr).map(|n| n.id)?;
+        let id = self.roster.node(&AddrKey::of(addr))?.id;
         vivaldi.of(&id)
     }
 

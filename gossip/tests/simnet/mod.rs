@@ -1,6 +1,10 @@
 //! A network and a clock made of one event queue: many cores, one thread, one seed.
 
-use gossip::{Core, CoreConfig, Keyring, MemberEvent, NameConflict, Output, Timing};
+#![allow(dead_code, reason = "the tests and each example use a different part")]
+
+pub mod faults;
+
+use gossip::{Core, CoreConfig, Keyring, MemberEvent, NameConflict, NodeId, Output, Timing};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::{
@@ -18,6 +22,36 @@ enum Happening {
     Packet { from: usize, to: usize, bytes: Vec<u8> },
     Request { from: usize, to: usize, body: Vec<u8>, join: bool },
     Answer { from: usize, to: usize, body: Vec<u8>, join: bool },
+    StreamPing { from: usize, to: usize, id: NodeId, number: u8 },
+    StreamPong { to: usize, number: u8, body: Vec<u8> },
+    Refused { to: usize, id: NodeId, number: u8 },
+}
+
+impl Happening {
+    fn receiver(&self) -> usize {
+        match *self {
+            Self::Wake(to)
+            | Self::Packet { to, .. }
+            | Self::Request { to, .. }
+            | Self::Answer { to, .. }
+            | Self::StreamPing { to, .. }
+            | Self::StreamPong { to, .. }
+            | Self::Refused { to, .. } => to,
+        }
+    }
+}
+
+/// The faults of one member's host.
+#[derive(Clone, Copy, Default)]
+pub struct Host {
+    /// Share of datagrams lost in each direction, in addition to [`Sim::loss`].
+    pub loss: f64,
+    /// Longest extra delay of a datagram in each direction.
+    pub delay: Duration,
+    /// The process does not run before this time. Its input is queued.
+    pub paused_until: Duration,
+    /// TCP probes are refused.
+    pub refuses: bool,
 }
 
 pub struct Sim {
@@ -39,6 +73,15 @@ pub struct Sim {
     pub packets: u64,
     /// Sites that the members are spread over.
     pub sites: usize,
+    pub hosts: Vec<Host>,
+    /// Whether the TCP fallback of a probe gets through. Without it, loss is harder to survive.
+    pub stream_pings: bool,
+    /// Largest error of the wall clocks of members that start from now on.
+    pub skew: Duration,
+    /// Bytes of all full state exchanges.
+    pub stream_bytes: u64,
+    /// Timer wakeups of all members.
+    pub wakeups: u64,
     queue: BinaryHeap<Reverse<(Duration, u64, Happening)>>,
     sequence: u64,
     wake: Vec<Duration>,
@@ -62,6 +105,11 @@ impl Sim {
             trace: 0xcbf2_9ce4_8422_2325,
             packets: 0,
             sites: 1,
+            hosts: Vec::new(),
+            stream_pings: false,
+            skew: Duration::ZERO,
+            stream_bytes: 0,
+            wakeups: 0,
             queue: BinaryHeap::new(),
             sequence: 0,
             wake: Vec::new(),
@@ -96,6 +144,7 @@ impl Sim {
             name: Str::new(name),
             addr,
             bump,
+            wall_clock: self.now + self.skew.mul_f64(self.rng.random()),
             label: Str::new("lan:dc1"),
             tags,
             timing: self.timing.clone(),
@@ -110,6 +159,7 @@ impl Sim {
         self.cores.push(Core::new(config, self.now, rng).expect("a small member"));
         self.crashed.push(false);
         self.side.push(0);
+        self.hosts.push(Host::default());
         self.wake.push(Duration::MAX);
         self.by_addr.insert(addr, i);
         self.drain(i);
@@ -129,12 +179,43 @@ impl Sim {
 
     fn stream(&mut self, from: usize, to: usize, body: Vec<u8>, join: bool) {
         let delay = self.latency() * 3;
+        self.stream_bytes += body.len() as u64;
         self.push(self.now + delay, Happening::Request { from, to, body, join });
     }
 
+    /// The host goes silent.
     pub fn crash(&mut self, i: usize) {
         self.crashed[i] = true;
-        self.by_addr.remove(&self.cores[i].id().addr());
+    }
+
+    /// The process dies, and its host refuses connections.
+    pub fn kill(&mut self, i: usize) {
+        self.crash(i);
+        self.hosts[i].refuses = true;
+    }
+
+    /// A random time up to `max`.
+    pub fn up_to(&mut self, max: Duration) -> Duration {
+        if max.is_zero() { max } else { max.mul_f64(self.rng.random()) }
+    }
+
+    fn lost(&mut self, a: usize, b: usize) -> bool {
+        let arrives = (1.0 - self.loss) * (1.0 - self.hosts[a].loss) * (1.0 - self.hosts[b].loss);
+        !self.rng.random_bool(arrives)
+    }
+
+    /// A TCP probe, which fails if any of its four segments is lost.
+    fn stream_ping(&mut self, from: usize, id: NodeId, number: u8) {
+        let Some(&to) = self.by_addr.get(&id.addr()).filter(|to| self.side[**to] == self.side[from]) else {
+            return;
+        };
+        let at = self.now + self.latency_between(from, to) + self.latency_between(to, from);
+        if self.hosts[to].refuses {
+            self.push(at, Happening::Refused { to: from, id, number });
+        } else if self.stream_pings && !(0..4).any(|_| self.lost(from, to)) {
+            let at = at + self.latency_between(from, to) + self.latency_between(to, from);
+            self.push(at, Happening::StreamPing { from, to, id, number });
+        }
     }
 
     fn latency(&mut self) -> Duration {
@@ -144,18 +225,16 @@ impl Sim {
     /// Time of a datagram: members of different sites are farther apart.
     fn latency_between(&mut self, a: usize, b: usize) -> Duration {
         let far = if a % self.sites == b % self.sites { Duration::ZERO } else { Duration::from_millis(20) };
-        self.latency() + far
+        self.latency() + far + self.up_to(self.hosts[a].delay + self.hosts[b].delay)
     }
 
     /// Tells the pool of an event.
-    #[allow(dead_code, reason = "the example fires none")]
     pub fn fire(&mut self, i: usize, name: &str) {
         self.cores[i].fire_event(Str::new(name), b"x".as_slice().into()).expect("a small event");
         self.drain(i);
     }
 
     /// How many members were told of an event, and how often in all.
-    #[allow(dead_code, reason = "the example fires none")]
     pub fn told(&self, name: &str) -> (usize, usize) {
         let all: Vec<usize> = self.events.iter().filter(|(_, n)| *n == name).map(|(i, _)| *i).collect();
         (all.iter().collect::<std::collections::BTreeSet<_>>().len(), all.len())
@@ -176,7 +255,7 @@ impl Sim {
                 Output::Send { to, packet } => {
                     self.packets += 1;
                     let Some(&to) = self.by_addr.get(&to) else { continue };
-                    if self.connected(i, to) && !self.rng.random_bool(self.loss) {
+                    if self.connected(i, to) && !self.lost(i, to) {
                         let at = self.now + self.latency_between(i, to);
                         self.push(at, Happening::Packet { from: i, to, bytes: packet });
                     }
@@ -193,12 +272,12 @@ impl Sim {
                         self.stream(i, to, body, false);
                     }
                 }
-                // Streams get through lost datagrams; leaving them out makes the test harder.
-                Output::Ping { .. } => {}
+                Output::Ping { id, number } => self.stream_ping(i, id, number),
             }
         }
-        if let Some(at) = self.cores[i].next_deadline()
-            && at < self.wake[i]
+        if let Some(at) =
+            self.cores[i].next_deadline().map(|at| at.max(self.now).max(self.hosts[i].paused_until))
+            && at != self.wake[i]
         {
             self.wake[i] = at;
             self.push(at, Happening::Wake(i));
@@ -217,11 +296,44 @@ impl Sim {
         }
         let Some(Reverse((at, _, what))) = self.queue.pop() else { return false };
         self.now = at;
+        let resumes = self.hosts[what.receiver()].paused_until;
+        if resumes > at {
+            match what {
+                Happening::Wake(i) if self.wake[i] != at => {}
+                Happening::Wake(i) => {
+                    self.wake[i] = resumes;
+                    self.push(resumes, what);
+                }
+                // The worst case: overdue timers run before queued input is read.
+                _ => self.push(resumes + Duration::from_micros(1), what),
+            }
+            return true;
+        }
         match what {
+            Happening::StreamPing { from, to, id, number } => {
+                let request = self.cores[from].ping_request(id);
+                if self.connected(from, to)
+                    && let Ok(answer) = self.cores[to].handle_request(at, &request)
+                {
+                    self.push(at, Happening::StreamPong { to: from, number, body: answer.body });
+                }
+            }
+            Happening::StreamPong { to, number, body } => {
+                if !self.crashed[to] && self.cores[to].ping_answered(at, number, &body).is_ok() {
+                    self.drain(to);
+                }
+            }
+            Happening::Refused { to, id, number } => {
+                if !self.crashed[to] {
+                    self.cores[to].ping_refused(at, id, number);
+                    self.drain(to);
+                }
+            }
             Happening::Wake(i) => {
                 if self.wake[i] == at {
                     self.wake[i] = Duration::MAX;
                     if !self.crashed[i] {
+                        self.wakeups += 1;
                         self.cores[i].handle_timers(at);
                         self.drain(i);
                     }
@@ -240,6 +352,7 @@ impl Sim {
                     && let Ok(answer) = self.cores[to].handle_request(at, &body)
                 {
                     let delay = self.latency();
+                    self.stream_bytes += answer.body.len() as u64;
                     self.push(at + delay, Happening::Answer { from: to, to: from, body: answer.body, join });
                     self.drain(to);
                 }
@@ -287,18 +400,26 @@ impl Sim {
     }
 }
 
-/// Nodes join the first one in the course of a second. Answers the seconds until all see all.
+/// Starts a pool of `nodes` that already know each other.
+pub fn converged(sim: &mut Sim, nodes: usize) {
+    for _ in 0..nodes {
+        sim.start();
+    }
+    Core::converge(&mut sim.cores, sim.now);
+    (0..nodes).for_each(|i| sim.drain(i));
+}
+
+/// Nodes join the first three in the course of a second. Answers the time until all see all.
 pub fn form(sim: &mut Sim, nodes: usize, limit: Duration) -> Option<Duration> {
     let start = sim.now;
     let gap = Duration::from_secs(1) / nodes as u32;
     for _ in 0..nodes {
         let i = sim.start();
         if i > 0 {
-            let seed = i.min(3);
-            sim.join(i, if i <= 3 { 0 } else { i % seed });
+            sim.join(i, if i <= 3 { 0 } else { i % 3 });
         }
         sim.run(gap);
     }
-    sim.run_until(limit, |s| s.all_see(nodes))?;
+    sim.run_until(limit, |s| s.all_see(s.cores.len()))?;
     Some(sim.now - start)
 }

@@ -1,0 +1,137 @@
+//! Dissemination: what is queued, and the packets that carry it.
+
+use super::{CONTENT_BYTES_MAX, Core};
+use crate::{
+    NodeId,
+    codec::WireCodec,
+    packet::{COORDINATE_BYTES, Item, Packet},
+};
+use foca::{Codec as _, Header, Member, Message, State};
+use std::time::Duration;
+
+/// Broadcasts that wait to be sent.
+const BROADCASTS_MAX: usize = 8_192;
+/// Room for header, updates and broadcasts, after the packet's kind and digest.
+pub(super) const SWIM_BYTES_MAX: usize = CONTENT_BYTES_MAX - 9;
+/// Size of an update about an IPv4 member.
+const UPDATE_BYTES: usize = 20;
+/// Members in the answer to an announcement; that many fit with IPv6.
+const FEED_MEMBERS: usize = 38;
+/// How many suspects in a row the search for a successor passes over.
+const SUCCESSORS_MAX: usize = 8;
+
+impl Core {
+    /// Queues a membership update in place of any older one about the same address.
+    pub(super) fn spread(&mut self, update: &Member<NodeId>) {
+        let mut bytes = Vec::with_capacity(32);
+        if WireCodec.encode_member(update, &mut bytes).is_ok() {
+            self.updates.push(update.id().key().hashed(0, 0), &bytes);
+            self.fresh = true;
+        }
+    }
+
+    /// Queues a broadcast. It fits into a packet, because records and events are bounded.
+    pub(super) fn broadcast(&mut self, item: &Item<'_>) {
+        if self.broadcasts.len() >= BROADCASTS_MAX {
+            self.counters.dropped_full += 1;
+            return;
+        }
+        let bytes = item.encode();
+        self.broadcasts.push(item.key(), &[&(bytes.len() as u16).to_be_bytes()[..], &bytes].concat());
+        self.fresh = true;
+    }
+
+    /// When the next gossip round is due. After a quiet interval that is at once.
+    pub(super) fn gossip_deadline(&self) -> Option<Duration> {
+        (self.has_backlog() && self.members_alive() > 1).then_some(self.next_gossip)
+    }
+
+    fn has_backlog(&self) -> bool {
+        !self.updates.is_empty() || !self.broadcasts.is_empty()
+    }
+
+    pub(super) fn gossip(&mut self, now: Duration) {
+        self.next_gossip = now + self.timing.gossip_interval;
+        let mut peers = self.random_peers(self.timing.gossip_nodes.max(1), None);
+        // Random peers alone miss a member now and then. Passing news to the successor as well reaches all.
+        if std::mem::take(&mut self.fresh)
+            && let Some(successor) = self.successor(None).filter(|id| !peers.contains(id))
+        {
+            if peers.len() > 1 {
+                peers.pop();
+            }
+            peers.insert(0, successor);
+        }
+        for peer in peers {
+            // Broadcasts get the room that updates leave. Under churn that is none, so they get packets of their own.
+            if self.updates.len() * UPDATE_BYTES > CONTENT_BYTES_MAX / 2 && !self.broadcasts.is_empty() {
+                self.send_message(peer, Message::Broadcast);
+            }
+            if self.has_backlog() {
+                self.send_message(peer, Message::Gossip);
+            }
+        }
+    }
+
+    /// Up to `count` living members other than this one and `except`.
+    pub(super) fn random_peers(&mut self, count: usize, except: Option<NodeId>) -> Vec<NodeId> {
+        let own = self.id();
+        let addrs = self.roster.ring().sample(&mut self.rng, count.saturating_add(2));
+        let ids = addrs.filter_map(|addr| self.roster.node(addr)).map(|node| node.id);
+        ids.filter(|id| *id != own && Some(*id) != except).take(count).collect()
+    }
+
+    /// The next member in the ring that is neither suspected nor `except`.
+    pub(super) fn successor(&self, except: Option<NodeId>) -> Option<NodeId> {
+        let own = self.id().key();
+        let addrs = self.roster.ring().after(&own).take(SUCCESSORS_MAX);
+        let mut ids = addrs.filter_map(|addr| self.roster.node(addr)).map(|node| node.id);
+        ids.find(|id| Some(*id) != except && !self.suspicions.contains_key(id))
+    }
+
+    pub(super) fn send_message(&mut self, dst: NodeId, message: Message<NodeId>) {
+        self.send_swim(&Header { src: self.id(), src_incarnation: self.sink.incarnation, dst, message });
+    }
+
+    /// Sends `header` with the updates and broadcasts that its kind of message carries.
+    pub(super) fn send_swim(&mut self, header: &Header<NodeId>) {
+        let mut bytes = Vec::with_capacity(SWIM_BYTES_MAX);
+        if WireCodec.encode_header(header, &mut bytes).is_err() {
+            return;
+        }
+        if !matches!(header.message, Message::Announce | Message::TurnUndead) {
+            let transmissions = self.timing.transmissions(self.members_alive());
+            if header.message != Message::Broadcast {
+                let count_at = bytes.len();
+                bytes.extend([0; 2]);
+                let count = match header.message {
+                    Message::Feed => self.feed(header.dst, &mut bytes),
+                    _ => self.updates.fill(&mut bytes, SWIM_BYTES_MAX, transmissions),
+                };
+                bytes[count_at..count_at + 2].copy_from_slice(&count.to_be_bytes());
+            }
+            self.broadcasts.fill(&mut bytes, SWIM_BYTES_MAX, transmissions);
+        }
+        let (digest, bytes) = (self.roster.digest(), &bytes[..]);
+        // A coordinate rides along where there is room; under churn the updates come first.
+        let placed =
+            matches!(header.message, Message::Ack(_)) && bytes.len() + COORDINATE_BYTES <= SWIM_BYTES_MAX;
+        let packet = match self.coordinate().filter(|_| placed) {
+            Some(&coordinate) => Packet::Placed { digest, coordinate, bytes },
+            None => Packet::Swim { digest, bytes },
+        };
+        self.send(header.dst.addr(), &packet);
+    }
+
+    /// Appends some living members for one that announced itself, and returns how many.
+    fn feed(&mut self, to: NodeId, out: &mut Vec<u8>) -> u16 {
+        let mut count = 0;
+        for id in self.random_peers(FEED_MEMBERS, Some(to)) {
+            let incarnation = self.roster.run(&id).map_or(0, |node| node.incarnation);
+            let state = if self.suspicions.contains_key(&id) { State::Suspect } else { State::Alive };
+            count +=
+                u16::from(WireCodec.encode_member(&Member::new(id, incarnation, state), &mut *out).is_ok());
+        }
+        count
+    }
+}

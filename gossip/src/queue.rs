@@ -1,0 +1,142 @@
+//! Messages that wait to be gossiped. No operation's cost grows with the backlog.
+
+use std::collections::{HashMap, VecDeque};
+
+/// Messages too large for a packet's remaining room that are passed over before the packet counts as full.
+const SKIPPED_MAX: usize = 4;
+
+struct Entry {
+    key: u64,
+    /// Empty once it was replaced or cancelled.
+    bytes: Box<[u8]>,
+}
+
+/// Encoded messages; those sent least often go first.
+#[derive(Default)]
+pub(crate) struct Queue {
+    slots: Vec<Entry>,
+    free: Vec<u32>,
+    /// Slots by how often they were sent, oldest first. A cancelled one is freed when its turn comes.
+    by_sends: Vec<VecDeque<u32>>,
+    by_key: HashMap<u64, u32, ahash::RandomState>,
+}
+
+impl Queue {
+    pub(crate) fn len(&self) -> usize {
+        self.by_key.len()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_key.is_empty()
+    }
+
+    /// Adds a message, which is not empty, in place of the one with the same key.
+    pub(crate) fn push(&mut self, key: u64, bytes: &[u8]) {
+        self.cancel(key);
+        let entry = Entry { key, bytes: bytes.into() };
+        let slot = self.free.pop().unwrap_or(self.slots.len() as u32);
+        match self.slots.get_mut(slot as usize) {
+            Some(reused) => *reused = entry,
+            None => self.slots.push(entry),
+        }
+        self.by_key.insert(key, slot);
+        self.level(0).push_back(slot);
+    }
+
+    pub(crate) fn cancel(&mut self, key: u64) {
+        let Some(slot) = self.by_key.remove(&key) else { return };
+        self.slots[slot as usize].bytes = Box::default();
+        if self.slots.len() - self.free.len() > 2 * self.len() {
+            for level in &mut self.by_sends {
+                level.retain(|slot| {
+                    let cancelled = self.slots[*slot as usize].bytes.is_empty();
+                    if cancelled {
+                        self.free.push(*slot);
+                    }
+                    !cancelled
+                });
+            }
+        }
+    }
+
+    fn level(&mut self, sends: usize) -> &mut VecDeque<u32> {
+        if self.by_sends.len() <= sends {
+            self.by_sends.resize_with(sends + 1, VecDeque::new);
+        }
+        &mut self.by_sends[sends]
+    }
+
+    /// Appends messages while `out` stays within `limit` bytes, and returns how many. Each is sent `transmissions` times.
+    pub(crate) fn fill(&mut self, out: &mut Vec<u8>, limit: usize, transmissions: u8) -> u16 {
+        let (mut taken, mut skipped) = (Vec::new(), Vec::new());
+        for (sends, level) in self.by_sends.iter_mut().enumerate() {
+            while skipped.len() < SKIPPED_MAX
+                && let Some(slot) = level.pop_front()
+            {
+                let bytes = &self.slots[slot as usize].bytes;
+                if bytes.is_empty() {
+                    self.free.push(slot);
+                } else if out.len() + bytes.len() > limit {
+                    skipped.push((sends, slot));
+                } else {
+                    out.extend_from_slice(bytes);
+                    taken.push((sends + 1, slot));
+                }
+            }
+        }
+        for (sends, slot) in skipped.into_iter().rev() {
+            self.by_sends[sends].push_front(slot);
+        }
+        for &(sends, slot) in &taken {
+            if sends < usize::from(transmissions) {
+                self.level(sends).push_back(slot);
+            } else {
+                let entry = &mut self.slots[slot as usize];
+                entry.bytes = Box::default();
+                self.by_key.remove(&entry.key);
+                self.free.push(slot);
+            }
+        }
+        if self.is_empty() {
+            // Gives back the memory of a burst.
+            *self = Self::default();
+        }
+        taken.len() as u16
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn packet(queue: &mut Queue, limit: usize) -> String {
+        let mut out = Vec::new();
+        queue.fill(&mut out, limit, 2);
+        String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn the_least_sent_go_first_until_each_was_sent_often_enough() {
+        let mut queue = Queue::default();
+        for (key, bytes) in [(1, "a"), (2, "bbb"), (3, "c")] {
+            queue.push(key, bytes.as_bytes());
+        }
+        assert_eq!(packet(&mut queue, 2), "ac", "what does not fit is passed over");
+        queue.push(4, b"d");
+        assert_eq!(packet(&mut queue, 5), "bbbda");
+        assert_eq!(packet(&mut queue, 99), "cbbbd");
+        assert!(queue.is_empty());
+    }
+
+    #[test]
+    fn replaced_and_cancelled_messages_are_not_sent_and_take_no_room() {
+        let mut queue = Queue::default();
+        queue.push(1, b"a");
+        queue.push(2, b"b");
+        assert_eq!(packet(&mut queue, 99), "ab");
+        (0..1000).for_each(|_| queue.push(1, b"A"));
+        assert!(queue.slots.len() < 10, "{}", queue.slots.len());
+        queue.cancel(2);
+        assert_eq!([0; 3].map(|_| packet(&mut queue, 99)), ["A", "A", ""]);
+    }
+}

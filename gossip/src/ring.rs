@@ -1,0 +1,75 @@
+//! The living members in address order: whom to probe, and whom to gossip to.
+
+use crate::{identity::AddrKey, table::Table};
+use rand::Rng;
+
+/// The addresses of the living members, our own included.
+#[derive(Clone, Default)]
+pub(crate) struct Ring(Table<AddrKey, ()>);
+
+impl Ring {
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(crate) fn set(&mut self, addr: AddrKey, living: bool) {
+        if !living {
+            self.0.remove(&addr);
+        } else if self.0.get(&addr).is_none() {
+            self.0.insert(addr, ());
+        }
+    }
+
+    /// The others in ring order, starting after `own`.
+    pub(crate) fn after(&self, own: &AddrKey) -> impl Iterator<Item = &AddrKey> {
+        let position = self.0.position(own);
+        (1..self.len()).filter_map(move |step| self.0.key_at((position + step) % self.len()))
+    }
+
+    /// Up to `count` different members in random order.
+    pub(crate) fn sample(&self, rng: &mut impl Rng, count: usize) -> impl Iterator<Item = &AddrKey> {
+        let positions = rand::seq::index::sample(rng, self.len(), count.min(self.len()));
+        positions.into_iter().filter_map(|position| self.0.key_at(position))
+    }
+
+    /// Whom `own` probes in `round`.
+    ///
+    /// All members use the same distance around the ring, so each is probed exactly once a round, by a different member each time.
+    /// Members that disagree on the round or the ring choose independently, as in plain SWIM.
+    pub(crate) fn probe_target(&self, own: &AddrKey, round: u64) -> Option<&AddrKey> {
+        let others = (self.len() as u64).checked_sub(1).filter(|others| *others > 0)?;
+        // A coprime stride visits every distance. Near the golden ratio, consecutive ones are far apart, so a failed subnet does not
+        // keep probing itself.
+        let stride = (others * 618 / 1000..).find(|stride| gcd(*stride, others) == 1)?;
+        let distance = 1 + round % others * stride % others;
+        self.0.key_at((self.0.position(own) + distance as usize) % self.len())
+    }
+}
+
+fn gcd(a: u64, b: u64) -> u64 {
+    if b == 0 { a } else { gcd(b, a % b) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn each_round_probes_everybody_once_and_each_member_probes_all_others_in_turn() {
+        for size in [2, 3, 4, 11, 63, 101] {
+            let addrs: Vec<AddrKey> =
+                (1..=size).map(|port| AddrKey::of(([10, 0, 0, 1], port).into())).collect();
+            let mut ring = Ring::default();
+            addrs.iter().for_each(|addr| ring.set(*addr, true));
+            let mut pairs = BTreeSet::new();
+            for round in 1_800_000_001..1_800_000_000 + u64::from(size) {
+                let targets: Vec<_> =
+                    addrs.iter().map(|own| ring.probe_target(own, round).unwrap()).collect();
+                assert_eq!(targets.iter().collect::<BTreeSet<_>>().len(), addrs.len());
+                pairs.extend(addrs.iter().zip(targets).filter(|(own, target)| own != target));
+            }
+            assert_eq!(pairs.len(), addrs.len() * (addrs.len() - 1));
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Fault scenarios in a pool of 63 members: how soon dead members are detected, and whether healthy ones are spared.
+
+use super::{Sim, form};
+use gossip::Timing;
+use std::time::Duration;
+
+const MEMBERS: usize = 63;
+const MINUTE: Duration = Duration::from_secs(60);
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A pool that has just converged, at a random point of the probe interval.
+pub fn pool(seed: u64, timing: Timing, skew: Duration) -> Sim {
+    let mut sim = Sim::new(seed, timing, None);
+    sim.stream_pings = true;
+    sim.skew = skew;
+    form(&mut sim, MEMBERS, MINUTE).expect("all see all");
+    let wait = sim.up_to(SECOND);
+    sim.run(SECOND + wait);
+    sim
+}
+
+/// How a failure became known.
+#[derive(Clone, Copy, Debug)]
+pub struct Detection {
+    /// Until every dead member was declared failed by someone.
+    pub declared: Duration,
+    /// Until every survivor knew of all.
+    pub known: Duration,
+}
+
+/// Stops `count` members with `stop`, each `apart` addresses from the next. Panics on a false alarm.
+pub fn detect(mut sim: Sim, count: usize, apart: usize, stop: fn(&mut Sim, usize)) -> Detection {
+    let (start, survivors) = (sim.now, MEMBERS - count);
+    let dead = (0..MEMBERS).rev().step_by(apart).take(count);
+    dead.clone().for_each(|i| stop(&mut sim, i));
+    let known = sim.run_until(MINUTE, |s| s.all_see(survivors)).expect("all know");
+    assert_eq!(sim.failures.len(), count * survivors, "no false alarm");
+    let first = |i| sim.failures.iter().find(|(_, _, who)| *who == Sim::name(i)).map(|(at, ..)| *at - start);
+    Detection { declared: dead.filter_map(first).max().unwrap_or_default(), known }
+}
+
+/// Trouble that leaves every member running.
+#[derive(Clone, Copy, Debug)]
+pub enum Trouble {
+    /// One host freezes for this long.
+    Pause(Duration),
+    /// One host loses this share of its packets in each direction.
+    LossyHost(f64),
+    /// As `LossyHost`, behind a firewall that rejects TCP.
+    LossyHostWithoutTcp(f64),
+    /// The whole network loses this share.
+    LossyNetwork(f64),
+    /// The packets of one host are delayed by up to this in each direction.
+    SlowHost(Duration),
+    /// Every process stalls again and again, each time for up to this long.
+    Saturated(Duration),
+}
+
+/// Whether any member is declared failed in 20 s of `trouble`.
+pub fn false_alarm(mut sim: Sim, trouble: Trouble) -> bool {
+    let host = &mut sim.hosts[MEMBERS / 2];
+    match trouble {
+        Trouble::Pause(span) => host.paused_until = sim.now + span,
+        Trouble::LossyHost(share) => host.loss = share,
+        Trouble::LossyHostWithoutTcp(share) => (host.loss, host.refuses) = (share, true),
+        Trouble::LossyNetwork(share) => sim.loss = share,
+        Trouble::SlowHost(delay) => host.delay = delay,
+        Trouble::Saturated(_) => {}
+    }
+    let end = sim.now + SECOND * 20;
+    while sim.now < end && sim.failures.is_empty() {
+        if let Trouble::Saturated(stall) = trouble {
+            for i in 0..MEMBERS {
+                if sim.hosts[i].paused_until < sim.now {
+                    sim.hosts[i].paused_until = sim.now + sim.up_to(stall);
+                }
+            }
+        }
+        sim.run(SECOND / 10);
+    }
+    !sim.failures.is_empty()
+}
