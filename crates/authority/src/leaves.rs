@@ -22,8 +22,8 @@ use types::{
     query::{Query, QueryOptions, QueryResult},
 };
 
-/// Leaves that one agent keeps.
-const LEAVES_MAX: usize = 4096;
+/// Leaves that one agent keeps: one for each gRPC connection that it accepts.
+const LEAVES_MAX: usize = 16_384;
 /// How long a leaf that nobody asks for is kept.
 const UNUSED_MAX: Duration = Duration::from_secs(72 * 3600);
 /// How often the wall clock is looked at while nothing is due.
@@ -147,13 +147,12 @@ impl Leaves {
         let known = entry.current.borrow().clone();
         let (leaf, hit) = match known {
             Some(leaf) if min_index > 0 => (leaf, true),
-            _ => match self.ensure(&entry, token).await {
+            // Boxed so that a caller who waits for a renewal holds no room for signing.
+            _ => match Box::pin(self.ensure(&entry, token)).await {
                 Ok(found) => found,
                 Err(error) => {
                     // A name that never had a leaf is not remembered.
-                    self.entries
-                        .lock()
-                        .retain(|_, e| !Arc::ptr_eq(e, &entry) || e.current.borrow().is_some());
+                    self.forget_if(&entry, || entry.current.borrow().is_none());
                     return Err(error);
                 }
             },
@@ -190,6 +189,14 @@ impl Leaves {
         });
         entries.insert(name, entry.clone());
         Ok(entry)
+    }
+
+    /// Removes an entry, unless another one has taken its name. `condition` is evaluated under the lock.
+    fn forget_if(&self, entry: &Arc<Entry>, condition: impl FnOnce() -> bool) {
+        let mut entries = self.entries.lock();
+        if entries.get(&entry.name).is_some_and(|known| Arc::ptr_eq(known, entry)) && condition() {
+            entries.remove(&entry.name);
+        }
     }
 
     async fn roots(&self, token: &SecretToken) -> Result<CaRoots, RequestError> {
@@ -344,7 +351,7 @@ impl Leaves {
             let mut retry_at: Option<Instant> = None;
             while !updates.has_changed().unwrap_or(true) {
                 if entry.used.lock().elapsed() > UNUSED_MAX {
-                    self.entries.lock().retain(|_, e| !Arc::ptr_eq(e, entry));
+                    self.forget_if(entry, || true);
                     return;
                 }
                 let active = signing.borrow_and_update().clone();
@@ -365,7 +372,7 @@ impl Leaves {
                 if left > LOOK.as_secs() && !is_old && retry_at.is_none() {
                     continue;
                 }
-                match self.renew(entry).await {
+                match Box::pin(self.renew(entry)).await {
                     Ok(()) => pause = RETRY.0,
                     Err(error) if Denial::of(&error) == Some(Denial::CaBusy) => {
                         let wait = schedule::next_window(window.elapsed(), self.chance());
