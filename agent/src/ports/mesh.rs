@@ -112,7 +112,7 @@ impl MeshPort for Agent {
             since_ms: p.since_ms,
             certificate_end: p.certificate_end,
             current: p.current,
-            resources: p.resources,
+            resources: p.resources.into_iter().collect(),
             refused: p.refused.into_iter().map(|r| (r.kind, r.name, r.why)).collect(),
         };
         all.into_iter().map(one).collect()

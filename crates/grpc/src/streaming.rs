@@ -6,7 +6,7 @@
 
 use crate::codec::{Codec, correct_size_error};
 use bytes::Bytes;
-use http::HeaderMap;
+use http::{HeaderMap, header::CONTENT_TYPE};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
 use parking_lot::Mutex;
@@ -18,7 +18,8 @@ use tonic::{
     Response, Status,
     body::Body,
     codec::EncodeBody,
-    codegen::tokio_stream::{self, wrappers::ReceiverStream},
+    codegen::tokio_stream::{self, StreamExt as _, wrappers::ReceiverStream},
+    metadata::GRPC_CONTENT_TYPE,
 };
 
 /// Messages that may wait for a slow client.
@@ -26,7 +27,14 @@ const QUEUE_MAX: usize = 4;
 /// How long the queue may stay full.
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 
-type Queue = mpsc::Sender<Result<Frame<Bytes>, Status>>;
+/// Items are boxed because a channel allocates room for 32 of them, whatever its bound.
+type Queue = mpsc::Sender<Box<Result<Frame<Bytes>, Status>>>;
+
+/// A queue and the body that carries its frames.
+fn queue() -> (Queue, Body) {
+    let (queue, frames): (Queue, _) = mpsc::channel(QUEUE_MAX);
+    (queue, Body::new(StreamBody::new(ReceiverStream::new(frames).map(|frame| *frame))))
+}
 
 /// The stream type of a method that returns [`streaming()`]: a placeholder that the connection replaces.
 pub type ResponseStream<T> = tokio_stream::Empty<Result<T, Status>>;
@@ -48,15 +56,15 @@ impl<T: Message + 'static> Sender<T> {
         let source = tokio_stream::once(Ok(message));
         // The client variant differs only in that it appends no trailers.
         let mut body = pin!(EncodeBody::new_client(Codec::<T, ()>::default(), source, None, None));
-        slot.send(body.frame().await.ok_or(SendError)?);
+        slot.send(Box::new(body.frame().await.ok_or(SendError)?));
         Ok(())
     }
 }
 
 /// A sender and the request body that carries its messages. Dropping the sender half-closes the call.
 pub fn channel<T>() -> (Sender<T>, Body) {
-    let (queue, frames) = mpsc::channel(QUEUE_MAX);
-    (Sender(queue, PhantomData), Body::new(StreamBody::new(ReceiverStream::new(frames))))
+    let (queue, body) = queue();
+    (Sender(queue, PhantomData), body)
 }
 
 async fn reserve<T>(queue: &mpsc::Sender<T>) -> Result<mpsc::Permit<'_, T>, SendError> {
@@ -70,7 +78,7 @@ pub fn streaming<T, F>(handler: impl FnOnce(Sender<T>) -> F) -> Response<Respons
 where
     F: Future<Output = Result<(), Status>> + Send + 'static,
 {
-    let (queue, frames) = mpsc::channel(QUEUE_MAX);
+    let (queue, body) = queue();
     // Boxed so that the task does not hold room for it twice.
     let handler = Box::pin(handler(Sender(queue.clone(), PhantomData)));
     let task = Box::pin(async move {
@@ -78,13 +86,23 @@ where
             result = handler => result.map_or_else(correct_size_error, |()| Status::ok("")),
             () = queue.closed() => return,
         };
-        if let Ok(slot) = reserve(&queue).await {
-            slot.send(trailers(&status).map(Frame::trailers));
+        if let Ok(slot) = Box::pin(reserve(&queue)).await {
+            slot.send(Box::new(trailers(&status).map(Frame::trailers)));
         }
     });
-    let body = Body::new(StreamBody::new(ReceiverStream::new(frames)));
     let mut response = Response::new(tokio_stream::empty());
     response.extensions_mut().insert(Arc::new(Mutex::new(Some(PendingStream { task, body }))));
+    response
+}
+
+/// [`streaming()`] for a service that is not generated, because it reads its requests with a [`crate::Receiver`].
+pub fn respond<T, F>(handler: impl FnOnce(Sender<T>) -> F) -> http::Response<Body>
+where
+    F: Future<Output = Result<(), Status>> + Send + 'static,
+{
+    let mut response = http::Response::new(Body::empty());
+    response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
+    *response.extensions_mut() = streaming(handler).into_parts().2;
     response
 }
 

@@ -11,6 +11,7 @@ use std::{collections::HashSet, sync::Arc};
 use types::{
     Str,
     entry::EntryKind,
+    names::fold,
     query::{Query, QueryResult},
     record::{NodeService, ServiceKind},
 };
@@ -84,9 +85,30 @@ fn registered(inputs: &Inputs<'_>, proxy: &Proxy) -> Option<Arc<NodeService>> {
     let (tenancy, node) = (proxy.tenancy.clone(), proxy.node.clone());
     let services = Query::NodeServices { tenancy, peer: Default::default(), node };
     match &*inputs.read(Query::Merged(Box::new(services)))? {
-        QueryResult::NodeServices(Some((_, services))) => {
-            services.iter().find(|s| s.id.as_str() == proxy.id).cloned()
-        }
+        QueryResult::NodeServices(Some((_, services))) => find(services, &proxy.id).cloned(),
         _ => None,
+    }
+}
+
+/// The service with this ID. Servers sort a node's services by folded ID; any other order only costs a scan.
+fn find<'a>(services: &'a [Arc<NodeService>], id: &str) -> Option<&'a Arc<NodeService>> {
+    let folded = fold(id);
+    let (before, from) = services.split_at(services.partition_point(|service| service.id.folded() < folded));
+    from.iter().chain(before).find(|service| service.id.as_str() == id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_registration_is_found_by_its_exact_id_in_any_order() {
+        for ids in [["a", "B", "c", "d"], ["d", "c", "B", "a"]] {
+            let services = ids.map(|id| Arc::new(NodeService { id: id.into(), ..NodeService::default() }));
+            for id in ids {
+                assert_eq!(find(&services, id).map(|service| service.id.as_str()), Some(id));
+            }
+            assert_eq!((find(&services, "b"), find(&services, "e")), (None, None));
+        }
     }
 }

@@ -164,6 +164,10 @@ pub(crate) struct Consumers {
 
 impl Consumers {
     pub(crate) fn read(inputs: &Inputs<'_>, owner: &Tenancy, service: &str) -> Self {
+        // All proxies share this input, so a partition without peers needs no watch per service.
+        if all(inputs, owner.partition()).is_empty() {
+            return Self::default();
+        }
         let name = Str::new(service);
         let (namespace, partition) = (Str::new(owner.namespace()), Str::new(owner.partition()));
         let peers = bundles(inputs, owner.partition(), Some(ServiceRef { name, namespace, partition }));

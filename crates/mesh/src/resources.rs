@@ -1,7 +1,8 @@
 //! Resources of a proxy.
 
 use crate::{
-    extensions::Extensions, input::Proxy, kind::Kind, nack_fallback, settings::Settings, tracing::Tracing,
+    extensions::Extensions, input::Proxy, kind::Kind, nack_fallback, pool::ResourcePool, settings::Settings,
+    tracing::Tracing,
 };
 use serde_json::{Value as Json, json};
 use sha2::{Digest as _, Sha256};
@@ -76,7 +77,7 @@ pub struct Resources {
     /// What could not be made, and why: see [`Self::keep`].
     pub refused: Vec<(Kind, Str, String)>,
     /// Who may come in through a listener, by its name.
-    guards: BTreeMap<Str, Str>,
+    guards: Vec<(Str, Str)>,
     /// The same of resources that could not be made.
     unmade: BTreeMap<(Kind, Str), Str>,
     /// What users add.
@@ -141,7 +142,11 @@ impl Resources {
 
     /// Says who may come in through a listener.
     pub(crate) fn guard(&mut self, listener: &str, rules: &Json) {
-        self.guards.insert(Str::new(listener), digest(rules.to_string().as_bytes()));
+        self.guards.push((Str::new(listener), digest(rules.to_string().as_bytes())));
+    }
+
+    fn listener_guard(&self, listener: &Str) -> Option<&Str> {
+        self.guards.iter().rfind(|(name, _)| name == listener).map(|(_, guard)| guard)
     }
 
     /// Goes on with `earlier` resources where new ones could not be made, and with what these refer to. Listeners and routes through which others
@@ -157,7 +162,7 @@ impl Resources {
                 if self.of.contains_key(&key) {
                     continue;
                 }
-                let same_may = match (self.guards.get(old), earlier.guards.get(old)) {
+                let same_may = match (self.listener_guard(old), earlier.listener_guard(old)) {
                     (None, None) => self.unmade.get(&key).is_none_or(|guard| guard == resource.guard()),
                     (new, old) => new == old,
                 };
@@ -177,6 +182,14 @@ impl Resources {
                 self.of.entry(key.clone()).or_insert_with(|| resource.clone());
             }
         }
+    }
+
+    /// Frees what only building and [`Self::keep`] needed, and replaces each resource with the pool's. The result can still be the
+    /// `earlier` of a later configuration.
+    pub fn compact(&mut self, pool: &mut ResourcePool) {
+        let Self { mut of, refused, guards, .. } = std::mem::take(self);
+        of.values_mut().for_each(|resource| *resource = pool.intern(resource));
+        *self = Self { of, refused, guards, ..Self::default() };
     }
 
     /// Changes with any of them.
@@ -253,7 +266,8 @@ mod tests {
     fn what_cannot_be_made_stays_as_it_was() {
         let name = "public_listener:127.0.0.1:1";
         let has = |r: &Resources, kind, name| r.get(kind, &Str::new(name)).is_some();
-        let earlier = made(name, true, "web may");
+        let mut earlier = made(name, true, "web may");
+        earlier.compact(&mut ResourcePool::default());
         let mut broken = made(name, false, "web may");
         assert!(!has(&broken, Kind::Listener, name) && broken.refused.len() == 1);
         broken.keep(&earlier);

@@ -18,7 +18,7 @@ use crate::{
     resources::{Resource, Resources, guard_of},
 };
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque},
     sync::Arc,
 };
 use types::Str;
@@ -79,7 +79,7 @@ struct Sent {
     at: u64,
 }
 
-/// One kind of resource.
+/// One kind of resource. What every proxy fills is in hash tables, since the first node of a B-tree has room for eleven entries.
 #[derive(Default)]
 struct Channel {
     /// The proxy asked for this kind.
@@ -87,12 +87,12 @@ struct Channel {
     /// It wants all that there are.
     all: bool,
     /// What it wants by name.
-    names: BTreeSet<Str>,
+    names: HashSet<Str>,
     /// What it has.
-    has: BTreeMap<Str, Had>,
+    has: HashMap<Str, Had>,
     /// What it is to get, whether that changed or not: it waits for it, or may have taken something else.
     due: BTreeSet<Str>,
-    sent: Option<Sent>,
+    sent: Option<Box<Sent>>,
     /// It refused what there was at this change.
     refused_at: Option<u64>,
     /// Why, until it has everything as it should.
@@ -108,9 +108,9 @@ struct Channel {
 /// A stream.
 #[derive(Default)]
 pub struct Session {
-    channels: BTreeMap<Kind, Channel>,
+    channels: BTreeMap<Kind, Box<Channel>>,
     /// Addresses of the clusters that the proxy was sent and not told to remove.
-    addresses: BTreeMap<Str, Arc<Resource>>,
+    addresses: HashMap<Str, Arc<Resource>>,
     responses: u32,
     /// Counts changes of the resources.
     change: u64,
@@ -220,7 +220,7 @@ impl Session {
         if request.nonce.is_empty() {
             return Heard::Subscribed;
         }
-        match channel.sent.take_if(|sent| sent.response.nonce == request.nonce) {
+        match channel.sent.take_if(|sent| sent.response.nonce == request.nonce).map(|sent| *sent) {
             None if subscribed => Heard::Subscribed,
             None => Heard::Late,
             Some(Sent { response, at }) => match request.refused {
@@ -333,10 +333,11 @@ impl Session {
                 changed.extend(last);
             }
             let gone = |name: &&Str| resources.get(kind, name).is_none();
-            let removed: Vec<Str> = match kind.is_complete() && removes {
+            let mut removed: Vec<Str> = match kind.is_complete() && removes {
                 true => channel.has.keys().filter(gone).cloned().collect(),
                 false => Vec::new(),
             };
+            removed.sort_unstable();
             // A proxy waits for an answer before it serves anything, also where there is nothing.
             let owes_answer = kind.is_complete() && !channel.told;
             if changed.is_empty() && removed.is_empty() && !owes_answer {
@@ -349,10 +350,14 @@ impl Session {
         for (name, _) in &changed {
             channel.due.remove(name);
         }
+        if channel.due.is_empty() {
+            // An emptied set keeps its last node.
+            channel.due = BTreeSet::new();
+        }
         self.responses += 1;
         let nonce = Str::from(format!("{:08x}", self.responses));
         let response = Response { kind, changed, removed, nonce };
-        channel.sent = Some(Sent { response: response.clone(), at: self.change });
+        channel.sent = Some(Box::new(Sent { response: response.clone(), at: self.change }));
         self.follow_up(&response, resources);
         Some(response)
     }

@@ -6,7 +6,7 @@ use crate::{
     operations,
 };
 use bytes::Bytes;
-use http::{Request, Response, header::CONTENT_TYPE};
+use http::{Request, Response};
 use hyper::body::Incoming;
 use parking_lot::Mutex;
 use peering::{
@@ -28,7 +28,7 @@ use std::{
 };
 use telemetry::Counter;
 use tokio::{sync::oneshot, time::sleep};
-use tonic::{Status, body::Body, codegen::Service, metadata::GRPC_CONTENT_TYPE, server::NamedService};
+use tonic::{Status, body::Body, codegen::Service, server::NamedService};
 use types::{
     RequestError, SecretToken,
     command::CommandResponse,
@@ -178,14 +178,10 @@ fn respond<T, F>(handler: impl FnOnce(grpc::Sender<T>) -> F) -> Response<Body>
 where
     F: Future<Output = Result<(), Failure>> + Send + 'static,
 {
-    let streaming = grpc::streaming(|sender| {
+    grpc::respond(|sender| {
         let handler = handler(sender);
         async move { handler.await.map_err(|failure| status(&failure)) }
-    });
-    let mut response = Response::new(Body::empty());
-    response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
-    *response.extensions_mut() = streaming.into_parts().2;
-    response
+    })
 }
 
 fn status(failure: &Failure) -> Status {

@@ -9,12 +9,14 @@
 
 mod proxy_snapshot;
 mod server;
+mod service;
 mod status;
 mod stream;
 mod watches;
 mod wire;
 
 pub use server::{Xds, XdsConfig};
+pub use service::Ads;
 pub use status::{ProxyStatus, Refused};
 
 use mesh::ExposedChecks;

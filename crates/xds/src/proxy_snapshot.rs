@@ -1,16 +1,17 @@
 //! The configuration of one proxy, rebuilt whenever one of its inputs changes.
 
-use crate::{server::Shared, status::Refused, watches::Subscription};
+use crate::{
+    server::Shared,
+    status::Refused,
+    watches::{Subscriber, Subscription},
+};
 use mesh::{Answer, Configured, Input, InputSource, Proxy, Resources, configure};
 use std::{
     collections::{HashMap, HashSet},
     sync::Arc,
     time::Duration,
 };
-use tokio::{
-    sync::{Notify, watch},
-    time::Instant,
-};
+use tokio::{sync::watch, time::Instant};
 use types::{RequestError, SecretToken, Str};
 
 /// How long a configuration waits for its last parts before it goes out without them. A proxy that has them from before, as after a
@@ -21,7 +22,7 @@ const BATCH_DELAY: Duration = Duration::from_millis(50);
 
 /// The inputs of one proxy, each with its subscription time.
 #[derive(Default)]
-struct Answers(HashMap<Input, (Subscription, Instant)>);
+struct Answers(HashMap<Arc<Input>, (Subscription, Instant)>);
 
 impl InputSource for Answers {
     fn get(&self, input: &Input) -> Option<Answer> {
@@ -41,7 +42,7 @@ impl Answers {
         if self.answer(input).is_some() {
             return None;
         }
-        self.0.keys().filter(same_identity).find(|other| self.answer(other).is_some())
+        self.0.keys().map(|other| &**other).filter(same_identity).find(|other| self.answer(other).is_some())
     }
 
     /// The next deadline for a missing input, if any.
@@ -57,7 +58,7 @@ pub(crate) struct ProxySnapshot {
     shared: Arc<Shared>,
     token: SecretToken,
     pub(crate) proxy: Proxy,
-    changed: Arc<Notify>,
+    subscriber: Arc<Subscriber>,
     strict: watch::Receiver<bool>,
     answers: Answers,
     pub(crate) configured: Configured,
@@ -73,10 +74,10 @@ impl ProxySnapshot {
     pub(crate) fn new(shared: Arc<Shared>, token: SecretToken, proxy: Proxy) -> Self {
         Self {
             strict: shared.agent.strict(),
+            subscriber: Subscriber::new(proxy.id.clone()),
             shared,
             token,
             proxy,
-            changed: Arc::new(Notify::new()),
             answers: Answers::default(),
             configured: Configured::default(),
             resources: None,
@@ -95,7 +96,7 @@ impl ProxySnapshot {
         };
         let mut strict = self.strict.clone();
         tokio::select! {
-            () = self.changed.notified() => {}
+            () = self.subscriber.changed.notified() => {}
             () = timeout => {}
             Ok(()) = strict.changed() => {}
         }
@@ -123,15 +124,16 @@ impl ProxySnapshot {
                 .filter_map(|input| self.answers.previous_leaf(input))
                 .cloned()
                 .collect();
-            self.answers.0.retain(|input, _| configured.asked.contains(input) || previous.contains(input));
+            self.answers
+                .0
+                .retain(|input, _| configured.asked.contains(&**input) || previous.contains(&**input));
             let mut more = false;
             for input in &configured.asked {
                 if !self.answers.0.contains_key(input) {
-                    let subscription =
-                        self.shared.watches.follow(&self.token, input, &proxy.id, &self.changed);
+                    let subscription = self.shared.watches.follow(&self.token, input, &self.subscriber);
                     // Another proxy may have asked already.
                     more |= subscription.answer().is_some();
-                    self.answers.0.insert(input.clone(), (subscription, Instant::now()));
+                    self.answers.0.insert(subscription.input(), (subscription, Instant::now()));
                 }
             }
             if let Some(why) =
@@ -155,9 +157,10 @@ impl ProxySnapshot {
         let Some(mut built) = self.configured.resources.take() else { return Ok(false) };
         if let Some(earlier) = &self.resources {
             built.keep(earlier);
-            if built == *earlier {
-                return Ok(false);
-            }
+        }
+        built.compact(&mut self.shared.pool.lock());
+        if self.resources.as_ref() == Some(&built) {
+            return Ok(false);
         }
         let logged = self.resources.as_ref().map_or(&[][..], |earlier| &earlier.refused);
         for (kind, name, why) in built.refused.iter().filter(|refused| !logged.contains(refused)) {
@@ -185,7 +188,7 @@ impl ProxySnapshot {
     pub(crate) fn certificate_problems(&self) -> Vec<Refused> {
         let now = i64::try_from(self.shared.clock.unix_ms() / 1000).unwrap_or(i64::MAX);
         let problems = self.answers.0.iter().filter_map(|(input, (subscription, _))| {
-            let Input::Leaf { service, .. } = input else { return None };
+            let Input::Leaf { service, .. } = &**input else { return None };
             let why = match (subscription.leaf_error(), self.answers.get(input)) {
                 (Some(error), Some(_)) => {
                     format!("not issued, the previous certificate stays in use: {error}")

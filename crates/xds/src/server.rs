@@ -3,21 +3,18 @@
 use crate::{
     Agent,
     proxy_snapshot::ProxySnapshot,
+    service::Ads,
     status::{ProxyStatus, Statuses},
     stream,
     watches::WatchSet,
-    wire::proto::{
-        DeltaDiscoveryRequest, DeltaDiscoveryResponse,
-        aggregated_discovery_service_server::{AggregatedDiscoveryService, AggregatedDiscoveryServiceServer},
-    },
 };
-use mesh::{AgentContext, Kind, Proxy};
+use mesh::{AgentContext, Kind, Proxy, ResourcePool};
+use parking_lot::Mutex;
 use rpc::Reader;
 use runtime::{Shutdown, Tasks, WallClock};
 use serde_json::{Map, Value};
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
-use tonic::{Request, Response, Status, Streaming};
 use types::{RequestError, SecretToken, Str, Tenancy};
 
 /// How long a first configuration may take.
@@ -39,6 +36,7 @@ pub(crate) struct Shared {
     pub(crate) config: XdsConfig,
     pub(crate) agent: Arc<dyn Agent>,
     pub(crate) watches: Arc<WatchSet>,
+    pub(crate) pool: Mutex<ResourcePool>,
     pub(crate) statuses: Arc<Statuses>,
     pub(crate) clock: Arc<dyn WallClock>,
     pub(crate) shutdown: Shutdown,
@@ -62,6 +60,7 @@ impl Xds {
             watches: WatchSet::new(query, agent.clone(), config.node_name.clone(), tasks.clone(), seed),
             config,
             agent,
+            pool: Mutex::default(),
             statuses: Arc::default(),
             clock,
             shutdown: tasks.shutdown().clone(),
@@ -130,22 +129,8 @@ impl Xds {
     }
 
     /// The aggregated discovery service, for a [`grpc::Router`].
-    pub fn service(&self) -> AggregatedDiscoveryServiceServer<Self> {
-        AggregatedDiscoveryServiceServer::new(self.clone()).max_decoding_message_size(grpc::MESSAGE_MAX)
-    }
-}
-
-#[tonic::async_trait]
-impl AggregatedDiscoveryService for Xds {
-    type DeltaAggregatedResourcesStream = grpc::ResponseStream<DeltaDiscoveryResponse>;
-
-    async fn delta_aggregated_resources(
-        &self,
-        request: Request<Streaming<DeltaDiscoveryRequest>>,
-    ) -> Result<Response<Self::DeltaAggregatedResourcesStream>, Status> {
-        let token = request.metadata().get("x-consul-token").and_then(|token| token.to_str().ok());
-        let token = SecretToken::new(token.unwrap_or_default());
-        Ok(grpc::streaming(|sender| stream::serve(self.0.clone(), token, request.into_inner(), sender)))
+    pub fn service(&self) -> Ads {
+        Ads(self.0.clone())
     }
 }
 

@@ -41,7 +41,7 @@ pub struct ProxyStatus {
     /// It has everything as it is now.
     pub current: bool,
     /// Resources that it should have, by type.
-    pub resources: BTreeMap<Str, usize>,
+    pub resources: Vec<(Str, usize)>,
     /// What could not be made, or was refused.
     pub refused: Vec<Refused>,
 }

@@ -3,16 +3,14 @@
 use crate::{
     proxy_snapshot::ProxySnapshot,
     server::Shared,
+    service::next_request,
     status::{Entry, ProxyStatus, Refused},
-    wire::{
-        Message, Node,
-        proto::{DeltaDiscoveryRequest, DeltaDiscoveryResponse},
-    },
+    wire::{Message, Node, proto::DeltaDiscoveryResponse},
 };
 use mesh::{Heard, Kind, Proxy, Session};
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
-use tonic::{Status, Streaming};
+use tonic::Status;
 use types::{Denial, NodeName, RequestError, SecretToken, Str};
 
 /// Oldest Envoy that understands what it is sent.
@@ -30,10 +28,12 @@ struct Stream<'a> {
 }
 
 /// Serves a proxy until it closes the stream. An error is the status to end the stream with.
+///
+/// Whatever follows an event is boxed, so that an idle stream holds no room for it.
 pub(crate) async fn serve(
     shared: Arc<Shared>,
     token: SecretToken,
-    mut requests: Streaming<DeltaDiscoveryRequest>,
+    mut requests: grpc::Receiver,
     sender: grpc::Sender<DeltaDiscoveryResponse>,
 ) -> Result<(), Status> {
     let mut stream =
@@ -43,23 +43,16 @@ pub(crate) async fn serve(
     loop {
         tokio::select! {
             () = shared.shutdown.wait() => return Err(Status::unavailable("the agent is shutting down")),
-            // Cancel safe: a partial message stays in the decoder.
-            request = requests.message() => match request? {
-                Some(request) => stream.handle_request(request.into()).await?,
+            request = next_request(&mut requests) => match request? {
+                Some(request) => Box::pin(stream.handle_request(*request)).await?,
                 None => return Ok(()),
             },
-            () = changed(stream.snapshot.as_ref()) => stream.follow().await?,
+            () = changed(stream.snapshot.as_ref()) => Box::pin(stream.follow()).await?,
             _ = token_check.tick() => if let Some(snapshot) = &stream.snapshot {
                 snapshot.authorize().await.map_err(|e| denied(&e))?;
             },
         }
-        while let Some(resources) = stream.snapshot.as_ref().and_then(|snapshot| snapshot.resources.as_ref())
-            && let Some(response) = stream.session.next(resources)
-        {
-            if sender.send(response.into()).await.is_err() {
-                return Err(Status::unavailable("the proxy does not read"));
-            }
-        }
+        Box::pin(stream.send_updates(&sender)).await?;
         stream.publish_status();
     }
 }
@@ -150,6 +143,18 @@ impl Stream<'_> {
         let Some(snapshot) = &mut self.snapshot else { return Ok(()) };
         if snapshot.follow().await.map_err(|e| denied(&e))? {
             self.session.changed();
+        }
+        Ok(())
+    }
+
+    /// Sends all responses that are due.
+    async fn send_updates(&mut self, sender: &grpc::Sender<DeltaDiscoveryResponse>) -> Result<(), Status> {
+        while let Some(resources) = self.snapshot.as_ref().and_then(|snapshot| snapshot.resources.as_ref())
+            && let Some(response) = self.session.next(resources)
+        {
+            if sender.send(response.into()).await.is_err() {
+                return Err(Status::unavailable("the proxy does not read"));
+            }
         }
         Ok(())
     }

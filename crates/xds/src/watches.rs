@@ -4,7 +4,7 @@ use crate::Agent;
 use mesh::{Answer, Input};
 use parking_lot::Mutex;
 use rpc::{Follower, Pace, Reader};
-use runtime::{Shutdown, Tasks};
+use runtime::{BoxFuture, Shutdown, Tasks};
 use std::{
     collections::{HashMap, HashSet},
     sync::{
@@ -18,7 +18,7 @@ use tokio::{
     time::Instant,
 };
 use types::{
-    Denial, RequestError, SecretToken, Str,
+    DatacenterName, Denial, RequestError, SecretToken, Str, Tenancy,
     peering::{PeeringQuery, PeeringRows},
     query::{Consistency, Query, QueryOptions, QueryResult},
 };
@@ -43,7 +43,21 @@ const CA_BUSY_PAUSE: Duration = Duration::from_millis(100);
 const CONSISTENT_READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Includes the token because results are filtered by ACLs.
-type Key = (SecretToken, Input);
+type Key = (SecretToken, Arc<Input>);
+
+/// A proxy as its watches know it.
+pub(crate) struct Subscriber {
+    /// Its service ID.
+    proxy: Str,
+    /// Notified of each result that affects it.
+    pub(crate) changed: Notify,
+}
+
+impl Subscriber {
+    pub(crate) fn new(proxy: Str) -> Arc<Self> {
+        Arc::new(Self { proxy, changed: Notify::new() })
+    }
+}
 
 /// All active watches.
 pub(crate) struct WatchSet {
@@ -59,13 +73,14 @@ pub(crate) struct WatchSet {
 }
 
 struct Entry {
+    input: Arc<Input>,
     answer: Mutex<Option<Answer>>,
     /// The token lacks permission to read the input.
     denied: AtomicBool,
     /// Why the last request for a leaf certificate failed, until one succeeds.
     leaf_error: Mutex<Option<Str>>,
-    /// Proxies to wake for a new answer, with their service IDs.
-    waiting: Mutex<Vec<(Str, Weak<Notify>)>>,
+    /// Proxies to wake for a new answer.
+    waiting: Mutex<Vec<Weak<Subscriber>>>,
     /// Ends the task.
     stop: Shutdown,
 }
@@ -80,6 +95,10 @@ impl Drop for Entry {
 pub(crate) struct Subscription(Arc<Entry>);
 
 impl Subscription {
+    /// What is watched; all subscribers share one copy.
+    pub(crate) fn input(&self) -> Arc<Input> {
+        self.0.input.clone()
+    }
     /// The newest answer.
     pub(crate) fn answer(&self) -> Option<Answer> {
         self.0.answer.lock().clone()
@@ -113,19 +132,19 @@ impl WatchSet {
         })
     }
 
-    /// Starts or joins a watch. `changed` is notified of each result that affects `proxy`.
+    /// Starts or joins a watch.
     pub(crate) fn follow(
         self: &Arc<Self>,
         token: &SecretToken,
         input: &Input,
-        proxy: &Str,
-        changed: &Arc<Notify>,
+        subscriber: &Arc<Subscriber>,
     ) -> Subscription {
-        let key = (token.clone(), input.clone());
+        let key = (token.clone(), Arc::new(input.clone()));
         let mut entries = self.entries.lock();
         let known = entries.get(&key).and_then(Weak::upgrade);
         let entry = known.unwrap_or_else(|| {
             let entry = Arc::new(Entry {
+                input: key.1.clone(),
                 answer: Mutex::default(),
                 denied: AtomicBool::new(false),
                 leaf_error: Mutex::default(),
@@ -139,9 +158,9 @@ impl WatchSet {
         let mut waiting = entry.waiting.lock();
         if waiting.len() == waiting.capacity() {
             // Prune disconnected proxies here too, since a result that never changes causes no wake-up.
-            waiting.retain(|(_, changed)| changed.strong_count() > 0);
+            waiting.retain(|subscriber| subscriber.strong_count() > 0);
         }
-        waiting.push((proxy.clone(), Arc::downgrade(changed)));
+        waiting.push(Arc::downgrade(subscriber));
         drop(waiting);
         Subscription(entry)
     }
@@ -160,109 +179,136 @@ impl WatchSet {
         });
     }
 
-    async fn run(&self, (token, input): &Key, entry: &Weak<Entry>) {
-        match input {
+    /// Keeps the answer of an entry current. Each kind of input has its own future, so that none takes the room of the largest.
+    fn run<'a>(&'a self, key: &'a Key, entry: &'a Weak<Entry>) -> BoxFuture<'a, ()> {
+        match &*key.1 {
             Input::Read { datacenter, query, filter } => {
-                let options = QueryOptions {
-                    datacenter: datacenter.clone(),
-                    // Stale reads keep proxies updated while there is no leader.
-                    consistency: Consistency::Stale,
-                    token: token.clone(),
-                    filter: Some(filter.clone()).filter(|f| !f.is_empty()),
-                    ..QueryOptions::default()
-                };
-                // The first read is consistent, because a restarted server may still be replaying its log.
-                let newest = QueryOptions { consistency: Consistency::Default, ..options.clone() };
-                let mut follower = Follower::new(query.clone(), newest, PACE, self.seed());
-                let (started, mut is_first, mut is_failing) = (Instant::now(), true, false);
-                loop {
-                    match follower.next(&*self.query).await {
-                        Ok(latest) => {
-                            is_failing = false;
-                            let index = latest.response.meta.index;
-                            if latest.changed {
-                                publish(entry, Answer::Read(Arc::new(ordered(latest.response.result))));
-                            }
-                            if std::mem::take(&mut is_first) {
-                                let next = Follower::new(query.clone(), options.clone(), PACE, self.seed());
-                                follower = next.resume(index);
-                            }
-                            if matches!(query, Query::Execute(_)) {
-                                // Its index is that of the definition, and does not move with the instances.
-                                follower.restart();
-                                tokio::time::sleep(QUERY_INTERVAL).await;
-                            }
-                        }
-                        Err(error) => {
-                            match no_peers(query, &error) {
-                                Some(none) => {
-                                    // Older servers are expected during an upgrade.
-                                    if !std::mem::replace(&mut is_failing, true)
-                                        && matches!(error, RequestError::PermissionDenied(_))
-                                    {
-                                        tracing::warn!(%error, ?query, "a proxy is configured without peers");
-                                    }
-                                    publish(entry, Answer::Read(Arc::new(none)));
-                                }
-                                None => report_failure(&mut is_failing, input, &error, entry),
-                            }
-                            if is_first && started.elapsed() > CONSISTENT_READ_TIMEOUT {
-                                is_first = false;
-                                follower = Follower::new(query.clone(), options.clone(), PACE, self.seed());
-                            }
-                        }
-                    }
-                }
+                Box::pin(self.watch_query(key, datacenter.as_ref(), query, filter, entry))
             }
             // The exposed checks of other agents are unknown.
             Input::Checks { node, .. } if node.as_str() != self.node.as_str() => {
                 publish(entry, Answer::Checks(Arc::default()));
-                std::future::pending::<()>().await;
+                Box::pin(std::future::pending())
             }
-            Input::Checks { tenancy, service, .. } => {
-                let (mut changes, mut latest) = (self.agent.registrations(), None);
-                loop {
-                    changes.mark_unchanged();
-                    let now = self.agent.exposed_checks(tenancy, service);
-                    if latest.as_ref() != Some(&now) {
-                        publish(entry, Answer::Checks(Arc::new(now.clone())));
-                        latest = Some(now);
+            Input::Checks { tenancy, service, .. } => Box::pin(self.watch_checks(tenancy, service, entry)),
+            Input::Leaf { tenancy, service, hosts } => {
+                Box::pin(self.watch_leaf(key, tenancy, service, hosts, entry))
+            }
+        }
+    }
+
+    async fn watch_query(
+        &self,
+        (token, input): &Key,
+        datacenter: Option<&DatacenterName>,
+        query: &Query,
+        filter: &Str,
+        entry: &Weak<Entry>,
+    ) {
+        let follow = move |consistency| {
+            let options = QueryOptions {
+                datacenter: datacenter.cloned(),
+                consistency,
+                token: token.clone(),
+                filter: Some(filter.clone()).filter(|f| !f.is_empty()),
+                ..QueryOptions::default()
+            };
+            Follower::new(query.clone(), options, PACE, self.seed())
+        };
+        // The first read is consistent, because a restarted server may still be replaying its log. Later ones are stale, which keeps
+        // proxies updated while there is no leader.
+        let mut follower = follow(Consistency::Default);
+        let (started, mut is_first, mut is_failing) = (Instant::now(), true, false);
+        loop {
+            match follower.next(&*self.query).await {
+                Ok(latest) => {
+                    is_failing = false;
+                    let index = latest.response.meta.index;
+                    if latest.changed {
+                        publish(entry, Answer::Read(Arc::new(ordered(latest.response.result))));
                     }
-                    if changes.changed().await.is_err() {
-                        return;
+                    if std::mem::take(&mut is_first) {
+                        follower = follow(Consistency::Stale).resume(index);
                     }
                 }
+                Err(error) => {
+                    match no_peers(query, &error) {
+                        Some(none) => {
+                            // Older servers are expected during an upgrade.
+                            if !std::mem::replace(&mut is_failing, true)
+                                && matches!(error, RequestError::PermissionDenied(_))
+                            {
+                                tracing::warn!(%error, ?query, "a proxy is configured without peers");
+                            }
+                            publish(entry, Answer::Read(Arc::new(none)));
+                        }
+                        None => report_failure(&mut is_failing, input, &error, entry),
+                    }
+                    if is_first && started.elapsed() > CONSISTENT_READ_TIMEOUT {
+                        is_first = false;
+                        follower = follow(Consistency::Stale);
+                    }
+                    continue;
+                }
             }
-            Input::Leaf { tenancy, service, hosts } => {
-                let (mut index, mut is_failing, mut pause) = (0, false, PACE.pause);
-                loop {
-                    // Only the first request causes signing; later ones block until renewal.
-                    let permit = if index == 0 { self.signing.acquire().await.ok() } else { None };
-                    let answer = self.agent.leaf(tenancy, service, hosts, token, index, PACE.wait).await;
-                    let is_busy = matches!(&answer, Err(error) if Denial::of(error) == Some(Denial::CaBusy));
+            if matches!(query, Query::Execute(_)) {
+                // Its index is that of the definition, and does not move with the instances.
+                follower.restart();
+                tokio::time::sleep(QUERY_INTERVAL).await;
+            }
+        }
+    }
+
+    async fn watch_checks(&self, tenancy: &Tenancy, service: &str, entry: &Weak<Entry>) {
+        let (mut changes, mut latest) = (self.agent.registrations(), None);
+        loop {
+            changes.mark_unchanged();
+            let now = self.agent.exposed_checks(tenancy, service);
+            if latest.as_ref() != Some(&now) {
+                publish(entry, Answer::Checks(Arc::new(now.clone())));
+                latest = Some(now);
+            }
+            if changes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn watch_leaf(
+        &self,
+        (token, input): &Key,
+        tenancy: &Tenancy,
+        service: &str,
+        hosts: &[Str],
+        entry: &Weak<Entry>,
+    ) {
+        let (mut index, mut is_failing, mut pause) = (0, false, PACE.pause);
+        loop {
+            // Only the first request causes signing; later ones block until renewal.
+            let permit = if index == 0 { self.signing.acquire().await.ok() } else { None };
+            let answer = self.agent.leaf(tenancy, service, hosts, token, index, PACE.wait).await;
+            let is_busy = matches!(&answer, Err(error) if Denial::of(error) == Some(Denial::CaBusy));
+            if is_busy {
+                tokio::time::sleep(CA_BUSY_PAUSE).await;
+            }
+            drop(permit);
+            match answer {
+                Ok(leaf) => {
+                    (is_failing, pause) = (false, PACE.pause);
+                    if leaf.cert.index != index {
+                        index = leaf.cert.index;
+                        publish(entry, Answer::Leaf(leaf));
+                    }
+                    set_leaf_error(entry, service, None);
+                }
+                Err(error) => {
+                    report_failure(&mut is_failing, input, &error, entry);
                     if is_busy {
-                        tokio::time::sleep(CA_BUSY_PAUSE).await;
+                        continue;
                     }
-                    drop(permit);
-                    match answer {
-                        Ok(leaf) => {
-                            (is_failing, pause) = (false, PACE.pause);
-                            if leaf.cert.index != index {
-                                index = leaf.cert.index;
-                                publish(entry, Answer::Leaf(leaf));
-                            }
-                            set_leaf_error(entry, service, None);
-                        }
-                        Err(error) => {
-                            report_failure(&mut is_failing, input, &error, entry);
-                            if is_busy {
-                                continue;
-                            }
-                            set_leaf_error(entry, service, Some(error.to_string().into()));
-                            tokio::time::sleep(pause).await;
-                            pause = (pause * 2).min(PACE.pause_max);
-                        }
-                    }
+                    set_leaf_error(entry, service, Some(error.to_string().into()));
+                    tokio::time::sleep(pause).await;
+                    pause = (pause * 2).min(PACE.pause_max);
                 }
             }
         }
@@ -322,10 +368,10 @@ fn publish(entry: &Weak<Entry>, answer: Answer) {
 }
 
 fn wake(entry: &Entry, is_affected: impl Fn(&Str) -> bool) {
-    entry.waiting.lock().retain(|(proxy, changed)| {
-        let Some(changed) = changed.upgrade() else { return false };
-        if is_affected(proxy) {
-            changed.notify_one();
+    entry.waiting.lock().retain(|subscriber| {
+        let Some(subscriber) = subscriber.upgrade() else { return false };
+        if is_affected(&subscriber.proxy) {
+            subscriber.changed.notify_one();
         }
         true
     });

@@ -1,12 +1,13 @@
 #![allow(clippy::unwrap_used, reason = "a failing test panics")]
 
 use super::world::World;
-use crate::{Kind, Resources};
+use crate::{Input, Kind, Resources};
 use regex::Regex;
 use serde_json::{Value as Json, json};
 use types::{
     Str,
-    peering::{PeerMeta, Peering},
+    peering::{PeerMeta, Peering, PeeringQuery},
+    query::Query,
 };
 
 const GATEWAY: &str = "spiffe://local.consul/gateway/mesh/dc/dc1";
@@ -93,6 +94,21 @@ fn route_rules(resources: &Resources) -> Json {
 fn meta(protocol: &str) -> PeerMeta {
     let spiffe_ids = vec![id("alpha", "db").into(), id("local", "db").into()];
     PeerMeta { sni: vec![DB_SNI.into()], spiffe_ids, protocol: protocol.into() }
+}
+
+#[test]
+fn the_consumers_of_a_service_are_watched_only_if_there_are_peers() {
+    let watches_consumers = |world: &World| {
+        let asked = world.configure("connect-proxy", json!({ "DestinationServiceName": "web" })).asked;
+        asked.iter().any(|input| {
+            let Input::Read { query: Query::Peering(query), .. } = input else { return false };
+            matches!(query, PeeringQuery::TrustBundles { service: Some(_), .. })
+        })
+    };
+    let mut world = World::new();
+    assert!(watches_consumers(&world));
+    world.bundles.clear();
+    assert!(!watches_consumers(&world));
 }
 
 #[test]

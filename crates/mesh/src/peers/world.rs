@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a failing test panics")]
 
-use crate::{AgentContext, Answer, Input, InputSource, Kind, Proxy, Resources, configure};
+use crate::{AgentContext, Answer, Configured, Input, InputSource, Kind, Proxy, Resources, configure};
 use serde_json::{Value as Json, json};
 use std::sync::Arc;
 use types::{
@@ -73,8 +73,8 @@ impl World {
         self.add(service);
     }
 
-    /// The resources of a proxy with this registration.
-    pub(super) fn proxy(&self, kind: &str, proxy: Json) -> Resources {
+    /// Configures a proxy with this registration.
+    pub(super) fn configure(&self, kind: &str, proxy: Json) -> Configured {
         let given = instance(&json!({ "Service": "p", "Kind": kind, "Port": 21000, "Proxy": proxy }));
         let agent = AgentContext {
             datacenter: "dc1".into(),
@@ -90,7 +90,12 @@ impl World {
             given: Some(Arc::new(given)),
             connections_only: false,
         };
-        let resources = configure(&agent, &proxy, self).resources.unwrap();
+        configure(&agent, &proxy, self)
+    }
+
+    /// The resources of a proxy with this registration.
+    pub(super) fn proxy(&self, kind: &str, proxy: Json) -> Resources {
+        let resources = self.configure(kind, proxy).resources.unwrap();
         for kind in Kind::ALL {
             for (_, resource) in resources.of_kind(kind) {
                 envoy::validate(kind.message(), &resource.to_json(kind)).unwrap();

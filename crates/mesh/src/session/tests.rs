@@ -397,3 +397,11 @@ fn refused_roots_of_a_peer_are_replaced_and_delay_nothing() {
     assert_eq!(exchange(&mut session, &with_roots("BAD")), [""; 0]);
     assert_eq!(exchange(&mut session, &with_roots("GOOD")), ["Secret roots:alpha GOOD"]);
 }
+
+#[test]
+fn removals_are_sorted_by_name() {
+    let mut session = Session::default();
+    let has = ('a'..='h').map(|name| (name.to_string().into(), "1".into())).collect();
+    session.hear(Kind::Listener, Request { has, ..all() });
+    assert_eq!(next(&mut session, &Resources::default()).unwrap().1, "Listener  -a b c d e f g h");
+}

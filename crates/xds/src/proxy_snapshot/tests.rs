@@ -52,11 +52,11 @@ impl Agent for NoHosts {
     }
 }
 
-fn follow(script: &Arc<Script>, ask: &Input) -> (Subscription, Arc<Notify>) {
+fn follow(script: &Arc<Script>, ask: &Input) -> (Subscription, Arc<Subscriber>) {
     let watches =
         WatchSet::new(script.clone(), Arc::new(NoHosts), "n1".into(), Tasks::new(Shutdown::new()), 1);
-    let changed = Arc::new(Notify::new());
-    (watches.follow(&SecretToken::default(), ask, &"own".into(), &changed), changed)
+    let changed = Subscriber::new("own".into());
+    (watches.follow(&SecretToken::default(), ask, &changed), changed)
 }
 
 fn read(query: Query) -> Input {
@@ -64,9 +64,9 @@ fn read(query: Query) -> Input {
 }
 
 /// Counts how often a proxy is woken until nothing happens for an hour.
-async fn wakes(changed: &Notify) -> usize {
+async fn wakes(subscriber: &Subscriber) -> usize {
     let mut count = 0;
-    while tokio::time::timeout(Duration::from_secs(3600), changed.notified()).await.is_ok() {
+    while tokio::time::timeout(Duration::from_secs(3600), subscriber.changed.notified()).await.is_ok() {
         count += 1;
     }
     count
@@ -109,9 +109,9 @@ async fn a_refused_leaf_falls_back_to_the_previous_one_of_the_same_service() {
     let (new, other) = (leaf("gw", vec!["a".into()]), leaf("other", vec!["a".into()]));
     let mut answers = Answers::default();
     for ask in [leaf("gw", Vec::new()), new.clone(), other.clone()] {
-        let (following, changed) = follow(&Arc::new(Script::new([])), &ask);
-        changed.notified().await;
-        answers.0.insert(ask, (following, Instant::now()));
+        let (following, subscriber) = follow(&Arc::new(Script::new([])), &ask);
+        subscriber.changed.notified().await;
+        answers.0.insert(following.input(), (following, Instant::now()));
     }
     assert!(answers.get(&new).is_some() && answers.get(&other).is_none());
     assert_eq!(answers.0[&new].0.leaf_error().as_deref(), Some("too many names"));
