@@ -3,6 +3,7 @@
 use crate::{
     cluster::{Agent, Plan},
     cpu, http,
+    options::Options,
     targets::{Figure, less},
     watchers::settle_below,
 };
@@ -20,11 +21,13 @@ use std::{
     },
     time::{Duration, Instant},
 };
-use tokio::{net::TcpStream, task::JoinSet};
+use tokio::{net::TcpStream, sync::Semaphore, task::JoinSet};
 
 const LIMIT: Duration = Duration::from_secs(180);
 /// What an agent with thousands of checks uses of 400 ms while nothing happens.
 const REST: Duration = Duration::from_millis(100);
+/// Connection attempts at a time among 10,000 proxies. All at once overflow the listen backlog, and the kernel resets some.
+const CONNECTING_MAX: usize = 100;
 const PATH: &str = "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
 const REQUEST: &str = "envoy.service.discovery.v3.DeltaDiscoveryRequest";
 const CLUSTERS: &str = "type.googleapis.com/envoy.config.cluster.v3.Cluster";
@@ -149,8 +152,9 @@ impl Known {
     }
 }
 
-/// One proxy, until the benchmark ends.
-async fn proxy(at: SocketAddr, i: usize, heard: Arc<Heard>) -> Result<()> {
+/// One proxy, until the benchmark ends. It holds a permit of `connecting` until the agent has accepted its stream.
+async fn proxy(at: SocketAddr, i: usize, heard: Arc<Heard>, connecting: Arc<Semaphore>) -> Result<()> {
+    let permit = connecting.acquire().await?;
     let stream = TcpStream::connect(at).await?;
     stream.set_nodelay(true)?;
     let (client, connection) = h2::client::handshake(stream).await?;
@@ -164,6 +168,7 @@ async fn proxy(at: SocketAddr, i: usize, heard: Arc<Heard>) -> Result<()> {
             "user_agent_build_version": version, "metadata": { "namespace": "default", "partition": "default" } });
         out.send_data(frame(&json!({ "node": node, "type_url": CLUSTERS }))?, false)?;
         let mut body = answer.await?.into_body();
+        drop(permit);
         let (mut buffer, mut known) = (Vec::new(), Known::default());
         while let Some(data) = body.data().await {
             let data = data?;
@@ -211,7 +216,7 @@ fn until(what: &str, count: &AtomicUsize, wanted: usize, failures: &mut JoinSet<
 pub fn push_routes(agent: &Agent, changes: usize, change: impl Fn(usize) -> Result<()>) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let (heard, mut proxies) = (Arc::new(Heard::default()), JoinSet::new());
-    proxies.spawn_on(proxy(agent.grpc, 0, heard.clone()), runtime.handle());
+    proxies.spawn_on(proxy(agent.grpc, 0, heard.clone(), Arc::new(Semaphore::new(1))), runtime.handle());
     until("the first routes", &heard.routes, 1, &mut proxies)?;
     for round in 0..changes {
         let before = heard.routes.load(Relaxed);
@@ -221,8 +226,27 @@ pub fn push_routes(agent: &Agent, changes: usize, change: impl Fn(usize) -> Resu
     Ok(())
 }
 
+/// [`streams`] with 10,000 proxies, for our program only: Consul needs minutes. The CA's rate limit is off, since its default alone would
+/// take 20 s. The benchmark and the agent each need a file descriptor per proxy (`ulimit -n`).
+pub fn many_streams(program: &Path, options: &Options) -> Result<Vec<Figure>> {
+    if program != options.ours {
+        return Ok(Vec::new());
+    }
+    measure(
+        program,
+        10_000,
+        CONNECTING_MAX,
+        &json!({ "enabled": true, "ca_config": { "csr_max_per_second": 0 } }),
+    )
+}
+
 /// `n` proxies of as many services, all of which call the same one.
 pub fn streams(program: &Path, n: usize) -> Result<Vec<Figure>> {
+    measure(program, n, n, &json!({ "enabled": true }))
+}
+
+/// `connect` is that section of the agent's configuration.
+fn measure(program: &Path, n: usize, connecting_max: usize, connect: &Value) -> Result<Vec<Figure>> {
     let ttl = |name: &str| json!({ "name": name, "ttl": "10h", "status": "passing" });
     let upstreams = json!([{ "destination_name": UPSTREAM, "local_bind_port": 9000 }]);
     let service = |i: usize| {
@@ -231,7 +255,7 @@ pub fn streams(program: &Path, n: usize) -> Result<Vec<Figure>> {
         json!({ "name": format!("svc-{i}"), "port": 8080, "connect": { "sidecar_service": sidecar } })
     };
     let services: Vec<Value> = (0..n).map(service).collect();
-    let extra = json!({ "connect": { "enabled": true }, "services": services });
+    let extra = json!({ "connect": connect, "services": services });
     let agent = Agent::spawn(program, &Plan { extra, grpc: true, ..Plan::default() })?;
     agent.ready(LIMIT)?;
     let instance = |node: &str, address: &str| -> Result<()> {
@@ -243,12 +267,12 @@ pub fn streams(program: &Path, n: usize) -> Result<Vec<Figure>> {
     settle_below(&agent, REST)?;
 
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-    let heard = Arc::new(Heard::default());
+    let (heard, connecting) = (Arc::new(Heard::default()), Arc::new(Semaphore::new(connecting_max)));
     let (before, busy) = (cpu::rss_mib(agent.pid())?, cpu::cpu_time(agent.pid())?);
     let _inside = runtime.enter();
     let mut proxies = JoinSet::new();
     for i in 0..n {
-        proxies.spawn(proxy(agent.grpc, i, heard.clone()));
+        proxies.spawn(proxy(agent.grpc, i, heard.clone(), connecting.clone()));
     }
     let all = until("proxies with a configuration", &heard.ready, n, &mut proxies)?;
     settle_below(&agent, REST)?;
