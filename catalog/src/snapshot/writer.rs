@@ -3,6 +3,7 @@
 use super::{
     MAGIC,
     parts::{CHUNK_BYTES, Parts, Sink},
+    reader::FRAME_HEAD_BYTES,
     record::Record,
 };
 use crate::store::Store;
@@ -37,6 +38,33 @@ impl Writer {
         self.out.failed
     }
 
+    /// Total size of the chunks that are still to come, or `None` if a row cannot be encoded. It reuses one buffer and
+    /// computes no checksums.
+    pub fn size(mut self) -> Option<u64> {
+        let mut size = 0;
+        while self.next_frame().is_some() {
+            size += self.out.chunk.len() as u64;
+            self.out.chunk.clear();
+        }
+        (!self.failed()).then_some(size)
+    }
+
+    /// Encodes the next chunk into the empty buffer, and returns the offset of its frame head, which is left blank.
+    fn next_frame(&mut self) -> Option<usize> {
+        if self.failed() {
+            return None;
+        }
+        if !self.started {
+            self.started = true;
+            self.out.chunk.extend_from_slice(MAGIC);
+            self.out.chunk.extend_from_slice(&u16::from(self.format).to_le_bytes());
+        }
+        let frame = self.out.chunk.len();
+        self.out.chunk.extend_from_slice(&[0; FRAME_HEAD_BYTES]);
+        self.fill();
+        (self.out.chunk.len() > frame + FRAME_HEAD_BYTES && !self.failed()).then_some(frame)
+    }
+
     /// Writes what fits.
     fn fill(&mut self) {
         for head in self.parts.heads.drain(..) {
@@ -63,24 +91,11 @@ impl Iterator for Writer {
     type Item = Vec<u8>;
 
     fn next(&mut self) -> Option<Vec<u8>> {
-        if self.failed() {
-            return None;
-        }
         self.out.chunk = Vec::with_capacity(CHUNK_BYTES + CHUNK_BYTES / 4);
-        if !self.started {
-            self.started = true;
-            self.out.chunk.extend_from_slice(MAGIC);
-            self.out.chunk.extend_from_slice(&u16::from(self.format).to_le_bytes());
-        }
-        let frame = self.out.chunk.len();
-        self.out.chunk.extend_from_slice(&[0; 8]);
-        self.fill();
+        let frame = self.next_frame()?;
         let mut chunk = std::mem::take(&mut self.out.chunk);
-        if chunk.len() == frame + 8 || self.failed() {
-            return None;
-        }
-        let head = frame_head(&chunk[frame + 8..]);
-        chunk[frame..frame + 8].copy_from_slice(&head);
+        let (head, payload) = chunk[frame..].split_at_mut(FRAME_HEAD_BYTES);
+        head.copy_from_slice(&frame_head(payload));
         Some(chunk)
     }
 }

@@ -132,3 +132,15 @@ fn only_what_is_new_needs_a_newer_format() {
     assert_eq!(read(&w), [("a".into(), false), ("default".into(), false)]);
     assert_eq!(format(&w), 1);
 }
+
+#[test]
+fn the_announced_size_is_that_of_the_chunks() {
+    let mut large = World::default();
+    for (i, bytes) in [10, 70_000, 300, 200_000, 65_000].into_iter().enumerate() {
+        large.kv(KvOp::Set { key: i.to_string().into(), value: vec![7; bytes].into(), flags: 0 });
+    }
+    for store in [Store::new(), state(), large.store] {
+        let written = snapshot::Writer::new(store.clone()).map(|chunk| chunk.len() as u64).sum();
+        assert_eq!(snapshot::Writer::new(store).size(), Some(written));
+    }
+}

@@ -12,7 +12,9 @@
 //! Start with [`SnapshotWriter`] and [`read`]. A reader must not use the state before [`read`] has returned: only then are
 //! the checksums known to hold.
 
+mod deflate;
 mod error;
+mod gzip;
 mod meta;
 mod reader;
 pub mod tar;

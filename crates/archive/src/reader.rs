@@ -1,7 +1,6 @@
 //! Reading and verifying a snapshot archive.
 
-use crate::{ArchiveError, META, Meta, STATE, SUMS, tar::TarReader, writer::hex};
-use flate2::read::GzDecoder;
+use crate::{ArchiveError, META, Meta, STATE, SUMS, gzip::GzipReader, tar::TarReader, writer::hex};
 use sha2::{Digest, Sha256};
 use std::io::{self, BufRead, BufReader, Read, Write};
 
@@ -12,7 +11,7 @@ const SUMS_BYTES_MAX: u64 = 64 << 10;
 /// Most bytes after the last file; `tar` pads to 10 KiB by default.
 const PADDING_BYTES_MAX: u64 = 4 << 20;
 /// Bytes that are handed on at a time.
-const BUFFER_BYTES: usize = 64 << 10;
+const BUFFER_BYTES: usize = 256 << 10;
 
 /// What a reader takes at most.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -99,23 +98,19 @@ pub fn read_meta(input: impl Read) -> Result<Meta, ArchiveError> {
 }
 
 /// Looks at the first bytes, so that what was never an archive is told from one that is cut.
-fn decompress<R: Read>(mut input: R) -> Result<GzDecoder<impl Read + use<R>>, ArchiveError> {
-    let mut magic = [0; 2];
-    input.read_exact(&mut magic).map_err(|e| ArchiveError::of_read(e, "before it begins"))?;
-    if magic != [0x1f, 0x8b] {
+fn decompress<R: Read>(mut input: R) -> Result<impl Read + use<R>, ArchiveError> {
+    let mut start = [0; 4];
+    let truncated = |e| ArchiveError::of_read(e, "before it begins");
+    input.read_exact(&mut start[..2]).map_err(truncated)?;
+    if start[..2] != [0x1f, 0x8b] {
         return Err(ArchiveError::NotGzip);
     }
-    let mut decoder = GzDecoder::new(io::Cursor::new(magic).chain(input));
-    // The constructor parses the gzip header; the first read reports a failure to do so.
-    if decoder.header().is_none()
-        && let Err(error) = decoder.read(&mut [])
-    {
-        return Err(match error.kind() {
-            io::ErrorKind::InvalidInput => ArchiveError::NotGzip,
-            _ => ArchiveError::of_read(error, "between two files"),
-        });
+    input.read_exact(&mut start[2..]).map_err(truncated)?;
+    // The method must be deflate, and the three highest flags are reserved.
+    if start[2] != 8 || start[3] >> 5 != 0 {
+        return Err(ArchiveError::NotGzip);
     }
-    Ok(decoder)
+    Ok(GzipReader::new(BufReader::with_capacity(BUFFER_BYTES, io::Cursor::new(start).chain(input))))
 }
 
 fn known(name: &str) -> Result<(&'static str, u64), ArchiveError> {

@@ -1,7 +1,12 @@
-use crate::{ArchiveError, Limits, Meta, read, read_meta, tar, write};
-use flate2::{Compression, write::GzEncoder};
+use crate::{
+    ArchiveError, Limits, Meta,
+    deflate::is_compressible,
+    gzip::{BLOCK_BYTES, GzipWriter},
+    read, read_meta, tar, write,
+};
+use flate2::{Compression, read::GzDecoder, write::GzEncoder};
 use proptest::prelude::*;
-use std::io::Write;
+use std::io::{Read, Write};
 
 fn archive(state: &[u8]) -> (Meta, Vec<u8>) {
     let meta = Meta::new(7, 3, state.len() as u64, 1_700_000_000_000);
@@ -110,4 +115,91 @@ fn long_name_and_pax_records_are_rejected_unread() {
         let error = tar::TarReader::new(&header.as_bytes()[..]).next_file().unwrap_err();
         assert_eq!(error.to_string(), "the archive is damaged: \"\" is not a plain file");
     }
+}
+
+/// Pseudo-random bytes.
+fn noise(len: usize) -> Vec<u8> {
+    let next = |x: &u64| Some(x.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1));
+    std::iter::successors(Some(1), next).map(|x| (x >> 56) as u8).take(len).collect()
+}
+
+/// One block of each kind of data, and whether it is worth compressing.
+fn blocks() -> Vec<(&'static str, bool, Vec<u8>)> {
+    let random = noise(BLOCK_BYTES);
+    let keyed = |prefix: &str| random.chunks(1024).flat_map(|v| [prefix.as_bytes(), v].concat()).collect();
+    let object = |n: &[u8]| format!(r#"{{"service":"web-{}","port":{}}},"#, n[0], n[1]).into_bytes();
+    let mut blocks = vec![
+        ("random", false, random.clone()),
+        ("random values, short keys", false, keyed("secrets/production/")),
+        ("random values, long keys", true, keyed(&"directory/".repeat(30))),
+        ("a repeated random value", true, random[..10_000].repeat(27)),
+        ("hex", true, random.iter().map(|b| b"0123456789abcdef"[usize::from(b & 15)]).collect()),
+        ("json", true, random[..20_000].chunks(2).flat_map(object).collect()),
+    ];
+    blocks.iter_mut().for_each(|(_, _, data)| data.truncate(BLOCK_BYTES));
+    blocks
+}
+
+fn gzip(data: &[u8], threads: usize) -> Vec<u8> {
+    let mut writer = GzipWriter::new(Vec::new(), threads.try_into().unwrap()).unwrap();
+    data.chunks(100_003).for_each(|piece| writer.write_all(piece).unwrap());
+    writer.finish().unwrap()
+}
+
+/// Decompresses as earlier releases do: the first member, with flate2.
+fn gunzip(bytes: &[u8]) -> Vec<u8> {
+    let mut data = Vec::new();
+    GzDecoder::new(bytes).read_to_end(&mut data).unwrap();
+    data
+}
+
+#[test]
+fn only_incompressible_data_is_stored_and_each_kind_stays_near_the_size_of_plain_gzip() {
+    for (kind, compressible, data) in blocks() {
+        assert_eq!(is_compressible(&data), compressible, "{kind}");
+        let mut plain = GzEncoder::new(Vec::new(), Compression::fast());
+        plain.write_all(&data).unwrap();
+        let (ours, plain) = (gzip(&data, 1).len(), plain.finish().unwrap().len());
+        assert!(ours <= plain + data.len() / 50, "{kind}: {ours} bytes, plain gzip has {plain}");
+    }
+}
+
+#[test]
+fn blocks_form_one_gzip_member_that_does_not_depend_on_the_threads() {
+    let data = blocks().into_iter().map(|(_, _, data)| data).collect::<Vec<_>>().concat().repeat(2);
+    let serial = gzip(&data[7..], 1);
+    assert!(gunzip(&serial) == data[7..]);
+    assert!(gzip(&data[7..], 2) == serial && gzip(&data[7..], 3) == serial);
+    for len in [0, 1, 16 << 10, BLOCK_BYTES - 1, BLOCK_BYTES, BLOCK_BYTES + 1] {
+        assert!(gunzip(&gzip(&data[..len], 1)) == data[..len], "{len} bytes");
+    }
+}
+
+#[test]
+fn damage_in_a_stored_block_or_the_trailer_is_refused() {
+    let state = noise(2 * BLOCK_BYTES);
+    let (_, bytes) = archive(&state);
+    assert!(back(&bytes).unwrap().1 == state);
+    for at in [BLOCK_BYTES / 2, bytes.len() - 5, bytes.len() - 1] {
+        assert!(matches!(back(&bytes[..at]), Err(ArchiveError::Truncated(_))), "cut at {at}");
+        let mut flipped = bytes.clone();
+        flipped[at] ^= 1;
+        assert!(matches!(back(&flipped), Err(ArchiveError::Damaged(_))), "flip at {at}");
+    }
+}
+
+#[test]
+fn an_archive_recompressed_with_a_file_name_is_read_from_single_bytes() {
+    struct Slow<'a>(&'a [u8]);
+    impl Read for Slow<'_> {
+        fn read(&mut self, out: &mut [u8]) -> std::io::Result<usize> {
+            self.0.by_ref().take(1).read(out)
+        }
+    }
+    let (meta, bytes) = archive(b"state");
+    let mut named = flate2::GzBuilder::new().filename("backup.tar").write(Vec::new(), Compression::best());
+    named.write_all(&gunzip(&bytes)).unwrap();
+    let mut state = Vec::new();
+    assert_eq!(read(Slow(&named.finish().unwrap()), Limits::default(), &mut state).unwrap(), meta);
+    assert_eq!(state, b"state");
 }

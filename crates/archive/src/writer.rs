@@ -1,16 +1,18 @@
 //! Writing a snapshot archive.
 
-use crate::{ArchiveError, META, Meta, STATE, SUMS, tar::TarWriter};
-use flate2::{Compression, write::GzEncoder};
+use crate::{ArchiveError, META, Meta, STATE, SUMS, gzip::GzipWriter, tar::TarWriter};
 use sha2::{Digest, Sha256};
-use std::io::{Read, Write};
+use std::{
+    io::{Read, Write},
+    num::NonZeroUsize,
+};
 
 /// Bytes that are handed on at a time.
 const BUFFER_BYTES: usize = 64 << 10;
 
 /// Writes an archive while its state is being made. The size of the state must be known before: it stands in front of it.
 pub struct SnapshotWriter<W: Write> {
-    tar: TarWriter<GzEncoder<W>>,
+    tar: TarWriter<GzipWriter<W>>,
     announced: u64,
     got: u64,
     meta_sum: String,
@@ -29,8 +31,20 @@ impl<W: Write> SnapshotWriter<W> {
     /// # Errors
     /// The output fails.
     pub fn begin(out: W, meta: &Meta, seconds: u64) -> Result<Self, ArchiveError> {
-        // Time counts more than size: a state is mostly text and shrinks well at any level.
-        let mut tar = TarWriter::new(GzEncoder::new(out, Compression::fast()), seconds);
+        Self::begin_parallel(out, meta, seconds, NonZeroUsize::MIN)
+    }
+
+    /// As [`SnapshotWriter::begin`], compressing on `threads` threads. Each needs 3 MiB of buffers; the archive is the same.
+    ///
+    /// # Errors
+    /// The output fails.
+    pub fn begin_parallel(
+        out: W,
+        meta: &Meta,
+        seconds: u64,
+        threads: NonZeroUsize,
+    ) -> Result<Self, ArchiveError> {
+        let mut tar = TarWriter::new(GzipWriter::new(out, threads).map_err(ArchiveError::Io)?, seconds);
         let json = meta.encode()?;
         tar.file(META, &json).map_err(ArchiveError::Io)?;
         tar.begin(STATE, meta.size).map_err(ArchiveError::Io)?;
@@ -61,7 +75,7 @@ impl<W: Write> SnapshotWriter<W> {
         }
         let sums = format!("{}  {META}\n{}  {STATE}\n", self.meta_sum, hex(&self.state.finalize()));
         self.tar.file(SUMS, sums.as_bytes()).map_err(ArchiveError::Io)?;
-        self.tar.finish().and_then(GzEncoder::finish).map_err(ArchiveError::Io)
+        self.tar.finish().and_then(GzipWriter::finish).map_err(ArchiveError::Io)
     }
 }
 

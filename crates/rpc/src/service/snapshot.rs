@@ -15,6 +15,7 @@ use std::{
     collections::HashMap,
     io,
     net::SocketAddr,
+    num::NonZeroUsize,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -32,6 +33,8 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 const PIECE_BYTES: usize = 256 << 10;
 /// Pieces that are made ahead.
 const AHEAD: usize = 4;
+/// Threads that compress one archive. Beyond this, encoding and hashing limit the speed.
+const THREADS_MAX: usize = 4;
 
 /// Where pieces come from.
 #[derive(Clone)]
@@ -197,7 +200,13 @@ fn failed(why: &str) -> RequestError {
     RequestError::Refused(Str::from(format!("the snapshot could not be made: {why}")))
 }
 
-/// Makes the archive. The state is encoded twice, as its size stands in front of it; it does not change in between.
+/// Half of the cores, so that requests keep the others.
+fn compression_threads() -> NonZeroUsize {
+    let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
+    NonZeroUsize::new((cores / 2).min(THREADS_MAX)).unwrap_or(NonZeroUsize::MIN)
+}
+
+/// Makes the archive. The state's size precedes it, so a first pass over the same version measures it.
 fn write(
     store: catalog::Store,
     (configuration, configuration_index, term): (Configuration, u64, u64),
@@ -206,14 +215,11 @@ fn write(
 ) -> io::Result<()> {
     let index = store.index();
     let state = || catalog::snapshot::Writer::of_state(store.clone());
-    let mut counting = state();
-    let size: u64 = counting.by_ref().map(|chunk| chunk.len() as u64).sum();
-    if counting.failed() {
-        return Err(io::Error::other("a row cannot be encoded"));
-    }
+    let size = state().size().ok_or_else(|| io::Error::other("a row cannot be encoded"))?;
     let meta = Meta { configuration, configuration_index, ..Meta::new(index, term, size, now_ms) };
     let out = Pieces { to, full: Vec::with_capacity(PIECE_BYTES) };
-    let mut archive = SnapshotWriter::begin(out, &meta, now_ms / 1000).map_err(io::Error::other)?;
+    let mut archive = SnapshotWriter::begin_parallel(out, &meta, now_ms / 1000, compression_threads())
+        .map_err(io::Error::other)?;
     for chunk in state() {
         archive.put(&chunk).map_err(io::Error::other)?;
     }
@@ -248,11 +254,12 @@ impl Pieces<'_> {
 
 impl io::Write for Pieces<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.full.extend_from_slice(bytes);
-        if self.full.len() >= PIECE_BYTES {
+        let taken = bytes.len().min(PIECE_BYTES - self.full.len());
+        self.full.extend_from_slice(&bytes[..taken]);
+        if self.full.len() == PIECE_BYTES {
             self.hand_on()?;
         }
-        Ok(bytes.len())
+        Ok(taken)
     }
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
