@@ -48,6 +48,11 @@ impl Store {
         store
     }
 
+    /// Whether the chunks of a restore are being staged.
+    pub fn is_restoring(&self) -> bool {
+        self.staging.is_some()
+    }
+
     /// Takes a piece.
     ///
     /// # Errors

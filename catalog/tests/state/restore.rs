@@ -123,10 +123,10 @@ fn a_reader_does_not_keep_the_chunks_of_a_restore_in_memory() {
     set(&mut w, "k", "here");
     stage(&mut w, "r", &saved);
     let reader = World { store: w.store.for_readers(), ..World::default() };
-    assert!(!saved[1].is_unique());
+    assert!(!saved[1].is_unique() && w.store.is_restoring());
 
     assert_eq!(commit(&mut w, "r", saved.len()), CommandResponse::Ok);
-    assert!(saved[1..].iter().all(Bytes::is_unique));
+    assert!(saved[1..].iter().all(Bytes::is_unique) && !w.store.is_restoring());
     assert_eq!(value(&reader, "k").0.as_deref(), Some("here"));
     assert_eq!(value(&w, "k").0.as_deref(), Some("restored"));
 }

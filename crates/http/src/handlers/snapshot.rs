@@ -1,5 +1,7 @@
 //! `/v1/snapshot`
 
+mod pipeline;
+
 use crate::{
     context::Ctx,
     error::HttpError,
@@ -9,13 +11,14 @@ use crate::{
 use archive::Limits;
 use bytes::{Buf, Bytes};
 use consul_snapshot::Loss;
+use futures_util::Stream;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use rpc::SnapshotVerifier;
 use runtime::BoxFuture;
 use std::{
     fs::File,
-    io::{self, Read, Seek},
+    io::{self, Read, Seek, Write as _},
     time::Duration,
 };
 use tokio::sync::mpsc;
@@ -25,8 +28,11 @@ use types::{
     query::{Consistency, QueryMeta},
 };
 
-/// Bytes of the state that go into one entry of the log.
-const PIECE_BYTES: usize = 512 << 10;
+/// Bytes of the state that go into one entry of the log. With its header an entry stays below 512 KiB, so two fit a
+/// replication request and the allocator reuses its buffer.
+const PIECE_BYTES: usize = 511 << 10;
+/// Buffer of the temporary file. Larger writes bypass it.
+const WRITE_BYTES: usize = 64 << 10;
 /// Bytes of a state that the servers take.
 const STATE_BYTES_MAX: u64 = 16 << 30;
 /// How long a client may be silent while it sends an archive.
@@ -74,7 +80,7 @@ pub(crate) fn restore<'a>(ctx: &'a Ctx<'a>, body: Incoming) -> BoxFuture<'a, Res
             // Before gigabytes are sent for a datacenter that is not there.
             ctx.agent().raft_leader(dc.as_deref()).await?;
         }
-        let (mut state, losses) = receive(body).await?;
+        let (state, losses) = receive(body).await?;
         let count: u64 = losses.iter().map(|loss| loss.count).sum();
         let list: String = losses.iter().map(|loss| format!("\n- {loss}")).collect();
         if count > 0 && !allow_loss {
@@ -84,30 +90,17 @@ pub(crate) fn restore<'a>(ctx: &'a Ctx<'a>, body: Incoming) -> BoxFuture<'a, Res
             )));
         }
         let id = ctx.agent().fresh_id();
-        let send =
-            async |command: Command| match ctx.server.submit.submit(dc.as_deref(), &token, command).await {
-                Ok(_) => Ok(()),
-                Err(RequestError::Refused(why)) => {
-                    Err(HttpError::internal(format!("failed to restore the snapshot: {why}")))
-                }
-                Err(other) => Err(HttpError::from(other)),
-            };
-        let mut chunks = 0u32;
-        loop {
-            let (file, piece) = blocking(move || {
-                let mut piece = Vec::with_capacity(PIECE_BYTES);
-                Read::by_ref(&mut state).take(PIECE_BYTES as u64).read_to_end(&mut piece)?;
-                Ok((state, piece))
-            })
-            .await?;
-            state = file;
-            if piece.is_empty() {
-                break;
+        let (dc, token) = (dc.as_deref(), &token);
+        let send = |command| async move { ctx.server.submit.submit(dc, token, command).await.map(drop) };
+        let failed = |error| match error {
+            RequestError::Refused(why) => {
+                HttpError::internal(format!("failed to restore the snapshot: {why}"))
             }
-            send(Command::RestoreChunk { id: id.clone(), at: chunks, data: piece.into() }).await?;
-            chunks += 1;
-        }
-        send(Command::RestoreCommit { id, chunks }).await?;
+            other => HttpError::from(other),
+        };
+        let stage = |at, data| send(Command::RestoreChunk { id: id.clone(), at, data });
+        let chunks = pipeline::submit(chunks_of(state), stage).await.map_err(failed)?;
+        send(Command::RestoreCommit { id, chunks }).await.map_err(failed)?;
         tracing::info!(chunks, "the state was replaced by a snapshot");
         if count > 0 {
             losses.iter().for_each(|loss| tracing::warn!(%loss, "records of the snapshot were not restored"));
@@ -123,7 +116,7 @@ type State = io::Chain<io::Cursor<Vec<u8>>, File>;
 
 /// Verifies an archive and stores its state. Also returns the records of a Consul snapshot that the state lacks.
 fn unpack(archive: impl Read) -> io::Result<(State, Vec<Loss>)> {
-    let mut out = io::BufWriter::with_capacity(PIECE_BYTES, tempfile::tempfile()?);
+    let mut out = io::BufWriter::with_capacity(WRITE_BYTES, tempfile::tempfile()?);
     let limits = Limits { state_bytes_max: STATE_BYTES_MAX };
     let read = archive::read_with(archive, limits, |state| {
         if consul_snapshot::is_consul(state)? {
@@ -131,7 +124,12 @@ fn unpack(archive: impl Read) -> io::Result<(State, Vec<Loss>)> {
             return converted.map(Some).map_err(io::Error::other);
         }
         let mut verifier = SnapshotVerifier::new(&mut out);
-        io::copy(state, &mut verifier)?;
+        // Unlike `io::copy`, this passes on the reader's whole buffer at once.
+        while let bytes @ [_, ..] = state.fill_buf()? {
+            verifier.write_all(bytes)?;
+            let len = bytes.len();
+            state.consume(len);
+        }
         verifier.finish().map(|_out| None).map_err(io::Error::other)
     });
     let (head, losses) = match read.map_err(io::Error::other)? {
@@ -174,11 +172,16 @@ async fn receive(mut body: Incoming) -> Result<(State, Vec<Loss>), HttpError> {
     }
 }
 
-async fn blocking<T: Send + 'static>(
-    f: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> Result<T, HttpError> {
-    let done = tokio::task::spawn_blocking(f).await.map_err(io::Error::other).and_then(|r| r);
-    done.map_err(|e| HttpError::internal(format!("failed to restore the snapshot: {e}")))
+/// Reads a state on blocking threads, and closes its file there.
+fn chunks_of(state: State) -> impl Stream<Item = io::Result<Bytes>> {
+    futures_util::stream::try_unfold(state, |mut state| async move {
+        let read = move || -> io::Result<Option<(Bytes, State)>> {
+            let mut chunk = Vec::with_capacity(PIECE_BYTES);
+            Read::by_ref(&mut state).take(PIECE_BYTES as u64).read_to_end(&mut chunk)?;
+            Ok((!chunk.is_empty()).then(|| (chunk.into(), state)))
+        };
+        tokio::task::spawn_blocking(read).await.map_err(io::Error::other)?
+    })
 }
 
 /// What has arrived of a body, for a thread that reads.

@@ -1,0 +1,153 @@
+//! Submits the chunks of a restore several at a time, so that they share the log's syncs and round trips.
+//!
+//! Servers accept a chunk only directly after its predecessor, and a refused chunk leaves the accepted ones in place. Concurrent
+//! requests can overtake each other on their way to the leader, so this is go-back-N.
+
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt as _, stream::FuturesOrdered};
+use std::{collections::VecDeque, io, pin::pin};
+use types::RequestError;
+
+/// Chunks in flight. Other writes may wait behind all of them.
+const IN_FLIGHT_MAX: usize = 8;
+
+/// Calls `send` with each chunk and its number until all are accepted, and returns their count.
+pub(super) async fn submit<F: Future<Output = Result<(), RequestError>>>(
+    chunks: impl Stream<Item = io::Result<Bytes>>,
+    send: impl Fn(u32, Bytes) -> F,
+) -> Result<u32, RequestError> {
+    let mut chunks = pin!(chunks.fuse());
+    // Both start with chunk number `accepted`.
+    let (mut unacknowledged, mut in_flight) = (VecDeque::<Bytes>::new(), FuturesOrdered::new());
+    let (mut accepted, mut window) = (0u32, IN_FLIGHT_MAX);
+    loop {
+        // The first chunk discards whatever was staged, so it goes alone.
+        let limit = if accepted == 0 { 1 } else { window };
+        for (at, data) in (accepted..).zip(&unacknowledged).take(limit).skip(in_flight.len()) {
+            in_flight.push_back(send(at, data.clone()));
+        }
+        let result = tokio::select! {
+            biased;
+            Some(result) = in_flight.next() => result,
+            Some(chunk) = chunks.next(), if unacknowledged.len() < limit => {
+                unacknowledged.push_back(chunk.map_err(|e| RequestError::Refused(e.to_string().into()))?);
+                continue;
+            }
+            else => return Ok(accepted),
+        };
+        match (result, unacknowledged.pop_front()) {
+            (Err(RequestError::Refused(why)), Some(data)) if limit > 1 => {
+                // It may have overtaken its predecessor. Sent alone it cannot, so a second refusal is final.
+                while in_flight.next().await.is_some() {}
+                match send(accepted, data).await {
+                    Err(RequestError::Refused(_)) => return Err(RequestError::Refused(why)),
+                    result => result?,
+                }
+                window /= 2;
+            }
+            (result, _) => result?,
+        }
+        accepted += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::{
+        cell::{Cell, RefCell},
+        time::Duration,
+    };
+
+    const CHUNKS: u8 = 40;
+
+    /// Stages chunks by the rule of the state machine.
+    #[derive(Default)]
+    struct Leader {
+        staged: RefCell<Vec<u8>>,
+        requests: Cell<u32>,
+        open: Cell<usize>,
+        open_max: Cell<usize>,
+    }
+
+    impl Leader {
+        /// Submits all chunks. `path` gives each request's delay in milliseconds, or its failure.
+        async fn restore(
+            &self,
+            path: impl Fn(u32) -> Result<u32, RequestError>,
+        ) -> Result<u32, RequestError> {
+            let chunks = futures_util::stream::iter((0..CHUNKS).map(|n| Ok(Bytes::from(vec![n]))));
+            let path = &path;
+            submit(chunks, |at, data| async move {
+                self.requests.set(self.requests.get() + 1);
+                self.open.set(self.open.get() + 1);
+                self.open_max.set(self.open_max.get().max(self.open.get()));
+                tokio::time::sleep(Duration::from_millis(path(at)?.into())).await;
+                self.open.set(self.open.get() - 1);
+                let mut staged = self.staged.borrow_mut();
+                if at == 0 {
+                    staged.clear();
+                }
+                if staged.len() != at as usize {
+                    return Err(RequestError::Refused("interrupted".into()));
+                }
+                staged.push(data[0]);
+                Ok(())
+            })
+            .await
+        }
+
+        fn has_all(&self) -> bool {
+            self.staged.borrow().iter().copied().eq(0..CHUNKS)
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn chunks_that_arrive_in_order_are_sent_once_and_fill_the_window() {
+        let leader = Leader::default();
+        assert_eq!(leader.restore(|at| Ok(10 + at)).await.unwrap(), u32::from(CHUNKS));
+        assert!(leader.has_all());
+        assert_eq!((leader.requests.get(), leader.open_max.get()), (u32::from(CHUNKS), IN_FLIGHT_MAX));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn reordered_chunks_are_sent_again_a_bounded_number_of_times() {
+        for step in 1..23 {
+            let leader = Leader::default();
+            assert_eq!(leader.restore(|at| Ok(1 + at * step % 23)).await.unwrap(), u32::from(CHUNKS));
+            assert!(leader.has_all(), "step {step}");
+            assert!(leader.requests.get() < u32::from(CHUNKS) + 2 * IN_FLIGHT_MAX as u32, "step {step}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_restore_that_a_new_leader_aborted_fails() {
+        let leader = Leader::default();
+        let abort = |at| {
+            if at == 20 {
+                leader.staged.borrow_mut().clear();
+            }
+            Ok(10 + at)
+        };
+        assert!(matches!(leader.restore(abort).await, Err(RequestError::Refused(_))));
+        assert!(leader.staged.borrow().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_chunk_with_an_unknown_outcome_is_not_sent_again() {
+        let (leader, attempts) = (Leader::default(), Cell::new(0));
+        let lose = |at| {
+            attempts.set(attempts.get() + u32::from(at == 20));
+            if at == 20 { Err(RequestError::Unknown) } else { Ok(10 + at) }
+        };
+        assert!(matches!(leader.restore(lose).await, Err(RequestError::Unknown)));
+        assert_eq!(attempts.get(), 1);
+    }
+
+    #[tokio::test]
+    async fn a_read_error_fails_the_restore() {
+        let chunks = futures_util::stream::iter([Ok(Bytes::new()), Err(io::Error::other("bad disk"))]);
+        let result = submit(chunks, |_, _| async { Ok(()) }).await;
+        assert!(matches!(result, Err(RequestError::Refused(why)) if why == "bad disk"));
+    }
+}
