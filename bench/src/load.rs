@@ -28,6 +28,8 @@ pub struct Measured {
     pub bytes_per_s: f64,
     /// Answers in all.
     pub count: u64,
+    /// Responses with a status other than 200, in a [`tolerant`] run.
+    pub failed: u64,
 }
 
 struct Conn {
@@ -61,6 +63,7 @@ pub fn measured(mut latencies_us: Vec<u32>, bytes: u64, took: Duration) -> Measu
         per_second: vec![],
         bytes_per_s: bytes as f64 / took.as_secs_f64(),
         count: latencies_us.len() as u64,
+        failed: 0,
     }
 }
 
@@ -92,6 +95,26 @@ pub fn run(
 pub fn shaped(
     to: SocketAddr,
     shape: Shape,
+    next: impl FnMut(u64) -> Vec<u8>,
+    go_on: impl FnMut() -> bool,
+) -> Result<Measured> {
+    drive(to, shape, false, next, go_on)
+}
+
+/// As [`shaped`], but an error response is counted and does not end the run.
+pub fn tolerant(
+    to: SocketAddr,
+    shape: Shape,
+    next: impl FnMut(u64) -> Vec<u8>,
+    go_on: impl FnMut() -> bool,
+) -> Result<Measured> {
+    drive(to, shape, true, next, go_on)
+}
+
+fn drive(
+    to: SocketAddr,
+    shape: Shape,
+    tolerate_errors: bool,
     mut next: impl FnMut(u64) -> Vec<u8>,
     mut go_on: impl FnMut() -> bool,
 ) -> Result<Measured> {
@@ -108,7 +131,7 @@ pub fn shaped(
     let mut free: Vec<usize> = (0..shape.connections).rev().collect();
     let mut latencies = Vec::with_capacity(1 << 20);
     let mut per_second: Vec<u64> = vec![];
-    let (mut bytes, mut done, mut number) = (0_u64, 0_u64, 0_u64);
+    let (mut bytes, mut done, mut number, mut failed) = (0_u64, 0_u64, 0_u64, 0_u64);
     let mut events = Vec::with_capacity(shape.connections.max(64));
     let mut chunk = vec![0; 256 << 10];
     while Instant::now() < end && done < shape.total && go_on() {
@@ -137,9 +160,10 @@ pub fn shaped(
             match parse(&c.buf) {
                 Parsed::Partial => {}
                 Parsed::Whole(status, start, stop) => {
-                    if status != 200 {
+                    if status != 200 && !tolerate_errors {
                         bail!("status {status}: {}", String::from_utf8_lossy(&c.buf[start..stop]));
                     }
+                    failed += u64::from(status != 200);
                     let now = Instant::now();
                     latencies.push(u32::try_from((now - c.sent).as_micros()).unwrap_or(u32::MAX));
                     let second = (now - begin).as_secs() as usize;
@@ -155,7 +179,7 @@ pub fn shaped(
     }
     // The last second is not whole.
     per_second.pop();
-    Ok(Measured { per_second, ..measured(latencies, bytes, begin.elapsed()) })
+    Ok(Measured { per_second, failed, ..measured(latencies, bytes, begin.elapsed()) })
 }
 
 fn send(c: &mut Conn, request: &[u8]) -> Result<()> {

@@ -3,7 +3,7 @@
 use crate::{
     cluster::{Agent, Plan, servers},
     cpu, http,
-    load::{self, Shape},
+    load::{self, Measured, Shape},
     options::Options,
     targets::{Figure, cpu_of, figures, leader, less, more, registration},
     watchers::{Watchers, settle},
@@ -171,15 +171,40 @@ pub fn fill(program: &Path, _o: &Options) -> Result<Vec<Figure>> {
     Ok(out)
 }
 
-/// A snapshot of one GB taken under load, and restored.
+/// A snapshot of one GB of incompressible values, taken under load and restored.
 pub fn snapshot(program: &Path, _o: &Options) -> Result<Vec<Figure>> {
+    save_and_restore(program, SmallRng::fill_bytes)
+}
+
+/// As [`snapshot`], with JSON values that compress to about a quarter.
+pub fn snapshot_json(program: &Path, _o: &Options) -> Result<Vec<Figure>> {
+    save_and_restore(program, |rng, mut value| {
+        while !value.is_empty() {
+            let object = format!(
+                r#"{{"id":"{:032x}","service":"svc-{}","address":"10.0.{}.{}","port":{},"tags":["v1","primary"],"enabled":{},"timeout_ms":{}}},"#,
+                rng.random::<u128>(),
+                rng.random_range(0..500),
+                rng.random::<u8>(),
+                rng.random::<u8>(),
+                rng.random_range(8000..8100),
+                rng.random::<bool>(),
+                rng.random_range(0..5000),
+            );
+            let (head, rest) = value.split_at_mut(object.len().min(value.len()));
+            head.copy_from_slice(&object.as_bytes()[..head.len()]);
+            value = rest;
+        }
+    })
+}
+
+fn save_and_restore(program: &Path, fill: fn(&mut SmallRng, &mut [u8])) -> Result<Vec<Figure>> {
     const VALUE: usize = 500 << 10;
     const VALUES: u64 = 2_000;
     let agent = alone(program, json!({}))?;
     let mut rng = SmallRng::seed_from_u64(1);
     let mut value = vec![0; VALUE];
     let filled = load::run(agent.http, 4, LONG, VALUES, |i| {
-        rng.fill_bytes(&mut value);
+        fill(&mut rng, &mut value);
         http::request("PUT", &format!("/v1/kv/large/{i}"), &value)
     })?;
     let rss_before = cpu::rss_mib(agent.pid())?;
@@ -190,40 +215,48 @@ pub fn snapshot(program: &Path, _o: &Options) -> Result<Vec<Figure>> {
     let quiet = load::shaped(agent.http, Shape { length: Duration::from_secs(3), ..shape }, small, || true)?;
 
     // Both sides of a thing and the load beside it, until the thing is over; the most memory seen meanwhile.
-    let under_load = |thing: &mut (dyn FnMut() -> Result<u64> + Send)| -> Result<(Duration, u64, f64, f64)> {
-        let over = AtomicBool::new(false);
-        thread::scope(|scope| {
-            let worker = scope.spawn(|| {
-                let begin = Instant::now();
-                let out = thing();
-                over.store(true, Ordering::Release);
-                out.map(|n| (begin.elapsed(), n))
-            });
-            let mut peak = 0.0_f64;
-            let m = load::shaped(agent.http, shape, small, || {
-                peak = peak.max(cpu::rss_mib(agent.pid()).unwrap_or(0.0));
-                !over.load(Ordering::Acquire)
-            });
-            let (took, bytes) = worker.join().map_err(|_panic| anyhow::anyhow!("the worker panicked"))??;
-            Ok((took, bytes, m?.max_us / 1e3, peak))
-        })
-    };
-    let (saved, bytes, save_pause, save_peak) =
+    let under_load =
+        |thing: &mut (dyn FnMut() -> Result<u64> + Send)| -> Result<(Duration, u64, Measured, f64)> {
+            let over = AtomicBool::new(false);
+            thread::scope(|scope| {
+                let worker = scope.spawn(|| {
+                    let begin = Instant::now();
+                    let out = thing();
+                    over.store(true, Ordering::Release);
+                    out.map(|n| (begin.elapsed(), n))
+                });
+                let mut peak = 0.0_f64;
+                // Consul fails writes while it restores.
+                let m = load::tolerant(agent.http, shape, small, || {
+                    peak = peak.max(cpu::rss_mib(agent.pid()).unwrap_or(0.0));
+                    !over.load(Ordering::Acquire)
+                });
+                let (took, bytes) =
+                    worker.join().map_err(|_panic| anyhow::anyhow!("the worker panicked"))??;
+                Ok((took, bytes, m?, peak))
+            })
+        };
+    let (saved, bytes, during_save, save_peak) =
         under_load(&mut || http::stream(agent.http, "GET", "/v1/snapshot", None, &mut archive))?;
     std::io::Seek::rewind(&mut archive)?;
-    let (restored, _, restore_pause, restore_peak) = under_load(&mut || {
+    let (restored, _, during_restore, restore_peak) = under_load(&mut || {
         http::stream(agent.http, "PUT", "/v1/snapshot", Some((&mut archive, bytes)), &mut std::io::sink())
     })?;
+    let (status, last) = http::once(agent.http, "GET", &format!("/v1/kv/large/{}?raw", VALUES - 1), b"")?;
+    ensure!(status == 200 && last == value, "the last value differs after the restore");
     Ok(vec![
         more("MB/s written before", filled.rate * VALUE as f64 / 1e6),
         less("longest write ms without", quiet.max_us / 1e3),
         less("save s", saved.as_secs_f64()),
-        less("longest write ms during the save", save_pause),
+        less("longest write ms during the save", during_save.max_us / 1e3),
+        less("archive MiB", bytes as f64 / f64::from(1 << 20)),
         less("restore s", restored.as_secs_f64()),
-        less("longest write ms during the restore", restore_pause),
+        less("longest write ms during the restore", during_restore.max_us / 1e3),
+        less("writes that failed during either", (during_save.failed + during_restore.failed) as f64),
         less("RSS MiB before", rss_before),
         less("most RSS MiB during the save", save_peak),
         less("most RSS MiB during the restore", restore_peak),
+        less("most RSS during the restore / RSS before", restore_peak / rss_before),
         less("data directory MiB", agent.disk()? as f64 / f64::from(1 << 20)),
     ])
 }
