@@ -35,6 +35,11 @@ pub fn peak_mib(pid: u32) -> Result<f64> {
     status_mib(pid, "VmHWM:")
 }
 
+/// Anonymous resident memory of a process, MiB. It excludes the program's pages, which processes share.
+pub fn private_mib(pid: u32) -> Result<f64> {
+    status_mib(pid, "RssAnon:")
+}
+
 fn status_mib(pid: u32, field: &'static str) -> Result<f64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
     let kib: f64 = status
@@ -44,6 +49,20 @@ fn status_mib(pid: u32, field: &'static str) -> Result<f64> {
         .context(field)?
         .parse()?;
     Ok(kib / 1024.0)
+}
+
+/// Bytes in the files below `path`.
+pub fn directory_size(path: &std::path::Path) -> Result<u64> {
+    let mut sum = 0;
+    for entry in fs::read_dir(path)? {
+        let entry = entry?;
+        sum += if entry.file_type()?.is_dir() {
+            directory_size(&entry.path())?
+        } else {
+            entry.metadata()?.len()
+        };
+    }
+    Ok(sum)
 }
 
 /// Bytes written to the disk that holds `path` since the machine started, by whomever: what the kernel counts for a process

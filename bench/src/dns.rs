@@ -27,6 +27,20 @@ fn question(id: u16, name: &str, qtype: u16) -> Vec<u8> {
     out
 }
 
+/// The number of A records of `name`. A name that does not exist has none; other errors fail.
+pub fn answers(to: SocketAddr, name: &str) -> Result<u16> {
+    let socket = UdpSocket::bind("127.0.0.1:0")?;
+    socket.connect(to)?;
+    socket.set_read_timeout(Some(Duration::from_secs(10)))?;
+    socket.send(&question(0, name, 1))?;
+    let mut buf = [0; 4096];
+    let n = socket.recv(&mut buf)?;
+    if n < 12 || !matches!(buf[3] & 0x0f, 0 | 3) {
+        bail!("unexpected answer to {name}: {:?}", &buf[..n.min(12)]);
+    }
+    Ok(u16::from_be_bytes([buf[6], buf[7]]))
+}
+
 /// Asks for `length`; every answer must have response code `rcode`.
 pub fn run(to: SocketAddr, name: &str, qtype: u16, rcode: u8, length: Duration) -> Result<Measured> {
     let mut sockets = Vec::new();

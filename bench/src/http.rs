@@ -90,9 +90,19 @@ fn plain(head: &[u8], body: &[u8]) -> Vec<u8> {
 
 /// One request on a connection of its own.
 pub fn once(to: SocketAddr, method: &str, path: &str, body: &[u8]) -> Result<(u16, Vec<u8>)> {
+    receive(send(to, method, path, body)?)
+}
+
+/// Sends a request on a new connection, without waiting for the response.
+pub fn send(to: SocketAddr, method: &str, path: &str, body: &[u8]) -> Result<TcpStream> {
     let mut stream = TcpStream::connect_timeout(&to, Duration::from_secs(2))?;
     stream.set_read_timeout(Some(Duration::from_secs(10)))?;
     stream.write_all(&request(method, path, body))?;
+    Ok(stream)
+}
+
+/// Reads the status and body of the response to [`send`].
+pub fn receive(mut stream: TcpStream) -> Result<(u16, Vec<u8>)> {
     let mut buf = vec![];
     let mut chunk = [0; 64 << 10];
     loop {

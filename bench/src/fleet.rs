@@ -1,0 +1,84 @@
+//! `bench fleet`: three servers and many client agents on one machine, and a second datacenter behind mesh gateways.
+//!
+//! It measures how the fleet starts, idles and recovers from faults. It fails if a healthy node is declared dead, a registration
+//! is lost, or a fault causes more than one election.
+
+mod api;
+mod catalog;
+mod config;
+mod events;
+mod faults;
+mod propagation;
+mod running;
+mod sandbox;
+mod startup;
+mod usage;
+
+use anyhow::{Context, Result, bail, ensure};
+use running::{CLIENT_NICE, Fleet};
+use std::path::{Path, PathBuf};
+
+/// The command line.
+struct Options {
+    ours: PathBuf,
+    clients: usize,
+    /// Clients started per second.
+    start_rate: u32,
+    /// A directory in which to keep the agents' logs.
+    logs: Option<PathBuf>,
+}
+
+fn options(args: &[String]) -> Result<Options> {
+    let ours = std::env::current_exe()?.with_file_name("praetor");
+    let mut out = Options { ours, clients: 1000, start_rate: 20, logs: None };
+    let mut args = args.iter();
+    while let Some(flag) = args.next() {
+        let mut value = || args.next().with_context(|| format!("{flag} needs a value"));
+        match flag.as_str() {
+            "--ours" => out.ours = value()?.into(),
+            "--clients" => out.clients = value()?.parse().context("--clients")?,
+            "--start-rate" => out.start_rate = value()?.parse().context("--start-rate")?,
+            "--logs" => out.logs = Some(std::path::absolute(value()?)?),
+            _ => bail!("unknown flag {flag}; the flags are --ours, --clients, --start-rate and --logs"),
+        }
+    }
+    ensure!((10..=10_000).contains(&out.clients), "--clients must be between 10 and 10000");
+    ensure!(out.start_rate > 0, "--start-rate must be at least 1");
+    out.ours = out.ours.canonicalize().with_context(|| {
+        format!("{}: build it first with cargo build --release -p praetor", out.ours.display())
+    })?;
+    Ok(out)
+}
+
+/// Runs the benchmark. `args` are the arguments after `fleet`.
+pub fn run(args: &[String]) -> Result<()> {
+    let options = options(args)?;
+    match sandbox::enter()? {
+        Some(dir) => measure(&options, &dir),
+        None => sandbox::run(args),
+    }
+}
+
+fn measure(options: &Options, dir: &Path) -> Result<()> {
+    let mut fleet = Fleet::new(options, dir)?;
+    println!(
+        "3 servers and {} clients share {} cores. Clients start at {} a second, run at nice {CLIENT_NICE} and keep their data in \
+         memory, since they would have their own machines. Each has 10 services: one with a TCP check every 10 s, nine with TTL \
+         checks. Gossip and Raft use their default settings.\n\n| phase | figure | value |\n|---|---|---|",
+        options.clients,
+        std::thread::available_parallelism()?,
+        options.start_rate,
+    );
+    startup::servers(&mut fleet)?;
+    let baseline = startup::clients(&mut fleet, options.start_rate)?;
+    usage::idle(&mut fleet)?;
+    propagation::failed_check(&mut fleet)?;
+    faults::kill_clients(&mut fleet, &baseline)?;
+    faults::kill_leader(&mut fleet, &baseline)?;
+    faults::restart_servers(&mut fleet, &baseline)?;
+    usage::peak(&fleet)?;
+    fleet.phase("verified");
+    // Each of them would have ended the run.
+    fleet.row("healthy nodes declared dead; registrations lost; second elections", "0; 0; 0");
+    Ok(())
+}
