@@ -6,18 +6,16 @@ use std::{
 };
 use types::{Str, Tenancy};
 
-/// Consecutive full passes in which such a node must be seen while the member list may be incomplete.
-const PASSES: u32 = 2;
-
 /// A partition and a case-folded node name.
 type Name = (Tenancy, Str);
 
-/// The nodes without a member: in how many passes each was seen, and when first. A new leader starts afresh.
+/// The nodes without a member: when each was first seen. A new leader starts afresh.
 #[derive(Default, Debug)]
-pub(crate) struct Orphans(BTreeMap<Name, (u32, Duration)>);
+pub(crate) struct Orphans(BTreeMap<Name, Duration>);
 
 impl Orphans {
-    /// Records the nodes that a full pass found at `now`, and returns those to deregister.
+    /// Records the nodes that a full pass found at `now`, and returns those to deregister: none while the member list may be
+    /// incomplete, however many passes run meanwhile.
     pub(crate) fn expired(
         &mut self,
         found: BTreeSet<Name>,
@@ -27,9 +25,8 @@ impl Orphans {
     ) -> Vec<Name> {
         self.0.retain(|name, _| found.contains(name));
         let is_expired = |name: &Name| {
-            let (passes, since) = self.0.entry(name.clone()).or_insert((0, now));
-            *passes = passes.saturating_add(1);
-            (members_complete || *passes >= PASSES) && now.saturating_sub(*since) >= grace
+            let since = *self.0.entry(name.clone()).or_insert(now);
+            members_complete && now.saturating_sub(since) >= grace
         };
         found.into_iter().filter(is_expired).collect()
     }
@@ -46,8 +43,10 @@ mod tests {
     }
 
     #[test]
-    fn without_a_grace_period_only_the_first_pass_spares_a_node() {
+    fn without_a_grace_period_a_node_stays_until_the_member_list_is_complete() {
         let orphans = &mut Orphans::default();
+        // A failed request or an overflow of member events repeats the pass at once.
+        assert!(pass(orphans, &["a"], 0, 0).is_empty());
         assert!(pass(orphans, &["a"], 0, 0).is_empty());
         assert_eq!(pass(orphans, &["a", "b"], 1, 0), ["a", "b"]);
     }
