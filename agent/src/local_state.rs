@@ -10,6 +10,7 @@ use crate::{
 };
 use checks::{Environment, FileDefinitions, LocalState};
 use config::RuntimeConfig;
+use rpc::ServerList;
 use std::sync::Arc;
 
 /// Services and checks of the configuration, with the tokens that they are registered with.
@@ -31,6 +32,7 @@ pub(crate) async fn start(
     base: &Base,
     requests: &Requests,
     members: &Members,
+    servers: &ServerList,
     environment: Environment,
 ) -> Result<LocalState, StartError> {
     let config = base.config.load_full();
@@ -52,5 +54,17 @@ pub(crate) async fn start(
         seed: base.world.seed,
         tasks: base.tasks.clone(),
     };
-    LocalState::start(settings, files, ports).await.map_err(|e| StartError::Setting(e.to_string()))
+    let mut additions = servers.additions();
+    let local =
+        LocalState::start(settings, files, ports).await.map_err(|e| StartError::Setting(e.to_string()))?;
+    let (state, shutdown) = (local.clone(), base.tasks.shutdown().clone());
+    base.tasks.spawn("sync on server join", async move {
+        loop {
+            tokio::select! {
+                () = shutdown.wait() => return,
+                Ok(()) = additions.changed() => state.server_added(),
+            }
+        }
+    });
+    Ok(local)
 }

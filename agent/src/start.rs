@@ -83,7 +83,9 @@ impl Agent {
         }
 
         let environment = checks::Environment::read(|name| std::env::var(name).ok());
-        let local = local_state::start(&base, &requests, &gossip.members, environment.clone()).await?;
+        let local =
+            local_state::start(&base, &requests, &gossip.members, &connections.servers, environment.clone())
+                .await?;
         let (dns_server, dns) = interfaces::start_dns(&base, &requests, listeners.dns).await?;
         let peerings = server.as_ref().map(|server| peering::start(&base, server, &service, &gossip.members));
         // Before the HTTP API opens. Until here, requests on the server port that need these parts fail.

@@ -229,7 +229,11 @@ impl LocalState {
     pub fn aggregated_by_name(&self, tenancy: &Tenancy, name: &str) -> Vec<AggregatedHealth> {
         self.inner.registry.lock().aggregated_by_name(tenancy, name)
     }
-    /// Compares with the catalog soon (a server appeared, the catalog was restored).
+    /// A server has joined or come back: a sync that has failed is retried now, instead of after its backoff.
+    pub fn server_added(&self) {
+        self.inner.signal.server_added();
+    }
+    /// Compares with the catalog soon (the catalog was restored).
     pub fn sync_full_soon(&self) {
         self.inner.signal.full_soon();
     }

@@ -41,6 +41,7 @@ pub(crate) struct SyncSignal {
     work: Notify,
     wanted: AtomicU64,
     full: AtomicBool,
+    server_added: AtomicBool,
     paused: AtomicU64,
     done: watch::Sender<u64>,
 }
@@ -53,6 +54,11 @@ impl SyncSignal {
 
     pub(crate) fn full_soon(&self) {
         self.full.store(true, Ordering::Release);
+        self.work.notify_one();
+    }
+
+    pub(crate) fn server_added(&self) {
+        self.server_added.store(true, Ordering::Release);
         self.work.notify_one();
     }
 
@@ -177,6 +183,11 @@ impl Loop {
         inner.registry.lock().release_deferred(now_ms);
         if inner.signal.full.swap(false, Ordering::AcqRel) {
             self.full_at = self.full_at.min(now + FULL_SOON_SPREAD.mul_f64(inner.jitter()));
+        }
+        if inner.signal.server_added.swap(false, Ordering::AcqRel) && self.retry_at.is_some() {
+            // The outage may be over. The comparison that failed, or that follows a failed write, comes first.
+            self.retry_wait = RETRY_MIN;
+            self.full_at = now;
         }
         if inner.signal.is_paused() {
             // The resume wakes us again; nothing else is due before.

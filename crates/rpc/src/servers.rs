@@ -4,11 +4,18 @@ use parking_lot::Mutex;
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 use runtime::RngSeed;
-use std::net::SocketAddr;
+use std::{net::SocketAddr, time::Duration};
+use tokio::sync::watch;
+
+/// The delay before a request is retried on a server that it has not tried yet.
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(25);
+/// The largest mean delay between two attempts of a request.
+const RETRY_DELAY_MAX: Duration = Duration::from_millis(400);
 
 /// Servers in the order in which they are tried. The first is used until it fails; then it goes to the end.
 pub struct ServerList {
     inner: Mutex<Inner>,
+    additions: watch::Sender<()>,
 }
 
 struct Inner {
@@ -21,7 +28,8 @@ struct Inner {
 impl ServerList {
     /// An empty list.
     pub fn new(seed: RngSeed) -> Self {
-        Self { inner: Mutex::new(Inner { order: vec![], rng: seed.fork("server list"), told: false }) }
+        let inner = Inner { order: vec![], rng: seed.fork("server list"), told: false };
+        Self { inner: Mutex::new(inner), additions: watch::Sender::new(()) }
     }
 
     /// Takes over the servers that are alive now; a new one gets a random place, so that load spreads.
@@ -34,8 +42,23 @@ impl ServerList {
                 let len = inner.order.len();
                 let at = inner.rng.random_range(0..=len);
                 inner.order.insert(at, *server);
+                self.additions.send_replace(());
             }
         }
+    }
+
+    /// Notified when a server joins or comes back.
+    pub fn additions(&self) -> watch::Receiver<()> {
+        self.additions.subscribe()
+    }
+
+    /// The delay after a request has failed `failures` times. Once it has tried every server, the delay grows and is jittered,
+    /// so that the clients of a datacenter neither spin during an outage nor reconnect in the same instant after it.
+    pub(crate) fn retry_delay(&self, failures: usize) -> Duration {
+        let mut inner = self.inner.lock();
+        let Some(repeats) = failures.checked_sub(inner.order.len()) else { return RETRY_DELAY_MIN };
+        let mean = RETRY_DELAY_MAX.min(RETRY_DELAY_MIN * (2 << repeats.min(8)));
+        mean.mul_f64(inner.rng.random_range(0.5..1.5))
     }
 
     /// The server to ask.
@@ -77,9 +100,13 @@ impl ServerList {
 mod tests {
     use super::*;
 
+    fn addresses() -> Vec<SocketAddr> {
+        (1..4).map(|n| SocketAddr::from(([127, 0, 0, n], 8300))).collect()
+    }
+
     #[test]
     fn failed_server_goes_last_and_gone_ones_leave() {
-        let a: Vec<SocketAddr> = (1..4).map(|n| SocketAddr::from(([127, 0, 0, n], 8300))).collect();
+        let a = addresses();
         let list = ServerList::new(RngSeed::fixed(1));
         assert!(!list.is_settled_empty());
         list.set(&a);
@@ -91,5 +118,30 @@ mod tests {
         assert_eq!(list.all(), &a[..1]);
         list.set(&[]);
         assert!(list.is_settled_empty());
+    }
+
+    #[test]
+    fn only_a_new_server_is_an_addition() {
+        let (list, a) = (ServerList::new(RngSeed::fixed(1)), addresses());
+        list.set(&a);
+        let additions = list.additions();
+        list.set(&a[..2]);
+        assert!(!additions.has_changed().unwrap());
+        list.set(&a);
+        assert!(additions.has_changed().unwrap());
+    }
+
+    #[test]
+    fn retries_back_off_with_jitter_once_every_server_has_failed() {
+        let list = ServerList::new(RngSeed::fixed(1));
+        list.set(&addresses());
+        assert_eq!([1, 2].map(|failures| list.retry_delay(failures)), [RETRY_DELAY_MIN; 2]);
+        assert!(list.retry_delay(3) < 3 * RETRY_DELAY_MIN);
+        let late = [7, 8, usize::MAX].map(|failures| list.retry_delay(failures));
+        assert!(
+            late.iter().all(|delay| (RETRY_DELAY_MAX / 2..RETRY_DELAY_MAX * 3 / 2).contains(delay)),
+            "{late:?}"
+        );
+        assert_ne!(late[0], late[1]);
     }
 }

@@ -36,6 +36,21 @@ async fn lost_servers_are_caught_up_with() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_server_that_comes_back_ends_the_backoff() {
+    let servers = Servers::default();
+    servers.0.lock().down = true;
+    let a = start_with(config(), FileDefinitions::default(), servers).await;
+    put(&a, web()).await;
+    tokio::time::sleep(Duration::from_secs(120)).await;
+    // It has no leader yet, so the first retry fails.
+    a.state.server_added();
+    tokio::time::sleep(Duration::from_millis(1)).await;
+    a.servers.0.lock().down = false;
+    tokio::time::sleep(Duration::from_millis(400)).await;
+    assert!(a.servers.0.lock().services.contains_key("web"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn what_others_did_to_our_rows_is_repaired() {
     let a = start().await;
     put(&a, web()).await;
