@@ -12,6 +12,8 @@ use types::{
 /// How long two have to live before it is told. One that came up elsewhere under another name seems to live where it was until
 /// the pool has found out.
 pub const TELL_AFTER: Duration = Duration::from_secs(10);
+/// A scan sorts all members, so the pause after it is this long for each of them. Its cost is then the same in a pool of any size.
+const PAUSE_PER_MEMBER: Duration = Duration::from_millis(20);
 
 /// Living members of other names than `own_name` that have the node id `id`.
 pub fn twins<'a>(members: &'a [Member], own_name: &'a str, id: &'a str) -> impl Iterator<Item = &'a Member> {
@@ -30,7 +32,10 @@ pub fn names(members: &[Member], own_name: &str, id: &str) -> Vec<NodeName> {
 
 /// Pairs of living members with one node id: since when, and whether it was told.
 #[derive(Default)]
-pub struct Clones(BTreeMap<(Str, Str), (Instant, bool)>);
+pub struct Clones {
+    pairs: BTreeMap<(Str, Str), (Instant, bool)>,
+    paused_until: Option<Instant>,
+}
 
 impl Clones {
     /// Answers the pairs that are to be told now, each once as long as it lasts, and when to look again.
@@ -39,6 +44,10 @@ impl Clones {
         members: &'a [Member],
         now: Instant,
     ) -> (Vec<(&'a Member, &'a Member)>, Option<Instant>) {
+        if self.paused_until.is_some_and(|until| now < until) {
+            return (Vec::new(), self.paused_until);
+        }
+        self.paused_until = Some(now + PAUSE_PER_MEMBER * members.len() as u32);
         let mut ids: BTreeMap<Str, Vec<&Member>> = BTreeMap::new();
         for member in members.iter().filter(|m| m.status == MemberStatus::Alive && !m.tag("id").is_empty()) {
             ids.entry(fold(member.tag("id"))).or_default().push(member);
@@ -49,15 +58,15 @@ impl Clones {
         let mut known = BTreeMap::new();
         let mut due = Vec::new();
         for pair in pairs {
-            let (since, told) = self.0.get(&name(&pair)).copied().unwrap_or((now, false));
+            let (since, told) = self.pairs.get(&name(&pair)).copied().unwrap_or((now, false));
             let due_now = !told && now.duration_since(since) >= TELL_AFTER;
             if due_now {
                 due.push(pair);
             }
             known.insert(name(&pair), (since, told || due_now));
         }
-        self.0 = known;
-        let next = self.0.values().filter(|(_, told)| !told).map(|(since, _)| *since + TELL_AFTER).min();
+        self.pairs = known;
+        let next = self.pairs.values().filter(|(_, told)| !told).map(|(since, _)| *since + TELL_AFTER).min();
         (due, next)
     }
 
@@ -129,6 +138,20 @@ mod tests {
         assert_eq!(clones.look(&pool, at(20)), (vec![], Some(at(30))));
         assert_eq!(clones.look(&pool, at(30)), (vec![(&pool[0], &pool[1])], None));
         assert_eq!(clones.look(&pool, at(99)), (vec![], None));
+    }
+
+    #[test]
+    fn a_large_pool_is_not_scanned_for_every_change() {
+        let start = Instant::now();
+        let at = |s: u64| start + Duration::from_secs(s);
+        let mut clones = Clones::default();
+        let mut pool: Vec<_> =
+            (0..250).map(|n| member(&format!("n{n}"), &n.to_string(), n, MemberStatus::Alive)).collect();
+        assert_eq!(clones.look(&pool, at(0)), (vec![], None));
+        pool.push(member("copy", "7", 251, MemberStatus::Alive));
+        assert_eq!(clones.look(&pool, at(1)), (vec![], Some(at(5))));
+        assert_eq!(clones.look(&pool, at(5)), (vec![], Some(at(15))));
+        assert_eq!(clones.look(&pool, at(15)).0, [(&pool[7], &pool[250])]);
     }
 
     #[test]
