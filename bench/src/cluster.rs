@@ -133,16 +133,7 @@ impl Agent {
 
     /// Bytes in its data directory.
     pub fn disk(&self) -> Result<u64> {
-        fn of(path: &Path) -> Result<u64> {
-            let mut sum = 0;
-            for entry in std::fs::read_dir(path)? {
-                let entry = entry?;
-                let kind = entry.file_type()?;
-                sum += if kind.is_dir() { of(&entry.path())? } else { entry.metadata()?.len() };
-            }
-            Ok(sum)
-        }
-        of(self.dir.path())
+        cpu::directory_size(self.dir.path())
     }
 
     /// The process; `taskset` replaces itself by the agent, so the id stays.

@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 struct Options {
     ours: PathBuf,
     clients: usize,
-    /// Clients started per second.
+    /// The most clients started per second.
     start_rate: u32,
     /// A directory in which to keep the agents' logs.
     logs: Option<PathBuf>,
@@ -62,9 +62,10 @@ pub fn run(args: &[String]) -> Result<()> {
 fn measure(options: &Options, dir: &Path) -> Result<()> {
     let mut fleet = Fleet::new(options, dir)?;
     println!(
-        "3 servers and {} clients share {} cores. Clients start at {} a second, run at nice {CLIENT_NICE} and keep their data in \
-         memory, since they would have their own machines. Each has 10 services: one with a TCP check every 10 s, nine with TTL \
-         checks. Gossip and Raft use their default settings.\n\n| phase | figure | value |\n|---|---|---|",
+        "3 servers and {} clients share {} cores. Up to {} clients start each second, and none while the cores \
+         are overloaded. Clients run at nice {CLIENT_NICE} and keep their data in memory, since the servers \
+         would have their own machines. Each has 10 services: one with a TCP check every 10 s, nine with \
+         TTL checks. Gossip and Raft use their default settings.\n\n| phase | figure | value |\n|---|---|---|",
         options.clients,
         std::thread::available_parallelism()?,
         options.start_rate,

@@ -1,6 +1,7 @@
 //! The benchmark command: `cargo run --release -p bench -- [--ours PATH] [--consul PATH] [--etcd PATH] [--only T3,T9] [--seconds N]`,
 //! and for the built-in mesh gateway and sidecar `cargo run --release -p bench -- gateway|proxy [--ours PATH] [--envoy PATH] [--seconds N]`.
 //! `-- growth [--ours PATH] [--only tags,rules] [--rounds N]` compares the cost of N and 10 N items.
+//! `-- fleet [--ours PATH] [--clients N] [--start-rate N] [--logs DIR]` runs a datacenter of real agents through faults.
 //!
 //! Servers are pinned to core 0, the load to core 1. Figures of two programs are taken in turn (A, B, A, B) and shown with
 //! their ratio; absolute figures of two runs are not comparable.
@@ -10,14 +11,17 @@
 mod access;
 mod cluster;
 mod cpu;
+mod crowd;
 mod dns;
 mod etcd;
+mod fleet;
 mod gateway;
 mod growth;
 mod http;
 mod import;
 mod load;
 mod mesh;
+mod noisy;
 mod options;
 mod peering;
 mod proxy;
@@ -40,6 +44,9 @@ fn main() -> Result<()> {
     }
     if std::env::args().nth(1).as_deref() == Some("growth") {
         return growth::run(&options(std::env::args().skip(2))?);
+    }
+    if std::env::args().nth(1).as_deref() == Some("fleet") {
+        return fleet::run(&std::env::args().skip(2).collect::<Vec<_>>());
     }
     let options = options(std::env::args().skip(1))?;
     cpu::pin_self(1)?;

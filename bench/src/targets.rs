@@ -9,7 +9,7 @@ use crate::{
     options::Options,
     peering, scale,
 };
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 use serde_json::json;
 use std::{
@@ -264,6 +264,12 @@ pub const ALL: &[Target] = &[
         run: scale::snapshot,
     },
     Target {
+        id: "SNAPJSON",
+        what: "1 GB of JSON in 2,000 keys, 500 writes a second beside it, 1 server",
+        first: "–",
+        run: scale::snapshot_json,
+    },
+    Target {
         id: "IMPORT",
         what: "Consul snapshot of 1 GB with values of 1 KiB into an empty server",
         first: "–",
@@ -295,16 +301,28 @@ pub const ALL: &[Target] = &[
         run: access::change,
     },
     Target {
+        id: "NOISY",
+        what: "KV GET at 2,000 per s beside a flood on 64 connections",
+        first: "2x the p99 alone",
+        run: crate::noisy::run,
+    },
+    Target {
         id: "T15",
         what: "3 servers + 60 clients at once, encrypted",
         first: "10 s / 8 s / 20 MiB",
-        run: crowd,
+        run: crate::crowd::run,
     },
     Target {
         id: "MESH",
         what: "2,000 proxies at one server",
         first: "–",
         run: |p, _| mesh::streams(p, 2_000),
+    },
+    Target {
+        id: "MESH10K",
+        what: "10,000 proxies at one server, no CA rate limit",
+        first: "20 KiB per proxy",
+        run: mesh::many_streams,
     },
     Target {
         id: "P1",
@@ -493,61 +511,4 @@ fn failover(program: &Path, _o: &Options, multiplier: u32) -> Result<Vec<Figure>
         ensure!(begin.elapsed() < Duration::from_secs(60), "no leader came");
         std::thread::sleep(Duration::from_millis(5));
     }
-}
-
-/// Members that an agent sees in a state.
-fn members(agent: &Agent, status: u64) -> Result<usize> {
-    let all = http::json(agent.http, "/v1/agent/members")?;
-    Ok(all.as_array().context("members")?.iter().filter(|m| m["Status"] == status).count())
-}
-
-fn crowd(program: &Path, _o: &Options) -> Result<Vec<Figure>> {
-    const CLIENTS: usize = 60;
-    const KILLED: usize = 5;
-    let key = json!({"encrypt": "pUqJrVyVRj5jsiYEkM/tFQYfWyJIv4s3XkvDwy7Cu5s=", "leave_on_terminate": false});
-    let begin = Instant::now();
-    let mut agents: Vec<Agent> = vec![];
-    for i in 0..3 + CLIENTS {
-        let server = i < 3;
-        let plan = Plan {
-            ip: format!("127.0.1.{}", i + 1),
-            server,
-            expect: 3,
-            join: agents.iter().take(3).map(|a| a.lan).collect(),
-            multiplier: 1,
-            extra: key.clone(),
-            core: None,
-            grpc: false,
-        };
-        agents.push(Agent::spawn(program, &plan)?);
-    }
-    let all = agents.len();
-    wait(Duration::from_secs(120), || agents.iter().all(|a| members(a, 1).is_ok_and(|n| n == all)))?;
-    let formed = begin.elapsed();
-    let rss = cpu::rss_mib(agents[all - 1].pid())?;
-    let mut killed: Vec<Agent> = agents.drain(all - KILLED..).collect();
-    let begin = Instant::now();
-    for a in &mut killed {
-        a.child.kill()?;
-    }
-    wait(Duration::from_secs(120), || agents.iter().all(|a| members(a, 4).is_ok_and(|n| n == KILLED)))?;
-    let detected = begin.elapsed();
-    ensure!(
-        agents.iter().all(|a| members(a, 1).is_ok_and(|n| n == all - KILLED)),
-        "a living agent was called failed"
-    );
-    Ok(vec![
-        less("s to all", formed.as_secs_f64()),
-        less("s to detect", detected.as_secs_f64()),
-        less("client MiB", rss),
-    ])
-}
-
-fn wait(limit: Duration, mut done: impl FnMut() -> bool) -> Result<()> {
-    let end = Instant::now() + limit;
-    while !done() {
-        ensure!(Instant::now() < end, "not reached in {limit:?}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
-    Ok(())
 }

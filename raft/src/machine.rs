@@ -226,7 +226,8 @@ impl RaftStateMachine<C> for Machine {
         let snapshot = self.newest().and_then(|(meta, _)| meta.last_log_id).map_or(0, |id| id.index);
         let behind = crate::type_config::index(self.applied.as_ref()).saturating_sub(snapshot);
         let recent = self.built_at.is_some_and(|at| at.elapsed() < self.rule.interval);
-        if recent && !forced && behind < self.rule.entries {
+        // A snapshot would keep the staged chunks in memory beside both the old and the new state.
+        if (recent || self.store.is_restoring()) && !forced && behind < self.rule.entries {
             return None;
         }
         self.built_at = Some(Instant::now());
@@ -326,5 +327,36 @@ async fn in_the_background<T: Send + 'static>(
             Err(error) => tracing::warn!(%error, "no thread to build a snapshot, trying again"),
         }
         tokio::time::sleep(THREAD_RETRY).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::MemFiles;
+
+    struct Ignore;
+
+    impl Observer for Ignore {
+        fn published(&self, _: Arc<Store>, _: &ChangeSet) {}
+        fn replaced(&self, _: Arc<Store>) {}
+    }
+
+    #[tokio::test]
+    async fn a_snapshot_waits_for_a_restore_unless_it_is_forced_or_overdue() {
+        let dir = SnapshotDir::open(Arc::new(MemFiles::new()), "/snapshots".into()).unwrap();
+        let rule = SnapshotRule { interval: Duration::ZERO, entries: 100 };
+        let newer = Arc::new(Newer::new(types::format::FORMAT));
+        let (mut machine, _) = Machine::new(None, dir, Arc::new(Ignore), rule, newer, true);
+        let mut builds = async |index, command, force| {
+            machine.store.apply(&ApplyCtx { index, proposed_at_ms: 0 }, &command, &mut ChangeSet::new());
+            machine.applied = Some(LogId::new_term_index(1, index));
+            machine.try_create_snapshot_builder(force).await.is_some()
+        };
+        let chunk = || Command::RestoreChunk { id: "r".into(), at: 0, data: "chunk".into() };
+        assert!(!builds(1, chunk(), false).await);
+        assert!(builds(2, chunk(), true).await);
+        assert!(builds(3, Command::RestoreAbort, false).await);
+        assert!(builds(100, chunk(), false).await);
     }
 }

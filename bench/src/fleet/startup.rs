@@ -6,12 +6,15 @@ use super::{
     config::{CHECK_TARGET, DNS_TOKEN, ENTRY, Node, SERVERS},
     running::Fleet,
 };
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use std::{
     net::TcpListener,
     time::{Duration, Instant},
 };
+
+/// Runnable threads per core above which no client is started.
+const RUNNABLE_MAX: usize = 16;
 
 /// Starts the servers of both datacenters and their gateways, and creates the tokens.
 pub fn servers(fleet: &mut Fleet) -> Result<()> {
@@ -49,12 +52,27 @@ fn create_tokens(clients: &[Node]) -> Result<()> {
     })
 }
 
-/// Starts the other clients, `rate` a second. Returns the catalog that they converge to.
+/// Fails while threads queue for the cores. Every agent processes every join, and an agent that waits seconds for a core cannot
+/// answer probes.
+fn not_overloaded() -> Result<()> {
+    let load = std::fs::read_to_string("/proc/loadavg")?;
+    let runnable: usize = load.split([' ', '/']).nth(3).context("/proc/loadavg")?.parse()?;
+    let cores = std::thread::available_parallelism()?.get();
+    ensure!(runnable <= RUNNABLE_MAX * cores, "{runnable} threads are waiting for {cores} cores");
+    Ok(())
+}
+
+/// Starts the other clients, at most `rate` a second. Returns the catalog that they converge to.
 pub fn clients(fleet: &mut Fleet, rate: u32) -> Result<Catalog> {
     let (leader, elections, clients) = (api::leader()?, fleet.events.elections, fleet.clients.clone());
     let began = Instant::now();
+    let mut next = began;
     for (&client, n) in clients.iter().filter(|client| **client != ENTRY).zip(1_u32..) {
-        std::thread::sleep((Duration::from_secs(1) * n / rate).saturating_sub(began.elapsed()));
+        std::thread::sleep(next.saturating_duration_since(Instant::now()));
+        if not_overloaded().is_err() {
+            fleet.until(&format!("starting more than {n} clients"), |_| not_overloaded())?;
+        }
+        next = Instant::now() + Duration::from_secs(1) / rate;
         fleet.start(client)?;
         if n % rate == 0 {
             fleet.watch()?;

@@ -5,7 +5,7 @@ use crate::{
     router::Router,
 };
 use runtime::Shutdown;
-use std::{io, sync::Arc, time::Duration};
+use std::{io, net::IpAddr, sync::Arc, time::Duration};
 use tls::{Accepted, Refused, Tls};
 use tokio::{task::JoinSet, time::timeout};
 
@@ -30,10 +30,13 @@ pub enum GrpcListener {
 
 impl GrpcListener {
     /// The next connection, before any handshake. Cancel safe.
-    async fn accept(&self) -> io::Result<Box<dyn Io>> {
+    async fn accept(&self) -> io::Result<(Box<dyn Io>, Option<IpAddr>)> {
         match self {
-            Self::Tcp(listener) => Ok(Box::new(listener.accept().await?.0)),
-            Self::Unix(listener) => Ok(Box::new(listener.accept().await?.0)),
+            Self::Tcp(listener) => {
+                let (stream, from) = listener.accept().await?;
+                Ok((Box::new(stream), Some(from.ip())))
+            }
+            Self::Unix(listener) => Ok((Box::new(listener.accept().await?.0), None)),
             Self::Secure(listener, _) => Box::pin(listener.accept()).await,
         }
     }
@@ -56,8 +59,9 @@ pub async fn serve(listener: GrpcListener, router: Router, keepalive: Keepalive,
             accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => accepted,
         };
         match accepted {
-            Ok(io) => {
-                let (tls, router, shutdown) = (listener.tls(), router.clone(), shutdown.clone());
+            Ok((io, remote)) => {
+                let (tls, router, shutdown) =
+                    (listener.tls(), router.for_connection(remote), shutdown.clone());
                 connections.spawn(async move {
                     let io = match tls {
                         None => Some((io, router)),

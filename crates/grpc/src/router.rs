@@ -4,7 +4,7 @@ use crate::codec::correct_size_error;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use runtime::BoxFuture;
-use std::{collections::BTreeMap, convert::Infallible, future::poll_fn, sync::Arc};
+use std::{collections::BTreeMap, convert::Infallible, future::poll_fn, net::IpAddr, sync::Arc};
 use tonic::{Code, Status, body::Body, codegen::Service, server::NamedService};
 
 type Handler = dyn Fn(Request<Incoming>) -> BoxFuture<'static, Response<Body>> + Send + Sync;
@@ -17,6 +17,8 @@ pub struct Router {
     services: Arc<Services>,
     /// The subset that peered clusters may call.
     for_peers: Arc<Services>,
+    /// The remote address of the connection, which services find in the extensions of a request.
+    remote: Option<IpAddr>,
 }
 
 impl Router {
@@ -52,13 +54,21 @@ impl Router {
         router
     }
 
+    /// The router for a connection from `remote`.
+    pub(crate) fn for_connection(&self, remote: Option<IpAddr>) -> Self {
+        Self { remote, ..self.clone() }
+    }
+
     /// The router for a peer's connection.
     pub(crate) fn restricted_to_peers(self) -> Self {
         Self { services: self.for_peers.clone(), ..self }
     }
 
     /// Handles a request for `/SERVICE/METHOD`.
-    pub(crate) async fn call(&self, request: Request<Incoming>) -> Response<Body> {
+    pub(crate) async fn call(&self, mut request: Request<Incoming>) -> Response<Body> {
+        if let Some(remote) = self.remote {
+            request.extensions_mut().insert(remote);
+        }
         let uri = request.uri().clone();
         let unknown = || Status::unimplemented(format!("unknown method {}", uri.path())).into_http();
         let Some(handler) = uri.path().split('/').nth(1).and_then(|name| self.services.get(name)) else {

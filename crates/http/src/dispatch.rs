@@ -1,7 +1,7 @@
 //! From a request to its response: the order of work is the same for every endpoint.
 
 use crate::{
-    HttpConfig,
+    HttpConfig, admission,
     audit::Audited,
     body::RequestBody,
     context::Ctx,
@@ -293,9 +293,15 @@ async fn respond(
         return HttpError::new(StatusCode::FORBIDDEN, "Access is restricted").into();
     }
     if route.rules.load != Load::Agent
+        && let Err(e) = admission::count(ctx, route, begun)
+        && let Some(reply) = Box::pin(admission::refuse(ctx, (route, handler), body, e)).await
+    {
+        return reply.into();
+    }
+    if route.rules.load != Load::Agent
         && let Err(e) = ctx.agent().admit(*ctx.method != Method::GET, begun)
     {
-        return Reply::from(HttpError::from(e)).with("retry-after", RETRY_AFTER).into();
+        return HttpError::from(e).into();
     }
     if route.rules.acl && !ctx.config.acl_enabled {
         return HttpError::acl_disabled().into();
@@ -363,9 +369,6 @@ async fn let_in(ctx: &mut Ctx<'_>, needs: Needs) -> Result<(), HttpError> {
     ctx.caller = Some(caller);
     Ok(())
 }
-
-/// Seconds after which a client that was refused may ask again: limits are counted by the second.
-const RETRY_AFTER: &str = "1";
 
 const TXN_LIMIT_PAGE: &str = "https://developer.hashicorp.com/docs/agent/config/config-files#txn_max_req_len";
 const KV_LIMIT_PAGE: &str =

@@ -8,6 +8,7 @@
 //! every catalog, health and key-value read, `handlers::*` the rest.
 
 mod accept;
+mod admission;
 mod agent_cache;
 mod answers;
 mod audit;

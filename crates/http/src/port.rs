@@ -341,6 +341,10 @@ pub trait TelemetryPort: Send + Sync + 'static {
         let _ = (writes, now);
         Ok(())
     }
+    /// The limits per source address and per token, on a server.
+    fn client_limits(&self) -> Option<&rpc::limits::ClientLimits> {
+        None
+    }
     /// A connection of `client` was refused because of the limit per client.
     fn connection_refused(&self, client: IpAddr) {
         let _ = client;

@@ -119,7 +119,12 @@ impl Reply {
 
 impl From<HttpError> for Reply {
     fn from(e: HttpError) -> Self {
-        Self::new(e.status, Content::Text, e.text)
+        let retry_after = e.retry_after();
+        let reply = Self::new(e.status, Content::Text, e.text);
+        match retry_after {
+            Some(seconds) => reply.with("retry-after", &seconds.to_string()),
+            None => reply,
+        }
     }
 }
 

@@ -114,7 +114,8 @@ async fn a_disconnect_ends_the_query() {
 async fn the_header_timeout_applies_after_the_response_and_not_before() {
     let header_read_timeout = Duration::from_millis(300);
     let s = Running::start(HttpConfig { header_read_timeout, ..HttpConfig::default() }).await;
-    let mut c = park(&s, "GET /v1/kv/a?raw&index=5&wait=400ms HTTP/1.1\r\n\r\n").await;
+    let mut c = s.connect().await;
+    c.send("GET", "/v1/kv/a?index=5&wait=400ms", &[], b"").await;
     assert_eq!(c.answer(false).await.header("x-consul-index"), Some("5"));
     assert!(c.rest().await.is_empty());
 }

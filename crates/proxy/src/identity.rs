@@ -4,7 +4,7 @@ use crate::model::{LOCAL_ROOTS, Outgoing, Pems};
 use connect_ca::CertFacts;
 use parking_lot::Mutex;
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, ServerConfig,
+    CertificateError, CipherSuite, ClientConfig, DigitallySignedStruct, Error, RootCertStore, ServerConfig,
     SignatureScheme,
     client::{
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
@@ -35,6 +35,20 @@ fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<_, _>>().map_err(|e| e.to_string())
 }
 
+/// The default cipher suites with AES-128-GCM first, as in Envoy: it is the fastest with AES instructions.
+fn provider() -> CryptoProvider {
+    const PREFERRED: [CipherSuite; 3] = [
+        CipherSuite::TLS13_AES_128_GCM_SHA256,
+        CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
+        CipherSuite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
+    ];
+    let mut provider = ring::default_provider();
+    provider
+        .cipher_suites
+        .sort_by_key(|suite| (suite.tls13().is_none(), !PREFERRED.contains(&suite.suite())));
+    provider
+}
+
 impl Identity {
     /// # Errors
     /// A text that is no certificate or key, or a key of another certificate. Unusable roots of a peer fail only its connections.
@@ -43,7 +57,7 @@ impl Identity {
             chain: certificates(&pems.chain)?,
             key: PrivateKeyDer::from_pem_slice(pems.key.as_bytes()).map_err(|e| e.to_string())?,
             roots: pems.roots.clone(),
-            provider: Arc::new(ring::default_provider()),
+            provider: Arc::new(provider()),
             servers: Mutex::default(),
             clients: Mutex::default(),
         };

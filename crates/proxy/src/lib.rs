@@ -1,11 +1,12 @@
 //! The built-in proxy of the mesh: it does for connections what Envoy does, without Envoy.
 //!
 //! The agent gives it the configuration that an Envoy would get, so chains, failover, subsets, gateways and intentions hold for it as well
-//! (`model` reads it, `rules` decides who may come in). It sees nothing of requests: what only these could decide is refused by the agent, or
+//! (`model` reads it, `rules` authorizes inbound connections). It sees nothing of requests: what only these could decide is refused by the agent, or
 //! denied. Start with [`run`].
 
 mod identity;
 mod model;
+mod relay;
 mod rules;
 mod run;
 mod serve;

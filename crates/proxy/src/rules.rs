@@ -1,4 +1,4 @@
-//! Who may come in: the agent's access plan, or Envoy's RBAC rules from an agent that sends none.
+//! Authorization of inbound connections: the agent's access plan, or Envoy's RBAC rules from an agent that sends none.
 
 use mesh::access::{Access, Caller, METADATA_KEY};
 use pattern::Regex;
@@ -26,7 +26,7 @@ impl Rules {
         }
     }
 
-    /// Whether a caller with this identity and address may come in.
+    /// Whether a client with this identity and source address is authorized.
     pub(crate) fn allow(&self, uri: &str, address: Option<IpAddr>) -> bool {
         match self {
             Self::Plan(plan) => plan.allows(Caller { id: Some(uri), address }, None),
@@ -53,7 +53,7 @@ enum Rule {
 }
 
 impl EnvoyRules {
-    /// Reads the `rules` of a filter. Without any nobody comes in.
+    /// Reads the `rules` of a filter. Without any, every client is denied.
     ///
     /// # Errors
     /// There is one that is about more than callers.

@@ -3,6 +3,7 @@
 use crate::{
     identity::{Identity, uri},
     model::{Group, LOCAL_ROOTS, Listener, Model, Outgoing, Peer, Place},
+    relay::{Endpoint, Socket, relay},
     rules::Rules,
 };
 use parking_lot::Mutex;
@@ -14,15 +15,12 @@ use std::{
     collections::BTreeMap, io, net::IpAddr, os::unix::fs::PermissionsExt as _, sync::Arc, time::Duration,
 };
 use tokio::{
-    io::{AsyncRead, AsyncWrite, copy_bidirectional_with_sizes},
     net::{TcpListener, TcpStream, UnixListener, UnixStream},
     sync::Semaphore,
     time::timeout,
 };
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector};
 
-/// Bytes that are on their way in each direction of a connection: as many as a record of TLS holds.
-const RECORD: usize = 16 << 10;
 /// Connections at a time, all listeners together.
 const CONNECTIONS_MAX: u32 = 8192;
 /// How long a handshake may take.
@@ -31,10 +29,6 @@ const HANDSHAKE: Duration = Duration::from_secs(10);
 const ATTEMPTS: usize = 3;
 /// Pause after the system refused another connection.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-
-trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
-type Stream = Box<dyn Io>;
 
 enum Bound {
     Port(TcpListener),
@@ -63,7 +57,7 @@ impl Bound {
     }
 
     /// The next connection, and its client's address.
-    async fn accept(&self) -> io::Result<(Stream, Option<IpAddr>)> {
+    async fn accept(&self) -> io::Result<(Socket, Option<IpAddr>)> {
         match self {
             Self::Port(listener) => {
                 let (stream, from) = listener.accept().await?;
@@ -188,13 +182,7 @@ impl Proxy {
                             match met {
                                 Ok((mut inside, mut outside)) => {
                                     // How a connection ends is its owners' affair.
-                                    let _ = copy_bidirectional_with_sizes(
-                                        &mut inside,
-                                        &mut outside,
-                                        RECORD,
-                                        RECORD,
-                                    )
-                                    .await;
+                                    let _ = relay(&mut inside, &mut outside).await;
                                 }
                                 Err(why) => {
                                     tracing::info!(listener = name, "a connection was refused: {why}");
@@ -221,12 +209,12 @@ impl Proxy {
 async fn meet(
     now: &Now,
     listener: &Listener,
-    stream: Stream,
+    stream: Socket,
     from: Option<IpAddr>,
     rng: &Mutex<SmallRng>,
-) -> Result<(Stream, Stream), String> {
-    let inside: Stream = match &listener.rules {
-        None => stream,
+) -> Result<(Endpoint, Endpoint), String> {
+    let inside = match &listener.rules {
+        None => Endpoint::plain(stream),
         Some(rules) => {
             let identity = now.identity.as_ref().ok_or("there is no certificate yet")?;
             let session = timeout(HANDSHAKE, admit(identity, rules, &listener.peers, stream, from)).await;
@@ -241,9 +229,9 @@ async fn admit(
     identity: &Identity,
     local: &Rules,
     peers: &[Peer],
-    stream: Stream,
+    stream: Socket,
     from: Option<IpAddr>,
-) -> Result<Stream, String> {
+) -> Result<Endpoint, String> {
     let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await.map_err(|e| e.to_string())?;
     let peer = start.client_hello().server_name().and_then(|sni| peers.iter().find(|p| p.is_named_by(sni)));
     let config = identity.server(peer.map_or(LOCAL_ROOTS, |peer| &peer.roots))?;
@@ -252,19 +240,19 @@ async fn admit(
     if !peer.map_or_else(|| local.allow(&caller, from), |peer| peer.allows(&caller, from)) {
         return Err(format!("{caller} may not come in"));
     }
-    Ok(Box::new(session))
+    Ok(Endpoint::tls(session.into_inner()))
 }
 
 /// Connects to an instance of the first group that has one which answers.
-async fn connect(now: &Now, groups: &[Group], rng: &Mutex<SmallRng>) -> Result<Stream, String> {
+async fn connect(now: &Now, groups: &[Group], rng: &Mutex<SmallRng>) -> Result<Endpoint, String> {
     let mut last = "nobody is there".to_owned();
     for group in groups {
         let mut left = group.instances.clone();
         for _ in 0..ATTEMPTS {
             let Some((place, _)) = draw(&mut left, |sum| rng.lock().random_range(0..sum)) else { break };
             let attempt = match &group.tls {
-                None => plain(&place),
-                Some(wanted) => Box::pin(secure(now, &place, wanted)) as BoxFuture<'_, _>,
+                None => Box::pin(async { plain(&place).await.map(Endpoint::plain) }) as BoxFuture<'_, _>,
+                Some(wanted) => Box::pin(secure(now, &place, wanted)),
             };
             match timeout(group.patience, attempt).await {
                 Ok(Ok(stream)) => return Ok(stream),
@@ -293,27 +281,29 @@ fn draw(left: &mut Vec<(Place, u32)>, random: impl FnOnce(u32) -> u32) -> Option
     found.map(|i| left.swap_remove(i))
 }
 
-fn plain(place: &Place) -> BoxFuture<'_, io::Result<Stream>> {
+fn plain(place: &Place) -> BoxFuture<'_, io::Result<Socket>> {
     Box::pin(async move {
         Ok(match place {
             Place::Port(host, port) => {
                 let stream = TcpStream::connect((host.as_str(), *port)).await?;
                 stream.set_nodelay(true)?;
-                Box::new(stream) as Stream
+                Box::new(stream) as Socket
             }
             Place::Socket(path) => Box::new(UnixStream::connect(path).await?),
         })
     })
 }
 
-async fn secure(now: &Now, place: &Place, wanted: &Outgoing) -> io::Result<Stream> {
+async fn secure(now: &Now, place: &Place, wanted: &Outgoing) -> io::Result<Endpoint> {
     let identity = now.identity.as_ref().ok_or_else(|| io::Error::other("there is no certificate yet"))?;
     let config = identity.client(wanted).map_err(io::Error::other)?;
     let name = ServerName::try_from(wanted.server_name.clone()).map_err(io::Error::other)?;
     let stream = plain(place).await?;
-    Ok(Box::new(TlsConnector::from(config).connect(name, stream).await?))
+    Ok(Endpoint::tls(TlsConnector::from(config).connect(name, stream).await?.into_inner()))
 }
 
+#[cfg(test)]
+mod connection_tests;
 #[cfg(test)]
 mod peer_tests;
 

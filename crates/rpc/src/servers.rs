@@ -57,7 +57,7 @@ impl ServerList {
     pub(crate) fn retry_delay(&self, failures: usize) -> Duration {
         let mut inner = self.inner.lock();
         let Some(repeats) = failures.checked_sub(inner.order.len()) else { return RETRY_DELAY_MIN };
-        let mean = RETRY_DELAY_MAX.min(RETRY_DELAY_MIN * (2 << repeats.min(8)));
+        let mean = RETRY_DELAY_MAX.min(RETRY_DELAY_MIN * (2_u32 << repeats.min(8)));
         mean.mul_f64(inner.rng.random_range(0.5..1.5))
     }
 

@@ -5,12 +5,12 @@ use crate::model::Pems;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, SanType};
 use serde_json::{Value as Json, json};
 
-const DB: &str = "spiffe://local/svc/db";
+pub(super) const DB: &str = "spiffe://local/svc/db";
 
-struct Ca(CertifiedIssuer<'static, KeyPair>);
+pub(super) struct Ca(CertifiedIssuer<'static, KeyPair>);
 
 impl Ca {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
@@ -29,7 +29,7 @@ fn inline(text: &str) -> Json {
 }
 
 /// Allows everyone but services with this name.
-fn filters(denied: &str) -> Json {
+pub(super) fn filters(denied: &str) -> Json {
     let name = json!({ "principal_name": { "safe_regex": { "regex": format!(".*/svc/{denied}") } } });
     let policy = json!({ "permissions": [{ "any": true }], "principals": [{ "authenticated": name }] });
     json!([
@@ -52,7 +52,7 @@ fn peer_chain(peer: &str) -> Json {
 }
 
 /// The sidecar of `db`, which is exported to both peers and to one whose roots are garbage.
-fn sidecar(local: &Ca, west: &Ca, north: &Ca) -> Model {
+pub(super) fn sidecar(local: &Ca, west: &Ca, north: &Ca) -> Model {
     let (chain, key) = local.issue(&[DB]);
     let roots = |pem: &str| json!({ "validation_context": { "trusted_ca": inline(pem) } });
     let own = json!({ "filters": filters("cron"), "transport_socket": {} });
@@ -76,7 +76,7 @@ async fn admits(server: &Model, client: &Pems, sni: &str, roots: &str) -> bool {
     let connector = TlsConnector::from(Identity::new(client).unwrap().client(&wanted).unwrap());
     let (identity, public) =
         (Identity::new(server.identity.as_ref().unwrap()).unwrap(), &server.listeners["public"]);
-    let (near, far) = tokio::io::duplex(RECORD);
+    let (near, far) = tokio::io::duplex(16 << 10);
     let (_client, admitted) = tokio::join!(
         connector.connect(ServerName::try_from(wanted.server_name).unwrap(), near),
         admit(&identity, public.rules.as_ref().unwrap(), &public.peers, Box::new(far), None),

@@ -19,6 +19,8 @@ use types::{
 
 /// Smallest pause between attempts while there is no leader; the real wake-up is the change of leadership.
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
+/// A blocking query that fails later than this had been accepted by its server.
+const PARKED_AFTER: Duration = Duration::from_secs(1);
 
 impl Service {
     pub(super) fn is_own(&self, dc: Option<&str>) -> bool {
@@ -84,9 +86,11 @@ impl Service {
     /// Asks servers in turn until one answers with something that is not transient.
     pub(super) async fn ask_any_server(&self, envelope: Envelope) -> Answer {
         let facts = envelope.body.facts();
-        let request = self.wire(envelope);
-        let deadline = Instant::now() + self.config.hold;
-        let answer_by = Instant::now() + facts.patience_with_server(&self.config);
+        let mut request = self.wire(envelope);
+        let begun = Instant::now();
+        let mut deadline = begun + self.config.hold;
+        let answer_by = begun + facts.patience_with_server(&self.config);
+        let mut failures = 0;
         loop {
             let Some(server) = self.servers.pick() else {
                 if Instant::now() + RETRY_PAUSE >= deadline || self.servers.is_settled_empty() {
@@ -95,7 +99,18 @@ impl Service {
                 tokio::time::sleep(RETRY_PAUSE).await;
                 continue;
             };
-            match self.call_within(server, &request, answer_by).await {
+            let asked = Instant::now();
+            let answer = self.call_within(server, &request, answer_by).await;
+            // A blocking query whose server goes away waits for the rest of its time on another one.
+            if matches!(answer, Err(RequestError::Transport { sent: true, .. } | RequestError::ShuttingDown))
+                && let Wait::Change(longest) = facts.wait
+                && asked.elapsed() >= PARKED_AFTER
+                && let Some(rest) = self.config.wait(longest).checked_sub(begun.elapsed())
+            {
+                request = with_wait(request, rest);
+                (deadline, failures) = (Instant::now() + self.config.hold, 0);
+            }
+            match answer {
                 Err(e @ RequestError::Transport { .. }) => {
                     tracing::debug!(%server, error = %e, "server did not answer, trying another");
                     self.servers.failed(server);
@@ -105,17 +120,18 @@ impl Service {
                     if Instant::now() + RETRY_PAUSE >= deadline {
                         return Err(e);
                     }
-                    tokio::time::sleep(RETRY_PAUSE).await;
                 }
                 Err(e @ (RequestError::ShuttingDown | RequestError::NotLeader)) => {
                     self.servers.failed(server);
                     if Instant::now() + RETRY_PAUSE >= deadline {
                         return Err(e);
                     }
-                    tokio::time::sleep(RETRY_PAUSE).await;
                 }
                 other => return other,
             }
+            failures += 1;
+            let retry_at = Instant::now() + self.servers.retry_delay(failures);
+            tokio::time::sleep_until(retry_at.min(deadline)).await;
         }
     }
 
@@ -301,6 +317,16 @@ impl Service {
         let tls::Enrollment { authorities, verify_server_hostname } = trust;
         Ok(Enrolled { cert, authorities, verify_server_hostname })
     }
+}
+
+/// The same blocking query with another wait time.
+fn with_wait(request: Request, wait: Duration) -> Request {
+    let mut envelope = Envelope::from(request);
+    if let Body::Query { options, .. } = &mut envelope.body {
+        // Zero would mean the default.
+        options.max_wait = Some(wait.max(RETRY_PAUSE));
+    }
+    envelope.into()
 }
 
 pub(super) fn unexpected(response: &Response) -> RequestError {

@@ -1,4 +1,5 @@
 //! control-plane-request-limit: how many requests a server accepts from one source address and with one token.
+#![allow(missing_docs, reason = "fields are those of the public API, whose reference explains them")]
 
 use super::{Decimal, fields::record};
 use crate::names::Str;

@@ -71,6 +71,20 @@ async fn only_what_is_harmless_is_asked_again_when_a_server_ends() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_blocking_query_outlives_its_server_and_ends_on_time() {
+    let world = World::start().await;
+    let (client, begun, wait) = (world.client([1, 2, 0]), Instant::now(), Duration::from_secs(60));
+    let query = Query::KvGet { tenancy: Tenancy::default(), key: "k".into() };
+    let options = QueryOptions { min_index: 1, max_wait: Some(wait), ..QueryOptions::default() };
+    let ends = async {
+        sleep(4 * HOLD).await;
+        world.kill(world.dc1(1));
+    };
+    tokio::join!(crate::Reader::query(&*client, query, options), ends).0.unwrap();
+    assert!((wait..wait + wait / 8).contains(&begun.elapsed()), "{:?}", begun.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_datacenter_that_is_gone_is_not_asked_for_long() {
     let world = World::start().await;
     (0..3).for_each(|n| world.kill(world.dc2(n)));

@@ -1,0 +1,95 @@
+//! Counts a request against the limits: first those of its client, so that a flood does not use up the server's own.
+
+use crate::{
+    body::RequestBody,
+    context::Ctx,
+    error::HttpError,
+    reply::Reply,
+    route::{Handler, Route},
+};
+use acl::{Level, Permission, Resource};
+use http::Method;
+use rpc::limits::{Call, Source};
+use tokio::time::Instant;
+use types::{
+    RequestError,
+    entry::{EntryKind, RequestArea},
+};
+
+/// The area of each route, by the first prefix that matches. Other routes count in `Internal`.
+const AREAS: [(&str, RequestArea); 17] = [
+    ("/v1/kv/", RequestArea::Kv),
+    ("/v1/health/", RequestArea::Health),
+    ("/v1/catalog/", RequestArea::Catalog),
+    ("/v1/session/", RequestArea::Session),
+    ("/v1/txn", RequestArea::Txn),
+    ("/v1/acl/", RequestArea::Acl),
+    ("/v1/config", RequestArea::ConfigEntry),
+    ("/v1/exported-services", RequestArea::ConfigEntry),
+    ("/api/multicluster/", RequestArea::ConfigEntry),
+    ("/v1/connect/ca/", RequestArea::ConnectCa),
+    ("/v1/connect/intentions", RequestArea::Intention),
+    ("/v1/coordinate/", RequestArea::Coordinate),
+    ("/v1/discovery-chain/", RequestArea::DiscoveryChain),
+    ("/v1/namespace", RequestArea::Tenancy),
+    ("/v1/partition", RequestArea::Tenancy),
+    ("/v1/peering", RequestArea::Peering),
+    ("/v1/query", RequestArea::PreparedQuery),
+];
+
+/// Counts a request against the limits of its address and token.
+pub(crate) fn count(ctx: &Ctx<'_>, route: &Route, now: Instant) -> Result<(), RequestError> {
+    let Some(limits) = ctx.agent().client_limits().filter(|limits| limits.is_active()) else { return Ok(()) };
+    let area = AREAS.iter().find(|(prefix, _)| route.pattern.starts_with(prefix));
+    let call = Call {
+        source: ctx.peer.map_or(Source::Local, Source::Connection),
+        area: area.map_or(RequestArea::Internal, |(_, area)| *area),
+        writes: *ctx.method != Method::GET,
+    };
+    limits.admit(call, Some(&ctx.token()), now)
+}
+
+/// The reply to a request that [`count`] refused; `None` lets it go on. An operator can always manage the limits.
+pub(crate) async fn refuse(
+    ctx: &Ctx<'_>,
+    (route, handler): (&Route, Handler),
+    body: &mut RequestBody,
+    refusal: RequestError,
+) -> Option<Reply> {
+    let kind = EntryKind::RequestLimit.as_str();
+    if route.pattern == "/v1/config/" && ctx.tail.split('/').next() == Some(kind) && is_operator(ctx).await {
+        return None;
+    }
+    // Only the body says which kind is written.
+    if route.pattern == "/v1/config"
+        && let Handler::Wait(write, _) = handler
+        && is_operator(ctx).await
+        && let Ok(body) = body.read(ctx.config.max_body, ctx.config.body_read_timeout, None).await
+        && let Ok(entry) = api::decode::first_value(&body).map(|entry| entry.to_value())
+        && entry.get("Kind").or_else(|| entry.get("kind")).is_some_and(|word| word == kind)
+    {
+        return Some(match ctx.agent().admit(true, Instant::now()) {
+            Ok(()) => write(ctx, body).await.unwrap_or_else(Reply::from),
+            Err(e) => HttpError::from(e).into(),
+        });
+    }
+    if let Some(limits) = ctx.agent().client_limits() {
+        limits.hold().await;
+    }
+    Some(HttpError::from(refusal).into())
+}
+
+async fn is_operator(ctx: &Ctx<'_>) -> bool {
+    let caller = ctx.agent().caller(&ctx.token()).await;
+    caller.is_ok_and(|caller| caller.require(&Permission::of(Resource::Operator, Level::Write)).is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn every_area_has_a_route() {
+        for (prefix, _) in super::AREAS {
+            assert!(crate::handlers::TABLE.iter().any(|route| route.pattern.starts_with(prefix)), "{prefix}");
+        }
+    }
+}

@@ -1,0 +1,262 @@
+//! Forwards bytes in both directions between two established connections, with or without TLS.
+//!
+//! Data moves in batches of many TLS records, with one read and one write system call per batch. The buffers belong to the worker thread, so
+//! an idle connection holds none. A stalled direction keeps the unsent rest of one batch and reads nothing until that is written.
+
+use rustls::Connection;
+use std::{
+    cell::RefCell,
+    future::poll_fn,
+    io::{self, BufRead as _, ErrorKind, IoSlice, Read as _, Write as _},
+    pin::Pin,
+    task::{Context, Poll, ready},
+};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// Bytes read at once in one direction. With TLS overhead a batch still fits four 64 KiB TCP segments.
+const BATCH_BYTES_MAX: usize = 254 << 10;
+/// Room for the headers and tags of a batch's records, so that a peer's batch takes one read.
+const OVERHEAD_BYTES: usize = 1 << 10;
+/// Bytes forwarded before the task yields to other connections.
+const YIELD_BYTES: usize = 512 << 10;
+
+pub(crate) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
+/// A TCP or Unix socket. It must not buffer writes: it is never flushed.
+pub(crate) type Socket = Box<dyn Io>;
+
+/// Used only within one poll.
+#[derive(Default)]
+struct Buffers {
+    received: Vec<u8>,
+    decrypted: Vec<u8>,
+}
+
+thread_local! {
+    static BUFFERS: RefCell<Buffers> = RefCell::default();
+}
+
+/// Forwards until both directions are closed. EOF in one direction is passed on as a half-close.
+///
+/// # Errors
+/// A socket or TLS error, or `UnexpectedEof` if a TLS peer closes without `close_notify`. No `close_notify` is sent for it.
+pub(crate) async fn relay(a: &mut Endpoint, b: &mut Endpoint) -> io::Result<()> {
+    let (mut a_to_b, mut b_to_a, mut since_yield) = (Direction::Open, Direction::Open, 0);
+    while (a_to_b, b_to_a) != (Direction::Closed, Direction::Closed) {
+        // The directions alternate, so that neither starves the other.
+        since_yield += poll_fn(|cx| match (a_to_b.poll_step(cx, a, b)?, b_to_a.poll_step(cx, b, a)?) {
+            (Poll::Pending, Poll::Pending) => Poll::Pending,
+            (Poll::Ready(n), Poll::Pending) | (Poll::Pending, Poll::Ready(n)) => {
+                Poll::Ready(io::Result::Ok(n))
+            }
+            (Poll::Ready(n), Poll::Ready(m)) => Poll::Ready(Ok(n + m)),
+        })
+        .await?;
+        if since_yield >= YIELD_BYTES {
+            since_yield = 0;
+            tokio::task::yield_now().await;
+        }
+    }
+    Ok(())
+}
+
+/// The state of one direction. Data that was read is delivered before a close or a failure takes effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Direction {
+    Open,
+    Closing,
+    Closed,
+    Failed(ErrorKind),
+}
+
+impl Direction {
+    /// Forwards one batch or completes the close. Returns the bytes forwarded.
+    fn poll_step(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: &mut Endpoint,
+        to: &mut Endpoint,
+    ) -> Poll<io::Result<usize>> {
+        if *self != Self::Closed {
+            ready!(to.poll_flush(cx))?;
+        }
+        match *self {
+            Self::Open => BUFFERS.with_borrow_mut(|buffers| {
+                let (data, next) = ready!(from.poll_receive(cx, buffers));
+                *self = next;
+                Poll::Ready(to.send(cx, data, next == Self::Closing).map(|()| data.len()))
+            }),
+            Self::Closing => match ready!(Pin::new(&mut to.socket).poll_shutdown(cx)) {
+                Err(e) if e.kind() != ErrorKind::NotConnected => Poll::Ready(Err(e)),
+                _ => {
+                    *self = Self::Closed;
+                    Poll::Ready(Ok(0))
+                }
+            },
+            Self::Closed => Poll::Pending,
+            Self::Failed(kind) => Poll::Ready(Err(kind.into())),
+        }
+    }
+}
+
+/// One side of a proxied connection.
+pub(crate) struct Endpoint {
+    socket: Socket,
+    /// Also queues the records that the socket has not accepted yet.
+    tls: Option<Box<Connection>>,
+    /// Without TLS: the bytes that the socket has not accepted yet.
+    unsent: io::Cursor<Vec<u8>>,
+}
+
+impl Endpoint {
+    pub(crate) fn plain(socket: Socket) -> Self {
+        Self { socket, tls: None, unsent: io::Cursor::default() }
+    }
+
+    /// Takes over a connection whose handshake is complete.
+    pub(crate) fn tls((socket, tls): (Socket, impl Into<Connection>)) -> Self {
+        let mut tls = Box::new(tls.into());
+        // The queue is bounded by the batch size: nothing is read until it is empty.
+        tls.set_buffer_limit(None);
+        Self { tls: Some(tls), ..Self::plain(socket) }
+    }
+
+    /// Reads one batch. Returns its plaintext and the next state of the direction.
+    fn poll_receive<'b>(
+        &mut self,
+        cx: &mut Context<'_>,
+        buffers: &'b mut Buffers,
+    ) -> Poll<(&'b [u8], Direction)> {
+        let Buffers { received, decrypted } = buffers;
+        received.resize(BATCH_BYTES_MAX + OVERHEAD_BYTES, 0);
+        let Some(tls) = &mut self.tls else {
+            return Poll::Ready(
+                match ready!(poll_read(&mut self.socket, cx, &mut received[..BATCH_BYTES_MAX])) {
+                    Ok(0) => (&[], Direction::Closing),
+                    Ok(n) => (&received[..n], Direction::Open),
+                    Err(e) => (&[], Direction::Failed(e.kind())),
+                },
+            );
+        };
+        // Data or a close_notify may have arrived with the handshake.
+        let read = match tls.wants_read().then(|| poll_read(&mut self.socket, cx, received)) {
+            None => Ok(0),
+            Some(Poll::Ready(Ok(0))) => Err(ErrorKind::UnexpectedEof.into()),
+            Some(Poll::Ready(read)) => read,
+            Some(Poll::Pending) => {
+                // rustls shrinks its record buffer when it attempts a read.
+                let _ = tls.read_tls(&mut NoData);
+                return Poll::Pending;
+            }
+        };
+        decrypted.clear();
+        let next = read.and_then(|n| decrypt(tls, &received[..n], decrypted)).unwrap_or_else(|e| {
+            // Sends the alert, if there is one and the socket has room.
+            let _ = self.poll_flush(cx);
+            Direction::Failed(e.kind())
+        });
+        Poll::Ready((decrypted, next))
+    }
+
+    /// Writes what the socket accepts now and queues the rest. The queue must be empty. `last` adds a `close_notify`.
+    fn send(&mut self, cx: &mut Context<'_>, mut data: &[u8], last: bool) -> io::Result<()> {
+        if let Some(tls) = &mut self.tls {
+            tls.writer().write_all(data)?;
+            if last {
+                tls.send_close_notify();
+            }
+            // What is pending stays queued.
+            let _ = self.poll_flush(cx)?;
+        } else if !data.is_empty() {
+            if let Poll::Ready(n) = Pin::new(&mut self.socket).poll_write(cx, data)? {
+                data = &data[n..];
+            }
+            self.unsent = io::Cursor::new(data.to_vec());
+        }
+        Ok(())
+    }
+
+    /// Writes the queue and frees it.
+    fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut socket = Writer { socket: &mut self.socket, cx };
+        loop {
+            let written = match (&mut self.tls, self.unsent.fill_buf()?) {
+                (Some(tls), _) if tls.wants_write() => tls.write_tls(&mut socket),
+                (_, []) => break,
+                (_, unsent) => socket.write(unsent).inspect(|n| self.unsent.consume(*n)),
+            };
+            match written {
+                Ok(0) => return Poll::Ready(Err(ErrorKind::WriteZero.into())),
+                Ok(_) => {}
+                Err(e) if e.kind() == ErrorKind::WouldBlock => return Poll::Pending,
+                Err(e) => return Poll::Ready(Err(e)),
+            }
+        }
+        self.unsent = io::Cursor::default();
+        Poll::Ready(Ok(()))
+    }
+}
+
+fn poll_read(socket: &mut Socket, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
+    let mut buffer = ReadBuf::new(buffer);
+    Pin::new(socket).poll_read(cx, &mut buffer).map_ok(|()| buffer.filled().len())
+}
+
+/// Appends the plaintext of `records`; rustls keeps an incomplete last record. Returns `Closing` after a `close_notify`, else `Open`.
+fn decrypt(tls: &mut Connection, mut records: &[u8], plaintext: &mut Vec<u8>) -> io::Result<Direction> {
+    loop {
+        match tls.reader().into_first_chunk() {
+            Ok([]) => return Ok(Direction::Closing),
+            Ok(chunk) => {
+                plaintext.extend_from_slice(chunk);
+                let n = chunk.len();
+                tls.reader().consume(n);
+            }
+            Err(e) if e.kind() != ErrorKind::WouldBlock => return Err(e),
+            Err(_) if records.is_empty() => return Ok(Direction::Open),
+            Err(_) => {
+                tls.read_tls(&mut records)?;
+                if let Err(e) = tls.process_new_packets() {
+                    // The records before the failure are authentic.
+                    let _ = tls.reader().read_to_end(plaintext);
+                    return Err(io::Error::new(ErrorKind::InvalidData, e));
+                }
+            }
+        }
+    }
+}
+
+/// A reader that always would block.
+struct NoData;
+
+impl io::Read for NoData {
+    fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+        Err(ErrorKind::WouldBlock.into())
+    }
+}
+
+/// Adapts a socket to the synchronous interface of rustls: `Pending` becomes `WouldBlock`.
+struct Writer<'a, 'b> {
+    socket: &'a mut Socket,
+    cx: &'a mut Context<'b>,
+}
+
+impl io::Write for Writer<'_, '_> {
+    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
+        self.write_vectored(&[IoSlice::new(data)])
+    }
+
+    fn write_vectored(&mut self, data: &[IoSlice<'_>]) -> io::Result<usize> {
+        match Pin::new(&mut *self.socket).poll_write_vectored(self.cx, data) {
+            Poll::Ready(written) => written,
+            Poll::Pending => Err(ErrorKind::WouldBlock.into()),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;
