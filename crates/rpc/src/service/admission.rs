@@ -31,7 +31,7 @@ impl Service {
         else {
             return self.handle(envelope);
         };
-        // An agent that cannot resolve a token applies its down policy, which may allow more. So that is only delayed.
+        // An older agent that cannot resolve a token applies its down policy, which may allow more. So that is only delayed.
         let resolves = matches!(envelope.body, Body::Query { query: Query::Acl(AclQuery::Resolve), .. });
         let delayed = resolves.then_some(envelope);
         Box::pin(async move {

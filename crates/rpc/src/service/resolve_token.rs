@@ -31,7 +31,7 @@ impl Service {
     /// Who sends requests with this token, for what this agent answers by itself.
     ///
     /// # Errors
-    /// [`RequestError::PermissionDenied`] for a token that nobody knows.
+    /// [`RequestError::PermissionDenied`] for a token that nobody knows, and a server's rate limit for one that is not cached.
     pub async fn identify(&self, token: &SecretToken) -> Result<Caller, RequestError> {
         let access = &self.access;
         if !access.config().enabled {
@@ -64,6 +64,11 @@ impl Service {
                 self.learned.0.lock().pop(token.expose());
                 Err(error)
             }
+            // The servers are up, so a flood of requests must not gain what the down policy allows.
+            Err(error @ (RequestError::Overloaded | RequestError::RateLimited(_))) => {
+                let cached = known.filter(|_| access.config().down_policy != DownPolicy::Deny);
+                cached.map(|(caller, _)| caller).ok_or(error)
+            }
             Err(error) => {
                 tracing::debug!(%error, "no server answers about a token, the down policy decides");
                 Ok(self.while_down(known.map(|(caller, _)| caller)))
@@ -83,5 +88,29 @@ impl Service {
             (DownPolicy::Deny, _) => with(Authorizer::new([], Defaults::default())),
             (DownPolicy::Allow, _) => with(Authorizer::allow_all()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        AccessConfig,
+        limits::{Mode, Rates},
+        service::world::World,
+    };
+
+    #[tokio::test(start_paused = true)]
+    async fn a_rate_limit_does_not_trigger_the_down_policy() {
+        let access =
+            AccessConfig { enabled: true, down_policy: DownPolicy::Allow, ..AccessConfig::default() };
+        let world = World::start_with(access).await;
+        let (client, token) = (world.client([0, 1, 2]), SecretToken::new("invented"));
+        for server in &world.servers["dc1"] {
+            server.service.limits().set(Rates { mode: Mode::Enforcing, read: Some(0.0), ..Rates::default() });
+        }
+        assert_eq!(client.identify(&token).await.err(), Some(RequestError::Overloaded));
+        world.servers["dc1"].iter().for_each(|server| world.kill(server));
+        assert!(client.identify(&token).await.unwrap().rights.allows_everything());
     }
 }
