@@ -41,6 +41,7 @@ enum End {
 /// Runs the agent with the arguments after `agent`; answers the exit code.
 pub fn agent_command(args: Vec<String>) -> i32 {
     crate::memory::no_huge_pages();
+    raise_open_files();
     let flags = match config::flags::parse(&args) {
         Ok(flags) => flags,
         Err(text) => {
@@ -81,6 +82,17 @@ pub fn agent_command(args: Vec<String>) -> i32 {
     // What still runs is either detached on purpose or stuck; the process ends either way.
     runtime.shutdown_timeout(Duration::from_secs(1));
     code
+}
+
+/// Raises the soft limit on open files towards the hard limit: the usual 1,024 are too few for a server with as many clients.
+fn raise_open_files() {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    /// Scripts inherit the limit, and some of them close every descriptor up to it.
+    const WANTED: u64 = 1 << 18;
+    let limit = getrlimit(Resource::Nofile);
+    let current = limit.current.map(|soft| soft.max(WANTED.min(limit.maximum.unwrap_or(WANTED))));
+    // After a failure, the configuration is checked against the old limit.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current, ..limit });
 }
 
 /// Whoever starts the program under the name of Consul may wait for its words.

@@ -36,3 +36,11 @@ fn a_broken_file_is_named_and_nothing_starts() {
     assert_eq!(out.status.code(), Some(1), "{text}");
     assert!(text.contains("agent.hcl") && text.contains("data_dirr") && text.contains("data_dir"), "{text}");
 }
+
+#[test]
+fn the_agent_raises_its_soft_limit_on_open_files_to_the_hard_limit() {
+    let script = "ulimit -Sn 256 && ulimit -Hn 512 && exec \"$0\" agent -dev -hcl 'limits { http_max_conns_per_client = 600 }'";
+    let out = Command::new("sh").args(["-c", script, env!("CARGO_BIN_EXE_praetor")]).output().unwrap();
+    let text = String::from_utf8_lossy(&out.stdout) + String::from_utf8_lossy(&out.stderr);
+    assert!(text.contains("a max of 512 file descriptors"), "{text}");
+}
