@@ -22,28 +22,28 @@ use std::path::{Path, PathBuf};
 struct Options {
     ours: PathBuf,
     clients: usize,
-    /// The most clients started per second.
-    start_rate: u32,
+    /// How many clients start together.
+    wave: usize,
     /// A directory in which to keep the agents' logs.
     logs: Option<PathBuf>,
 }
 
 fn options(args: &[String]) -> Result<Options> {
     let ours = std::env::current_exe()?.with_file_name("praetor");
-    let mut out = Options { ours, clients: 1000, start_rate: 20, logs: None };
+    let mut out = Options { ours, clients: 1000, wave: 20, logs: None };
     let mut args = args.iter();
     while let Some(flag) = args.next() {
         let mut value = || args.next().with_context(|| format!("{flag} needs a value"));
         match flag.as_str() {
             "--ours" => out.ours = value()?.into(),
             "--clients" => out.clients = value()?.parse().context("--clients")?,
-            "--start-rate" => out.start_rate = value()?.parse().context("--start-rate")?,
+            "--wave" => out.wave = value()?.parse().context("--wave")?,
             "--logs" => out.logs = Some(std::path::absolute(value()?)?),
-            _ => bail!("unknown flag {flag}; the flags are --ours, --clients, --start-rate and --logs"),
+            _ => bail!("unknown flag {flag}; the flags are --ours, --clients, --wave and --logs"),
         }
     }
     ensure!((10..=10_000).contains(&out.clients), "--clients must be between 10 and 10000");
-    ensure!(out.start_rate > 0, "--start-rate must be at least 1");
+    ensure!(out.wave > 0, "--wave must be at least 1");
     out.ours = out.ours.canonicalize().with_context(|| {
         format!("{}: build it first with cargo build --release -p praetor", out.ours.display())
     })?;
@@ -62,16 +62,16 @@ pub fn run(args: &[String]) -> Result<()> {
 fn measure(options: &Options, dir: &Path) -> Result<()> {
     let mut fleet = Fleet::new(options, dir)?;
     println!(
-        "3 servers and {} clients share {} cores. Up to {} clients start each second, and none while the cores \
-         are overloaded. Clients run at nice {CLIENT_NICE} and keep their data in memory, since the servers \
+        "3 servers and {} clients share {} cores. Clients start in waves of {}, each when the previous one has \
+         converged. Once started, they run at nice {CLIENT_NICE} and keep their data in memory, since the servers \
          would have their own machines. Each has 10 services: one with a TCP check every 10 s, nine with \
          TTL checks. Gossip and Raft use their default settings.\n\n| phase | figure | value |\n|---|---|---|",
         options.clients,
         std::thread::available_parallelism()?,
-        options.start_rate,
+        options.wave,
     );
     startup::servers(&mut fleet)?;
-    let baseline = startup::clients(&mut fleet, options.start_rate)?;
+    let baseline = startup::clients(&mut fleet, options.wave)?;
     usage::idle(&mut fleet)?;
     propagation::failed_check(&mut fleet)?;
     faults::kill_clients(&mut fleet, &baseline)?;

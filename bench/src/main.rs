@@ -1,7 +1,7 @@
 //! The benchmark command: `cargo run --release -p bench -- [--ours PATH] [--consul PATH] [--etcd PATH] [--only T3,T9] [--seconds N]`,
 //! and for the built-in mesh gateway and sidecar `cargo run --release -p bench -- gateway|proxy [--ours PATH] [--envoy PATH] [--seconds N]`.
 //! `-- growth [--ours PATH] [--only tags,rules] [--rounds N]` compares the cost of N and 10 N items.
-//! `-- fleet [--ours PATH] [--clients N] [--start-rate N] [--logs DIR]` runs a datacenter of real agents through faults.
+//! `-- fleet [--ours PATH] [--clients N] [--wave N] [--logs DIR]` runs a datacenter of real agents through faults.
 //!
 //! Servers are pinned to core 0, the load to core 1. Figures of two programs are taken in turn (A, B, A, B) and shown with
 //! their ratio; absolute figures of two runs are not comparable.

@@ -12,13 +12,16 @@ use std::{
     collections::BTreeMap,
     fs::{self, File},
     io::{Seek, SeekFrom},
+    os::unix::process::CommandExt as _,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     time::{Duration, Instant},
 };
 
 /// The scheduling priority of clients. Servers keep the default.
-pub const CLIENT_NICE: &str = "19";
+pub const CLIENT_NICE: i32 = 19;
+/// That of a client that is starting. With a thousandth of the machine, it would be declared dead before it has read the member list.
+const STARTING_NICE: &str = "10";
 /// The interval between two reads of the logs, and so the resolution of most times.
 const POLL: Duration = Duration::from_millis(200);
 /// The longest wait for one condition.
@@ -94,10 +97,18 @@ impl Fleet {
         reader.seek(SeekFrom::End(0))?;
         self.events.follow(node, reader);
         let mut command = Command::new("nice");
-        command.args(["-n", if node.is_client() { CLIENT_NICE } else { "0" }]).arg(&self.program);
+        command.args(["-n", if node.is_client() { STARTING_NICE } else { "0" }]).arg(&self.program);
+        command.process_group(0);
         let child = self.spawn(command.args(["agent", "-config-file"]).arg(config), &log)?;
         self.agents.insert(node, child);
         Ok(())
+    }
+
+    /// Gives all threads of a client that has started the priority of the others.
+    pub fn lower_priority(&self, client: Node) -> Result<()> {
+        let group = self.agents.get(&client).map(rustix::process::Pid::from_child);
+        ensure!(group.is_some(), "{client} is not running");
+        Ok(rustix::process::setpriority_pgrp(group, CLIENT_NICE)?)
     }
 
     /// Starts the mesh gateway of a datacenter beside one of its agents.

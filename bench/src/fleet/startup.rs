@@ -6,15 +6,9 @@ use super::{
     config::{CHECK_TARGET, DNS_TOKEN, ENTRY, Node, SERVERS},
     running::Fleet,
 };
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use serde_json::{Value, json};
-use std::{
-    net::TcpListener,
-    time::{Duration, Instant},
-};
-
-/// Runnable threads per core above which no client is started.
-const RUNNABLE_MAX: usize = 16;
+use std::{net::TcpListener, time::Instant};
 
 /// Starts the servers of both datacenters and their gateways, and creates the tokens.
 pub fn servers(fleet: &mut Fleet) -> Result<()> {
@@ -52,53 +46,31 @@ fn create_tokens(clients: &[Node]) -> Result<()> {
     })
 }
 
-/// Fails while threads queue for the cores. Every agent processes every join, and an agent that waits seconds for a core cannot
-/// answer probes.
-fn not_overloaded() -> Result<()> {
-    let load = std::fs::read_to_string("/proc/loadavg")?;
-    let runnable: usize = load.split([' ', '/']).nth(3).context("/proc/loadavg")?.parse()?;
-    let cores = std::thread::available_parallelism()?.get();
-    ensure!(runnable <= RUNNABLE_MAX * cores, "{runnable} threads are waiting for {cores} cores");
-    Ok(())
-}
-
-/// Starts the other clients, at most `rate` a second. Returns the catalog that they converge to.
-pub fn clients(fleet: &mut Fleet, rate: u32) -> Result<Catalog> {
+/// Starts the other clients in waves of `size`, each when the previous one has converged. Returns the catalog that they converge to.
+///
+/// Joins that overlap share gossip packets, so a wave costs the other agents far less than as many single joins.
+pub fn clients(fleet: &mut Fleet, size: usize) -> Result<Catalog> {
     let (leader, elections, clients) = (api::leader()?, fleet.events.elections, fleet.clients.clone());
-    let began = Instant::now();
-    let mut next = began;
-    for (&client, n) in clients.iter().filter(|client| **client != ENTRY).zip(1_u32..) {
-        std::thread::sleep(next.saturating_duration_since(Instant::now()));
-        if not_overloaded().is_err() {
-            fleet.until(&format!("starting more than {n} clients"), |_| not_overloaded())?;
-        }
-        next = Instant::now() + Duration::from_secs(1) / rate;
-        fleet.start(client)?;
-        if n % rate == 0 {
-            fleet.watch()?;
-        }
-        if n % 100 == 0 {
-            fleet.progress(&format!("{n} clients started"));
-        }
+    let (began, mut last, mut started) = (Instant::now(), Instant::now(), 0);
+    for wave in clients.chunks(size) {
+        last = Instant::now();
+        wave.iter().filter(|client| **client != ENTRY).try_for_each(|client| fleet.start(*client))?;
+        let mut unregistered = wave.to_vec();
+        fleet.until(&format!("a wave of clients after the first {started}"), |fleet| {
+            fleet.events.agree()?;
+            while let Some(&client) = unregistered.last() {
+                let checks = api::list(leader.0, &format!("/v1/health/node/{client}?stale"))?;
+                ensure!(checks.len() > client.services().len(), "{client} is not registered");
+                unregistered.pop();
+            }
+            Ok(())
+        })?;
+        wave.iter().try_for_each(|client| fleet.lower_priority(*client))?;
+        started += wave.len();
+        fleet.progress(&format!("{started} clients started"));
     }
-    fleet.time("starting all clients", began);
-    // Reading the whole catalog again and again would slow the servers down, so each client is checked until it is complete.
-    let mut unregistered = clients.clone();
-    let mut registered = |_: &_| {
-        while let Some(&client) = unregistered.last() {
-            let checks = api::list(leader.0, &format!("/v1/health/node/{client}?stale"))?;
-            ensure!(checks.len() > client.services().len(), "{client} is not registered");
-            unregistered.pop();
-        }
-        Ok(())
-    };
-    fleet.wait(
-        Instant::now(),
-        [
-            ("from the last start until every agent lists all members", &mut |events| events.agree()),
-            ("from the last start until the catalog has all services", &mut registered),
-        ],
-    )?;
+    fleet.time("until every agent lists all members and the catalog has all services", began);
+    fleet.time("the same for the last wave", last);
     let catalog = Catalog::read(leader.0)?;
     catalog.is_complete(&clients)?;
     fleet.no_further_election(leader, elections)?;
