@@ -73,6 +73,7 @@ fn what_is_listed_is_emitted_somewhere() {
     sources(&root.join("../../agent/src"), &mut all);
     sources(&root.join("../checks/src"), &mut all);
     sources(&root.join("../peering-driver/src"), &mut all);
+    sources(&root.join("../rpc/src/limits"), &mut all);
     // Their names are put together.
     let composed = |name: &str| name.starts_with("leader.replication.");
     let missing: Vec<_> =

@@ -616,7 +616,166 @@ spec:
     schema:
       openAPIV3Schema:
         properties:
-          spec: {"type":"object","x-kubernetes-preserve-unknown-fields":true}
+          spec:
+            properties:
+              acl:
+                properties:
+                  readRate: {"type":"number"}
+                  writeRate: {"type":"number"}
+                type: "object"
+                x-kubernetes-preserve-unknown-fields: true
+              autoConfig:
+                properties:
+                  readRate: {"type":"number"}
+                  writeRate: {"type":"number"}
+                type: "object"
+                x-kubernetes-preserve-unknown-fields: true
+              catalog:
+                properties:
+                  readRate: {"type":"number"}
+                  writeRate: {"type":"number"}
+                type: "object"
+                x-kubernetes-preserve-unknown-fields: true
+              configEntry:
+                properties:
+                  readRate: {"type":"number"}
+                  writeRate: {"type":"number"}
+                type: "object"
+                x-kubernetes-preserve-unknown-fields: true
+              connectCA:
+                properties:
+                  readRate: {"type":"number"}
+                  writeRate: {"type":"number"}
+                type: "object"
+                x-kubernetes-preserve-unknown-fields: true
+              coordinate:
+                properties:
+                  readRate: {"type":"number"}
+                  writeRate: {"type":"number"}
+                type: "object"
+                x-kubernetes-preserve-unknown-fields: true
+              dataPlane:
+                properties:
+                  readRate: {"type":"number"}
+                  writeRate: {"type":"number"}
+                type: "object"
+                x-kubernetes-preserve-unknown-fields: true
+              discoveryChain:
+                properties:
+                  readRate: {"type":"number"}
+                  writeRate: {"type":"number"}
+                type: "object"
+                x-kubernetes-preserve-unknown-fields: true
+              dns:
+                properties:
+                  readRate: {"type":"number"}
+                  writeRate: {"type":"number"}
+                type: "object"
+                x-kubernetes-preserve-unknown-fields: true
+              federationState:
+                properties:
+                  readRate: {"type":"number"}
+                  writeRate: {"type":"number"}
+                type: "object"
+                x-kubernetes-preserve-unknown-fields: true
+              health:
+                properties:
+                  readRate: {"type":"number"}
+                  writeRate: {"type":"number"}
+                type: "object"
+                x-kubernetes-preserve-unknown-fields: true
+              intention:
+                properties:
+                  readRate: {"type":"number"}
+                  writeRate: {"type":"number"}
+                type: "object"
+                x-kubernetes-preserve-unknown-fields: true
+              internal:
+                properties:
+                  readRate: {"type":"number"}
+                  writeRate: {"type":"number"}
+                type: "object"
+                x-kubernetes-preserve-unknown-fields: true
+              kv:
+                properties:
+                  readRate: {"type":"number"}
+                  writeRate: {"type":"number"}
+                type: "object"
+                x-kubernetes-preserve-unknown-fields: true
+              mode: {"type":"string"}
+              peerStream:
+                properties:
+                  readRate: {"type":"number"}
+                  writeRate: {"type":"number"}
+                type: "object"
+                x-kubernetes-preserve-unknown-fields: true
+              peering:
+                properties:
+                  readRate: {"type":"number"}
+                  writeRate: {"type":"number"}
+                type: "object"
+                x-kubernetes-preserve-unknown-fields: true
+              preparedQuery:
+                properties:
+                  readRate: {"type":"number"}
+                  writeRate: {"type":"number"}
+                type: "object"
+                x-kubernetes-preserve-unknown-fields: true
+              readRate: {"type":"number"}
+              resource:
+                properties:
+                  readRate: {"type":"number"}
+                  writeRate: {"type":"number"}
+                type: "object"
+                x-kubernetes-preserve-unknown-fields: true
+              serverDiscovery:
+                properties:
+                  readRate: {"type":"number"}
+                  writeRate: {"type":"number"}
+                type: "object"
+                x-kubernetes-preserve-unknown-fields: true
+              session:
+                properties:
+                  readRate: {"type":"number"}
+                  writeRate: {"type":"number"}
+                type: "object"
+                x-kubernetes-preserve-unknown-fields: true
+              subscribe:
+                properties:
+                  readRate: {"type":"number"}
+                  writeRate: {"type":"number"}
+                type: "object"
+                x-kubernetes-preserve-unknown-fields: true
+              tenancy:
+                properties:
+                  readRate: {"type":"number"}
+                  writeRate: {"type":"number"}
+                type: "object"
+                x-kubernetes-preserve-unknown-fields: true
+              tokens:
+                properties:
+                  overrides:
+                    items:
+                      properties:
+                        accessorID: {"type":"string"}
+                        readRate: {"type":"number"}
+                        writeRate: {"type":"number"}
+                      type: "object"
+                      x-kubernetes-preserve-unknown-fields: true
+                    type: "array"
+                  readRate: {"type":"number"}
+                  writeRate: {"type":"number"}
+                type: "object"
+                x-kubernetes-preserve-unknown-fields: true
+              txn:
+                properties:
+                  readRate: {"type":"number"}
+                  writeRate: {"type":"number"}
+                type: "object"
+                x-kubernetes-preserve-unknown-fields: true
+              writeRate: {"type":"number"}
+            type: "object"
+            x-kubernetes-preserve-unknown-fields: true
           status:
             properties:
               conditions:

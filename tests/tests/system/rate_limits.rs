@@ -44,7 +44,9 @@ fn a_noisy_client_is_refused_and_others_are_served() -> Result<()> {
         node.args.extend(["-hcl".into(), acl]);
     }
     let grpc = free_ports(1)?[0];
-    let config = format!("ports {{ grpc = {grpc} }} telemetry {{ prometheus_retention_time = \"1h\" }}");
+    let config = format!(
+        "bootstrap_expect = 1 ports {{ grpc = {grpc} }} telemetry {{ prometheus_retention_time = \"1h\" }}"
+    );
     cluster.nodes[0].args.extend(["-hcl".into(), config]);
     cluster.start()?;
     let (server, client) = (&cluster.nodes[0], &cluster.nodes[1]);

@@ -57,6 +57,7 @@ fn pack(value: &Value) -> Vec<u8> {
     match value {
         Value::Null => vec![0xc0],
         Value::Bool(flag) => vec![0xc2 + u8::from(*flag)],
+        Value::Number(n) if n.is_f64() => [&[0xcb][..], &n.as_f64().expect("a float").to_be_bytes()].concat(),
         Value::Number(n) => [&[0xcf][..], &n.as_u64().expect("an unsigned integer").to_be_bytes()].concat(),
         Value::String(text) => raw(&text.chars().map(|c| c as u8).collect::<Vec<_>>()),
         Value::Array(items) => {

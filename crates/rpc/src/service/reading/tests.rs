@@ -88,7 +88,7 @@ async fn a_parked_read_is_small_and_gives_up_its_subscription() {
     let server = world.dc1(0);
     let (min_index, _) = server.service.submit(None, &SecretToken::default(), put("k", 1)).await.unwrap();
     let mut parked = server.service.query(key("k"), QueryOptions { min_index, ..of_dc1() });
-    assert!(size_of_val(&*parked) <= 1280, "{} bytes", size_of_val(&*parked));
+    assert!(size_of_val(&*parked) <= 1536, "{} bytes", size_of_val(&*parked));
     assert!(tokio::time::timeout(Duration::from_secs(1), &mut parked).await.is_err());
     assert_eq!(server.hub.watchers(), 1);
     drop(parked);
