@@ -1,4 +1,4 @@
-"""Updates the headline table and the chart of docs/benchmarks.md from bench/results/agent.md. Needs matplotlib."""
+"""Updates the comparison tables and the chart of docs/benchmarks.md from bench/results/agent.md. Needs matplotlib."""
 
 import re
 from pathlib import Path
@@ -17,6 +17,7 @@ HEADLINES = [
     ("T3 64", "per s", "KV writes, 1 server", "/s"),
     ("T4 1", "per s", "KV writes, 3 servers, 1 connection", "/s"),
     ("T4 64", "per s", "KV writes, 3 servers", "/s"),
+    ("T4 256", "per s", "KV writes, 3 servers, 256 connections", "/s"),
     ("TXN set3", "operations per s", "KV writes in transactions of 64, 3 servers", "/s"),
     ("T5 3", "per s", "Catalog registrations, 3 servers", "/s"),
     ("T6 10", "per s", "Health queries, 10 instances", "/s"),
@@ -26,6 +27,9 @@ HEADLINES = [
     ("T7 10000", "RSS KiB per watcher", "Memory per blocking query", " KiB"),
     ("MESH", "ms from a registration to the last proxy", "Sending an endpoint to 2,000 proxies", " ms"),
     ("MESH", "RSS KiB per proxy", "Memory per connected proxy", " KiB"),
+    ("T15", "s to detect, slowest", "Detecting 5 killed agents of 63, slowest run", " s"),
+    ("SNAP", "save s", "Saving a snapshot of 1 GB", " s"),
+    ("SNAP", "restore s", "Restoring a snapshot of 1 GB", " s"),
     ("T10", "s", "Server start to first write", " s"),
     ("T12 default", "s", "Leader failover, default settings", " s"),
     ("T11", "server MiB", "Idle server memory", " MiB"),
@@ -33,13 +37,16 @@ HEADLINES = [
     ("T11", "binary MiB", "Binary size", " MiB"),
 ]
 
+# The column of the benchmark's output with each program's figure. The ratio follows it.
+COLUMNS = {"Consul": 4, "etcd": 6}
+
 
 class Row(NamedTuple):
     """One headline. A ratio above 1 favours Praetor."""
 
     label: str
     praetor: str
-    consul: str
+    other: str
     ratio: float
 
 
@@ -48,23 +55,24 @@ def rounded(value: str | float) -> str:
     return f"{float(f'{float(value):.3g}'):,.10g}"
 
 
-def headlines(results: str) -> list[Row]:
-    """Selects the headline rows from the benchmark's output."""
+def headlines(results: str, program: str) -> list[Row]:
+    """Selects the headline rows that compare Praetor with `program`. Consul must have all of them."""
     table = [line.strip("| ").split(" | ") for line in results.splitlines() if line.startswith("| ")]
-    measured = {(cells[0], cells[2]): cells[3:6] for cells in table if cells[5].endswith("x")}
+    column = COLUMNS[program]
+    measured = {(cells[0], cells[2]): cells for cells in table if cells[column + 1].endswith("x")}
     rows = []
     for scenario, figure, label, unit in HEADLINES:
-        if (scenario, figure) not in measured:
+        if cells := measured.get((scenario, figure)):
+            rows.append(Row(label, rounded(cells[3]) + unit, rounded(cells[column]) + unit, float(cells[column + 1][:-1])))
+        elif program == "Consul":
             raise SystemExit(f"the results have no comparison with Consul for {scenario}, {figure}")
-        praetor, consul, ratio = measured[scenario, figure]
-        rows.append(Row(label, rounded(praetor) + unit, rounded(consul) + unit, float(ratio[:-1])))
     return rows
 
 
 def draw(rows: list[Row], path: Path) -> None:
     """Draws the ratios as bars that start at parity, on a logarithmic axis."""
     plt.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "praetor"})
-    figure, axes = plt.subplots(figsize=(9, 6), layout="constrained")
+    figure, axes = plt.subplots(figsize=(9, 7), layout="constrained")
     axes.barh([row.label for row in rows], [row.ratio - 1 for row in rows], left=1)
     for position, row in enumerate(rows):
         axes.text(max(row.ratio, 1) * 1.05, position, f"{rounded(row.ratio)}x", va="center")
@@ -79,15 +87,18 @@ def draw(rows: list[Row], path: Path) -> None:
 
 
 def main() -> None:
-    rows = headlines((ROOT / "bench/results/agent.md").read_text())
-    header = "| Scenario | Praetor | Consul | Ratio |\n|---|--:|--:|--:|\n"
-    body = "".join(f"| {row.label} | {row.praetor} | {row.consul} | {rounded(row.ratio)}x |\n" for row in rows)
+    results = (ROOT / "bench/results/agent.md").read_text()
     page = ROOT / "docs/benchmarks.md"
-    text, found = re.subn(re.escape(header) + r"(\|.*\n)*", header + body, page.read_text())
-    if not found:
-        raise SystemExit(f"{page} has no headline table")
+    text = page.read_text()
+    for program in COLUMNS:
+        header = f"| Scenario | Praetor | {program} | Ratio |\n|---|--:|--:|--:|\n"
+        rows = headlines(results, program)
+        body = "".join(f"| {row.label} | {row.praetor} | {row.other} | {rounded(row.ratio)}x |\n" for row in rows)
+        text, found = re.subn(re.escape(header) + r"(\|.*\n)*", header + body, text)
+        if not found:
+            raise SystemExit(f"{page} has no table for {program}")
     page.write_text(text)
-    draw(rows, ROOT / "docs/benchmarks.svg")
+    draw(headlines(results, "Consul"), ROOT / "docs/benchmarks.svg")
 
 
 if __name__ == "__main__":
