@@ -27,7 +27,6 @@ HEADLINES = [
     ("T7 10000", "RSS KiB per watcher", "Memory per blocking query", " KiB"),
     ("MESH", "ms from a registration to the last proxy", "Sending an endpoint to 2,000 proxies", " ms"),
     ("MESH", "RSS KiB per proxy", "Memory per connected proxy", " KiB"),
-    ("T15", "s to detect, slowest", "Detecting 5 killed agents of 63, slowest run", " s"),
     ("SNAP", "save s", "Saving a snapshot of 1 GB", " s"),
     ("SNAP", "restore s", "Restoring a snapshot of 1 GB", " s"),
     ("T10", "s", "Server start to first write", " s"),
