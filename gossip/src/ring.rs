@@ -1,4 +1,4 @@
-//! The living members in address order: whom to probe, and whom to gossip to.
+//! The living members in address order, from which probe and gossip targets are chosen.
 
 use crate::{identity::AddrKey, table::Table};
 use rand::Rng;
@@ -32,7 +32,7 @@ impl Ring {
         positions.into_iter().filter_map(|position| self.0.key_at(position))
     }
 
-    /// Whom `own` probes in `round`.
+    /// The probe target of `own` in `round`.
     ///
     /// All members use the same distance around the ring, so each is probed exactly once a round, by a different member each time.
     /// Members that disagree on the round or the ring choose independently, as in plain SWIM.

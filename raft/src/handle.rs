@@ -292,7 +292,7 @@ impl RaftHandle {
         self.shared.published.store.load_full()
     }
 
-    /// State of consensus. It wakes who waits when role, term, leader or members change. Indexes and times may
+    /// State of consensus. Receivers are woken when role, term, leader or members change. Indexes and times may
     /// lag by some milliseconds; [`Self::status_now`] has the current ones.
     pub fn status(&self) -> watch::Receiver<RaftStatus> {
         self.status.clone()

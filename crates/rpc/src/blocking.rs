@@ -74,7 +74,7 @@ pub async fn blocking_query(
 struct Progress {
     min_index: u64,
     was_absent: bool,
-    /// A restored state may have gone back; who waits for an old future must hear of it.
+    /// A restored state may have gone back; a query that waits for a higher index must then return.
     restores: u64,
     /// The permissions at the first look.
     begun_with: Option<Arc<Authorizer>>,

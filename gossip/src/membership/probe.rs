@@ -14,7 +14,7 @@ const SWEEP_INTERVALS: u32 = 4;
 #[derive(Clone, Default, Debug)]
 pub(super) struct Probe {
     pub(super) number: u8,
-    /// Whom it asks, since when; taken when the round trip is measured.
+    /// The target and the send time; taken when the round trip is measured.
     pub(super) sent: Option<(NodeId, Duration)>,
     /// The target and its incarnation at the start.
     target: Option<(NodeId, Incarnation)>,
