@@ -30,11 +30,17 @@ pub enum Fault {
     ReplayedGossipAccepted,
     /// Reads that ask for nothing in particular are answered as `stale`.
     StaleReadByDefault,
+    /// Gossip and Raft accept the agents of another cluster, and gossip contacts members that left.
+    ForeignClusterAccepted,
+    /// A server without state answers stale reads from its empty state.
+    EmptyStaleRead,
+    /// A blocking query stays on a server that has stopped responding.
+    WatchOnSilentServer,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 13] = [
         Self::AckBeforeFsync,
         Self::ReadWithoutQuorum,
         Self::LostTombstone,
@@ -45,6 +51,9 @@ impl Fault {
         Self::SnapshotMissingTable,
         Self::ReplayedGossipAccepted,
         Self::StaleReadByDefault,
+        Self::ForeignClusterAccepted,
+        Self::EmptyStaleRead,
+        Self::WatchOnSilentServer,
     ];
 
     /// Its name, as in `PRAETOR_FAULT`.
@@ -60,6 +69,9 @@ impl Fault {
             Self::SnapshotMissingTable => "snapshot-missing-table",
             Self::ReplayedGossipAccepted => "replayed-gossip-accepted",
             Self::StaleReadByDefault => "stale-read-by-default",
+            Self::ForeignClusterAccepted => "foreign-cluster-accepted",
+            Self::EmptyStaleRead => "empty-stale-read",
+            Self::WatchOnSilentServer => "watch-on-silent-server",
         }
     }
 

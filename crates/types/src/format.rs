@@ -5,7 +5,7 @@
 //! What needs nothing new is written as format 1 for ever, so that the first release reads it.
 
 /// The highest format that this program understands.
-pub const FORMAT: u8 = 3;
+pub const FORMAT: u8 = 4;
 /// What the first release understands.
 pub const FIRST: u8 = 1;
 /// Tag by which agents tell it in gossip. The first release has none.
