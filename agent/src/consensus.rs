@@ -22,6 +22,10 @@ use types::{
 /// How long a promise to bootstrap with one set of servers keeps this server from promising another.
 const PROMISE_HOLDS: Duration = Duration::from_secs(30);
 
+/// The last contact of a server that has heard from no leader since it started. It exceeds any `max_stale` that is meant as a
+/// bound but not the default of DNS, and fits a signed 64-bit count of nanoseconds.
+const UNKNOWN_CONTACT: Duration = Duration::from_secs(365 * 24 * 3600);
+
 /// Where servers are now: gossip knows a new address before the Raft configuration does.
 #[derive(Default)]
 pub struct Addresses {
@@ -261,7 +265,10 @@ impl Consensus for RaftConsensus {
         self.leadership.subscribe()
     }
     fn last_contact(&self) -> Duration {
-        self.raft.since_leader_contact().unwrap_or(Duration::MAX)
+        self.raft.since_leader_contact().unwrap_or(UNKNOWN_CONTACT)
+    }
+    fn has_state(&self) -> bool {
+        self.raft.has_state()
     }
     fn is_stopped(&self) -> bool {
         self.raft.stopped().is_some()

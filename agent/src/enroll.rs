@@ -66,7 +66,7 @@ pub(crate) fn start(base: &Arc<Base>, connections: &Connections, service: &Arc<S
         applicant.start(base.world.seed, &base.tasks);
     }
     if config.auto_encrypt.allow_tls || config.auto_config.authorization_enabled {
-        trust(service.clone(), base.tls.clone(), &base.tasks);
+        trust(Arc::new(service.as_server()), base.tls.clone(), &base.tasks);
     }
 }
 

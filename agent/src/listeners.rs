@@ -129,6 +129,7 @@ fn bind_all(
         let addr = tried.get().map_or_else(String::new, |a| ListenAddr::Tcp(a).to_string());
         StartError::Listen { what, addr, source }
     })?;
+    bound.iter().for_each(runtime::detect_dead_peer);
     out.extend(bound.into_iter().map(Bound::Tcp));
     Ok(out)
 }

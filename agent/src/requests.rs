@@ -55,6 +55,7 @@ impl Requests {
             limits.measure(&base.metrics);
         }
         service.set_replication_token(base.tokens.replication());
+        base.tasks.spawn("server health", service.clone().check_servers(base.tasks.shutdown().clone()));
         let (query, submit) = metering::ports(&service, config.server, &base.metrics);
         if let Some(listener) = listener {
             let (limit, meter) = (config.rpc.handshake_timeout, metering::server_port(&base.metrics));

@@ -56,6 +56,8 @@ pub(crate) struct Shared {
     pub(crate) snapshots: SnapshotDir,
     pub(crate) receiving: tokio::sync::Mutex<Option<serve::Receiving>>,
     pub(crate) heard: Heard,
+    /// See [`RaftHandle::has_state`]. Never reset.
+    pub(crate) has_state: AtomicBool,
     pub(crate) proposals: Semaphore,
     pub(crate) propose_limit: Duration,
     pub(crate) read_limit: Duration,
@@ -153,6 +155,7 @@ impl RaftHandle {
             let shared = Arc::new(shared);
             let (reads, waiting) = mpsc::channel(READERS_MAX);
             shared.tasks.spawn("raft-reads", reads::run(shared.clone(), waiting));
+            crate::own_state::start(&shared);
             shared.tasks.spawn("raft-proposals", proposals::run(shared.clone(), queued));
             let (tx, status_rx) = watch::channel(status);
             shared.tasks.spawn("raft-status", status::run(shared.clone(), tx));
@@ -305,13 +308,16 @@ impl RaftHandle {
         if published.role == Role::Stopped { published } else { status::update(&self.shared, &published) }
     }
 
-    /// Time since the leader was last heard from: zero on the leader, `None` if there is none or it was never heard.
+    /// Time since a leader was last heard from; `None` if none was since the start. On the leader it is zero, or the time since a
+    /// quorum last answered if that is overdue.
     pub fn since_leader_contact(&self) -> Option<Duration> {
-        let status = self.status.borrow();
-        if status.is_leader() {
-            return Some(Duration::ZERO);
-        }
-        Some(self.shared.heard.last(status.leader.as_ref()?.0).or(status.last_contact)?.elapsed())
+        status::since_leader_contact(&self.shared, &self.status.borrow())
+    }
+
+    /// Whether the published state is one that the cluster has had while this server belonged to it. A server that starts without
+    /// data has none until it has caught up with a leader.
+    pub fn has_state(&self) -> bool {
+        self.shared.has_state()
     }
 
     /// This server's id.

@@ -27,6 +27,7 @@ mod machine;
 mod network;
 mod newer;
 mod opened;
+mod own_state;
 mod peer_log_state;
 mod piggyback;
 mod ports;

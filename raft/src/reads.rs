@@ -61,7 +61,8 @@ impl Shared {
         }
     }
 
-    async fn round(&self) -> Result<u64, RequestError> {
+    /// The read point of the leader, which this server may not have applied yet.
+    pub(crate) async fn round(&self) -> Result<u64, RequestError> {
         match self.confirm_leader().await {
             Err(RequestError::NotLeader) => {}
             other => return other,

@@ -109,6 +109,7 @@ pub(crate) async fn start(
         snapshots,
         receiving: tokio::sync::Mutex::new(None),
         heard: status::Heard::default(),
+        has_state: AtomicBool::new(false),
         proposals: Semaphore::new(config.proposals_max),
         propose_limit: config.propose_limit,
         read_limit: config.read_limit,

@@ -120,7 +120,11 @@ impl RaftStatus {
 
 /// When the leader was last heard of.
 #[derive(Default)]
-pub(crate) struct Heard(Mutex<(Option<(ServerId, Instant)>, bool)>);
+pub(crate) struct Heard(
+    Mutex<(Option<(ServerId, Instant)>, bool)>,
+    /// When a quorum last acknowledged this server as its leader.
+    Mutex<Option<Instant>>,
+);
 
 impl Heard {
     pub(crate) fn note(&self, leader: ServerId, at: Instant) {
@@ -129,6 +133,11 @@ impl Heard {
     pub(crate) fn last(&self, leader: ServerId) -> Option<Instant> {
         self.0.lock().0.filter(|(id, _)| *id == leader).map(|(_, at)| at)
     }
+    /// The last contact with any leader, or with a quorum as the leader.
+    fn latest(&self) -> Option<Instant> {
+        let leader = self.0.lock().0.map(|(_, at)| at);
+        leader.max(*self.1.lock())
+    }
     /// Whether nobody waits for the end of a lease yet.
     pub(crate) fn start_watching(&self) -> bool {
         !std::mem::replace(&mut self.0.lock().1, true)
@@ -136,6 +145,16 @@ impl Heard {
     pub(crate) fn stop_watching(&self) {
         self.0.lock().1 = false;
     }
+}
+
+/// See [`crate::RaftHandle::since_leader_contact`].
+pub(crate) fn since_leader_contact(shared: &Shared, status: &RaftStatus) -> Option<Duration> {
+    if !status.is_leader() {
+        return shared.heard.latest().map(|at| at.elapsed());
+    }
+    let is_alone = status.membership.voters().all(|server| server.id == shared.id);
+    let silence = status.last_contact.filter(|_| !is_alone).map(|at| at.elapsed());
+    Some(silence.filter(|silence| *silence > shared.confirm_limit).unwrap_or_default())
 }
 
 pub(crate) fn servers_of(stored: &StoredMembership) -> Membership {
@@ -196,7 +215,10 @@ pub(crate) fn update(shared: &Shared, old: &RaftStatus) -> RaftStatus {
     };
     let last_contact = match role {
         Role::Leader => {
-            m.last_quorum_acked.and_then(|at| now.checked_sub(openraft::Instant::elapsed(&*at))).or(Some(now))
+            // Until the first acknowledgement, the election is the last contact.
+            let elected = old.last_contact.filter(|_| old.is_leader() && old.term == m.current_term);
+            let acked = m.last_quorum_acked.and_then(|at| now.checked_sub(openraft::Instant::elapsed(&*at)));
+            acked.or(elected).or(Some(now))
         }
         _ => leader.as_ref().and_then(|(id, _)| shared.heard.last(*id)),
     };
@@ -240,6 +262,9 @@ pub(crate) async fn run(shared: Arc<Shared>, out: watch::Sender<RaftStatus>) {
             () = shared.stop.wait() => true,
         };
         let status = update(&shared, &out.borrow());
+        if status.is_leader() {
+            *shared.heard.1.lock() = status.last_contact;
+        }
         // What is decided counts, also where this server cannot apply it.
         let decided = index(metrics.borrow_watched().last_applied.as_ref());
         shared.complete_with(decided).await;

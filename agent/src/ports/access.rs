@@ -28,6 +28,14 @@ impl AccessPort for Agent {
         })
     }
 
+    fn token_tenancy_now(&self, token: &SecretToken) -> Option<Tenancy> {
+        self.service.token_tenancy_now(token)
+    }
+
+    fn token_tenancy<'a>(&'a self, token: &'a SecretToken) -> PortFuture<'a, Tenancy> {
+        Box::pin(async move { Ok(self.service.token_tenancy(token).await?) })
+    }
+
     fn replication(
         &self,
         datacenter: Option<&str>,

@@ -20,6 +20,8 @@ pub struct Caller {
     pub description: Str,
     /// When it was made, Unix milliseconds; 0 for one that is not stored.
     pub created_at_ms: u64,
+    /// The partition and namespace of the token.
+    pub tenancy: Tenancy,
     /// What it may do.
     pub rights: Arc<Authorizer>,
 }
@@ -27,13 +29,19 @@ pub struct Caller {
 impl Caller {
     /// Somebody without a token that is stored.
     pub fn named(accessor: Str, rights: Arc<Authorizer>) -> Self {
-        Self { accessor, description: Str::default(), created_at_ms: 0, rights }
+        Self { accessor, description: Str::default(), created_at_ms: 0, tenancy: Tenancy::default(), rights }
     }
 
     /// Who shows this token.
     pub fn of(token: &AclToken, rights: Arc<Authorizer>) -> Self {
         let (accessor, description) = (token.accessor.clone(), token.description.clone());
-        Self { accessor, description, created_at_ms: token.created_at_ms, rights }
+        Self {
+            accessor,
+            description,
+            created_at_ms: token.created_at_ms,
+            tenancy: token.tenancy.clone(),
+            rights,
+        }
     }
 
     /// One who may do everything.

@@ -66,6 +66,7 @@ impl Dialer {
                     .map_err(|e| self.unreachable(place, format!("dial tcp {}", place.authority()), &e))?;
                 // Requests are small and answers awaited; a failure only costs speed.
                 let _ = stream.set_nodelay(true);
+                runtime::detect_dead_peer(&stream);
                 if place.tls { self.secure(place, host, stream).await } else { Ok(Box::new(stream)) }
             }
         }

@@ -78,6 +78,9 @@ impl Consensus for Log {
     fn last_contact(&self) -> Duration {
         Duration::ZERO
     }
+    fn has_state(&self) -> bool {
+        true
+    }
     fn peers(&self) -> Vec<SocketAddr> {
         Vec::new()
     }

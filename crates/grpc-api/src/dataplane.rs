@@ -15,7 +15,7 @@ use serde_json::{Map, Value};
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 use types::{
-    NodeName, Tenancy,
+    NodeName, SecretToken, Tenancy,
     entry::RequestArea,
     query::{Query, QueryOptions, QueryResult},
     record::NodeService,
@@ -38,14 +38,27 @@ struct Dataplane(Arc<Context>);
 
 impl Dataplane {
     /// The requested proxy with central defaults merged in, and the name of its node.
-    async fn find(&self, request: &BootstrapRequest) -> Result<(NodeName, Arc<NodeService>), Status> {
+    async fn find(
+        &self,
+        request: &BootstrapRequest,
+        token: &SecretToken,
+    ) -> Result<(NodeName, Arc<NodeService>), Status> {
         let Some(node) = [&request.node_id, &request.node_name].into_iter().find(|node| !node.is_empty())
         else {
             return Err(Status::invalid_argument("Node ID or name required to lookup the service"));
         };
+        let inherited = match self.0.rpc.token_tenancy_now(token) {
+            Some(tenancy) => tenancy,
+            None => self.0.rpc.token_tenancy(token).await.map_err(status)?,
+        };
         // The catalog finds a node by name or by ID.
         let services = Query::NodeServices {
-            tenancy: Tenancy::new(&request.partition, &request.namespace),
+            tenancy: rpc::request_tenancy(
+                &Tenancy::default(),
+                &inherited,
+                &request.partition,
+                &request.namespace,
+            ),
             peer: Default::default(),
             node: NodeName::new(node),
         };
@@ -82,7 +95,7 @@ impl DataplaneService for Dataplane {
         self.0.admit_read(&request, RequestArea::DataPlane).await?;
         let token = token(&request)?;
         // After the linearizable read, a follower also knows every token that was created or deleted before the call.
-        let found = self.find(request.get_ref()).await;
+        let found = self.find(request.get_ref(), &token).await;
         let caller = self.0.identify(&token).await?;
         let (node, proxy) = found?;
         caller

@@ -37,6 +37,8 @@ pub(crate) struct Ctx<'a> {
     pub(crate) peer: Option<IpAddr>,
     /// Who asks, where this agent decides; `None` means that everybody may.
     pub(crate) caller: Option<Caller>,
+    /// The partition and namespace of the token.
+    token_tenancy: Tenancy,
     /// What [`Self::tenancy`] found.
     tenancy: OnceLock<Tenancy>,
 }
@@ -52,7 +54,13 @@ impl<'a> Ctx<'a> {
         params: Params<'a>,
     ) -> Self {
         let (method, headers) = (&parts.method, &parts.headers);
-        Self { server, config, method, tail, params, headers, peer, caller: None, tenancy: OnceLock::new() }
+        let (token_tenancy, tenancy) = (Tenancy::default(), OnceLock::new());
+        Self { server, config, method, tail, params, headers, peer, caller: None, token_tenancy, tenancy }
+    }
+
+    /// Lets the token supply the partition and namespace that the request leaves out.
+    pub(crate) fn inherit(&mut self, token_tenancy: Tenancy) {
+        (self.token_tenancy, self.tenancy) = (token_tenancy, OnceLock::new());
     }
 }
 
@@ -143,11 +151,16 @@ impl Ctx<'_> {
 
     /// Whether the request says which partition or namespace it is about.
     pub(crate) fn names_tenancy(&self) -> bool {
-        let given = ["ns", "namespace"].iter().any(|name| !self.params.get(name).is_empty());
-        given || self.common(&NAMESPACE).is_some_and(|name| !name.is_empty()) || self.names_partition()
+        self.names_namespace() || self.names_partition()
     }
 
-    /// Partition and namespace: parameters before headers.
+    /// Whether the request says which namespace it is about.
+    pub(crate) fn names_namespace(&self) -> bool {
+        let given = ["ns", "namespace"].iter().any(|name| !self.params.get(name).is_empty());
+        given || self.common(&NAMESPACE).is_some_and(|name| !name.is_empty())
+    }
+
+    /// Partition and namespace: parameters, then headers, then the token's, then the agent's.
     pub(crate) fn tenancy(&self) -> Tenancy {
         self.tenancy.get_or_init(|| self.find_tenancy()).clone()
     }
@@ -161,9 +174,9 @@ impl Ctx<'_> {
                 .or_else(|| self.common(header))
                 .unwrap_or("")
         };
-        self.config
-            .tenancy
-            .named(pick(["partition", "ap"], &PARTITION), pick(["ns", "namespace"], &NAMESPACE))
+        let (partition, namespace) =
+            (pick(["partition", "ap"], &PARTITION), pick(["ns", "namespace"], &NAMESPACE));
+        rpc::request_tenancy(&self.config.tenancy, &self.token_tenancy, partition, namespace)
     }
 
     /// Datacenter that the caller names; `None` is the agent's own.

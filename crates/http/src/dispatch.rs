@@ -312,6 +312,20 @@ async fn respond(
     {
         return e.into();
     }
+    if needs == Needs::Decided && ctx.config.acl_enabled && route.rules.inherits {
+        let token = ctx.token();
+        match ctx.agent().token_tenancy_now(&token) {
+            Some(tenancy) => ctx.inherit(tenancy),
+            None if ctx.names_partition() && ctx.names_namespace() => {}
+            None => {
+                let found = ctx.agent().token_tenancy(&token).await;
+                match found {
+                    Ok(tenancy) => ctx.inherit(tenancy),
+                    Err(e) => return HttpError::from(e).into(),
+                }
+            }
+        }
+    }
     if route.rules.owner != Owner::Any && !ctx.is_default_tenancy() {
         let reads = *ctx.method == Method::GET;
         let all = route.rules.owner == Owner::ExistsOrAll && reads && ctx.all_namespaces();
@@ -353,6 +367,7 @@ async fn respond(
 /// Finds out who asks, and refuses who may not.
 async fn let_in(ctx: &mut Ctx<'_>, needs: Needs) -> Result<(), HttpError> {
     let caller = ctx.agent().caller(&ctx.token()).await?;
+    ctx.inherit(caller.tenancy.clone());
     let needed = match needs {
         Needs::Decided | Needs::Nothing | Needs::Items => None,
         Needs::One(Resource::Acl, Level::Read) => {

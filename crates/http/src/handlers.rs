@@ -63,8 +63,13 @@ macro_rules! routes {
 }
 
 /// Asks the servers, for what belongs to a partition and a namespace.
-const SERVERS: Rules =
-    Rules { load: Load::Servers, owner: Owner::Exists, refusal: Refusal::WithOptions, acl: false };
+const SERVERS: Rules = Rules {
+    load: Load::Servers,
+    owner: Owner::Exists,
+    refusal: Refusal::WithOptions,
+    acl: false,
+    inherits: true,
+};
 /// The same for a listing that accepts `ns=*`.
 const LISTING: Rules = Rules { owner: Owner::ExistsOrAll, ..SERVERS };
 /// Asks the servers about partitions, namespaces, or what stands above them.
@@ -78,7 +83,7 @@ const ACCESS: Rules = Rules { acl: true, ..OWNERS };
 /// The same, asked of this agent.
 const AUTHORIZE: Rules = Rules { acl: true, ..AGENT };
 /// What an operator needs most when there is a flood.
-const OPERATOR: Rules = Rules { load: Load::Agent, ..OWNERS };
+const OPERATOR: Rules = Rules { load: Load::Agent, inherits: false, ..OWNERS };
 /// A prepared query refuses methods itself, and does not count OPTIONS.
 const ONE_QUERY: Rules = Rules { refusal: Refusal::MethodsOnly, ..SERVERS };
 /// Renewals are counted apart.

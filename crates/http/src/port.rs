@@ -425,6 +425,10 @@ pub struct MeshProxy {
 pub trait AccessPort: Send + Sync + 'static {
     /// Who sends requests with this token.
     fn caller<'a>(&'a self, token: &'a SecretToken) -> PortFuture<'a, acl::Caller>;
+    /// The partition and namespace of a token, if they are known without asking a server.
+    fn token_tenancy_now(&self, token: &SecretToken) -> Option<Tenancy>;
+    /// The same, from a server.
+    fn token_tenancy<'a>(&'a self, token: &'a SecretToken) -> PortFuture<'a, Tenancy>;
     /// How replication from the primary datacenter goes, for a datacenter (`None` = the own one). Everybody may know.
     fn replication(
         &self,

@@ -120,6 +120,8 @@ pub(crate) struct Rules {
     pub(crate) refusal: Refusal,
     /// It is about access control.
     pub(crate) acl: bool,
+    /// Whether servers are asked for the partition and namespace of a token that this agent does not resolve anyway.
+    pub(crate) inherits: bool,
 }
 
 /// One endpoint.

@@ -1,11 +1,9 @@
 //! The blocking-query driver: read, subscribe, look again, park.
 
-use crate::{
-    consensus::Leadership,
-    hub::{Subscription, ViewHub},
-};
+use crate::hub::{Subscription, ViewHub};
 use acl::{Authorizer, Caller, exports, reads};
 use catalog::{AclTopic, Store, Topic, wake_topics};
+use runtime::BoxFuture;
 use std::sync::Arc;
 use tokio::{sync::watch, time::Instant};
 use types::{
@@ -30,20 +28,27 @@ pub struct Found {
     pub rights: u64,
 }
 
+/// How a query that waits makes sure that the published state is still as fresh as it asks for.
+pub struct Freshness<'a> {
+    /// Notified while this server may be missing writes.
+    pub doubts: watch::Receiver<()>,
+    /// Brings the published state up to date.
+    pub confirm: &'a (dyn Fn() -> BoxFuture<'a, Result<(), RequestError>> + Send + Sync),
+}
+
 /// Answers `query` from the published state, parking until its index passes `options.min_index` or `deadline` comes. Who asks is
 /// decided at each look anew, and a wait ends when its token goes.
 ///
-/// `leads` is given for reads that only a leader may answer: when this server stops leading in its term, the wait ends with
-/// [`RequestError::NotLeader`]. Cancel safe.
+/// With `freshness`, "nothing has changed" is confirmed before it is answered. Cancel safe.
 ///
 /// # Errors
-/// `NotLeader` as above, [`RequestError::Overloaded`] when too many wait, [`RequestError::Filter`].
+/// Those of the confirmation, [`RequestError::Overloaded`] when too many wait, [`RequestError::Filter`].
 pub async fn blocking_query(
     hub: &ViewHub,
     query: &Query,
     options: &QueryOptions,
     deadline: Instant,
-    mut leads: Option<(u64, watch::Receiver<Leadership>)>,
+    mut freshness: Option<Freshness<'_>>,
     rights: Rights<'_>,
 ) -> Result<Found, RequestError> {
     if options.min_index == 0 {
@@ -56,16 +61,23 @@ pub async fn blocking_query(
         restores: hub.restores(),
         begun_with: None,
     };
-    let mut subscription = None;
+    let (mut subscription, mut expired) = (None, false);
     loop {
         let found = progress.look(hub, query, options, rights, &mut subscription)?;
         let Some(subscription) = &subscription else { return Result::clone(&found) };
-        tokio::select! {
-            // Leadership first: a server that has lost it must not look at its state again.
-            biased;
-            () = leadership_lost(&mut leads) => return Err(RequestError::NotLeader),
-            () = subscription.changed() => {}
-            () = tokio::time::sleep_until(deadline) => return Result::clone(&found),
+        loop {
+            tokio::select! {
+                // Changes first: a confirmation may have brought some.
+                biased;
+                () = subscription.changed() => break,
+                () = tokio::time::sleep_until(deadline) => if std::mem::replace(&mut expired, true) {
+                    return Result::clone(&found);
+                },
+                () = doubted(&mut freshness) => {}
+            }
+            if let Some(freshness) = &freshness {
+                (freshness.confirm)().await?;
+            }
         }
     }
 }
@@ -262,13 +274,11 @@ fn is_absent(result: &QueryResult) -> bool {
     }
 }
 
-async fn leadership_lost(leads: &mut Option<(u64, watch::Receiver<Leadership>)>) {
-    match leads {
-        None => std::future::pending().await,
-        // An error means that consensus has ended, which is the same.
-        Some((term, rx)) => {
-            let term = *term;
-            let _ = rx.wait_for(|l| !l.is_leader || l.term != term).await;
-        }
+async fn doubted(freshness: &mut Option<Freshness<'_>>) {
+    if let Some(freshness) = freshness
+        && freshness.doubts.changed().await.is_ok()
+    {
+        return;
     }
+    std::future::pending().await
 }

@@ -9,7 +9,9 @@ use parking_lot::Mutex;
 use runtime::{Net, Shutdown, Stream, Tasks};
 use std::{
     collections::HashMap,
+    future::poll_fn,
     net::{IpAddr, SocketAddr},
+    pin::Pin,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -18,7 +20,7 @@ use std::{
 };
 use tls::{Refused, Tls};
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
+    io::{AsyncReadExt, AsyncWrite as _, AsyncWriteExt},
     sync::{mpsc, oneshot},
     time::Instant,
 };
@@ -76,6 +78,8 @@ impl Conn {
         datacenter: Option<&str>,
     ) -> Result<Tunnel, Refused> {
         let stream = net.connect(local, to, CONNECT_LIMIT).await?;
+        // A write that the kernel still retransmits after a crash could overtake those of the next run.
+        stream.discard_on_close();
         let secured = tokio::time::timeout(CONNECT_LIMIT, secure(stream, tls, datacenter)).await;
         Ok(Tunnel { stream: secured.map_err(std::io::Error::from)??, until: None, held: None })
     }
@@ -122,13 +126,14 @@ impl Conn {
         let (heard, opened) = (conn.heard.clone(), conn.opened);
         tasks.spawn("rpc connection", async move {
             let (read, write) = tokio::io::split(stream);
+            let alive = || {
+                let ms = u64::try_from(opened.elapsed().as_millis()).unwrap_or(u64::MAX);
+                heard.store(ms, Ordering::Relaxed);
+            };
             tokio::select! {
                 () = stop.wait() => {}
-                _ = read_answers(read, &pending, || {
-                    let ms = u64::try_from(opened.elapsed().as_millis()).unwrap_or(u64::MAX);
-                    heard.store(ms, Ordering::Relaxed);
-                }) => {}
-                _ = write_frames(write, inbox) => {}
+                _ = read_answers(read, &pending, &alive) => {}
+                _ = write_frames(write, inbox, &alive) => {}
             }
             closed.store(true, Ordering::Release);
             drop(held);
@@ -146,6 +151,26 @@ impl Conn {
     /// Whether new requests may use it.
     pub(crate) fn is_fresh(&self) -> bool {
         !self.is_closed() && self.until.is_none_or(|until| Instant::now() < until)
+    }
+
+    /// Changes whenever the other side shows that it is alive.
+    pub(crate) fn last_heard(&self) -> u64 {
+        self.heard.load(Ordering::Relaxed)
+    }
+
+    /// Changes with each request.
+    pub(crate) fn requests(&self) -> u64 {
+        self.next_id.load(Ordering::Relaxed)
+    }
+
+    /// Whether a request waits for its answer.
+    pub(crate) fn is_waiting(&self) -> bool {
+        !self.pending.lock().is_empty()
+    }
+
+    /// Fires when it is closed from this side or dropped.
+    pub(crate) fn stop_signal(&self) -> Shutdown {
+        self.stop.clone()
     }
 
     /// Whether nothing was heard since `since`.
@@ -238,10 +263,35 @@ async fn read_answers(
     }
 }
 
-/// Writes what is queued, gathering what has piled up into one write.
+/// Writes all of `bytes`, and calls `drained` each time a full send buffer takes more: the other side has then received some.
+async fn write_all(
+    write: &mut tokio::io::WriteHalf<Box<dyn Stream>>,
+    mut bytes: &[u8],
+    drained: &(impl Fn() + Sync),
+) -> std::io::Result<()> {
+    while !bytes.is_empty() {
+        let mut was_full = false;
+        let written = poll_fn(|cx| {
+            let polled = Pin::new(&mut *write).poll_write(cx, bytes);
+            was_full |= polled.is_pending();
+            polled
+        });
+        match written.await? {
+            0 => return Err(std::io::ErrorKind::WriteZero.into()),
+            n => bytes = &bytes[n..],
+        }
+        if was_full {
+            drained();
+        }
+    }
+    Ok(())
+}
+
+/// Writes what is queued, gathering what has piled up into one write. See [`write_all`] for `drained`.
 pub(crate) async fn write_frames(
     mut write: tokio::io::WriteHalf<Box<dyn Stream>>,
     mut inbox: mpsc::Receiver<(Kind, u64, Bytes)>,
+    drained: impl Fn() + Sync,
 ) -> std::io::Result<()> {
     let mut buf = BytesMut::with_capacity(16 << 10);
     while let Some((kind, id, payload)) = inbox.recv().await {
@@ -251,7 +301,7 @@ pub(crate) async fn write_frames(
         {
             put_frame(&mut buf, kind, id, &payload);
         }
-        write.write_all(&buf).await?;
+        write_all(&mut write, &buf, &drained).await?;
         // A session over TLS may hold back what the network did not take at once.
         write.flush().await?;
         buf.clear();

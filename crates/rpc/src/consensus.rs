@@ -44,8 +44,10 @@ pub trait Consensus: Send + Sync + 'static {
     fn has_taken_over(&self) -> bool;
     /// Changes of it.
     fn leadership_changes(&self) -> watch::Receiver<Leadership>;
-    /// Since the leader was heard of; zero on the leader.
+    /// Since the leader was heard of; zero on a leader that hears from a quorum.
     fn last_contact(&self) -> Duration;
+    /// Whether the published state may answer stale reads: this server restarted with its data, or has caught up with a leader.
+    fn has_state(&self) -> bool;
     /// Whether this server applies nothing any more, because it met something newer than itself.
     fn is_stopped(&self) -> bool {
         false

@@ -3,6 +3,7 @@
 use crate::{
     conn::Conn,
     envelope::{Body, Envelope},
+    keepalive,
     message::{Answer, AutoConfigRequest, AutoConfigured, Enrolled, Request, Response},
     tunnel::Tunnels,
 };
@@ -157,8 +158,31 @@ impl Pool {
             }
         })?;
         self.refusals.forget(&to);
+        self.keep_alive(&conn, to);
         *slot = Some(conn.clone());
         Ok(conn)
+    }
+
+    /// Closes `conn` when its server stops responding.
+    fn keep_alive(&self, conn: &Arc<Conn>, to: SocketAddr) {
+        if faults::on(faults::Fault::WatchOnSilentServer) {
+            return;
+        }
+        let (stop, watched) = (conn.stop_signal(), keepalive::watch(Arc::downgrade(conn)));
+        let tunnels = self.tunnels.clone().filter(|t| t.leads_to(to));
+        self.tasks.spawn("rpc keepalive", async move {
+            let fell_silent = tokio::select! {
+                biased;
+                fell_silent = watched => fell_silent,
+                () = stop.wait() => false,
+            };
+            if fell_silent {
+                tracing::warn!(server = %to, "closed an rpc connection: the server does not respond");
+                if let Some(tunnels) = tunnels {
+                    tunnels.stalled(to);
+                }
+            }
+        });
     }
 
     /// Asks the server at `to`, of `datacenter` (`None` = the own one). The caller sets the deadline; dropping the future cancels the request there.

@@ -1,6 +1,5 @@
 //! Whether a server has what clients rely on once it reports a leader.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::watch;
 
 /// Progress of a server's start, and of the initialization that its leader duties run after each election and each restore.
@@ -8,7 +7,7 @@ use tokio::sync::watch;
 pub struct Readiness {
     /// Log index at which the last completed initialization began.
     initialized: watch::Sender<u64>,
-    ready: AtomicBool,
+    ready: watch::Sender<bool>,
 }
 
 impl Readiness {
@@ -23,12 +22,18 @@ impl Readiness {
         let _ = self.initialized.subscribe().wait_for(|at| *at > index).await;
     }
 
-    /// Lets the server report its leader. This is never taken back, so it does not delay a failover.
+    /// Lets the server report its leader and accept writes of clients. This is never taken back, so it does not delay a failover.
     pub fn set_ready(&self) {
-        self.ready.store(true, Ordering::Release);
+        self.ready.send_replace(true);
     }
 
     pub(crate) fn is_ready(&self) -> bool {
-        self.ready.load(Ordering::Acquire)
+        *self.ready.borrow()
+    }
+
+    /// Waits for [`Self::set_ready`]. Cancel safe.
+    pub(crate) async fn ready(&self) {
+        // The sender lives as long as self, so this cannot fail.
+        let _ = self.ready.subscribe().wait_for(|ready| *ready).await;
     }
 }

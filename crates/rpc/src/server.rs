@@ -217,7 +217,7 @@ async fn serve_connection(
     let (answers, outbox) = mpsc::channel(ANSWER_QUEUE);
     tokio::select! {
         r = read_requests(read, answers, handler, &peer, origin, &door.meter, refuse) => r,
-        r = write_frames(write, outbox) => r,
+        r = write_frames(write, outbox, || {}) => r,
     }
 }
 

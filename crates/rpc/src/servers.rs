@@ -4,7 +4,7 @@ use parking_lot::Mutex;
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 use runtime::RngSeed;
-use std::{net::SocketAddr, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 use tokio::sync::watch;
 
 /// The delay before a request is retried on a server that it has not tried yet.
@@ -23,12 +23,15 @@ struct Inner {
     rng: ChaCha8Rng,
     /// Whether membership has been told at least once.
     told: bool,
+    /// The servers whose contact with their leader is checked, and the queries that wait on each.
+    in_use: BTreeMap<SocketAddr, watch::Sender<()>>,
 }
 
 impl ServerList {
     /// An empty list.
     pub fn new(seed: RngSeed) -> Self {
-        let inner = Inner { order: vec![], rng: seed.fork("server list"), told: false };
+        let inner =
+            Inner { order: vec![], rng: seed.fork("server list"), told: false, in_use: BTreeMap::new() };
         Self { inner: Mutex::new(inner), additions: watch::Sender::new(()) }
     }
 
@@ -71,6 +74,29 @@ impl ServerList {
         let mut inner = self.inner.lock();
         if inner.order.first() == Some(&server) {
             inner.order.rotate_left(1);
+        }
+    }
+
+    /// Has `server` checked at least once, and for as long as the receiver lives. It is notified by [`Self::replace`].
+    pub(crate) fn monitor(&self, server: SocketAddr) -> watch::Receiver<()> {
+        self.inner.lock().in_use.entry(server).or_default().subscribe()
+    }
+
+    /// The servers to check now.
+    pub(crate) fn take_monitored(&self) -> Vec<SocketAddr> {
+        let mut inner = self.inner.lock();
+        let servers = inner.in_use.keys().copied().collect();
+        inner.in_use.retain(|_, queries| queries.receiver_count() > 0);
+        servers
+    }
+
+    /// Puts `better` first, and moves the queries that wait on `server`.
+    pub(crate) fn replace(&self, server: SocketAddr, better: SocketAddr) {
+        let mut inner = self.inner.lock();
+        let Some(at) = inner.order.iter().position(|s| *s == better) else { return };
+        inner.order.rotate_left(at);
+        if let Some(queries) = inner.in_use.get(&server) {
+            queries.send_replace(());
         }
     }
 

@@ -5,7 +5,9 @@ mod as_server;
 mod authorize;
 mod desk;
 mod execute;
+mod failover;
 mod formats;
+mod freshness;
 mod login;
 mod operator;
 mod peering;
@@ -37,13 +39,14 @@ use crate::{
 };
 use arc_swap::ArcSwap;
 pub use as_server::AsServer;
+pub use resolve_token::request_tenancy;
 use routing::unexpected;
 use runtime::{BoxFuture, RngSeed, WallClock};
 use std::{
     sync::{Arc, OnceLock},
     time::Duration,
 };
-use tokio::time::Instant;
+use tokio::{sync::watch, time::Instant};
 use types::{
     DatacenterName, RequestError, SecretToken,
     ca::{CaAnswer, CaRequest},
@@ -109,6 +112,8 @@ pub struct Service {
     access: Access,
     learned: resolve_token::Learned,
     replication: ArcSwap<SecretToken>,
+    /// Notified repeatedly while this server is cut off from its leader.
+    doubts: watch::Sender<()>,
 }
 
 impl Service {
@@ -138,6 +143,7 @@ impl Service {
             limits: RateLimits::default(),
             server_tasks: OnceLock::new(),
             replication: ArcSwap::default(),
+            doubts: watch::Sender::default(),
             learned: resolve_token::Learned::default(),
         })
     }

@@ -6,6 +6,7 @@
 //! through [`Tasks`], which owns them until they end.
 
 mod clock;
+mod keepalive;
 mod net;
 mod rng;
 mod service_manager;
@@ -14,6 +15,7 @@ mod tasks;
 pub mod wildcard;
 
 pub use clock::{SystemClock, TestClock, WallClock};
+pub use keepalive::detect_dead_peer;
 pub use net::{Datagram, Listener, Net, Stream, TokioNet};
 pub use rng::RngSeed;
 pub use service_manager::{ServiceManager, ServiceState};

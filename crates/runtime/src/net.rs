@@ -12,6 +12,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {
     /// Address of the other side.
     fn peer_addr(&self) -> io::Result<SocketAddr>;
+    /// Has unsent data discarded when the stream is dropped or the process dies, so that it cannot arrive long afterwards.
+    fn discard_on_close(&self) {}
 }
 
 /// Accepts streams.
@@ -54,6 +56,11 @@ pub struct TokioNet;
 impl Stream for tokio::net::TcpStream {
     fn peer_addr(&self) -> io::Result<SocketAddr> {
         Self::peer_addr(self)
+    }
+    fn discard_on_close(&self) {
+        if let Err(error) = socket2::SockRef::from(self).set_linger(Some(Duration::ZERO)) {
+            tracing::debug!(%error, "cannot set SO_LINGER");
+        }
     }
 }
 

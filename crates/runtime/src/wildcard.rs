@@ -114,6 +114,7 @@ impl<T> Both<T> {
 /// Listens for streams on `addr`, and on its counterpart.
 pub(crate) fn listen(addr: SocketAddr) -> io::Result<Box<dyn Listener>> {
     let bound = bind_each(&[addr], |addr| tokio::net::TcpListener::from_std(tcp(addr)?))?;
+    bound.iter().for_each(crate::detect_dead_peer);
     Ok(match Both::new(bound)? {
         Both(one, None) => Box::new(one),
         both => Box::new(both),

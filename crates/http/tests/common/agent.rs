@@ -278,6 +278,12 @@ impl PeeringPort for MockAgent {
 }
 
 impl AccessPort for MockAgent {
+    fn token_tenancy_now(&self, _token: &SecretToken) -> Option<Tenancy> {
+        Some(Tenancy::default())
+    }
+    fn token_tenancy<'a>(&'a self, _token: &'a SecretToken) -> PortFuture<'a, Tenancy> {
+        Box::pin(async { Ok(Tenancy::default()) })
+    }
     fn login(
         &self,
         dc: Option<&str>,

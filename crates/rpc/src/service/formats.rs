@@ -7,7 +7,7 @@ use types::{
     RequestError, SecretToken, Str,
     command::{Command, CommandResponse},
     format::FIRST,
-    query::{Consistency, Query, QueryOptions, QueryResponse},
+    query::{Query, QueryOptions, QueryResponse},
 };
 
 impl Service {
@@ -35,9 +35,7 @@ impl Service {
 
     /// Whether the leader has to answer, because this server applies nothing any more.
     pub(super) fn passes_on(server: &ServerSide, options: &QueryOptions) -> bool {
-        server.consensus.is_stopped()
-            && (options.consistency != Consistency::Stale
-                || options.max_stale.is_some_and(|max| server.consensus.last_contact() > max))
+        server.consensus.is_stopped() && !server.answers_stale(options)
     }
 
     /// Lets the leader answer.

@@ -60,6 +60,9 @@ impl Service {
         token: &SecretToken,
     ) -> Result<FederationView, RequestError> {
         if let Some(server) = self.server.as_ref().filter(|_| here && self.is_own(datacenter)) {
+            if self.access.config().enabled {
+                self.await_state(server).await?;
+            }
             self.permit(server, token, &Body::Federation)?;
             return self.own_view();
         }

@@ -57,6 +57,13 @@ impl Service {
         query: Query,
         options: QueryOptions,
     ) -> Result<QueryResponse, RequestError> {
+        // Without a state, nobody knows whether the token is a local one.
+        if !server.has_state() {
+            self.await_state(server).await?;
+            if !self.needs_primary(server, &options.token) {
+                return self.read_with_retry(server, query, options).await;
+            }
+        }
         // The sender takes this datacenter for the primary. Two that name each other must not forward for ever.
         if options.datacenter.is_some() && matches!(query, Query::Acl(AclQuery::Resolve)) {
             return Err(not_found());

@@ -1,16 +1,15 @@
 //! Reads: from the state of this server once it is fresh enough, or from another one.
 
-use super::{ServerSide, Service, formats, routing::unexpected};
+use super::{ServerSide, Service, formats, freshness::CUT_OFF_AFTER, routing::unexpected};
 use crate::{
-    blocking::{Found, blocking_query, is_narrowed, run, version},
-    consensus::Consensus,
+    blocking::{Found, Freshness, blocking_query, is_narrowed, run, version},
     envelope::Envelope,
-    message::{Request, Response},
+    message::Response,
     ports::{self, Version},
 };
 use catalog::{Store, topics_of};
 use runtime::BoxFuture;
-use std::{net::SocketAddr, time::Duration};
+use std::time::Duration;
 use tokio::time::Instant;
 use types::{
     RequestError,
@@ -48,7 +47,7 @@ impl ports::Reader for Service {
         let store = server.hub.load();
         let found = self.caller(server, &store, query, options);
         let found = found.and_then(|caller| run(&store, query, options, &caller));
-        Some(found.map(|found| response(&*server.consensus, found, options.consistency)))
+        Some(found.map(|found| response(server, found, options.consistency)))
     }
 
     fn version_now(&self, query: &Query, options: &QueryOptions) -> Option<Version> {
@@ -74,6 +73,12 @@ impl Service {
         let remote = match &self.server {
             None => None,
             Some(server) => match self.place(options.datacenter.as_deref()) {
+                Ok(None)
+                    if options.consistency == Consistency::Stale
+                        && self.lacks_state_for(server, &options.token) =>
+                {
+                    None
+                }
                 Ok(None) if Self::passes_on(server, &options) => {
                     return Box::pin(self.read_from_leader(server, query, options));
                 }
@@ -111,16 +116,13 @@ impl Service {
         options: QueryOptions,
     ) -> impl Future<Output = Result<QueryResponse, RequestError>> {
         let now = Instant::now();
-        let (hold, deadline) = (now + self.config.hold, now + self.wait(&options));
-        async move {
-            loop {
-                match self.read_local(server, &query, &options, deadline, hold).await {
-                    Err(e) if e.is_transient() && !matches!(e, RequestError::Overloaded) => {}
-                    other => return other,
-                }
-                self.wait_for_leader(hold.max(deadline.min(hold + self.config.hold))).await?;
-            }
+        let (mut hold, deadline) = (now + self.config.hold, now + self.wait(&options));
+        if options.consistency == Consistency::Stale && !server.has_state() {
+            // One of this server's own watches. After an error it would back off, and see the first state late.
+            hold +=
+                options.max_wait.filter(|_| options.token == *self.access.own_token()).unwrap_or_default();
         }
+        async move { self.read_local(server, &query, &options, deadline, hold).await }
     }
 
     /// Time that a blocking query may park, with up to a sixteenth of jitter so that many do not return at once.
@@ -133,36 +135,6 @@ impl Service {
         wait + Duration::from_millis(rand::Rng::random_range(&mut *self.jitter.lock(), 0..=sixteenth))
     }
 
-    /// The leader confirms a read point; this server answers once it has applied it.
-    pub(super) async fn reach_point_of(
-        &self,
-        server: &ServerSide,
-        leader: Option<SocketAddr>,
-        hold: Instant,
-    ) -> Result<(), RequestError> {
-        let leader = leader.ok_or(RequestError::NoLeader)?;
-        let asked = Box::pin(self.call_within(leader, &Request::ReadPoint, hold));
-        let Response::ReadPoint(point) = asked.await? else {
-            return Err(RequestError::Malformed("read point".into()));
-        };
-        let applied = tokio::time::timeout_at(hold, server.consensus.wait_applied(point)).await;
-        applied.map_err(|_elapsed| RequestError::NoLeader)?.then_some(()).ok_or(RequestError::ShuttingDown)
-    }
-
-    /// Waits until this server has every write that was acknowledged before.
-    pub(super) async fn reach_read_point(
-        &self,
-        server: &ServerSide,
-        hold: Instant,
-    ) -> Result<(), RequestError> {
-        let leadership = server.consensus.leadership();
-        if leadership.is_leader {
-            let point = tokio::time::timeout_at(hold, server.consensus.read_point());
-            return point.await.map_err(|_elapsed| RequestError::NoLeader)?.map(|_point| ());
-        }
-        self.reach_point_of(server, leadership.leader, hold).await
-    }
-
     pub(super) async fn read_local(
         &self,
         server: &ServerSide,
@@ -171,28 +143,29 @@ impl Service {
         deadline: Instant,
         hold: Instant,
     ) -> Result<QueryResponse, RequestError> {
-        let consensus = &*server.consensus;
-        let too_stale = options.max_stale.is_some_and(|max| consensus.last_contact() > max);
         let consistency = match options.consistency {
-            _ if too_stale => Consistency::Default,
-            Consistency::Default if faults::on(faults::Fault::StaleReadByDefault) => Consistency::Stale,
-            asked @ (Consistency::Default | Consistency::Consistent | Consistency::Stale) => asked,
+            _ if server.answers_stale(options) => Consistency::Stale,
+            Consistency::Consistent => Consistency::Consistent,
+            Consistency::Default | Consistency::Stale => Consistency::Default,
         };
-        let mut leads = None;
         if consistency != Consistency::Stale {
-            let leadership = consensus.leadership();
-            if leadership.is_leader {
-                tokio::time::timeout_at(hold, consensus.read_point())
-                    .await
-                    .map_err(|_elapsed| RequestError::NoLeader)??;
-                leads = Some((leadership.term, consensus.leadership_changes()));
-            } else {
-                self.reach_point_of(server, leadership.leader, hold).await?;
-            }
+            Box::pin(self.catch_up(server, hold)).await?;
         }
+        // A query that waits needs no leader of its own: whoever leads, this server applies only what is committed.
+        let confirm = move || -> BoxFuture<'_, Result<(), RequestError>> {
+            Box::pin(async move {
+                if server.answers_stale(options) {
+                    return Ok(());
+                }
+                self.catch_up(server, Instant::now() + self.config.hold).await
+            })
+        };
+        let is_bounded = options.consistency != Consistency::Stale || options.max_stale.is_some();
+        let freshness = (options.min_index > 0 && is_bounded)
+            .then(|| Freshness { doubts: self.doubts.subscribe(), confirm: &confirm });
         let rights = |store: &Store| self.caller(server, store, query, options);
-        let found = blocking_query(&server.hub, query, options, deadline, leads, &rights).await?;
-        Ok(response(consensus, found, consistency))
+        let found = blocking_query(&server.hub, query, options, deadline, freshness, &rights).await?;
+        Ok(response(server, found, consistency))
     }
 
     /// The local state, if it is fresh enough for these options without waiting.
@@ -205,10 +178,7 @@ impl Service {
             return None;
         }
         match options.consistency {
-            Consistency::Stale => match options.max_stale {
-                Some(max) if server.consensus.last_contact() > max => None,
-                _ => Some(server),
-            },
+            Consistency::Stale => server.answers_stale(options).then_some(server),
             Consistency::Default | Consistency::Consistent => {
                 let point = server.consensus.read_point_now()?;
                 (server.hub.applied() >= point).then_some(server)
@@ -217,16 +187,14 @@ impl Service {
     }
 }
 
-fn response(consensus: &dyn Consensus, found: Found, consistency: Consistency) -> QueryResponse {
-    let leadership = consensus.leadership();
+fn response(server: &ServerSide, found: Found, consistency: Consistency) -> QueryResponse {
+    let consensus = &server.consensus;
+    let last_contact =
+        if consistency == Consistency::Stale { consensus.last_contact() } else { Duration::ZERO };
     let meta = QueryMeta {
         index: found.index.max(1),
-        known_leader: leadership.leader.is_some(),
-        last_contact: if consistency == Consistency::Stale {
-            consensus.last_contact()
-        } else {
-            Duration::ZERO
-        },
+        known_leader: consensus.leadership().leader.is_some() && last_contact <= CUT_OFF_AFTER,
+        last_contact,
         consistency,
         filtered_by_acls: found.filtered,
         rights: found.rights,

@@ -1,6 +1,6 @@
 //! Requests that another datacenter answers.
 
-use super::Service;
+use super::{Service, failover::Forwarded};
 use crate::{
     datacenters::Remote,
     envelope::Envelope,
@@ -39,12 +39,20 @@ impl Service {
             return Err(RequestError::DatacenterUnreachable);
         }
         let facts = envelope.body.facts();
-        let request = self.wire(envelope);
-        let answer_by = Instant::now() + facts.patience_with_datacenter(&self.config);
+        let mut request =
+            Forwarded::new(self, envelope, &facts, facts.patience_with_datacenter(&self.config));
         let mut error = Str::new_static("no server of it is alive");
-        for _ in 0..REMOTE_TRIES {
+        let (mut tries, mut lacks_leader) = (0, false);
+        while tries < REMOTE_TRIES {
             let Some(server) = remote.servers.pick() else { break };
-            match self.call_there(server, Some(&remote.name), &request, answer_by).await {
+            let answer = request.ask(self, (&remote.servers, Some(&remote.name)), server).await;
+            tries += 1;
+            if answer.as_ref().is_err_and(|error| request.resumes(error, self.config.hold)) {
+                remote.servers.failed(server);
+                (tries, lacks_leader) = (0, false);
+                continue;
+            }
+            match answer {
                 Err(e @ RequestError::Transport { .. }) => {
                     remote.servers.failed(server);
                     error = Str::from(e.to_string());
@@ -52,16 +60,27 @@ impl Service {
                         remote.failed(error);
                         return Err(RequestError::Unknown);
                     }
-                    if Instant::now() >= answer_by {
+                    if Instant::now() >= request.answer_by {
                         break;
                     }
                 }
                 Err(RequestError::ShuttingDown) => remote.servers.failed(server),
+                // It has no state yet.
+                Err(RequestError::NotLeader) if facts.repeatable => {
+                    remote.servers.failed(server);
+                    lacks_leader = true;
+                }
                 answer => {
+                    if matches!(answer, Err(RequestError::NoLeader)) {
+                        remote.servers.failed(server);
+                    }
                     remote.succeeded(None);
                     return answer;
                 }
             }
+        }
+        if lacks_leader {
+            return Err(RequestError::NoLeader);
         }
         remote.failed(error);
         Err(RequestError::DatacenterUnreachable)

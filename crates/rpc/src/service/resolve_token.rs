@@ -5,10 +5,10 @@ use crate::{access::DownPolicy, ports::Reader as _};
 use acl::{Authorizer, Caller, Defaults, not_found};
 use lru::LruCache;
 use parking_lot::Mutex;
-use std::{num::NonZeroUsize, sync::Arc};
+use std::{num::NonZeroUsize, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use types::{
-    RequestError, SecretToken, Str,
+    RequestError, SecretToken, Str, Tenancy,
     acl::{AclAnswer, AclQuery},
     query::{Consistency, Query, QueryOptions, QueryResult},
 };
@@ -17,6 +17,20 @@ use types::{
 const KEPT: NonZeroUsize = NonZeroUsize::new(4096).unwrap();
 /// Accessor of whoever asks while no server answers.
 const DOWN: &str = "primary-dc-down";
+
+/// How long a client agent relies on a token's partition and namespace. A token cannot move, so they change only when its secret
+/// is used for a new one.
+const TENANCY_TTL: Duration = Duration::from_secs(600);
+
+/// The partition and namespace of a request that names `partition` and `namespace`, or leaves them empty.
+///
+/// What it leaves out comes from its token, unless that is in the default namespace of the default partition or the request
+/// names another partition. Then it comes from the agent.
+pub fn request_tenancy(agent: &Tenancy, token: &Tenancy, partition: &str, namespace: &str) -> Tenancy {
+    let inherits =
+        !token.is_default() && (partition.is_empty() || partition.eq_ignore_ascii_case(token.partition()));
+    if inherits { token } else { agent }.named(partition, namespace)
+}
 
 /// What a client agent learned of tokens, and when.
 pub(super) struct Learned(Mutex<LruCache<Str, (Caller, Instant)>>);
@@ -38,6 +52,12 @@ impl Service {
             return Ok(access.trusted());
         }
         if let Some(server) = &self.server {
+            if self.lacks_state_for(server, token) {
+                return Box::pin(self.resolve(token, Consistency::Stale)).await;
+            }
+            if token != access.own_token() {
+                self.await_state(server).await?;
+            }
             if self.needs_primary(server, token) {
                 Box::pin(self.resolve_in_primary(token)).await;
             }
@@ -49,21 +69,8 @@ impl Service {
         {
             return Ok(caller.clone());
         }
-        let options =
-            QueryOptions { token: token.clone(), consistency: Consistency::Stale, ..QueryOptions::default() };
-        let asked = Instant::now();
-        match self.query(Query::Acl(AclQuery::Resolve), options).await.map(|answer| answer.result) {
-            Ok(QueryResult::Acl(AclAnswer::Resolved(Some(resolved)))) => {
-                let rights = Arc::new(access.authorizer(&resolved));
-                let caller = Caller::of(&resolved.token, rights);
-                self.learned.0.lock().put(Str::new(token.expose()), (caller.clone(), asked));
-                Ok(caller)
-            }
-            Ok(_) => Err(not_found()),
-            Err(error @ RequestError::PermissionDenied(_)) => {
-                self.learned.0.lock().pop(token.expose());
-                Err(error)
-            }
+        match self.resolve(token, Consistency::Stale).await {
+            found @ (Ok(_) | Err(RequestError::PermissionDenied(_))) => found,
             // The servers are up, so a flood of requests must not gain what the down policy allows.
             Err(error @ (RequestError::Overloaded | RequestError::RateLimited(_))) => {
                 let cached = known.filter(|_| access.config().down_policy != DownPolicy::Deny);
@@ -74,6 +81,67 @@ impl Service {
                 Ok(self.while_down(known.map(|(caller, _)| caller)))
             }
         }
+    }
+
+    /// Asks the servers about a token. A client agent keeps the result.
+    async fn resolve(&self, token: &SecretToken, consistency: Consistency) -> Result<Caller, RequestError> {
+        let options = QueryOptions { token: token.clone(), consistency, ..QueryOptions::default() };
+        let asked = Instant::now();
+        match self.query(Query::Acl(AclQuery::Resolve), options).await.map(|answer| answer.result) {
+            Ok(QueryResult::Acl(AclAnswer::Resolved(Some(resolved)))) => {
+                let caller = Caller::of(&resolved.token, Arc::new(self.access.authorizer(&resolved)));
+                if self.server.is_none() {
+                    self.learned.0.lock().put(Str::new(token.expose()), (caller.clone(), asked));
+                }
+                Ok(caller)
+            }
+            Ok(_) => Err(not_found()),
+            Err(error) => {
+                if matches!(error, RequestError::PermissionDenied(_)) {
+                    self.learned.0.lock().pop(token.expose());
+                }
+                Err(error)
+            }
+        }
+    }
+
+    /// The partition and namespace of a token, if they are known without asking; otherwise see [`Self::token_tenancy`].
+    pub fn token_tenancy_now(&self, token: &SecretToken) -> Option<Tenancy> {
+        if token.is_empty() || !self.access.config().enabled {
+            return Some(Tenancy::default());
+        }
+        if let Some(server) = &self.server {
+            let stored = server.hub.load().acl_token_by_secret(token.expose());
+            return stored.filter(|_| server.has_state()).map(|stored| stored.tenancy.clone());
+        }
+        let mut learned = self.learned.0.lock();
+        let (caller, at) = learned.get(token.expose())?;
+        // Only the rarer tokens are refreshed as often as their permissions.
+        let ttl = if caller.tenancy.is_default() { TENANCY_TTL } else { self.access.config().ttl };
+        (at.elapsed() < ttl).then(|| caller.tenancy.clone())
+    }
+
+    /// The partition and namespace of a token. They are the default ones if it does not exist, for which its request is refused.
+    ///
+    /// # Errors
+    /// No server can tell. A guess could send a request to the wrong namespace.
+    pub async fn token_tenancy(&self, token: &SecretToken) -> Result<Tenancy, RequestError> {
+        let is_unknown =
+            |found: &Result<Caller, RequestError>| matches!(found, Err(RequestError::PermissionDenied(_)));
+        let mut found = match &self.server {
+            Some(_) => self.identify(token).await,
+            None => self.resolve(token, Consistency::Stale).await,
+        };
+        if is_unknown(&found) {
+            // A follower may not have it yet, while the request itself will find it.
+            found = self.resolve(token, Consistency::Default).await;
+        }
+        if is_unknown(&found) {
+            return Ok(Tenancy::default());
+        }
+        let cached =
+            |error| self.learned.0.lock().get(token.expose()).map(|(c, _)| c.tenancy.clone()).ok_or(error);
+        found.map(|caller| caller.tenancy).or_else(cached)
     }
 
     fn while_down(&self, known: Option<Caller>) -> Caller {

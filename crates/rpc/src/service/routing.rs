@@ -1,10 +1,10 @@
 //! Who answers a request, and the ways there.
 
-use super::{ServerSide, Service};
+use super::{ServerSide, Service, failover::Forwarded};
 use crate::{
     Reader as _,
     envelope::{Body, Envelope, lists_all_kinds},
-    facts::{Answerer, Load, WRITE_LIMIT, Wait},
+    facts::{Answerer, Load, Needs, WRITE_LIMIT, Wait},
     message::{Answer, Enrolled, Request, Response, StatusAnswer},
     ports,
 };
@@ -19,8 +19,6 @@ use types::{
 
 /// Smallest pause between attempts while there is no leader; the real wake-up is the change of leadership.
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
-/// A blocking query that fails later than this had been accepted by its server.
-const PARKED_AFTER: Duration = Duration::from_secs(1);
 
 impl Service {
     pub(super) fn is_own(&self, dc: Option<&str>) -> bool {
@@ -86,10 +84,8 @@ impl Service {
     /// Asks servers in turn until one answers with something that is not transient.
     pub(super) async fn ask_any_server(&self, envelope: Envelope) -> Answer {
         let facts = envelope.body.facts();
-        let mut request = self.wire(envelope);
-        let begun = Instant::now();
-        let mut deadline = begun + self.config.hold;
-        let answer_by = begun + facts.patience_with_server(&self.config);
+        let mut request = Forwarded::new(self, envelope, &facts, facts.patience_with_server(&self.config));
+        let mut deadline = Instant::now() + self.config.hold;
         let mut failures = 0;
         loop {
             let Some(server) = self.servers.pick() else {
@@ -99,15 +95,8 @@ impl Service {
                 tokio::time::sleep(RETRY_PAUSE).await;
                 continue;
             };
-            let asked = Instant::now();
-            let answer = self.call_within(server, &request, answer_by).await;
-            // A blocking query whose server goes away waits for the rest of its time on another one.
-            if matches!(answer, Err(RequestError::Transport { sent: true, .. } | RequestError::ShuttingDown))
-                && let Wait::Change(longest) = facts.wait
-                && asked.elapsed() >= PARKED_AFTER
-                && let Some(rest) = self.config.wait(longest).checked_sub(begun.elapsed())
-            {
-                request = with_wait(request, rest);
+            let answer = request.ask(self, (&self.servers, None), server).await;
+            if answer.as_ref().is_err_and(|error| request.resumes(error, self.config.hold)) {
                 (deadline, failures) = (Instant::now() + self.config.hold, 0);
             }
             match answer {
@@ -121,10 +110,12 @@ impl Service {
                         return Err(e);
                     }
                 }
-                Err(e @ (RequestError::ShuttingDown | RequestError::NotLeader)) => {
+                Err(e @ (RequestError::ShuttingDown | RequestError::NotLeader | RequestError::NoLeader)) => {
                     self.servers.failed(server);
-                    if Instant::now() + RETRY_PAUSE >= deadline {
-                        return Err(e);
+                    // A login may have used up its credential before it found no leader.
+                    let is_final = e == RequestError::NoLeader && !facts.repeatable;
+                    if is_final || Instant::now() + RETRY_PAUSE >= deadline {
+                        return Err(if e == RequestError::NotLeader { RequestError::NoLeader } else { e });
                     }
                 }
                 other => return other,
@@ -183,13 +174,16 @@ impl Service {
         envelope: Envelope,
         deadline: Instant,
     ) -> BoxFuture<'a, Answer> {
-        if matches!(envelope.body, Body::Query { .. } | Body::Submit { .. })
-            || !self.needs_primary(server, &envelope.token)
-        {
+        let uses_token = self.access.config().enabled
+            && !matches!(envelope.body.facts().needs, Needs::Open | Needs::Command | Needs::Rows);
+        if !uses_token || (server.has_state() && !self.needs_primary(server, &envelope.token)) {
             return self.dispatch(server, envelope, deadline);
         }
         Box::pin(async move {
-            self.resolve_in_primary(&envelope.token).await;
+            self.await_state(server).await?;
+            if self.needs_primary(server, &envelope.token) {
+                self.resolve_in_primary(&envelope.token).await;
+            }
             self.dispatch(server, envelope, deadline).await
         })
     }
@@ -230,9 +224,8 @@ impl Service {
             }),
             Body::Status => {
                 // A server that lost the majority with its leader may wait for both for ever.
-                let known = consensus.leadership();
-                let leads = known.is_leader || consensus.last_contact() < 2 * self.config.hold;
-                let leader = known.leader.filter(|_| leads && server.readiness.is_ready());
+                let leader = consensus.leadership().leader;
+                let leader = leader.filter(|_| !server.is_cut_off() && server.readiness.is_ready());
                 now(Ok(Response::Status(StatusAnswer { leader, peers: consensus.peers() })))
             }
             Body::Datacenters => now(Ok(Response::Datacenters(self.datacenters.by_distance()))),
@@ -319,16 +312,6 @@ impl Service {
     }
 }
 
-/// The same blocking query with another wait time.
-fn with_wait(request: Request, wait: Duration) -> Request {
-    let mut envelope = Envelope::from(request);
-    if let Body::Query { options, .. } = &mut envelope.body {
-        // Zero would mean the default.
-        options.max_wait = Some(wait.max(RETRY_PAUSE));
-    }
-    envelope.into()
-}
-
 pub(super) fn unexpected(response: &Response) -> RequestError {
     let what = match response {
         Response::Submit(..) => "submit",
@@ -358,6 +341,8 @@ impl crate::server::Handler for Service {
     fn handle(&self, envelope: Envelope) -> BoxFuture<'_, Answer> {
         let admitted = match (&self.server, envelope.body.facts().load) {
             (None, _) => Err(RequestError::NoServers),
+            // Every release tries another server after this error.
+            (Some(server), _) if self.turns_away(server, &envelope) => Err(RequestError::NotLeader),
             (Some(_), Some(load)) => self.limits.takes(load == Load::Write, Instant::now()),
             (Some(_), None) => Ok(()),
         };

@@ -5,9 +5,9 @@
 
 use super::{Service, unexpected};
 use crate::{
-    ServerSide,
+    ServerList, ServerSide,
     envelope::{Body, Envelope},
-    message::{Response, SnapshotHead},
+    message::{Request, Response, SnapshotHead},
 };
 use archive::{Configuration, ConfigurationServer, Meta, SnapshotWriter};
 use bytes::Bytes;
@@ -91,29 +91,42 @@ impl Service {
     ) -> Result<SnapshotHead, RequestError> {
         let hold = Instant::now() + self.config.hold;
         let opening = Envelope { datacenter, token, body: Body::SnapshotOpen { stale } };
-        let remote = match &self.server {
-            Some(_) => self.place(opening.datacenter.as_deref())?,
-            None => None,
-        };
-        if let (Some(server), None) = (&self.server, &remote) {
-            if self.needs_primary(server, &opening.token) {
-                Box::pin(self.resolve_in_primary(&opening.token)).await;
-            }
-            self.permit_snapshot(server, &opening.token)?;
-        }
-        let request = self.wire(opening);
         let Some(server) = &self.server else {
-            let server = self.servers.pick().ok_or(RequestError::NoServers)?;
-            let answer = self.call_within(server, &request, hold).await?;
-            return self.pass_on(answer, server, None);
+            return self.open_at(&self.servers, None, &self.wire(opening), hold).await;
         };
-        if let Some(remote) = remote {
-            let there = remote.servers.pick().ok_or(RequestError::NoPathToDatacenter)?;
-            let name = Str::new(&*remote.name);
-            let answer = self.call_there(there, Some(&remote.name), &request, hold).await?;
-            return self.pass_on(answer, there, Some(name));
+        if let Some(remote) = self.place(opening.datacenter.as_deref())? {
+            return self.open_at(&remote.servers, Some(&remote.name), &self.wire(opening), hold).await;
         }
+        if stale && self.lacks_state_for(server, &opening.token) {
+            return self.open_at(&self.servers, None, &self.wire(opening), hold).await;
+        }
+        self.await_state(server).await?;
+        if self.needs_primary(server, &opening.token) {
+            Box::pin(self.resolve_in_primary(&opening.token)).await;
+        }
+        self.permit_snapshot(server, &opening.token)?;
         self.make_here(server, stale, hold).await
+    }
+
+    /// Opens an archive at the first of `servers` that has a state and can be reached.
+    async fn open_at(
+        &self,
+        servers: &ServerList,
+        datacenter: Option<&str>,
+        request: &Request,
+        hold: Instant,
+    ) -> Result<SnapshotHead, RequestError> {
+        let mut error =
+            if datacenter.is_some() { RequestError::NoPathToDatacenter } else { RequestError::NoServers };
+        for server in servers.all() {
+            error = match self.call_there(server, datacenter, request, hold).await {
+                Ok(answer) => return self.pass_on(answer, server, datacenter.map(Str::new)),
+                Err(RequestError::NotLeader) => RequestError::NoLeader,
+                Err(e @ RequestError::Transport { sent: false, .. }) => e,
+                Err(e) => return Err(e),
+            };
+        }
+        Err(error)
     }
 
     fn pass_on(
@@ -172,7 +185,7 @@ impl Service {
         let head = SnapshotHead {
             id,
             index,
-            known_leader: leadership.leader.is_some(),
+            known_leader: leadership.leader.is_some() && !server.is_cut_off(),
             last_contact: server.consensus.last_contact(),
         };
         let now = server.clock.unix_ms();

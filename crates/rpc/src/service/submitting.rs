@@ -20,6 +20,12 @@ use types::{
 const HOPS_MAX: u8 = 3;
 
 impl Service {
+    /// Whether a write has to wait until this server reports its leader. Clients take an acknowledged write to mean that the
+    /// server is ready; its own writes are what makes it so.
+    fn is_starting(&self, server: &ServerSide, token: &SecretToken) -> bool {
+        !server.readiness.is_ready() && token != self.access.own_token()
+    }
+
     pub(super) async fn submit_inner(
         &self,
         datacenter: Option<Str>,
@@ -32,6 +38,9 @@ impl Service {
             let write = Envelope { datacenter, token, body: Body::Submit { command, hops } };
             return submit_answer(Box::pin(self.ask_any_server(write)).await?);
         };
+        if self.access.secondary && matches!(command, Command::Acl(_)) {
+            self.await_state(server).await?;
+        }
         // What all datacenters share is written in the primary one, whichever was asked.
         let shared = command.is_global() && !is_own_token(server, &command);
         let datacenter = if shared { Some(self.config.primary.0.clone()) } else { datacenter };
@@ -49,6 +58,10 @@ impl Service {
         loop {
             let leadership = server.consensus.leadership();
             let attempt = if leadership.is_leader {
+                if self.is_starting(server, &token) {
+                    Box::pin(started(server, deadline)).await?;
+                    continue;
+                }
                 if self.access.config().enabled && !server.consensus.has_taken_over() {
                     // This ends as soon as tokens can be checked, well before a retry would. The check below reports a failure.
                     let _ = Box::pin(self.reach_read_point(server, deadline)).await;
@@ -101,6 +114,13 @@ impl Service {
     }
 }
 
+/// Waits until this server reports its leader.
+async fn started(server: &ServerSide, deadline: Instant) -> Result<(), RequestError> {
+    tokio::time::timeout_at(deadline, server.readiness.ready())
+        .await
+        .map_err(|_elapsed| RequestError::NoLeader)
+}
+
 /// Whether a command is about a token that counts in this datacenter alone; its accessor does not say so.
 fn is_own_token(server: &ServerSide, command: &Command) -> bool {
     let Command::Acl(change) = command else { return false };
@@ -150,11 +170,19 @@ impl ports::Writer for Service {
         token: &SecretToken,
         command: Command,
     ) -> BoxFuture<'_, Result<(u64, CommandResponse), RequestError>> {
+        // A follower that starts holds back only its own API's writes. Those of other agents pass through to the leader.
+        let starting = self.server.as_ref().filter(|s| self.is_starting(s, token) && self.is_own(datacenter));
         let (datacenter, token) = (datacenter.map(Str::new), token.clone());
-        if !formats::is_for_all(&command) {
-            return Box::pin(self.submit_new(datacenter, token, command));
-        }
-        Box::pin(self.submit_inner(datacenter, token, command, 0))
+        let write: BoxFuture<'_, _> = if formats::is_for_all(&command) {
+            Box::pin(self.submit_inner(datacenter, token, command, 0))
+        } else {
+            Box::pin(self.submit_new(datacenter, token, command))
+        };
+        let Some(server) = starting else { return write };
+        Box::pin(async move {
+            started(server, Instant::now() + self.config.hold).await?;
+            write.await
+        })
     }
 }
 

@@ -196,6 +196,9 @@ impl Consensus for Mock {
     fn last_contact(&self) -> Duration {
         Duration::ZERO
     }
+    fn has_state(&self) -> bool {
+        true
+    }
     fn peers(&self) -> Vec<SocketAddr> {
         self.leadership.borrow().leader.into_iter().collect()
     }

@@ -1,0 +1,49 @@
+//! Detects a server that stops responding without closing its connections.
+//!
+//! The ping is an ordinary request, which every release answers at once. It therefore also finds a process that hangs, and
+//! passes through mesh gateways, where TCP keepalive would reach only the next hop.
+
+use crate::{conn::Conn, message::Request};
+use std::{sync::Weak, time::Duration};
+use tokio::time::{sleep, timeout};
+
+/// A connection in use is pinged after a whole interval in which it received nothing.
+const INTERVAL: Duration = Duration::from_secs(3);
+/// Intervals after which an unused connection is pinged.
+const IDLE_INTERVALS: u32 = 10;
+/// Seconds that a ping may go unanswered.
+const TIMEOUT_SECONDS: u32 = 5;
+
+/// Returns `true` after closing a connection that has fallen silent, and `false` if it ended otherwise.
+pub(crate) async fn watch(conn: Weak<Conn>) -> bool {
+    let (mut heard, mut requests, mut silent) = (0, 0, 0);
+    loop {
+        sleep(INTERVAL).await;
+        let Some(conn) = conn.upgrade().filter(|conn| !conn.is_closed()) else { return false };
+        if conn.last_heard() != heard {
+            (heard, requests, silent) = (conn.last_heard(), conn.requests(), 0);
+            continue;
+        }
+        silent += 1;
+        // Raft gives up its requests early, so few of them wait.
+        if conn.is_waiting() || conn.requests() != requests || silent >= IDLE_INTERVALS {
+            if !ping(&conn).await && conn.last_heard() == heard {
+                conn.close();
+                return true;
+            }
+            (heard, requests, silent) = (conn.last_heard(), conn.requests(), 0);
+        }
+    }
+}
+
+/// Whether the ping ends in time.
+async fn ping(conn: &Conn) -> bool {
+    let mut call = Box::pin(conn.call(&Request::Datacenters));
+    // One second at a time, so that a pause of this process counts as one.
+    for _ in 0..TIMEOUT_SECONDS {
+        if timeout(Duration::from_secs(1), &mut call).await.is_ok() {
+            return true;
+        }
+    }
+    false
+}

@@ -1,0 +1,110 @@
+//! Whether the state of this server may answer a request, and how it gets there.
+//!
+//! No state is not empty state: a server that has none resolves no token and answers no read from it.
+
+use super::{ServerSide, Service};
+use crate::{
+    envelope::{Body, Envelope},
+    message::{Request, Response},
+};
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+use types::{
+    RequestError, SecretToken,
+    query::{Consistency, QueryOptions},
+};
+
+/// A server that has had no contact with a leader for this long, or a leader with a quorum, counts as cut off.
+pub(super) const CUT_OFF_AFTER: Duration = Duration::from_secs(5);
+
+impl ServerSide {
+    pub(super) fn has_state(&self) -> bool {
+        self.consensus.has_state() || faults::on(faults::Fault::EmptyStaleRead)
+    }
+
+    pub(super) fn is_cut_off(&self) -> bool {
+        self.consensus.last_contact() > CUT_OFF_AFTER
+    }
+
+    /// Whether a read with these options may be answered without asking the leader.
+    pub(super) fn answers_stale(&self, options: &QueryOptions) -> bool {
+        let stale = match options.consistency {
+            Consistency::Stale => true,
+            Consistency::Default => faults::on(faults::Fault::StaleReadByDefault),
+            Consistency::Consistent => false,
+        };
+        stale && self.has_state() && options.max_stale.is_none_or(|max| self.consensus.last_contact() <= max)
+    }
+}
+
+impl Service {
+    /// Whether a stale request with this token goes to another server, as on a client agent. This server's own token is valid
+    /// nowhere else, so its requests wait here.
+    pub(super) fn lacks_state_for(&self, server: &ServerSide, token: &SecretToken) -> bool {
+        !server.has_state() && !server.consensus.leadership().is_leader && token != self.access.own_token()
+    }
+
+    /// Whether a request from the server port is refused at once, so that its sender tries another server. It is never forwarded
+    /// for lack of state, which could go in a circle.
+    pub(super) fn turns_away(&self, server: &ServerSide, envelope: &Envelope) -> bool {
+        let stale = if let Body::Query { options, .. } = &envelope.body {
+            options.consistency == Consistency::Stale
+        } else if let Body::SnapshotOpen { stale } = envelope.body {
+            stale
+        } else {
+            return false;
+        };
+        // Other datacenters try only a few times, so they are better served by the wait for a leader.
+        (stale || envelope.datacenter.is_none())
+            && self.lacks_state_for(server, &envelope.token)
+            && self.is_own(envelope.datacenter.as_deref())
+    }
+
+    /// Waits until this server has a state, for at most the hold time.
+    pub(super) async fn await_state(&self, server: &ServerSide) -> Result<(), RequestError> {
+        if server.has_state() {
+            return Ok(());
+        }
+        Box::pin(self.catch_up(server, Instant::now() + self.config.hold)).await
+    }
+
+    /// Waits until this server has every write that was acknowledged before, through changes of the leader until `hold`.
+    pub(super) async fn catch_up(&self, server: &ServerSide, hold: Instant) -> Result<(), RequestError> {
+        loop {
+            match self.reach_read_point(server, hold).await {
+                Err(e) if e.is_transient() && e != RequestError::Overloaded => {
+                    self.wait_for_leader(hold).await?
+                }
+                done => return done,
+            }
+        }
+    }
+
+    /// One attempt of [`Self::catch_up`].
+    pub(super) async fn reach_read_point(
+        &self,
+        server: &ServerSide,
+        hold: Instant,
+    ) -> Result<(), RequestError> {
+        let leadership = server.consensus.leadership();
+        if leadership.is_leader {
+            let point = timeout_at(hold, server.consensus.read_point());
+            return point.await.map_err(|_elapsed| RequestError::NoLeader)?.map(|_point| ());
+        }
+        let leader = leadership.leader.ok_or(RequestError::NoLeader)?;
+        let mut changes = server.consensus.leadership_changes();
+        let answer = tokio::select! {
+            biased;
+            answer = Box::pin(self.call_within(leader, &Request::ReadPoint, hold)) => answer?,
+            // A leader that has fallen silent is replaced long before its connection times out.
+            true = async { changes.wait_for(|now| now.leader != Some(leader)).await.is_ok() } => {
+                return Err(RequestError::NotLeader);
+            }
+        };
+        let Response::ReadPoint(point) = answer else {
+            return Err(RequestError::Malformed("read point".into()));
+        };
+        let applied = timeout_at(hold, server.consensus.wait_applied(point)).await;
+        applied.map_err(|_elapsed| RequestError::NoLeader)?.then_some(()).ok_or(RequestError::ShuttingDown)
+    }
+}

@@ -1,0 +1,66 @@
+//! The state that a server answers stale reads from: whether it has one, and that a restart finds it again.
+
+use crate::handle::Shared;
+use openraft::async_runtime::watch::WatchReceiver as _;
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+use tokio::time::sleep;
+
+/// Pause between two requests for a read point while this server has no state.
+const RETRY: Duration = Duration::from_millis(50);
+/// How long the log must be idle before the commit index gets a write of its own.
+const COMMIT_SAVE_DELAY: Duration = Duration::from_millis(200);
+
+impl Shared {
+    /// See [`crate::RaftHandle::has_state`].
+    pub(crate) fn has_state(&self) -> bool {
+        self.has_state.load(Ordering::Acquire) || self.has_taken_over()
+    }
+}
+
+/// Call it once the committed part of the log has been replayed.
+pub(crate) fn start(shared: &Arc<Shared>) {
+    // An incomplete log ends somewhere in the middle of the first replication.
+    let restarted = shared.disk_guard.is_complete() && shared.published.store.load().index() > 0;
+    shared.has_state.store(restarted, Ordering::Release);
+    let owner = shared.clone();
+    shared.tasks.spawn("raft-state", async move {
+        tokio::select! {
+            biased;
+            () = owner.stop.wait() => {}
+            () = owner.tasks.shutdown().wait() => {}
+            _ = async { tokio::join!(catch_up(&owner), save_commit_index(&owner)) } => {}
+        }
+    });
+}
+
+async fn catch_up(shared: &Shared) {
+    let mut changes = shared.server_metrics.clone();
+    while !shared.has_state.load(Ordering::Acquire) {
+        if shared.leader().is_none() {
+            if changes.changed().await.is_err() {
+                return;
+            }
+        } else if let Ok(index) = shared.round().await
+            && shared.wait_applied(index).await
+        {
+            shared.has_state.store(true, Ordering::Release);
+        } else {
+            sleep(RETRY).await;
+        }
+    }
+}
+
+/// The commit index is otherwise saved only with the next entry, and a restart without a leader would not replay the last write.
+async fn save_commit_index(shared: &Shared) {
+    let mut applied = shared.published.applied.subscribe();
+    while applied.changed().await.is_ok() {
+        sleep(COMMIT_SAVE_DELAY).await;
+        if applied.has_changed().is_ok_and(|changed| !changed) && shared.log.flush().await.is_err() {
+            // The log has reported the failure, and takes no more writes.
+            return;
+        }
+    }
+}
