@@ -208,6 +208,7 @@ fn admin(e: AdminError) -> RequestError {
         other @ (AdminError::UnknownServer(_)
         | AdminError::LastVoter
         | AdminError::NoTarget
+        | AdminError::NotAdded(_)
         | AdminError::Refused(_)) => RequestError::Refused(Str::from(other.to_string())),
     }
 }
@@ -330,6 +331,7 @@ fn membership_error(e: AdminError) -> MembershipError {
     match e {
         AdminError::NotLeader => MembershipError::NotLeader,
         AdminError::InProgress => MembershipError::Busy,
+        AdminError::NotAdded(why) => MembershipError::NotAdded(why),
         other => MembershipError::Failed(other.to_string()),
     }
 }

@@ -57,6 +57,8 @@ struct ServerGauges {
     ttl_sessions: Gauge,
     /// Requests for other datacenters, and how many there were before.
     cross_dc: (Counter, AtomicU64),
+    /// Refusals of other clusters, and how many there were before.
+    refused: (Counter, AtomicU64),
     contact: Sample,
     usage: Mutex<(Usage, Option<Instant>)>,
     /// How far each follower was, and what it took since.
@@ -96,6 +98,7 @@ impl Gauges {
             tolerance: gauge("autopilot.failure_tolerance"),
             ttl_sessions: gauge("session_ttl.active"),
             cross_dc: (metrics.counter("rpc.cross-dc", &[]), AtomicU64::new(0)),
+            refused: (metrics.counter("raft.cluster.refused", &[]), AtomicU64::new(0)),
             contact: metrics.sample("raft.leader.lastContact", &[]),
             usage: Mutex::default(),
             followers: Mutex::default(),
@@ -131,6 +134,9 @@ impl Gauges {
         let asked = gauges.datacenters.asked();
         let before = gauges.cross_dc.1.swap(asked, Ordering::Relaxed);
         (before..asked).for_each(|_| gauges.cross_dc.0.incr());
+        let refused = server.consensus.raft().cluster_refusals();
+        (gauges.refused.1.fetch_max(refused, Ordering::Relaxed)..refused)
+            .for_each(|_| gauges.refused.0.incr());
         gauges.replication();
         gauges.count(status.is_leader());
     }

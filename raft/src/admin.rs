@@ -80,11 +80,14 @@ impl Shared {
         match known {
             Some(same) if same == peer => Ok(()),
             Some(_) => self.change(Change::SetNodes(BTreeMap::from([(id, peer)])), true).await,
-            None => match timeout(CHANGE_LIMIT, self.raft.add_learner(id, peer, false)).await {
-                Ok(Ok(_)) => Ok(()),
-                Ok(Err(e)) => Err(admin_error(e)),
-                Err(_) => Err(AdminError::Unknown("no quorum in time".into())),
-            },
+            None => {
+                self.check_newcomer(id, &peer).await?;
+                match timeout(CHANGE_LIMIT, self.raft.add_learner(id, peer, false)).await {
+                    Ok(Ok(_)) => Ok(()),
+                    Ok(Err(e)) => Err(admin_error(e)),
+                    Err(_) => Err(AdminError::Unknown("no quorum in time".into())),
+                }
+            }
         }
     }
 

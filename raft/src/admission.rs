@@ -7,7 +7,6 @@
 use crate::{
     Peer, ServerId, TransportError,
     handle::Shared,
-    network::call,
     type_config::{LogId, index},
     wire::{Request, Response},
 };
@@ -37,7 +36,7 @@ impl Shared {
         let peer = peer.unwrap_or_else(Peer::default);
         // The leader waits for a majority, and then for each other voter.
         let limit = self.confirm_limit * 3;
-        let answer = call(&*self.transport, self.id, of, &peer, Request::Admission, limit).await;
+        let answer = self.caller.call(of, &peer, Request::Admission, limit).await;
         match answer {
             Ok(Response::Admission { until, alone }) => {
                 tracing::info!(server = %of, until, "the disk was empty at the start; the log comes from the others");
@@ -180,7 +179,10 @@ impl Shared {
         }
     }
 
-    async fn on_disk(&self, act: impl FnOnce() -> io::Result<()> + Send + 'static) -> io::Result<()> {
+    pub(crate) async fn on_disk(
+        &self,
+        act: impl FnOnce() -> io::Result<()> + Send + 'static,
+    ) -> io::Result<()> {
         if self.inline {
             return act();
         }

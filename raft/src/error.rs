@@ -112,6 +112,9 @@ pub enum AdminError {
     /// Leadership was lost or time ran out on the way: it may have happened.
     #[error("outcome unknown: {0}")]
     Unknown(String),
+    /// The server does not answer, or belongs to another cluster. Nothing was changed.
+    #[error("{0}")]
+    NotAdded(String),
     /// Refused for another reason. Nothing was changed.
     #[error("{0}")]
     Refused(String),

@@ -9,7 +9,7 @@ use crate::{
         Position, Segments, VoteRecord,
         frame::{Builder, FRAME_HEAD, Record, frame_at, records},
     },
-    wire::{Envelope, Response},
+    wire::{Envelope, Identified, Response},
 };
 use exemplar::{Book, make};
 use openraft::EntryPayload;
@@ -72,6 +72,7 @@ fn messages_log_and_snapshots_keep_their_bytes() {
     let mut book = Book::open(path).without(&["Command"]);
     book.check::<Envelope>("Envelope");
     book.check::<Response>("Response");
+    book.check::<Identified>("Identified");
     book.check::<SnapshotMeta>("SnapshotMeta");
 
     let files = MemFiles::new();

@@ -3,7 +3,10 @@
 use crate::{
     AdminError, BootstrapError, Membership, Observer, Peer, RaftConfig, RaftStatus, Role, ServerId,
     StartError, Transport,
+    caller::Caller,
+    cluster::{self, Cluster},
     disk_loss_guard::DiskLossGuard,
+    identity::Identity,
     log_store::LogStore,
     machine::Published,
     newer::Newer,
@@ -15,7 +18,7 @@ use crate::{
     status::{self, Heard},
     storage::Storage,
     type_config::{C, Data, Raft},
-    wire::{Envelope, MALFORMED, Response},
+    wire::{Envelope, IDENTITY_FORMAT, Identified, MALFORMED, Request, Response},
 };
 use bytes::Bytes;
 use catalog::Store;
@@ -29,7 +32,10 @@ use openraft::{
 use runtime::{BoxFuture, RngSeed, Shutdown, Tasks, WallClock};
 use std::{
     collections::BTreeMap,
-    sync::{Arc, atomic::AtomicBool},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 use tokio::{
@@ -37,8 +43,9 @@ use tokio::{
     time::{Instant, timeout},
 };
 use types::{
-    RequestError,
+    RequestError, codec,
     command::{Command, CommandResponse, Proposal},
+    member::ClusterId,
 };
 
 /// Callers of a linearizable read that may wait at once.
@@ -51,7 +58,8 @@ pub(crate) struct Shared {
     pub(crate) log: LogStore,
     pub(crate) published: Arc<Published>,
     pub(crate) server_metrics: openraft::type_config::alias::WatchReceiverOf<C, RaftServerMetrics<C>>,
-    pub(crate) transport: Arc<dyn Transport>,
+    pub(crate) caller: Arc<Caller>,
+    pub(crate) cluster: Arc<Cluster>,
     pub(crate) clock: Arc<dyn WallClock>,
     pub(crate) snapshots: SnapshotDir,
     pub(crate) receiving: tokio::sync::Mutex<Option<serve::Receiving>>,
@@ -84,6 +92,21 @@ impl Shared {
         let metrics = self.server_metrics.borrow_watched();
         let id = metrics.current_leader?;
         Some((id, metrics.membership_config.get_node(&id)?.clone()))
+    }
+    /// Decodes a request, with the sender's identity if it has one.
+    fn decode(&self, request: &[u8]) -> Result<(Option<Identity>, Envelope), String> {
+        let decoded = if types::format::of_message(request) >= IDENTITY_FORMAT {
+            codec::decode::<Identified>(request).map(|r| (Some(r.identity), r.envelope))
+        } else {
+            codec::decode(request).map(|envelope| (None, envelope))
+        };
+        let (identity, envelope): (_, Envelope) = decoded.map_err(|e| e.to_string())?;
+        let is_about_identity = identity.is_some()
+            || matches!(envelope.request, Request::Identify | Request::ProposeIdentity { .. });
+        match is_about_identity.then(|| self.newer.refuses(IDENTITY_FORMAT)).flatten() {
+            Some(why) => Err(why),
+            None => Ok((identity, envelope)),
+        }
     }
     /// Notes that the leader was heard of.
     pub(crate) fn heard_from(&self, leader: ServerId) {
@@ -157,6 +180,8 @@ impl RaftHandle {
             shared.tasks.spawn("raft-reads", reads::run(shared.clone(), waiting));
             crate::own_state::start(&shared);
             shared.tasks.spawn("raft-proposals", proposals::run(shared.clone(), queued));
+            let fresh = Identity::random(&mut seed.fork("cluster id"));
+            shared.tasks.spawn("raft-identity", cluster::run(shared.clone(), fresh));
             let (tx, status_rx) = watch::channel(status);
             shared.tasks.spawn("raft-status", status::run(shared.clone(), tx));
             Ok(Self { shared, status: status_rx, reads, proposals })
@@ -325,14 +350,24 @@ impl RaftHandle {
         self.shared.id
     }
 
+    /// The ID of this server's cluster. It is set once, when all members have agreed on it.
+    pub fn cluster_id(&self) -> watch::Receiver<Option<ClusterId>> {
+        self.shared.cluster.id.subscribe()
+    }
+
+    /// How often this server and one of another cluster have refused each other.
+    pub fn cluster_refusals(&self) -> u64 {
+        self.shared.cluster.refusals.load(Ordering::Relaxed)
+    }
+
     /// Answers a request that another server sent through its [`Transport`].
     pub fn handle(&self, request: Bytes) -> BoxFuture<'_, Bytes> {
         Box::pin(async move {
-            let response = match types::codec::decode::<Envelope>(&request) {
-                Ok(envelope) => self.shared.serve(envelope).await,
+            let response = match self.shared.decode(&request) {
+                Ok((identity, envelope)) => self.shared.serve(identity, envelope).await,
                 Err(e) => Response::Failed(format!("{MALFORMED}: {e}")),
             };
-            match types::codec::encode(&response) {
+            match codec::encode(&response) {
                 Ok(bytes) => bytes.into(),
                 Err(e) => {
                     tracing::error!(error = %e, "an answer to another server cannot be encoded");
@@ -347,7 +382,8 @@ impl RaftHandle {
         self.status.borrow().membership.clone()
     }
 
-    /// Adds a server that receives the log without voting, or changes name and address of a member.
+    /// Adds a server that receives the log without voting, or changes name and address of a member. A new server must
+    /// answer, and hold no other cluster's log.
     ///
     /// # Errors
     /// [`AdminError`].

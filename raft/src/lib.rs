@@ -9,10 +9,12 @@
 //!
 //! Start reading at [`RaftHandle`], then `machine.rs` (how a batch is applied and published), `log_store.rs` and
 //! `wal` (how it got to the disk), `network.rs` (how it got to the other servers), `disk_loss_guard.rs` (what a server that lost its
-//! disk may do).
+//! disk may do), `cluster.rs` (how clusters are kept apart).
 
 mod admin;
 mod admission;
+mod caller;
+mod cluster;
 mod config;
 #[cfg(test)]
 mod crash_points;
@@ -22,6 +24,7 @@ mod error;
 mod formats;
 mod handle;
 mod id;
+mod identity;
 mod log_store;
 mod machine;
 mod network;

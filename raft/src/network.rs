@@ -1,13 +1,14 @@
-//! openraft's network over [`Transport`].
+//! openraft's network over [`crate::Transport`].
 
 use crate::{
-    Peer, ServerId, Transport, TransportError,
+    Peer, ServerId, TransportError,
+    caller::Caller,
     peer_log_state::PeerLogState,
     piggyback,
     round_trips::RoundTrips,
     snapshot::SnapshotFile,
     type_config::{C, LogId, Raft, Vote},
-    wire::{Chunk, Envelope, MALFORMED, Request, Response, has_gap},
+    wire::{Chunk, Request, Response, has_gap},
 };
 use bytes::Bytes;
 use faults::Fault;
@@ -42,8 +43,7 @@ const APPEND_LIMIT: Duration = Duration::from_secs(2);
 
 /// Makes a client for each member.
 pub struct Network {
-    me: ServerId,
-    transport: Arc<dyn Transport>,
+    caller: Arc<Caller>,
     trips: Arc<RoundTrips>,
     /// How long a vote is waited for.
     vote_limit: Duration,
@@ -56,13 +56,12 @@ impl Network {
     /// A network whose patience follows `trips`. Votes are asked for once in a while and often over a new connection, so each
     /// may take `vote_limit`.
     pub(crate) fn new(
-        me: ServerId,
-        transport: Arc<dyn Transport>,
+        caller: Arc<Caller>,
         trips: Arc<RoundTrips>,
         peer_logs: Arc<PeerLogState>,
         vote_limit: Duration,
     ) -> Self {
-        Self { me, transport, trips, peer_logs, vote_limit, silent: Arc::default(), raft: Arc::default() }
+        Self { caller, trips, peer_logs, vote_limit, silent: Arc::default(), raft: Arc::default() }
     }
 
     /// Where the handle of the consensus that uses this network is to be put.
@@ -99,10 +98,9 @@ impl Silent {
 
 /// The way to one member.
 pub struct Client {
-    me: ServerId,
+    caller: Arc<Caller>,
     target: ServerId,
     peer: Peer,
-    transport: Arc<dyn Transport>,
     trips: Arc<RoundTrips>,
     vote_limit: Duration,
     peer_logs: Arc<PeerLogState>,
@@ -115,44 +113,15 @@ impl RaftNetworkFactory<C> for Network {
 
     async fn new_client(&mut self, target: ServerId, peer: &Peer) -> Client {
         Client {
-            me: self.me,
+            caller: self.caller.clone(),
             target,
             peer: peer.clone(),
-            transport: self.transport.clone(),
             trips: self.trips.clone(),
             vote_limit: self.vote_limit,
             peer_logs: self.peer_logs.clone(),
             silent: self.silent.clone(),
             raft: self.raft.clone(),
         }
-    }
-}
-
-/// Sends one request and decodes the answer.
-///
-/// # Errors
-/// [`TransportError`]; `Failed` also for an answer that makes no sense.
-pub(crate) async fn call(
-    transport: &dyn Transport,
-    me: ServerId,
-    target: ServerId,
-    peer: &Peer,
-    request: Request,
-    limit: Duration,
-) -> Result<Response, TransportError> {
-    let failed = |e: types::codec::CodecError| TransportError::Failed(e.to_string());
-    let bytes =
-        Bytes::from(types::codec::encode(&Envelope { from: me, to: target, request }).map_err(failed)?);
-    let answer = tokio::time::timeout(limit, transport.call(peer, target, bytes, limit))
-        .await
-        .unwrap_or(Err(TransportError::Timeout))?;
-    match types::codec::decode(&answer).map_err(failed)? {
-        Response::WrongServer => {
-            Err(TransportError::Unreachable(format!("{} is not server {target} any more", peer.addr)))
-        }
-        Response::Failed(text) if text.starts_with(MALFORMED) => Err(TransportError::Unsupported(text)),
-        Response::Failed(text) => Err(TransportError::Failed(text)),
-        response => Ok(response),
     }
 }
 
@@ -163,12 +132,12 @@ impl Client {
         request: Request,
         limit: Duration,
     ) -> Result<Response, RPCError<C>> {
-        let answer = call(&*self.transport, self.me, self.target, &self.peer, request, limit).await;
+        let answer = self.caller.call(self.target, &self.peer, request, limit).await;
         self.silent.note(self.target, &self.peer, answer.as_ref().err());
         answer.map_err(|e| match e {
             TransportError::Unreachable(_) => RPCError::Unreachable(Unreachable::from_string(e)),
             TransportError::Timeout => {
-                RPCError::Timeout(Timeout { action, id: self.me, target: self.target, timeout: limit })
+                RPCError::Timeout(Timeout { action, id: self.caller.me, target: self.target, timeout: limit })
             }
             TransportError::Failed(_) | TransportError::Unsupported(_) => {
                 RPCError::Network(NetworkError::from_string(e))
@@ -202,9 +171,8 @@ impl Client {
             AppendEntriesResponse::Success => self.peer_logs.record(self.target, vote, last),
             AppendEntriesResponse::PartialSuccess(upto) => self.peer_logs.record(self.target, vote, *upto),
             AppendEntriesResponse::Conflict if self.peer_logs.acknowledged(self.target, vote, prev) => {
-                let (transport, limit) = (&*self.transport, self.vote_limit);
-                let told =
-                    call(transport, self.me, self.target, &self.peer, Request::Incomplete, limit).await;
+                let limit = self.vote_limit;
+                let told = self.caller.call(self.target, &self.peer, Request::Incomplete, limit).await;
                 if matches!(&told, Err(TransportError::Unsupported(_)))
                     && let Some(raft) = self.raft.get()
                 {
@@ -252,7 +220,7 @@ impl RaftNetworkV2<C> for Client {
         };
         match answer {
             Ok(Response::Append(r)) => {
-                self.transport.replicated(self.target, entries, begun.elapsed());
+                self.caller.transport.replicated(self.target, entries, begun.elapsed());
                 self.compare(vote, ends, r).await
             }
             Ok(_) => Err(unexpected()),
@@ -355,36 +323,5 @@ impl Client {
                 _ => return Err(unexpected().into()),
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    struct FailsWith(&'static str);
-
-    impl Transport for FailsWith {
-        fn call(
-            &self,
-            _: &Peer,
-            _: ServerId,
-            _: Bytes,
-            _: Duration,
-        ) -> BoxFuture<'_, Result<Bytes, TransportError>> {
-            Box::pin(async { Ok(types::codec::encode(&Response::Failed(self.0.into())).unwrap().into()) })
-        }
-    }
-
-    async fn error_for(text: &'static str) -> Option<TransportError> {
-        let (transport, peer) = (FailsWith(text), Peer::default());
-        call(&transport, ServerId(1), ServerId(2), &peer, Request::Admission, APPEND_LIMIT).await.err()
-    }
-
-    #[tokio::test]
-    async fn only_a_request_that_the_peer_cannot_decode_is_unsupported() {
-        let (undecodable, other) = ("malformed request: unknown variant", "entries are missing");
-        assert_eq!(error_for(undecodable).await, Some(TransportError::Unsupported(undecodable.into())));
-        assert_eq!(error_for(other).await, Some(TransportError::Failed(other.into())));
     }
 }

@@ -3,6 +3,7 @@
 use crate::{
     RaftConfig, StartError,
     disk_loss_guard::DiskLossGuard,
+    identity::Stored,
     log_store::{Index, LogStore, position},
     snapshot::{SnapshotDir, SnapshotFile},
     storage::Storage,
@@ -21,6 +22,7 @@ pub(crate) struct Opened {
     segments: Arc<Segments>,
     found: Recovered,
     disk_guard: DiskLossGuard,
+    identity: Option<Stored>,
 }
 
 /// What openraft is started with.
@@ -33,6 +35,7 @@ pub(crate) struct Ready {
     pub(crate) pristine: bool,
     /// Whether it holds what it acknowledged.
     pub(crate) disk_guard: DiskLossGuard,
+    pub(crate) identity: Option<Stored>,
 }
 
 impl Opened {
@@ -63,7 +66,12 @@ impl Opened {
         }
         let pristine = newest.is_none() && found.is_empty();
         let disk_guard = DiskLossGuard::load(storage.files.clone(), dir.clone(), pristine).map_err(io)?;
-        Ok(Self { snapshots, newest, segments, found, disk_guard })
+        // The identity is that of the log, and goes with it.
+        if pristine {
+            Stored::remove(&*storage.files, dir).map_err(io)?;
+        }
+        let identity = Stored::load(&*storage.files, dir)?;
+        Ok(Self { snapshots, newest, segments, found, disk_guard, identity })
     }
 
     /// Starts the log's writer.
@@ -76,7 +84,7 @@ impl Opened {
         storage: &Storage,
         tasks: &Tasks,
     ) -> Result<Ready, StartError> {
-        let Self { snapshots, newest, segments, mut found, disk_guard } = self;
+        let Self { snapshots, newest, segments, mut found, disk_guard, identity } = self;
         let path = segments.dir().to_owned();
         let io = |source| StartError::Io { path: path.clone(), source };
         let index = Arc::new(RwLock::new(Index::default()));
@@ -94,6 +102,13 @@ impl Opened {
         let found = Index::recovered(&mut found, config.cache_bytes).map_err(io)?;
         let pristine = found.is_pristine() && newest.is_none();
         *index.write() = found;
-        Ok(Ready { log: LogStore::new(index, Arc::new(wal)), snapshots, newest, pristine, disk_guard })
+        Ok(Ready {
+            log: LogStore::new(index, Arc::new(wal)),
+            snapshots,
+            newest,
+            pristine,
+            disk_guard,
+            identity,
+        })
     }
 }

@@ -2,7 +2,6 @@
 
 use crate::{
     handle::Shared,
-    network::call,
     wire::{Request, Response},
 };
 use faults::Fault;
@@ -72,7 +71,7 @@ impl Shared {
         };
         // Twice the time that the leader itself takes at most.
         let limit = self.confirm_limit * 2;
-        match call(&*self.transport, self.id, id, &peer, Request::ReadPoint, limit).await {
+        match self.caller.call(id, &peer, Request::ReadPoint, limit).await {
             Ok(Response::ReadPoint(index)) => Ok(index),
             _ => Err(RequestError::NoLeader),
         }

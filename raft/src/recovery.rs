@@ -8,6 +8,7 @@
 use crate::{
     Peer, Server, ServerId, StartError,
     disk_loss_guard::DiskLossGuard,
+    identity::Stored,
     log_store::{MEMBERSHIP, decode, log_id, position},
     snapshot::SnapshotDir,
     status::{Membership, servers_of},
@@ -80,6 +81,14 @@ pub fn inspect(id: ServerId, storage: &Storage) -> Result<Record, RecoveryError>
 pub fn rewrite(id: ServerId, storage: &Storage, servers: &[Server]) -> Result<Record, RecoveryError> {
     let members = set_of(servers)?;
     let found = find(id, storage)?;
+    // A server that is left out may hold other entries at the same positions, so it must not return with its log.
+    let leaves_out = found.record.membership.servers.iter().any(|old| members.get_node(&old.id).is_none());
+    if let Some(stored) = Stored::load(&*storage.files, &storage.dir)?.filter(|_| leaves_out) {
+        let identity = stored.identity.recovered(members.nodes().map(|(id, _)| *id));
+        Stored { identity, agreed: false }
+            .save(&*storage.files, &storage.dir)
+            .map_err(RecoveryError::Write)?;
+    }
     let membership = StoredMembership::new(Some(found.point), members);
     let meta = SnapshotMeta { last_log_id: Some(found.point), last_membership: membership };
     found.snapshots.write(&meta, found.store).map_err(RecoveryError::Write)?;

@@ -3,6 +3,7 @@
 use crate::{
     ServerId,
     handle::Shared,
+    identity::Identity,
     snapshot::Incoming,
     type_config::{C, Vote},
     wire::{Chunk, Envelope, Request, Response, has_gap},
@@ -37,14 +38,20 @@ impl Receiving {
 }
 
 impl Shared {
-    /// Answers one request.
-    pub(crate) async fn serve(self: &Arc<Self>, envelope: Envelope) -> Response {
+    /// Answers one request. `identity` is the sender's, if it has an agreed one.
+    pub(crate) async fn serve(self: &Arc<Self>, identity: Option<Identity>, envelope: Envelope) -> Response {
         if envelope.to != self.id {
             return Response::WrongServer;
         }
         let failed = |e: &dyn std::fmt::Display| Response::Failed(e.to_string());
-        if let Some(refusal) = self.refuse_for_gaps(envelope.from, &envelope.request) {
+        let refusal = self.refuse_other_cluster(envelope.from, identity, &envelope.request);
+        if let Some(refusal) = refusal.or_else(|| self.refuse_for_gaps(envelope.from, &envelope.request)) {
             return refusal;
+        }
+        if let (Some(identity), Request::Append(_) | Request::Chunk(_)) = (identity, &envelope.request)
+            && let Err(e) = self.adopt_identity(identity).await
+        {
+            return failed(&e);
         }
         match envelope.request {
             Request::Append(rpc) if has_gap(&rpc) => Response::Failed("entries are missing".into()),
@@ -82,6 +89,10 @@ impl Shared {
                 Err(_) => Response::NotLeader(self.leader()),
             },
             Request::Admission => self.admit(envelope.from).await,
+            Request::Identify => self.identify(envelope.from, None).await,
+            Request::ProposeIdentity { term, identity } => {
+                self.identify(envelope.from, Some((term, identity))).await
+            }
             Request::Incomplete => {
                 let leader = self.leader();
                 if leader.as_ref().is_some_and(|(id, _)| *id == envelope.from) {

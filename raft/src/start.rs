@@ -2,6 +2,8 @@
 
 use crate::{
     Observer, RaftConfig, RaftStatus, StartError, Timing, Transport,
+    caller::Caller,
+    cluster::Cluster,
     handle::Shared,
     machine::{Machine, SnapshotRule},
     network::Network,
@@ -75,7 +77,7 @@ pub(crate) async fn start(
     } else {
         tokio::task::spawn_blocking(open).await.map_err(|e| StartError::Raft(e.to_string()))??
     };
-    let Ready { log, snapshots, newest, pristine: pristine_start, disk_guard } =
+    let Ready { log, snapshots, newest, pristine: pristine_start, disk_guard, identity } =
         opened.start(&config, &storage, &tasks).await?;
     let newer = Arc::new(Newer::new(config.format));
     let rule = SnapshotRule {
@@ -88,8 +90,9 @@ pub(crate) async fn start(
     };
     let trips = Arc::new(RoundTrips::new(timing));
     let peer_logs = Arc::new(PeerLogState::default());
-    let network =
-        Network::new(config.id, transport.clone(), trips.clone(), peer_logs.clone(), timing.election_max);
+    let cluster = Arc::new(Cluster::new(storage, identity));
+    let caller = Arc::new(Caller::new(config.id, transport, cluster.clone()));
+    let network = Network::new(caller.clone(), trips.clone(), peer_logs.clone(), timing.election_max);
     let handle = network.handle();
     let seed = seed.fork("raft").next_u64();
     let raft = Runtime::scope(seed, Raft::new(config.id, raft_config, network, log.clone(), machine))
@@ -104,7 +107,8 @@ pub(crate) async fn start(
         log,
         published,
         server_metrics,
-        transport,
+        caller,
+        cluster,
         clock,
         snapshots,
         receiving: tokio::sync::Mutex::new(None),

@@ -2,6 +2,7 @@
 
 use crate::{
     Peer, ServerId,
+    identity::Identity,
     type_config::{C, SnapshotMeta, Vote},
 };
 use bytes::Bytes;
@@ -14,6 +15,26 @@ use serde::{Deserialize, Serialize};
 /// Prefix of [`Response::Failed`] for a request that the receiver cannot decode. Released versions send it, so it is part of the
 /// wire format. Callers see [`crate::TransportError::Unsupported`].
 pub const MALFORMED: &str = "malformed request";
+
+/// The format of [`Identified`] and of the requests about identities.
+pub const IDENTITY_FORMAT: u8 = 4;
+
+/// A request from a server whose cluster has an agreed identity. The first byte of the message distinguishes it from an [`Envelope`].
+#[derive(Serialize, Deserialize)]
+pub struct Identified<E = Envelope> {
+    pub identity: Identity,
+    pub envelope: E,
+}
+
+/// What a server knows of its cluster.
+#[derive(Serialize, Deserialize)]
+pub struct Report {
+    pub identity: Option<Identity>,
+    /// Whether the identity is final.
+    pub agreed: bool,
+    /// Empty without a log.
+    pub members: Vec<ServerId>,
+}
 
 /// A request with who asks whom: an address may have got another owner.
 #[derive(Serialize, Deserialize)]
@@ -43,6 +64,10 @@ pub enum Request {
     /// The receiver lacks entries that it acknowledged to this leader: its disk is older than it was. Answered with
     /// `NotLeader`, as there is nothing to say; by servers of the first release with `Failed`.
     Incomplete,
+    /// Which cluster's log the receiver holds. Needs [`IDENTITY_FORMAT`].
+    Identify,
+    /// The leader of `term` proposes an identity. Needs [`IDENTITY_FORMAT`].
+    ProposeIdentity { term: u64, identity: Identity },
 }
 
 /// Whether entries are missing between the point that a request builds on and its first one: the log was purged while it was
@@ -92,4 +117,8 @@ pub enum Response {
         /// The two of them are the only voters, so the one that answers has everything that was ever decided.
         alone: bool,
     },
+    /// The answer to [`Request::Identify`] and [`Request::ProposeIdentity`].
+    Identity(Report),
+    /// The receiver of an [`Identified`] request belongs to another cluster, and did not act.
+    OtherCluster(Option<Identity>),
 }

@@ -3,6 +3,9 @@
 #![allow(missing_docs, reason = "a test")]
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a failing test panics")]
 
+#[path = "upgrade/identity.rs"]
+mod identity;
+
 use bytes::Bytes;
 use catalog::{ChangeSet, Store};
 use parking_lot::Mutex;

@@ -35,6 +35,9 @@ pub enum MembershipError {
     /// Another change is under way; the next pass tries again.
     #[error("a membership change is in progress")]
     Busy,
+    /// The new server does not answer, or belongs to another cluster. Nothing was changed.
+    #[error("{0}")]
+    NotAdded(String),
     /// Raft refused or failed; the change may have been applied, which the next pass sees.
     #[error("{0}")]
     Failed(String),
