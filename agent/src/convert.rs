@@ -84,6 +84,7 @@ pub fn gossip(
         probe_timeout: timing.probe_timeout,
         retransmit_mult: timing.retransmit_mult,
         suspicion_mult: timing.suspicion_mult,
+        suspicion_fixed: timing.suspicion_fixed,
         ..if config.dev_mode { Timing::dev() } else { base }
     };
     out.coordinates = !config.gossip.disable_coordinates;

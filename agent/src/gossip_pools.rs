@@ -66,7 +66,12 @@ impl GossipPools {
         let net = &config.net;
         let keyring = convert::keyring(&config).map_err(StartError::Setting)?;
         let settings = |pool, bind: SocketAddr, advertise, keyring: Option<Keyring>| {
-            convert::gossip(pool, &config, &base.node_id, bind, advertise, keyring, base.data.as_ref())
+            let cluster = server.map(|server| server.consensus.raft().cluster_id());
+            let data = base.data.as_ref();
+            DriverConfig {
+                cluster,
+                ..convert::gossip(pool, &config, &base.node_id, bind, advertise, keyring, data)
+            }
         };
         let (clock, seed) = (&base.world.clock, base.world.seed);
         let lan = settings(Pool::Lan, net.serf_lan_bind, net.serf_lan_advertise, keyring.clone());

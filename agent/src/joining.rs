@@ -5,14 +5,21 @@ use auto_join::{Host, Targets};
 use config::auto_join::redact;
 use futures_util::future;
 use gossip_driver::{JoinError, RetryJoin, RetryJoinError, Try};
+use rand::Rng as _;
 use rpc::Pool;
 use runtime::Shutdown;
 use std::time::Duration;
-use tokio::{sync::watch, time::timeout};
-use types::Str;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep_until, timeout},
+};
+use types::{Str, member::MemberStatus};
 
 /// The wait between tries of known addresses while a slow lookup keeps an attempt open.
 const RETRY_DURING_LOOKUP: Duration = Duration::from_secs(1);
+
+/// How long a client is without a live server before it uses `retry_join` again. Up to as much again is added at random.
+const SERVERS_LOST_FOR: Duration = Duration::from_secs(5);
 
 /// Forms the first cluster and joins the others. Triggers `joined` when others were joined, or nobody is to be joined.
 pub(crate) async fn start(
@@ -81,7 +88,7 @@ struct Plan {
     max: u32,
 }
 
-/// Triggers `joined` when it has worked.
+/// Triggers `joined` when it has worked. A client joins again whenever it has lost all servers.
 fn keep_joining(base: &Base, gossip: &GossipPools, plan: Plan, entries: &[Str], joined: Shutdown) {
     let Plan { pool, interval, max } = plan;
     let retry = RetryJoin { targets: entries.iter().map(|entry| redact(entry)).collect(), interval, max };
@@ -93,6 +100,9 @@ fn keep_joining(base: &Base, gossip: &GossipPools, plan: Plan, entries: &[Str], 
         joined,
     };
     let shutdown = base.tasks.shutdown().clone();
+    let config = base.config.load();
+    let client_of = (!config.server).then(|| config.node.datacenter.clone());
+    let jitter = base.world.seed.fork("retry join").random_range(1.0..2.0);
     base.tasks.spawn("retry join", async move {
         let outcome = tokio::select! {
             biased;
@@ -102,6 +112,12 @@ fn keep_joining(base: &Base, gossip: &GossipPools, plan: Plan, entries: &[Str], 
         if let Err(error @ RetryJoinError::Exhausted(_)) = outcome {
             tracing::error!("{error}");
             shutdown.trigger();
+        } else if let Some(datacenter) = client_of {
+            tokio::select! {
+                biased;
+                () = shutdown.wait() => {}
+                () = joiner.keep_servers(&datacenter, SERVERS_LOST_FOR.mul_f64(jitter), interval) => {}
+            }
         }
     });
 }
@@ -116,6 +132,29 @@ struct Joiner {
 }
 
 impl Joiner {
+    /// Joins again each `interval` while this client has had no live server for `patience`. Their replacements may have other addresses.
+    async fn keep_servers(&self, datacenter: &str, patience: Duration, interval: Duration) {
+        let members = &self.gossip.members;
+        let has_server = || members.servers(datacenter).iter().any(|s| s.status == MemberStatus::Alive);
+        let (mut changes, mut next) = (members.changes(), None);
+        while members.pool().local_member().status == MemberStatus::Alive {
+            changes.mark_unchanged();
+            next = (!has_server()).then(|| next.unwrap_or_else(|| Instant::now() + patience));
+            if next.is_some_and(|at| at <= Instant::now()) {
+                match self.join_all(Try::Attempt).await {
+                    Ok(_) if has_server() => tracing::info!("found servers through retry_join"),
+                    Ok(_) => tracing::warn!("no live server, and none among the agents of retry_join"),
+                    Err(error) => tracing::warn!(%error, "no live server, and retry_join failed"),
+                }
+                next = Some(Instant::now() + interval.max(RETRY_DURING_LOOKUP));
+            }
+            tokio::select! {
+                changed = changes.changed() => if changed.is_err() { return },
+                () = sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {}
+            }
+        }
+    }
+
     /// Joins through the fixed entries and each query concurrently, so that a slow provider delays no other entry. Quiet tries
     /// reuse the last lookup, because cloud APIs have rate limits.
     async fn join_all(&self, occasion: Try) -> Result<usize, JoinError> {

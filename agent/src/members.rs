@@ -131,7 +131,7 @@ pub(crate) fn follow_wan(
                     // What was joined stays joined.
                     let joined = tokio::select! {
                         () = stop.wait() => return,
-                        joined = wan.join(&absent) => joined,
+                        joined = wan.rejoin(&absent) => joined,
                     };
                     if let Err(error) = joined {
                         tracing::debug!(%error, "servers of this datacenter cannot be brought into the WAN pool yet");

@@ -39,6 +39,8 @@ counters! {
     dropped_full,
     /// Probes that failed.
     probes_failed,
+    /// Probes that were answered over TCP but not over UDP.
+    probes_tcp_only,
     /// Suspicions that this member raised or confirmed.
     suspicions_raised,
     /// Suspicions about this member that it refuted.
@@ -51,6 +53,8 @@ counters! {
     syncs,
     /// Full state exchanges or probes over a stream that failed.
     streams_failed,
+    /// Exchanges and members that were refused because they belong to another cluster.
+    clusters_refused,
 }
 
 impl Counters {

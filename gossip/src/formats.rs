@@ -98,6 +98,7 @@ fn streams(book: &mut Book) {
         ("Keys", StreamMessage::Keys { error: "why".into(), keys: vec![key(), key()] }),
         ("Refused", StreamMessage::Refused { why: "why".into() }),
         ("PoolKeys", StreamMessage::PoolKeys { partition: "team".into() }),
+        ("Cluster", StreamMessage::Cluster { entries: vec![entry(SyncState::Alive)] }),
     ];
     for (name, message) in messages {
         let again = |old: &[u8]| StreamMessage::decode(old).map(|m| m.encode()).map_err(|e| e.to_string());

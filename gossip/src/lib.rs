@@ -9,6 +9,7 @@
 //! Start reading at [`Core`].
 
 mod awareness;
+mod claim;
 mod codec;
 mod counters;
 mod event;
@@ -37,6 +38,7 @@ mod user;
 mod vivaldi;
 mod wire;
 
+pub use claim::Refusal;
 pub use counters::Counters;
 pub use event::{MemberEvent, NameConflict};
 pub use identity::NodeId;

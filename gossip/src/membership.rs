@@ -8,6 +8,7 @@
 //! - *Timers* follow Lifeguard. Probes are stretched by the local health factor. Every member that hears of a suspicion starts its own
 //!   clock (`update`), and a few chosen at random ask the suspect at once, which tells it, and confirm only if it does not answer.
 
+mod cluster;
 mod commands;
 mod datagram;
 mod peek;
@@ -15,12 +16,14 @@ mod probe;
 mod spread;
 mod stream;
 mod tick;
+mod udp;
 mod update;
 mod user;
 
 use crate::{
-    Keyring, MemberEvent, NameConflict, NodeId, Timing,
+    Keyring, MemberEvent, NameConflict, NodeId, Refusal, Timing,
     awareness::Awareness,
+    claim::Claim,
     codec::WireCodec,
     counters::Counters,
     meta::Meta,
@@ -105,6 +108,10 @@ pub enum Output {
     User(UserEvent),
     /// Warn the operator.
     Conflict(NameConflict),
+    /// Warn the operator: a member of another cluster was refused.
+    Refused(Box<Refusal>),
+    /// Warn the operator: probes are answered over TCP but not over UDP, the last one by this address.
+    UdpBlocked(SocketAddr),
     /// Exchange the full state with this address over a stream ([`Core::sync_request`]).
     Sync {
         /// Where to.
@@ -162,6 +169,8 @@ pub struct Core {
     roster: Roster,
     meta: Meta,
     tags: BTreeMap<Str, Str>,
+    claim: Option<Claim>,
+    udp: udp::UdpHealth,
     suspicions: HashMap<NodeId, Suspicion, ahash::RandomState>,
     /// No suspicion needs attention before this.
     next_judgment: Duration,
@@ -229,6 +238,8 @@ impl Core {
             roster: Roster::new(config.name),
             meta,
             tags: config.tags,
+            claim: None,
+            udp: udp::UdpHealth::default(),
             suspicions: HashMap::default(),
             next_judgment: now,
             judgment_deferred: false,
@@ -453,7 +464,8 @@ impl Core {
 
     /// Makes a new version of our record known. Nothing changes when the tags do not fit.
     fn publish(&mut self, tags: BTreeMap<Str, Str>, leaving: bool) -> Result<(), String> {
-        let meta = Meta::new(self.id(), self.meta.version + 1, leaving, self.meta.name.clone(), &tags)?;
+        let all = tags.clone().into_iter().chain(self.claim.map(Claim::tag)).collect();
+        let meta = Meta::new(self.id(), self.meta.version + 1, leaving, self.meta.name.clone(), &all)?;
         self.meta = meta.clone();
         self.tags = tags;
         self.broadcast(&Item::Meta(meta.encoded()));

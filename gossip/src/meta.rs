@@ -2,6 +2,7 @@
 
 use crate::{
     NodeId,
+    claim::Claim,
     wire::{Reader, WireError, put_node},
 };
 use std::{collections::BTreeMap, sync::Arc};
@@ -64,6 +65,8 @@ pub(crate) struct Fields {
     pub(crate) leaving: bool,
     /// Name.
     pub(crate) name: Str,
+    /// Its cluster, which is not among [`Meta::tags`].
+    pub(crate) claim: Option<Claim>,
     /// The encoded record, kept because it is sent far more often than its tags are read.
     encoded: Box<[u8]>,
     tags_at: usize,
@@ -122,7 +125,8 @@ impl Meta {
                 out.len()
             ));
         }
-        Ok(Self(Arc::new(Fields { id, version, leaving, name, encoded: out.into(), tags_at })))
+        let claim = tags.iter().find_map(|(key, value)| Claim::of_tag(key, value));
+        Ok(Self(Arc::new(Fields { id, version, leaving, name, claim, encoded: out.into(), tags_at })))
     }
 
     /// Reads one record that fills `bytes` and checks all of it.
@@ -143,9 +147,10 @@ impl Meta {
             return Err(WireError::Malformed("empty name"));
         }
         let tags_at = bytes.len() - r.rest().len();
-        read_tags(&mut r, |_, _| ())?;
+        let mut claim = None;
+        read_tags(&mut r, |key, value| claim = claim.or_else(|| Claim::of_tag(&key, &value)))?;
         r.end()?;
-        Ok(Self(Arc::new(Fields { id, version, leaving, name, encoded: bytes.into(), tags_at })))
+        Ok(Self(Arc::new(Fields { id, version, leaving, name, claim, encoded: bytes.into(), tags_at })))
     }
 
     /// The record as it is sent.
@@ -158,7 +163,9 @@ impl Meta {
         let mut tags = BTreeMap::new();
         // The record was checked when it was made, so this cannot fail.
         let _ = read_tags(&mut Reader::new(&self.encoded[self.tags_at..]), |key, value| {
-            tags.insert(key, value);
+            if !Claim::is_tag(&key) {
+                tags.insert(key, value);
+            }
         });
         tags
     }
@@ -168,14 +175,26 @@ impl Meta {
         self.tags().remove("id").unwrap_or_default()
     }
 
+    /// Its datacenter in lower case; empty if it tells none.
+    pub(crate) fn datacenter(&self) -> Str {
+        types::names::fold(&self.tags().remove("dc").unwrap_or_default())
+    }
+
+    /// The format that the member understands.
+    pub(crate) fn format(&self) -> u8 {
+        types::format::of_tag(&self.tags().remove(types::format::TAG).unwrap_or_default())
+    }
+
     /// Whether this says more than `other` about the same address.
     pub(crate) fn newer_than(&self, other: &Self) -> bool {
         (self.id.bump(), self.version) > (other.id.bump(), other.version)
     }
 
-    /// Whether both say the same but for run and version.
+    /// Whether both say the same but for run, version and cluster.
     pub(crate) fn same_content(&self, other: &Self) -> bool {
-        self.name == other.name && self.encoded[self.tags_at..] == other.encoded[other.tags_at..]
+        self.name == other.name
+            && (self.encoded[self.tags_at..] == other.encoded[other.tags_at..]
+                || (self.claim != other.claim && self.tags() == other.tags()))
     }
 }
 

@@ -40,6 +40,8 @@ pub(crate) struct Node {
     pub(crate) left: bool,
     /// Forced to leave unless a record newer than this version arrives.
     pub(crate) forced: Option<u32>,
+    /// This run belongs to another cluster.
+    pub(crate) excluded: bool,
     /// When it went up or down.
     pub(crate) since: Duration,
     /// Its share of the digest.
@@ -48,7 +50,17 @@ pub(crate) struct Node {
 
 impl Node {
     fn new(id: NodeId, left: bool, since: Duration) -> Self {
-        Self { id, active: false, incarnation: 0, meta: None, left, forced: None, since, share: 0 }
+        Self {
+            id,
+            active: false,
+            incarnation: 0,
+            meta: None,
+            left,
+            forced: None,
+            excluded: false,
+            since,
+            share: 0,
+        }
     }
 
     /// Two members that count the same runs alive, with the same records, have the same sum of shares.
@@ -151,6 +163,10 @@ impl Roster {
     pub(crate) fn run(&self, id: &NodeId) -> Option<&Node> {
         self.nodes.get(&id.key()).filter(|n| n.id == *id)
     }
+    /// Whether any run of this member is known.
+    pub(crate) fn knows(&self, id: &NodeId) -> bool {
+        self.nodes.get(&id.key()).is_some_and(|n| n.id.same_member(id))
+    }
     pub(crate) fn nodes(&self) -> impl Iterator<Item = &Node> {
         self.nodes.values()
     }
@@ -231,6 +247,7 @@ impl Roster {
         node.incarnation = 0;
         node.left = false;
         node.forced = None;
+        node.excluded = false;
     }
 
     /// Says what became of the member that had the address, once that is known or has been waited for.
@@ -276,6 +293,18 @@ impl Roster {
         node.since = now;
         self.settle(&id.key());
         true
+    }
+
+    /// `id` belongs to another cluster: it fails, or counts as left if it never had a name here. Answers whether it was alive.
+    pub(crate) fn exclude(&mut self, id: &NodeId, now: Duration) -> bool {
+        let was_alive = self.down(id, now);
+        if let Some(node) = self.nodes.get_mut(&id.key()).filter(|n| n.id == *id) {
+            node.excluded = true;
+            if node.meta.is_none() {
+                self.mark_left(id);
+            }
+        }
+        was_alive
     }
 
     /// Another member tells of one that is gone and that we did not know.

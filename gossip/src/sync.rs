@@ -8,6 +8,9 @@ use foca::Incarnation;
 use types::Str;
 use zeroize::Zeroizing;
 
+/// The format from which members know their cluster.
+pub(crate) const CLUSTER_FORMAT: u8 = 4;
+
 /// What one side knows of a member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum SyncState {
@@ -68,6 +71,9 @@ pub(crate) enum StreamMessage<'a> {
     Refused { why: String },
     /// Which keys does your pool of this partition have? Needs format 3.
     PoolKeys { partition: String },
+    /// The answer to `Sync` from a member of another cluster, or of none yet: nothing was merged. It has the sender and the servers
+    /// that it knows. Needs [`CLUSTER_FORMAT`].
+    Cluster { entries: Vec<SyncEntry<'a>> },
 }
 
 impl<'a> StreamMessage<'a> {
@@ -85,14 +91,7 @@ impl<'a> StreamMessage<'a> {
                     out.extend((e.payload.len() as u16).to_be_bytes());
                     out.extend_from_slice(e.payload);
                 }
-                for e in entries {
-                    put_node(&mut out, &e.id);
-                    out.extend(e.incarnation.to_be_bytes());
-                    out.push(e.state as u8);
-                    out.extend(e.ago_s.to_be_bytes());
-                    out.extend((e.record.len() as u16).to_be_bytes());
-                    out.extend_from_slice(e.record);
-                }
+                put_entries(&mut out, entries);
             }
             Self::Ping { dst } => {
                 out.push(1);
@@ -122,6 +121,10 @@ impl<'a> StreamMessage<'a> {
                 out.push(6);
                 put_text(&mut out, partition);
             }
+            Self::Cluster { entries } => {
+                out.push(7);
+                put_entries(&mut out, entries);
+            }
         }
         out
     }
@@ -138,22 +141,7 @@ impl<'a> StreamMessage<'a> {
                     let n = usize::from(r.u16()?);
                     events.push(SyncEvent { ltime, name, payload: r.bytes(n)? });
                 }
-                let mut entries = Vec::new();
-                while !r.is_empty() {
-                    let id = r.node()?;
-                    let incarnation = r.u16()?;
-                    let state = match r.u8()? {
-                        0 => SyncState::Alive,
-                        1 => SyncState::Suspect,
-                        2 => SyncState::Failed,
-                        3 => SyncState::Left,
-                        _ => return Err(WireError::Malformed("member state")),
-                    };
-                    let ago_s = r.u32()?;
-                    let n = usize::from(r.u16()?);
-                    entries.push(SyncEntry { id, incarnation, state, ago_s, record: r.bytes(n)? });
-                }
-                Self::Sync { join, clock, events, entries }
+                Self::Sync { join, clock, events, entries: entries(&mut r)? }
             }
             1 => Self::Ping { dst: r.node()? },
             2 => Self::Pong { src: r.node()?, incarnation: r.u16()? },
@@ -177,11 +165,42 @@ impl<'a> StreamMessage<'a> {
             }
             5 => Self::Refused { why: text(&mut r)? },
             6 => Self::PoolKeys { partition: text(&mut r)? },
+            7 => Self::Cluster { entries: entries(&mut r)? },
             _ => return Err(WireError::Malformed("stream message kind")),
         };
         r.end()?;
         Ok(message)
     }
+}
+
+fn put_entries(out: &mut Vec<u8>, entries: &[SyncEntry<'_>]) {
+    for e in entries {
+        put_node(out, &e.id);
+        out.extend(e.incarnation.to_be_bytes());
+        out.push(e.state as u8);
+        out.extend(e.ago_s.to_be_bytes());
+        out.extend((e.record.len() as u16).to_be_bytes());
+        out.extend_from_slice(e.record);
+    }
+}
+
+fn entries<'a>(r: &mut Reader<'a>) -> Result<Vec<SyncEntry<'a>>, WireError> {
+    let mut entries = Vec::new();
+    while !r.is_empty() {
+        let id = r.node()?;
+        let incarnation = r.u16()?;
+        let state = match r.u8()? {
+            0 => SyncState::Alive,
+            1 => SyncState::Suspect,
+            2 => SyncState::Failed,
+            3 => SyncState::Left,
+            _ => return Err(WireError::Malformed("member state")),
+        };
+        let ago_s = r.u32()?;
+        let n = usize::from(r.u16()?);
+        entries.push(SyncEntry { id, incarnation, state, ago_s, record: r.bytes(n)? });
+    }
+    Ok(entries)
 }
 
 fn put_text(out: &mut Vec<u8>, text: &str) {

@@ -17,6 +17,8 @@ pub struct Timing {
     pub retransmit_mult: u32,
     /// Times log10(members) times `probe_interval`: how long a lone suspicion lasts.
     pub suspicion_mult: u32,
+    /// Every suspicion lasts that long, whatever confirms it. That is the least time that Consul gives a suspect.
+    pub suspicion_fixed: bool,
     /// Peers asked to probe on our behalf.
     pub indirect_checks: usize,
     /// Period of the full state exchange in a pool of up to 32 members; grows with the pool.
@@ -39,6 +41,7 @@ impl Timing {
             probe_timeout: Duration::from_millis(500),
             retransmit_mult: 4,
             suspicion_mult: 4,
+            suspicion_fixed: false,
             indirect_checks: 3,
             push_pull_interval: Duration::from_secs(30),
             reconnect_interval: Duration::from_secs(30),
@@ -91,11 +94,11 @@ impl Timing {
     ///
     /// The longest is the documented `suspicion_mult × log10(members) × probe_interval`; enough independent
     /// confirmations bring it down to a quarter of that, never below two probe periods, in which the suspect,
-    /// who was told directly, has had its chance to answer.
+    /// who was told directly, has had its chance to answer. With `suspicion_fixed` they do not.
     pub fn suspicion_bounds(&self, members: usize) -> (Duration, Duration) {
         let scale = (members.max(1) as f64).log10().max(1.0);
         let max = self.probe_interval.mul_f64(f64::from(self.suspicion_mult) * scale);
-        let min = (self.probe_interval * 2).max(max / 4).min(max);
+        let min = if self.suspicion_fixed { max } else { (self.probe_interval * 2).max(max / 4).min(max) };
         (max, min)
     }
 

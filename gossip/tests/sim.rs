@@ -49,6 +49,8 @@ fn five_of_63_are_known_dead_within_5_s_if_killed_and_7_s_if_silent() {
 fn detection_follows_the_settings_and_survives_wrong_clocks() {
     let declared = |timing| detect(pool(1, timing, Duration::ZERO), 1, 1, Sim::kill).declared;
     assert!(declared(Timing { suspicion_mult: 16, ..Timing::lan() }) > SECOND * 7);
+    let fixed = declared(Timing { suspicion_mult: 8, suspicion_fixed: true, ..Timing::lan() });
+    assert!(fixed > SECOND.mul_f64(8.0 * 63_f64.log10()) && fixed < SECOND * 17, "{fixed:?}");
     assert!(declared(Timing { probe_interval: SECOND * 4, ..Timing::lan() }) > SECOND * 8);
     assert!(detect(pool(1, Timing::lan(), MINUTE * 60), 5, 1, Sim::kill).known < SECOND * 10);
 }
@@ -119,16 +121,20 @@ fn a_refreshed_list_follows_joins_tags_failures_and_reaping() {
 }
 
 #[test]
-fn a_member_that_left_and_restarts_without_joining_is_found() {
-    let mut sim = Sim::new(1, Timing::lan(), None);
-    form(&mut sim, 4, MINUTE).expect("all see all");
-    sim.cores[3].leave(sim.now);
-    sim.drain(3);
-    sim.run(SECOND * 5);
-    assert_eq!(sim.cores[0].count(MemberStatus::Left), 1);
-    sim.crash(3);
-    sim.start_as(&Sim::name(3), Sim::addr(3), 2000);
-    sim.run_until(MINUTE, |s| s.all_see(4)).expect("it answers an announcement");
+fn a_member_that_restarts_without_joining_is_found_unless_it_left() {
+    for leaves in [false, true] {
+        let mut sim = Sim::new(1, Timing::lan(), None);
+        form(&mut sim, 4, MINUTE).expect("all see all");
+        if leaves {
+            sim.cores[3].leave(sim.now);
+            sim.drain(3);
+            sim.run(SECOND * 5);
+        }
+        sim.crash(3);
+        sim.run_until(MINUTE, |s| s.all_see(3)).expect("it is gone");
+        sim.start_as(&Sim::name(3), Sim::addr(3), 2000);
+        assert_eq!(sim.run_until(MINUTE, |s| s.all_see(4)).is_some(), !leaves);
+    }
 }
 
 #[test]

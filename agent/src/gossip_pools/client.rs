@@ -98,13 +98,19 @@ impl PartitionClient {
 
     /// Joins through servers, clients of this partition or clients of the default partition. Returns how many worked.
     pub(super) async fn join(&self, targets: &[String]) -> Result<usize, JoinError> {
-        let joined = self.join_all(targets.to_vec()).await?;
+        // Its own cluster comes first.
+        let mut joined = self.join_all(targets.to_vec(), false).await;
+        if joined.is_err() || live_servers(&self.members.local()).next().is_none() {
+            joined = self.join_all(targets.to_vec(), true).await;
+        }
+        let joined = joined?;
         *self.targets.lock() = targets.to_vec();
         Ok(joined)
     }
 
-    async fn join_all(&self, targets: Vec<String>) -> Result<usize, JoinError> {
-        let attempts = stream::iter(targets).map(|target| self.join_one(target));
+    /// With `may_move`, this client joins another cluster if its own has no live server.
+    async fn join_all(&self, targets: Vec<String>, may_move: bool) -> Result<usize, JoinError> {
+        let attempts = stream::iter(targets).map(|target| self.join_one(target, may_move));
         let results: Vec<_> = attempts.buffer_unordered(TARGETS_AT_ONCE).collect().await;
         match results.iter().flatten().sum::<usize>() {
             0 => Err(JoinError {
@@ -114,25 +120,25 @@ impl PartitionClient {
         }
     }
 
-    async fn join_one(&self, target: String) -> Result<usize, JoinError> {
+    async fn join_one(&self, target: String, may_move: bool) -> Result<usize, JoinError> {
         let targets = std::slice::from_ref(&target);
         if let Some(pool) = self.default_pool() {
-            return pool.join(targets).await;
+            return join(&pool, targets, may_move).await;
         }
-        let joined = self.own.join(targets).await;
+        let joined = join(&self.own, targets, may_move).await;
         if self.is_served() {
             return joined;
         }
         copy_keys(&self.own, &self.observer).await;
         let Ok(seen) = self.observer.peek(&target, true).await else { return joined };
         if seen.iter().any(lacks_pools) {
-            return self.enter_default_pool().await?.join(targets).await;
+            return join(&self.enter_default_pool().await?, targets, may_move).await;
         }
         let servers = addresses(live_servers(&seen));
         if servers.is_empty() {
             return joined;
         }
-        self.own.join(&servers).await.map_err(|mut error| {
+        join(&self.own, &servers, may_move).await.map_err(|mut error| {
             error.failures.push(format!(
                 "No server accepts this agent in partition {:?}: check that it exists, does not have DisableGossip and uses this gossip key",
                 self.own.partition().unwrap_or_default()
@@ -198,7 +204,7 @@ impl PartitionClient {
             }
             former.shuffle(&mut rng);
             let targets = self.candidates(&former);
-            if let Err(error) = self.join_all(targets).await {
+            if let Err(error) = self.join_all(targets, false).await {
                 tracing::debug!(%error, "no server found in the gossip pool");
             }
             tokio::time::sleep(delay.mul_f64(rng.random_range(0.5..1.0))).await;
@@ -239,6 +245,10 @@ impl PartitionClient {
         targets.dedup();
         targets
     }
+}
+
+async fn join(pool: &GossipHandle, targets: &[String], may_move: bool) -> Result<usize, JoinError> {
+    if may_move { pool.join(targets).await } else { pool.rejoin(targets).await }
 }
 
 async fn copy_keys(from: &GossipHandle, to: &GossipHandle) {

@@ -13,8 +13,8 @@ type Reading = fn(&gossip::Counters) -> u64;
 
 /// Counts that a pool reports since its start, as counters of each interval.
 pub struct PoolMeter {
-    counters: [(Counter, Reading); 7],
-    seen: Mutex<[u64; 7]>,
+    counters: [(Counter, Reading); 9],
+    seen: Mutex<[u64; 9]>,
     health: Gauge,
     events: Sample,
     intents: Sample,
@@ -33,6 +33,8 @@ impl PoolMeter {
                 (counter("memberlist.msg.suspect"), |c| c.suspicions_raised),
                 (counter("memberlist.msg.dead"), |c| c.members_failed),
                 (counter("memberlist.tcp.connect"), |c| c.syncs),
+                (counter("memberlist.cluster.refused"), |c| c.clusters_refused),
+                (counter("memberlist.probe.tcp_only"), |c| c.probes_tcp_only),
                 (counter("serf.events"), |c| c.user_events),
             ],
             seen: Mutex::default(),
@@ -46,7 +48,7 @@ impl PoolMeter {
     /// To be called each second. The counts of `partitions` are added to those of `pool`.
     pub fn read(&self, pool: &GossipHandle, partitions: &[GossipHandle]) {
         let all: Vec<_> = partitions.iter().chain([pool]).map(GossipHandle::counters).collect();
-        let now: [u64; 7] = self.counters.each_ref().map(|(_, of)| all.iter().map(of).sum());
+        let now: [u64; 9] = self.counters.each_ref().map(|(_, of)| all.iter().map(of).sum());
         let before = std::mem::replace(&mut *self.seen.lock(), now);
         for (((counter, _), now), before) in self.counters.iter().zip(now).zip(before) {
             let new = now.saturating_sub(before);

@@ -2,7 +2,8 @@
 
 use gossip::{Keyring, Timing};
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
-use types::{Str, net::Cidr};
+use tokio::sync::watch;
+use types::{Str, member::ClusterId, net::Cidr};
 
 /// Which pool.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -54,6 +55,8 @@ pub struct DriverConfig {
     pub advertise: SocketAddr,
     /// Tags; see `types::member::Member`.
     pub tags: BTreeMap<Str, Str>,
+    /// On a server: the cluster whose Raft log it holds, once that is known.
+    pub cluster: Option<watch::Receiver<Option<ClusterId>>>,
     /// Intervals and multipliers.
     pub timing: Timing,
     /// Keys to encrypt with; `None` sends plain packets unless `keyring_file` exists.
@@ -92,6 +95,7 @@ impl DriverConfig {
             bind,
             advertise: SocketAddr::new(bind.ip(), 0),
             tags: BTreeMap::new(),
+            cluster: None,
             timing: match pool {
                 Pool::Lan => Timing::lan(),
                 Pool::Wan => Timing::wan(),

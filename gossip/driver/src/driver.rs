@@ -6,7 +6,8 @@ use crate::{
     net_error, stream,
 };
 use gossip::{
-    Core, Keyring, KeyringAction, KeysAnswer, MemberEvent, NodeId, Output, PoolId, StreamBinding, UserEvent,
+    Core, Keyring, KeyringAction, KeysAnswer, MemberEvent, NodeId, Output, PoolId, Refusal, StreamBinding,
+    StreamError, UserEvent,
 };
 use parking_lot::Mutex;
 use runtime::{Shutdown, Stream, Tasks};
@@ -40,6 +41,30 @@ const PUBLISH_AT_ONCE_MAX: usize = 128;
 const PUBLISH_PAUSE_EACH: Duration = Duration::from_micros(500);
 const PUBLISH_PAUSE_MAX: Duration = Duration::from_secs(1);
 
+/// Least time between two log lines about other clusters.
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Why a state exchange is made.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Occasion {
+    /// The protocol asks for it.
+    Periodic,
+    /// The address is that of a former member.
+    Rejoin,
+    /// An operator or the configuration named the address.
+    Join,
+}
+
+/// Why a state exchange failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SyncError {
+    /// It is not counted or logged yet; see [`Driver::refused`].
+    #[error("{0}")]
+    OtherCluster(Box<Refusal>),
+    #[error("{0}")]
+    Failed(String),
+}
+
 /// The core and what waits to be told of it.
 struct State {
     core: Core,
@@ -47,6 +72,7 @@ struct State {
     /// Changes are not published before this.
     next_publish: Duration,
     events: VecDeque<MemberEvent>,
+    next_refusal_log: Duration,
 }
 
 /// A running pool.
@@ -114,6 +140,7 @@ impl Driver {
                 published: 0,
                 next_publish: Duration::ZERO,
                 events: VecDeque::new(),
+                next_refusal_log: Duration::ZERO,
             }),
             origin,
             members: Mutex::default(),
@@ -160,7 +187,16 @@ impl Driver {
     pub(crate) fn with_core<R>(&self, f: impl FnOnce(&mut Core, Duration) -> R) -> R {
         let mut state = self.state.lock();
         let (deadline, now) = (self.deadline(&state), self.now());
+        let cluster = state.core.cluster();
         let result = f(&mut state.core, now);
+        if let Some(cluster_id) = state.core.cluster().filter(|new| cluster != Some(*new)) {
+            let pool = self.config.pool.as_str();
+            if let Some(old) = cluster {
+                tracing::warn!(cluster = pool, %cluster_id, %old, "the servers were replaced: moved to their cluster");
+            }
+            // The snapshot file holds it.
+            self.changes.send_modify(|_| ());
+        }
         while let Some(output) = state.core.poll_output() {
             match output {
                 Output::Send { to, packet } => {
@@ -191,6 +227,12 @@ impl Driver {
                         tracing::warn!(cluster, name = %c.name, holder = %c.holder, other = %c.other, "two living members claim one name");
                     }
                 }
+                Output::Refused(refusal) => self.log_refusal(&mut state, &refusal),
+                Output::UdpBlocked(member) => tracing::warn!(
+                    cluster = self.config.pool.as_str(),
+                    %member,
+                    "a member answers probes over TCP but not over UDP; allow UDP on the gossip port in both directions"
+                ),
                 Output::Sync { to } => self.spawn_sync(to),
                 Output::Ping { id, number } => self.spawn_ping(id, number),
                 Output::Left => {
@@ -204,6 +246,19 @@ impl Driver {
             self.timers.notify_one();
         }
         result
+    }
+
+    /// Counts and logs a refusal.
+    pub(crate) fn refused(&self, refusal: &Refusal) {
+        self.log_refusal(&mut self.state.lock(), refusal);
+    }
+
+    fn log_refusal(&self, state: &mut State, refusal: &Refusal) {
+        state.core.counters_mut().clusters_refused += 1;
+        if self.now() >= state.next_refusal_log {
+            state.next_refusal_log = self.now() + REFUSAL_LOG_INTERVAL;
+            tracing::error!(cluster = self.config.pool.as_str(), "refused to merge gossip pools: {refusal}");
+        }
     }
 
     /// Shows changes to readers, and only then tells of them.
@@ -275,22 +330,52 @@ impl Driver {
         tokio::time::timeout(limit, work).await.unwrap_or_else(|_| Err(format!("dial tcp {to}: i/o timeout")))
     }
 
-    /// Exchanges the full state with `to`.
-    pub(crate) async fn sync(&self, to: SocketAddr, join: bool) -> Result<NodeId, String> {
-        let body = self.with_core(|core, now| core.sync_request(now, join));
-        let answer = self.exchange(to, &body, STREAM_LIMIT).await?;
-        self.with_core(|core, now| match join {
-            true => core.join_answered(now, &answer),
-            false => core.sync_answered(now, &answer),
-        })
-        .map_err(|e| e.to_string())
+    /// Exchanges the full state with `to`. `former` names the member that had the address.
+    pub(crate) async fn sync(
+        &self,
+        to: SocketAddr,
+        occasion: Occasion,
+        former: Option<&str>,
+    ) -> Result<NodeId, SyncError> {
+        if let Some(former) = former.filter(|_| self.pool() == Pool::Wan) {
+            self.check_datacenter(to, former).await.map_err(SyncError::Failed)?;
+        }
+        let mut repeats = true;
+        loop {
+            let body = self.with_core(|core, now| core.sync_request(now, occasion == Occasion::Join));
+            let answer = self.exchange(to, &body, STREAM_LIMIT).await.map_err(SyncError::Failed)?;
+            return match self.with_core(|core, now| match occasion {
+                Occasion::Periodic => core.sync_answered(now, &answer),
+                Occasion::Rejoin | Occasion::Join => core.join_answered(now, &answer),
+            }) {
+                Err(StreamError::Repeat) if std::mem::take(&mut repeats) => continue,
+                Err(StreamError::OtherCluster(refusal)) => Err(SyncError::OtherCluster(refusal)),
+                outcome => outcome.map_err(|error| SyncError::Failed(error.to_string())),
+            };
+        }
+    }
+
+    /// Checks that `to` is still a server in the datacenter of the WAN member `former`. No cluster ID keeps out a server of an
+    /// unrelated datacenter that has been given the address.
+    async fn check_datacenter(&self, to: SocketAddr, former: &str) -> Result<(), String> {
+        let answer = self.exchange(to, &Core::peek_request(false), STREAM_LIMIT).await?;
+        let members = Core::peek_answered(&answer).map_err(|e| e.to_string())?;
+        let datacenter = |name: &str| name.rsplit_once('.').map(|(_, dc)| types::names::fold(dc));
+        match members.first() {
+            Some(found) if datacenter(&found.name) == datacenter(former) => Ok(()),
+            _ => Err(format!("{to} no longer belongs to the datacenter of {former}")),
+        }
     }
 
     fn spawn_sync(&self, to: SocketAddr) {
         self.spawn_stream(move |driver| async move {
-            if let Err(error) = driver.sync(to, false).await {
-                driver.with_core(|core, _| core.counters_mut().streams_failed += 1);
-                tracing::debug!(%to, %error, "full state exchange failed");
+            match driver.sync(to, Occasion::Periodic, None).await {
+                Ok(_) => {}
+                Err(SyncError::OtherCluster(refusal)) => driver.refused(&refusal),
+                Err(error) => {
+                    driver.with_core(|core, _| core.counters_mut().streams_failed += 1);
+                    tracing::debug!(%to, %error, "full state exchange failed");
+                }
             }
         });
     }
@@ -429,7 +514,8 @@ impl Driver {
 
     /// Whom to write down for the next run.
     pub(crate) fn snapshot(&self) -> Snapshot {
-        let (own, leaving) = self.with_core(|core, _| (core.id(), core.is_leaving()));
+        let (own, leaving, cluster) =
+            self.with_core(|core, _| (core.id(), core.is_leaving(), core.cluster()));
         let members = self.members();
         let others = members
             .iter()
@@ -437,7 +523,9 @@ impl Driver {
                 m.addr != own.addr() && matches!(m.status, MemberStatus::Alive | MemberStatus::Failed)
             })
             .map(|m| Former { name: m.name.clone(), addr: m.addr });
-        Snapshot::new(own.bump(), leaving, others.collect())
+        let mut snapshot = Snapshot::new(own.bump(), leaving, others.collect());
+        snapshot.cluster = cluster.map(|id| id.to_string());
+        snapshot
     }
 
     pub(crate) fn stats(&self) -> Vec<(&'static str, String)> {
@@ -446,6 +534,7 @@ impl Driver {
         let state = self.state.lock();
         let (broadcasts, updates) = state.core.backlog();
         vec![
+            ("cluster_id", state.core.cluster().map(|id| id.to_string()).unwrap_or_default()),
             ("coordinate_resets", state.core.coordinate_resets().to_string()),
             ("encrypted", state.core.encrypts().to_string()),
             ("event_queue", broadcasts.to_string()),

@@ -28,6 +28,9 @@ pub(crate) struct Snapshot {
     pub(crate) left: bool,
     /// The others that were alive.
     pub(crate) members: Vec<Former>,
+    /// The ID of their cluster. Earlier releases ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cluster: Option<String>,
 }
 
 /// A former member.
@@ -40,7 +43,7 @@ pub(crate) struct Former {
 impl Snapshot {
     pub(crate) fn new(bump: u64, left: bool, mut members: Vec<Former>) -> Self {
         members.truncate(MEMBERS_MAX);
-        Self { format: FORMAT, bump, left, members }
+        Self { format: FORMAT, bump, left, members, cluster: None }
     }
 
     /// Reads a snapshot. One that is damaged or unknown is worth no more than none: it is said, and the pool starts

@@ -3,7 +3,7 @@
 use crate::{
     DriverConfig, ForceLeaveError, JoinError, KeyringError, KeyringOp, KeyringResponse, Participation,
     RetryJoin, RetryJoinError, SetTagsError, SharedPort, StartError,
-    driver::{Driver, PACKETS_MAX, STREAM_LIMIT},
+    driver::{Driver, Occasion, PACKETS_MAX, STREAM_LIMIT},
     files::{self, Snapshot},
     keyring, retry, target, tasks,
 };
@@ -16,7 +16,11 @@ use tokio::{
     sync::{mpsc, watch},
     time::Instant,
 };
-use types::{Str, coordinate::Coordinate, member::Member};
+use types::{
+    Str,
+    coordinate::Coordinate,
+    member::{ClusterId, Member},
+};
 
 /// User events that wait for the agent.
 const USER_EVENTS_MAX: usize = 1024;
@@ -97,16 +101,20 @@ impl GossipHandle {
         let origin = Instant::now();
         let known: Arc<[(Str, SocketAddr)]> =
             former.members.iter().map(|m| (m.name.clone(), m.addr)).collect();
-        let mut rejoin: Vec<SocketAddr> = if former.left && !config.rejoin_after_leave {
-            Vec::new()
-        } else {
-            former.members.iter().map(|m| m.addr).collect()
-        };
+        let returns = !former.left || config.rejoin_after_leave;
+        let mut rejoin = if returns { former.members.clone() } else { Vec::new() };
         // Everybody restarts with the same list; a random order spreads them over it.
         for i in (1..rejoin.len()).rev() {
             rejoin.swap(i, rand::Rng::random_range(&mut rng, 0..=i));
         }
-        let core = Core::new(core_config, Duration::ZERO, rng).map_err(StartError::Member)?;
+        let mut core = Core::new(core_config, Duration::ZERO, rng).map_err(StartError::Member)?;
+        let (source, remembered) =
+            (config.cluster.clone(), former.cluster.as_deref().and_then(ClusterId::parse));
+        if let Some(cluster) = source.as_ref().and_then(|id| *id.borrow()) {
+            core.set_cluster(Duration::ZERO, cluster);
+        } else if let Some(cluster) = remembered.filter(|_| returns) {
+            core.move_to(Duration::ZERO, cluster);
+        }
         let (events, events_rx) = mpsc::channel(config.events_max.max(1));
         let (user_events, user_events_rx) = mpsc::channel(USER_EVENTS_MAX);
         let (packets, packets_rx) = mpsc::channel(PACKETS_MAX);
@@ -114,8 +122,12 @@ impl GossipHandle {
         let driver =
             Driver::new(config, port.clone(), tasks.clone(), core, origin, events, user_events, packets);
         let user_events = Arc::new(Mutex::new(Some(user_events_rx)));
-        let handle =
-            Self { driver: driver.clone(), former: known, rejoin: rejoin.as_slice().into(), user_events };
+        let handle = Self {
+            driver: driver.clone(),
+            former: known,
+            rejoin: rejoin.iter().map(|m| m.addr).collect(),
+            user_events,
+        };
         if driver.config.participation == Participation::Observer {
             return Ok((handle, events_rx));
         }
@@ -135,6 +147,9 @@ impl GossipHandle {
             tasks.spawn_critical("gossip send", tasks::send(driver.clone(), socket, packets_rx));
         }
         tasks.spawn_critical("gossip timers", tasks::tick(driver.clone()));
+        if let Some(cluster) = source {
+            tasks.spawn("gossip cluster", tasks::await_cluster(driver.clone(), cluster));
+        }
         if let Some(path) = snapshot_file {
             tasks.spawn("gossip snapshot", tasks::persist(driver.clone(), path, first));
         }
@@ -174,7 +189,15 @@ impl GossipHandle {
     /// # Errors
     /// [`JoinError`] when none did, with the reason of each.
     pub async fn join(&self, targets: &[String]) -> Result<usize, JoinError> {
-        retry::join(&self.driver, targets).await
+        retry::join(&self.driver, targets, Occasion::Join).await
+    }
+    /// As [`Self::join`], for addresses that were learned and may have been reused since: no member moves to another cluster,
+    /// and in the WAN pool a target `name/address` must still be in the datacenter of `name`.
+    ///
+    /// # Errors
+    /// As [`Self::join`].
+    pub async fn rejoin(&self, targets: &[String]) -> Result<usize, JoinError> {
+        retry::join(&self.driver, targets, Occasion::Rejoin).await
     }
     /// Joins and tries again until one target works. Cancel safe.
     ///

@@ -1,6 +1,10 @@
 //! Joining until it works.
 
-use crate::{JoinError, Pool, driver::Driver, target};
+use crate::{
+    JoinError, Pool,
+    driver::{Driver, Occasion, SyncError},
+    target,
+};
 use futures_util::{StreamExt as _, stream};
 use runtime::Shutdown;
 use std::{net::SocketAddr, time::Duration};
@@ -42,35 +46,51 @@ pub enum RetryJoinError {
     Shutdown,
 }
 
-/// Joins through each target once.
-pub(crate) async fn join(driver: &Driver, targets: &[String]) -> Result<usize, JoinError> {
+/// Joins through each target once. With [`Occasion::Join`], a member that finds no server of its own cluster moves to the first other one.
+pub(crate) async fn join(
+    driver: &Driver,
+    targets: &[String],
+    occasion: Occasion,
+) -> Result<usize, JoinError> {
     let default_port = driver.local_addr.port();
     let mut failures = Vec::new();
-    let mut addrs: Vec<(String, SocketAddr)> = Vec::new();
+    let mut addrs: Vec<(Option<String>, SocketAddr)> = Vec::new();
     for target in targets {
         // A name before the address says more than the address that stands for it.
         let named = target.rsplit_once('/').map(|(name, _)| name.to_owned());
         match target::resolve(target, default_port).await {
-            Ok(found) => {
-                let shown = |to: &SocketAddr| named.clone().unwrap_or_else(|| to.to_string());
-                addrs.extend(found.iter().map(|to| (shown(to), *to)));
-            }
+            Ok(found) => addrs.extend(found.iter().map(|to| (named.clone(), *to))),
             Err(why) => failures.push(why),
         }
     }
     if addrs.is_empty() && failures.is_empty() {
         failures.push("No servers to join".to_owned());
     }
-    let tried: Vec<(String, Result<(), String>)> = stream::iter(addrs)
-        .map(|(shown, to)| async move { (shown, driver.sync(to, true).await.map(drop)) })
+    let tried: Vec<_> = stream::iter(addrs)
+        .map(|(name, to)| async move {
+            let former = name.as_deref().filter(|_| occasion == Occasion::Rejoin);
+            let result = driver.sync(to, occasion, former).await;
+            (name, to, result)
+        })
         .buffered(DIALLED_AT_ONCE)
         .collect()
         .await;
     let mut joined = 0;
-    for (to, result) in tried {
+    for (name, to, mut result) in tried {
+        if let Err(SyncError::OtherCluster(refusal)) = &result
+            && occasion == Occasion::Join
+            && driver.with_core(|core, now| core.follow(now, refusal))
+        {
+            result = driver.sync(to, occasion, None).await;
+        }
         match result {
-            Ok(()) => joined += 1,
-            Err(why) => failures.push(format!("Failed to join {to}: {why}")),
+            Ok(_) => joined += 1,
+            Err(why) => {
+                if let SyncError::OtherCluster(refusal) = &why {
+                    driver.refused(refusal);
+                }
+                failures.push(format!("Failed to join {}: {why}", name.unwrap_or_else(|| to.to_string())));
+            }
         }
     }
     if joined > 0 { Ok(joined) } else { Err(JoinError { failures }) }

@@ -1,9 +1,13 @@
 //! The loops of a pool. Each ends with the shutdown signal.
 
-use crate::{driver::Driver, files::Snapshot};
+use crate::{
+    driver::{Driver, Occasion, SyncError},
+    files::{Former, Snapshot},
+};
 use runtime::Datagram;
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
+use types::member::ClusterId;
 
 /// Changes are gathered this long before the members are written down.
 const SNAPSHOT_AFTER: Duration = Duration::from_secs(1);
@@ -95,22 +99,33 @@ pub(crate) async fn write(path: &std::path::Path, snapshot: Snapshot) {
     }
 }
 
+/// Tells the core when this server's cluster has agreed on its ID.
+pub(crate) async fn await_cluster(driver: Arc<Driver>, mut cluster: watch::Receiver<Option<ClusterId>>) {
+    let agreed = async { cluster.wait_for(Option::is_some).await.ok().and_then(|id| *id) };
+    tokio::select! {
+        biased;
+        () = driver.shutdown().wait() => {}
+        Some(id) = agreed => driver.with_core(|core, now| core.set_cluster(now, id)),
+    }
+}
+
 /// Finds the pool again that an earlier run was in.
-pub(crate) async fn rejoin(driver: Arc<Driver>, former: Vec<SocketAddr>) {
+pub(crate) async fn rejoin(driver: Arc<Driver>, former: Vec<Former>) {
     let cluster = driver.pool().as_str();
     tracing::info!(cluster, members = former.len(), "rejoining former members");
     let mut wait = Duration::from_millis(500);
     loop {
-        for to in &former {
+        for Former { name, addr: to } in &former {
             if driver.shutdown().is_triggered() || driver.has_company() {
                 return;
             }
-            match driver.sync(*to, true).await {
+            match driver.sync(*to, Occasion::Rejoin, Some(name)).await {
                 Ok(_) if driver.has_company() => {
                     tracing::info!(cluster, %to, "rejoined");
                     return;
                 }
                 Ok(_) => {}
+                Err(SyncError::OtherCluster(refusal)) => driver.refused(&refusal),
                 Err(error) => tracing::debug!(cluster, %to, %error, "former member cannot be reached"),
             }
         }

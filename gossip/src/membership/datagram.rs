@@ -7,6 +7,7 @@ use crate::{
     meta::Meta,
     packet::{Item, Packet},
 };
+use faults::Fault;
 use foca::{Header, Member, Message, State};
 use std::{net::SocketAddr, time::Duration};
 use types::coordinate::Coordinate;
@@ -102,8 +103,17 @@ impl Core {
     fn handle_swim(&mut self, now: Duration, swim: &SwimPacket<'_>) {
         let Header { src, src_incarnation, dst, ref message } = swim.header;
         let own = self.id();
-        let ours = dst == own || (*message == Message::Announce && dst.addr() == own.addr());
-        if !ours || src.addr() == own.addr() {
+        let announces = *message == Message::Announce;
+        let ours =
+            dst == own || (announces && (dst.same_member(&own) || faults::on(Fault::ForeignClusterAccepted)));
+        if !ours || src.addr() == own.addr() || self.roster.run(&src).is_some_and(|n| n.excluded) {
+            return;
+        }
+        // This member may have moved to another cluster since the sender knew it. A state exchange checks that.
+        if announces && !self.roster.knows(&src) {
+            if self.leave == Leave::No {
+                self.output(super::Output::Sync { to: src.addr() });
+            }
             return;
         }
         self.informant = Some(src);
@@ -193,19 +203,26 @@ impl Core {
 
     /// Takes a record. Answers whether it was news.
     pub(super) fn learn(&mut self, record: &[u8]) -> bool {
+        self.decode_new(record).is_some_and(|meta| self.learn_decoded(meta))
+    }
+
+    /// Decodes a record, unless it is known or malformed.
+    pub(super) fn decode_new(&mut self, record: &[u8]) -> Option<Meta> {
         if self.roster.holds(record) {
-            return false;
+            return None;
         }
-        let Ok(meta) = Meta::decode(record) else {
-            self.counters.dropped_malformed += 1;
-            return false;
-        };
+        let meta = Meta::decode(record).ok();
+        self.counters.dropped_malformed += u64::from(meta.is_none());
+        meta
+    }
+
+    pub(super) fn learn_decoded(&mut self, meta: Meta) -> bool {
         if meta.id.addr() == self.id().addr() {
             self.rumoured_bump = self.rumoured_bump.max(meta.id.bump());
             return false;
         }
         let id = meta.id;
-        let news = self.roster.learn(meta);
+        let news = self.admits(&meta) && self.roster.learn(meta);
         if news {
             self.wants.remove(&id);
         }

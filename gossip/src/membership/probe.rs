@@ -23,6 +23,9 @@ pub(super) struct Probe {
     answered_directly: bool,
     /// The target's host refused the TCP fallback.
     refused: bool,
+    /// Answers on all paths, and whether one came over TCP.
+    acks: u8,
+    answered_by_tcp: bool,
     asked: u32,
     nacks: u32,
     /// When other members are asked to probe, and foca's timer for that.
@@ -154,6 +157,7 @@ impl Core {
         match note {
             Note::Rejoined => self.rejoined(now),
             Note::PingSent(number, to) => {
+                self.check_udp(now);
                 let target = self.roster.run(&to).map(|node| (to, node.incarnation));
                 self.probe =
                     Probe { number, sent: Some((to, now)), target, pending: true, ..Probe::default() };
@@ -161,6 +165,7 @@ impl Core {
             Note::AckReceived { number, target, direct } => {
                 if self.is_probing(target, number) {
                     self.probe.pending = false;
+                    self.probe.acks = self.probe.acks.saturating_add(1);
                     if direct && !std::mem::replace(&mut self.probe.answered_directly, true) {
                         self.awareness.better();
                     }
@@ -177,6 +182,16 @@ impl Core {
             Note::IndirectAckReceived { origin, target } => {
                 self.relays.retain(|r| r.origin != origin || r.target != target);
             }
+        }
+    }
+
+    /// Looks at how the last probe was answered. A late answer over UDP has had its time by now.
+    fn check_udp(&mut self, now: Duration) {
+        let Some((target, _)) = self.probe.target.filter(|_| self.probe.acks > 0) else { return };
+        let tcp_only = self.probe.answered_by_tcp && self.probe.acks == 1;
+        self.counters.probes_tcp_only += u64::from(tcp_only);
+        if self.udp.record(now, target, tcp_only) {
+            self.output(Output::UdpBlocked(target.addr()));
         }
     }
 
@@ -242,6 +257,7 @@ impl Core {
         if number != self.probe.number || !self.is_active(&id) {
             return;
         }
+        self.probe.answered_by_tcp = true;
         self.update(now, &Member::new(id, incarnation, State::Alive), true);
         let header =
             Header { src: id, src_incarnation: incarnation, dst: self.id(), message: Message::Ack(number) };

@@ -1,14 +1,16 @@
 //! Messages on streams: the full state exchange, probes, and the keyring.
 
-use super::{Core, Leave};
+use super::{Core, Leave, Output};
 use crate::{
-    Key, KeyError, NodeId,
-    packet::Packet,
+    Key, KeyError, NodeId, Refusal,
+    meta::Meta,
+    packet::{Item, Packet},
     seal::{OpenError, StreamBinding, StreamReader},
-    sync::{KeyringAction, StreamMessage, SyncEntry, SyncEvent, SyncState},
+    sync::{CLUSTER_FORMAT, KeyringAction, StreamMessage, SyncEntry, SyncEvent, SyncState},
     wire::WireError,
 };
-use foca::{Member, State};
+use faults::Fault;
+use foca::{Member, Message, State};
 use std::time::Duration;
 use zeroize::Zeroizing;
 
@@ -27,6 +29,12 @@ pub enum StreamError {
     /// The other side refused.
     #[error("{0}")]
     Refused(String),
+    /// The other side belongs to another cluster.
+    #[error("{0}")]
+    OtherCluster(Box<Refusal>),
+    /// The other side merged nothing, because the request named no cluster or another one than this member has now. Send it again.
+    #[error("the member refuses the cluster of this agent")]
+    Repeat,
     /// This member has left.
     #[error("member has left")]
     Left,
@@ -141,7 +149,10 @@ impl Core {
                 });
                 StreamMessage::Sync { join: false, clock: 0, events: Vec::new(), entries }.encode()
             }
-            StreamMessage::Sync { clock, events, entries, .. } => {
+            StreamMessage::Sync { join, clock, events, entries } => {
+                if let Some(body) = self.turn_away(now, &entries, join) {
+                    return Ok(StreamAnswer { body, keys_changed });
+                }
                 // The answer is made first: it need not repeat what the other side just said.
                 let answer = self.full_state(now, false);
                 self.merge(now, &entries, true);
@@ -162,11 +173,58 @@ impl Core {
             StreamMessage::Pong { .. }
             | StreamMessage::Keys { .. }
             | StreamMessage::Refused { .. }
+            | StreamMessage::Cluster { .. }
             | StreamMessage::PoolKeys { .. } => {
                 return Err(StreamError::Unexpected);
             }
         };
         Ok(StreamAnswer { body, keys_changed })
+    }
+
+    /// The answer to a state that must not be merged, or not yet.
+    fn turn_away(&mut self, now: Duration, entries: &[SyncEntry<'_>], join: bool) -> Option<Vec<u8>> {
+        let peer = Meta::decode(entries.first()?.record).ok()?;
+        // A stranger that looks for the former owner of this address must not draw this member into its pool.
+        let own = self.id();
+        let seeks_another = entries.iter().any(|e| e.id.key() == own.key() && !e.id.same_member(&own));
+        let shares_cluster = self.claim.is_some() && self.cluster() == peer.claim.map(|claim| claim.cluster);
+        if !join
+            && seeks_another
+            && !shares_cluster
+            && !self.roster.knows(&peer.id)
+            && !faults::on(Fault::ForeignClusterAccepted)
+        {
+            return Some(StreamMessage::Refused { why: "another member lives here".to_owned() }.encode());
+        }
+        let knows_clusters = peer.format() >= CLUSTER_FORMAT;
+        match self.check_cluster(now, entries, join) {
+            // It chooses its cluster first, so that joining two at once does not make it a member of both.
+            Ok(()) => {
+                let is_new = knows_clusters && peer.claim.is_none() && self.claim.is_some();
+                (is_new && peer.datacenter() == self.meta.datacenter()).then_some(())?;
+            }
+            Err(refusal) => {
+                let why = Refusal {
+                    name: self.meta.name.clone(),
+                    addr: self.id().addr(),
+                    ours: refusal.theirs,
+                    theirs: refusal.ours,
+                    ..(*refusal).clone()
+                };
+                // A member without servers may be about to move here.
+                if refusal.has_servers {
+                    self.output(Output::Refused(refusal));
+                }
+                if !knows_clusters {
+                    return Some(StreamMessage::Refused { why: why.to_string() }.encode());
+                }
+            }
+        }
+        let mut entries = self.entries(now);
+        let has_log =
+            |id: &NodeId| self.roster.run(id).and_then(|n| n.meta.as_ref()?.claim).is_some_and(|c| c.has_log);
+        entries.retain(|e| e.id == self.id() || has_log(&e.id));
+        Some(StreamMessage::Cluster { entries }.encode())
     }
 
     /// The answer to [`Self::sync_request`]. Answers who it was.
@@ -189,11 +247,16 @@ impl Core {
         match StreamMessage::decode(body)? {
             StreamMessage::Sync { clock, events, entries, .. } => {
                 let first = entries.first().ok_or(StreamError::Unexpected)?.id;
+                self.check_cluster(now, &entries, false).map_err(StreamError::OtherCluster)?;
                 // Whoever comes alone tells the pool nothing new about the pool.
                 let spread = self.members_alive() > 1;
                 self.merge(now, &entries, spread);
                 self.catch_up(clock, &events, joining);
                 Ok(first)
+            }
+            StreamMessage::Cluster { entries } => {
+                self.check_cluster(now, &entries, false).map_err(StreamError::OtherCluster)?;
+                Err(StreamError::Repeat)
             }
             StreamMessage::Refused { why } => Err(StreamError::Refused(why)),
             _ => Err(StreamError::Unexpected),
@@ -222,8 +285,14 @@ impl Core {
         self.informant = entries.first().map(|e| e.id);
         let (mut updates, mut quiet, mut dead, mut unknown) =
             (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-        let mut buried = false;
+        let (mut buried, mut records, mut repeats_prune) = (false, Vec::new(), false);
         for e in entries {
+            let meta = if e.record.is_empty() { None } else { self.decode_new(e.record) };
+            if meta.as_ref().is_some_and(|meta| self.refusal_of(meta, entries).is_some()) {
+                continue;
+            }
+            let version = meta.as_ref().map(|meta| meta.version);
+            records.extend(meta);
             if e.id.addr() == own.addr() {
                 self.rumoured_bump = self.rumoured_bump.max(e.id.bump());
                 buried |= e.id == own && matches!(e.state, SyncState::Failed | SyncState::Left);
@@ -254,6 +323,13 @@ impl Core {
                 }
                 SyncState::Failed | SyncState::Left => match known {
                     None if !self.pruned.contains_key(&e.id) => unknown.push(e),
+                    // The other side has missed the prune.
+                    None => {
+                        if let Some(version) = version {
+                            self.broadcast(&Item::ForceLeave { target: e.id, version, prune: true });
+                            repeats_prune = true;
+                        }
+                    }
                     Some(other) if e.id.bump() > other.bump() => {
                         quiet.push(Member::new(e.id, e.incarnation, State::Down));
                     }
@@ -271,8 +347,11 @@ impl Core {
             let since = now.saturating_sub(Duration::from_secs(u64::from(e.ago_s)));
             self.roster.gone(e.id, e.state == SyncState::Left, since);
         }
-        for e in entries.iter().filter(|e| !e.record.is_empty()) {
-            self.learn(e.record);
+        for meta in records {
+            self.learn_decoded(meta);
+        }
+        if let Some(informant) = self.informant.filter(|_| repeats_prune) {
+            self.send_message(informant, Message::Broadcast);
         }
         for id in dead {
             self.send(id.addr(), &Packet::Dead { dst: id });

@@ -5,6 +5,7 @@ use crate::{
     NodeId,
     packet::{Packet, WANTED_MAX},
 };
+use faults::Fault;
 use foca::Message;
 use rand::Rng as _;
 use std::{collections::BTreeMap, time::Duration};
@@ -93,22 +94,25 @@ impl Core {
         self.next_reconnect = now + every.mul_f64(0.75) + self.jitter(every / 2);
         let memory = self.reconnect_timeout;
         self.pruned.retain(|_, at| now.saturating_sub(*at) < memory);
-        let gone = self.roster.gone_count();
-        if self.is_leaving() || gone == 0 {
+        if self.is_leaving() || self.roster.gone_count() == 0 {
+            return;
+        }
+        // The address of a member that left may belong to anyone by now.
+        let contacts_left = faults::on(Fault::ForeignClusterAccepted);
+        let failed: Vec<NodeId> =
+            self.roster.nodes().filter(|n| !n.active && (!n.left || contacts_left)).map(|n| n.id).collect();
+        if failed.is_empty() {
             return;
         }
         let alone = self.members_alive() == 1;
-        // Whoever runs at a former member's address answers an announcement, even in a new run.
-        let chosen = self.rng.random_range(0..gone);
-        let former = self.roster.nodes().filter(|n| !n.active).nth(chosen).map(|n| n.id);
-        if let Some(former) = former.filter(|_| !alone) {
-            self.send_message(former, Message::Announce);
+        if !alone {
+            // A member answers an announcement even in a new run.
+            let chosen = failed[self.rng.random_range(0..failed.len())];
+            self.send_message(chosen, Message::Announce);
         }
-        let failed: Vec<NodeId> =
-            self.roster.nodes().filter(|n| !n.active && !n.left).map(|n| n.id).collect();
         // The more have failed the more often one is tried, so that a large half is found again as soon as a small one.
         let share = failed.len() as f64 / (self.members_alive() + failed.len()) as f64;
-        if !failed.is_empty() && (alone || self.rng.random_range(0.0..1.0) < (share * 4.0).max(0.1)) {
+        if alone || self.rng.random_range(0.0..1.0) < (share * 4.0).max(0.1) {
             let chosen = failed[self.rng.random_range(0..failed.len())];
             self.output(Output::Sync { to: chosen.addr() });
         }

@@ -70,7 +70,7 @@ impl Core {
         }
     }
 
-    fn forget_run(&mut self, id: &NodeId) {
+    pub(super) fn forget_run(&mut self, id: &NodeId) {
         self.displaced(id);
         self.end_suspicion(id);
         self.wants.remove(id);

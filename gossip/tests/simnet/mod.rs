@@ -263,7 +263,7 @@ impl Sim {
                 Output::Event(MemberEvent::Failed(m)) => self.failures.push((self.now, i, m.name)),
                 Output::Conflict(c) => self.conflicts.push((i, c)),
                 Output::User(e) => self.events.push((i, e.name)),
-                Output::Event(_) | Output::Left => {}
+                Output::Event(_) | Output::Left | Output::Refused(_) | Output::UdpBlocked(_) => {}
                 Output::Sync { to } => {
                     if let Some(&to) = self.by_addr.get(&to)
                         && self.connected(i, to)

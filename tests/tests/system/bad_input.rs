@@ -147,7 +147,7 @@ fn two_bootstrap_servers_stay_two_and_lose_nothing() -> Result<()> {
         wait_for("each leads its own", write)?;
     }
     for node in &cluster.nodes {
-        logged(node, "both in bootstrap mode")?;
+        logged(node, "belongs to another cluster")?;
     }
     for node in &cluster.nodes {
         let read = node.call("GET", "/v1/kv/mine?raw&consistent", "");

@@ -49,6 +49,7 @@ fn gossip_timing(r: &Reader<'_>, pool: &str, default: &GossipTiming) -> GossipTi
         probe_timeout: time("probe_timeout", default.probe_timeout),
         retransmit_mult: r.u32(&format!("{pool}.retransmit_mult"), default.retransmit_mult),
         suspicion_mult: r.u32(&format!("{pool}.suspicion_mult"), default.suspicion_mult),
+        suspicion_fixed: r.is_set(&format!("{pool}.suspicion_mult")),
     }
 }
 

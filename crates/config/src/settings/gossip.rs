@@ -19,6 +19,8 @@ pub struct GossipTiming {
     pub retransmit_mult: u32,
     /// Suspicion time: this × log(n) × probe interval.
     pub suspicion_mult: u32,
+    /// Whether `suspicion_mult` was set; confirmations then do not shorten the suspicion time.
+    pub suspicion_fixed: bool,
 }
 
 impl GossipTiming {
@@ -31,6 +33,7 @@ impl GossipTiming {
             probe_timeout: Duration::from_millis(500),
             retransmit_mult: 4,
             suspicion_mult: 4,
+            suspicion_fixed: false,
         }
     }
     /// Defaults between datacenters.
@@ -42,6 +45,7 @@ impl GossipTiming {
             probe_timeout: Duration::from_secs(3),
             retransmit_mult: 4,
             suspicion_mult: 6,
+            suspicion_fixed: false,
         }
     }
 }

@@ -1,0 +1,60 @@
+//! Which cluster a member belongs to. It travels as a tag, which earlier releases pass on without reading it.
+
+use std::{fmt, net::SocketAddr};
+use types::{Str, member::ClusterId};
+
+/// The tag of a member that has joined a cluster.
+const JOINED_TAG: &str = "cid";
+/// The tag of a server that holds a cluster's Raft log.
+const LOG_TAG: &str = "cid_log";
+
+/// A member's cluster.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Claim {
+    pub(crate) cluster: ClusterId,
+    /// The member is a server with that cluster's Raft log, and never moves to another one.
+    pub(crate) has_log: bool,
+}
+
+impl Claim {
+    pub(crate) fn is_tag(key: &str) -> bool {
+        key == JOINED_TAG || key == LOG_TAG
+    }
+
+    pub(crate) fn of_tag(key: &str, value: &str) -> Option<Self> {
+        let cluster = Self::is_tag(key).then(|| ClusterId::parse(value))??;
+        Some(Self { cluster, has_log: key == LOG_TAG })
+    }
+
+    pub(crate) fn tag(self) -> (Str, Str) {
+        (Str::new_static(if self.has_log { LOG_TAG } else { JOINED_TAG }), self.cluster.to_string().into())
+    }
+}
+
+/// A member was refused because its pool has another cluster under the same datacenter name.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Refusal {
+    /// The member's name.
+    pub name: Str,
+    /// The member's address.
+    pub addr: SocketAddr,
+    /// The datacenter name that both clusters have.
+    pub datacenter: Str,
+    /// The cluster on this side.
+    pub ours: ClusterId,
+    /// The cluster on the member's side.
+    pub theirs: ClusterId,
+    /// Whether that cluster has a live server.
+    pub has_servers: bool,
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { name, addr, datacenter, ours, theirs, .. } = self;
+        write!(
+            f,
+            "member {name} at {addr} belongs to another cluster: its datacenter {datacenter} has the cluster ID {theirs}, not {ours}; \
+             check the join addresses, or stop the agent that is to move and empty its data directory"
+        )
+    }
+}

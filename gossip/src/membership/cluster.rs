@@ -1,0 +1,236 @@
+//! Keeps the pools of different clusters apart, even if they share a datacenter name and a key.
+//!
+//! Servers take their cluster from Raft, and other members from the pool that they join first. A state exchange between different
+//! clusters merges nothing. Packets name no cluster, so a foreign member that is heard of anyway is excluded when its record arrives.
+//!
+//! A member without a log moves to another cluster only while its own has no live server, and only if it is told to join that
+//! cluster, a live member moves there, or one of its servers returns as part of it. That is how clients survive the replacement of
+//! all servers.
+
+use super::{Core, Leave, Output};
+use crate::{
+    NodeId, Refusal,
+    claim::Claim,
+    meta::Meta,
+    packet::{Item, Packet},
+    sync::{SyncEntry, SyncState},
+};
+use faults::Fault;
+use std::time::Duration;
+use types::{Str, member::ClusterId};
+
+/// A live server that holds a cluster's log.
+struct Server {
+    id: NodeId,
+    datacenter: Str,
+    cluster: ClusterId,
+}
+
+impl Server {
+    fn of(meta: &Meta) -> Option<Self> {
+        let claim = meta.claim.filter(|claim| claim.has_log)?;
+        Some(Self { id: meta.id, datacenter: meta.datacenter(), cluster: claim.cluster })
+    }
+}
+
+impl Core {
+    /// The cluster of this member, once it is known.
+    pub fn cluster(&self) -> Option<ClusterId> {
+        self.claim.map(|claim| claim.cluster)
+    }
+
+    /// This member is a server with the Raft log of `cluster`.
+    pub fn set_cluster(&mut self, now: Duration, cluster: ClusterId) {
+        self.set_claim(now, Claim { cluster, has_log: true });
+    }
+
+    /// Makes `cluster` this member's, unless it has a log or a live server of another one. Returns whether it is.
+    pub fn move_to(&mut self, now: Duration, cluster: ClusterId) -> bool {
+        if self.cluster() != Some(cluster) && self.is_unbound(&[]) {
+            self.set_claim(now, Claim { cluster, has_log: false });
+        }
+        self.cluster() == Some(cluster)
+    }
+
+    /// Moves to the cluster that refused a join, if that has a live server and this member's own has none. Returns whether it is there.
+    pub fn follow(&mut self, now: Duration, refusal: &Refusal) -> bool {
+        refusal.has_servers
+            && refusal.datacenter == self.meta.datacenter()
+            && self.move_to(now, refusal.theirs)
+    }
+
+    fn set_claim(&mut self, now: Duration, claim: Claim) {
+        if self.claim == Some(claim) || self.leave != Leave::No || faults::on(Fault::ForeignClusterAccepted) {
+            return;
+        }
+        if self.claim.replace(claim).is_some_and(|old| old.cluster != claim.cluster) {
+            // The old cluster's dead are not contacted again. A new run ends this member there, and its exclusion in the new cluster.
+            self.roster.reap(now, Duration::ZERO, Duration::ZERO);
+            self.rumoured_bump = self.rumoured_bump.max(self.id().bump() + 1);
+            self.outrun_rumours(now);
+            self.exclude_old_cluster(now);
+        } else if self.publish(self.tags.clone(), false).is_ok() && self.is_alone() {
+            // The join will carry the record.
+            self.broadcasts.cancel(Item::Meta(self.meta.encoded()).key());
+        }
+        self.tell();
+    }
+
+    /// After a move, excludes the members of a cluster that still has a live server, since they will not follow.
+    fn exclude_old_cluster(&mut self, now: Duration) {
+        let live =
+            self.roster.nodes().filter(|n| n.active).filter_map(|n| n.meta.as_ref().filter(|m| m.id == n.id));
+        let foreign: Vec<_> = live.filter_map(|meta| Some((meta.id, self.refusal_of(meta, &[])?))).collect();
+        if let Some((_, refusal)) = foreign.iter().find(|(_, refusal)| refusal.has_servers) {
+            self.output(Output::Refused(Box::new(refusal.clone())));
+            for (id, _) in &foreign {
+                self.exclude(now, id);
+            }
+        }
+    }
+
+    /// The live servers in the roster, except those of which `newer` has a later run.
+    fn servers(&self, newer: &[SyncEntry<'_>]) -> Vec<Server> {
+        let current =
+            self.roster.nodes().filter(|n| n.active).filter_map(|n| n.meta.as_ref().filter(|m| m.id == n.id));
+        let is_replaced =
+            |s: &Server| newer.iter().any(|e| e.id.key() == s.id.key() && e.id.bump() > s.id.bump());
+        current.filter_map(Server::of).filter(|s| !is_replaced(s)).collect()
+    }
+
+    /// The live servers in another member's state, except those of which the roster has a later run.
+    fn servers_in(&self, entries: &[SyncEntry<'_>]) -> Vec<Server> {
+        let live = entries.iter().filter(|e| matches!(e.state, SyncState::Alive | SyncState::Suspect));
+        let current = live.filter_map(|e| Meta::decode(e.record).ok().filter(|meta| meta.id == e.id));
+        let is_replaced =
+            |s: &Server| self.roster.node(&s.id.key()).is_some_and(|n| n.id.bump() > s.id.bump());
+        current.filter_map(|meta| Server::of(&meta)).filter(|s| !is_replaced(s)).collect()
+    }
+
+    /// Whether nothing ties this member to its cluster: it has no log, and knows no live server of it.
+    fn is_unbound(&self, newer: &[SyncEntry<'_>]) -> bool {
+        self.claim
+            .is_none_or(|own| !own.has_log && self.servers(newer).iter().all(|s| s.cluster != own.cluster))
+    }
+
+    /// Whether `member` is known as a live member or as a server.
+    fn is_followed(&self, member: &NodeId) -> bool {
+        let known = self.roster.node(&member.key()).filter(|n| n.id.same_member(member));
+        known.is_some_and(|n| n.meta.as_ref().is_some_and(|m| n.active || m.claim.is_some_and(|c| c.has_log)))
+    }
+
+    /// This side's cluster of `datacenter`, if it is known and is not `theirs`.
+    fn rival(&self, datacenter: &Str, theirs: ClusterId, newer: &[SyncEntry<'_>]) -> Option<ClusterId> {
+        if *datacenter == self.meta.datacenter() {
+            return self.cluster().filter(|ours| *ours != theirs);
+        }
+        let mut servers = self.servers(newer);
+        servers.retain(|s| s.datacenter == *datacenter);
+        servers.first().map(|s| s.cluster).filter(|_| servers.iter().all(|s| s.cluster != theirs))
+    }
+
+    /// The refusal of the member that `meta` describes, if it belongs to another cluster.
+    pub(super) fn refusal_of(&self, meta: &Meta, newer: &[SyncEntry<'_>]) -> Option<Refusal> {
+        let claim = meta.claim.filter(|claim| Some(claim.cluster) != self.cluster())?;
+        let datacenter = meta.datacenter();
+        // In another datacenter, a server without a log may still change its cluster.
+        let ours = self.rival(&datacenter, claim.cluster, newer)?;
+        (claim.has_log || datacenter == self.meta.datacenter()).then(|| Refusal {
+            name: meta.name.clone(),
+            addr: meta.id.addr(),
+            datacenter,
+            ours,
+            theirs: claim.cluster,
+            has_servers: claim.has_log,
+        })
+    }
+
+    /// Decides on a new record. This member may take over its cluster, or exclude it.
+    pub(super) fn admits(&mut self, meta: &Meta) -> bool {
+        let Some(claim) = meta.claim.filter(|claim| Some(claim.cluster) != self.cluster()) else {
+            return true;
+        };
+        let Some(node) = self.roster.run(&meta.id) else { return true };
+        if node.meta.as_ref().is_some_and(|known| !meta.newer_than(known)) {
+            return true;
+        }
+        let (now, follows) =
+            (self.roster.clock, node.active && (self.claim.is_none() || self.is_followed(&meta.id)));
+        if follows && meta.datacenter() == self.meta.datacenter() && self.move_to(now, claim.cluster) {
+            return true;
+        }
+        let Some(refusal) = self.refusal_of(meta, &[]) else { return true };
+        if self.exclude(now, &meta.id) {
+            self.output(Output::Refused(Box::new(refusal)));
+        }
+        false
+    }
+
+    /// Ends a run of another cluster's member, and ignores its packets. Returns whether that is new.
+    pub(super) fn exclude(&mut self, now: Duration, id: &NodeId) -> bool {
+        self.forget_run(id);
+        let was_alive = self.roster.exclude(id, now);
+        if was_alive {
+            // The record makes it exclude this member, too.
+            let own = self.meta.clone();
+            self.send(id.addr(), &Packet::Tell { records: vec![own.encoded()] });
+        }
+        was_alive
+    }
+
+    /// Decides whether the state of another member may be merged. `joins` says that it was told to join this member.
+    ///
+    /// # Errors
+    /// The two sides have different clusters under one datacenter name.
+    pub(super) fn check_cluster(
+        &mut self,
+        now: Duration,
+        entries: &[SyncEntry<'_>],
+        joins: bool,
+    ) -> Result<(), Box<Refusal>> {
+        let Some(peer) = entries.first().and_then(|e| Meta::decode(e.record).ok()) else { return Ok(()) };
+        let (datacenter, theirs) = (peer.datacenter(), peer.claim.map(|claim| claim.cluster));
+        let is_local = datacenter == self.meta.datacenter();
+        if self.claim.is_none() {
+            if let Some(cluster) = theirs.filter(|_| is_local) {
+                self.move_to(now, cluster);
+            }
+            return Ok(());
+        }
+        if theirs == self.cluster() {
+            return Ok(());
+        }
+        // Earlier releases name no cluster, but their servers may.
+        let servers = self.servers_in(entries);
+        let claims = theirs.filter(|_| is_local).map(|cluster| (&datacenter, cluster));
+        let conflict = claims.into_iter().chain(servers.iter().map(|s| (&s.datacenter, s.cluster))).find_map(
+            |(name, theirs)| {
+                let ours = self.rival(name, theirs, entries)?;
+                let shared = claims.is_none() && servers.iter().any(|s| s.cluster == ours);
+                (!shared).then(|| (name.clone(), ours, theirs))
+            },
+        );
+        let Some((datacenter, ours, theirs)) = conflict else { return Ok(()) };
+        let has_servers = servers.iter().any(|s| s.cluster == theirs);
+        let follows = has_servers && (joins || self.is_followed(&peer.id)) && Some(ours) == self.cluster();
+        if follows && self.is_unbound(entries) {
+            self.set_claim(now, Claim { cluster: theirs, has_log: false });
+            return Ok(());
+        }
+        if has_servers && claims.is_some() {
+            self.exclude(now, &peer.id);
+            self.tell();
+        }
+        Err(Box::new(Refusal {
+            name: peer.name.clone(),
+            addr: peer.id.addr(),
+            datacenter,
+            ours,
+            theirs,
+            has_servers,
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests;
