@@ -6,7 +6,7 @@ use gossip_driver::{GossipHandle, MemberEvent, UserEvent};
 use parking_lot::Mutex;
 use runtime::Tasks;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -20,6 +20,9 @@ use types::{
 
 /// Events of each kind that wait for the agent.
 const EVENTS_MAX: usize = 1024;
+
+/// Forgotten servers that are remembered.
+const FORGOTTEN_MAX: usize = 64;
 
 type List = Arc<Vec<Member>>;
 
@@ -36,6 +39,8 @@ struct Shared {
     partitions: Mutex<BTreeMap<Str, PartitionPool>>,
     /// The result of [`Members::all`], with the lists that it was built from.
     merged: Mutex<(Vec<List>, List)>,
+    /// See [`leader::Members::forgotten_servers`]; the oldest first.
+    forgotten: Mutex<VecDeque<Member>>,
     changes: watch::Sender<u64>,
     member_events: mpsc::Sender<MemberEvent>,
     events_lost: AtomicBool,
@@ -59,6 +64,7 @@ impl Members {
             own: ArcSwap::from_pointee(own),
             partitions: Mutex::default(),
             merged: Mutex::default(),
+            forgotten: Mutex::default(),
             changes: watch::Sender::new(0),
             member_events,
             events_lost: AtomicBool::new(false),
@@ -185,8 +191,25 @@ impl Members {
             self.0.events_lost.store(true, Ordering::Release);
         }
         if let Some(event) = event {
+            self.note_forgotten(&event);
             // The receiver is gone only at shutdown.
             let _ = self.0.member_events.send(event).await;
+        }
+    }
+
+    /// A prune removes a server from the list before the leader can see that it has left.
+    fn note_forgotten(&self, event: &MemberEvent) {
+        let member = event.member();
+        if member.server().is_none() {
+            return;
+        }
+        let mut forgotten = self.0.forgotten.lock();
+        forgotten.retain(|m| m.tag("id") != member.tag("id"));
+        if matches!(event, MemberEvent::Reap(_)) && member.status == MemberStatus::Left {
+            if forgotten.len() >= FORGOTTEN_MAX {
+                forgotten.pop_front();
+            }
+            forgotten.push_back(member.clone());
         }
     }
 
@@ -226,6 +249,10 @@ impl leader::Members for Members {
         let pooled = self.pool_of(partition).map(|pool| pool.members()).unwrap_or_default();
         let common = local.iter().filter(|m| m.tenancy() == *partition);
         Arc::new(merge(common, pooled.iter().filter(|m| admit(partition.partition(), m))))
+    }
+
+    fn forgotten_servers(&self) -> Vec<Member> {
+        self.0.forgotten.lock().iter().cloned().collect()
     }
 
     fn is_complete(&self, partition: &Tenancy) -> bool {

@@ -9,11 +9,15 @@ pub(crate) mod tokens;
 pub(crate) mod tombstones;
 
 use crate::{
-    config::LeaderConfig, members::Members, membership::Membership, orphans::Orphans, stability::Memory,
+    config::LeaderConfig,
+    members::Members,
+    membership::{Membership, ServerId},
+    orphans::Orphans,
+    stability::Memory,
 };
 use rpc::{Reader, Readiness, Writer};
 use runtime::WallClock;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tokio::time::Instant;
 use types::{
     NodeName, RequestError, Tenancy,
@@ -54,6 +58,8 @@ pub(crate) struct Duties<'a, R> {
     pub readiness: &'a Readiness,
     /// Misconfigurations that were already logged.
     pub mistakes: BTreeSet<String>,
+    /// Why the last pass could not add a server, which is logged once.
+    pub not_added: BTreeMap<ServerId, String>,
     /// Nodes with a gossip check but without a member.
     pub orphans: Orphans,
     /// Samples of the last log index, oldest first.

@@ -13,6 +13,11 @@ pub trait Members: Send + Sync + 'static {
         self.members()
     }
 
+    /// Servers that had left when they were pruned or reaped, and have not returned. The snapshots no longer list them.
+    fn forgotten_servers(&self) -> Vec<Member> {
+        Vec::new()
+    }
+
     /// Whether the living members of `partition` are known. Until then, a node may be alive although it is listed as gone.
     fn is_complete(&self, _partition: &Tenancy) -> bool {
         true

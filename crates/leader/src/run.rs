@@ -13,7 +13,7 @@ use rand::RngCore;
 use rpc::{Reader, Readiness, Renewals, Writer};
 use runtime::{RngSeed, Tasks, WallClock};
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
     time::Duration,
 };
@@ -98,6 +98,7 @@ async fn run(config: LeaderConfig, deps: Deps) {
                 memory: &memory,
                 readiness: &readiness,
                 mistakes: BTreeSet::new(),
+                not_added: BTreeMap::new(),
                 orphans: Orphans::default(),
                 samples: VecDeque::new(),
                 started: Instant::now(),

@@ -11,6 +11,7 @@ mod backups;
 mod bad_input;
 mod ca;
 mod clients;
+mod clusters;
 mod commands;
 mod conformance_go;
 mod consul_snapshot;

@@ -13,11 +13,17 @@ use types::{
 };
 
 impl<R> Duties<'_, R> {
-    /// Runs one autopilot pass, stopping at the first change that fails.
+    /// Runs one autopilot pass, stopping at the first change that fails. A server that cannot be added holds up nothing.
     pub(crate) async fn autopilot(&mut self) -> Result<(), Halt> {
         let QueryResult::Autopilot(config, _) = self.read(Query::Autopilot).await? else { return Ok(()) };
         let (pool, servers) = (self.members.of_partition(&Tenancy::default()), self.membership.servers());
-        let pool = without_clones(&pool, &servers).map_or(pool, Arc::new);
+        let mut pool = without_clones(&pool, &servers).map_or(pool, Arc::new);
+        for left in self.members.forgotten_servers() {
+            let id = server_id(left.tag("id"));
+            if servers.iter().any(|s| Some(s.id) == id) && pool.iter().all(|m| server_id(m.tag("id")) != id) {
+                Arc::make_mut(&mut pool).push(left);
+            }
+        }
         let health = servers.iter().filter_map(|s| Some((s.id, self.membership.health(s.id)?))).collect();
         let mut metadata = BTreeMap::new();
         if !config.redundancy_zone_tag.is_empty() {
@@ -46,10 +52,14 @@ impl<R> Duties<'_, R> {
         }
         self.mistakes = mistakes;
         let actions = self.memory.with(|stability, now_ms| plan_membership(&view, stability, now_ms));
+        let not_added = std::mem::take(&mut self.not_added);
         for action in actions {
             let node = pool.iter().find(|m| server_id(m.tag("id")) == Some(action.server()));
             let (name, id) = (node.map_or("", |m| m.name.as_str()), uuid::Uuid::from_u128(action.server()));
-            tracing::info!(name, %id, "{action}");
+            let before = not_added.get(&action.server());
+            if before.is_none() {
+                tracing::info!(name, %id, "{action}");
+            }
             let done = match action {
                 Action::AddLearner(id, addr) => self.membership.add_learner(id, addr).await,
                 Action::Promote(id) => self.membership.promote(id).await,
@@ -57,7 +67,14 @@ impl<R> Duties<'_, R> {
                 Action::Remove(id, _) => self.membership.remove(id).await,
             };
             match done {
+                Ok(()) if before.is_some() => tracing::info!(name, %id, "{action}"),
                 Ok(()) => {}
+                Err(MembershipError::NotAdded(error)) => {
+                    if before != Some(&error) {
+                        tracing::warn!(error, name, %id, "failed to add a server, trying again");
+                    }
+                    self.not_added.insert(action.server(), error);
+                }
                 Err(MembershipError::NotLeader) => return Err(Halt::Lost),
                 // The next pass plans again.
                 Err(error) => {

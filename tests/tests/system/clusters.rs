@@ -1,0 +1,96 @@
+//! Clusters stay apart, clients survive the replacement of their servers, and dead servers stay out of Raft.
+
+use anyhow::{Result, ensure};
+use tests::cluster::{Cluster, Node, wait_for};
+
+/// Makes a server a cluster of its own.
+fn bootstrap_alone(node: &mut Node) {
+    node.args = ["-bootstrap", "-hcl", "bootstrap_expect = 0"].map(String::from).into();
+}
+
+fn cluster_id(node: &Node) -> Option<String> {
+    let id = node.get("/v1/agent/self")?["Stats"]["serf_lan"]["cluster_id"].as_str()?.to_owned();
+    (!id.is_empty()).then_some(id)
+}
+
+fn members(node: &Node) -> Option<usize> {
+    Some(node.get("/v1/agent/members")?.as_array()?.len())
+}
+
+fn peers(node: &Node) -> Option<usize> {
+    Some(node.get("/v1/operator/raft/configuration")?["Servers"].as_array()?.len())
+}
+
+fn one_server_and_client() -> Result<Cluster> {
+    let mut cluster = Cluster::new(1, 1)?;
+    bootstrap_alone(&mut cluster.nodes[0]);
+    cluster.start()?;
+    cluster.wait_formed(2)?;
+    Ok(cluster)
+}
+
+#[test]
+fn a_join_between_two_clusters_is_refused_logged_and_counted_on_both_sides() -> Result<()> {
+    let (mut blue, green) = (one_server_and_client()?, one_server_and_client()?);
+    let before = wait_for("an ID", || cluster_id(&blue.nodes[1]))?.0;
+    blue.nodes.iter_mut().for_each(Node::kill);
+    blue.start()?;
+    blue.wait_formed(2)?;
+    ensure!(
+        blue.nodes.iter().all(|node| cluster_id(node).as_ref() == Some(&before)),
+        "a restart changed the ID"
+    );
+    for (from, to) in blue.nodes.iter().zip(green.nodes.iter().rev()) {
+        wait_for("an ID", || cluster_id(to))?;
+        let answer = from.call("PUT", &format!("/v1/agent/join/{}", to.gossip()), "");
+        ensure!(answer.status == 500 && answer.body.contains("another cluster"), "{answer:?}");
+        for node in [from, to] {
+            wait_for("the remedy in the log", || {
+                node.log().contains("empty its data directory").then_some(())
+            })?;
+            let counted = || {
+                node.call("GET", "/v1/agent/metrics", "")
+                    .body
+                    .contains("memberlist.cluster.refused")
+                    .then_some(())
+            };
+            wait_for("the refusal in the metrics", counted)?;
+            ensure!(members(node) == Some(2) && peers(node) == Some(1), "{}", node.log());
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn a_running_client_joins_the_replacement_of_its_server() -> Result<()> {
+    let mut cluster = Cluster::new(2, 1)?;
+    cluster.nodes[..2].iter_mut().for_each(bootstrap_alone);
+    cluster.nodes[0].start()?;
+    cluster.nodes[2].start()?;
+    cluster.wait_formed(2)?;
+    let old = wait_for("an ID", || cluster_id(&cluster.nodes[2]))?.0;
+    cluster.nodes[0].kill();
+    cluster.nodes[1].start()?;
+    cluster.wait_formed(2)?;
+    let new = cluster_id(&cluster.nodes[1]);
+    ensure!(new != Some(old) && new == cluster_id(&cluster.nodes[2]), "{}", cluster.logs());
+    Ok(())
+}
+
+#[test]
+fn a_pruned_server_is_no_raft_peer_even_without_dead_server_cleanup() -> Result<()> {
+    let mut cluster = Cluster::new(3, 0)?;
+    for node in &mut cluster.nodes {
+        node.args = ["-hcl", "autopilot { cleanup_dead_servers = false }"].map(String::from).into();
+    }
+    cluster.start()?;
+    cluster.wait_formed(3)?;
+    cluster.nodes[2].kill();
+    let failed = |members: &serde_json::Value| {
+        members.as_array().is_some_and(|all| all.iter().any(|m| m["Status"] == 4))
+    };
+    cluster.wait_everywhere("the failure", "/v1/agent/members", failed)?;
+    ensure!(cluster.nodes[0].call("PUT", "/v1/agent/force-leave/server3?prune", "").status == 200);
+    wait_for("two peers", || peers(&cluster.nodes[0]).filter(|n| *n == 2))?;
+    Ok(())
+}
