@@ -4,9 +4,10 @@
 //! A seed decides everything that happens to them: partitions (whole, partial, one way), loss and delay, power failures that
 //! lose what was not synced, ends of processes, leadership handed over. Meanwhile applications write, read, block on queries
 //! and register services through every agent, in every third history with access control on. `check.rs` says what must hold.
+//! Three of four histories end with one of `situations.rs`.
 //!
 //! `PRAETOR_SIM_SEEDS` says how many histories are run (10), `PRAETOR_SIM_SEED` runs a single one again, and
-//! `PRAETOR_SIM_LOG=1` shows what happened, with simulated time.
+//! `PRAETOR_SIM_LOG=1` shows what happened, with simulated time. With `--features faults`, `PRAETOR_FAULT` names a deliberate bug.
 
 #![allow(missing_docs, clippy::print_stdout, clippy::panic, reason = "a test")]
 
@@ -19,6 +20,8 @@ compile_error!(
 mod check;
 #[path = "sim/net.rs"]
 mod net;
+#[path = "sim/situations.rs"]
+mod situations;
 #[path = "sim/world.rs"]
 mod world;
 
@@ -51,6 +54,10 @@ fn run(seed: u64) {
 
 #[test]
 fn a_datacenter_keeps_its_promises() {
+    #[cfg(feature = "faults")]
+    if let Ok(name) = std::env::var("PRAETOR_FAULT") {
+        faults::arm(faults::Fault::of(&name).expect("a known fault"));
+    }
     match env("PRAETOR_SIM_SEED") {
         Some(seed) => run(seed),
         None => {

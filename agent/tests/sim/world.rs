@@ -3,6 +3,7 @@
 use crate::{
     check::{Done, Event, Journal, REGISTER},
     net::{Life, Net},
+    situations,
 };
 use catalog::run_query;
 use config::{
@@ -38,13 +39,16 @@ use types::{
     txn::{KvVerb, TxnOp},
 };
 
-const SERVERS: usize = 3;
-const HOSTS: usize = 5;
+pub const SERVERS: usize = 3;
+pub const HOSTS: usize = 5;
 /// How long applications run, simulated.
 const BUSY: Duration = Duration::from_secs(25);
 /// How long everything may take to be whole again, simulated. A registration that was in flight when its agent crashed can
 /// commit after the restarted agent's first sync, and only the next full sync, up to 120 s later, removes it.
 const HEALING: Duration = Duration::from_secs(150);
+
+/// All servers record their state at the indexes that are multiples of this, to be compared.
+const COMPARE_EVERY: u64 = 64;
 
 /// Wall time that goes with tokio's.
 struct SimClock(Instant);
@@ -63,10 +67,10 @@ struct Host {
     watchers: Tasks,
 }
 
-struct World {
-    seed: u64,
+pub struct World {
+    pub seed: u64,
     net: Arc<Net>,
-    journal: Arc<Journal>,
+    pub journal: Arc<Journal>,
     clock: Arc<SimClock>,
     logs: Logs,
     hosts: Mutex<Vec<Host>>,
@@ -74,11 +78,11 @@ struct World {
     since: Instant,
 }
 
-fn ip(at: usize) -> IpAddr {
+pub fn ip(at: usize) -> IpAddr {
     Ipv4Addr::new(127, 0, 0, at as u8 + 1).into()
 }
 
-fn name(at: usize) -> String {
+pub fn name(at: usize) -> String {
     if at < SERVERS { format!("s{}", at + 1) } else { format!("c{}", at + 1 - SERVERS) }
 }
 
@@ -89,7 +93,7 @@ fn node_id(at: usize) -> ServerId {
 /// In every third history access control is on, and everybody has this token.
 const SECRET: &str = "e0000000-0000-4000-8000-00000000000e";
 
-fn token(seed: u64) -> SecretToken {
+pub fn token(seed: u64) -> SecretToken {
     if seed.is_multiple_of(3) { SecretToken::new(SECRET) } else { SecretToken::default() }
 }
 
@@ -97,15 +101,8 @@ fn token(seed: u64) -> SecretToken {
 /// and with it how full the log is: histories of one seed would part.
 const ROOT_KEY: &str = include_str!("root-key.pem");
 
-/// What an operator would write for this host.
-fn hcl(at: usize, seed: u64) -> String {
-    let acl = if token(seed).is_empty() {
-        String::new()
-    } else {
-        let tokens = ["initial_management", "agent", "default"].map(|name| format!("{name} = {SECRET:?}"));
-        format!("acl {{ enabled = true default_policy = \"deny\" tokens {{ {} }} }}", tokens.join(" "))
-    };
-
+/// What an operator would write for this host alone.
+fn own_hcl(at: usize) -> String {
     let server = if at < SERVERS {
         "server = true\nbootstrap_expect = 3\nraft_snapshot_threshold = 60\nraft_snapshot_interval = \"1s\"\nraft_trailing_logs = 20\n"
     } else {
@@ -113,29 +110,42 @@ fn hcl(at: usize, seed: u64) -> String {
     };
     format!(
         r#"
-        node_name = "{}"
+        node_name = "{name}"
         node_id = "00000000-0000-0000-0000-{:012x}"
-        data_dir = "/nowhere"
-        bind_addr = "{}"
-        encrypt = "qqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqo="
         retry_join = ["127.0.0.1", "127.0.0.2", "127.0.0.3"]
-        retry_interval = "1s"
-        ports {{ http = -1  dns = -1  grpc = -1  grpc_tls = -1  serf_wan = -1 }}
-        performance {{ raft_multiplier = 1 }}
-        service {{ name = "file-{}"  port = 80 }}
-        connect {{ ca_config {{ private_key = {ROOT_KEY:?} }} }}
-        {acl}
+        service {{ name = "file-{name}"  port = 80 }}
         {server}"#,
-        name(at),
         at + 1,
-        ip(at),
-        name(at),
+        name = name(at),
     )
 }
 
-fn configuration(at: usize, seed: u64) -> config::RuntimeConfig {
+/// What an operator would write for any host, with `own`.
+fn hcl(at: usize, seed: u64, own: &str) -> String {
+    let acl = if token(seed).is_empty() {
+        String::new()
+    } else {
+        let tokens = ["initial_management", "agent", "default"].map(|name| format!("{name} = {SECRET:?}"));
+        format!("acl {{ enabled = true default_policy = \"deny\" tokens {{ {} }} }}", tokens.join(" "))
+    };
+    format!(
+        r#"
+        data_dir = "/nowhere"
+        bind_addr = "{}"
+        encrypt = "qqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqo="
+        retry_interval = "1s"
+        ports {{ http = -1  dns = -1  grpc = -1  grpc_tls = -1  serf_wan = -1 }}
+        performance {{ raft_multiplier = 1 }}
+        connect {{ ca_config {{ private_key = {ROOT_KEY:?} }} }}
+        {acl}
+        {own}"#,
+        ip(at),
+    )
+}
+
+fn configuration(at: usize, seed: u64, own: &str) -> config::RuntimeConfig {
     let sources = Sources {
-        files: vec![SourceText { name: "host.hcl".into(), text: hcl(at, seed), format: Format::Hcl }],
+        files: vec![SourceText { name: "host.hcl".into(), text: hcl(at, seed, own), format: Format::Hcl }],
         flags: config::flags::parse(&[] as &[&str]).expect("no flags"),
         warnings: Vec::new(),
     };
@@ -152,7 +162,7 @@ fn configuration(at: usize, seed: u64) -> config::RuntimeConfig {
     config
 }
 
-fn set(key: &str, value: &str) -> Command {
+pub fn set(key: &str, value: &str) -> Command {
     let op = KvOp::Set { key: Str::new(key), value: value.to_owned().into(), flags: 0 };
     Command::Kv { tenancy: Tenancy::default(), op }
 }
@@ -163,13 +173,31 @@ impl World {
         tracing::info!("==> {text}");
     }
 
-    async fn start(&self, at: usize) {
+    pub async fn start(&self, at: usize) {
+        let files = self.hosts.lock()[at].files.clone();
+        let Some(agent) = self.start_with(at, &own_hcl(at), files).await else { return };
+        let watchers = Tasks::new(Shutdown::new());
+        if let Some(raft) = agent.raft() {
+            self.watch(at, raft.clone(), &watchers);
+        }
+        let mut hosts = self.hosts.lock();
+        hosts[at].agent = Some(agent);
+        hosts[at].watchers = watchers;
+    }
+
+    /// Replaces the disk of a host that is down.
+    pub fn lose_disk(&self, at: usize) {
+        self.note(&format!("{} loses its disk", name(at)));
+        self.hosts.lock()[at].files = MemFiles::new();
+    }
+
+    /// Starts any agent at the address of host `at`.
+    pub async fn start_with(&self, at: usize, settings: &str, files: MemFiles) -> Option<Arc<Agent>> {
         let start = {
             let mut starts = self.starts.lock();
             *starts += 1;
             *starts
         };
-        let files = self.hosts.lock()[at].files.clone();
         let card = self.net.plug(ip(at), start);
         let delay = Duration::from_micros(100 + (start * 37) % 900);
         let storage =
@@ -184,18 +212,9 @@ impl World {
         };
         self.note(&format!("start {} ({start})", name(at)));
         let reload = Box::new(|| Err("no files here".to_owned()));
-        match Agent::start(configuration(at, self.seed), outside, Shutdown::new(), reload).await {
-            Ok(agent) => {
-                let watchers = Tasks::new(Shutdown::new());
-                if let Some(raft) = agent.raft() {
-                    self.watch(at, raft.clone(), &watchers);
-                }
-                let mut hosts = self.hosts.lock();
-                hosts[at].agent = Some(agent);
-                hosts[at].watchers = watchers;
-            }
-            Err(e) => self.journal.fail(format!("{} does not start: {e}", name(at))),
-        }
+        let started =
+            Agent::start(configuration(at, self.seed, settings), outside, Shutdown::new(), reload).await;
+        started.inspect_err(|e| self.journal.fail(format!("{} does not start: {e}", name(at)))).ok()
     }
 
     fn watch(&self, at: usize, raft: RaftHandle, watchers: &Tasks) {
@@ -212,13 +231,14 @@ impl World {
                     biased;
                     () = end.wait() => return,
                     changed = status.changed() => if changed.is_err() { return },
+                    applied = raft.wait_applied((last.max(raft.status_now().applied) + 1).next_multiple_of(COMPARE_EVERY)) => if !applied { return },
                 }
             }
         });
     }
 
     /// Ends a host at once. What was not synced is lost, or torn.
-    fn crash(&self, at: usize, how: Life, rng: &mut impl Rng) {
+    pub fn crash(&self, at: usize, how: Life, rng: &mut impl Rng) {
         let mut hosts = self.hosts.lock();
         let host = &mut hosts[at];
         if let Some(agent) = host.agent.take() {
@@ -232,7 +252,7 @@ impl World {
     }
 
     /// A host leaves as an operator tells it to.
-    async fn leave(&self, at: usize) {
+    pub async fn leave(&self, at: usize) {
         let Some(agent) = self.hosts.lock()[at].agent.take() else { return };
         self.note(&format!("leave {}", name(at)));
         agent.leave_gracefully().await;
@@ -242,13 +262,13 @@ impl World {
         self.net.unplug(ip(at), Life::Gone);
     }
 
-    fn agent(&self, at: usize) -> Option<Arc<Agent>> {
+    pub fn agent(&self, at: usize) -> Option<Arc<Agent>> {
         self.hosts.lock()[at].agent.clone()
     }
-    fn up(&self) -> Vec<Arc<Agent>> {
+    pub fn up(&self) -> Vec<Arc<Agent>> {
         self.hosts.lock().iter().filter_map(|h| h.agent.clone()).collect()
     }
-    fn servers(&self) -> Vec<RaftHandle> {
+    pub fn servers(&self) -> Vec<RaftHandle> {
         self.up().iter().filter_map(|a| a.raft().cloned()).collect()
     }
     fn leader(&self) -> Option<RaftHandle> {
@@ -549,7 +569,7 @@ fn health(state: &catalog::Store, at: usize) -> Option<String> {
 }
 
 /// After all faults have ended, everything becomes whole.
-async fn recover(world: &Arc<World>) {
+pub async fn recover(world: &Arc<World>) {
     world.note("all faults end");
     world.net.heal();
     for at in 0..HOSTS {
@@ -662,6 +682,14 @@ pub async fn history(seed: u64) -> History {
     recover(&world).await;
     if !applications.join(Duration::from_secs(60)).await {
         world.journal.fail("an application still waits for an answer".into());
+    }
+    // After a failure above, not every host may be up.
+    match seed % 4 {
+        _ if !world.journal.failures().is_empty() => {}
+        1 => situations::silent_server(&world, &mut rng).await,
+        2 => situations::empty_restart(&world, &mut rng).await,
+        3 => situations::neighbour(&world, &mut rng).await,
+        _ => {}
     }
     match world.leader() {
         Some(h) => world.journal.verify(&h.state()),

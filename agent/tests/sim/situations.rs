@@ -1,0 +1,168 @@
+//! Situations that need a healthy cluster to start from. Each history ends with one of them.
+
+use crate::{
+    net::Life,
+    world::{HOSTS, SERVERS, World, ip, name, recover, set, token},
+};
+use futures_util::future::join_all;
+use praetor::Agent;
+use raft::storage::MemFiles;
+use rand::Rng;
+use rpc::{Reader as _, Writer as _};
+use std::{sync::Arc, time::Duration};
+use tokio::time::{Instant, sleep, timeout};
+use types::{
+    RequestError, Tenancy,
+    query::{Consistency, Query, QueryOptions, QueryResult},
+};
+
+/// How long a watcher may miss a change after its server has gone silent.
+const WATCH_BOUND: Duration = Duration::from_secs(15);
+const KEY: &str = "situation";
+/// The host of the other cluster's server.
+const NEIGHBOUR: usize = 8;
+
+/// Writes the key through `agent`, and returns the index once every running server has applied it.
+async fn write(world: &World, agent: &Agent, value: &str) -> Option<u64> {
+    let token = token(world.seed);
+    let written = timeout(WATCH_BOUND, async {
+        loop {
+            match agent.service().submit(None, &token, set(KEY, value)).await {
+                Ok((index, _)) => {
+                    join_all(world.servers().iter().map(|server| server.wait_applied(index))).await;
+                    return index;
+                }
+                Err(_) => sleep(Duration::from_millis(100)).await,
+            }
+        }
+    });
+    let index = written.await.ok();
+    if index.is_none() {
+        world.journal.fail(format!("{value:?} cannot be written"));
+    }
+    index
+}
+
+async fn read(
+    world: &World,
+    agent: &Agent,
+    consistency: Consistency,
+    after: u64,
+) -> Result<Option<String>, RequestError> {
+    let (max_wait, token) = (Some(Duration::from_secs(300)), token(world.seed));
+    let options = QueryOptions { consistency, min_index: after, max_wait, token, ..QueryOptions::default() };
+    let answer =
+        agent.service().query(Query::KvGet { tenancy: Tenancy::default(), key: KEY.into() }, options).await?;
+    let QueryResult::Kv(entry) = answer.result else { panic!("not a key") };
+    Ok(entry.map(|entry| String::from_utf8_lossy(&entry.value).into_owned()))
+}
+
+/// A server goes silent without closing its connections. The blocking queries on client agents see the next write.
+pub async fn silent_server(world: &Arc<World>, rng: &mut impl Rng) {
+    let (up, at) = (world.up(), rng.random_range(0..SERVERS));
+    let survivor = &up[(at + 1) % SERVERS];
+    let Some(index) = write(world, survivor, "old").await else { return };
+    let (quiet, modes) =
+        (Duration::from_secs(rng.random_range(1..30)), [Consistency::Default, Consistency::Stale]);
+    let watchers =
+        (SERVERS..HOSTS).flat_map(|client| modes.map(|mode| (client, mode))).map(|(client, mode)| {
+            let agent = &up[client];
+            async move {
+                match timeout(quiet + WATCH_BOUND, read(world, agent, mode, index)).await {
+                    Ok(Ok(Some(value))) if value == "new" => {}
+                    other => {
+                        world.journal.fail(format!("a {mode:?} watcher on {} got {other:?}", name(client)))
+                    }
+                }
+            }
+        });
+    let silence = async {
+        sleep(quiet).await;
+        world.crash(at, Life::Silent, rng);
+        write(world, survivor, "new").await
+    };
+    tokio::join!(join_all(watchers), silence);
+    recover(world).await;
+}
+
+/// All servers stop, and the first to return has an empty disk. A stale read gets the data or an error.
+pub async fn empty_restart(world: &Arc<World>, rng: &mut impl Rng) {
+    if write(world, &world.up()[0], "kept").await.is_none() {
+        return;
+    }
+    let at = rng.random_range(0..SERVERS);
+    (0..SERVERS).for_each(|at| world.crash(at, Life::Gone, rng));
+    world.lose_disk(at);
+    world.start(at).await;
+    let (others_return, end) =
+        (Duration::from_secs(rng.random_range(2..10)), Instant::now() + Duration::from_secs(15));
+    let readers = [at, SERVERS, SERVERS + 1].map(|host| async move {
+        let Some(agent) = world.agent(host) else { return };
+        // Until the servers return, only an operator's join lets a client find the empty one.
+        let _ = agent.gossip().join(&[ip(at).to_string()]).await;
+        while Instant::now() < end {
+            match read(world, &agent, Consistency::Stale, 0).await {
+                Ok(value) if value.as_deref() != Some("kept") => {
+                    return world.journal.fail(format!("a stale read on {} got {value:?}", name(host)));
+                }
+                _ => sleep(Duration::from_millis(20)).await,
+            }
+        }
+    });
+    let others = async {
+        sleep(others_return).await;
+        recover(world).await;
+    };
+    tokio::join!(join_all(readers), others);
+}
+
+/// Another cluster has the same datacenter name and key. Operators join the two, and one of its agents gets a client's address.
+pub async fn neighbour(world: &Arc<World>, rng: &mut impl Rng) {
+    let other = async |at: usize, settings: String| {
+        let settings = format!(
+            "node_name = \"other-{at}\"\nnode_id = \"11111111-0000-0000-0000-{at:012x}\"\n{settings}"
+        );
+        world.start_with(at, &settings, MemFiles::new()).await
+    };
+    let Some(server) = other(NEIGHBOUR, "server = true\nbootstrap = true".into()).await else { return };
+    if let Some(raft) = server.raft() {
+        let _ = timeout(WATCH_BOUND, raft.cluster_id().wait_for(Option::is_some)).await;
+    }
+    let at = rng.random_range(SERVERS..HOSTS);
+    match rng.random_range(0..3) {
+        0 => world.leave(at).await,
+        1 => world.crash(at, Life::Gone, rng),
+        _ => world.crash(at, Life::Silent, rng),
+    }
+    sleep(Duration::from_secs(rng.random_range(1..15))).await;
+    let Some(client) = other(at, format!("retry_join = [\"{}\"]", ip(NEIGHBOUR))).await else { return };
+    // Long enough for every member to try the address.
+    sleep(Duration::from_secs(45)).await;
+    let (ours, theirs) = (world.up(), [server, client]);
+    for _ in 0..4 {
+        let pair = [&ours[rng.random_range(0..ours.len())], &theirs[rng.random_range(0..2)]];
+        let from = rng.random_range(0..2);
+        let to = pair[1 - from].gossip().local_member();
+        if pair[from].gossip().join(&[to.addr.to_string()]).await.is_ok() {
+            world.journal.fail(format!("{} joined {}", pair[from].gossip().local_member().name, to.name));
+        }
+    }
+    sleep(Duration::from_secs(5)).await;
+    for agent in ours.iter().chain(&theirs) {
+        let (own, members) = (agent.gossip().local_member().name, agent.gossip().members());
+        let is_other = own.starts_with("other");
+        if let Some(member) = members.iter().find(|m| m.name.starts_with("other") != is_other) {
+            world.journal.fail(format!("{own} lists {}", member.name));
+        }
+        let peers = agent.raft().map(|raft| raft.membership().servers.len());
+        if peers.is_some_and(|peers| peers != if is_other { 1 } else { SERVERS })
+            || (is_other && members.len() != 2)
+        {
+            world.journal.fail(format!("{own} has {peers:?} Raft peers and {} members", members.len()));
+        }
+    }
+    for agent in theirs {
+        agent.stop().await;
+    }
+    recover(world).await;
+}
