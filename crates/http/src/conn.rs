@@ -122,11 +122,13 @@ fn poll_parked(
         transport.unread(&parked.placeholder);
         return Poll::Ready(Some(Box::new(response)));
     }
-    match transport.poll_input(cx) {
-        // A pipelined request waits for its turn.
-        Poll::Pending | Poll::Ready(Ok(true)) => Poll::Pending,
-        Poll::Ready(Ok(false) | Err(_)) => Poll::Ready(None),
-    }
+    transport.poll_gone(cx).map(|()| None)
+}
+
+/// Whether a request may take minutes although it cannot be parked: a blocking query with a body, or a profile.
+fn waits_unparked(request: &Request<Incoming>) -> bool {
+    let blocks = request.method() == Method::POST && request.uri().query().is_some_and(parking::blocks);
+    blocks || request.uri().path().starts_with("/debug/pprof/")
 }
 
 async fn linger(io: &mut Box<dyn Io>, stop: impl Future<Output = ()>) {
@@ -177,13 +179,20 @@ impl<'a> Connection<'a> {
         woken: Option<Box<Response<ReplyBody>>>,
     ) -> Served<'a> {
         let (handover, flushed) = (&Mutex::new(Handover { woken, release: None }), &AtomicBool::new(false));
-        let service =
-            service_fn(move |request| self.call(request, handover, flushed).map(Ok::<_, Infallible>));
+        let open_ended = &AtomicBool::new(false);
+        let service = service_fn(move |request: Request<Incoming>| {
+            open_ended.store(waits_unparked(&request), Relaxed);
+            self.call(request, handover, flushed).map(move |response| {
+                open_ended.store(matches!(response.body(), ReplyBody::Stream(_)), Relaxed);
+                Ok::<_, Infallible>(response)
+            })
+        });
         let mut hyper = http1::Builder::new()
             .timer(self.timer.clone())
             .header_read_timeout(self.header_read_timeout())
             .title_case_headers(true)
-            .serve_connection(TokioIo::new(Lent { transport, flushed }), service);
+            .half_close(true)
+            .serve_connection(TokioIo::new(Lent { transport, flushed, open_ended }), service);
         let mut draining = false;
         let served = poll_fn(|cx| {
             loop {
@@ -241,8 +250,7 @@ impl<'a> Connection<'a> {
         });
         let mut handler = Box::pin(guarded(answer(self.dispatcher, parts, body, self.peer, self.shutdown)));
         let Some(placeholder) = placeholder else {
-            // Hyper reads again before it polls the handler, and allocates a new buffer for that if the request still refers to
-            // the old one. Most reads complete at once; the others get their waker when hyper polls them.
+            // Most reads complete at once; the others get their waker when hyper polls them.
             if reads
                 && let Poll::Ready(response) = handler.as_mut().poll(&mut Context::from_waker(Waker::noop()))
             {

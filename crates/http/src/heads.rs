@@ -2,18 +2,22 @@
 //! 150 headers.
 //!
 //! [`Heads`] stands between a connection and hyper. Most heads pass as they came; of others hyper gets a smaller one, and what
-//! was taken out waits in [`Line`] for the request that hyper makes of it. Where a head begins is known because hyper tells how
-//! long each body is. After a body of unknown length, or requests that were sent without waiting for answers, nobody knows, and
+//! was taken out waits in [`Line`] for the request that hyper makes of it. Hyper gets nothing beyond a head until it has told how long
+//! the body is, so the start of the next head is known also when requests are pipelined. After bytes that are no request,
 //! everything passes as it comes.
 
+mod chunks;
 mod lenient;
 
 pub(crate) use lenient::{Odd, Target};
 
+use bytes::{Buf as _, BytesMut};
+use chunks::{Chunks, Scanned};
 use lenient::Seen;
 use parking_lot::Mutex;
 use std::{
     io,
+    mem::MaybeUninit,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
@@ -22,6 +26,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Most bytes of a head.
 const HEAD_MAX: usize = 1 << 20;
+/// Most bytes of later requests that are read while one waits.
+const READ_AHEAD_MAX: usize = 64 << 10;
 /// Longest answer that is gathered before it is written: up to here, to copy it costs less than to tell the kernel of its parts.
 const GATHERED: usize = 16 << 10;
 
@@ -30,10 +36,12 @@ const GATHERED: usize = 16 << 10;
 enum Next {
     /// A head.
     Head,
-    /// Nothing, until hyper says how long the body is; so many bytes of what follows the head were handed on with it.
-    Request { after: u64 },
+    /// Nothing, until hyper says how long the body is.
+    Request,
     /// So many bytes of a body, then a head.
     Body(u64),
+    /// The rest of a chunked body, then a head.
+    Chunked(Chunks),
     /// Nobody knows.
     Anything,
 }
@@ -46,88 +54,133 @@ struct State {
     odd: Option<Box<Odd>>,
 }
 
+/// What to do with the bytes that come next.
+enum Step {
+    /// Hyper gets so many of them as they are; at least one.
+    Pass(usize),
+    /// They are the beginning of a head.
+    Wait,
+    /// So many of them are a head that must be made smaller.
+    Reduce(usize),
+}
+
+impl State {
+    /// Decides about `bytes`, of which `searched` are known to hold no end of a head. Only [`Step::Pass`] changes the state.
+    fn step(&mut self, bytes: &[u8], searched: usize) -> Step {
+        let (next, length) = match self.next {
+            // Some clients end a body with an empty line.
+            Next::Head if bytes.iter().all(|b| matches!(b, b'\r' | b'\n')) => (Next::Head, bytes.len()),
+            Next::Head => match lenient::look(bytes, searched) {
+                Seen::Part if bytes.len() <= HEAD_MAX => return Step::Wait,
+                Seen::Part => (Next::Anything, bytes.len()),
+                Seen::Plain { length } => (Next::Request, length),
+                Seen::Odd { length } => return Step::Reduce(length),
+            },
+            Next::Body(left) => match usize::try_from(left) {
+                Ok(left) if left <= bytes.len() => (Next::Head, left),
+                _ => (Next::Body(left - bytes.len() as u64), bytes.len()),
+            },
+            Next::Chunked(chunks) => match chunks.scan(bytes) {
+                Scanned::Part(chunks) => (Next::Chunked(chunks), bytes.len()),
+                Scanned::End { length } => (Next::Head, length),
+                Scanned::Unknown => (Next::Anything, bytes.len()),
+            },
+            // Hyper reads on, so it sees no whole head where one is.
+            Next::Request | Next::Anything => (Next::Anything, bytes.len()),
+        };
+        self.next = next;
+        Step::Pass(length)
+    }
+}
+
 impl Line {
-    /// Hyper has made a request of the last head, whose body has `length` bytes if that is known. Answers what was taken out.
+    /// Hyper has made a request of the last head, whose body has `length` bytes or is chunked. Answers what was taken out.
     pub(crate) fn requested(&self, length: Option<u64>) -> Option<Box<Odd>> {
         let mut state = self.0.lock();
-        if let Next::Request { after } = state.next {
-            state.next = match length.and_then(|n| n.checked_sub(after)) {
+        if state.next == Next::Request {
+            state.next = match length {
                 Some(0) => Next::Head,
                 Some(left) => Next::Body(left),
-                None => Next::Anything,
+                None => Next::Chunked(Chunks::START),
             };
         }
         state.odd.take()
     }
 }
 
+/// What [`Heads::poll_ahead`] found.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Ahead {
+    /// More bytes.
+    Input,
+    /// The client sends nothing more.
+    End,
+    /// No more is read until hyper has taken some.
+    Full,
+}
+
 /// A connection, as hyper reads it.
 pub(crate) struct Heads<I> {
     io: I,
     line: Arc<Line>,
-    /// A head that is not complete yet, or what hyper gets.
-    held: Vec<u8>,
-    /// How much of it hyper has.
-    given: usize,
-    /// Whether hyper may have it.
-    whole: bool,
+    /// What was read and hyper does not have yet.
+    held: BytesMut,
+    /// How much of it hyper may have.
+    passed: usize,
+    /// How much of it is known to be an incomplete head.
+    searched: usize,
 }
 
 impl<I> Heads<I> {
     pub(crate) fn new(io: I) -> (Self, Arc<Line>) {
         let line = Arc::new(Line(Mutex::new(State { next: Next::Head, odd: None })));
-        (Self { io, line: line.clone(), held: Vec::new(), given: 0, whole: false }, line)
+        (Self { io, line: line.clone(), held: BytesMut::new(), passed: 0, searched: 0 }, line)
     }
 
-    /// The transport, if the client may still be sending a request body.
+    /// The transport, if the client may still be sending a request body or further requests.
     pub(crate) fn unfinished(&mut self) -> Option<&mut I> {
-        matches!(self.line.0.lock().next, Next::Body(_) | Next::Anything).then_some(&mut self.io)
+        let at_rest = matches!(self.line.0.lock().next, Next::Head | Next::Request) && self.held.is_empty();
+        (!at_rest).then_some(&mut self.io)
     }
 
     fn give(&mut self, buf: &mut ReadBuf<'_>) {
-        let rest = &self.held[self.given..];
-        let n = rest.len().min(buf.remaining());
-        buf.put_slice(&rest[..n]);
-        self.given += n;
-        if self.given == self.held.len() {
-            (self.held, self.given, self.whole) = (Vec::new(), 0, false);
+        let n = self.passed.min(buf.remaining());
+        buf.put_slice(&self.held[..n]);
+        self.held.advance(n);
+        self.passed -= n;
+        if self.held.is_empty() {
+            // Frees the allocation.
+            self.held = BytesMut::new();
         }
     }
 
-    /// Looks at what came where a head is due; true when hyper can have it as it is.
-    fn head(&mut self, buf: &mut ReadBuf<'_>, before: usize) -> bool {
-        let came = &buf.filled()[before..];
+    /// Decides about the bytes that are held.
+    fn inspect(&mut self) {
         let mut state = self.line.0.lock();
-        if came.is_empty() {
-            // The end; what is there is no request.
-            (state.next, self.whole) = (Next::Anything, !self.held.is_empty());
-            return !self.whole;
-        }
-        let from = self.held.len();
-        if from == 0
-            && let Seen::Plain { length } = lenient::look(came, 0)
-        {
-            state.next = Next::Request { after: (came.len() - length) as u64 };
-            return true;
-        }
-        self.held.extend_from_slice(came);
-        buf.set_filled(before);
-        match lenient::look(&self.held, from) {
-            Seen::Part if self.held.len() <= HEAD_MAX => return false,
-            Seen::Part => state.next = Next::Anything,
-            Seen::Plain { length } => {
-                state.next = Next::Request { after: (self.held.len() - length) as u64 };
-            }
-            Seen::Odd { length } => {
-                let after = self.held.split_off(length);
-                let (head, odd) = lenient::reduce(&self.held);
-                (self.held, state.odd) = (head, Some(Box::new(odd)));
-                state.next = Next::Request { after: after.len() as u64 };
-                self.held.extend_from_slice(&after);
+        match state.step(&self.held, std::mem::take(&mut self.searched)) {
+            Step::Pass(length) => self.passed = length,
+            Step::Wait => self.searched = self.held.len(),
+            Step::Reduce(length) => {
+                let (mut head, odd) = lenient::reduce(&self.held[..length]);
+                (state.next, state.odd, self.passed) = (Next::Request, Some(Box::new(odd)), head.len());
+                head.extend_from_slice(&self.held[length..]);
+                self.held = head[..].into();
             }
         }
-        self.whole = true;
-        false
+    }
+}
+
+impl<I: AsyncRead + Unpin> Heads<I> {
+    /// Reads while hyper does not, to learn whether the client is still there. What it reads is kept for hyper.
+    pub(crate) fn poll_ahead(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Ahead>> {
+        if self.held.len() >= READ_AHEAD_MAX {
+            return Poll::Ready(Ok(Ahead::Full));
+        }
+        let mut space = [MaybeUninit::uninit(); 4096];
+        let mut buf = ReadBuf::uninit(&mut space);
+        ready!(Pin::new(&mut self.io).poll_read(cx, &mut buf))?;
+        self.held.extend_from_slice(buf.filled());
+        Poll::Ready(Ok(if buf.filled().is_empty() { Ahead::End } else { Ahead::Input }))
     }
 }
 
@@ -139,29 +192,33 @@ impl<I: AsyncRead + Unpin> AsyncRead for Heads<I> {
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
         loop {
-            if this.whole {
+            if this.passed > 0 {
                 this.give(buf);
                 return Poll::Ready(Ok(()));
             }
-            let before = buf.filled().len();
-            ready!(Pin::new(&mut this.io).poll_read(cx, buf))?;
-            let came = (buf.filled().len() - before) as u64;
-            let next = this.line.0.lock().next;
-            if next == Next::Head {
-                if this.head(buf, before) {
-                    return Poll::Ready(Ok(()));
-                }
+            if this.held.len() > this.searched {
+                this.inspect();
                 continue;
             }
-            if came > 0 {
-                this.line.0.lock().next = match next {
-                    Next::Body(left) if left == came => Next::Head,
-                    Next::Body(left) if left > came => Next::Body(left - came),
-                    // Also when hyper sees no whole head where one is.
-                    _ => Next::Anything,
-                };
+            let before = buf.filled().len();
+            ready!(Pin::new(&mut this.io).poll_read(cx, buf))?;
+            let came = &buf.filled()[before..];
+            if came.is_empty() {
+                if this.held.is_empty() {
+                    return Poll::Ready(Ok(()));
+                }
+                // The end; what is there is no request.
+                (this.line.0.lock().next, this.searched) = (Next::Anything, 0);
+                continue;
             }
-            return Poll::Ready(Ok(()));
+            // The usual request is not copied.
+            let step = if this.held.is_empty() { this.line.0.lock().step(came, 0) } else { Step::Wait };
+            let passes = if let Step::Pass(length) = step { length } else { 0 };
+            this.held.extend_from_slice(&came[passes..]);
+            buf.set_filled(before + passes);
+            if passes > 0 {
+                return Poll::Ready(Ok(()));
+            }
         }
     }
 }

@@ -7,6 +7,7 @@ use common::{Client, Running};
 use http::Method;
 use http_api::{HttpConfig, Loopback};
 use std::time::Duration;
+use tokio::io::AsyncWriteExt as _;
 use types::SecretToken;
 
 const BLOCKING: &str = "GET /v1/kv/a?raw&index=5 HTTP/1.1\r\n\r\n";
@@ -105,9 +106,38 @@ async fn version_and_keep_alive_are_those_of_the_request() {
 #[tokio::test]
 async fn a_disconnect_ends_the_query() {
     let s = Running::start(HttpConfig::default()).await;
-    drop(park(&s, BLOCKING).await);
+    for more in ["", "\n", "G", LEADER] {
+        drop(park(&s, &format!("{BLOCKING}{more}")).await);
+        waiting(&s, 0).await;
+        let mut c = park(&s, BLOCKING).await;
+        c.raw(more.as_bytes()).await;
+        drop(c);
+        waiting(&s, 0).await;
+    }
+    assert!(s.state.asked.lock().is_empty());
+}
+
+#[tokio::test]
+async fn a_disconnect_ends_a_stream() {
+    let s = Running::start(HttpConfig::default()).await;
+    let mut c = park(&s, "GET /v1/kv/a?watch=sse&index=5 HTTP/1.1\r\n\r\n").await;
+    c.until("200 OK").await;
+    drop(c);
     waiting(&s, 0).await;
     assert!(s.state.asked.lock().is_empty());
+}
+
+#[tokio::test]
+async fn a_client_that_closed_its_sending_side_gets_its_responses() {
+    let s = Running::start(HttpConfig::default()).await;
+    let mut c = park(&s, &format!("{BLOCKING}PUT /v1/kv/a HTTP/1.1\r\nContent-Length: 1\r\n\r\nv")).await;
+    c.stream.shutdown().await.unwrap();
+    // The server has seen the end of the input once the response begins.
+    c.stream.peek(&mut [0]).await.unwrap();
+    s.state.index.send_replace(6);
+    let rest = String::from_utf8(c.rest().await).unwrap();
+    assert!(rest.starts_with("HTTP/1.1 200 OK\r\n"), "{rest}");
+    assert!(rest.contains("\r\n\r\nhiHTTP/1.1 200 OK\r\n") && rest.ends_with("\r\n\r\ntrue"), "{rest}");
 }
 
 #[tokio::test]

@@ -18,11 +18,13 @@ pub(super) struct Parked<'a> {
 
 /// Whether a GET is one of those that are answered when something changes.
 pub(super) fn may_wait(parts: &Parts) -> bool {
-    let waits = |query: &str| {
-        let named = |at: usize| query[..at].ends_with("index") || query[..at].ends_with("hash");
-        memchr::memchr_iter(b'=', query.as_bytes()).any(named)
-    };
-    Target::of(parts).1.is_some_and(waits)
+    Target::of(parts).1.is_some_and(blocks)
+}
+
+/// Whether a query string has a parameter of blocking queries.
+pub(super) fn blocks(query: &str) -> bool {
+    let named = |at: usize| query[..at].ends_with("index") || query[..at].ends_with("hash");
+    memchr::memchr_iter(b'=', query.as_bytes()).any(named)
 }
 
 /// Copies what a request shares with hyper's read buffer, so that the buffer can be freed. The header map is replaced too: hyper

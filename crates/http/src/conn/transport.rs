@@ -1,6 +1,9 @@
 //! The byte stream of a connection, which outlives the hyper connections that serve it.
 
-use crate::{accept::Io, heads::Heads};
+use crate::{
+    accept::Io,
+    heads::{Ahead, Heads},
+};
 use bytes::{Buf as _, Bytes};
 use std::{
     io,
@@ -8,21 +11,35 @@ use std::{
     pin::Pin,
     sync::atomic::{AtomicBool, Ordering::Relaxed},
     task::{Context, Poll, ready},
+    time::Duration,
 };
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    time::{Sleep, sleep},
+};
 
 /// Most bytes that are read while no hyper connection exists.
 const READ_AHEAD_BYTES: usize = 4096;
+
+/// How every response begins.
+const PREFIX: &[u8; 7] = b"HTTP/1.";
+/// Milliseconds before each of those bytes is sent ahead. A write finds the reset that an earlier one has caused, so the pauses
+/// cover longer and longer round trips, and at last a client that leaves later.
+const PROBE_PAUSES: [u64; PREFIX.len()] = [0, 0, 10, 200, 2_000, 20_000, 120_000];
 
 /// A stream, and the bytes that hyper reads before it.
 pub(super) struct Transport {
     pub(super) stream: Heads<Box<dyn Io>>,
     unread: Bytes,
+    /// How much of [`PREFIX`] the client has of the next response.
+    sent_ahead: usize,
+    /// The pause before the next of those bytes.
+    probe: Option<Pin<Box<Sleep>>>,
 }
 
 impl Transport {
     pub(super) fn new(stream: Heads<Box<dyn Io>>) -> Self {
-        Self { stream, unread: Bytes::new() }
+        Self { stream, unread: Bytes::new(), sent_ahead: 0, probe: None }
     }
 
     /// Puts bytes in front of the input. They are copied, so that they keep no larger buffer alive.
@@ -42,6 +59,44 @@ impl Transport {
         }
         Poll::Ready(Ok(!self.unread.is_empty()))
     }
+
+    /// Resolves when the client of a parked request has disconnected. Pipelined requests are kept.
+    ///
+    /// The end of the input does not tell: a client may close its sending side and still read. Only a write does, so the response
+    /// then begins early, byte by byte.
+    pub(super) fn poll_gone(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        loop {
+            match ready!(self.stream.poll_ahead(cx)) {
+                Ok(Ahead::Input) => {}
+                Ok(Ahead::End | Ahead::Full) => return self.poll_probes(cx).map(|_failed| ()),
+                Err(_) => return Poll::Ready(()),
+            }
+        }
+    }
+
+    /// Sends [`PREFIX`], and resolves only if that fails.
+    fn poll_probes(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        loop {
+            ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
+            let Some(&pause) = PROBE_PAUSES.get(self.sent_ahead) else { return Poll::Pending };
+            if pause > 0 {
+                let probe = self.probe.get_or_insert_with(|| Box::pin(sleep(Duration::from_millis(pause))));
+                ready!(probe.as_mut().poll(cx));
+            }
+            let byte = &PREFIX[self.sent_ahead..=self.sent_ahead];
+            if ready!(Pin::new(&mut self.stream).poll_write(cx, byte))? == 0 {
+                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+            }
+            (self.sent_ahead, self.probe) = (self.sent_ahead + 1, None);
+        }
+    }
+
+    /// How many of the next `length` bytes of output the client already has.
+    fn skip(&mut self, length: usize) -> Option<usize> {
+        let skipped = self.sent_ahead.min(length);
+        (self.sent_ahead, self.probe) = (self.sent_ahead - skipped, None);
+        (skipped > 0).then_some(skipped)
+    }
 }
 
 /// The transport while hyper has it.
@@ -49,6 +104,8 @@ pub(super) struct Lent<'a> {
     pub(super) transport: &'a mut Transport,
     /// Set by a completed flush, and cleared by any other output operation. Hyper flushes only when its own buffer is empty.
     pub(super) flushed: &'a AtomicBool,
+    /// Set during a request that may never end. Its client counts as gone at the end of its input.
+    pub(super) open_ended: &'a AtomicBool,
 }
 
 impl Lent<'_> {
@@ -64,7 +121,7 @@ impl AsyncRead for Lent<'_> {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Transport { stream, unread } = &mut *self.transport;
+        let Transport { stream, unread, .. } = &mut *self.transport;
         if unread.is_empty() {
             return Pin::new(stream).poll_read(cx, buf);
         }
@@ -81,6 +138,9 @@ impl AsyncRead for Lent<'_> {
 
 impl AsyncWrite for Lent<'_> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+        if let Some(skipped) = self.transport.skip(data.len()) {
+            return Poll::Ready(Ok(skipped));
+        }
         self.output().poll_write(cx, data)
     }
     fn poll_write_vectored(
@@ -88,6 +148,9 @@ impl AsyncWrite for Lent<'_> {
         cx: &mut Context<'_>,
         data: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        if let Some(skipped) = self.transport.skip(data.iter().map(|part| part.len()).sum()) {
+            return Poll::Ready(Ok(skipped));
+        }
         self.output().poll_write_vectored(cx, data)
     }
     fn is_write_vectored(&self) -> bool {
@@ -96,6 +159,14 @@ impl AsyncWrite for Lent<'_> {
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.output().poll_flush(cx))?;
         self.flushed.store(true, Relaxed);
+        // Hyper does not read during a response, but it flushes each time that it is polled.
+        if self.open_ended.load(Relaxed) {
+            match self.transport.stream.poll_ahead(cx)? {
+                Poll::Ready(Ahead::End) => return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into())),
+                Poll::Ready(Ahead::Input) => cx.waker().wake_by_ref(),
+                Poll::Ready(Ahead::Full) | Poll::Pending => {}
+            }
+        }
         Poll::Ready(Ok(()))
     }
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -86,16 +86,26 @@ async fn requests_are_read_one_after_another() {
 }
 
 #[tokio::test]
-async fn requests_that_do_not_wait_are_plain() {
-    let plain =
-        b"GET /1 HTTP/1.1\r\n\r\nPUT /2 HTTP/1.1\r\nContent-Length: 2\r\n\r\nhiGET /3 HTTP/1.1\r\n\r\n";
-    assert_eq!(read(&[plain], 0).await, "GET /1 0 \nPUT /2 1 hi\nGET /3 0 ");
-    let chunked =
-        b"PUT /1 HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\n\r\nGET /2 HTTP/1.1\r\n\r\n";
-    assert_eq!(read(&[chunked], 0).await, "PUT /1 1 hi\nGET /2 0 ");
-    // Nobody can say where the second begins, so it is what hyper says it is.
-    let odd = b"GET /1 HTTP/1.1\r\n\r\nGET /?\"2\" HTTP/1.1\r\n\r\n";
-    assert_eq!(read(&[odd], 0).await, "GET /1 0 \nHTTP/1.1 400 Bad Request");
+async fn pipelined_requests_are_read_like_single_ones() {
+    let odd = "GET /?\"2\" HTTP/1.1\r\n\r\n";
+    for (first, taken) in [
+        ("GET /1 HTTP/1.1\r\n\r\n", "GET /1 0 "),
+        ("GET /?<1> HTTP/1.1\r\n\r\n", "GET /?%3C1%3E 0 "),
+        ("PUT /1 HTTP/1.1\r\nContent-Length: 2\r\n\r\nhi\r\n", "PUT /1 1 hi"),
+        (
+            "PUT /1 HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n2;a=1\r\nhi\r\n0A\r\n0123456789\r\n0\r\n\r\n",
+            "PUT /1 1 hi0123456789",
+        ),
+    ] {
+        let all = [first, odd, first, odd].concat();
+        let expected = format!("{taken}\nGET /?%222%22 0 \n{taken}\nGET /?%222%22 0 ");
+        for cut in 0..all.len() {
+            assert_eq!(read(&[all.as_bytes()], cut).await, expected, "cut at {cut}");
+        }
+    }
+    let trailers =
+        "PUT /1 HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\nA: b\r\n\r\nGET /2 HTTP/1.1\r\n\r\n";
+    assert_eq!(read(&[trailers.as_bytes()], 0).await, "PUT /1 1 \nGET /2 0 ");
 }
 
 #[test]
