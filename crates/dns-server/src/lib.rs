@@ -5,6 +5,7 @@
 //! question takes: parse, find the digested rows in the loop's own cache, check that they are still valid, write. A
 //! question that must wait for another server, a host name or a recursor goes to `resolve.rs`.
 
+mod agent_cache;
 mod batch;
 mod cache;
 mod counters;

@@ -102,18 +102,26 @@ async fn look_up(shared: &Shared, lookup: &Lookup, config: &DnsConfig) -> View {
 }
 
 async fn look_up_once(shared: &Shared, lookup: &Lookup, config: &DnsConfig) -> View {
-    let result = match shared.query.query_now(&lookup.query, &lookup.options) {
-        Some(result) => result,
-        None => match timeout(LOOKUP, shared.query.query(lookup.query.clone(), lookup.options.clone())).await
+    let result = if let Some(result) = shared.query.query_now(&lookup.query, &lookup.options) {
+        result.map(|r| r.result)
+    } else if config.use_cache
+        && let Some(cached) = shared.agent_cache.get(lookup, config.cache_max_age)
+    {
+        Ok(Arc::unwrap_or_clone(cached))
+    } else {
+        let asked = shared.query.query(lookup.query.clone(), lookup.options.clone());
+        let Ok(result) = timeout(LOOKUP, asked).await else { return View::Failed };
+        if config.use_cache
+            && let Ok(response) = &result
         {
-            Ok(result) => result,
-            Err(_elapsed) => return View::Failed,
-        },
+            shared.agent_cache.insert(lookup, response, shared.seed());
+        }
+        result.map(|r| r.result)
     };
     if let Err(error) = &result {
         shared.tell(error, &config.token);
     }
-    View::new(lookup, result.map(|r| r.result), &shared.zone, config)
+    View::new(lookup, result, &shared.zone, config)
 }
 
 /// Records that a host name leads to; failures leave the alias alone.

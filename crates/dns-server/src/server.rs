@@ -1,6 +1,6 @@
 //! The server's face: what starts it and what it needs.
 
-use crate::{batch, counters::DnsCounters, hot::Hot, sockets::Sockets, tcp, udp};
+use crate::{agent_cache::AgentCache, batch, counters::DnsCounters, hot::Hot, sockets::Sockets, tcp, udp};
 use arc_swap::ArcSwap;
 use dns::{Compressor, DnsConfig, Zone};
 use parking_lot::Mutex;
@@ -42,6 +42,7 @@ pub(crate) struct Shared {
     pub zone: Zone,
     pub config: Arc<ArcSwap<DnsConfig>>,
     pub query: Arc<dyn rpc::Reader>,
+    pub agent_cache: AgentCache,
     limits: Option<Arc<ClientLimits>>,
     pub net: Arc<dyn Net>,
     pub tasks: Tasks,
@@ -133,6 +134,7 @@ impl DnsServer {
         let shared = Arc::new(Shared {
             zone,
             config: deps.config,
+            agent_cache: AgentCache::new(deps.query.clone(), deps.tasks.clone()),
             query: deps.query,
             limits: deps.limits,
             net: deps.net,

@@ -67,9 +67,6 @@ pub fn files(mut sources: Sources, machine: &Machine<'_>) -> Vec<Finding> {
 
 /// Values that the resolver accepts without a warning, and that Praetor does not implement.
 fn unsupported(config: &RuntimeConfig, errors: &mut Vec<String>, warnings: &mut Vec<String>) {
-    if config.dns.use_cache {
-        warnings.push("dns_config.use_cache: it has no effect; DNS queries go to the servers".into());
-    }
     let parts = [&config.tls.internal_rpc, &config.tls.https, &config.tls.grpc];
     if parts.iter().any(|part| matches!(part.min_version.as_str(), "TLSv1_0" | "TLSv1_1")) {
         warnings.push("tls_min_version: clients need TLS 1.2 or later".into());

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use types::API_LEVEL;
 
 /// Where `/v1/agent/self` shows settings that Praetor may not support, and their configuration keys.
-const SETTINGS: [(&str, &str); 14] = [
+const SETTINGS: [(&str, &str); 13] = [
     ("/RetryJoinLAN", "retry_join"),
     ("/RetryJoinWAN", "retry_join_wan"),
     ("/TLS/InternalRPC/TLSMinVersion", "tls.internal_rpc.tls_min_version"),
@@ -24,7 +24,6 @@ const SETTINGS: [(&str, &str); 14] = [
     ("/TLS/HTTPS/CipherSuites", "tls.https.tls_cipher_suites"),
     ("/TLS/GRPC/TLSMinVersion", "tls.grpc.tls_min_version"),
     ("/TLS/GRPC/CipherSuites", "tls.grpc.tls_cipher_suites"),
-    ("/DNSUseCache", "dns_config.use_cache"),
     ("/Experiments", "experiments"),
     ("/SegmentName", "segment"),
     ("/Cloud/ResourceID", "cloud.resource_id"),
