@@ -17,6 +17,7 @@ use types::{
     NodeName, RequestError,
     command::{Command, CommandResponse},
     query::{NodeState, Query, QueryOptions, QueryResult},
+    record::Node,
 };
 
 /// Most writes in one entry of the log.
@@ -34,6 +35,10 @@ const ANSWER_WAIT: Duration = Duration::from_secs(2);
 const REAP_INTERVAL: Duration = Duration::from_secs(30);
 /// Full syncs asked for from outside are spread over this time.
 const FULL_SOON_SPREAD: Duration = Duration::from_secs(2);
+/// How long a write whose outcome is unknown may still reach the catalog, and undo what was written after it.
+const LATE_WRITE_WINDOW: Duration = Duration::from_secs(120);
+/// Mean time between two comparisons meanwhile.
+const LATE_WRITE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How others wake the loop and learn that it has been round.
 #[derive(Default)]
@@ -97,6 +102,8 @@ struct Loop {
     reap_at: Instant,
     /// Name of the node that the catalog has under this agent's id while another agent lives there.
     twin: Option<NodeName>,
+    /// Until when an earlier write may still arrive; `None` before the first comparison.
+    late_writes_until: Option<Instant>,
 }
 
 /// Logs what the catalog now has, as the agent's own doing.
@@ -146,6 +153,7 @@ pub(crate) async fn run(inner: Arc<Inner>) {
         retry_wait: RETRY_MIN,
         reap_at: now + REAP_INTERVAL,
         twin: None,
+        late_writes_until: None,
     };
     let shutdown = this.inner.ports.tasks.shutdown().clone();
     loop {
@@ -199,8 +207,12 @@ impl Loop {
         let mut outcome = Ok(());
         if now >= self.full_at {
             outcome = self.compare().await;
-            let size = (inner.ports.cluster_size)();
-            self.full_at = Instant::now() + full_sync_delay(size, inner.jitter());
+            let delay = if self.late_writes_until.is_some_and(|until| Instant::now() < until) {
+                LATE_WRITE_INTERVAL.mul_f64(0.75 + inner.jitter() / 2.0)
+            } else {
+                full_sync_delay((inner.ports.cluster_size)(), inner.jitter())
+            };
+            self.full_at = Instant::now() + delay;
         }
         if outcome.is_ok() {
             // After the comparison, which waits for a server: before that the other members are not known.
@@ -226,6 +238,9 @@ impl Loop {
                 self.retry_wait = RETRY_MIN;
             }
             Err(error) => {
+                if error == RequestError::Unknown {
+                    self.late_writes_until = Some(Instant::now() + LATE_WRITE_WINDOW);
+                }
                 let longest = match &error {
                     RequestError::Refused(_) => REFUSED_RETRY_MAX,
                     _ => RETRY_MAX,
@@ -283,9 +298,19 @@ impl Loop {
     }
 
     /// Reads what the catalog has of this node and marks what differs.
-    async fn compare(&self) -> Result<(), RequestError> {
+    async fn compare(&mut self) -> Result<(), RequestError> {
         let name = self.inner.config.lock().node.name.clone();
         let remote = self.node_state(name).await?;
+        if self.late_writes_until.is_none() {
+            // An earlier run of this agent may have had a write in flight. A row that the leader made from gossip lacks
+            // some of the agent's tagged addresses.
+            let own = &self.inner.config.lock().node.tagged_addresses;
+            let has =
+                |node: &Node, key: &str| node.tagged_addresses.as_ref().is_some_and(|t| t.contains_key(key));
+            let restarted = remote.node.as_ref().is_some_and(|node| own.keys().all(|key| has(node, key)));
+            let window = if restarted { LATE_WRITE_WINDOW } else { Duration::ZERO };
+            self.late_writes_until = Some(Instant::now() + window);
+        }
         self.inner.change(|r| r.compare(&remote));
         Ok(())
     }

@@ -139,3 +139,18 @@ async fn an_agent_whose_node_another_one_has_keeps_silent_until_that_one_is_gone
     assert!(c.services.contains_key("web"));
     assert_eq!(c.node.as_ref().unwrap().name.as_str(), "n1");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_registration_of_the_previous_run_that_arrives_late_is_removed() {
+    let before = start().await;
+    before.state.sync_now().await;
+    let servers = before.servers.clone();
+    drop(before);
+    let a = start_with(config(), FileDefinitions::default(), servers).await;
+    a.state.sync_now().await;
+    tokio::time::sleep(Duration::from_secs(20)).await;
+    let late = Arc::new(NodeService { id: "late".into(), ..Default::default() });
+    a.servers.0.lock().services.insert("late".into(), late);
+    tokio::time::sleep(Duration::from_secs(7)).await;
+    assert!(a.servers.0.lock().services.is_empty());
+}
