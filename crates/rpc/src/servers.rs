@@ -95,7 +95,7 @@ impl ServerList {
         let mut inner = self.inner.lock();
         let Some(at) = inner.order.iter().position(|s| *s == better) else { return };
         inner.order.rotate_left(at);
-        if let Some(queries) = inner.in_use.get(&server) {
+        if let Some(queries) = inner.in_use.remove(&server) {
             queries.send_replace(());
         }
     }

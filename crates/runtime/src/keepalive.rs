@@ -30,3 +30,21 @@ fn configure(socket: &SockRef<'_>) -> io::Result<()> {
     socket.set_tcp_user_timeout(Some(DEAD_PEER_TIMEOUT))?;
     Ok(())
 }
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+    use std::net::{TcpListener, TcpStream};
+
+    #[test]
+    fn accepted_connections_inherit_the_timeouts() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        detect_dead_peer(&listener);
+        let _client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (accepted, _) = listener.accept().unwrap();
+        let socket = SockRef::from(&accepted);
+        assert!(socket.keepalive().unwrap());
+        assert_eq!(socket.tcp_keepalive_time().unwrap(), IDLE);
+        assert_eq!(socket.tcp_user_timeout().unwrap(), Some(IDLE + INTERVAL * PROBES));
+    }
+}

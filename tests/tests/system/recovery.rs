@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use std::process::Command;
 use tests::{
-    cluster::{Cluster, wait_for},
+    cluster::{Cluster, ask_dns, wait_for},
     process::{binary, clean_command},
 };
 
@@ -73,6 +73,32 @@ fn operator_recover_makes_the_last_server_the_datacenter() -> Result<()> {
     ensure!(done.status.success(), "{out}{err}");
     ensure!(out.contains("wants 2 of 3 voters") && out.contains("Recovered."), "{out}");
     comes_back(&mut cluster)
+}
+
+#[test]
+fn without_a_leader_stale_reads_come_from_the_server_that_has_its_data() -> Result<()> {
+    let mut cluster = lost_two()?;
+    // The last writes may not be known as committed; the first one is.
+    let (path, name) = ("/v1/kv/kept/0?stale&raw", format!("{}.node.consul", cluster.nodes[2].name));
+    for node in &mut cluster.nodes {
+        node.args.extend(["-hcl".into(), "performance { rpc_hold_timeout = \"500ms\" }".into()]);
+    }
+    cluster.nodes[0].start()?;
+    wait_for("the empty server", || cluster.nodes[0].get("/v1/agent/self"))?;
+    for path in [path, "/v1/catalog/nodes?stale", "/v1/snapshot?stale"] {
+        let answer = cluster.nodes[0].call("GET", path, "");
+        ensure!(answer.status == 500, "{path}: {answer:?}");
+    }
+    cluster.nodes[2].start()?;
+    for node in [&cluster.nodes[2], &cluster.nodes[0]] {
+        let answered = || Some(node.call("GET", path, "")).filter(|a| matches!(a.status, 200..500));
+        let (answer, _) = wait_for("an answer", answered)?;
+        ensure!(answer.body == "value", "{answer:?}");
+        let addresses = ask_dns(node.dns(), &name)?;
+        ensure!(addresses.concat().ends_with(&cluster.nodes[2].ip.to_string()), "{addresses:?}");
+    }
+    ensure!(cluster.nodes[2].call("GET", "/v1/kv/kept/0?max_stale=1h", "").status == 500);
+    Ok(())
 }
 
 #[test]

@@ -113,6 +113,41 @@ fn partitions_and_namespaces_are_boundaries() -> Result<()> {
     exports(&root)
 }
 
+#[test]
+fn a_token_supplies_its_namespace_and_partition() -> Result<()> {
+    let mut cluster = Cluster::new(1, 1)?;
+    for (node, slot) in cluster.nodes.iter_mut().zip(["initial_management", "replication"]) {
+        let tokens = format!("agent = {MANAGEMENT:?} {slot} = {MANAGEMENT:?}");
+        let settings = format!("acl {{ enabled = true default_policy = \"deny\" tokens {{ {tokens} }} }}");
+        node.args.extend(["-hcl".into(), settings]);
+    }
+    cluster.start()?;
+    let root = Client::root(&cluster.nodes[0])?;
+    Client::root(&cluster.nodes[1])?;
+    root.put("/v1/partition", &json!({ "Name": "team" }))?;
+    let rules = r#"key_prefix "" { policy = "write" } service_prefix "" { policy = "write" }"#;
+    for partition in ["default", "team"] {
+        root.put(&format!("/v1/namespace?partition={partition}"), &json!({ "Name": "shop" }))?;
+        let scope = format!("partition={partition}&ns=shop");
+        let token = root.token(&scope, "app", rules)?.token;
+        for node in &cluster.nodes {
+            let (app, key) = (Client { node, token: token.clone() }, format!("/v1/kv/{}", node.name));
+            app.put(&key, &json!(7))?;
+            ensure!(app.get(&format!("{key}?raw"))? == 7 && root.get(&format!("{key}?raw&{scope}"))? == 7);
+            ensure!(
+                root.status("GET", &key) == 404 && app.status("PUT", &format!("{key}?ns=default")) == 403
+            );
+            if partition == "default" {
+                ensure!(
+                    app.call("PUT", "/v1/agent/service/register", &json!({ "Name": "cart" })).status == 200
+                );
+                ensure!(app.get("/v1/agent/services")?["cart"]["Namespace"] == "shop");
+            }
+        }
+    }
+    Ok(())
+}
+
 fn reads_before_creation(root: &Client<'_>) -> Result<()> {
     for scope in ["ns=new", "partition=new"] {
         ensure!(root.get(&format!("/v1/health/service/web?{scope}"))? == json!([]));

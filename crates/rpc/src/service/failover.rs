@@ -162,3 +162,6 @@ impl Service {
         if let Ok(Ok(Response::Status(status))) = answer { Some(status.leader.is_some()) } else { None }
     }
 }
+
+#[cfg(test)]
+mod tests;

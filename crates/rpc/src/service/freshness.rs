@@ -108,3 +108,6 @@ impl Service {
         applied.map_err(|_elapsed| RequestError::NoLeader)?.then_some(()).ok_or(RequestError::ShuttingDown)
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -168,6 +168,26 @@ mod tests {
         service::world::World,
     };
 
+    #[test]
+    fn a_token_supplies_what_its_request_leaves_out() {
+        let of = |text: &str| text.split_once('/').map(|(p, n)| Tenancy::new(p, n)).unwrap();
+        for (agent, token, named, expected) in [
+            ("/", "/shop", ("", ""), "/shop"),
+            ("/", "/shop", ("", "default"), "/"),
+            ("/", "/shop", ("Default", ""), "/shop"),
+            ("/", "team/shop", ("", "cart"), "team/cart"),
+            ("/", "team/shop", ("other", ""), "other/"),
+            ("team/", "/", ("", ""), "team/"),
+            ("team/", "/shop", ("", ""), "/shop"),
+        ] {
+            assert_eq!(
+                request_tenancy(&of(agent), &of(token), named.0, named.1),
+                of(expected),
+                "{token} {named:?}"
+            );
+        }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_rate_limit_does_not_trigger_the_down_policy() {
         let access =

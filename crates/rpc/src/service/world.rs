@@ -19,7 +19,7 @@ use catalog::{ApplyCtx, ChangeSet, Store};
 use parking_lot::Mutex;
 use runtime::{BoxFuture, Datagram, Listener, Net, RngSeed, Shutdown, Stream, Tasks, TestClock};
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, HashMap, HashSet},
     io,
     net::{IpAddr, SocketAddr},
     pin::Pin,
@@ -31,6 +31,7 @@ use tls::Tls;
 use tokio::{
     io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf},
     sync::{mpsc, watch},
+    time::Instant,
 };
 use types::{
     DatacenterName, RequestError, SecretToken, Str,
@@ -43,7 +44,11 @@ use types::{
 /// How long a request waits for a leader.
 pub(super) const HOLD: Duration = Duration::from_secs(7);
 
-struct Pipe(DuplexStream, SocketAddr);
+/// The servers that have fallen silent.
+type Silent = Arc<Mutex<HashSet<SocketAddr>>>;
+
+/// One end of a connection to a server.
+struct Pipe(DuplexStream, SocketAddr, Silent);
 
 impl Stream for Pipe {
     fn peer_addr(&self) -> io::Result<SocketAddr> {
@@ -61,6 +66,9 @@ impl AsyncRead for Pipe {
 }
 impl AsyncWrite for Pipe {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        if self.2.lock().contains(&self.1) {
+            return Poll::Ready(Ok(buf.len()));
+        }
         Pin::new(&mut self.0).poll_write(cx, buf)
     }
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -73,7 +81,7 @@ impl AsyncWrite for Pipe {
 
 /// Who listens where.
 #[derive(Default)]
-struct Wire(Mutex<HashMap<SocketAddr, mpsc::Sender<Pipe>>>);
+struct Wire(Mutex<HashMap<SocketAddr, mpsc::Sender<Pipe>>>, Silent);
 
 struct Port(SocketAddr, tokio::sync::Mutex<mpsc::Receiver<Pipe>>);
 
@@ -106,8 +114,8 @@ impl Net for Wire {
         Box::pin(async move {
             let (here, there) = tokio::io::duplex(64 << 10);
             let port = self.0.lock().get(&to).cloned();
-            let port = port.filter(|port| port.try_send(Pipe(there, to)).is_ok());
-            port.map(|_port| Box::new(Pipe(here, to)) as Box<dyn Stream>)
+            let port = port.filter(|port| port.try_send(Pipe(there, to, self.1.clone())).is_ok());
+            port.map(|_port| Box::new(Pipe(here, to, self.1.clone())) as Box<dyn Stream>)
                 .ok_or_else(|| io::ErrorKind::ConnectionRefused.into())
         })
     }
@@ -136,6 +144,10 @@ pub(super) struct Mock {
     pub changes: Mutex<Vec<Option<u128>>>,
     /// It takes what it is asked for and never answers.
     pub mute: Mutex<bool>,
+    /// Since when it gets nothing from the others.
+    cut_off: Mutex<Option<Instant>>,
+    /// It has not caught up since it started with an empty disk.
+    empty: Mutex<bool>,
 }
 
 impl Mock {
@@ -194,10 +206,10 @@ impl Consensus for Mock {
         self.leadership.subscribe()
     }
     fn last_contact(&self) -> Duration {
-        Duration::ZERO
+        self.cut_off.lock().map_or(Duration::ZERO, |since| since.elapsed())
     }
     fn has_state(&self) -> bool {
-        true
+        !*self.empty.lock()
     }
     fn peers(&self) -> Vec<SocketAddr> {
         self.leadership.borrow().leader.into_iter().collect()
@@ -348,6 +360,8 @@ impl World {
             proposed: Mutex::default(),
             changes: Mutex::default(),
             mute: Mutex::default(),
+            cut_off: Mutex::default(),
+            empty: Mutex::default(),
         });
         let (seed, tasks, clock) =
             (RngSeed::fixed(1), Tasks::new(Shutdown::new()), Arc::new(TestClock::at(0)));
@@ -377,6 +391,7 @@ impl World {
             seed,
         );
         service.set_server_tasks(consensus.clone());
+        tasks.spawn("server health", service.clone().check_servers(tasks.shutdown().clone()));
         let listener = self.wire.listen(at).await.unwrap();
         serve(listener, tls, HOLD, service.clone(), crate::Sinks::default(), ServerMeter::default(), &tasks);
         Server { at, service, consensus, hub, tasks }
@@ -386,7 +401,8 @@ impl World {
     pub fn client(&self, order: [usize; 3]) -> Arc<Service> {
         let seed = RngSeed::fixed(2);
         let tls = Arc::new(Tls::off(Arc::new(TestClock::at(0))));
-        let pool = Pool::new(self.wire.clone(), tls, None, Tasks::new(Shutdown::new()));
+        let tasks = Tasks::new(Shutdown::new());
+        let pool = Pool::new(self.wire.clone(), tls, None, tasks.clone());
         let servers = Arc::new(ServerList::new(seed));
         let wanted = order.map(|n| self.servers["dc1"][n].at);
         servers.set(&wanted);
@@ -395,7 +411,19 @@ impl World {
             servers.set(&wanted);
         }
         let datacenters = Arc::new(Datacenters::new("dc1".into(), seed));
-        Service::new(config("dc1", self.access.clone()), None, servers, datacenters, pool, seed)
+        let service =
+            Service::new(config("dc1", self.access.clone()), None, servers, datacenters, pool, seed);
+        tasks.spawn("server health", service.clone().check_servers(tasks.shutdown().clone()));
+        service
+    }
+
+    /// A server of `dc1` that does not report its leader yet.
+    pub fn unready(&self, n: usize) -> (Arc<Service>, Arc<crate::Readiness>) {
+        let (running, readiness) = (&self.dc1(n).service, Arc::<crate::Readiness>::default());
+        let side = running.server.clone().map(|side| ServerSide { readiness: readiness.clone(), ..side });
+        let (servers, datacenters) = (running.servers.clone(), running.datacenters.clone());
+        let (config, pool) = (running.config.clone(), running.pool.clone());
+        (Service::new(config, side, servers, datacenters, pool, RngSeed::fixed(3)), readiness)
     }
 
     /// The leader of `dc1` as it is during startup, before it has its server tasks.
@@ -439,6 +467,25 @@ impl World {
             .consensus
             .leadership
             .send_modify(|l| *l = Leadership { is_leader: false, leader: Some(leader), term: l.term });
+    }
+
+    /// Drops everything that is sent to a server or by it on its port. The connections stay open.
+    pub fn silence(&self, server: &Server) {
+        self.wire.1.lock().insert(server.at);
+    }
+
+    /// Keeps the log from a follower, which clients still reach.
+    pub fn cut_off(&self, server: &Server) {
+        *server.consensus.cut_off.lock() = Some(Instant::now());
+        server.consensus.log.hubs.lock().retain(|hub| !Arc::ptr_eq(hub, &server.hub));
+    }
+
+    /// Has a follower return with an empty disk and without a leader.
+    pub fn wipe(&self, server: &Server) {
+        self.cut_off(server);
+        *server.consensus.empty.lock() = true;
+        server.consensus.leadership.send_replace(Leadership::default());
+        server.hub.replace(Arc::new(Store::new()));
     }
 
     /// Ends a server: its connections close, and nobody listens there any more.

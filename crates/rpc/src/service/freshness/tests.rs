@@ -1,0 +1,127 @@
+use crate::{
+    AccessConfig, Reader as _, Service, Writer as _,
+    service::world::{HOLD, World, put},
+};
+use std::{sync::Arc, time::Duration};
+use tokio::time::{Instant, sleep};
+use types::{
+    RequestError, SecretToken, Tenancy,
+    acl::AclCommand,
+    command::Command,
+    query::{Consistency, Query, QueryOptions, QueryResult},
+};
+
+fn key() -> Query {
+    Query::KvGet { tenancy: Tenancy::default(), key: "k".into() }
+}
+
+fn stale(datacenter: Option<&str>) -> QueryOptions {
+    QueryOptions {
+        consistency: Consistency::Stale,
+        datacenter: datacenter.map(Into::into),
+        ..QueryOptions::default()
+    }
+}
+
+async fn finds(service: &Service, datacenter: Option<&str>) -> Result<bool, RequestError> {
+    Ok(matches!(service.query(key(), stale(datacenter)).await?.result, QueryResult::Kv(Some(_))))
+}
+
+/// Has the second server of `dc1` return without a state, and be the first that others ask.
+fn wipe(world: &World) -> Arc<Service> {
+    let empty = world.dc1(1);
+    world.wipe(empty);
+    empty.service.servers.set(&[0, 1, 2].map(|n| world.dc1(n).at));
+    for list in [&*empty.service.servers, &world.dc2(0).service.datacenters.get("dc1").unwrap().servers] {
+        list.replace(world.dc1(0).at, empty.at);
+    }
+    empty.service.clone()
+}
+
+#[tokio::test]
+async fn a_stale_snapshot_comes_from_a_server_with_state() {
+    let (world, token) = (World::start().await, SecretToken::default());
+    let (index, _) = world.dc1(0).service.submit(None, &token, put("k", 1)).await.unwrap();
+    let askers = [wipe(&world), world.client([1, 2, 0])];
+    for asker in &askers {
+        assert_eq!(asker.open_snapshot(None, true, token.clone()).await.unwrap().index, index);
+    }
+    [0, 2].into_iter().for_each(|n| world.wipe(world.dc1(n)));
+    for asker in &askers {
+        assert_eq!(asker.open_snapshot(None, true, token.clone()).await, Err(RequestError::NoLeader));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stale_read_gets_the_data_or_an_error() {
+    let world = World::start().await;
+    world.dc1(0).service.submit(None, &SecretToken::default(), put("k", 1)).await.unwrap();
+    world.elect("dc1", None);
+    let (empty, client, remote) = (wipe(&world), world.client([1, 2, 0]), world.dc2(0).service.clone());
+    assert!(
+        empty.query_now(&key(), &stale(None)).is_none() && empty.version_now(&key(), &stale(None)).is_none()
+    );
+    let askers = [(&empty, None), (&client, None), (&remote, Some("dc1"))];
+    for (asker, datacenter) in askers {
+        let begun = Instant::now();
+        assert_eq!(finds(asker, datacenter).await, Ok(true));
+        assert!(begun.elapsed() < Duration::from_secs(1));
+    }
+    assert_eq!(empty.as_server().query(key(), stale(None)).await, Err(RequestError::NoLeader));
+    [0, 2].into_iter().for_each(|n| world.wipe(world.dc1(n)));
+    for (asker, datacenter) in askers {
+        assert_eq!(finds(asker, datacenter).await, Err(RequestError::NoLeader));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_without_state_calls_no_token_unknown() {
+    let world = World::start_with(AccessConfig { enabled: true, ..AccessConfig::default() }).await;
+    let [accessor, secret] = [1, 2].map(|n| format!("b0000000-0000-4000-8000-00000000000{n}"));
+    let token = SecretToken::new(secret);
+    let bootstrap =
+        AclCommand::Bootstrap { accessor: accessor.clone().into(), secret: token.clone(), reset: None };
+    world
+        .dc1(0)
+        .service
+        .submit(None, &SecretToken::default(), Command::Acl(Box::new(bootstrap)))
+        .await
+        .unwrap();
+    let empty = wipe(&world);
+    assert_eq!(empty.identify(&token).await.unwrap().accessor.as_str(), accessor);
+    [0, 2].into_iter().for_each(|n| world.wipe(world.dc1(n)));
+    assert_eq!(empty.identify(&token).await.err(), Some(RequestError::NoLeader));
+    assert_eq!(empty.token_tenancy(&token).await, Err(RequestError::NoLeader));
+    assert_eq!(empty.stale_raft_configuration(None, &token).await, Err(RequestError::NoLeader));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_on_a_follower_does_not_wait_for_a_leader_that_was_replaced() {
+    let (world, begun) = (World::start().await, Instant::now());
+    world.silence(world.dc1(0));
+    let elected = async {
+        sleep(Duration::from_secs(1)).await;
+        world.elect("dc1", Some(2));
+    };
+    tokio::join!(world.dc1(1).service.query(key(), QueryOptions::default()), elected).0.unwrap();
+    assert!(begun.elapsed() < HOLD / 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_acknowledged_write_implies_a_reported_leader() {
+    let (world, token) = (World::start().await, SecretToken::default());
+    for n in [0, 1] {
+        let (server, readiness) = world.unready(n);
+        server.as_server().submit(None, &token, put("own", 1)).await.unwrap();
+        assert_eq!(server.submit(None, &token, put("k", 1)).await, Err(RequestError::NoLeader));
+        let write = async {
+            server.submit(None, &token, put("k", 1)).await.unwrap();
+            server.status(None).await.unwrap().leader
+        };
+        let ready = async {
+            sleep(HOLD / 2).await;
+            readiness.set_ready();
+        };
+        assert_eq!(tokio::join!(write, ready).0, Some(world.dc1(0).at));
+    }
+}
