@@ -121,6 +121,7 @@ fn a_token_supplies_its_namespace_and_partition() -> Result<()> {
         let settings = format!("acl {{ enabled = true default_policy = \"deny\" tokens {{ {tokens} }} }}");
         node.args.extend(["-hcl".into(), settings]);
     }
+    cluster.nodes[0].args.extend(["-bootstrap-expect".into(), "1".into()]);
     cluster.start()?;
     let root = Client::root(&cluster.nodes[0])?;
     Client::root(&cluster.nodes[1])?;
@@ -130,9 +131,11 @@ fn a_token_supplies_its_namespace_and_partition() -> Result<()> {
         root.put(&format!("/v1/namespace?partition={partition}"), &json!({ "Name": "shop" }))?;
         let scope = format!("partition={partition}&ns=shop");
         let token = root.token(&scope, "app", rules)?.token;
+        root.put(&format!("/v1/config?partition={partition}"), &json!({ "Kind": "mesh" }))?;
         for node in &cluster.nodes {
             let (app, key) = (Client { node, token: token.clone() }, format!("/v1/kv/{}", node.name));
             app.put(&key, &json!(7))?;
+            ensure!(app.status("GET", "/v1/config/mesh/mesh") == 200);
             ensure!(app.get(&format!("{key}?raw"))? == 7 && root.get(&format!("{key}?raw&{scope}"))? == 7);
             ensure!(
                 root.status("GET", &key) == 404 && app.status("PUT", &format!("{key}?ns=default")) == 403
@@ -176,9 +179,14 @@ fn administrators(root: &Client<'_>) -> Result<()> {
     let all = admin.column("/v1/acl/policies?partition=team&ns=*", "/Name")?;
     ensure!(all == ["shop-admin", "shop-app", "team-admin"], "{all:?}");
     for kind in ["tokens", "policies", "roles", "auth-methods", "binding-rules", "templated-policies"] {
-        for (who, scope, status) in
-            [(&admin, "", 403), (&admin, team, 200), (&inner, team, 403), (&inner, shop, 200)]
-        {
+        for (who, scope, status) in [
+            (&admin, "partition=default", 403),
+            (&admin, "", 200),
+            (&admin, team, 200),
+            (&inner, "ns=default", 403),
+            (&inner, team, 200),
+            (&inner, shop, 200),
+        ] {
             ensure!(who.status("GET", &format!("/v1/acl/{kind}?{scope}")) == status, "{kind}?{scope}");
         }
     }
@@ -209,7 +217,7 @@ fn administrators(root: &Client<'_>) -> Result<()> {
     let escape = json!({ "Name": "escape", "Rules": r#"partition "default" { operator = "write" }"# });
     admin.refused("/v1/acl/policy?partition=team", &escape, "grants nothing in other partitions")?;
     let wide = admin.token(team, "wide", r#"partition_prefix "" { operator = "write" acl = "write" }"#)?;
-    for path in ["/v1/acl/tokens", "/v1/operator/autopilot/configuration", "/v1/snapshot"] {
+    for path in ["/v1/acl/tokens?partition=default", "/v1/operator/autopilot/configuration", "/v1/snapshot"] {
         ensure!(wide.status("GET", path) == 403, "{path}");
     }
 

@@ -29,9 +29,13 @@ const ATTEMPTS_MAX: usize = 5;
 /// One entry, all of a kind, or all.
 pub(crate) fn get(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
     let mut options = query_options(ctx, Family::Other)?;
-    let tenancy = ctx.tenancy();
     let (word, name) = ctx.tail.split_once('/').unwrap_or((ctx.tail, ""));
     let kind = if word.is_empty() { None } else { Some(known(word).map_err(HttpError::internal)?) };
+    // These belong to a partition, and are not in the namespace that a token supplies.
+    let of_partition =
+        [EntryKind::ProxyDefaults, EntryKind::Mesh, EntryKind::ExportedServices, EntryKind::SamenessGroup];
+    let is_of_partition = kind.is_some_and(|kind| of_partition.contains(&kind)) && !ctx.names_namespace();
+    let tenancy = if is_of_partition { ctx.tenancy().node_scope() } else { ctx.tenancy() };
     let query = match kind {
         Some(kind) if !name.is_empty() => {
             if ctx.all_namespaces() {

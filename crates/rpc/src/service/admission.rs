@@ -27,12 +27,14 @@ impl Service {
             return self.handle(envelope);
         };
         let call = self.call(origin, &envelope);
-        let Some(Err(refusal)) = call.map(|call| limits.admit(call, Some(&envelope.token), Instant::now()))
-        else {
+        let resolves = matches!(envelope.body, Body::Query { query: Query::Acl(AclQuery::Resolve), .. });
+        // A token does not pay for being resolved, which would use up the request that it is resolved for.
+        let token =
+            Some(&envelope.token).filter(|token| !resolves || self.token_tenancy_now(token).is_none());
+        let Some(Err(refusal)) = call.map(|call| limits.admit(call, token, Instant::now())) else {
             return self.handle(envelope);
         };
         // An older agent that cannot resolve a token applies its down policy, which may allow more. So that is only delayed.
-        let resolves = matches!(envelope.body, Body::Query { query: Query::Acl(AclQuery::Resolve), .. });
         let delayed = resolves.then_some(envelope);
         Box::pin(async move {
             limits.hold().await;

@@ -21,6 +21,8 @@ const DOWN: &str = "primary-dc-down";
 /// How long a client agent relies on a token's partition and namespace. A token cannot move, so they change only when its secret
 /// is used for a new one.
 const TENANCY_TTL: Duration = Duration::from_secs(600);
+/// How long a request waits for them to be checked again before it uses the known ones.
+const TENANCY_REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The partition and namespace of a request that names `partition` and `namespace`, or leaves them empty.
 ///
@@ -32,8 +34,15 @@ pub fn request_tenancy(agent: &Tenancy, token: &Tenancy, partition: &str, namesp
     if inherits { token } else { agent }.named(partition, namespace)
 }
 
-/// What a client agent learned of tokens, and when.
-pub(super) struct Learned(Mutex<LruCache<Str, (Caller, Instant)>>);
+/// What a client agent learned of tokens.
+pub(super) struct Learned(Mutex<LruCache<Str, Known>>);
+
+struct Known {
+    caller: Caller,
+    resolved_at: Instant,
+    /// When its partition and namespace were last asked for, with or without an answer.
+    tenancy_checked: Instant,
+}
 
 impl Default for Learned {
     fn default() -> Self {
@@ -63,7 +72,7 @@ impl Service {
             }
             return access.caller(&server.hub.load(), token, server.clock.unix_ms());
         }
-        let known = self.learned.0.lock().get(token.expose()).cloned();
+        let known = self.learned.0.lock().get(token.expose()).map(|k| (k.caller.clone(), k.resolved_at));
         if let Some((caller, at)) = &known
             && at.elapsed() < access.config().ttl
         {
@@ -91,7 +100,8 @@ impl Service {
             Ok(QueryResult::Acl(AclAnswer::Resolved(Some(resolved)))) => {
                 let caller = Caller::of(&resolved.token, Arc::new(self.access.authorizer(&resolved)));
                 if self.server.is_none() {
-                    self.learned.0.lock().put(Str::new(token.expose()), (caller.clone(), asked));
+                    let known = Known { caller: caller.clone(), resolved_at: asked, tenancy_checked: asked };
+                    self.learned.0.lock().put(Str::new(token.expose()), known);
                 }
                 Ok(caller)
             }
@@ -115,10 +125,10 @@ impl Service {
             return stored.filter(|_| server.has_state()).map(|stored| stored.tenancy.clone());
         }
         let mut learned = self.learned.0.lock();
-        let (caller, at) = learned.get(token.expose())?;
+        let Known { caller, tenancy_checked, .. } = learned.get(token.expose())?;
         // Only the rarer tokens are refreshed as often as their permissions.
         let ttl = if caller.tenancy.is_default() { TENANCY_TTL } else { self.access.config().ttl };
-        (at.elapsed() < ttl).then(|| caller.tenancy.clone())
+        (tenancy_checked.elapsed() < ttl).then(|| caller.tenancy.clone())
     }
 
     /// The partition and namespace of a token. They are the default ones if it does not exist, for which its request is refused.
@@ -126,6 +136,17 @@ impl Service {
     /// # Errors
     /// No server can tell. A guess could send a request to the wrong namespace.
     pub async fn token_tenancy(&self, token: &SecretToken) -> Result<Tenancy, RequestError> {
+        let known = self.learned.0.lock().get_mut(token.expose()).map(|known| {
+            known.tenancy_checked = Instant::now();
+            known.caller.tenancy.clone()
+        });
+        let Some(known) = known else { return self.ask_tenancy(token).await };
+        // Reads from the agent's cache go on while no server answers.
+        let refreshed = tokio::time::timeout(TENANCY_REFRESH_TIMEOUT, self.ask_tenancy(token)).await;
+        Ok(refreshed.ok().and_then(Result::ok).unwrap_or(known))
+    }
+
+    async fn ask_tenancy(&self, token: &SecretToken) -> Result<Tenancy, RequestError> {
         let is_unknown =
             |found: &Result<Caller, RequestError>| matches!(found, Err(RequestError::PermissionDenied(_)));
         let mut found = match &self.server {
@@ -139,9 +160,7 @@ impl Service {
         if is_unknown(&found) {
             return Ok(Tenancy::default());
         }
-        let cached =
-            |error| self.learned.0.lock().get(token.expose()).map(|(c, _)| c.tenancy.clone()).ok_or(error);
-        found.map(|caller| caller.tenancy).or_else(cached)
+        found.map(|caller| caller.tenancy)
     }
 
     fn while_down(&self, known: Option<Caller>) -> Caller {

@@ -134,3 +134,18 @@ async fn requests_fail_closed_until_the_server_tasks_are_set() {
     service.set_server_tasks(world.dc1(0).consensus.clone());
     assert_eq!(coordinates().await, None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_client_asks_once_for_the_namespace_of_a_token_and_keeps_it_without_servers() {
+    let (world, [all, other]) = secured().await;
+    let client = world.client([1, 2, 0]);
+    assert_eq!(client.token_tenancy_now(&all), None);
+    assert_eq!(client.token_tenancy(&all).await, Ok(Tenancy::default()));
+    assert_eq!(client.token_tenancy_now(&all), Some(Tenancy::default()));
+    world.servers["dc1"].iter().for_each(|server| world.kill(server));
+    tokio::time::sleep(std::time::Duration::from_secs(3600)).await;
+    assert_eq!(client.token_tenancy_now(&all), None);
+    assert_eq!(client.token_tenancy(&all).await, Ok(Tenancy::default()));
+    assert_eq!(client.token_tenancy_now(&all), Some(Tenancy::default()), "only one request waits");
+    assert!(client.token_tenancy(&other).await.is_err());
+}
