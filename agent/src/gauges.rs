@@ -203,7 +203,14 @@ impl ServerGauges {
     fn count(&self, leads: bool) {
         let mut usage = self.usage.lock();
         if usage.1.is_none_or(|at| at.elapsed() >= COUNT_EVERY) {
-            *usage = (self.parts.hub.load().usage(&usage.0), Some(Instant::now()));
+            let new = self.parts.hub.load().usage(&usage.0);
+            let known = &usage.0.restricted_entries;
+            for (kind, tenancy, name) in new.restricted_entries.iter().filter(|e| !known.contains(e)) {
+                tracing::warn!(%kind, ?tenancy, %name, "a config entry has fields that this agent cannot read, so a restricted form of it applies; upgrade this agent or write the entry again");
+            }
+            let labels = [("datacenter", self.datacenter.as_str())];
+            self.metrics.gauge("state.config_entries_restricted", &labels).set(new.restricted_entries.len() as f64);
+            *usage = (new, Some(Instant::now()));
             self.show(&usage.0);
         }
         self.ttl_sessions.set(if leads { usage.0.ttl_sessions as f64 } else { 0.0 });

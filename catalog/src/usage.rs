@@ -6,7 +6,7 @@ use crate::{
 };
 use std::collections::BTreeMap;
 use types::{
-    PeerName, Tenancy,
+    PeerName, Str, Tenancy,
     entry::EntryKind,
     query::{Query, QueryResult},
     record::{NodeService, ServiceKind},
@@ -28,6 +28,8 @@ pub struct Usage {
     pub keys: usize,
     /// Configuration entries by kind; kinds without any are there, too.
     pub entries: BTreeMap<&'static str, usize>,
+    /// Kind, tenancy and name of the configuration entries whose full body cannot be read.
+    pub restricted_entries: Vec<(EntryKind, Tenancy, Str)>,
     /// Sessions with a time to live.
     pub ttl_sessions: usize,
     /// Last change of nodes and services that was counted, and where its index counts from: a restore may bring other rows
@@ -66,6 +68,8 @@ impl Store {
             .iter()
             .map(|kind| (kind.as_str(), self.entries.iter().map(|(_, t)| t.list(Some(*kind)).count()).sum()))
             .collect();
+        let restricted = self.entries.iter().flat_map(|(_, t)| t.list(None)).filter(|e| e.is_restricted());
+        new.restricted_entries = restricted.map(|e| (e.kind(), e.tenancy.clone(), e.name.clone())).collect();
         let sessions = self.sessions.iter().flat_map(|(_, table)| table.rows().values());
         new.ttl_sessions = sessions.filter(|session| session.ttl_ns > 0).count();
         new

@@ -2,8 +2,9 @@
 
 use ::types::{
     ca::{CaAnswer, CaRequest},
+    codec,
     command::{Command, CommandResponse, KvOp, Proposal},
-    entry::ConfigEntry,
+    entry::{ConfigEntry, EntryKind},
     event::UserEvent,
     query::{Query, QueryOptions, QueryResponse, QueryResult},
 };
@@ -19,8 +20,23 @@ impl Records for InBook<'_> {
     }
 }
 
+/// An entry of each kind with every field set. Its added fields are stored as JSON, so their names are part of the format.
+fn check_full_entries(book: &mut Book) -> anyhow::Result<()> {
+    for kind in EntryKind::ALL {
+        let entry = ConfigEntry { body: kind.sample(), ..ConfigEntry::new(*kind, "web") };
+        book.line(&format!("FullEntry/{kind}"), &codec::encode(&entry)?, |recorded| {
+            let read: ConfigEntry = codec::decode(recorded).map_err(|e| e.to_string())?;
+            if read.is_restricted() {
+                return Err("only its restricted form is understood".to_owned());
+            }
+            codec::encode(&read).map_err(|e| e.to_string())
+        });
+    }
+    Ok(())
+}
+
 #[test]
-fn commands_queries_and_answers_keep_their_bytes() {
+fn commands_queries_and_answers_keep_their_bytes() -> anyhow::Result<()> {
     let mut book = Book::open(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/formats/types.txt"));
     book.check::<ConfigEntry>("ConfigEntry");
     book.check::<KvOp>("KvOp");
@@ -35,5 +51,7 @@ fn commands_queries_and_answers_keep_their_bytes() {
     book.check::<CaAnswer>("CaAnswer");
     book.check::<UserEvent>("UserEvent");
     show_records(&mut InBook(&mut book));
+    check_full_entries(&mut book)?;
     book.finish();
+    Ok(())
 }

@@ -1,9 +1,11 @@
 //! What each released format stored opens in today's program, and is answered as it was then.
 
+use crate::clients::agent::skipped;
 use anyhow::{Result, ensure};
 use std::path::{Path, PathBuf};
 use tests::{
     cluster::wait_for,
+    federation::Net,
     process::{binary, call},
     stored::{Datacenter, PLACES, configure, unpack, wait_same},
 };
@@ -14,7 +16,9 @@ fn recording(format: u8) -> PathBuf {
 
 /// Lines of a log that an operator would act on.
 fn errors(log: &str) -> Vec<&str> {
-    log.lines().filter(|l| l.contains("[ERROR]") || l.contains("panicked")).collect()
+    // The Vault of the third recording does not run here.
+    let lines = log.lines().filter(|l| !l.contains("Vault is unreachable"));
+    lines.filter(|l| l.contains("[ERROR]") || l.contains("panicked")).collect()
 }
 
 #[test]
@@ -25,6 +29,22 @@ fn data_directories_of_the_first_format_open_whole() -> Result<()> {
 #[test]
 fn data_directories_of_the_second_format_open_whole() -> Result<()> {
     open_data_directories(2)
+}
+
+#[test]
+fn data_directories_of_the_third_format_open_whole() -> Result<()> {
+    isolated("data3", || open_data_directories(3))
+}
+
+/// Runs a test without a route out: the third recording has the addresses of a Vault and a peer, which its server dials.
+fn isolated(name: &str, test: impl FnOnce() -> Result<()> + Send) -> Result<()> {
+    let Ok((_net, space)) = Net::isolated(name) else {
+        skipped("no network namespaces here, so format 3 is not opened");
+        return Ok(());
+    };
+    // It may have to be built, which is done outside the namespace.
+    binary()?;
+    space.within(test)
 }
 
 fn open_data_directories(format: u8) -> Result<()> {
@@ -49,6 +69,11 @@ fn archives_of_the_first_format_are_restored_whole() -> Result<()> {
 #[test]
 fn archives_of_the_second_format_are_restored_whole() -> Result<()> {
     restore_archive(2)
+}
+
+#[test]
+fn archives_of_the_third_format_are_restored_whole() -> Result<()> {
+    isolated("archive3", || restore_archive(3))
 }
 
 fn restore_archive(format: u8) -> Result<()> {

@@ -53,12 +53,15 @@ impl<'de> Deserialize<'de> for ConfigEntry {
     }
 }
 
+impl ConfigEntry {
+    /// Whether its full body could not be read, so that `body` is the restricted fallback.
+    pub fn is_restricted(&self) -> bool {
+        self.meta.contains_key(FULL_BODY_KEY)
+    }
+}
+
 impl EntryBody {
     /// Closes whatever an agent that ignores the added fields would leave more open than the entry does.
-    #[expect(
-        clippy::wildcard_enum_match_arm,
-        reason = "only these kinds have added fields that restrict access"
-    )]
     pub fn restrict_to_released_fields(&mut self) {
         match self {
             Self::ServiceIntentions(b) => {
@@ -92,7 +95,21 @@ impl EntryBody {
                 }
             }
             Self::TcpRoute(b) => b.services.clear(),
-            _ => {}
+            // Their added fields, if any, do not decide who is admitted.
+            Self::ServiceDefaults(_)
+            | Self::ProxyDefaults(_)
+            | Self::Mesh(_)
+            | Self::ServiceResolver(_)
+            | Self::ServiceSplitter(_)
+            | Self::IngressGateway(_)
+            | Self::TerminatingGateway(_)
+            | Self::ExportedServices(_)
+            | Self::SamenessGroup(_)
+            | Self::JwtProvider(_)
+            | Self::BoundApiGateway(_)
+            | Self::InlineCertificate(_)
+            | Self::FileSystemCertificate(_)
+            | Self::RequestLimit(_) => {}
         }
     }
 
@@ -307,6 +324,7 @@ mod tests {
         let mut later = ConfigEntry::new(EntryKind::ServiceRouter, "web");
         later.meta.insert(FULL_BODY_KEY.into(), r#"{"Unmatched":404,"Later":1}"#.into());
         assert_eq!(codec::decode::<ConfigEntry>(&codec::encode(&later).unwrap()).unwrap(), later);
+        assert!(later.is_restricted() && !ConfigEntry::new(EntryKind::ServiceRouter, "web").is_restricted());
         assert!(FULL_BODY_KEY.len() > 128, "clients must not be able to write it");
     }
 }
