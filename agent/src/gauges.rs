@@ -209,7 +209,9 @@ impl ServerGauges {
                 tracing::warn!(%kind, ?tenancy, %name, "a config entry has fields that this agent cannot read, so a restricted form of it applies; upgrade this agent or write the entry again");
             }
             let labels = [("datacenter", self.datacenter.as_str())];
-            self.metrics.gauge("state.config_entries_restricted", &labels).set(new.restricted_entries.len() as f64);
+            self.metrics
+                .gauge("state.config_entries_restricted", &labels)
+                .set(new.restricted_entries.len() as f64);
             *usage = (new, Some(Instant::now()));
             self.show(&usage.0);
         }

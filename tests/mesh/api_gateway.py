@@ -7,7 +7,7 @@ import subprocess
 from typing import TYPE_CHECKING
 
 from cases import case
-from datacenter import Answer, Datacenter, Json, free_port
+from datacenter import Answer, Datacenter, Json, ask, free_port
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -209,6 +209,38 @@ def api_gateway_lua(dc: Datacenter) -> None:
     answer = dc.reaches(port, "s1", has="x-asked-gateway: yes")
     assert "x-asked-sidecar: yes" in answer.text
     assert {"x-answered-gateway", "x-answered-sidecar"} <= answer.headers.keys(), answer
+
+
+@case()
+def gateways_route_on_the_normalized_path(dc: Datacenter) -> None:
+    api, ingress = free_port(), free_port()
+    dc.entry("proxy-defaults", "global", Config={"protocol": "http"})
+    dc.service("s1")
+    dc.entry("api-gateway", "api", Listeners=[listener("one", api)])
+    rules = [
+        {"Matches": [{"Path": {"Match": "prefix", "Value": prefix}}], "Filters": filters, "Services": [{"Name": "s1"}]}
+        for prefix, filters in (("/public/", {}), ("/files", {"URLRewrite": {"Path": "/static/"}}))
+    ]
+    dc.entry("http-route", "some", Parents=parents("one"), Rules=rules)
+    routes = [
+        {"Match": {"HTTP": {"PathPrefix": prefix}}, "Destination": {"Service": "s1", "PrefixRewrite": rewrite}}
+        for prefix, rewrite in (("/public/", ""), ("/files", "/static/"))
+    ]
+    dc.entry("service-router", "site", Routes=routes, Unmatched=404)
+    services = [{"Name": "site", "Hosts": ["x"]}]
+    dc.entry("ingress-gateway", "in", Listeners=[{"Port": ingress, "Protocol": "http", "Services": services}])
+    dc.gateway("api", "api")
+    dc.gateway("ingress", "in")
+    for port in (api, ingress):
+        dc.reaches(port, "s1", "/admin/../public/a%2Fb//c?up=/../", has="GET /public/a%2Fb//c?up=/../")
+        dc.reaches(port, "s1", "/files..a", has="GET /static/..a")
+        for path in ("/public/../admin", "/public/%2e%2E/admin", "/public/..\\admin"):
+            dc.ends(port, 404, path)
+        for path in ("/public/..%2fadmin", "/public/%2e%2e%5Cadmin"):
+            dc.ends(port, 403, path)
+        # A recent Envoy resolves this segment itself.
+        assert ask(port, "/public/..;/admin").status in {403, 404}
+        dc.ends(port, 400, "/files../admin")
 
 
 @case()

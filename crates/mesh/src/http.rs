@@ -3,6 +3,7 @@
 use crate::{
     access_log,
     json::{milliseconds, some, typed},
+    paths,
     settings::Settings,
 };
 use serde_json::{Value as Json, json};
@@ -67,10 +68,6 @@ impl Incoming<'_> {
         let sanitized =
             self.mesh.and_then(|m| m.http.as_ref()).is_some_and(|h| h.sanitize_x_forwarded_client_cert);
         !sanitized && protocol != "grpc" && self.via != Via::Peer
-    }
-    fn normalization(&self) -> RequestNormalization {
-        let http = self.mesh.and_then(|m| m.http.as_ref()).and_then(|h| h.incoming.as_ref());
-        http.and_then(|i| i.request_normalization.clone()).unwrap_or_default()
     }
 }
 
@@ -172,7 +169,7 @@ impl Manager<'_> {
             out["set_current_client_cert_details"] = json!({ "uri": true });
         }
         if let Some(incoming) = self.incoming {
-            normalize(&mut out, &incoming.normalization());
+            normalize(&mut out, &paths::settings(incoming.mesh));
         }
         let message = "network.http_connection_manager.v3.HttpConnectionManager";
         filter("envoy.filters.network.http_connection_manager", message, some(out))
@@ -189,15 +186,7 @@ pub(crate) fn trust_hops(manager: &mut Json, hops: u32) {
 
 /// Odd paths and headers are made plain before rules look at them.
 fn normalize(manager: &mut Json, n: &RequestNormalization) {
-    if !n.insecure_disable_path_normalization {
-        manager["normalize_path"] = true.into();
-    }
-    if n.merge_slashes {
-        manager["merge_slashes"] = true.into();
-    }
-    if !n.path_with_escaped_slashes_action.is_empty() {
-        manager["path_with_escaped_slashes_action"] = n.path_with_escaped_slashes_action.as_str().into();
-    }
+    paths::normalize(manager, n);
     if !n.headers_with_underscores_action.is_empty() {
         manager["common_http_protocol_options"] =
             json!({ "headers_with_underscores_action": n.headers_with_underscores_action.as_str() });

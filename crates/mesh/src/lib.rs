@@ -27,6 +27,7 @@ mod json;
 mod jwt;
 mod kind;
 mod nack_fallback;
+mod paths;
 mod peer_upstreams;
 mod peers;
 mod plan;

@@ -14,6 +14,7 @@ use crate::{
     headers::modify,
     json::{seconds, some, typed},
     kind::Kind,
+    paths,
     plan::routes::{Action, Destination, Forward, PathRewrite, Plan, Retry, Route, Timeout},
     resources::Resources,
 };
@@ -53,7 +54,8 @@ pub(crate) fn to_cluster(cluster: &str, defaults: Option<&RouteDefaults>) -> Jso
 }
 
 fn write(out: &mut Resources, service: &str, Plan { routes, mut left_out }: Plan<'_>) -> Vec<Json> {
-    let written = routes.iter().map(|each| route(each, &mut left_out)).collect();
+    let written = routes.iter().map(|each| route(each, &mut left_out));
+    let written = written.flat_map(|route| paths::rewrite_guard(&route).into_iter().chain([route])).collect();
     report(out, service, &left_out);
     written
 }

@@ -9,7 +9,7 @@ use crate::{
     input::Proxy,
     json::{milliseconds, socket, some},
     kind::Kind,
-    peers,
+    paths, peers,
     resources::Resources,
     routes::{self, Caller},
     settings::Settings,
@@ -25,7 +25,7 @@ use service_config::{
 use std::collections::BTreeSet;
 use types::{
     Str, Tenancy,
-    entry::{Mesh, RouteDefaults},
+    entry::{Mesh, RequestNormalization, RouteDefaults},
     names::fold,
     prepared::{Execute, ExecuteTarget},
     query::{Query, QueryResult},
@@ -42,6 +42,7 @@ pub(crate) struct Upstreams<'a> {
     caller: Caller<'a>,
     /// For upstreams without a chain.
     route_defaults: Option<RouteDefaults>,
+    normalization: RequestNormalization,
 }
 
 impl<'a> Upstreams<'a> {
@@ -59,6 +60,7 @@ impl<'a> Upstreams<'a> {
             connections_only: proxy.connections_only,
             caller: Caller { inputs: clusters.inputs, instance, proxy },
             route_defaults: own.proxy_defaults().and_then(|d| d.route_defaults.clone()),
+            normalization: paths::settings(mesh),
             clusters,
         }
     }
@@ -241,6 +243,10 @@ impl Upstreams<'_> {
             RoutesFrom::Named(id)
         };
         let mut manager = self.manager_with(&stat_prefix, &chain.protocol, routes, filters);
+        if !children.is_empty() {
+            // Also without a router, so that adding one does not drain the listener.
+            paths::normalize(&mut manager["typed_config"], &self.normalization);
+        }
         function.iter().for_each(|function| function.answer(&mut manager));
         Ok((manager, children))
     }

@@ -29,7 +29,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use types::{
     Str,
     entry::{
-        ApiGateway, ApiGatewayListener, ConfigEntry, EntryBody, EntryKind, GatewayTls, ResourceReference,
+        ApiGateway, ApiGatewayListener, ConfigEntry, EntryBody, EntryKind, GatewayTls, Mesh,
+        ResourceReference,
     },
     names::fold,
     query::{Query, QueryResult},
@@ -70,6 +71,7 @@ pub(crate) fn api_gateway(
         name,
         clusters: Clusters::of_gateway(around, inputs, &identity, tenancy, &settings),
         referenced: &referenced,
+        mesh,
         logs: proxy.and_then(|p| p.access_logs.as_ref()),
     };
     let mut out = extended(around, service, roots, asks);
@@ -124,6 +126,7 @@ struct Gateway<'a> {
     name: &'a Str,
     clusters: Clusters<'a>,
     referenced: &'a Referenced,
+    mesh: Option<&'a Mesh>,
     logs: Option<&'a AccessLogs>,
 }
 

@@ -9,6 +9,7 @@ use crate::{
     input::{AgentContext, Inputs, Proxy, mesh},
     json::{socket, some},
     kind::Kind,
+    paths,
     resources::Resources,
     routes::{self, Caller},
     settings::Settings,
@@ -24,7 +25,7 @@ use types::{
     Opaque, Str,
     entry::{
         EntryBody, EntryKind, GatewaySds, IngressDefaults, IngressGateway, IngressListener, IngressService,
-        PassiveHealthCheck, ServiceRef,
+        Mesh, PassiveHealthCheck, ServiceRef,
     },
     names::fold,
     query::{GatewayService, Query, QueryResult},
@@ -72,6 +73,7 @@ pub(crate) fn ingress(
         public: &public,
         body,
         exposed,
+        mesh,
         logs: proxy.and_then(|p| p.access_logs.as_ref()),
     };
     let mut out = Resources::default();
@@ -111,6 +113,7 @@ struct Gateway<'a> {
     public: &'a Identity<'a>,
     body: &'a IngressGateway,
     exposed: &'a [GatewayService],
+    mesh: Option<&'a Mesh>,
     logs: Option<&'a AccessLogs>,
 }
 
@@ -265,7 +268,9 @@ impl Gateway<'_> {
             incoming: None,
             fetch_timeout: self.clusters.fetch_timeout.clone(),
         };
-        manager.build()
+        let mut manager = manager.build();
+        paths::protect_gateway(&mut manager, self.mesh);
+        manager
     }
 
     /// Adds a route table with a virtual host for each service, and returns the HTTP filters that it needs.

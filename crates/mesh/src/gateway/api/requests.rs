@@ -7,6 +7,7 @@ use crate::{
     json::typed,
     jwt::{self, Providers},
     kind::Kind,
+    paths,
     rbac::require_tokens,
     resources::Resources,
     routes,
@@ -183,14 +184,17 @@ impl Gateway<'_> {
             fetch_timeout: self.clusters.fetch_timeout.clone(),
         };
         let mut manager = manager.build();
+        paths::protect_gateway(&mut manager, self.mesh);
         listener.trusted_hops.iter().for_each(|hops| trust_hops(&mut manager, *hops));
         if rules.iter().any(|rule| rule.jwt != first.jwt) {
             // Another spelling of a protected path or host must not select a rule that requires less.
             let settings = &mut manager["typed_config"];
-            for key in ["normalize_path", "merge_slashes", "strip_any_host_port", "strip_trailing_host_dot"] {
+            for key in ["merge_slashes", "strip_any_host_port", "strip_trailing_host_dot"] {
                 settings[key] = true.into();
             }
-            settings["path_with_escaped_slashes_action"] = "UNESCAPE_AND_REDIRECT".into();
+            if settings["path_with_escaped_slashes_action"] != "REJECT_REQUEST" {
+                settings["path_with_escaped_slashes_action"] = "UNESCAPE_AND_REDIRECT".into();
+            }
         }
         Ok(Some(("http".to_owned(), manager, vec![(Kind::Route, Str::from(route))], protocol)))
     }

@@ -7,6 +7,7 @@ use crate::{
     guard,
     http::{Incoming, Manager, RoutesFrom, Via, alpn, sees_requests},
     kind::Kind,
+    paths,
     peers::{self, Peer},
     plan::clusters::{ClusterPlan, locality::Preference},
     resources::Resources,
@@ -138,7 +139,9 @@ impl Exports<'_> {
             incoming: Some(Incoming { mesh: self.mesh, via: Via::Peer }),
             fetch_timeout: self.gateway.dialing.fetch_timeout.clone(),
         };
-        manager.build()
+        let mut manager = manager.build();
+        paths::protect_gateway(&mut manager, self.mesh);
+        manager
     }
 
     /// Whether a peer may reach a target. Exports are not transitive, so it must be in this datacenter and partition.
