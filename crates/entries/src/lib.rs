@@ -18,7 +18,7 @@ mod rules;
 pub use decide::{Decision, allowed_by_default, decide, decide_for_peer};
 pub use refusal::Refusal;
 
-use types::entry::{ConfigEntry, IntentionSource};
+use types::entry::{ConfigEntry, EntryBody, IntentionSource};
 
 /// Makes an entry normal (names, cases, defaults, order), checks it, and sets its hash.
 ///
@@ -27,17 +27,25 @@ use types::entry::{ConfigEntry, IntentionSource};
 pub fn prepare(entry: &mut ConfigEntry) -> Result<(), Refusal> {
     rules::forget_legacy(entry);
     entry.meta.remove(api::entry::older_clients::FIELDS_KEY);
-    prepare_stored(entry)
+    finish(entry)?;
+    check_values(&entry.body)
 }
 
-/// As [`prepare`] for an entry that another cluster stored: it keeps the IDs of intentions.
+/// As [`prepare`] for an entry that another cluster stored: it keeps the IDs of intentions, and headers with operators that are not
+/// allowed, which proxies do not get.
 ///
 /// # Errors
 /// As [`prepare`].
 pub fn prepare_stored(entry: &mut ConfigEntry) -> Result<(), Refusal> {
     finish(entry)?;
-    rules::patterns::check(&entry.body)?;
-    Ok(proxy::check(&entry.body)?)
+    let mut served = entry.body.clone();
+    proxy::headers::remove_unsafe(&mut served);
+    check_values(&served)
+}
+
+fn check_values(body: &EntryBody) -> Result<(), Refusal> {
+    rules::patterns::check(body)?;
+    Ok(proxy::check(body)?)
 }
 
 fn finish(entry: &mut ConfigEntry) -> Result<(), Refusal> {

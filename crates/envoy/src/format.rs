@@ -42,6 +42,21 @@ pub fn errors(format: &str) -> impl Iterator<Item = (usize, FormatError<'_>)> {
     })
 }
 
+/// The name of each valid operator.
+pub fn operators(format: &str) -> impl Iterator<Item = &str> {
+    let mut rest = format;
+    std::iter::from_fn(move || {
+        loop {
+            let (_, text) = rest.split_once('%')?;
+            let read = operator(text);
+            rest = read.unwrap_or(text);
+            if read.is_ok() && !text.starts_with('%') {
+                return Some(split_name(text).0);
+            }
+        }
+    })
+}
+
 /// A format that Envoy accepts: valid operators stay, and every other `%` becomes literal text.
 pub fn escape(format: &str) -> String {
     let (mut out, mut copied) = (String::with_capacity(format.len()), 0);
@@ -57,8 +72,7 @@ fn operator(text: &str) -> Result<&str, FormatError<'_>> {
     if let Some(rest) = text.strip_prefix('%') {
         return Ok(rest);
     }
-    let rest = text.trim_start_matches(|c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_');
-    let name = &text[..text.len() - rest.len()];
+    let (name, rest) = split_name(text);
     let Some(kind) = OPERATORS.get(name) else {
         let url_encoded = name.bytes().take(2).all(|b| b.is_ascii_hexdigit());
         let intended = name.len() > 2 && !url_encoded && rest.starts_with(['%', '(']);
@@ -76,6 +90,12 @@ fn operator(text: &str) -> Result<&str, FormatError<'_>> {
         Some((argument, (length, rest))) if accepts(kind, argument, length) => Ok(rest),
         _ => Err(FormatError::Syntax(name)),
     }
+}
+
+/// The name of an operator at the start of a text, and what follows it.
+fn split_name(text: &str) -> (&str, &str) {
+    let rest = text.trim_start_matches(|c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_');
+    text.split_at(text.len() - rest.len())
 }
 
 /// Reads `%` or `:LENGTH%`: the length, and the text after it.
@@ -148,6 +168,12 @@ mod tests {
             assert_eq!(errors(format).next().map(|(_, e)| e), Some(error));
             assert_eq!(escape(format), escaped);
         }
+    }
+
+    #[test]
+    fn operators_are_listed_by_name() {
+        let found = operators("5% %%HOSTNAME%% %START_TIME(%s)%%REQ(a):3%%%%PROTOCOL%");
+        assert_eq!(found.collect::<Vec<_>>(), ["START_TIME", "REQ", "PROTOCOL"]);
     }
 
     proptest::proptest! {

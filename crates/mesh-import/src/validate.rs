@@ -130,6 +130,10 @@ pub(crate) fn accepted(set: EntrySet<'_>) -> Vec<Imported> {
     drafts.sort_by_key(|draft| stage(&draft.entry));
     let (mut state, mut out) = (State::default(), Vec::new());
     for Draft { mut entry, origins } in drafts {
+        for why in entries::proxy::headers::remove_unsafe(&mut entry.body) {
+            let text = format!("a header of {} is left out: {why}", label(&entry));
+            origins.iter().for_each(|origin| origin.root().lost(&text));
+        }
         if let Err(why) = state.write(&entry) {
             let instead = restrict(&mut entry).filter(|_| state.write(&entry).is_ok());
             let text =

@@ -64,3 +64,22 @@ fn rewrite_host(message: &mut Json, host: &str) {
         message["host_rewrite_literal"] = host.into();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_header_with_an_unsafe_operator_is_removed_and_reported() {
+        let set = [("x-note", "%ENVIRONMENT(CONSUL_HTTP_TOKEN)%"), ("x-via", "%PROTOCOL%")];
+        let set = set.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
+        let (mut route, mut left_out) = (json!({}), Vec::new());
+        modify(&mut route, Some(&HeaderModifiers { set, ..Default::default() }), None, &mut left_out);
+        let added = json!({ "header": { "key": "x-via", "value": "%PROTOCOL%" }, "append_action": "OVERWRITE_IF_EXISTS_OR_ADD" });
+        assert_eq!(
+            route,
+            json!({ "request_headers_to_add": [added], "request_headers_to_remove": ["x-note"] })
+        );
+        assert!(left_out[0].contains("%ENVIRONMENT% is not allowed"), "{left_out:?}");
+    }
+}

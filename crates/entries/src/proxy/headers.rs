@@ -4,7 +4,7 @@ use super::{Checked, each, one_line, require, within};
 use envoy::format::{self, FormatError};
 use types::{
     Str,
-    entry::{HeaderModifiers, HttpFilters, HttpResponseFilters},
+    entry::{EntryBody, HeaderModifiers, HttpFilters, HttpResponseFilters, RouteHeaderFilter, Split},
     record::Map,
 };
 
@@ -12,6 +12,12 @@ use types::{
 pub const HEADERS_MAX: usize = 1000;
 /// Longest name or value of an added header, in bytes.
 pub const HEADER_BYTES_MAX: usize = 16 << 10;
+
+/// The command operators that a header value may have: facts about the request and its connections. The owner of a service writes routes
+/// that the proxies of all callers apply, so nothing may read a proxy's environment, metadata or filter state, or evaluate an expression.
+const SAFE_OPERATORS: &str = include_str!("header_operators.txt");
+/// Envoy rewrites these in a header value before it parses the value, even after `%%`, and decodes JSON escapes in their arguments.
+const REWRITTEN_OPERATORS: [&str; 3] = ["DYNAMIC_METADATA", "UPSTREAM_METADATA", "PER_REQUEST_STATE"];
 
 fn is_host(name: &str) -> bool {
     name.eq_ignore_ascii_case("host") || name.eq_ignore_ascii_case(":authority")
@@ -39,7 +45,7 @@ pub fn check_name(name: &str) -> Result<(), String> {
 /// The value of a header to add or set, as an Envoy format string.
 ///
 /// # Errors
-/// Why Envoy would reject the header.
+/// Why Envoy would reject the header, or which of its operators is not allowed.
 pub fn value(name: &str, value: &str) -> Result<String, String> {
     let fits = |text: &str| {
         about(
@@ -53,18 +59,69 @@ pub fn value(name: &str, value: &str) -> Result<String, String> {
     check_name(name)?;
     fits(value)?;
     about(name, one_line("value", value))?;
-    let value = &without_legacy_operator(value);
+    about(name, check_operators(value))?;
     let misspelt = format::errors(value).find(|(_, error)| *error != FormatError::Percent);
     about(name, misspelt.map_or(Ok(()), |(_, error)| Err(error.to_string())))?;
     let escaped = format::escape(value);
     fits(&escaped).map(|()| escaped)
 }
 
-/// Envoy knows `%PER_REQUEST_STATE(key)%` in headers only, as another name of `%FILTER_STATE(key:PLAIN)%`.
-fn without_legacy_operator(value: &str) -> String {
-    let mut parts = value.split("%PER_REQUEST_STATE(");
-    let first = parts.next().unwrap_or_default().to_owned();
-    parts.fold(first, |out, part| out + "%FILTER_STATE(" + &part.replacen(")%", ":PLAIN)%", 1))
+/// Checks that a value expands only [`SAFE_OPERATORS`].
+fn check_operators(value: &str) -> Checked {
+    let is_safe = |name: &str| SAFE_OPERATORS.split_ascii_whitespace().any(|safe| safe == name);
+    let rewritten = REWRITTEN_OPERATORS.into_iter().find(|name| value.contains(&format!("%{name}(")));
+    let escaped = format::escape(value);
+    let found = format::operators(&escaped).find(|name| !is_safe(name));
+    found.or(rewritten).map_or(Ok(()), |name| {
+        Err(format!("%{name}% is not allowed in a header value, because it can expose secrets of the proxy that expands it"))
+    })
+}
+
+/// Removes the headers whose values have an operator that is not allowed, and returns the reason for each. A header that was to be set
+/// is removed from messages instead, so that the sender's own value cannot pass for it.
+pub fn remove_unsafe(body: &mut EntryBody) -> Vec<String> {
+    let mut reasons = Vec::new();
+    let mut clean = |add: &mut Map, set: &mut Map, remove: &mut Vec<Str>| {
+        for (headers, replaces) in [(add, false), (set, true)] {
+            headers.retain(|name, text| {
+                let Err(why) = about(name, check_operators(text)) else { return true };
+                reasons.push(why);
+                remove.extend((replaces && check_name(name).is_ok()).then(|| name.clone()));
+                false
+            });
+        }
+    };
+    let mut modifiers: Vec<&mut Option<HeaderModifiers>> = Vec::new();
+    let mut filters: Vec<&mut RouteHeaderFilter> = Vec::new();
+    match body {
+        EntryBody::ServiceRouter(b) => {
+            for to in b.routes.iter_mut().filter_map(|route| route.destination.as_mut()) {
+                modifiers.extend([&mut to.request_headers, &mut to.response_headers]);
+                modifiers.extend(to.splits.iter_mut().flat_map(of_split));
+            }
+        }
+        EntryBody::ServiceSplitter(b) => modifiers.extend(b.splits.iter_mut().flat_map(of_split)),
+        EntryBody::IngressGateway(b) => {
+            let services = b.listeners.iter_mut().flat_map(|listener| &mut listener.services);
+            modifiers.extend(services.flat_map(|s| [&mut s.request_headers, &mut s.response_headers]));
+        }
+        EntryBody::HttpRoute(b) => {
+            for rule in &mut b.rules {
+                filters.extend(rule.filters.headers.iter_mut().chain(&mut rule.response_filters.headers));
+                for s in &mut rule.services {
+                    filters.extend(s.filters.headers.iter_mut().chain(&mut s.response_filters.headers));
+                }
+            }
+        }
+        _ => {}
+    }
+    modifiers.into_iter().flatten().for_each(|h| clean(&mut h.add, &mut h.set, &mut h.remove));
+    filters.into_iter().for_each(|h| clean(&mut h.add, &mut h.set, &mut h.remove));
+    reasons
+}
+
+fn of_split(split: &mut Split) -> [&mut Option<HeaderModifiers>; 2] {
+    [&mut split.request_headers, &mut split.response_headers]
 }
 
 fn check(add: &Map, set: &Map, remove: &[Str], request: bool) -> Checked {

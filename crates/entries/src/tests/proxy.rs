@@ -67,7 +67,7 @@ fn unusual_values_that_work_are_accepted() {
     for value in [
         headers(
             "RequestHeaders",
-            json!({"Set": {"Host": "a:1", "b": "50% off", "c": "%PER_REQUEST_STATE(k)%"}}),
+            json!({"Set": {"Host": "a:1", "b": "50% off", "c": "%REQ(x-a)% %HOSTNAME% %%ENVIRONMENT(A)%%"}}),
         ),
         entry("service-splitter", json!({"Splits": [split("a"), split("b")]})),
         ingress(json!({"Name": "a", "Hosts": ["a.example", "a.example:443", "*.example:8443"]})),
@@ -78,5 +78,37 @@ fn unusual_values_that_work_are_accepted() {
         hosts(1000),
     ] {
         assert_eq!(read(&value).err(), None, "{value}");
+    }
+}
+
+#[test]
+fn unsafe_operators_are_refused_in_every_header() {
+    for text in [
+        "%ENVIRONMENT(CONSUL_HTTP_TOKEN)%",
+        "50% %PROTOCOL%%ENVIRONMENT(A):9%",
+        "%CEL(xds.node)%",
+        r#"%COALESCE({"operators":[{"command":"ENVIRONMENT","param":"A"}]})%"#,
+        "%FILTER_STATE(a)%",
+        "%PER_REQUEST_STATE(a)%",
+        r#"%%DYNAMIC_METADATA(["\u0025ENVIRONMENT(A)\u0025"])%%"#,
+    ] {
+        let set = json!({"Set": {"x": text}});
+        let splits = json!([{"Weight": 100, "ResponseHeaders": set}]);
+        let route = |rule: Value| entry("http-route", json!({"Parents": [{"Name": "g"}], "Rules": [rule]}));
+        for value in [
+            headers("RequestHeaders", json!({"Add": {"x": text}})),
+            headers("Splits", splits.clone()),
+            entry("service-splitter", json!({"Splits": splits})),
+            ingress(json!({"Name": "a", "RequestHeaders": set})),
+            route(json!({"Filters": {"Headers": [set]}, "Services": [{"Name": "a"}]})),
+            route(json!({"Services": [{"Name": "a", "ResponseFilters": {"Headers": [set]}}]})),
+        ] {
+            let found = read(&value).map(|e| e.name).unwrap_err().to_string();
+            assert!(found.contains("is not allowed in a header value"), "{value}: {found}");
+            let mut stored = api::entry::decode(&value).unwrap();
+            assert_eq!(crate::prepare_stored(&mut stored).err(), None, "{value}");
+            assert_eq!(crate::proxy::headers::remove_unsafe(&mut stored.body).len(), 1, "{value}");
+            assert_eq!(crate::prepare(&mut stored).err(), None, "{value}");
+        }
     }
 }
