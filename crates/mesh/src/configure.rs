@@ -1,6 +1,7 @@
 //! From a registration to the configuration of its proxy.
 
 use crate::{
+    built_in,
     gateway::{api_gateway, ingress, mesh_gateway, terminating},
     input::{AgentContext, Input, InputSource, Inputs, Proxy},
     resources::Resources,
@@ -62,6 +63,9 @@ pub fn configure(around: &AgentContext, proxy: &Proxy, known: &dyn InputSource) 
         out.resources = defaults.and(out.resources);
         if let (Some(traced), Some(resources)) = (&traced, &mut out.resources) {
             traced.add_cluster(resources);
+        }
+        if let Some(resources) = out.resources.as_mut().filter(|_| proxy.connections_only) {
+            built_in::restrict(resources, registered);
         }
     }
     out.asked = inputs.into_asked();

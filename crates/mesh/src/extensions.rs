@@ -23,6 +23,8 @@ use types::{
     record::{EnvoyExtension, ServiceKind},
 };
 
+const OTEL_LOG: &str = "builtin/otel-access-logging";
+
 /// All of a proxy, in order.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Extensions {
@@ -35,6 +37,8 @@ pub(crate) struct Extensions {
 struct Extension {
     name: String,
     required: bool,
+    /// The side that its arguments name; inbound if they name none.
+    side: Side,
     /// What it does, or why it cannot.
     does: Result<Change, String>,
 }
@@ -53,7 +57,7 @@ enum Change {
 
 /// Which way connections go, as the application sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Side {
+pub(crate) enum Side {
     Inbound,
     Outbound,
 }
@@ -80,7 +84,7 @@ impl Side {
     }
 
     /// The side of a resource; `None` for those that serve neither.
-    fn of(kind: Kind, name: &str) -> Option<Self> {
+    pub(crate) fn of(kind: Kind, name: &str) -> Option<Self> {
         let inbound = match kind {
             Kind::Listener | Kind::Route => name.starts_with("public_listener"),
             Kind::Cluster | Kind::Endpoints => {
@@ -113,6 +117,20 @@ fn upstream(kind: Kind, name: &str) -> &str {
     }
 }
 
+fn named_side(extension: &EnvoyExtension) -> Side {
+    let given = Settings::new(extension.arguments.as_ref());
+    let outbound =
+        ["ListenerType", "Listener"].iter().any(|key| Side::read(given.text(key)) == Ok(Side::Outbound));
+    if outbound { Side::Outbound } else { Side::Inbound }
+}
+
+impl Extension {
+    /// Whether it is known not to decide who is admitted.
+    fn is_optional(&self) -> bool {
+        [OTEL_LOG, FAULT_EXTENSION].contains(&self.name.as_str())
+    }
+}
+
 impl Extensions {
     /// Those of a proxy of this `version`, as far as they are for it.
     pub(crate) fn new(list: &[EnvoyExtension], version: Option<Version>, near: &Neighbourhood<'_>) -> Self {
@@ -120,6 +138,7 @@ impl Extensions {
         let each = list.iter().filter(|e| fits(e, version)).map(|e| Extension {
             name: e.name.to_string(),
             required: e.required,
+            side: named_side(e),
             does: read(e, version, near, &mut clusters),
         });
         Self { list: each.collect(), clusters }
@@ -128,6 +147,29 @@ impl Extensions {
     /// Clusters of services that they ask.
     pub(crate) fn clusters(&self) -> &[(String, Json)] {
         &self.clusters
+    }
+
+    /// The first extension that may control access through a listener, which leads to `cluster`.
+    pub(crate) fn needing_envoy(&self, listener: &str, cluster: &str) -> Option<&str> {
+        let side = Side::of(Kind::Listener, listener)?;
+        let names = [upstream(Kind::Listener, listener), upstream(Kind::Cluster, cluster)];
+        let patches = |patch: &Patch| {
+            let named = |service: &String| names.iter().any(|name| service.eq_ignore_ascii_case(name));
+            patch.side.is_none_or(|own| own == side)
+                && (patch.services.is_empty() || patch.services.iter().any(named))
+        };
+        let concerned = |extension: &&Extension| match &extension.does {
+            Ok(Change::Filter(filter)) => filter.side == side,
+            Ok(Change::Override(all)) => all.iter().any(patches),
+            Ok(Change::Log { .. } | Change::Nothing) => false,
+            Err(_) => extension.side == side,
+        };
+        self.list.iter().filter(|e| !e.is_optional()).find(concerned).map(|e| e.name.as_str())
+    }
+
+    /// The extensions of this proxy that do not control access.
+    pub(crate) fn optional(&self) -> impl Iterator<Item = &str> {
+        self.list.iter().filter(|e| e.is_optional() && e.does != Ok(Change::Nothing)).map(|e| e.name.as_str())
     }
 
     /// A resource as a message, with everything that extensions do to it, and why some do nothing.
@@ -193,7 +235,7 @@ fn read(
         "builtin/lua" => filters::lua(given),
         "builtin/ext-authz" => filters::ext_authz(given, required, near, clusters),
         "builtin/wasm" => filters::wasm(given, required, version, near, clusters),
-        "builtin/otel-access-logging" => filters::otel_log(given, version, near, clusters),
+        OTEL_LOG => filters::otel_log(given, version, near, clusters),
         "builtin/property-override" => {
             let patches = given.list("Patches").iter().map(patch).collect::<Result<Vec<_>, _>>()?;
             if patches.is_empty() {

@@ -10,6 +10,7 @@
 
 mod access_log;
 pub mod bootstrap;
+mod built_in;
 mod clusters;
 mod configure;
 mod destinations;

@@ -85,6 +85,8 @@ pub struct Resources {
     tracing: Tracing,
     /// The listener on each address.
     bound: BTreeMap<SocketAddr, Str>,
+    /// See [`Self::keep_nothing`].
+    keeps_nothing: bool,
 }
 
 /// Changes with the content.
@@ -114,6 +116,19 @@ impl Resources {
         if self.refused.last() != Some(&report) {
             self.refused.push(report);
         }
+    }
+
+    pub(crate) fn extensions(&self) -> &Extensions {
+        &self.extensions
+    }
+
+    pub(crate) fn remove(&mut self, kind: Kind, name: &Str) {
+        self.of.remove(&(kind, name.clone()));
+    }
+
+    /// Turns [`Self::keep`] off, for a proxy whose earlier listeners would skip the settings that it cannot apply.
+    pub(crate) fn keep_nothing(&mut self) {
+        self.keeps_nothing = true;
     }
 
     /// Whether a cluster was added.
@@ -152,6 +167,9 @@ impl Resources {
     /// Goes on with `earlier` resources where new ones could not be made, and with what these refer to. Listeners and routes through which others
     /// come in go on only as long as the same may: nobody is let in by rules of yesterday.
     pub fn keep(&mut self, earlier: &Self) {
+        if self.keeps_nothing {
+            return;
+        }
         let mut kept = false;
         for (kind, name, _) in &self.refused {
             let is = |old: &Str| {

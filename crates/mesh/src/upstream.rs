@@ -1,7 +1,7 @@
 //! What a sidecar listens on for its application, and where that leads.
 
 use crate::{
-    access_log,
+    access_log, built_in,
     clusters::{self, Clusters, limits, outliers},
     endpoints::{self, From},
     function::{self, Function},
@@ -138,6 +138,9 @@ impl Upstreams<'_> {
         let settings = Settings::new(upstream.config.as_ref());
         let owner = owner(upstream, self.clusters.tenancy);
         let id = id(upstream, &owner, self.clusters.tenancy);
+        if let Some(key) = built_in::unsupported_in_upstream(&settings).filter(|_| self.connections_only) {
+            return out.report(Kind::Listener, &id, built_in::closed_by(key));
+        }
         if upstream.destination_type == "prepared_query" {
             return self.add_query(out, upstream, &settings, &id);
         }
@@ -208,6 +211,12 @@ impl Upstreams<'_> {
         let host =
             format!("{}.{}.{}.{}", chain.service, tenancy.namespace(), tenancy.partition(), chain.datacenter);
         let stat_prefix = format!("upstream.{host}").replace(':', "_");
+        if self.connections_only
+            && sees_requests(&chain.protocol)
+            && Function::of(&chain.extensions) != Ok(None)
+        {
+            return Err(built_in::closed_by(function::NAME));
+        }
         if !sees_requests(&chain.protocol) || self.connections_only {
             let Some(Node::Resolver(resolver)) = chain.nodes.get(&chain.start) else {
                 let text = "its requests are routed or shared out, which this proxy does not see: run Envoy";

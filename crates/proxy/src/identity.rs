@@ -1,16 +1,19 @@
 //! Mutual TLS by identities of the mesh: names of hosts do not count.
 
-use crate::model::{LOCAL_ROOTS, Outgoing, Pems};
+use crate::{
+    model::{LOCAL_ROOTS, Outgoing, Pems},
+    tls_params::TlsParams,
+};
 use connect_ca::CertFacts;
 use parking_lot::Mutex;
 use rustls::{
-    CertificateError, CipherSuite, ClientConfig, DigitallySignedStruct, Error, RootCertStore, ServerConfig,
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, ServerConfig,
     SignatureScheme,
     client::{
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_cert_signed_by_trust_anchor,
     },
-    crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature},
+    crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature},
     server::{ParsedCertificate, WebPkiClientVerifier},
 };
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject as _};
@@ -22,31 +25,16 @@ pub(crate) struct Identity {
     key: PrivateKeyDer<'static>,
     /// The local roots and each peer's, by the name of their secret. They are never mixed.
     roots: BTreeMap<String, String>,
-    provider: Arc<CryptoProvider>,
     /// By the roots that they trust. Each has its own session cache, so a session cannot be resumed under other roots.
-    servers: Mutex<BTreeMap<String, Arc<ServerConfig>>>,
+    servers: Mutex<BTreeMap<(String, TlsParams), Arc<ServerConfig>>>,
     /// For connections, by roots and by whom they are for: sessions are taken up again.
     clients: Mutex<BTreeMap<ClientKey, Arc<ClientConfig>>>,
 }
 
-type ClientKey = (String, Vec<String>);
+type ClientKey = (String, Vec<String>, TlsParams);
 
 fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<_, _>>().map_err(|e| e.to_string())
-}
-
-/// The default cipher suites with AES-128-GCM first, as in Envoy: it is the fastest with AES instructions.
-fn provider() -> CryptoProvider {
-    const PREFERRED: [CipherSuite; 3] = [
-        CipherSuite::TLS13_AES_128_GCM_SHA256,
-        CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
-        CipherSuite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
-    ];
-    let mut provider = ring::default_provider();
-    provider
-        .cipher_suites
-        .sort_by_key(|suite| (suite.tls13().is_none(), !PREFERRED.contains(&suite.suite())));
-    provider
 }
 
 impl Identity {
@@ -57,11 +45,10 @@ impl Identity {
             chain: certificates(&pems.chain)?,
             key: PrivateKeyDer::from_pem_slice(pems.key.as_bytes()).map_err(|e| e.to_string())?,
             roots: pems.roots.clone(),
-            provider: Arc::new(provider()),
             servers: Mutex::default(),
             clients: Mutex::default(),
         };
-        identity.server(LOCAL_ROOTS)?;
+        identity.server(LOCAL_ROOTS, TlsParams::default())?;
         Ok(identity)
     }
 
@@ -76,37 +63,42 @@ impl Identity {
     }
 
     /// For a connection from a client that `roots` must vouch for.
-    pub(crate) fn server(&self, roots: &str) -> Result<Arc<ServerConfig>, String> {
-        if let Some(known) = self.servers.lock().get(roots) {
+    pub(crate) fn server(&self, roots: &str, params: TlsParams) -> Result<Arc<ServerConfig>, String> {
+        let key = (roots.to_owned(), params);
+        if let Some(known) = self.servers.lock().get(&key) {
             return Ok(known.clone());
         }
-        let callers = WebPkiClientVerifier::builder_with_provider(self.store(roots)?, self.provider.clone());
+        let provider = Arc::new(params.provider());
+        let callers = WebPkiClientVerifier::builder_with_provider(self.store(roots)?, provider.clone());
         let callers = callers.build().map_err(|e| e.to_string())?;
-        let made = ServerConfig::builder_with_provider(self.provider.clone())
-            .with_safe_default_protocol_versions()
+        let mut config = ServerConfig::builder_with_provider(provider)
+            .with_protocol_versions(&params.versions())
             .and_then(|b| {
                 b.with_client_cert_verifier(callers)
                     .with_single_cert(self.chain.clone(), self.key.clone_key())
             })
-            .map(Arc::new)
             .map_err(|e| e.to_string())?;
-        self.servers.lock().insert(roots.to_owned(), made.clone());
+        // Envoy connects with TLS 1.2 and lists AES-GCM first.
+        config.ignore_client_order = true;
+        let made = Arc::new(config);
+        self.servers.lock().insert(key, made.clone());
         Ok(made)
     }
 
     /// For a connection to one of the wanted identities.
     pub(crate) fn client(&self, wanted: &Outgoing) -> Result<Arc<ClientConfig>, String> {
-        let key = (wanted.roots.clone(), wanted.identities.clone());
+        let key = (wanted.roots.clone(), wanted.identities.clone(), wanted.params);
         if let Some(known) = self.clients.lock().get(&key) {
             return Ok(known.clone());
         }
+        let provider = Arc::new(wanted.params.provider());
         let verifier = ByIdentity {
             roots: self.store(&wanted.roots)?,
-            provider: self.provider.clone(),
+            provider: provider.clone(),
             identities: wanted.identities.clone(),
         };
-        let made = ClientConfig::builder_with_provider(self.provider.clone())
-            .with_safe_default_protocol_versions()
+        let made = ClientConfig::builder_with_provider(provider)
+            .with_protocol_versions(&wanted.params.versions())
             .and_then(|b| {
                 let builder = b.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
                 builder.with_client_auth_cert(self.chain.clone(), self.key.clone_key())

@@ -10,6 +10,7 @@ mod relay;
 mod rules;
 mod run;
 mod serve;
+mod tls_params;
 
 pub use run::run;
 

@@ -1,6 +1,6 @@
 //! The configuration of a proxy as the agent gives it: Envoy's resources, of which connections need a part. Pure.
 
-use crate::rules::Rules;
+use crate::{rules::Rules, tls_params::TlsParams};
 use pattern::Regex;
 use serde_json::Value as Json;
 use std::{
@@ -59,10 +59,32 @@ pub(crate) struct Listener {
     pub(crate) rules: Option<Rules>,
     /// The peers to which the service is exported. Their clients are not subject to `rules`.
     pub(crate) peers: Vec<Peer>,
+    /// What clients from the mesh may negotiate.
+    pub(crate) params: TlsParams,
     /// Connections at a time, `None` for no bound of its own.
     pub(crate) most: Option<usize>,
     /// Where connections go: to the first group that has an instance which takes them.
     pub(crate) to: Vec<Group>,
+}
+
+impl Listener {
+    /// Whether an authenticated client is authorized.
+    pub(crate) fn allows(&self, caller: &Caller) -> bool {
+        let Caller { uri, address, roots } = caller;
+        if roots == LOCAL_ROOTS {
+            return self.rules.as_ref().is_some_and(|rules| rules.allow(uri, *address));
+        }
+        self.peers.iter().any(|peer| peer.roots == *roots && peer.allows(uri, *address))
+    }
+}
+
+/// An authenticated client from the mesh.
+#[derive(Debug)]
+pub(crate) struct Caller {
+    pub(crate) uri: String,
+    pub(crate) address: Option<IpAddr>,
+    /// The secret whose roots verified its certificate.
+    pub(crate) roots: String,
 }
 
 /// How the clients of one peer are verified and authorized.
@@ -103,7 +125,7 @@ impl Peer {
     }
 
     /// Whether a client that the peer's roots vouch for is allowed.
-    pub(crate) fn allows(&self, uri: &str, address: Option<IpAddr>) -> bool {
+    fn allows(&self, uri: &str, address: Option<IpAddr>) -> bool {
         self.identities.is_match(uri) && self.rules.allow(uri, address)
     }
 }
@@ -128,6 +150,7 @@ pub(crate) struct Outgoing {
     pub(crate) identities: Vec<String>,
     /// The secret that holds the roots which must vouch for it.
     pub(crate) roots: String,
+    pub(crate) params: TlsParams,
 }
 
 fn list(of: &Json) -> &[Json] {
@@ -224,6 +247,7 @@ fn listener(resources: &Json, value: &Json, problems: &mut BTreeSet<String>) -> 
         mode: address["pipe"]["mode"].as_u64().and_then(|mode| u32::try_from(mode).ok()),
         rules,
         peers,
+        params: TlsParams::read(&chain["transport_socket"]["typed_config"])?,
         most: most.and_then(|n| usize::try_from(n).ok()),
         to: groups(resources, cluster.ok_or("it leads nowhere")?, 0)?,
     })
@@ -261,6 +285,7 @@ fn groups(resources: &Json, name: &str, depth: u8) -> Result<Vec<Group>, String>
         by_priority.entry(locality["priority"].as_u64().unwrap_or(0)).or_default().extend(healthy);
     }
     let context = &cluster["transport_socket"]["typed_config"];
+    let params = TlsParams::read(context)?;
     let tls = context.is_object().then(|| {
         let checks = &validation(context)["default_validation_context"];
         let roots = validation(context)["validation_context_sds_secret_config"]["name"].as_str();
@@ -269,6 +294,7 @@ fn groups(resources: &Json, name: &str, depth: u8) -> Result<Vec<Group>, String>
             server_name: text(context, "sni").to_owned(),
             identities: names.filter_map(|n| n["matcher"]["exact"].as_str()).map(str::to_owned).collect(),
             roots: roots.unwrap_or(LOCAL_ROOTS).to_owned(),
+            params,
         }
     });
     let patience = time(&cluster["connect_timeout"]).unwrap_or(CONNECT);
@@ -348,6 +374,7 @@ mod tests {
             server_name: "db.x".into(),
             identities: vec!["spiffe://x/svc/db".into()],
             roots: LOCAL_ROOTS.into(),
+            params: TlsParams::default(),
         };
         assert_eq!((one.tls.as_ref(), two.tls.as_ref()), (Some(&wanted), None));
         let problems = model.problems.iter().cloned().collect::<Vec<_>>().join("\n");

@@ -3,7 +3,7 @@
 //! Data moves in batches of many TLS records, with one read and one write system call per batch. The buffers belong to the worker thread, so
 //! an idle connection holds none. A stalled direction keeps the unsent rest of one batch and reads nothing until that is written.
 
-use rustls::Connection;
+use rustls::{Connection, SupportedCipherSuite};
 use std::{
     cell::RefCell,
     future::poll_fn,
@@ -19,6 +19,10 @@ const BATCH_BYTES_MAX: usize = 254 << 10;
 const OVERHEAD_BYTES: usize = 1 << 10;
 /// Bytes forwarded before the task yields to other connections.
 const YIELD_BYTES: usize = 512 << 10;
+/// Plaintext in a full TLS record.
+const RECORD_BYTES: usize = 16 << 10;
+/// Records of a TLS 1.2 key that are left to the handshake and to alerts.
+const RECORDS_RESERVED: u64 = 16;
 
 pub(crate) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
@@ -106,11 +110,13 @@ pub(crate) struct Endpoint {
     tls: Option<Box<Connection>>,
     /// Without TLS: the bytes that the socket has not accepted yet.
     unsent: io::Cursor<Vec<u8>>,
+    /// Records that may still be sent. At the limit of a TLS 1.2 key, rustls would send `close_notify` and discard further writes.
+    records_left: u64,
 }
 
 impl Endpoint {
     pub(crate) fn plain(socket: Socket) -> Self {
-        Self { socket, tls: None, unsent: io::Cursor::default() }
+        Self { socket, tls: None, unsent: io::Cursor::default(), records_left: u64::MAX }
     }
 
     /// Takes over a connection whose handshake is complete.
@@ -118,7 +124,14 @@ impl Endpoint {
         let mut tls = Box::new(tls.into());
         // The queue is bounded by the batch size: nothing is read until it is empty.
         tls.set_buffer_limit(None);
-        Self { tls: Some(tls), ..Self::plain(socket) }
+        let records_left = match tls.negotiated_cipher_suite() {
+            Some(SupportedCipherSuite::Tls12(suite)) => {
+                suite.common.confidentiality_limit.saturating_sub(RECORDS_RESERVED)
+            }
+            // TLS 1.3 replaces its keys.
+            _ => u64::MAX,
+        };
+        Self { tls: Some(tls), records_left, ..Self::plain(socket) }
     }
 
     /// Reads one batch. Returns its plaintext and the next state of the direction.
@@ -161,6 +174,13 @@ impl Endpoint {
     /// Writes what the socket accepts now and queues the rest. The queue must be empty. `last` adds a `close_notify`.
     fn send(&mut self, cx: &mut Context<'_>, mut data: &[u8], last: bool) -> io::Result<()> {
         if let Some(tls) = &mut self.tls {
+            let Some(left) = self.records_left.checked_sub(data.len().div_ceil(RECORD_BYTES) as u64) else {
+                tracing::warn!(
+                    "a connection is aborted at the record limit of TLS 1.2 with AES-GCM; permit ChaCha20 or TLS 1.3"
+                );
+                return Err(ErrorKind::ConnectionAborted.into());
+            };
+            self.records_left = left;
             tls.writer().write_all(data)?;
             if last {
                 tls.send_close_notify();

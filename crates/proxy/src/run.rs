@@ -109,7 +109,8 @@ async fn follow(client: &Client, who: &Who, proxy: &Proxy) -> String {
                     if let Some(why) = failed.into_iter().next() {
                         return why;
                     }
-                    if listeners.is_empty() {
+                    // A registered proxy waits for a configuration that it can serve.
+                    if listeners.is_empty() && (problems.is_empty() || matches!(who, Who::Given(_))) {
                         let why = problems.iter().cloned().collect::<Vec<_>>().join("; ");
                         return format!("There is nothing to do for this proxy. {why}");
                     }

@@ -2,9 +2,8 @@
 
 use crate::{
     identity::{Identity, uri},
-    model::{Group, LOCAL_ROOTS, Listener, Model, Outgoing, Peer, Place},
+    model::{Caller, Group, LOCAL_ROOTS, Listener, Model, Outgoing, Place},
     relay::{Endpoint, Socket, relay},
-    rules::Rules,
 };
 use parking_lot::Mutex;
 use rand::{Rng as _, RngCore as _, SeedableRng as _, rngs::SmallRng};
@@ -16,7 +15,7 @@ use std::{
 };
 use tokio::{
     net::{TcpListener, TcpStream, UnixListener, UnixStream},
-    sync::Semaphore,
+    sync::{Semaphore, watch},
     time::timeout,
 };
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector};
@@ -80,7 +79,7 @@ struct Now {
 pub(crate) struct Proxy(Arc<Inner>);
 
 struct Inner {
-    now: Mutex<Arc<Now>>,
+    now: watch::Sender<Arc<Now>>,
     open: Mutex<BTreeMap<String, Shutdown>>,
     tasks: Tasks,
     places: Arc<Semaphore>,
@@ -91,7 +90,7 @@ impl Proxy {
     pub(crate) fn new(tasks: Tasks, seed: RngSeed) -> Self {
         let now = Now { model: Model::default(), identity: None };
         Self(Arc::new(Inner {
-            now: Mutex::new(Arc::new(now)),
+            now: watch::Sender::new(Arc::new(now)),
             open: Mutex::default(),
             tasks,
             places: Arc::new(Semaphore::new(CONNECTIONS_MAX as usize)),
@@ -99,10 +98,10 @@ impl Proxy {
         }))
     }
 
-    /// Goes by another configuration from now on. Connections that there are stay. Answers what cannot be listened on, which the next call
-    /// tries again.
+    /// Goes by another configuration from now on. Open connections stay, unless it denies their client. Answers what cannot be
+    /// listened on, which the next call tries again.
     pub(crate) async fn apply(&self, model: Model) -> Vec<String> {
-        let before = self.0.now.lock().clone();
+        let before = self.0.now.borrow().clone();
         let same = before.model.identity == model.identity;
         let identity = match &model.identity {
             _ if same => before.identity.clone(),
@@ -117,7 +116,7 @@ impl Proxy {
         };
         let wanted: Vec<(String, Place, Option<u32>)> =
             model.listeners.iter().map(|(name, l)| (name.clone(), l.at.clone(), l.mode)).collect();
-        *self.0.now.lock() = Arc::new(Now { model, identity });
+        self.0.now.send_replace(Arc::new(Now { model, identity }));
         self.0.open.lock().retain(|name, stop| {
             let keep = wanted.iter().any(|(wanted, ..)| wanted == name);
             if !keep {
@@ -165,7 +164,9 @@ impl Proxy {
             let Ok(place) = self.0.places.clone().acquire_owned().await else { return };
             match bound.accept().await {
                 Ok((stream, from)) => {
-                    let (now, this, own) = (self.0.now.lock().clone(), self.clone(), open.clone());
+                    let mut updates = self.0.now.subscribe();
+                    let now = updates.borrow_and_update().clone();
+                    let (this, own) = (self.clone(), open.clone());
                     let most = now.model.listeners.get(name).and_then(|l| l.most);
                     // This one, and the listener's own.
                     if most.is_some_and(|most| Arc::strong_count(&open) - 1 > most) {
@@ -180,10 +181,14 @@ impl Proxy {
                             // A connection may outlive many configurations, and keeps none of them.
                             drop(now);
                             match met {
-                                Ok((mut inside, mut outside)) => {
+                                Ok((mut inside, mut outside, caller)) => tokio::select! {
+                                    biased;
+                                    uri = denied(&mut updates, &name, caller) => {
+                                        tracing::info!(listener = name, "a connection was closed: {uri} is no longer allowed");
+                                    }
                                     // How a connection ends is its owners' affair.
-                                    let _ = relay(&mut inside, &mut outside).await;
-                                }
+                                    _ = relay(&mut inside, &mut outside) => {}
+                                },
                                 Err(why) => {
                                     tracing::info!(listener = name, "a connection was refused: {why}");
                                 }
@@ -205,6 +210,20 @@ impl Proxy {
     }
 }
 
+/// Waits for a configuration that denies the client of an open connection, and returns its identity. The application's own
+/// connections have no `caller` and are never denied.
+async fn denied(updates: &mut watch::Receiver<Arc<Now>>, listener: &str, caller: Option<Caller>) -> String {
+    if let Some(caller) = caller {
+        while updates.changed().await.is_ok() {
+            let now = updates.borrow_and_update().clone();
+            if !now.model.listeners.get(listener).is_some_and(|listener| listener.allows(&caller)) {
+                return caller.uri;
+            }
+        }
+    }
+    std::future::pending().await
+}
+
 /// Lets a caller in, and finds the other side for it.
 async fn meet(
     now: &Now,
@@ -212,35 +231,38 @@ async fn meet(
     stream: Socket,
     from: Option<IpAddr>,
     rng: &Mutex<SmallRng>,
-) -> Result<(Endpoint, Endpoint), String> {
-    let inside = match &listener.rules {
-        None => Endpoint::plain(stream),
-        Some(rules) => {
+) -> Result<(Endpoint, Endpoint, Option<Caller>), String> {
+    let (inside, caller) = match &listener.rules {
+        None => (Endpoint::plain(stream), None),
+        Some(_) => {
             let identity = now.identity.as_ref().ok_or("there is no certificate yet")?;
-            let session = timeout(HANDSHAKE, admit(identity, rules, &listener.peers, stream, from)).await;
-            session.map_err(|_elapsed| "no handshake in time")??
+            let session = timeout(HANDSHAKE, admit(identity, listener, stream, from)).await;
+            let (inside, caller) = session.map_err(|_elapsed| "no handshake in time")??;
+            (inside, Some(caller))
         }
     };
-    Ok((inside, connect(now, &listener.to, rng).await?))
+    Ok((inside, connect(now, &listener.to, rng).await?, caller))
 }
 
 /// Authenticates and authorizes a client from the mesh. Its SNI selects the roots and rules of a peer, or else the local ones.
 async fn admit(
     identity: &Identity,
-    local: &Rules,
-    peers: &[Peer],
+    listener: &Listener,
     stream: Socket,
     from: Option<IpAddr>,
-) -> Result<Endpoint, String> {
+) -> Result<(Endpoint, Caller), String> {
     let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await.map_err(|e| e.to_string())?;
-    let peer = start.client_hello().server_name().and_then(|sni| peers.iter().find(|p| p.is_named_by(sni)));
-    let config = identity.server(peer.map_or(LOCAL_ROOTS, |peer| &peer.roots))?;
+    let peer =
+        start.client_hello().server_name().and_then(|sni| listener.peers.iter().find(|p| p.is_named_by(sni)));
+    let roots = peer.map_or(LOCAL_ROOTS, |peer| &peer.roots);
+    let config = identity.server(roots, listener.params)?;
     let session = start.into_stream(config).await.map_err(|e| e.to_string())?;
-    let caller = uri(session.get_ref().1.peer_certificates()).ok_or("the caller has no identity")?;
-    if !peer.map_or_else(|| local.allow(&caller, from), |peer| peer.allows(&caller, from)) {
-        return Err(format!("{caller} may not come in"));
+    let uri = uri(session.get_ref().1.peer_certificates()).ok_or("the caller has no identity")?;
+    let caller = Caller { uri, address: from, roots: roots.to_owned() };
+    if !listener.allows(&caller) {
+        return Err(format!("{} may not come in", caller.uri));
     }
-    Ok(Endpoint::tls(session.into_inner()))
+    Ok((Endpoint::tls(session.into_inner()), caller))
 }
 
 /// Connects to an instance of the first group that has one which answers.

@@ -320,3 +320,61 @@ fn a_peer_cannot_claim_a_local_server_name() {
     world.import(("192.0.2.1", 443), &PeerMeta { sni, spiffe_ids, protocol: "tcp".into() });
     assert_eq!(world.proxy("mesh-gateway", Json::Null).of_kind(Kind::Cluster).count(), 0);
 }
+
+#[test]
+fn the_built_in_proxy_closes_the_listeners_whose_settings_it_cannot_apply() {
+    let extension = |name: &str, arguments: Json| json!({ "EnvoyExtensions": [{ "Name": name, "Arguments": arguments }] });
+    let target = json!({ "Target": { "URI": "127.0.0.1:9191" } });
+    let lua = |side: &str| extension("builtin/lua", json!({ "Listener": side, "Script": "x" }));
+    let patch = json!({ "Op": "add", "Path": "/connect_timeout/seconds", "Value": 1,
+        "ResourceFilter": { "ResourceType": "cluster", "TrafficDirection": "outbound", "Services": [{ "Name": "db" }] } });
+    let cluster = r#"{"name": "own"}"#;
+    let upstreams = |config: Json| json!([{ "DestinationName": "api", "LocalBindPort": 1 }, { "DestinationName": "db", "LocalBindPort": 2, "Config": config }]);
+    for (mut proxy, open, report) in [
+        (json!({}), "api db public_listener", ""),
+        (
+            extension("builtin/ext-authz", json!({ "Config": { "HttpService": target } })),
+            "api db",
+            "builtin/ext-authz needs Envoy",
+        ),
+        (lua("inbound"), "api db", "builtin/lua needs Envoy"),
+        (extension("custom/unknown", json!({})), "api db", "custom/unknown needs Envoy"),
+        (
+            json!({ "Config": { "envoy_local_cluster_json": cluster } }),
+            "api db",
+            "envoy_local_cluster_json needs Envoy",
+        ),
+        (lua("outbound"), "public_listener", "builtin/lua needs Envoy"),
+        (
+            extension("builtin/property-override", json!({ "Patches": [patch] })),
+            "api public_listener",
+            "override needs Envoy",
+        ),
+        (
+            json!({ "Upstreams": upstreams(json!({ "envoy_cluster_json": cluster })) }),
+            "api public_listener",
+            "envoy_cluster_json needs Envoy",
+        ),
+        (
+            extension("builtin/otel-access-logging", json!({ "Config": { "GrpcService": target } })),
+            "api db public_listener",
+            "ignored",
+        ),
+        (extension("builtin/lua", json!({ "ProxyType": "api-gateway" })), "api db public_listener", ""),
+    ] {
+        let extensions = proxy.as_object_mut().unwrap().remove("EnvoyExtensions").unwrap_or_default();
+        proxy["DestinationServiceName"] = "web".into();
+        if proxy["Upstreams"].is_null() {
+            proxy["Upstreams"] = upstreams(json!({}));
+        }
+        let mut world = World { built_in: true, ..World::new() };
+        let defaults = json!({ "Kind": "service-defaults", "Name": "web", "Protocol": "http", "EnvoyExtensions": extensions });
+        world.entries.push(api::entry::decode(&defaults).unwrap().into());
+        let resources = world.proxy("connect-proxy", proxy);
+        let names: Vec<_> =
+            resources.of_kind(Kind::Listener).filter_map(|(name, _)| name.split(':').next()).collect();
+        assert_eq!(names.join(" "), open, "{defaults}");
+        let reports: String = resources.refused.iter().map(|(_, _, why)| why.as_str()).collect();
+        assert!(reports.contains(report) && reports.is_empty() == report.is_empty(), "{defaults}: {reports}");
+    }
+}

@@ -19,6 +19,8 @@ pub(super) struct World {
     pub(super) default_allow: bool,
     /// Peering queries get no answer.
     pub(super) old_servers: bool,
+    /// The proxy is the built-in one.
+    pub(super) built_in: bool,
     pub(super) bundles: Vec<TrustBundle>,
     pub(super) peerings: Vec<Peering>,
     pub(super) exports: Vec<Export>,
@@ -88,7 +90,7 @@ impl World {
             version: None,
             tracer: Str::default(),
             given: Some(Arc::new(given)),
-            connections_only: false,
+            connections_only: self.built_in,
         };
         configure(&agent, &proxy, self)
     }

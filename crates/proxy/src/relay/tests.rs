@@ -3,8 +3,8 @@
 use super::*;
 use rand::{RngCore as _, SeedableRng as _, rngs::SmallRng};
 use rustls::{
-    ClientConfig, RootCertStore, ServerConfig, SupportedProtocolVersion,
-    crypto::ring,
+    ClientConfig, RootCertStore, ServerConfig, SupportedProtocolVersion, Tls12CipherSuite,
+    crypto::{CipherSuiteCommon, CryptoProvider, ring},
     version::{TLS12, TLS13},
 };
 use std::{sync::Arc, time::Duration};
@@ -31,8 +31,17 @@ async fn handshake(
     capacity: usize,
     first: Option<&[u8]>,
 ) -> (TlsStream<DuplexStream>, Endpoint) {
+    handshake_with(ring::default_provider(), version, capacity, first).await
+}
+
+async fn handshake_with(
+    provider: CryptoProvider,
+    version: &'static SupportedProtocolVersion,
+    capacity: usize,
+    first: Option<&[u8]>,
+) -> (TlsStream<DuplexStream>, Endpoint) {
     let issued = rcgen::generate_simple_self_signed(["db".to_owned()]).unwrap();
-    let (provider, mut roots) = (Arc::new(ring::default_provider()), RootCertStore::empty());
+    let (provider, mut roots) = (Arc::new(provider), RootCertStore::empty());
     roots.add(issued.cert.der().clone()).unwrap();
     let client =
         ClientConfig::builder_with_provider(provider.clone()).with_protocol_versions(&[version]).unwrap();
@@ -197,6 +206,32 @@ async fn key_updates_do_not_interrupt_the_stream() {
     relayed(&mut mesh, &mut local, ends).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_record_limit_of_tls_1_2_is_not_a_clean_close() {
+    let SupportedCipherSuite::Tls12(aes) = ring::cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256 else {
+        panic!("not a suite of TLS 1.2");
+    };
+    let common = CipherSuiteCommon { confidentiality_limit: RECORDS_RESERVED + 3, ..aes.common };
+    let suite = SupportedCipherSuite::Tls12(Box::leak(Box::new(Tls12CipherSuite { common, ..*aes })));
+    let provider = CryptoProvider { cipher_suites: vec![suite], ..ring::default_provider() };
+    let ((mut client, mut mesh), (local, mut app)) =
+        (handshake_with(provider, &TLS12, LARGE, None).await, duplex(LARGE));
+    let proxy = async move { relay(&mut mesh, &mut Endpoint::plain(Box::new(local))).await };
+    let ends = async {
+        for byte in 0..3 {
+            app.write_u8(byte).await.unwrap();
+            assert_eq!(client.read_u8().await.unwrap(), byte);
+        }
+        app.write_all(&vec![0; 20 * RECORD_BYTES]).await.unwrap();
+        client.read_to_end(&mut Vec::new()).await
+    };
+    let (result, read) = timeout(STALL, async { tokio::join!(proxy, ends) }).await.unwrap();
+    assert_eq!(
+        (result.unwrap_err().kind(), read.unwrap_err().kind()),
+        (ErrorKind::ConnectionAborted, ErrorKind::UnexpectedEof)
+    );
+}
+
 /// The bytes that an endpoint holds for its socket.
 fn queued(endpoint: &mut Endpoint) -> usize {
     let records =
@@ -206,7 +241,6 @@ fn queued(endpoint: &mut Endpoint) -> usize {
 
 #[tokio::test(start_paused = true)]
 async fn a_stalled_direction_holds_one_batch_and_an_idle_one_nothing() {
-    const RECORD: usize = 16 << 10;
     let capacity = 2 * BATCH_BYTES_MAX + 1001;
     let Path { client, mut mesh, mut local, app } = path(&TLS13, capacity).await;
     let ((mut client_in, mut client_out), (mut app_in, mut app_out)) = (split(client), split(app));
@@ -219,7 +253,7 @@ async fn a_stalled_direction_holds_one_batch_and_an_idle_one_nothing() {
     let stalled = timeout(STALL, async { tokio::join!(relay(&mut mesh, &mut local), &mut writers) }).await;
     assert!(stalled.is_err());
     for held in [queued(&mut mesh), queued(&mut local)] {
-        assert!((1..=BATCH_BYTES_MAX + OVERHEAD_BYTES + RECORD).contains(&held), "{held}");
+        assert!((1..=BATCH_BYTES_MAX + OVERHEAD_BYTES + RECORD_BYTES).contains(&held), "{held}");
     }
 
     let (mut at_app, mut at_client) = (vec![0; data.len()], vec![0; data.len()]);

@@ -1,7 +1,7 @@
 //! Handshakes between proxies of the trust domains `local`, `west` and `north`.
 
 use super::*;
-use crate::model::Pems;
+use crate::{model::Pems, tls_params::TlsParams};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, SanType};
 use serde_json::{Value as Json, json};
 
@@ -72,14 +72,19 @@ pub(super) fn sidecar(local: &Ca, west: &Ca, north: &Ca) -> Model {
 
 /// Whether the sidecar admits the client.
 async fn admits(server: &Model, client: &Pems, sni: &str, roots: &str) -> bool {
-    let wanted = Outgoing { server_name: sni.into(), identities: vec![DB.into()], roots: roots.into() };
+    let wanted = Outgoing {
+        server_name: sni.into(),
+        identities: vec![DB.into()],
+        roots: roots.into(),
+        params: TlsParams::default(),
+    };
     let connector = TlsConnector::from(Identity::new(client).unwrap().client(&wanted).unwrap());
     let (identity, public) =
         (Identity::new(server.identity.as_ref().unwrap()).unwrap(), &server.listeners["public"]);
     let (near, far) = tokio::io::duplex(16 << 10);
     let (_client, admitted) = tokio::join!(
         connector.connect(ServerName::try_from(wanted.server_name).unwrap(), near),
-        admit(&identity, public.rules.as_ref().unwrap(), &public.peers, Box::new(far), None),
+        admit(&identity, public, Box::new(far), None),
     );
     admitted.is_ok()
 }
@@ -114,4 +119,14 @@ async fn each_ca_vouches_only_for_its_own_trust_domain() {
         let admitted = admits(&server, &client(&west, uris), "db.West.external.local", roots).await;
         assert_eq!(admitted, expected, "{uris:?} {roots}");
     }
+}
+
+#[test]
+fn the_client_of_a_deleted_peer_is_not_judged_by_the_local_rules() {
+    let ca = Ca::new();
+    let mut public = sidecar(&ca, &ca, &ca).listeners.remove("public").unwrap();
+    let caller = Caller { uri: "spiffe://west/svc/web".into(), address: None, roots: "peer:west".into() };
+    assert!(public.allows(&caller));
+    public.peers.retain(|peer| peer.roots != caller.roots);
+    assert!(!public.allows(&caller));
 }
