@@ -14,6 +14,7 @@ use crate::{
 use std::io::{self, Write};
 use types::{
     PeerName, Str, Tenancy,
+    acl::AclCommand,
     command::{Command, EntryChange},
     entry::{ConfigEntry, EntryKey},
     txn::{RowVerb, TxnOp},
@@ -59,6 +60,19 @@ impl Store {
             _ => return command,
         };
         *cas = self.entries.stored_index(owner, &key, *cas).unwrap_or(*cas);
+        command
+    }
+
+    /// Spells the accessor ID of a token write as it is stored, because applying compares it exactly.
+    #[must_use]
+    pub fn with_stored_accessor(&self, mut command: Command) -> Command {
+        if let Command::Acl(change) = &mut command {
+            if let AclCommand::TokenDelete { accessor } = &mut **change {
+                *accessor = self.acl.stored_accessor(accessor);
+            } else if let AclCommand::TokenSet(write) = &mut **change {
+                write.token.accessor = self.acl.stored_accessor(&write.token.accessor);
+            }
+        }
         command
     }
 

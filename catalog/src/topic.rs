@@ -132,7 +132,7 @@ impl From<TableTopic> for Topic {
 pub enum AclTopic {
     /// Any token.
     Tokens,
-    /// The token with this accessor.
+    /// The token with this lower-case accessor.
     Token(Str),
     /// Policies.
     Policies,
@@ -145,12 +145,16 @@ pub enum AclTopic {
 }
 
 impl AclTopic {
+    /// The topic of a token, whatever the case of its accessor.
+    pub(crate) fn token(accessor: &str) -> Self {
+        Self::Token(types::names::fold(accessor))
+    }
     /// The topics that an ACL query depends on.
     pub(crate) fn of(query: &AclQuery) -> SmallVec<[Self; 3]> {
         match query {
             // Results include the names of linked policies and roles.
             AclQuery::Token { accessor } => {
-                smallvec![Self::Token(accessor.clone()), Self::Policies, Self::Roles]
+                smallvec![Self::token(accessor), Self::Policies, Self::Roles]
             }
             AclQuery::Tokens { .. }
             | AclQuery::TokensIn { .. }

@@ -8,6 +8,7 @@ use crate::{
 use std::sync::Arc;
 use types::{
     NodeName, PeerName, ServiceName, Str, codec,
+    names::fold_id,
     prepared::{Execute, ExecuteTarget, Executed, LOCATION_SEPARATOR, PreparedQuery, QueryService},
     query::{Query, QueryResult, ServiceLookup},
     record::{CheckServiceNode, Map, status},
@@ -60,7 +61,7 @@ pub(crate) fn execute(store: &Store, asked: &Execute) -> Executed {
 
 /// The query of this id or name, made from its template if it is one.
 fn resolve(store: &Store, id_or_name: &str) -> Result<Option<Arc<PreparedQuery>>, Str> {
-    if let Some(query) = store.queries.get(id_or_name) {
+    if let Some(query) = store.queries.get(&fold_id(id_or_name)) {
         if query.is_template() {
             return Err("prepared query templates can only be resolved up by name, not by ID".into());
         }

@@ -21,6 +21,7 @@ use types::{
         ANONYMOUS, ANONYMOUS_SECRET, AclPolicy, AclRole, AclToken, AuthMethod, BindingRule,
         GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY, ReplicaKey, builtin,
     },
+    names::fold,
     record::RaftIndex,
 };
 
@@ -29,6 +30,8 @@ use types::{
 pub(crate) struct AclTable {
     /// By accessor.
     tokens: OrdMap<Str, Arc<AclToken>>,
+    /// Accessors that have capitals, by their lower-case form.
+    capitalized: Lookup<Str>,
     /// How many of them are global.
     global_tokens: usize,
     /// Secret to accessor.
@@ -77,7 +80,17 @@ impl AclTable {
 
     pub fn index(&self, topic: &AclTopic) -> u64 {
         let AclTopic::Token(accessor) = topic else { return self.state.changed[topic.place()] };
-        self.tokens.get(accessor).map_or(self.state.changed[0], |t| t.index.modify)
+        // The topic has the lower-case accessor, which may stand for several tokens if one has capitals.
+        let only = self.tokens.get(accessor).filter(|_| self.capitalized.get(accessor).is_none());
+        only.map_or(self.state.changed[0], |t| t.index.modify)
+    }
+
+    /// The spelling in which an accessor is stored, or the given one if no token has it. Applying compares accessors exactly, as earlier
+    /// releases did, so they may have stored several spellings; an exact match wins then.
+    pub fn stored_accessor(&self, given: &Str) -> Str {
+        let folded = fold(given);
+        let found = [given, &folded].into_iter().find(|id| self.tokens.contains_key(*id));
+        found.or_else(|| self.capitalized.get(&folded)).unwrap_or(given).clone()
     }
 
     pub fn token(&self, accessor: &str) -> Option<Arc<AclToken>> {
@@ -158,6 +171,10 @@ impl AclTable {
         if let Some(at) = row.expires_at_ms {
             self.expiries.insert((at, row.accessor.clone()), ());
         }
+        let folded = fold(&row.accessor);
+        if folded != row.accessor {
+            self.capitalized.insert(folded, row.accessor.clone());
+        }
         self.secrets.insert(Str::new(row.secret.expose()), row.accessor.clone());
         if !row.local {
             self.global_tokens += 1;
@@ -174,6 +191,7 @@ impl AclTable {
             self.global_tokens -= 1;
             self.digests.remove(&ReplicaKey::Token(row.accessor.clone()));
         }
+        self.capitalized.remove(&fold(accessor), accessor);
         self.secrets.remove(&Str::new(row.secret.expose()), accessor);
         if let Some(at) = row.expires_at_ms {
             self.expiries.remove(&(at, row.accessor.clone()));

@@ -58,6 +58,11 @@ pub fn fold(s: &str) -> Str {
     }
 }
 
+/// Lower-cases a text that has the length of a UUID. Generated IDs are stored in lower case, and match without regard to case.
+pub fn fold_id(id: &str) -> Str {
+    if id.len() == 36 { fold(id) } else { Str::new(id) }
+}
+
 /// Admin partition and namespace that own a row. The default pair costs nothing.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Tenancy {

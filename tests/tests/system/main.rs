@@ -29,6 +29,7 @@ mod golden_http;
 mod host;
 mod hostile_corpus;
 mod identity;
+mod ids;
 mod kubernetes;
 mod limits;
 mod logins;

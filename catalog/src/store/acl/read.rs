@@ -21,7 +21,8 @@ impl AclTable {
         let answer = match query {
             AclQuery::Own | AclQuery::Resolve => AclAnswer::Resolved(None),
             AclQuery::Token { accessor } => {
-                AclAnswer::Tokens(self.token(accessor).map(|t| self.shown_token(&t)).into_iter().collect())
+                let found = self.token(&self.stored_accessor(accessor));
+                AclAnswer::Tokens(found.map(|t| self.shown_token(&t)).into_iter().collect())
             }
             AclQuery::Tokens { policy, role, auth_method, service }
             | AclQuery::TokensIn { policy, role, auth_method, service, .. } => {

@@ -199,14 +199,14 @@ impl AclTable {
         let accessor = token.accessor.clone();
         self.put_token(Arc::new(token));
         self.touch(index, AclTopic::Tokens, changes);
-        changes.touch(Topic::Acl(AclTopic::Token(accessor)));
+        changes.touch(Topic::Acl(AclTopic::token(&accessor)));
     }
 
     fn remove_token(&mut self, index: u64, accessor: &Str, changes: &mut ChangeSet) -> bool {
         let gone = self.take_token(accessor).is_some();
         if gone {
             self.touch(index, AclTopic::Tokens, changes);
-            changes.touch(Topic::Acl(AclTopic::Token(accessor.clone())));
+            changes.touch(Topic::Acl(AclTopic::token(accessor)));
         }
         gone
     }

@@ -12,6 +12,7 @@ use types::{
         AclGrants, AclLink, AclPolicy, AclRole, AuthMethod, BindingRule, NodeIdentity, ServiceIdentity,
         TemplatedPolicy, TokenWrite,
     },
+    names::fold_id,
 };
 
 /// Partition and namespace as a body names them.
@@ -51,7 +52,7 @@ fn each<T: Default>(
 
 fn links(v: &Json, wanted: &'static str, to: &mut Vec<AclLink>) -> Result<bool, DecodeError> {
     each(v, wanted, to, |k, v, link| match k {
-        "id" => v.set_str(&mut link.id),
+        "id" => v.set_str(&mut link.id).inspect(|_| link.id = fold_id(&link.id)),
         "name" => v.set_str(&mut link.name),
         _ => Ok(false),
     })

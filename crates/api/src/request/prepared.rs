@@ -6,6 +6,7 @@ use crate::{
 };
 use types::{
     Str, Tenancy,
+    names::fold_id,
     prepared::{FailoverTarget, Location, PreparedQuery, QueryFailover, QueryService},
     record::Map,
 };
@@ -28,7 +29,7 @@ pub fn prepared_query(body: &[u8]) -> Result<PreparedQueryBody, DecodeError> {
     fields(&first_value(body)?, "structs.PreparedQuery", |k, v| match k {
         "id" => v.set_str(&mut q.id),
         "name" => v.set_str(&mut q.name),
-        "session" => v.set_str(&mut q.session),
+        "session" => v.set_str(&mut q.session).inspect(|_| q.session = fold_id(&q.session)),
         "token" => v.set_secret(&mut q.token),
         "template" => {
             let t = &mut q.template;

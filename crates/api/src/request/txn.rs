@@ -6,6 +6,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use types::{
     NodeName, Str, Tenancy,
+    names::fold_id,
     record::{HealthCheck, HealthCheckDefinition, Node, NodeService},
     txn::{KvVerb, RowVerb, TxnOp},
 };
@@ -79,7 +80,7 @@ fn kv(v: &Json, tenancy: &Tenancy) -> Result<TxnOp, DecodeError> {
         _ => Ok(false),
     })?;
     let verb = KvVerb::parse(&verb);
-    Ok(TxnOp::Kv { tenancy: owner.or(tenancy), verb, key, value, flags, index, session })
+    Ok(TxnOp::Kv { tenancy: owner.or(tenancy), verb, key, value, flags, index, session: fold_id(&session) })
 }
 
 /// Base64 text; what is wrong with it is said as Go does.

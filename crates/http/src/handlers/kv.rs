@@ -15,6 +15,7 @@ use std::sync::Arc;
 use types::{
     RequestError, Str,
     command::{Command, CommandResponse, KvOp},
+    names::fold_id,
     query::{Query, QueryResponse, QueryResult},
 };
 
@@ -59,9 +60,9 @@ pub(crate) fn put<'a>(ctx: &'a Ctx<'a>, value: Bytes) -> BoxFuture<'a, Result<Re
         let op = if ctx.params.has("cas") {
             KvOp::Cas { key, value, flags, index: number(ctx.params.get("cas"))? }
         } else if ctx.params.has("acquire") {
-            KvOp::Lock { key, value, flags, session: Str::new(ctx.params.get("acquire")) }
+            KvOp::Lock { key, value, flags, session: fold_id(ctx.params.get("acquire")) }
         } else if ctx.params.has("release") {
-            KvOp::Unlock { key, value, flags, session: Str::new(ctx.params.get("release")) }
+            KvOp::Unlock { key, value, flags, session: fold_id(ctx.params.get("release")) }
         } else {
             KvOp::Set { key, value, flags }
         };

@@ -13,6 +13,7 @@ use runtime::BoxFuture;
 use types::{
     Str,
     command::Command,
+    names::fold_id,
     prepared::{Execute, ExecuteTarget},
     query::{Query, QueryMeta, QueryOptions, QueryResponse, QueryResult},
 };
@@ -39,7 +40,7 @@ pub(crate) fn list(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
 }
 
 pub(crate) fn get(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
-    Ok(Read::plain(Query::PreparedQueries { id: Some(Str::new(ctx.tail)) }, options(ctx)?))
+    Ok(Read::plain(Query::PreparedQueries { id: Some(fold_id(ctx.tail)) }, options(ctx)?))
 }
 
 pub(crate) fn explain(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
@@ -138,7 +139,7 @@ fn id(ctx: &Ctx<'_>) -> Result<Str, HttpError> {
     if !is_id(ctx.tail) {
         return Err(HttpError::internal(format!("Prepared Query lookup failed: {NO_ID}")));
     }
-    Ok(Str::new(ctx.tail))
+    Ok(fold_id(ctx.tail))
 }
 
 async fn submit(ctx: &Ctx<'_>, command: Command) -> Result<(), HttpError> {

@@ -11,8 +11,9 @@ use bytes::Bytes;
 use runtime::BoxFuture;
 use std::sync::Arc;
 use types::{
-    NodeName, RequestError, Str,
+    NodeName, RequestError,
     command::Command,
+    names::fold_id,
     query::{Query, QueryResponse, QueryResult},
 };
 
@@ -45,7 +46,7 @@ pub(crate) fn create<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<
 
 pub(crate) fn destroy<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
     Box::pin(async move {
-        let id = Str::new(ctx.required_tail(NO_SESSION)?);
+        let id = fold_id(ctx.required_tail(NO_SESSION)?);
         let command = Command::SessionDestroy { tenancy: ctx.tenancy(), id };
         ctx.server.submit.submit(ctx.datacenter().as_deref(), &ctx.token(), command).await?;
         Ok(Reply::bool(true))
@@ -54,7 +55,7 @@ pub(crate) fn destroy<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Resul
 
 pub(crate) fn renew<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
     Box::pin(async move {
-        let id = Str::new(ctx.required_tail(NO_SESSION)?);
+        let id = fold_id(ctx.required_tail(NO_SESSION)?);
         let (dc, token) = (ctx.datacenter(), ctx.token());
         let renewed = ctx.agent().renew_session(dc.as_deref(), &ctx.tenancy(), &id, token).await?;
         let session = renewed.ok_or_else(|| HttpError::not_found(format!("Session id '{id}' not found")))?;
@@ -65,7 +66,7 @@ pub(crate) fn renew<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<
 }
 
 pub(crate) fn info(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
-    let id = Str::new(ctx.required_tail(NO_SESSION)?);
+    let id = fold_id(ctx.required_tail(NO_SESSION)?);
     list_of(ctx, Query::Session { tenancy: ctx.tenancy(), id })
 }
 

@@ -41,6 +41,7 @@ impl Service {
         if self.access.secondary && matches!(command, Command::Acl(_)) {
             self.await_state(server).await?;
         }
+        let command = server.hub.load().with_stored_accessor(command);
         // What all datacenters share is written in the primary one, whichever was asked.
         let shared = command.is_global() && !is_own_token(server, &command);
         let datacenter = if shared { Some(self.config.primary.0.clone()) } else { datacenter };

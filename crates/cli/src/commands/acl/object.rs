@@ -67,7 +67,7 @@ pub(super) trait Object: DeserializeOwned {
         let action = format!("Error determining {noun} ID");
         let all: Option<Vec<Fields>> = get(client, Self::LIST_PATH, &action)?;
         let ids = all.iter().flatten().filter_map(|object| object.get(Self::ID_FIELD)?.as_str());
-        match ids.filter(|id| id.starts_with(&lowercase)).collect::<Vec<_>>()[..] {
+        match ids.filter(|id| id.to_ascii_lowercase().starts_with(&lowercase)).collect::<Vec<_>>()[..] {
             [id] => Ok(id.to_owned()),
             [] => Err(Failure::new(format!("{action}: No such {noun} ID with prefix: {prefix}"))),
             _ => Err(Failure::new(format!("{action}: Partial {noun} ID is not unique"))),

@@ -7,10 +7,11 @@ use bytes::Bytes;
 use types::{
     Str,
     acl::{AclAnswer, AclCommand, AclQuery},
+    names::fold_id,
 };
 
 pub(crate) fn roles(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
-    let policy = Str::new(ctx.params.get("policy"));
+    let policy = fold_id(ctx.params.get("policy"));
     plan_list(ctx, AclQuery::Roles { tenancy: ctx.tenancy(), policy })
 }
 

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use types::{
     Denial, SecretToken, Str,
     acl::{ANONYMOUS, AclAnswer, AclCommand, AclQuery, AclToken, TokenPurpose, TokenWrite},
+    names::fold_id,
     query::QueryMeta,
 };
 
@@ -77,6 +78,7 @@ pub(crate) fn tokens(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
         ));
     }
     let [policy, role, auth_method, service] = ["policy", "role", "authmethod", "servicename"].map(p);
+    let (policy, role) = (fold_id(&policy), fold_id(&role));
     let query = match ctx.all_namespaces() {
         true => AclQuery::Tokens { policy, role, auth_method, service },
         false => AclQuery::TokensIn { tenancy: ctx.tenancy(), policy, role, auth_method, service },
@@ -102,7 +104,12 @@ pub(crate) fn own_token<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
 }
 
 fn accessor(ctx: &Ctx<'_>) -> Result<Str, HttpError> {
-    uuid(ctx.required_tail("Missing token AccessorID")?, "acl token")
+    given_accessor(ctx.required_tail("Missing token AccessorID")?)
+}
+
+/// Validates an accessor ID and keeps its case: earlier releases stored tokens whose IDs differ in nothing else.
+fn given_accessor(id: &str) -> Result<Str, HttpError> {
+    uuid(id, "acl token").map(|_| Str::new(id))
 }
 
 pub(crate) fn token<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
@@ -194,7 +201,7 @@ pub(crate) fn update_token<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
 
 async fn clone_token(ctx: &Ctx<'_>, accessor: &str, body: &[u8]) -> Result<Reply, HttpError> {
     let given = request::acl_token(body, &ctx.tenancy()).map_err(bad("Token"))?;
-    let stored = stored_token(ctx, &ctx.token(), uuid(accessor, "acl token")?).await?;
+    let stored = stored_token(ctx, &ctx.token(), given_accessor(accessor)?).await?;
     if !stored.auth_method.is_empty() {
         return Err(HttpError::internal("Cannot clone a token created from an auth method"));
     }
