@@ -28,6 +28,8 @@ struct Entry {
     name: Str,
     limiter: Limiter,
     logged: Option<Instant>,
+    /// When a full table was last logged.
+    logged_full: Option<Instant>,
 }
 
 /// `rpc.rate_limit.client_exceeded`, by type of limit, then for reads and writes, then permissive and enforcing.
@@ -97,7 +99,7 @@ impl ClientLimits {
                     tracing::warn!(entry = %entry.name, "Tokens of a control-plane-request-limit has no effect while ACLs are disabled");
                 }
                 let limiter = Limiter::new(RequestLimit::clone(limit));
-                entries.push(Entry { name: entry.name.clone(), limiter, logged: None });
+                entries.push(Entry { name: entry.name.clone(), limiter, logged: None, logged_full: None });
             }
         }
         // Permissive entries come last, and so count only what is admitted.
@@ -116,7 +118,14 @@ impl ClientLimits {
             None => Holder::Unchecked,
         };
         for entry in self.entries.lock().iter_mut() {
-            let Err(Excess { limit, wait }) = entry.limiter.count(call, &holder, now) else { continue };
+            let counted = entry.limiter.count(call, &holder, now);
+            if entry.limiter.take_overflowed()
+                && entry.logged_full.is_none_or(|at| now.saturating_duration_since(at) >= TELL_EVERY)
+            {
+                entry.logged_full = Some(now);
+                tracing::warn!(entry = %entry.name, "the client table of a control-plane-request-limit is full, so further clients may exceed their rates");
+            }
+            let Err(Excess { limit, wait }) = counted else { continue };
             let enforced = entry.limiter.limit().mode == RequestLimit::ENFORCING;
             if let Some(counters) = self.counters.get() {
                 counters[limit as usize][usize::from(call.writes)][usize::from(enforced)].incr();

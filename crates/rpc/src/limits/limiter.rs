@@ -15,6 +15,8 @@ use types::{
 
 /// Buckets in each of an entry's three tables: tokens, addresses of connections, and addresses of datagrams.
 const BUCKETS_MAX: usize = 32_768;
+/// Further buckets of a full table, for its newest clients. They are all dropped when there is no room for another.
+const OVERFLOW_MAX: usize = 4096;
 /// A table with fewer buckets is never swept.
 const SWEEP_MIN: usize = 1024;
 /// Shortest time between two sweeps of a table.
@@ -91,15 +93,18 @@ enum Key {
 #[derive(Default)]
 struct Table {
     buckets: AHashMap<(Key, bool), Bucket>,
+    /// Buckets of the clients for which `buckets` had no room.
+    overflow: AHashMap<(Key, bool), Bucket>,
+    /// Whether `overflow` has gained a bucket since [`Limiter::take_overflowed`].
+    overflowed: bool,
     /// Buckets that were left by the last sweep, and when that was.
     swept: Option<(usize, Instant)>,
 }
 
 impl Table {
-    /// The bucket of `key`; `None` if it has none and the table is full. Only a bucket that has refilled is ever dropped, which
-    /// loses nothing. Untracked clients are admitted: a new address would have a full bucket anyway, and a shared one would let
-    /// a flood of addresses lock all others out.
-    fn bucket(&mut self, key: (Key, bool), rate: f64, now: Instant) -> Option<&mut Bucket> {
+    /// The bucket of `key`. The main table drops only buckets that have refilled, which loses nothing. While it is full, further clients
+    /// are limited too, but a flood of new ones resets their counts: a shared bucket would let that flood lock all others out.
+    fn bucket(&mut self, key: (Key, bool), rate: f64, now: Instant) -> &mut Bucket {
         let len = self.buckets.len();
         let due = |(left, at): (usize, Instant)| {
             len >= (2 * left).min(BUCKETS_MAX) && now.saturating_duration_since(at) >= SWEEP_INTERVAL
@@ -108,10 +113,18 @@ impl Table {
             self.buckets.retain(|_, bucket| !bucket.is_full(now));
             self.swept = Some((self.buckets.len(), now));
         }
-        if self.buckets.len() >= BUCKETS_MAX {
-            return self.buckets.get_mut(&key);
+        if self.buckets.len() < BUCKETS_MAX || self.buckets.contains_key(&key) {
+            let bucket =
+                |key: &(Key, bool)| self.overflow.remove(key).unwrap_or_else(|| Bucket::new(rate, rate));
+            return self.buckets.entry(key).or_insert_with_key(bucket);
         }
-        Some(self.buckets.entry(key).or_insert_with(|| Bucket::new(rate, rate)))
+        if !self.overflow.contains_key(&key) {
+            self.overflowed = true;
+            if self.overflow.len() >= OVERFLOW_MAX {
+                self.overflow.clear();
+            }
+        }
+        self.overflow.entry(key).or_insert_with(|| Bucket::new(rate, rate))
     }
 }
 
@@ -146,6 +159,12 @@ impl Limiter {
         &self.limit
     }
 
+    /// Whether a new client has found a table full since the last call.
+    pub(super) fn take_overflowed(&mut self) -> bool {
+        let tables = [&mut self.tokens, &mut self.connections, &mut self.datagrams];
+        tables.map(|table| std::mem::take(&mut table.overflowed)).contains(&true)
+    }
+
     fn address_rate(&self, call: Call) -> Option<(Option<RequestArea>, f64)> {
         match self.limit.block(call.area).and_then(|rates| rates.get(call.writes)) {
             None => Some((None, per_second(self.limit.rates.get(call.writes))?)),
@@ -174,8 +193,8 @@ impl Limiter {
         };
         let of_address = address
             .zip(by_address)
-            .and_then(|(ip, (area, rate))| table.bucket((Key::Address(ip, area), call.writes), rate, now));
-        let of_token = by_token.and_then(|rate| {
+            .map(|(ip, (area, rate))| table.bucket((Key::Address(ip, area), call.writes), rate, now));
+        let of_token = by_token.map(|rate| {
             let ip = address.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
             let key = match holder {
                 Holder::Token(accessor) if accessor == ANONYMOUS => Key::Anonymous(ip),
@@ -277,6 +296,12 @@ mod tests {
         }
         assert_eq!(limiter.connections.buckets.len(), BUCKETS_MAX);
         assert_eq!(admitted(&mut limiter, call(0), &Holder::Unchecked, start + Duration::from_secs(50)), 0);
+        assert!(limiter.connections.overflow.len() <= OVERFLOW_MAX);
+        assert_eq!(
+            admitted(&mut limiter, call(45_000), &Holder::Unchecked, start + Duration::from_secs(50)),
+            1
+        );
+        assert_eq!([limiter.take_overflowed(), limiter.take_overflowed()], [true, false]);
         let later = start + Duration::from_secs(200);
         assert_eq!(admitted(&mut limiter, call(50_000), &Holder::Unchecked, later), 1);
         assert_eq!(limiter.connections.buckets.len(), 1, "refilled buckets are dropped");
