@@ -1,5 +1,6 @@
 //! Which attack is known to find which fault.
 
+use crate::scenario::Scenario;
 use faults::Fault;
 
 /// A fault and what finds it.
@@ -17,7 +18,7 @@ const fn by(fault: Fault, workload: &'static str, nemesis: &'static str) -> Catc
     Catch { fault, workload, nemesis }
 }
 
-/// All faults.
+/// The faults that a workload finds.
 pub const ALL: [Catch; 10] = [
     by(Fault::AckBeforeFsync, "set", "kill"),
     by(Fault::ReadWithoutQuorum, "kv", "partition"),
@@ -31,6 +32,13 @@ pub const ALL: [Catch; 10] = [
     by(Fault::StaleReadByDefault, "kv", "delay"),
 ];
 
+/// The faults that a scenario finds.
+pub const BY_SCENARIO: [(Fault, Scenario); 3] = [
+    (Fault::ForeignClusterAccepted, Scenario::Neighbor),
+    (Fault::EmptyStaleRead, Scenario::EmptyRestart),
+    (Fault::WatchOnSilentServer, Scenario::SilentHost),
+];
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -39,7 +47,8 @@ mod tests {
     #[test]
     fn every_fault_has_an_attack_that_exists() -> anyhow::Result<()> {
         for fault in Fault::ALL {
-            assert_eq!(ALL.iter().filter(|c| c.fault == fault).count(), 1, "{fault}");
+            let known = ALL.iter().map(|c| c.fault).chain(BY_SCENARIO.map(|(fault, _)| fault));
+            assert_eq!(known.filter(|known| *known == fault).count(), 1, "{fault}");
         }
         for catch in ALL {
             workload::of(catch.workload)?;

@@ -12,6 +12,7 @@ use jepsen_lite::{
     nemesis::Nemesis,
     peering, report,
     run::Plan,
+    scenario::Scenario,
     upgrade::{self, upgrade},
     workload::{self, Workload},
 };
@@ -19,11 +20,14 @@ use std::{
     path::{Path, PathBuf},
     process::{Command, ExitCode},
     sync::atomic::{AtomicBool, Ordering},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 /// Set by Ctrl-C and SIGTERM.
 static INTERRUPTED: AtomicBool = AtomicBool::new(false);
+
+/// How long a scenario observes each state that must persist, when it looks for a fault.
+const OBSERVE: Duration = Duration::from_secs(10);
 
 /// Attacks real servers and checks what their clients saw.
 ///
@@ -108,6 +112,23 @@ enum Other {
         #[arg(long)]
         keep: bool,
     },
+    /// Runs scripted situations with client agents and a second cluster.
+    ///
+    /// Exits with 0 if every guarantee holds, with 1 on a violation or another failure, and with 2 if it could not run. It needs network
+    /// namespaces.
+    Scenario {
+        /// The scenarios; by default all.
+        names: Vec<Scenario>,
+        /// How long each state that must persist is observed.
+        #[arg(long, default_value = "30s", value_parser = duration)]
+        time: Duration,
+        /// The binary to test; by default `PRAETOR_BINARY`, or this workspace's, which is built first.
+        #[arg(long)]
+        binary: Option<PathBuf>,
+        /// Keep logs and data.
+        #[arg(long)]
+        keep: bool,
+    },
     /// Has a program store some of everything, and keeps its data directories, an archive and its answers, for tests of later ones.
     Record {
         /// The program.
@@ -137,6 +158,9 @@ fn catalogue() -> String {
             c.nemesis
         ));
     }
+    for (fault, scenario) in catches::BY_SCENARIO {
+        out.push_str(&format!("  {:<30} scenario {}\n", fault.name(), scenario.name()));
+    }
     out
 }
 
@@ -158,6 +182,7 @@ fn main() -> ExitCode {
     let done = match &flags.other {
         None => sweep(&flags),
         Some(Other::Peering { time, binary, seed, keep }) => peered(binary.clone(), *time, *seed, *keep),
+        Some(Other::Scenario { names, time, binary, keep }) => scenarios(names, binary.clone(), *time, *keep),
         Some(Other::Record { from, into }) => tests::stored::record(from, into).map(|()| 0),
         Some(Other::Upgrade { from, to, orders, keep, verbose }) => {
             upgrades(from, to.as_deref(), usize::from(*orders), *keep, *verbose)
@@ -203,13 +228,19 @@ fn build(faulty: bool) -> Result<PathBuf> {
     let profile = own.parent().context("this program lies nowhere")?;
     let name = if faulty { "praetor-faults" } else { "praetor" };
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    command.args(["build", "--quiet", "--package", "praetor", "--bin", name]);
+    // As `tests::process::binary` does: with the features and the profile of `cargo test --workspace`, no dependency is built again.
+    command.args(["build", "--quiet", "--workspace", "--bin", name, "--test", "program"]);
     if faulty {
-        command.args(["--features", "faults"]);
+        command.args(["--features", "praetor/faults"]);
     }
-    if profile.file_name().is_some_and(|n| n == "release") {
-        command.arg("--release");
+    // Build scripts would take the variables that `cargo run` sets for a change.
+    for (name, _) in std::env::vars_os() {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|own| name.to_string_lossy().starts_with(own)) {
+            command.env_remove(name);
+        }
     }
+    let release = profile.file_name().is_some_and(|n| n == "release");
+    command.args(["--profile", if release { "release" } else { "test" }]);
     if let Some(target) = profile.parent() {
         command.arg("--target-dir").arg(target);
     }
@@ -233,20 +264,28 @@ fn has_faults(binary: &Path) -> Result<bool> {
 
 /// One line of what is to be done.
 struct Task {
-    workload: &'static dyn Workload,
-    nemesis: Nemesis,
+    work: Work,
     fault: Option<Fault>,
+}
+
+#[derive(Clone, Copy)]
+enum Work {
+    Attack(&'static dyn Workload, Nemesis),
+    Scenario(Scenario),
 }
 
 fn tasks(flags: &Flags) -> Result<Vec<Task>> {
     let known = |c: &catches::Catch| -> Result<Task> {
         let workload = *workload::of(c.workload)?.first().context("a workload")?;
         let nemesis = *Nemesis::of(c.nemesis)?.first().context("a nemesis")?;
-        Ok(Task { workload, nemesis, fault: Some(c.fault) })
+        Ok(Task { work: Work::Attack(workload, nemesis), fault: Some(c.fault) })
     };
+    let scripted = catches::BY_SCENARIO
+        .map(|(fault, scenario)| Ok(Task { work: Work::Scenario(scenario), fault: Some(fault) }));
+    let mut catching = catches::ALL.iter().map(known).chain(scripted).collect::<Result<Vec<_>>>()?;
     let fault = match flags.fault.as_deref() {
         None => None,
-        Some("all") => return catches::ALL.iter().map(known).collect(),
+        Some("all") => return Ok(catching),
         Some(name) => {
             let names = Fault::ALL.map(Fault::name).join(", ");
             Some(
@@ -257,12 +296,12 @@ fn tasks(flags: &Flags) -> Result<Vec<Task>> {
     };
     let said = std::env::args().any(|a| a.starts_with("--workload") || a.starts_with("--nemesis"));
     if let Some(fault) = fault.filter(|_| !said) {
-        let catch = catches::ALL.iter().find(|c| c.fault == fault).context("nothing is known to find it")?;
-        return Ok(vec![known(catch)?]);
+        catching.retain(|task| task.fault == Some(fault));
+        return Ok(catching);
     }
     let (workloads, nemeses) = (workload::of(&flags.workload)?, Nemesis::of(&flags.nemesis)?);
     let both = workloads.iter().flat_map(|w| nemeses.iter().map(move |n| (*w, *n)));
-    Ok(both.map(|(workload, nemesis)| Task { workload, nemesis, fault }).collect())
+    Ok(both.map(|(workload, nemesis)| Task { work: Work::Attack(workload, nemesis), fault }).collect())
 }
 
 /// `PRAETOR_BINARY`, or this workspace's program.
@@ -350,6 +389,39 @@ fn peered(binary: Option<PathBuf>, time: Duration, seed: Option<u64>, keep: bool
     Ok(exit::code(Asked::Promises, &[came]))
 }
 
+/// Runs a scenario and prints its verdict.
+fn scenario(scenario: Scenario, setup: &Setup, observe: Duration, here: &Here) -> Came {
+    let begin = Instant::now();
+    let (came, verdict) =
+        match here.net.as_ref().map_or_else(|| Ok(scenario.run(setup, observe, &interrupted)), Err) {
+            Err(why) => (Came::NotHere, format!("not here: {why}")),
+            _ if interrupted() => (Came::Interrupted, "interrupted".to_owned()),
+            Ok(Ok(None)) => (Came::Well, "ok".to_owned()),
+            Ok(Ok(Some(violation))) => (Came::Broken, format!("FAILED\n  {violation}")),
+            Ok(Err(e)) => (Came::Unclear, format!("FAILED\n  the scenario did not finish: {e:#}")),
+        };
+    let fault = setup.fault.map(|fault| format!(" (fault {fault})")).unwrap_or_default();
+    println!("scenario  {:<13} {:>5.1} s{fault}  {verdict}", scenario.name(), begin.elapsed().as_secs_f64());
+    came
+}
+
+fn scenarios(names: &[Scenario], binary: Option<PathBuf>, time: Duration, keep: bool) -> Result<u8> {
+    let binary = binary.map_or_else(own_binary, Ok)?.canonicalize()?;
+    let dir = tempfile::Builder::new().prefix("scenario-").tempdir()?;
+    let (here, ours) = (Here::look(dir.path()), is_ours(&binary)?);
+    let names = if names.is_empty() { &Scenario::ALL[..] } else { names };
+    let one = |(n, name): (usize, &Scenario)| {
+        let setup =
+            Setup { ours, ..Setup::new(binary.clone(), dir.path().join(format!("{n}-{}", name.name()))) };
+        if interrupted() { Came::Interrupted } else { scenario(*name, &setup, time, &here) }
+    };
+    let came: Vec<Came> = names.iter().enumerate().map(one).collect();
+    if keep {
+        println!("logs and data: {}", dir.keep().display());
+    }
+    Ok(exit::code(Asked::Promises, &came))
+}
+
 fn sweep(flags: &Flags) -> Result<u8> {
     let tasks = tasks(flags)?;
     let faulty = flags.fault.is_some();
@@ -388,32 +460,36 @@ fn sweep(flags: &Flags) -> Result<u8> {
         if interrupted() {
             break;
         }
-        let setup = Setup {
-            binary: binary.clone(),
+        let setup = |name: &str| Setup {
             ours,
             servers: usize::from(flags.servers),
-            clients: 0,
-            raft_multiplier: 1,
             fault: task.fault,
-            dir: dir.path().join(format!("{n}-{}-{}", task.workload.name(), task.nemesis.name())),
             spaces: here.net.is_none(),
-            small_disks: task.nemesis == Nemesis::DiskFull,
-            clocks: task.nemesis == Nemesis::Clock,
             seed,
+            ..Setup::new(binary.clone(), dir.path().join(format!("{n}-{name}")))
         };
-        let tried = attack(&setup, task.workload, task.nemesis, &plan, &here, flags.keep, &interrupted);
-        match tried {
-            Ok(Tried::Done(outcomes)) => {
-                println!("{}", report::text(&outcomes, task.fault));
-                came.push(outcomes.came());
+        match task.work {
+            Work::Scenario(name) => came.push(scenario(name, &setup(name.name()), OBSERVE, &here)),
+            Work::Attack(workload, nemesis) => {
+                let setup = Setup {
+                    small_disks: nemesis == Nemesis::DiskFull,
+                    clocks: nemesis == Nemesis::Clock,
+                    ..setup(&format!("{}-{}", workload.name(), nemesis.name()))
+                };
+                match attack(&setup, workload, nemesis, &plan, &here, flags.keep, &interrupted) {
+                    Ok(Tried::Done(outcomes)) => {
+                        println!("{}", report::text(&outcomes, task.fault));
+                        came.push(outcomes.came());
+                    }
+                    Ok(Tried::NotHere(why)) => {
+                        println!("{:<9} {:<11} not here: {why}", workload.name(), nemesis.name());
+                        came.push(Came::NotHere);
+                    }
+                    // Servers that nobody waited for.
+                    Err(_) if interrupted() => break,
+                    Err(e) => return Err(e),
+                }
             }
-            Ok(Tried::NotHere(why)) => {
-                println!("{:<9} {:<11} not here: {why}", task.workload.name(), task.nemesis.name());
-                came.push(Came::NotHere);
-            }
-            // Servers that nobody waited for.
-            Err(_) if interrupted() => break,
-            Err(e) => return Err(e),
         }
         if let (Asked::AllFaults, Some(fault)) = (asked, task.fault)
             && came.last() != Some(&Came::Broken)

@@ -2,7 +2,7 @@
 
 use crate::{
     client::{Client, Done},
-    cluster::{Cluster, PATIENCE, Setup},
+    cluster::{Cluster, PATIENCE, Setup, eventually},
     net::Net,
 };
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -175,17 +175,6 @@ fn exports<'a>(names: impl Iterator<Item = &'a &'a str>) -> Value {
     let services: Vec<_> =
         names.map(|name| json!({ "Name": name, "Consumers": [{ "Peer": "other" }] })).collect();
     json!({ "Kind": "exported-services", "Name": "default", "Services": services })
-}
-
-/// Repeats `step` until it succeeds. After `limit`, or when interrupted, it returns the last error.
-fn eventually<T>(limit: Duration, stop: &dyn Fn() -> bool, mut step: impl FnMut() -> Result<T>) -> Result<T> {
-    let end = Instant::now() + limit;
-    loop {
-        match step() {
-            Err(_) if Instant::now() < end && !stop() => std::thread::sleep(2 * STEP),
-            done => return done,
-        }
-    }
 }
 
 fn inject(fault: Fault, net: &Net, [acceptor, dialer]: &[Side<'_>; 2]) -> Result<()> {

@@ -6,6 +6,7 @@ use crate::{
     history::{self, Call, Outcome},
     nemesis::{Attack, Nemesis},
     ops::Op,
+    state,
     workload::{Broken, Checked, Shared, Worker, Workload},
 };
 use anyhow::Result;
@@ -226,7 +227,14 @@ pub fn run(
         troubles.extend(unanswered(&last.calls).filter(|_| !interrupted()));
         calls.extend(last.calls);
     }
-    let findings = attack.finding(&|| interrupted()).into_iter().chain(cluster.contradictions()).collect();
+    let mut findings: Vec<_> =
+        attack.finding(&|| interrupted()).into_iter().chain(cluster.contradictions()).collect();
+    if cluster.setup().ours && troubles.is_empty() && !interrupted() {
+        match state::conflict(&Vec::from_iter(&cluster.servers), workload.management_token(), interrupted) {
+            Ok(conflict) => findings.extend(conflict),
+            Err(e) => troubles.push(format!("{e:#}")),
+        }
+    }
     troubles.extend(attack.troubles());
     troubles.extend(cluster.panics());
     if let Some(dir) = keep {

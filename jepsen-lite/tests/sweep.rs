@@ -1,4 +1,4 @@
-//! A short sweep over the workspace's own program: four workloads, three nemeses, half a minute each.
+//! A short sweep over the workspace's own program: four workloads, three nemeses, half a minute each, and the scenarios.
 //!
 //! `PRAETOR_ATTACK_SECONDS` makes it longer or shorter, `PRAETOR_SEED` repeats the choices of an earlier run.
 
@@ -9,6 +9,7 @@ use jepsen_lite::{
     nemesis::Nemesis,
     report,
     run::Plan,
+    scenario::Scenario,
     workload,
 };
 use std::io::Write as _;
@@ -73,4 +74,23 @@ fn promises_hold_under_attack() -> Result<()> {
     }
     ensure!(failed == 0, "{failed} attacks found something, see above");
     Ok(())
+}
+
+#[test]
+fn guarantees_hold_in_the_scenarios() -> Result<()> {
+    let (binary, dir) = (tests::process::binary()?, tempfile::tempdir()?);
+    if let Some(why) = Here::look(dir.path()).net {
+        return Ok(writeln!(std::io::stdout(), "SKIPPED: scenarios: {why}")?);
+    }
+    let one = |scenario: &Scenario| {
+        let setup = Setup::new(binary.clone(), dir.path().join(scenario.name()));
+        let verdict = scenario.run(&setup, Duration::from_secs(2), &|| false).context(scenario.name())?;
+        verdict.map_or(Ok(()), |violation| Err(anyhow!("{}: {violation}", scenario.name())))
+    };
+    // The silent host mostly waits, so it runs beside the others.
+    thread::scope(|scope| {
+        let silent = scope.spawn(|| one(&Scenario::SilentHost));
+        let others = [Scenario::Neighbor, Scenario::EmptyRestart].iter().try_for_each(one);
+        others.and(silent.join().map_err(|_panic| anyhow!("a scenario panicked"))?)
+    })
 }

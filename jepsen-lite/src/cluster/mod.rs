@@ -59,6 +59,25 @@ pub struct Setup {
     pub seed: u64,
 }
 
+impl Setup {
+    /// Three servers of ours in network namespaces, without a fault.
+    pub fn new(binary: PathBuf, dir: PathBuf) -> Self {
+        Self {
+            binary,
+            ours: true,
+            servers: 3,
+            clients: 0,
+            raft_multiplier: 1,
+            fault: None,
+            dir,
+            spaces: true,
+            small_disks: false,
+            clocks: false,
+            seed: 0,
+        }
+    }
+}
+
 struct Place {
     http: SocketAddr,
     rpc: u16,
@@ -90,6 +109,16 @@ pub struct Cluster {
     /// The network between them; `None` on 127.0.0.1.
     pub net: Option<Net>,
     setup: Setup,
+    layout: Layout,
+}
+
+/// How the servers are divided, and what is added to each agent's configuration.
+struct Layout {
+    /// Servers per cluster.
+    size: usize,
+    /// Whether the clusters all have the same datacenter name.
+    same_name: bool,
+    settings: String,
 }
 
 impl Drop for Cluster {
@@ -113,6 +142,18 @@ impl Cluster {
     /// # Errors
     /// As [`Self::new`].
     pub fn datacenters(setup: &Setup, size: usize, settings: &str) -> Result<Self> {
+        Self::with_layout(setup, Layout { size, same_name: false, settings: settings.to_owned() })
+    }
+
+    /// As [`Self::datacenters`], but all clusters have the same datacenter name, as they have the same gossip key.
+    ///
+    /// # Errors
+    /// As [`Self::new`].
+    pub fn neighbors(setup: &Setup, size: usize, settings: &str) -> Result<Self> {
+        Self::with_layout(setup, Layout { size, same_name: true, settings: settings.to_owned() })
+    }
+
+    fn with_layout(setup: &Setup, layout: Layout) -> Result<Self> {
         let all = setup.servers + setup.clients;
         let net = setup.spaces.then(|| Net::new(all, setup.seed)).transpose()?;
         let ports = if setup.spaces { Vec::new() } else { free_ports(3 * all)? };
@@ -139,8 +180,11 @@ impl Cluster {
             servers.push(Server { name, space, binary, place: place(n), process, epoch, dir, disk, clock });
         }
         let clients = servers.split_off(setup.servers);
-        let cluster = Self { servers, clients, net, setup: setup.clone() };
-        cluster.agents().try_for_each(|s| cluster.write_config(s, size, settings))?;
+        let cluster = Self { servers, clients, net, setup: setup.clone(), layout };
+        for agent in cluster.agents() {
+            let home = if agent.space < setup.servers { agent.space / cluster.layout.size } else { 0 };
+            cluster.write_config(agent, &agent.name, home)?;
+        }
         Ok(cluster)
     }
 
@@ -154,11 +198,23 @@ impl Cluster {
         n.checked_sub(self.servers.len()).map_or_else(|| &self.servers[n], |client| &self.clients[client])
     }
 
-    fn write_config(&self, server: &Server, size: usize, settings: &str) -> Result<()> {
+    /// Gives the address of agent `n` to a new one of this name, which joins the cluster numbered `home`.
+    ///
+    /// # Errors
+    /// When its files cannot be replaced, or the program cannot be run.
+    pub fn reuse_address(&self, n: usize, name: &str, home: usize) -> Result<()> {
+        let agent = self.agent(n);
+        agent.kill();
+        agent.forget()?;
+        self.write_config(agent, name, home)?;
+        self.start(n)
+    }
+
+    fn write_config(&self, server: &Server, name: &str, home: usize) -> Result<()> {
         let Place { http, rpc, lan } = &server.place;
         let ip = http.ip();
-        let first = if server.space < self.servers.len() { server.space / size * size } else { 0 };
-        let datacenter = first / size + 1;
+        let (size, first) = (self.layout.size, home * self.layout.size);
+        let datacenter = if self.layout.same_name { 1 } else { home + 1 };
         let grpc_tls = if size < self.servers.len() { 8503 } else { -1 };
         let join = self.servers[first..first + size]
             .iter()
@@ -167,12 +223,11 @@ impl Cluster {
         write!(
             text,
             "# Made by jepsen-lite.\n\
-             node_name = {:?}\ndatacenter = \"dc{datacenter}\"\ndata_dir = {:?}\n\
+             node_name = {name:?}\ndatacenter = \"dc{datacenter}\"\ndata_dir = {:?}\n\
              bind_addr = \"{ip}\"\nadvertise_addr = \"{ip}\"\nclient_addr = \"{ip}\"\n\
              ports {{ http = {} dns = -1 server = {rpc} serf_lan = {lan} serf_wan = -1 grpc = -1 grpc_tls = {grpc_tls} }}\n\
              retry_join = [{}]\nretry_interval = \"1s\"\nencrypt = {GOSSIP_KEY:?}\ndisable_update_check = true\nlog_level = \"INFO\"\n\
              limits {{ http_max_conns_per_client = 1000 }}\n",
-            server.name,
             server.data(),
             http.port(),
             join.collect::<Vec<_>>().join(", ")
@@ -187,7 +242,8 @@ impl Cluster {
                 self.setup.raft_multiplier
             )?;
         }
-        text.push_str(settings);
+        // A file of their own, because a block cannot be repeated within one.
+        std::fs::write(server.dir.join("settings.hcl"), &self.layout.settings)?;
         std::fs::write(server.dir.join("config.hcl"), text)?;
         Ok(())
     }
@@ -213,6 +269,7 @@ impl Cluster {
             }
         };
         command.args(["agent", "-config-file"]).arg(server.dir.join("config.hcl"));
+        command.arg("-config-file").arg(server.dir.join("settings.hcl"));
         if let Some(fault) = self.setup.fault {
             command.env("PRAETOR_FAULT", fault.name());
         }
@@ -399,6 +456,21 @@ impl Server {
     /// What it has logged.
     pub fn log(&self) -> String {
         String::from_utf8_lossy(&std::fs::read(self.dir.join("log")).unwrap_or_default()).into_owned()
+    }
+}
+
+/// Repeats `step` until it succeeds. After `limit`, or when interrupted, it returns the last error.
+pub(crate) fn eventually<T>(
+    limit: Duration,
+    stop: &dyn Fn() -> bool,
+    mut step: impl FnMut() -> Result<T>,
+) -> Result<T> {
+    let end = Instant::now() + limit;
+    loop {
+        match step() {
+            Err(_) if Instant::now() < end && !stop() => std::thread::sleep(2 * STEP),
+            done => return done,
+        }
     }
 }
 

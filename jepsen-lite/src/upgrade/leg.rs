@@ -1,12 +1,13 @@
 //! One way from a program to another, with clients at work all the time.
 
-use super::{Row, state};
+use super::Row;
 use crate::{
     client::Client,
     cluster::{Cluster, PATIENCE, Server},
     history::{self, Call, Outcome},
     ops::Op,
     run::{StopOnDrop, is_write, time_of_last_reads, unanswered},
+    state,
     workload::{self, Shared, Worker, Workload},
 };
 use anyhow::{Context, Result, bail, ensure};

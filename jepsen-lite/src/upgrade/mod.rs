@@ -5,7 +5,6 @@
 
 mod leg;
 mod row;
-mod state;
 
 pub use row::{HEAD, Row, text};
 

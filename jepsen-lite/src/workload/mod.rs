@@ -29,6 +29,10 @@ pub trait Workload: Sync {
     fn settings(&self) -> String {
         String::new()
     }
+    /// The management token, if its settings enable ACLs.
+    fn management_token(&self) -> &'static str {
+        ""
+    }
     /// Done once, before the attack.
     ///
     /// # Errors

@@ -75,6 +75,10 @@ impl Workload for Tokens {
         "a removed token writes nothing, at any server, once its removal was acknowledged"
     }
 
+    fn management_token(&self) -> &'static str {
+        MANAGEMENT
+    }
+
     fn settings(&self) -> String {
         format!(
             "acl {{ enabled = true default_policy = \"allow\" tokens {{ initial_management = \"{MANAGEMENT}\" }} }}\n"

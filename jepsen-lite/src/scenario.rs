@@ -1,0 +1,140 @@
+//! Scripted situations that the nemeses do not create: a second cluster, an empty disk while all servers are down, and a silent host.
+
+mod empty_restart;
+mod neighbor;
+mod silent_host;
+
+use crate::{
+    client::{Client, Done},
+    cluster::{Cluster, PATIENCE, Server, Setup, eventually},
+    net::Net,
+    state,
+};
+use anyhow::{Context, Result, anyhow, bail};
+use serde_json::Value;
+use std::time::Duration;
+
+/// Servers per cluster.
+const SERVERS: usize = 3;
+const REQUEST: Duration = Duration::from_secs(3);
+const STEP: Duration = Duration::from_millis(100);
+/// Requests without a leader fail soon, and a server that is away for a while stays a voter.
+const SETTINGS: &str =
+    "performance { rpc_hold_timeout = \"1s\" }\nautopilot { cleanup_dead_servers = false }\n";
+
+/// The violation that a scenario found, if any.
+pub type Verdict = Option<String>;
+
+/// A situation and its checks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
+pub enum Scenario {
+    /// A second cluster has the same datacenter name and gossip key, takes over addresses, and is joined explicitly.
+    Neighbor,
+    /// All servers stop, and the first returns with an empty disk while clients read with `stale`.
+    EmptyRestart,
+    /// Each server in turn loses all packets while client agents have blocking queries.
+    SilentHost,
+}
+
+/// What the steps of a scenario work with.
+struct Stage<'a> {
+    cluster: &'a Cluster,
+    net: &'a Net,
+    /// How long a state that must persist is observed.
+    observe: Duration,
+    stop: &'a (dyn Fn() -> bool + Sync),
+}
+
+impl Scenario {
+    /// All of them.
+    pub const ALL: [Self; 3] = [Self::Neighbor, Self::EmptyRestart, Self::SilentHost];
+
+    /// Its name on the command line.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Neighbor => "neighbor",
+            Self::EmptyRestart => "empty-restart",
+            Self::SilentHost => "silent-host",
+        }
+    }
+
+    /// Runs it in network namespaces. It chooses the numbers of agents itself, and observes each state that must persist for `observe`.
+    ///
+    /// # Errors
+    /// The situation could not be created, which says nothing about the guarantees.
+    pub fn run(self, setup: &Setup, observe: Duration, stop: &(dyn Fn() -> bool + Sync)) -> Result<Verdict> {
+        let (servers, clients) = match self {
+            Self::Neighbor => (2 * SERVERS, 1),
+            Self::EmptyRestart => (SERVERS, 1),
+            Self::SilentHost => (SERVERS, 2),
+        };
+        let setup = Setup { servers, clients, spaces: true, raft_multiplier: 2, ..setup.clone() };
+        let cluster = Cluster::neighbors(&setup, SERVERS, SETTINGS)?;
+        let net = cluster.net.as_ref().context("scenarios need network namespaces")?;
+        // The thread enters the clients' namespace for good.
+        let work = || {
+            net.enter()?;
+            cluster.start_all()?;
+            cluster.wait_well(stop)?;
+            let stage = Stage { cluster: &cluster, net, observe, stop };
+            (0..servers).step_by(SERVERS).try_for_each(|first| stage.wait_voters(first))?;
+            let verdict = match self {
+                Self::Neighbor => neighbor::run(&stage),
+                Self::EmptyRestart => empty_restart::run(&stage),
+                Self::SilentHost => silent_host::run(&stage),
+            };
+            match cluster.panics() {
+                panics if panics.is_empty() || matches!(verdict, Ok(Some(_))) => verdict,
+                panics => Err(anyhow!(panics.join("\n"))),
+            }
+        };
+        std::thread::scope(|scope| scope.spawn(work).join()).map_err(|_panic| anyhow!("the run panicked"))?
+    }
+}
+
+impl Stage<'_> {
+    /// The response of agent `n`; `null` for 404.
+    fn get(&self, n: usize, path: &str) -> Result<Value> {
+        let read = Client::new(self.cluster.agent(n).http(), REQUEST).send("GET", path, "").read();
+        Ok(read.map_err(|e| anyhow!("{path}: {e}"))?.0.unwrap_or_default())
+    }
+
+    /// Repeats an idempotent write until agent `n` acknowledges it.
+    fn put(&self, n: usize, path: &str, body: &str) -> Result<()> {
+        self.wait(|| {
+            match Client::new(self.cluster.agent(n).http(), REQUEST).send("PUT", path, body).done() {
+                Done::Yes(_) => Ok(()),
+                failed => bail!("{path}: {failed:?}"),
+            }
+        })
+    }
+
+    fn wait<T>(&self, step: impl FnMut() -> Result<T>) -> Result<T> {
+        eventually(PATIENCE, self.stop, step)
+    }
+
+    /// Waits until the cluster of server `n` has all its voters.
+    fn wait_voters(&self, n: usize) -> Result<()> {
+        self.wait(|| {
+            let configuration = self.get(n, "/v1/operator/raft/configuration")?;
+            let voters = items(&configuration["Servers"]).filter(|server| server["Voter"] == true).count();
+            anyhow::ensure!(voters == SERVERS, "there are {voters} voters");
+            Ok(())
+        })
+    }
+
+    /// Drops all packets between agent `n` and `others`, without a reset or an ICMP error.
+    fn cut(&self, n: usize, others: impl Iterator<Item = usize>) {
+        self.net.switch.set(|rules| rules.cut.extend(others.flat_map(|other| [(n, other), (other, n)])));
+    }
+
+    /// Compares the states of the servers of one cluster.
+    fn compare_states(&self, servers: impl Iterator<Item = usize>) -> Result<Verdict> {
+        let servers: Vec<&Server> = servers.map(|n| self.cluster.agent(n)).collect();
+        if self.cluster.setup().ours { state::conflict(&servers, "", self.stop) } else { Ok(None) }
+    }
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}

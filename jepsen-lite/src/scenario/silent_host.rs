@@ -1,0 +1,99 @@
+//! A blocking query on a client agent sees a change in time, although its server goes silent without closing its connections.
+
+use super::{SERVERS, STEP, Stage, Verdict};
+use crate::{
+    client::Client,
+    cluster::{Server, eventually},
+    run::StopOnDrop,
+};
+use anyhow::{Result, ensure};
+use std::{
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
+    time::Duration,
+};
+
+/// From an acknowledged write until every watcher has it: 15 s for moving to another server, and a margin for a busy host.
+const BOUND: Duration = Duration::from_secs(20);
+/// Far beyond [`BOUND`], so that no query gets the change by running out.
+const WAIT: Duration = Duration::from_secs(300);
+const KEY: &str = "/v1/kv/jepsen/watched";
+
+struct Watcher<'a> {
+    agent: &'a Server,
+    /// The consistency parameter, with its `&`.
+    mode: &'static str,
+    /// The highest value that it has seen.
+    seen: AtomicU64,
+}
+
+impl Watcher<'_> {
+    /// Repeats a blocking query, also after errors, as consul-template does.
+    fn follow(&self, done: &AtomicBool) {
+        let (mut client, mut index) = (Client::new(self.agent.http(), WAIT), 0);
+        while !done.load(Ordering::Relaxed) {
+            let path = format!("{KEY}?raw&index={index}&wait={}s{}", WAIT.as_secs(), self.mode);
+            match client.send_for("GET", &path, "", WAIT).read() {
+                Ok((Some(value), at)) => {
+                    self.seen.fetch_max(value.as_u64().unwrap_or(0), Ordering::Relaxed);
+                    index = at;
+                }
+                Ok((None, _)) | Err(_) => std::thread::sleep(STEP),
+            }
+        }
+    }
+}
+
+/// Writes a value through server `n`, and reports a watcher that does not see it in time.
+fn change(stage: &Stage<'_>, watchers: &[Watcher<'_>], n: usize, value: u64) -> Result<Verdict> {
+    stage.put(n, KEY, &value.to_string())?;
+    let seen = eventually(BOUND, stage.stop, || {
+        watchers.iter().try_for_each(|Watcher { agent, mode, seen }| {
+            let (name, seconds) = (&agent.name, BOUND.as_secs());
+            ensure!(
+                seen.load(Ordering::Relaxed) >= value,
+                "the watcher of {KEY}?raw{mode} on {name} has not seen a change after {seconds} s"
+            );
+            Ok(())
+        })
+    });
+    Ok(seen.err().map(|late| late.to_string()))
+}
+
+/// Which server a client agent uses is unknown, so each goes silent once.
+fn rounds(stage: &Stage<'_>, watchers: &[Watcher<'_>]) -> Result<Verdict> {
+    let cluster = stage.cluster;
+    for (silent, value) in (0..SERVERS).zip((1..).step_by(2)) {
+        let other = (silent + 1) % SERVERS;
+        if let found @ Some(_) = change(stage, watchers, other, value)? {
+            return Ok(found);
+        }
+        // The next queries should be waiting at a server. One that is still on its way must see the change too.
+        std::thread::sleep(5 * STEP);
+        stage.cut(silent, 0..cluster.agents().count());
+        if let Some(late) = change(stage, watchers, other, value + 1)? {
+            return Ok(Some(format!("while {} is silent, {late}", cluster.agent(silent).name)));
+        }
+        stage.net.switch.heal();
+        cluster.wait_well(stage.stop)?;
+        stage.wait_voters(other)?;
+    }
+    stage.compare_states(0..SERVERS)
+}
+
+pub(super) fn run(stage: &Stage<'_>) -> Result<Verdict> {
+    let clients = &stage.cluster.clients;
+    let watcher = |agent| ["", "&stale"].map(|mode| Watcher { agent, mode, seen: AtomicU64::new(0) });
+    let (watchers, done): (Vec<_>, _) = (clients.iter().flat_map(watcher).collect(), &AtomicBool::new(false));
+    std::thread::scope(|scope| {
+        let stop = StopOnDrop(done);
+        for watcher in &watchers {
+            // A watcher that cannot start sees no change, which is reported.
+            scope.spawn(move || stage.net.enter().map(|()| watcher.follow(done)));
+        }
+        let verdict = rounds(stage, &watchers);
+        drop(stop);
+        // This ends the open queries.
+        clients.iter().for_each(Server::kill);
+        verdict
+    })
+}
