@@ -1,4 +1,4 @@
-//! Gzip streams of one member: earlier releases read no further than the first.
+//! Gzip streams. They are written as one member, because earlier releases read no further than the first.
 //!
 //! zlib-rs decompresses faster than flate2's default backend. It does not compress here: its level 1 makes JSON a third larger,
 //! and its level 2 is slower.
@@ -94,23 +94,30 @@ impl<W: Write> Write for GzipWriter<W> {
     }
 }
 
-/// Decompresses the first member. The end is reported only after its checksum and size were verified.
+/// Decompresses a series of members (RFC 1952, 2.2). The end is reported only after all checksums and sizes were verified.
+/// Like `gzip`, it ignores trailing bytes that do not begin a member, such as padding.
 pub(crate) struct GzipReader<R> {
     input: R,
     inflate: Inflate,
-    ended: bool,
+    member_ended: bool,
 }
 
 impl<R: BufRead> GzipReader<R> {
     pub(crate) fn new(input: R) -> Self {
-        Self { input, inflate: Inflate::new(true, GZIP_WINDOW_BITS), ended: false }
+        Self { input, inflate: Inflate::new(true, GZIP_WINDOW_BITS), member_ended: false }
     }
 }
 
 impl<R: BufRead> Read for GzipReader<R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        while !self.ended && !out.is_empty() {
+        while !out.is_empty() {
             let input = self.input.fill_buf()?;
+            if self.member_ended {
+                if input.first() != HEADER.first() {
+                    break;
+                }
+                self.inflate = Inflate::new(true, GZIP_WINDOW_BITS);
+            }
             let (read, written) = (self.inflate.total_in(), self.inflate.total_out());
             let status = self.inflate.decompress(input, out, InflateFlush::NoFlush).map_err(|e| {
                 io::Error::new(io::ErrorKind::InvalidData, self.inflate.error_message().unwrap_or(e.as_str()))
@@ -118,11 +125,11 @@ impl<R: BufRead> Read for GzipReader<R> {
             let read = (self.inflate.total_in() - read) as usize;
             let written = (self.inflate.total_out() - written) as usize;
             self.input.consume(read);
-            self.ended = status == Status::StreamEnd;
+            self.member_ended = status == Status::StreamEnd;
             if written > 0 {
                 return Ok(written);
             }
-            if read == 0 && !self.ended {
+            if read == 0 && !self.member_ended {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }

@@ -203,3 +203,20 @@ fn an_archive_recompressed_with_a_file_name_is_read_from_single_bytes() {
     assert_eq!(read(Slow(&named.finish().unwrap()), Limits::default(), &mut state).unwrap(), meta);
     assert_eq!(state, b"state");
 }
+
+#[test]
+fn an_archive_recompressed_in_several_members_is_read_and_verified_to_its_end() {
+    let (meta, bytes) = archive(b"state");
+    let tar = gunzip(&bytes);
+    let pieces =
+        tar.chunks(700).flat_map(|piece| [gzip(piece, 1), gzip(&[], 1)]).collect::<Vec<_>>().concat();
+    for padding in [0, 512] {
+        assert_eq!(
+            back(&[pieces.clone(), vec![0; padding]].concat()).unwrap(),
+            (meta.clone(), b"state".to_vec())
+        );
+    }
+    for cut in [gzip(&tar[..700], 1).len(), pieces.len() - 1] {
+        assert!(matches!(back(&pieces[..cut]), Err(ArchiveError::Truncated(_))), "cut at {cut}");
+    }
+}
