@@ -54,6 +54,7 @@ impl Agent {
             .tls
             .prepare(convert::tls(&new))
             .map_err(|e| format!("Failed reloading tls configuration: {e}"))?;
+        self.base.world.logs.set_libraries(new.log.libraries);
         match new.log.level.parse::<telemetry::Level>() {
             Ok(level) => self.base.world.logs.set_level(level),
             Err(_unknown) => {

@@ -128,6 +128,7 @@ fn start_logs(config: &RuntimeConfig, level: Level) -> Result<Logs, telemetry::l
         &LogConfig { level, json: log.json, stdout: true, file, syslog },
         Arc::new(SystemClock),
     )
+    .inspect(|logs| logs.set_libraries(log.libraries))
 }
 
 fn start_audit(config: &RuntimeConfig) -> Result<Option<Audit>, AuditError> {

@@ -248,6 +248,7 @@ pub(super) fn telemetry(r: &Reader<'_>) -> TelemetrySettings {
 pub(super) fn log(r: &Reader<'_>) -> LogSettings {
     LogSettings {
         level: Str::new(r.text_or("log_level", "INFO")),
+        libraries: r.bool("log_libraries", false),
         json: r.bool("log_json", false),
         file: r.filled("log_file").map(Str::new),
         rotate_duration: r.duration("log_rotate_duration", Duration::from_secs(24 * 3600)),

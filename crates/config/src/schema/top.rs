@@ -75,6 +75,7 @@ pub static TOP: &[Field] = &[
     key("log_file", Text),
     key("log_json", Bool),
     with("log_level", Text, Reload),
+    with("log_libraries", Bool, Reload),
     key("log_rotate_bytes", Int),
     key("log_rotate_duration", Duration),
     key("log_rotate_max_files", Int),

@@ -129,6 +129,8 @@ pub struct TelemetrySettings {
 pub struct LogSettings {
     /// Level as written (checked at start by [`crate::startup::check`]).
     pub level: Str,
+    /// TRACE includes the internal messages of libraries.
+    pub libraries: bool,
     /// One JSON object a line.
     pub json: bool,
     /// Log file or directory; `None` = standard output only.

@@ -13,7 +13,7 @@ use std::{
     fmt,
     sync::{
         Arc,
-        atomic::{AtomicU8, Ordering},
+        atomic::{AtomicBool, AtomicU8, Ordering},
     },
 };
 use tracing::{Event, Metadata, Subscriber, level_filters::LevelFilter, subscriber::Interest};
@@ -25,6 +25,8 @@ pub(super) struct Shared {
     level: AtomicU8,
     /// The lowest level anybody wants, written or followed.
     lowest: AtomicU8,
+    /// Whether TRACE includes the internals of libraries.
+    libraries: AtomicBool,
     json: bool,
     syslog: bool,
     zone: Zone,
@@ -44,6 +46,7 @@ impl Shared {
         Self {
             level: AtomicU8::new(config.level as u8),
             lowest: AtomicU8::new(config.level as u8),
+            libraries: AtomicBool::new(false),
             json: config.json,
             syslog: config.syslog.is_some(),
             zone: |at| at.with_timezone(&chrono::Local).fixed_offset(),
@@ -62,6 +65,12 @@ impl Shared {
         self.refresh();
     }
 
+    pub(super) fn set_libraries(&self, enabled: bool) {
+        if self.libraries.swap(enabled, Ordering::Relaxed) != enabled {
+            tracing::callsite::rebuild_interest_cache();
+        }
+    }
+
     pub(super) fn subscribe(this: &Arc<Self>, level: Level, json: bool) -> Result<LogStream, TooManyStreams> {
         let stream = this.monitors.add(this, level, json)?;
         this.refresh();
@@ -78,10 +87,7 @@ impl Shared {
 
     fn wants(&self, meta: &Metadata<'_>) -> bool {
         let lowest = level_from(self.lowest.load(Ordering::Relaxed));
-        let level = level_of(meta);
-        // Libraries speak up from WARN; what they say below is only for TRACE.
-        level >= lowest
-            && (level >= Level::Warn || lowest == Level::Trace || module_of(meta.target()).is_some())
+        level_of(meta) >= lowest && (!is_library_internal(meta) || self.libraries.load(Ordering::Relaxed))
     }
 
     fn write(&self, event: &Event<'_>) {
@@ -118,12 +124,17 @@ impl Shared {
     }
 }
 
-/// How much an event matters here. openraft warns of every single message that a dead server does not answer, twenty times a
-/// second; `raft` says once that a server is gone and once that it is back.
+/// The level at which an event is logged.
 fn level_of(meta: &Metadata<'_>) -> Level {
-    let level = Level::of(*meta.level());
-    let chatty = level == Level::Warn && meta.target().split("::").next() == Some("openraft");
-    if chatty { Level::Debug } else { level }
+    if is_library_internal(meta) { Level::Trace } else { Level::of(*meta.level()) }
+}
+
+/// Whether it is a library's event below WARN. openraft's warnings count too: it warns of every message that a dead server does not
+/// answer, twenty times a second, while `raft` logs once that a server is gone and once that it is back.
+fn is_library_internal(meta: &Metadata<'_>) -> bool {
+    let is_openraft = meta.target().split("::").next() == Some("openraft");
+    let reported_from = if is_openraft { Level::Error } else { Level::Warn };
+    Level::of(*meta.level()) < reported_from && module_of(meta.target()).is_none()
 }
 
 fn level_from(raw: u8) -> Level {

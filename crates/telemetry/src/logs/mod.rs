@@ -98,6 +98,11 @@ impl Logs {
         self.0.set_level(level);
     }
 
+    /// Whether TRACE includes the internal messages of libraries. It is off at first.
+    pub fn set_libraries(&self, enabled: bool) {
+        self.0.set_libraries(enabled);
+    }
+
     /// The least level that is written.
     pub fn level(&self) -> Level {
         self.0.level()

@@ -85,6 +85,21 @@ fn the_level_changes_while_running_and_libraries_are_quiet() {
 }
 
 #[test]
+fn library_internals_are_logged_only_on_request_and_at_trace() {
+    let (logs, _guard) = logs(Level::Error, None, false);
+    let mut streams = [Level::Trace, Level::Debug].map(|level| logs.subscribe(level, false).unwrap());
+    let mut lines = || {
+        tracing::trace!(target: "agent", "ours");
+        tracing::info!(target: "h2::codec", "frame");
+        tracing::warn!(target: "openraft::replication", "no response");
+        streams.each_mut().map(|stream| std::iter::from_fn(|| stream.try_recv()).count())
+    };
+    assert_eq!(lines(), [1, 0]);
+    logs.set_libraries(true);
+    assert_eq!(lines(), [3, 0]);
+}
+
+#[test]
 fn level_words() {
     assert_eq!("Err".parse::<Level>(), Ok(Level::Error));
     assert_eq!("bogus".parse::<Level>().unwrap_err().to_string(), "Unknown log level: bogus");
