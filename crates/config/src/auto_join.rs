@@ -9,7 +9,7 @@ mod tests;
 
 use crate::RuntimeConfig;
 use pairs::{Pairs, is_name, is_sensitive};
-use types::SecretToken;
+use types::{SecretToken, Str};
 
 /// What to look up, and where.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -138,7 +138,8 @@ pub fn redact(entry: &str) -> String {
         return "hidden".to_owned();
     };
     let provider = pairs.get("provider").unwrap_or_default();
-    let valid = Query::parse(entry).is_ok();
+    // An ignored key may be a misspelled secret, or the rest of an unquoted one.
+    let valid = Query::read(entry).is_ok_and(|(_, warnings)| warnings.is_empty());
     if !valid && reader(provider).is_some() {
         return format!("provider={provider} hidden");
     }
@@ -186,8 +187,8 @@ pub struct Problem {
     pub unsupported: bool,
 }
 
-/// The problems of all join lists.
-pub fn problems(config: &RuntimeConfig) -> Vec<Problem> {
+/// The queries of all join lists, each with the name of its setting.
+fn queries(config: &RuntimeConfig) -> impl Iterator<Item = (&'static str, &Str)> {
     let join = &config.join;
     let lists = [
         ("retry_join", &join.lan),
@@ -196,8 +197,20 @@ pub fn problems(config: &RuntimeConfig) -> Vec<Problem> {
         ("auto_config.server_addresses", &config.auto_config.server_addresses),
     ];
     let entries = lists.into_iter().flat_map(|(key, list)| list.iter().map(move |entry| (key, entry)));
-    entries
-        .filter(|(_, entry)| is_query(entry))
+    entries.filter(|(_, entry)| is_query(entry))
+}
+
+/// What the usable queries set without effect. No value is quoted.
+pub(crate) fn warnings(config: &RuntimeConfig) -> impl Iterator<Item = String> {
+    queries(config).flat_map(|(key, entry)| {
+        let warnings = Query::read(entry).map(|(_, warnings)| warnings).unwrap_or_default();
+        warnings.into_iter().map(move |warning| format!("{key}: {warning}"))
+    })
+}
+
+/// The problems of all join lists.
+pub fn problems(config: &RuntimeConfig) -> Vec<Problem> {
+    queries(config)
         .filter_map(|(key, entry)| {
             let message = format!("{key}: {}", Query::parse(entry).err()?);
             Some(Problem { message, unsupported: is_consul_only(entry) })
@@ -210,7 +223,7 @@ fn is_consul_only(entry: &str) -> bool {
     pairs.get("provider").is_some_and(|name| CONSUL_ONLY.contains(&name.to_ascii_lowercase().as_str()))
 }
 
-type Reader = fn(&Pairs) -> Result<Query, String>;
+type Reader = fn(&Pairs, &mut Vec<String>) -> Result<Query, String>;
 
 fn reader(provider: &str) -> Option<Reader> {
     match provider.to_ascii_lowercase().as_str() {
@@ -228,67 +241,95 @@ impl Query {
     /// # Errors
     /// A message that names the provider and the key, but no value.
     pub fn parse(entry: &str) -> Result<Self, String> {
+        Self::read(entry).map(|(query, _warnings)| query)
+    }
+
+    /// The query, and a warning for each mistake that Consul tolerates.
+    fn read(entry: &str) -> Result<(Self, Vec<String>), String> {
         let pairs = Pairs::parse(entry).map_err(|e| format!("invalid auto-join query: {e}"))?;
         let provider = pairs.get("provider").ok_or("invalid auto-join query: provider is missing")?;
         let read = reader(provider).ok_or_else(|| {
             let name = if is_name(provider) { format!(" {provider:?}") } else { String::new() };
             format!("the auto-join provider{name} is not supported: use aws, azure, gce or k8s")
         })?;
-        read(&pairs).map_err(|e| format!("provider={provider}: {e}"))
+        let (mut warnings, named) = (Vec::new(), |text: String| format!("provider={provider}: {text}"));
+        let query = read(&pairs, &mut warnings).map_err(named)?;
+        Ok((query, warnings.into_iter().map(named).collect()))
     }
 }
 
-fn aws(pairs: &Pairs) -> Result<Query, String> {
+fn aws(pairs: &Pairs, warnings: &mut Vec<String>) -> Result<Query, String> {
     let [tag_key, tag_value, service, addr_type, cluster, family, region, endpoint, id, secret, session] =
-        pairs.read([
-            "tag_key",
-            "tag_value",
-            "service",
-            "addr_type",
-            "ecs_cluster",
-            "ecs_family",
-            "region",
-            "endpoint",
-            "access_key_id",
-            "secret_access_key",
-            "session_token",
-        ])?;
+        pairs.read(
+            [
+                "tag_key",
+                "tag_value",
+                "service",
+                "addr_type",
+                "ecs_cluster",
+                "ecs_family",
+                "region",
+                "endpoint",
+                "access_key_id",
+                "secret_access_key",
+                "session_token",
+            ],
+            warnings,
+        );
+    let mut warn = |text: &str| warnings.push(text.to_owned());
     let address = match addr_type.map(|name| name.to_ascii_lowercase()).as_deref() {
         None | Some("private_v4") => AddressType::PrivateV4,
         Some("public_v4") => AddressType::PublicV4,
         Some("public_v6") => AddressType::PublicV6,
-        Some(_) => return Err("addr_type must be private_v4, public_v4 or public_v6".to_owned()),
+        Some(_) => {
+            warn("addr_type must be private_v4, public_v4 or public_v6; using private_v4");
+            AddressType::PrivateV4
+        }
     };
-    let resource = match service.map(|name| name.to_ascii_lowercase()).as_deref() {
-        None | Some("ec2") if cluster.is_none() && family.is_none() => AwsResource::Instances(address),
-        None | Some("ec2") => return Err("ecs_cluster and ecs_family require service=ecs".to_owned()),
-        Some("ecs") if address == AddressType::PrivateV4 => AwsResource::Tasks { cluster, family },
-        Some("ecs") => return Err("service=ecs supports only addr_type=private_v4".to_owned()),
-        Some(_) => return Err("service must be ec2 or ecs".to_owned()),
+    let resource = if service.as_ref().is_some_and(|name| name.eq_ignore_ascii_case("ecs")) {
+        if address != AddressType::PrivateV4 {
+            warn("service=ecs supports only addr_type=private_v4, which is used");
+        }
+        AwsResource::Tasks { cluster, family }
+    } else {
+        if service.is_some_and(|name| !name.eq_ignore_ascii_case("ec2")) {
+            warn("service must be ec2 or ecs; using ec2");
+        }
+        if cluster.is_some() || family.is_some() {
+            warn("ecs_cluster and ecs_family are ignored without service=ecs");
+        }
+        AwsResource::Instances(address)
     };
+    if tag_value.is_none() {
+        warn("tag_value is missing, so only a tag with an empty value matches");
+    }
     if endpoint.as_ref().is_some_and(|url| url.contains('@')) {
         return Err("endpoint must not contain a user or password".to_owned());
     }
-    let keys = both(("access_key_id", id), ("secret_access_key", secret))?;
-    if keys.is_none() && session.is_some() {
-        return Err("session_token requires access_key_id and secret_access_key".to_owned());
-    }
-    let (id, secret) = keys.unwrap_or_default();
+    let (id, secret, session) = match (id, secret, session) {
+        (Some(id), Some(secret), session) => (id, secret, session.unwrap_or_default()),
+        (None, None, None) => Default::default(),
+        _ => {
+            warn(
+                "static credentials need both access_key_id and secret_access_key; using the host's credentials",
+            );
+            Default::default()
+        }
+    };
     Ok(Query::Aws(Aws {
-        tag: both(("tag_key", tag_key), ("tag_value", tag_value))?
-            .ok_or("tag_key and tag_value are missing")?,
+        tag: (tag_key.ok_or("tag_key is missing")?, tag_value.unwrap_or_default()),
         resource,
         region,
         endpoint: endpoint.map(|url| if url.contains("://") { url } else { format!("https://{url}") }),
         access_key_id: SecretToken::new(id),
         secret_access_key: SecretToken::new(secret),
-        session_token: SecretToken::new(session.unwrap_or_default()),
+        session_token: SecretToken::new(session),
     }))
 }
 
-fn azure(pairs: &Pairs) -> Result<Query, String> {
-    let [tag_name, tag_value, group, scale_set, subscription_id, tenant_id, client_id, secret] =
-        pairs.read([
+fn azure(pairs: &Pairs, warnings: &mut Vec<String>) -> Result<Query, String> {
+    let [tag_name, tag_value, group, scale_set, subscription_id, tenant_id, client_id, secret] = pairs.read(
+        [
             "tag_name",
             "tag_value",
             "resource_group",
@@ -297,7 +338,9 @@ fn azure(pairs: &Pairs) -> Result<Query, String> {
             "tenant_id",
             "client_id",
             "secret_access_key",
-        ])?;
+        ],
+        warnings,
+    );
     let tag = both(("tag_name", tag_name), ("tag_value", tag_value))?;
     let interfaces = match (tag, both(("resource_group", group), ("vm_scale_set", scale_set))?) {
         (Some((name, value)), None) => AzureInterfaces::Tag(name, value),
@@ -308,15 +351,11 @@ fn azure(pairs: &Pairs) -> Result<Query, String> {
     Ok(Query::Azure(Azure { interfaces, subscription_id, tenant_id, client_id, client_secret }))
 }
 
-fn gce(pairs: &Pairs) -> Result<Query, String> {
-    let [tag, label_key, label_value, project, zone_pattern, credentials_file] = pairs.read([
-        "tag_value",
-        "label_key",
-        "label_value",
-        "project_name",
-        "zone_pattern",
-        "credentials_file",
-    ])?;
+fn gce(pairs: &Pairs, warnings: &mut Vec<String>) -> Result<Query, String> {
+    let [tag, label_key, label_value, project, zone_pattern, credentials_file] = pairs.read(
+        ["tag_value", "label_key", "label_value", "project_name", "zone_pattern", "credentials_file"],
+        warnings,
+    );
     let label = both(("label_key", label_key), ("label_value", label_value))?;
     if tag.is_none() && label.is_none() {
         return Err("set tag_value, or label_key and label_value".to_owned());
@@ -327,9 +366,9 @@ fn gce(pairs: &Pairs) -> Result<Query, String> {
     Ok(Query::Gce(Gce { tag, label, project, zone_pattern, credentials_file }))
 }
 
-fn kubernetes(pairs: &Pairs) -> Result<Query, String> {
+fn kubernetes(pairs: &Pairs, warnings: &mut Vec<String>) -> Result<Query, String> {
     let [kubeconfig, namespace, label_selector, field_selector, host_network] =
-        pairs.read(["kubeconfig", "namespace", "label_selector", "field_selector", "host_network"])?;
+        pairs.read(["kubeconfig", "namespace", "label_selector", "field_selector", "host_network"], warnings);
     let host_network = match host_network.map(|value| value.to_ascii_lowercase()).as_deref() {
         None | Some("false" | "f" | "0") => false,
         Some("true" | "t" | "1") => true,

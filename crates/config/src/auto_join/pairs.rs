@@ -55,19 +55,23 @@ impl Pairs {
         self.iter().find(|(name, value)| *name == key && !value.is_empty()).map(|(_, value)| value)
     }
 
-    /// The values of `keys`. Any other key but `provider` is an error.
-    pub(super) fn read<const N: usize>(&self, keys: [&str; N]) -> Result<[Option<String>; N], String> {
-        match self.iter().enumerate().find(|(_, (key, _))| *key != "provider" && !keys.contains(key)) {
-            Some((at, (key, _))) => {
-                Err(format!("{} is unknown; the keys are {}", self.describe(at, key), keys.join(", ")))
-            }
-            None => Ok(keys.map(|key| self.get(key).map(str::to_owned))),
-        }
+    /// The values of `keys`. Any other key but `provider` is ignored with a warning.
+    pub(super) fn read<const N: usize>(
+        &self,
+        keys: [&str; N],
+        warnings: &mut Vec<String>,
+    ) -> [Option<String>; N] {
+        let unknown =
+            self.iter().enumerate().filter(|(_, (key, _))| *key != "provider" && !keys.contains(key));
+        warnings.extend(unknown.map(|(at, (key, _))| {
+            format!("{} is unknown and ignored; the keys are {}", self.describe(at, key), keys.join(", "))
+        }));
+        keys.map(|key| self.get(key).map(str::to_owned))
     }
 
     /// How errors refer to the key at a position: by name, unless it could be the rest of an unquoted secret.
     fn describe(&self, at: usize, key: &str) -> String {
-        let follows_secret = self.0[..at].last().is_some_and(|(previous, _)| is_sensitive(previous));
+        let follows_secret = self.0[..at].iter().any(|(previous, _)| is_sensitive(previous));
         if is_name(key) && !follows_secret {
             format!("the key {key}")
         } else {

@@ -40,16 +40,8 @@ fn errors_name_the_provider_and_the_key() {
         ("provider=k8s namespace=\"\\q\"", "invalid escape"),
         ("provider=k8s namespace=\"\\xff\"", "invalid escape"),
         ("provider=k8s namespace=../a", "namespace may contain only"),
-        ("provider=k8s labels=a", "provider=k8s: the key labels is unknown; the keys are kubeconfig, "),
         ("provider=k8s host_network=yes", "host_network must be"),
-        ("provider=aws", "tag_key and tag_value are missing"),
-        ("provider=aws tag_key=a tag_value=\"\"", "tag_value is missing"),
-        ("provider=aws addr_type=a", "addr_type must be"),
-        ("provider=aws service=eks", "service must be"),
-        ("provider=aws ecs_family=a", "require service=ecs"),
-        ("provider=aws service=ecs addr_type=public_v4", "only addr_type=private_v4"),
-        ("provider=aws access_key_id=a", "secret_access_key is missing"),
-        ("provider=aws session_token=a", "session_token requires"),
+        ("provider=aws", "tag_key is missing"),
         ("provider=azure", "set either"),
         ("provider=azure tag_name=a tag_value=b resource_group=c vm_scale_set=d", "set either"),
         ("provider=azure vm_scale_set=a", "resource_group is missing"),
@@ -58,6 +50,34 @@ fn errors_name_the_provider_and_the_key() {
     ] {
         let got = Query::parse(entry).unwrap_err();
         assert!(got.contains(error), "{entry}: {got}");
+    }
+}
+
+#[test]
+fn mistakes_that_consul_tolerates_are_warnings() {
+    let aws = "provider=aws tag_key=a tag_value=b";
+    for (base, mistake, warning) in [
+        (
+            "provider=k8s",
+            "labels=a",
+            "provider=k8s: the key labels is unknown and ignored; the keys are kubeconfig, ",
+        ),
+        ("provider=gce tag_value=a", "region=b", "the key region is unknown"),
+        ("provider=azure tag_name=a tag_value=b", "environment=c", "the key environment is unknown"),
+        (aws, "addr_type=private", "using private_v4"),
+        (aws, "service=eks", "using ec2"),
+        (aws, "ecs_family=a", "ignored without service=ecs"),
+        (aws, "access_key_id=a", "using the host's credentials"),
+        (aws, "session_token=a", "using the host's credentials"),
+        (&format!("{aws} service=ecs"), "addr_type=public_v4", "only addr_type=private_v4"),
+    ] {
+        let (query, warnings) = Query::read(&format!("{base} {mistake}")).unwrap();
+        assert_eq!(Query::read(base), Ok((query, Vec::new())), "{mistake}");
+        assert!(warnings.len() == 1 && warnings[0].contains(warning), "{warnings:?}");
+    }
+    for entry in ["provider=aws tag_key=a", "provider=aws tag_key=a tag_value=\"\""] {
+        let Ok((Query::Aws(query), warnings)) = Query::read(entry) else { panic!("{entry}") };
+        assert_eq!((query.tag, warnings.len()), (("a".to_owned(), String::new()), 1));
     }
 }
 
@@ -75,6 +95,8 @@ fn secrets_are_not_shown_however_the_query_is_broken() {
         "provider=azure secret_access_key xyzzy",
         "provider=azure 8Q~xyzzy4=",
         "provider=azure scret=xyzzy",
+        "provider=azure tag_name=a tag_value=b scret=xyzzy",
+        "provider=azure tag_name=a tag_value=b secret_access_key=a xyzzy=xyzzy axyzzy=b",
         "provider=aws tag_key=a tag_value=b endpoint=https://a:xyzzy@b",
         "provider=\"aws secret_access_key=xyzzy\"",
         "provider = aws secret_access_key = xyzzy",
@@ -82,7 +104,7 @@ fn secrets_are_not_shown_however_the_query_is_broken() {
         "provider=linode API_TOKEN=xyzzy",
         "secret_access_key=xyzzy",
     ] {
-        let shown = format!("{} {:?}", redact(entry), Query::parse(entry));
+        let shown = format!("{} {:?}", redact(entry), Query::read(entry));
         assert!(!shown.contains("xyzzy"), "{shown}");
     }
     assert_eq!(

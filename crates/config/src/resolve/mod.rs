@@ -24,7 +24,7 @@ pub use error::ConfigError;
 pub use services::{ServiceFileError, parse_service_file};
 
 use crate::{
-    decode, deprecated,
+    auto_join, decode, deprecated,
     flags::AgentFlags,
     lenient,
     merge::{Settings, Value},
@@ -96,6 +96,7 @@ pub fn build_over(
     let r = Reader::new(&merged);
     let config = parts::config(&r, env, sources.flags.dev)?;
     warnings.extend(r.take_warnings());
+    warnings.extend(auto_join::warnings(&config));
     Ok(Built { config, warnings })
 }
 
