@@ -120,17 +120,27 @@ pub fn rewrite(s: &mut Settings, warnings: &mut Vec<String>) {
     }
     one_service_block(s);
     walk(s, &mut String::new(), schema::TOP, warnings);
-    if matches!(s.get("acl.enable_token_replication"), Some(Value::Bool(false))) {
-        warnings.push(
-            "The 'acl.enable_token_replication = false' setting is accepted but has no effect yet."
-                .to_owned(),
-        );
+    if let Some(Value::List(services)) = s.get("services")
+        && services.iter().any(sets_expose_port)
+    {
+        warnings.push("The 'service.proxy.expose.port' setting is accepted but has no effect.".to_owned());
+    }
+    for path in schema::FALSE_HAS_NO_EFFECT {
+        if matches!(s.get(path), Some(Value::Bool(false))) {
+            warnings.push(format!("The '{path} = false' setting is accepted but has no effect yet."));
+        }
     }
     for path in schema::NO_EFFECT_YET {
         if s.get(path).is_some_and(|v| !is_empty(v)) {
             warnings.push(format!("The '{path}' setting is accepted but has no effect yet."));
         }
     }
+}
+
+fn sets_expose_port(service: &Value) -> bool {
+    let Value::Map(service) = service else { return false };
+    service.get("proxy.expose.port").is_some_and(|port| !is_empty(port))
+        || service.get("connect.sidecar_service").is_some_and(sets_expose_port)
 }
 
 /// The flat key knows further spellings of versions.
@@ -169,6 +179,7 @@ fn walk(s: &mut Settings, path: &mut String, fields: &[Field], warnings: &mut Ve
         match field.rule {
             Rule::Fixed => {
                 s.0.remove(field.name);
+                warnings.push(format!("The '{name}' setting is internal to Consul and has no effect."));
             }
             Rule::Enterprise => {
                 warnings
@@ -249,7 +260,7 @@ mod tests {
 
     #[test]
     fn keys_without_effect_exist() {
-        for path in schema::NO_EFFECT_YET {
+        for path in schema::NO_EFFECT_YET.iter().chain(schema::FALSE_HAS_NO_EFFECT) {
             let mut fields = schema::TOP;
             for part in path.split('.') {
                 let field = schema::field(fields, part).unwrap_or_else(|| panic!("{path}"));

@@ -47,7 +47,11 @@ impl<'a> Reader<'a> {
         }
     }
     pub(super) fn warn(&self, text: impl Into<String>) {
-        self.warnings.borrow_mut().push(text.into());
+        let text = text.into();
+        let mut warnings = self.warnings.borrow_mut();
+        if !warnings.contains(&text) {
+            warnings.push(text);
+        }
     }
     pub(super) fn take_errors(&self) -> Vec<String> {
         self.errors.take()

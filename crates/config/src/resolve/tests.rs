@@ -198,6 +198,32 @@ fn every_key_is_read_or_said_to_have_no_effect() {
     assert!(unread.is_empty(), "{unread:?}");
 }
 
+#[test]
+fn a_setting_without_effect_logs_one_warning() {
+    for (setting, name) in [
+        ("segment_limit = 8", "segment_limit"),
+        ("ports { proxy_min_port = 20001 }", "ports.proxy_min_port"),
+        ("ports { proxy_max_port = 30000 }", "ports.proxy_max_port"),
+        ("enable_central_service_config = false", "enable_central_service_config"),
+        ("disable_update_check = false", "disable_update_check"),
+        ("ae_interval = \"5s\"", "ae_interval"),
+        ("peering { test_allow_peer_registrations = true }", "peering.test_allow_peer_registrations"),
+        ("tls { defaults { tls_min_version = \"TLSv1_0\" } }", "tls.defaults.tls_min_version"),
+        (
+            "tls { https { tls_cipher_suites = \"TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA,TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256\" } }",
+            "CBC",
+        ),
+        (
+            "service { name = \"a\" port = 1 connect { sidecar_service { proxy { expose { port = 2 } } } } }",
+            "expose.port",
+        ),
+        ("retry_join = [\"provider=k8s labels=a\"]", "retry_join: provider=k8s: the key labels"),
+    ] {
+        let warnings = build(&sources(&[BASE, setting], &[]), &machine()).unwrap().warnings;
+        assert_eq!(warnings.iter().filter(|w| w.contains(name)).count(), 1, "{setting}: {warnings:?}");
+    }
+}
+
 proptest! {
     #[test]
     fn any_file_is_built_or_refused(text in "[a-z_]{3,14} ?[={] ?[a-z0-9\"\\[\\]{}= ]{0,40}\n?") {

@@ -48,6 +48,9 @@ fn owner(r: &Reader<'_>, part: &str, key: &str) -> String {
 
 fn version(r: &Reader<'_>, path: &str) -> Str {
     let text = r.text_or(path, "TLSv1_2");
+    if matches!(text, "TLSv1_0" | "TLSv1_1") {
+        r.warn(format!("{path}: {text} has no effect; clients need TLS 1.2 or later"));
+    }
     if VERSIONS.contains(&text) || text.is_empty() {
         return Str::new(if text.is_empty() { "TLS_AUTO" } else { text });
     }
@@ -69,6 +72,10 @@ fn suites(r: &Reader<'_>, path: &str) -> Vec<Str> {
             return Vec::new();
         }
         out.push(Str::new(name));
+    }
+    // With no other suite, the agent does not start.
+    if (1..out.len()).contains(&out.iter().filter(|suite| suite.contains("_CBC_")).count()) {
+        r.warn(format!("{path}: the CBC suites are ignored"));
     }
     out
 }

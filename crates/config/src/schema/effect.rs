@@ -17,8 +17,11 @@ pub const NO_EFFECT_YET: &[&str] = &[
     "limits.rpc_max_conns_per_client",
     "performance.enable_xds_load_balancing",
     "performance.leave_drain_time",
+    "ports.proxy_max_port",
+    "ports.proxy_min_port",
     "raft_logstore",
     "rpc",
+    "segment_limit",
     "server_name",
     "server_rejoin_age_max",
     "snapshot_agent",
@@ -38,4 +41,15 @@ pub const NO_EFFECT_YET: &[&str] = &[
     "telemetry.disable_per_tenancy_usage_metrics",
     "use_streaming_backend",
     "xds",
+];
+
+/// Switches for which an explicit `false` asks for behavior that Praetor does not have.
+pub const FALSE_HAS_NO_EFFECT: &[&str] = &[
+    "acl.enable_token_replication",
+    "disable_anonymous_signature",
+    "disable_update_check",
+    "enable_central_service_config",
+    "performance.enable_xds_load_balancing",
+    "rpc.enable_streaming",
+    "use_streaming_backend",
 ];

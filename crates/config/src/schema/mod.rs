@@ -6,7 +6,7 @@ mod stanzas;
 mod top;
 
 pub use crate::deprecated::older_spellings;
-pub use effect::NO_EFFECT_YET;
+pub use effect::{FALSE_HAS_NO_EFFECT, NO_EFFECT_YET};
 use stanzas::CHECK_OLD_SPELLINGS;
 pub use stanzas::{CHECK, SERVICE, TLS_LISTENER};
 pub use top::TOP;
@@ -53,7 +53,7 @@ pub enum Rule {
     Reload,
     /// Block that a later source replaces whole; read at start only.
     Replace,
-    /// Users cannot change it: a value is accepted and dropped.
+    /// Users cannot change it: a value is dropped with a warning.
     Fixed,
     /// Enterprise key: accepted with a warning.
     Enterprise,

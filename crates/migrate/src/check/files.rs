@@ -68,14 +68,9 @@ pub fn files(mut sources: Sources, machine: &Machine<'_>) -> Vec<Finding> {
 /// Values that the resolver accepts without a warning, and that Praetor does not implement.
 fn unsupported(config: &RuntimeConfig, errors: &mut Vec<String>, warnings: &mut Vec<String>) {
     let parts = [&config.tls.internal_rpc, &config.tls.https, &config.tls.grpc];
-    if parts.iter().any(|part| matches!(part.min_version.as_str(), "TLSv1_0" | "TLSv1_1")) {
-        warnings.push("tls_min_version: clients need TLS 1.2 or later".into());
-    }
     let is_cbc = |suite: &types::Str| suite.contains("_CBC_");
     if parts.iter().any(|part| !part.cipher_suites.is_empty() && part.cipher_suites.iter().all(is_cbc)) {
         errors.push("tls_cipher_suites: CBC suites are not supported; add a GCM or CHACHA20 suite".into());
-    } else if parts.iter().any(|part| part.cipher_suites.iter().any(is_cbc)) {
-        warnings.push("tls_cipher_suites: the CBC suites are ignored".into());
     }
 }
 
