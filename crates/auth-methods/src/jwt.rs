@@ -90,10 +90,6 @@ impl<'a> Parts<'a> {
         let head = part(head).ok_or_else(|| parse_error("its head is no JSON object in base64"))?;
         let claims = part(claims).ok_or_else(|| parse_error("its claims are no JSON object in base64"))?;
         let signature = BASE64.decode(signature).map_err(|_e| parse_error("its signature is no base64"))?;
-        // Critical extensions must be understood (RFC 7515, 4.1.11), and none is supported.
-        if head.contains_key("crit") {
-            return Err(parse_error("it has critical extensions"));
-        }
         Ok(Self { message, head, claims, signature })
     }
 }
@@ -105,6 +101,10 @@ impl<'a> Token<'a> {
     /// The token is malformed, or its algorithm is unsupported.
     pub(crate) fn read(text: &'a str) -> Result<Self, String> {
         let Parts { message, head, claims, signature } = Parts::read(text)?;
+        // Critical extensions must be understood (RFC 7515, 4.1.11), and none is supported.
+        if head.contains_key("crit") {
+            return Err(parse_error("it has critical extensions"));
+        }
         let named = head.get("alg").and_then(Value::as_str).unwrap_or_default();
         let algorithm = Algorithm::of_name(named)
             .ok_or_else(|| parse_error(&format!("unexpected signature algorithm {named:?}")))?;

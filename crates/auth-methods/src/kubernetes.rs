@@ -3,7 +3,7 @@
 use crate::{
     Identity,
     fetch::{Answer, Fetch, Request, quoted},
-    jwt::Token,
+    jwt::Parts,
     method::Kubernetes,
 };
 use serde_json::{Value, json};
@@ -21,7 +21,8 @@ pub(crate) async fn identify(
     bearer: &str,
     fetch: &dyn Fetch,
 ) -> Result<(Identity, Option<String>), String> {
-    Token::read(bearer).map_err(|e| format!("failed to parse and validate JWT: {e}"))?;
+    // TokenReview decides whether it is valid, whatever its header says.
+    Parts::read(bearer).map_err(|e| format!("failed to parse and validate JWT: {e}"))?;
     let review = json!({
         "apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview", "spec": {"token": bearer},
     });
