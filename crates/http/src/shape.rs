@@ -24,4 +24,11 @@ pub(crate) enum Shape {
     OneOrSilence,
     /// Like `OneOrSilence`, with `Namespace` and `Partition` even if both are `default`.
     OneWithTenancy,
+    /// One config entry.
+    Entry {
+        /// Whether it has `Partition` even if that is `default`.
+        partition: bool,
+        /// The same for `Namespace`.
+        namespace: bool,
+    },
 }

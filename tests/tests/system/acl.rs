@@ -69,6 +69,9 @@ const HIDDEN: &str = "behind-closed-doors";
 fn every_endpoint_is_closed_to_those_without_a_rule() -> Result<()> {
     let cluster = datacenter()?;
     let (server, client) = (&cluster.nodes[0], &cluster.nodes[3]);
+    // consul-k8s reads the anonymous token by its secret.
+    let own = |token| ask(client, "GET", "/v1/acl/token/self", "", token).status;
+    ensure!((own(""), own("anonymous")) == (403, 200));
     let meta = json!({"m": HIDDEN});
     ensure!(ask(server, "PUT", "/v1/kv/x", HIDDEN, MANAGEMENT).status == 200);
     manage(

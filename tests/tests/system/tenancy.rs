@@ -236,6 +236,15 @@ fn administrators(root: &Client<'_>) -> Result<()> {
     let path = "/v1/acl/policy/name/reader";
     ensure!(root.get(&format!("{path}?ns=default"))?["Namespace"] == "default");
     ensure!(root.get(path)?["Namespace"].is_null());
+    root.put("/v1/config", &json!({ "Kind": "service-defaults", "Name": "terraform" }))?;
+    for (query, expected) in [
+        ("", json!([null, null])),
+        ("?ns=default", json!([null, "default"])),
+        ("?ns=default&partition=default", json!(["default", "default"])),
+    ] {
+        let entry = root.get(&format!("/v1/config/service-defaults/terraform{query}"))?;
+        ensure!(json!([entry["Partition"], entry["Namespace"]]) == expected, "{query}: {entry}");
+    }
 
     // The defaults of a namespace are part of its tokens.
     let defaults = json!({ "ACLs": { "RoleDefaults": [{ "Name": "wide" }] } });

@@ -7,6 +7,7 @@ use crate::{
     options::{Family, query_options, spanning},
     read::Read,
     reply::Reply,
+    shape::Shape,
 };
 use api::entry::{
     EntryError,
@@ -44,7 +45,9 @@ pub(crate) fn get(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
                 ));
             }
             options.filter = None;
-            Query::ConfigEntry { tenancy, kind, name: Str::new(name) }
+            let query = Query::ConfigEntry { tenancy, kind, name: Str::new(name) };
+            let shape = Shape::Entry { partition: ctx.names_partition(), namespace: ctx.names_namespace() };
+            return Ok(Read { shape, ..Read::plain(query, options) });
         }
         kind => {
             if options.filter.is_some() && kind != Some(EntryKind::ServiceDefaults) {
@@ -160,11 +163,28 @@ pub(crate) fn show(read: &Read, response: &QueryResponse) -> Reply {
             let text = format!("Config entry not found for \"{kind}\" / {}", api::decode::quote(name));
             return HttpError::not_found(text).into();
         }
-        (QueryResult::ConfigEntry(Some(entry)), _) => api::entry::encode_response(&mut out, entry),
+        (QueryResult::ConfigEntry(Some(entry)), _) => {
+            api::entry::encode_response(&mut out, entry);
+            add_requested_tenancy(&mut out, entry, read.shape);
+        }
         (QueryResult::ConfigEntries(list), _) => {
             api::entry::encode_list(&mut out, list.iter().map(Arc::as_ref));
         }
         _ => return read.unfit(response),
     }
     Reply::json(out)
+}
+
+/// Adds the `default` partition or namespace, which the encoder omits, if the request named it. Terraform replaces an entry that lacks
+/// the one in its configuration.
+fn add_requested_tenancy(object: &mut Vec<u8>, entry: &ConfigEntry, shape: Shape) {
+    let Shape::Entry { partition, namespace } = shape else { return };
+    for (requested, name, field) in [
+        (partition, entry.tenancy.partition(), r#","Partition":"default"}"#),
+        (namespace, entry.tenancy.namespace(), r#","Namespace":"default"}"#),
+    ] {
+        if requested && name == types::names::DEFAULT && object.pop_if(|last| *last == b'}').is_some() {
+            object.extend_from_slice(field.as_bytes());
+        }
+    }
 }

@@ -97,8 +97,8 @@ pub(crate) fn own_token<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
             Err(error) => return Ok(with_meta(QueryMeta::default(), Err(error.into()))),
         };
         let AclAnswer::Tokens(rows) = answer else { return Err(no_token()) };
-        // A request without a token has no token to show.
-        let own = rows.first().filter(|t| t.accessor != ANONYMOUS);
+        // A request without a token has no token to show. One with the secret `anonymous` has.
+        let own = rows.first().filter(|t| t.accessor != ANONYMOUS || !ctx.token().is_empty());
         Ok(with_meta(meta, own.map(|token| reply_token(token)).ok_or_else(no_token)))
     })
 }
