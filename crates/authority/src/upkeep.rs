@@ -92,7 +92,7 @@ async fn check(authority: &CertificateAuthority, stored: &Stored) -> Checked {
     Checked { result: intermediate.and(token.map(drop).map_err(refused)), next }
 }
 
-/// Replaces the intermediate if it is due or gone. Returns the time until the next check.
+/// Replaces the intermediate if it is due, gone or revoked. Returns the time until the next check.
 async fn keep_intermediate(
     authority: &CertificateAuthority,
     vault: &VaultCa<'_>,
@@ -102,7 +102,7 @@ async fn keep_intermediate(
     let now = unix_s(&*authority.clock);
     let why = match stored.signing_cert() {
         Err(_) => "the stored one is not usable",
-        Ok(cert) if !vault.has_issuer(&cert).await.map_err(refused)? => "Vault no longer has it",
+        Ok(cert) if !vault.has_issuer(&cert).await.map_err(refused)? => "it was deleted or revoked in Vault",
         Ok(cert) => match renewal_in(&cert, stored.active_root()?.not_after, now) {
             Some(wait) => return Ok(wait),
             None => "half of its life is over",

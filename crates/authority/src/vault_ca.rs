@@ -4,13 +4,13 @@
 //! Raft write, so one that fails, or loses its leader, leaves the CA working as before.
 
 use crate::ca_server::refused;
-use connect_ca::{CaCert, Csr, KeyKind, Leaf, SpiffeId, VaultMount, VaultSettings};
+use connect_ca::{CaCert, Csr, Identity, KeyKind, Leaf, SpiffeId, VaultMount, VaultSettings};
 use parking_lot::Mutex;
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 use tls::HostAuthorities;
 use tokio::time::{Instant, timeout};
 use types::RequestError;
-use vault::{Client, Error, NewCa, Pki, TIMEOUT};
+use vault::{Client, Error, Issuer, NewCa, Pki, TIMEOUT, is_host_name};
 
 /// Logins that are kept: the stored configuration's, and those of recent changes.
 const CONNECTIONS_MAX: usize = 4;
@@ -147,7 +147,9 @@ impl VaultCa<'_> {
         let found = async {
             let Some(id) = self.issuer_id(intermediate).await? else { return Ok(false) };
             match self.intermediate().issuer(&id).await {
-                Err(Error::Status { .. }) => *self.connection.issuer.lock().await = None,
+                Ok(Issuer { can_sign: false, .. }) | Err(Error::Status { .. }) => {
+                    *self.connection.issuer.lock().await = None;
+                }
                 other => return other.map(|_issuer| true),
             }
             Ok(self.issuer_id(intermediate).await?.is_some())
@@ -158,7 +160,7 @@ impl VaultCa<'_> {
         found
     }
 
-    /// Finds the issuer, and writes the role for leaves, which a mount that Consul set up lacks.
+    /// Finds the issuer if it can sign, and writes the role for leaves, which a mount that Consul set up lacks.
     async fn issuer_id(&self, intermediate: &CaCert) -> Result<Option<String>, Error> {
         let (pki, pem) = (self.intermediate(), intermediate.pem());
         let mut known = self.connection.issuer.lock().await;
@@ -167,7 +169,7 @@ impl VaultCa<'_> {
         }
         for id in pki.issuer_ids().await? {
             let issuer = pki.issuer(&id).await?;
-            if !issuer.key_id.is_empty() && CaCert::read(&issuer.certificate).is_ok_and(|c| c.pem() == pem) {
+            if issuer.can_sign && CaCert::read(&issuer.certificate).is_ok_and(|c| c.pem() == pem) {
                 pki.write_leaf_role().await?;
                 *known = Some(KnownIssuer { mount: pki.mount.clone(), pem, id: id.clone() });
                 return Ok(Some(id));
@@ -191,8 +193,8 @@ impl VaultCa<'_> {
             let issuer = self.issuer_id(intermediate).await?.ok_or_else(|| {
                 Error::Unusable("Vault no longer has the intermediate CA; the leader is replacing it".into())
             })?;
-            let pem = self.intermediate().sign_leaf(&issuer, csr, id, ttl).await?;
-            intermediate.check_leaf(&pem, csr.1, id).map_err(|why| Error::Malformed(why.to_string()))
+            let (pem, signed) = self.request_leaf(&issuer, csr, id, ttl).await?;
+            intermediate.check_leaf(&pem, &signed, id).map_err(|why| Error::Malformed(why.to_string()))
         };
         let signed = timeout(TIMEOUT, signed).await.unwrap_or(Err(Error::Timeout(TIMEOUT.as_secs())));
         match &signed {
@@ -206,6 +208,34 @@ impl VaultCa<'_> {
             _ => {}
         }
         signed
+    }
+
+    /// Returns the certificate and the names that it must have. Vault accepts a name that is not a host name, such as one with an
+    /// underscore, only from the CSR. If that fails too, only such names are left out.
+    async fn request_leaf(
+        &self,
+        issuer: &str,
+        (text, csr): (&str, &Csr),
+        id: &SpiffeId,
+        ttl: Duration,
+    ) -> Result<(String, Csr), Error> {
+        let (pki, mut signed) = (self.intermediate(), csr.clone());
+        let omitted: Vec<String> = signed.dns_names.extract_if(.., |name| !is_host_name(name)).collect();
+        if !omitted.is_empty() {
+            if csr.has_only_names_of(id) {
+                match pki.sign_leaf_as_requested(issuer, text, ttl).await {
+                    // A server's certificate is useless without its one name.
+                    Err(error @ Error::Status { status: 400 | 403, .. })
+                        if !matches!(id.who, Identity::Server { .. }) =>
+                    {
+                        tracing::warn!(%id, %error, "Vault does not sign the names in a CSR");
+                    }
+                    pem => return Ok((pem?, csr.clone())),
+                }
+            }
+            tracing::warn!(%id, ?omitted, "a certificate omits names that Vault does not accept as host names");
+        }
+        Ok((pki.sign_leaf(issuer, (text, &signed), id, ttl).await?, signed))
     }
 
     /// Deletes the expired intermediates of `trust_domain`. Older ones that are still valid stay, because a restored snapshot may name one.

@@ -8,6 +8,7 @@ use crate::{
     key_text::pem,
     root::{CaError, colon_hex, key_kind},
     sign::{Leaf, cross_sign, der, key_id_of, parse},
+    signature::is_signed_by,
     spiffe::{Identity, SpiffeId},
 };
 use rustls_pki_types::CertificateDer;
@@ -188,9 +189,7 @@ impl CaCert {
 
     fn check_signature(&self, cert: &X509Certificate<'_>) -> Result<(), CaError> {
         let own = parse(&self.der)?;
-        if cert.issuer().as_raw() != own.subject().as_raw()
-            || cert.verify_signature(Some(own.public_key())).is_err()
-        {
+        if cert.issuer().as_raw() != own.subject().as_raw() || !is_signed_by(cert, own.public_key()) {
             return Err(unexpected(&format!("its signature cannot be verified with {}", self.facts.subject)));
         }
         Ok(())

@@ -1,5 +1,6 @@
 //! Whether a certificate leads to a root that is trusted.
 
+use crate::signature::is_signed_by;
 use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
@@ -72,7 +73,7 @@ fn leads(
         by.is_ca()
             && lives(by, now)
             && by.subject().as_raw() == cert.issuer().as_raw()
-            && cert.verify_signature(Some(by.public_key())).is_ok()
+            && is_signed_by(cert, by.public_key())
     };
     roots.iter().any(signs)
         || others.iter().enumerate().any(|(at, by)| {

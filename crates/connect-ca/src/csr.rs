@@ -115,9 +115,16 @@ pub struct Csr {
     pub addresses: Vec<IpAddr>,
     pub(crate) key: PublicKey,
     pub(crate) subject: DistinguishedName,
+    /// Whether the fields above are its SANs exactly as written.
+    verbatim: bool,
 }
 
 impl Csr {
+    /// Whether a CA that copies its SANs would issue exactly `id`, [`Self::dns_names`] and [`Self::addresses`].
+    pub fn has_only_names_of(&self, id: &SpiffeId) -> bool {
+        self.verbatim && self.id == *id
+    }
+
     /// Reads a request. Hostile bytes do not panic.
     ///
     /// # Errors
@@ -139,7 +146,7 @@ impl Csr {
         csr.verify_signature().map_err(|_signature| CsrError::Signature)?;
         let subject = name(&info.subject).map_err(|_name| bad("its subject has parts of an odd kind"))?;
         let (mut uris, mut dns_names, mut addresses) = (Vec::new(), Vec::new(), Vec::new());
-        let mut count = 0;
+        let (mut count, mut verbatim) = (0, true);
         for extension in csr.requested_extensions().into_iter().flatten() {
             let ParsedExtension::SubjectAlternativeName(names) = extension else { continue };
             for name in &names.general_names {
@@ -150,19 +157,22 @@ impl Csr {
                 match name {
                     GeneralName::URI(uri) => uris.push((*uri).to_owned()),
                     GeneralName::RFC822Name(_) => return Err(CsrError::Email),
-                    GeneralName::DNSName(name) => {
-                        let name = name.split(':').next().unwrap_or_default().to_owned();
+                    GeneralName::DNSName(given) => {
+                        let name = given.split(':').next().unwrap_or_default().to_owned();
+                        verbatim &= !name.is_empty() && name == *given;
                         if !name.is_empty() && !dns_names.contains(&name) {
                             dns_names.push(name);
                         }
                     }
                     GeneralName::IPAddress(bytes) => addresses.extend(crate::facts::address(bytes)),
-                    _ => {}
+                    _ => verbatim = false,
                 }
             }
         }
         let [uri] = uris.as_slice() else { return Err(CsrError::Uris(uris.len())) };
-        Ok(Self { id: SpiffeId::parse(uri)?, dns_names, addresses, key, subject })
+        let id = SpiffeId::parse(uri)?;
+        verbatim &= id.to_string() == *uri;
+        Ok(Self { id, dns_names, addresses, key, subject, verbatim })
     }
 }
 
@@ -224,6 +234,15 @@ mod tests {
             assert_eq!(csr.key.der_bytes(), key.der_bytes());
             assert!(csr.subject.iter().next().is_none());
         }
+    }
+
+    #[test]
+    fn names_may_be_copied_only_if_none_was_rewritten() {
+        let key = KeyPair::generate().unwrap();
+        let csr = |name: &str| Csr::parse(&leaf_csr(&key, &id(), &[name.to_owned()], &[]).unwrap()).unwrap();
+        assert!(csr("a_b.example").has_only_names_of(&id()));
+        assert!(!csr("a_b.example:443").has_only_names_of(&id()));
+        assert!(!csr("a_b.example").has_only_names_of(&SpiffeId::signing("c1.consul")));
     }
 
     fn refused(sans: Vec<SanType>) -> CsrError {

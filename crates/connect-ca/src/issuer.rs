@@ -48,17 +48,19 @@ impl Authority {
         X509Certificate::from_der(der).is_ok_and(|(_, cert)| cert.issuer().as_raw() == self.subject)
     }
 
-    /// Signs the version 3 certificate `der` again, with this CA's name as its issuer and `subject` if given, both byte for byte.
+    /// Signs the version 3 certificate `der` again, with this CA's name as its issuer and the name and key of `subject` if given, all byte for byte.
     /// `rcgen` keeps one value for each attribute type, which loses part of a name such as `DC=example,DC=com`.
-    pub(crate) fn reissue(&self, der: &[u8], subject: Option<&[u8]>) -> Option<Vec<u8>> {
+    pub(crate) fn reissue(&self, der: &[u8], subject: Option<&X509Certificate<'_>>) -> Option<Vec<u8>> {
         let [body, algorithm, _signature] = elements(der)?[..] else { return None };
         let mut fields = elements(body)?;
         // RFC 5280, section 4.1.
-        let [_version, _serial, _algorithm, issuer, _validity, name, ..] = &mut fields[..] else {
+        let [_version, _serial, _algorithm, issuer, _validity, name, key, ..] = &mut fields[..] else {
             return None;
         };
         *issuer = &self.subject;
-        *name = subject.unwrap_or(name);
+        if let Some(subject) = subject {
+            (*name, *key) = (subject.subject().as_raw(), subject.public_key().raw);
+        }
         let body = sequence(&fields)?;
         let signature = self.issuer.key().sign(&body).ok()?;
         sequence(&[&body, algorithm, &BitString::new(0, &signature).to_der_vec().ok()?])

@@ -18,6 +18,7 @@ mod key_text;
 mod provider;
 mod root;
 mod sign;
+mod signature;
 mod spiffe;
 #[cfg(test)]
 mod tests;

@@ -80,7 +80,7 @@ impl Provider {
             return Err(refuse("must provide a valid path to a root PKI backend (RootPKIPath)"));
         }
         let (config, settings) = config_of("", VAULT, public)?;
-        // Vault can generate P-224 and P-521 keys, but their signatures cannot be verified here.
+        // Vault can generate P-224 and P-521 keys, but their CSRs cannot be read here.
         can_make(settings.key).map_err(|_kind| refuse("EC key length must be 256 or 384 bits with Vault"))?;
         let warnings = ignored.iter().map(|key| format!("the Vault CA provider ignores {key:?}")).collect();
         Ok(Self { config, settings, vault: Some(vault), warnings })

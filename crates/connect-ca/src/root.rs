@@ -7,6 +7,7 @@ use crate::{
     facts::CertFacts,
     key_text::{self, pem},
     sign::{CA_USAGES, der, is_pair, key_id_of},
+    signature::curve,
     spiffe::SpiffeId,
 };
 use rand10::rngs::SysRng;
@@ -255,15 +256,25 @@ fn given(key: &KeyPair, params: &RootParams, root_pem: &str) -> Result<String, C
 
 /// Kind of the key of a certificate.
 pub(crate) fn key_kind(der: &[u8]) -> Result<KeyKind, CaError> {
-    let odd = || CaError::Config("the certificate has a key of an odd kind".into());
-    let (_, cert) = X509Certificate::from_der(der).map_err(|_der| odd())?;
-    let key = cert.public_key().parsed().map_err(|_key| odd())?;
-    let bits = u32::try_from(key.key_size()).unwrap_or(0);
-    match key {
-        ParsedKey::RSA(_) => Ok(KeyKind { rsa: true, bits }),
-        ParsedKey::EC(_) => Ok(KeyKind { rsa: false, bits }),
-        _ => Err(odd()),
+    let unsupported = |name: &str| {
+        CaError::Config(format!(
+            "the CA's key type, {name}, is not supported: use RSA, or EC with P-256, P-384 or P-521"
+        ))
+    };
+    let cert = crate::sign::parse(der)?;
+    let key = cert.public_key();
+    if let Ok(ParsedKey::RSA(rsa)) = key.parsed() {
+        return Ok(KeyKind { rsa: true, bits: u32::try_from(rsa.key_size()).unwrap_or(0) });
     }
+    let bits = match curve(key).as_ref().unwrap_or(&key.algorithm.algorithm).to_id_string().as_str() {
+        "1.2.840.10045.3.1.7" => 256,
+        "1.3.132.0.34" => 384,
+        "1.3.132.0.35" => 521,
+        "1.3.132.0.33" => return Err(unsupported("EC P-224")),
+        "1.3.101.112" => return Err(unsupported("Ed25519")),
+        other => return Err(unsupported(&format!("OID {other}"))),
+    };
+    Ok(KeyKind { rsa: false, bits })
 }
 
 /// The last eight bytes of a serial number; those that we make are no longer.

@@ -86,7 +86,7 @@ impl Signer {
     /// # Errors
     /// [`CaError`] for defects of library and times.
     pub fn leaf(&self, csr: &Csr, id: &SpiffeId, signing: Signing) -> Result<Leaf, CaError> {
-        let mut params = frame(&csr.key, signing, self.not_after())?;
+        let mut params = frame(csr.key.id(), signing, self.not_after())?;
         params.distinguished_name = DistinguishedName::new();
         params.subject_alt_names.push(SanType::URI(id.to_string().try_into()?));
         for name in &csr.dns_names {
@@ -120,7 +120,7 @@ impl Signer {
     pub fn intermediate(&self, csr: &Csr, trust_domain: &str, signing: Signing) -> Result<String, CaError> {
         self.check_path_length(1)?;
         check_intermediate_csr(csr, trust_domain)?;
-        let mut params = frame(&csr.key, signing, self.not_after())?;
+        let mut params = frame(csr.key.id(), signing, self.not_after())?;
         params.distinguished_name = csr.subject.clone();
         params.subject_alt_names.push(SanType::URI(csr.id.to_string().try_into()?));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -156,34 +156,36 @@ pub(crate) fn cross_sign(
 ) -> Result<String, CaError> {
     let bytes = der(root_pem)?;
     let cert = parse(&bytes)?;
-    let odd = || CaError::Config("the new root cannot be cross-signed: its key is of an odd kind".into());
-    let key = PublicKey::read(cert.public_key()).ok_or_else(odd)?;
     let ttl = Duration::from_secs(CROSS_SIGNED_S.unsigned_abs());
-    let mut params = frame(&key, Signing { serial, now, ttl }, end)?;
-    params.key_identifier_method = KeyIdMethod::PreSpecified(raw_key_id(&cert));
+    let mut params = frame(raw_key_id(&cert), Signing { serial, now, ttl }, end)?;
     for uri in CertFacts::read(&bytes).map_err(|e| CaError::Config(e.to_string()))?.uris {
         params.subject_alt_names.push(SanType::URI(uri.try_into()?));
     }
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = CA_USAGES.to_vec();
-    let made = params.signed_by(&key, &by.issuer)?;
-    with_exact_names(by, made.der(), Some(cert.subject().as_raw()))
+    // `rcgen` cannot encode a P-521 key, so the issuer's key stands in until the certificate is signed again.
+    let made = params.signed_by(by.issuer.key(), &by.issuer)?;
+    with_exact_names(by, made.der(), Some(&cert))
 }
 
-fn with_exact_names(by: &Authority, der: &[u8], subject: Option<&[u8]>) -> Result<String, CaError> {
+fn with_exact_names(
+    by: &Authority,
+    der: &[u8],
+    subject: Option<&X509Certificate<'_>>,
+) -> Result<String, CaError> {
     let der = by.reissue(der, subject);
     Ok(pem("CERTIFICATE", &der.ok_or_else(|| CaError::Config(AgentCertError::CaName.to_string()))?))
 }
 
 /// What all have; nothing outlives its authority, which expires at `end`.
-fn frame(key: &PublicKey, signing: Signing, end: i64) -> Result<CertificateParams, CaError> {
+fn frame(key_id: Vec<u8>, signing: Signing, end: i64) -> Result<CertificateParams, CaError> {
     let life = i64::try_from(signing.ttl.as_secs()).unwrap_or(i64::MAX);
     let mut params = CertificateParams::default();
     let not_before = signing.now.saturating_sub(BACKDATE_S);
     params.not_before = unix_time(not_before)?;
     params.not_after = unix_time(not_before.saturating_add(life).min(end))?;
     params.serial_number = Some(SerialNumber::from(signing.serial));
-    params.key_identifier_method = KeyIdMethod::PreSpecified(key.id());
+    params.key_identifier_method = KeyIdMethod::PreSpecified(key_id);
     params.use_authority_key_identifier_extension = true;
     Ok(params)
 }

@@ -202,6 +202,8 @@ impl Split {
     pub(crate) fn of(given: Map<String, Value>) -> Self {
         let mut split = Self { public: Map::new(), secret: Ok(SecretToken::default()), ignored: Vec::new() };
         let (mut token, mut method) = (None, None);
+        let texts = VAULT_KEYS.into_iter().filter(|key| *key != "TLSSkipVerify");
+        split.public = empty_texts(&given, texts.chain(["Token"]));
         for (key, value) in given.into_iter().filter(|(_, value)| !is_unset(value)) {
             let name = plain(&key);
             match (KEYS.iter().chain(&VAULT_KEYS).find(|known| plain(known) == name), name.as_str()) {
@@ -230,7 +232,7 @@ impl Split {
 
     /// Keeps the public part of `method`, and returns its secret.
     fn auth_method(&mut self, method: Map<String, Value>) -> Result<SecretToken, CaError> {
-        let (mut public, mut given) = (Map::new(), Some(Map::new()));
+        let (mut public, mut given) = (empty_texts(&method, ["MountPath"]), Some(Map::new()));
         for (key, value) in method.into_iter().filter(|(_, value)| !is_unset(value)) {
             match plain(&key).as_str() {
                 "type" => drop(public.insert("Type".into(), value)),
@@ -246,7 +248,8 @@ impl Split {
             Some(_) => Ok(SecretToken::default()),
             None => Err(refuse("AuthMethod.Params must be an object")),
         };
-        let mut params = Map::new();
+        let mut params =
+            given.as_ref().map(|given| empty_texts(given, shown.iter().copied())).unwrap_or_default();
         for (key, value) in given.into_iter().flatten().filter(|(_, value)| !is_unset(value)) {
             match shown.iter().find(|name| plain(name) == plain(&key)) {
                 Some(name) => drop(params.insert((*name).to_owned(), value)),
@@ -258,6 +261,15 @@ impl Split {
         self.public.insert(AUTH_METHOD.into(), Value::Object(public));
         found
     }
+}
+
+/// Those of `keys` that are set to `""`. They mean nothing, but Terraform plans a change for each key that does not come back.
+fn empty_texts<'a>(
+    given: &Map<String, Value>,
+    keys: impl IntoIterator<Item = &'a str>,
+) -> Map<String, Value> {
+    let is_empty = |key: &&str| given.get(*key).is_some_and(|value| value == "");
+    keys.into_iter().filter(is_empty).map(|key| (key.to_owned(), Value::from(""))).collect()
 }
 
 fn is_unset(value: &Value) -> bool {

@@ -72,6 +72,8 @@ impl TlsParams {
             }
         };
         let mut provider = ring::default_provider();
+        // A root in Vault may have a P-521 key.
+        provider.signature_verification_algorithms = tls::signature_algorithms();
         provider.cipher_suites.retain(|suite| rank(suite).is_some());
         provider.cipher_suites.sort_by_key(rank);
         provider

@@ -34,6 +34,7 @@ pub use handshake::{Lane, Peer, Refused};
 pub use host::HostAuthorities;
 pub use listen::{Accepted, linger};
 pub use material::{Material, OwnCertificate};
+pub use p521::algorithms as signature_algorithms;
 pub use peering::{PeeringCertificate, connect_peer};
 pub use reason::refusal;
 pub use refusals::Refusals;

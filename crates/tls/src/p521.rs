@@ -58,7 +58,7 @@ static SHA512: Verifies = Verifies { id: alg_id::ECDSA_SHA512, hash: |m| Sha512:
 type Algorithm = &'static dyn SignatureVerificationAlgorithm;
 
 /// What signatures are verified with: all that the library has, and this curve.
-pub(crate) fn algorithms() -> WebPkiSupportedAlgorithms {
+pub fn algorithms() -> WebPkiSupportedAlgorithms {
     // The library wants them for ever; they are made once.
     static ALL: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
         let library = ring::default_provider().signature_verification_algorithms;

@@ -11,4 +11,4 @@ mod transport;
 
 pub use client::{Client, TIMEOUT};
 pub use error::Error;
-pub use pki::{Issuer, NewCa, Pki};
+pub use pki::{Issuer, NewCa, Pki, is_host_name};

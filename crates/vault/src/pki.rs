@@ -12,6 +12,8 @@ use std::time::Duration;
 
 /// The role for leaves. Consul's `leaf-cert` copies names from the CSR, and is left as it is.
 const ROLE: &str = "praetor-leaf";
+/// The role for leaves with a name that Vault accepts only from a CSR.
+const CSR_ROLE: &str = "praetor-leaf-csr";
 /// Timeout of a call that generates a key; RSA keys take seconds.
 const KEY_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -44,6 +46,8 @@ pub struct Issuer {
     pub key_id: String,
     /// PEM.
     pub certificate: String,
+    /// Whether Vault has its key and issues certificates with it. It does not with a revoked issuer.
+    pub can_sign: bool,
 }
 
 impl NewCa {
@@ -140,7 +144,9 @@ impl Pki<'_> {
     pub async fn issuer(&self, issuer_id: &str) -> Result<Issuer, Error> {
         let data = self.data(Method::GET, &format!("issuer/{issuer_id}"), None, TIMEOUT).await?;
         let key_id = if data["key_id"] == "" { String::new() } else { id(&data["key_id"])? };
-        Ok(Issuer { id: issuer_id.to_owned(), key_id, certificate: text(&data, "certificate")? })
+        let issues = data["usage"].as_str().is_none_or(|usage| usage.contains("issuing-certificates"));
+        let can_sign = !key_id.is_empty() && issues && data["revoked"] != true;
+        Ok(Issuer { id: issuer_id.to_owned(), key_id, certificate: text(&data, "certificate")?, can_sign })
     }
 
     /// Deletes an issuer with its key. If it was the default, `successor` takes its place.
@@ -159,15 +165,20 @@ impl Pki<'_> {
 
     /// Writes the role that [`Self::sign_leaf`] uses, which takes only the key from a CSR.
     pub async fn write_leaf_role(&self) -> Result<(), Error> {
+        self.write_role(ROLE, false).await
+    }
+
+    async fn write_role(&self, name: &str, use_csr_sans: bool) -> Result<(), Error> {
         let role = json!({
-            "use_csr_sans": false, "use_csr_common_name": false, "serial_number_source": "json", "require_cn": false,
+            "use_csr_sans": use_csr_sans, "use_csr_common_name": false, "serial_number_source": "json", "require_cn": false,
             "allow_any_name": true, "enforce_hostnames": false, "allowed_uri_sans": ["spiffe://*"], "key_type": "any",
             "no_store": true,
         });
-        self.post(&format!("roles/{ROLE}"), role).await.map(drop)
+        self.post(&format!("roles/{name}"), role).await.map(drop)
     }
 
     /// Signs a leaf for `id` and the DNS names and addresses in `checked`, which is the parsed form of `csr`.
+    /// Each name must pass [`is_host_name`].
     pub async fn sign_leaf(
         &self,
         issuer_id: &str,
@@ -176,8 +187,7 @@ impl Pki<'_> {
         ttl: Duration,
     ) -> Result<String, Error> {
         // Vault splits the list at commas, and takes a name with `@` as an email address.
-        let is_plain = |name: &&String| name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.*".contains(c));
-        if let Some(name) = checked.dns_names.iter().find(|name| !is_plain(name)) {
+        if let Some(name) = checked.dns_names.iter().find(|name| !is_host_name(name)) {
             return Err(Error::Unusable(format!("CSR SAN is not a DNS name: {name:?}")));
         }
         let params = json!({
@@ -185,6 +195,19 @@ impl Pki<'_> {
             "ip_sans": checked.addresses.iter().map(ToString::to_string).collect::<Vec<_>>(), "ttl": seconds(ttl),
         });
         text(&self.post(&format!("issuer/{issuer_id}/sign/{ROLE}"), params).await?, "certificate")
+    }
+
+    /// Signs a leaf with the SANs of `csr`, which need not be host names. The caller has checked them.
+    pub async fn sign_leaf_as_requested(
+        &self,
+        issuer_id: &str,
+        csr: &str,
+        ttl: Duration,
+    ) -> Result<String, Error> {
+        // Few meshes need this role, so it is written on demand.
+        self.write_role(CSR_ROLE, true).await?;
+        let params = json!({ "csr": csr, "ttl": seconds(ttl) });
+        text(&self.post(&format!("issuer/{issuer_id}/sign/{CSR_ROLE}"), params).await?, "certificate")
     }
 
     async fn post(&self, path: &str, body: Value) -> Result<Value, Error> {
@@ -215,6 +238,16 @@ impl Pki<'_> {
     }
 }
 
+/// Whether Vault accepts a name in `alt_names`: a host name (RFC 1123), optionally below a wildcard.
+pub fn is_host_name(name: &str) -> bool {
+    let is_label = |label: &str| {
+        (1..=63).contains(&label.len())
+            && label.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-')
+            && label.trim_matches('-') == label
+    };
+    name.len() <= 253 && name.strip_prefix("*.").unwrap_or(name).split('.').all(is_label)
+}
+
 fn seconds(duration: Duration) -> String {
     // Vault reads 0 as its default.
     format!("{}s", duration.as_secs().max(1))
@@ -230,4 +263,19 @@ fn id(value: &Value) -> Result<String, Error> {
         value.as_str().filter(|id| !id.is_empty() && id.chars().all(|c| c.is_ascii_hexdigit() || c == '-'));
     id.map(str::to_owned)
         .ok_or_else(|| Error::Malformed("an ID is missing; Vault 1.11 or later is required".into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_host_names_are_sent_as_alt_names() {
+        assert!(["localhost", "Shop-1.example", "*.ingress.dc1.consul"].into_iter().all(is_host_name));
+        for name in
+            ["old_shop.example", "a,b", "a@b", "-a.example", "a..b", "a.*.b", "*", "", &"a".repeat(64)]
+        {
+            assert!(!is_host_name(name), "{name}");
+        }
+    }
 }

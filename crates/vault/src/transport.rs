@@ -11,13 +11,21 @@ use reqwest::{
 use serde_json::Value;
 use std::{net::IpAddr, time::Duration};
 use tls::HostAuthorities;
-use tokio::sync::{Mutex, Semaphore};
+use tokio::{
+    sync::{Mutex, Semaphore},
+    time::{Instant, sleep},
+};
 
 /// Requests in flight, and so connections.
 const REQUESTS_MAX: usize = 32;
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// Shared among the addresses of a name, so that a dead one leaves time for the next.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// How long a request is repeated after status 412. It is below a call's timeout, which would count as an outage.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(4);
+/// The first and the longest pause between those attempts.
+const CATCH_UP_PAUSE: (Duration, Duration) = (Duration::from_millis(25), Duration::from_millis(400));
 
 /// One call of Vault's API.
 #[derive(Clone)]
@@ -58,6 +66,18 @@ impl Transport {
         token: &str,
         secrets: &[&str],
     ) -> Result<String, Error> {
+        let (deadline, mut pause) = (Instant::now() + CATCH_UP_TIMEOUT, CATCH_UP_PAUSE.0);
+        loop {
+            match self.send_once(request, token, secrets).await {
+                // A performance standby does not have a new token or issuer yet, and has not carried out the request.
+                Err(error) if error.has_status(412) && Instant::now() < deadline => sleep(pause).await,
+                other => return other,
+            }
+            pause = (pause * 2).min(CATCH_UP_PAUSE.1);
+        }
+    }
+
+    async fn send_once(&self, request: &Request<'_>, token: &str, secrets: &[&str]) -> Result<String, Error> {
         // The semaphore is never closed.
         let _permit = self.in_flight.acquire().await;
         let Pool { http, base, host } = self.pool().await?;
@@ -173,4 +193,40 @@ async fn exchange(request: reqwest::RequestBuilder) -> Result<(u16, String), Str
 /// The innermost error, such as "Connection refused".
 fn cause(error: &(dyn std::error::Error + 'static)) -> String {
     error.source().map_or_else(|| error.to_string(), cause)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::{
+        io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
+        net::TcpListener,
+    };
+
+    #[tokio::test]
+    async fn only_status_412_is_retried() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = format!("http://{}", listener.local_addr().unwrap());
+        let transport =
+            Transport::new(VaultServer { address, ..VaultServer::default() }, HostAuthorities::default());
+        let server = async {
+            for status in [412, 412, 200, 500] {
+                let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+                while stream.read_line(&mut String::new()).await.unwrap() > 2 {}
+                let response =
+                    format!("HTTP/1.1 {status} X\r\nConnection: close\r\nContent-Length: 2\r\n\r\nok");
+                stream.write_all(response.as_bytes()).await.unwrap();
+            }
+            std::future::pending().await
+        };
+        let client = async {
+            let request = Request { method: Method::GET, namespace: "", path: "x".into(), body: None };
+            assert_eq!(transport.send(&request, "t", &[]).await.as_deref(), Ok("ok"));
+            assert!(transport.send(&request, "t", &[]).await.unwrap_err().has_status(500));
+        };
+        tokio::select! {
+            () = server => {}
+            () = client => {}
+        }
+    }
 }

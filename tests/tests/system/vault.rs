@@ -76,17 +76,18 @@ impl Vault {
         self.put("sys/policies/acl/mesh", json!({ "policy": paths.iter().map(rule).collect::<String>() }))
     }
 
-    /// Mounts `corp` with a company's root, and each of `mounts` with an intermediate of it.
+    /// Mounts `corp` with a company's root, and each of `mounts` with an intermediate of it. Their keys are P-521.
     fn company(&self, mounts: &[&str]) -> Result<()> {
         let mount = json!({ "type": "pki", "config": { "max_lease_ttl": "9000h" } });
         self.put("sys/mounts/corp", mount.clone())?;
         self.put(
             "corp/root/generate/internal",
-            json!({ "common_name": "Corp", "key_type": "ec", "ttl": "9000h" }),
+            json!({ "common_name": "Corp", "key_type": "ec", "key_bits": 521, "ttl": "9000h" }),
         )?;
         for name in mounts {
             self.put(&format!("sys/mounts/{name}"), mount.clone())?;
-            let mut params = json!({ "common_name": name, "key_type": "ec", "ttl": "5000h" });
+            let mut params =
+                json!({ "common_name": name, "key_type": "ec", "key_bits": 521, "ttl": "5000h" });
             params["csr"] =
                 self.put(&format!("{name}/intermediate/generate/internal"), params.clone())?["data"]["csr"]
                     .take();
@@ -212,6 +213,9 @@ fn scenario(program: &Path, cluster: &mut Cluster) -> Result<()> {
 
     vault.call("DELETE", "sys/mounts/dc1", &json!({}))?;
     verify(dir, &leaf(cluster, "server1", "remounted")?, &trusted)?;
+
+    vault.put("dc1/issuer/default/revoke", json!({}))?;
+    verify(dir, &leaf(cluster, "server1", "replaced")?, &trusted)?;
 
     // Refused changes change nothing.
     let state = || (primary.get(CONFIGURATION), primary.get("/v1/connect/ca/roots"));

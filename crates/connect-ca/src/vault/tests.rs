@@ -68,6 +68,17 @@ fn a_secret_is_never_shown_and_follows_no_new_destination() {
     assert!(!format!("{built_in:?}").contains("SECRET"));
 }
 
+/// Terraform compares the two.
+#[test]
+fn settings_come_back_as_they_were_sent() {
+    let vault = json!({
+        "Address": "https://vault:8200/", "RootPKIPath": "root/", "IntermediatePKIPath": "dc1", "Namespace": "", "Token": "",
+        "AuthMethod": { "Type": "kubernetes", "MountPath": "", "Params": { "role": "r", "token_path": "" } },
+    });
+    let provider = Provider::given(VAULT, &Opaque::from_json(&vault), None, true).unwrap();
+    assert_eq!(provider.config.config.unwrap().to_json(), vault);
+}
+
 #[test]
 fn credentials_may_be_in_files() {
     let login = |kind, params| given(method(kind, params)).unwrap().vault.unwrap().login;
