@@ -99,6 +99,25 @@ def retention(d: Deployment, storage: Storage) -> None:
     assert sorted(os.listdir(d.dir / "local")) == storage.names("azure") == storage.names("google") == newest
 
 
+def federation(d: Deployment, storage: Storage) -> None:
+    """Workload identity federation needs no metadata server, and an odd key under the prefix does not stop retention."""
+    account = {
+        "type": "external_account",
+        "audience": "//iam.googleapis.com/projects/1/locations/global/workloadIdentityPools/pool/providers/provider",
+        "subject_token_type": "urn:ietf:params:oauth:token-type:jwt",
+        "token_url": f"http://{ADDRESS}/google-sts",
+        "credential_source": {"file": "jwt"},
+    }
+    (d.dir / "jwt").write_text("external-jwt")
+    (d.dir / "account.json").write_text(json.dumps(account))
+    old = f"dc1/consul-{1:019}-praetor.snap"
+    storage.objects |= {"federated/dc1//old.snap": b"odd", f"federated/{old}": b"old"}
+    env = {"GOOGLE_APPLICATION_CREDENTIALS": "account.json", "GCE_METADATA_HOST": "127.0.0.1:1", "GCE_METADATA_IP": "127.0.0.1:1"}
+    d.run(f"{AGENT} -gcs-endpoint http://{ADDRESS} -gcs-bucket federated -gcs-prefix dc1 -interval 0 -retain 1", env)
+    odd, new = storage.names("federated")
+    assert odd == "dc1//old.snap" and new != old
+
+
 def election(d: Deployment) -> None:
     """A new leader continues the schedule, and a standby knows the age of the backups."""
     before = in_s3()
@@ -115,11 +134,14 @@ def election(d: Deployment) -> None:
 
 
 def failures(d: Deployment, storage: Storage) -> None:
-    """Failures are reported and leave nothing behind."""
+    """Failures are reported, and only a backup that differs is deleted."""
     google = f"{AGENT} -gcs-endpoint http://{ADDRESS}"
     storage.objects[f"corrupt/consul-{1:019}-praetor.snap"] = b"old"
     assert "differs" in d.run(f"{google} -gcs-bucket corrupt -interval 0 -retain 1", CLOUDS, fails=True)
     assert [storage.objects[f"corrupt/{name}"] for name in storage.names("corrupt")] == [b"old"]
+
+    assert "SlowDown" in d.run(f"{google} -gcs-bucket busy -interval 0", CLOUDS, fails=True)
+    assert len(storage.names("busy")) == 1, "an unverified backup was deleted"
 
     wrong = " ".join(f"-aws-{key.replace('_', '-')} {value}" for key, value in S3.items())
     wrong += f" -aws-access-key-id {ROLE_KEYS[0]} -aws-secret-access-key wrong"
@@ -157,6 +179,7 @@ def main() -> None:
         storage = Storage()
         prepare(d)
         retention(d, storage)
+        federation(d, storage)
         election(d)
         failures(d, storage)
         restore(d, storage)

@@ -18,7 +18,7 @@ ROLE_KEYS = ("role-id", "role-secret")
 
 
 class Storage(ThreadingHTTPServer):
-    """Buckets named `corrupt` alter what is read, and those named `full` refuse the second part of an upload."""
+    """The bucket `corrupt` alters what is read, `full` refuses the second part of an upload, and `busy` refuses downloads."""
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", int(ADDRESS.split(":")[1])), Handler)
@@ -57,6 +57,9 @@ class Handler(BaseHTTPRequestHandler):
         """Issues credentials, checks them, and lists buckets."""
         if path.startswith("computeMetadata/"):
             return 200, json.dumps({"access_token": "gce-token", "expires_in": 3600})
+        if path == "google-sts" and b"subject_token=external-jwt" in body:
+            issued = {"issued_token_type": "urn:ietf:params:oauth:token-type:access_token", "token_type": "Bearer"}
+            return 200, json.dumps(issued | {"access_token": "gce-token", "expires_in": 3600})
         if b"Action=AssumeRole&" in body[:100] and "Credential=user-id/" in self.headers["Authorization"]:
             keys = f"<AccessKeyId>{ROLE_KEYS[0]}</AccessKeyId><SecretAccessKey>{ROLE_KEYS[1]}</SecretAccessKey>"
             result = f"<AssumeRoleResult><Credentials>{keys}</Credentials></AssumeRoleResult>"
@@ -69,7 +72,8 @@ class Handler(BaseHTTPRequestHandler):
         if query.get("comp") == "batch":
             del self.server.objects[re.findall(r"DELETE /(\S+)", body.decode())[0]]
             return 202, "--b\r\nContent-ID: 0\r\n\r\nHTTP/1.1 202 Accepted\r\n\r\n\r\n--b--\r\n"
-        sizes = {name: len(self.server.objects[f"{path}/{name}"]) for name in self.server.names(path)}
+        names = [name for name in self.server.names(path) if name.startswith(query.get("prefix", ""))]
+        sizes = {name: len(self.server.objects[f"{path}/{name}"]) for name in names}
         if azure:
             time = f"<Last-Modified>{formatdate(usegmt=True)}</Last-Modified><Content-Type>a/b</Content-Type>"
             blob = "<Blob><Name>{}</Name><Properties><Content-Length>{}</Content-Length>" + time + "</Properties></Blob>"
@@ -81,6 +85,8 @@ class Handler(BaseHTTPRequestHandler):
     def blob(self, key: str, query: dict[str, str], body: bytes) -> tuple[int, str | bytes]:
         """Reads, writes and deletes objects."""
         objects, uploads = self.server.objects, self.server.uploads
+        if self.command == "GET" and key.startswith("busy/"):
+            return 503, "<Error><Code>SlowDown</Code></Error>"
         if self.command == "GET":
             return 200, objects[key][::-1] if key.startswith("corrupt/") else objects[key]
         if "uploads" in query:

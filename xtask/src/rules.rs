@@ -49,7 +49,10 @@ const SHELLS: &[(&str, &[&str])] = &[
     ("auth-methods", &["types", "api", "filter", "outbound", "runtime"]),
     ("auto-join", &["types", "auth-methods", "config", "outbound", "pattern", "runtime"]),
     ("vault", &["types", "connect-ca", "runtime", "tls"]),
-    ("backup", &["api", "api-client", "archive", "auth-methods", "runtime", "syntax", "telemetry"]),
+    (
+        "backup",
+        &["api", "api-client", "archive", "auth-methods", "auto-join", "runtime", "syntax", "telemetry"],
+    ),
     (
         "migrate",
         &[
@@ -101,7 +104,7 @@ const SHELLS: &[(&str, &[&str])] = &[
         "gateway-process",
         &["pattern", "api", "api-client", "config", "poll", "gateway", "runtime", "telemetry"],
     ),
-    ("proxy", &["pattern", "mesh", "api-client", "connect-ca", "runtime", "telemetry"]),
+    ("proxy", &["pattern", "mesh", "api-client", "connect-ca", "runtime", "telemetry", "tls"]),
     (
         "cli",
         &[

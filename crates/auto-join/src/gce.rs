@@ -1,18 +1,9 @@
 //! Compute Engine instances.
 
-use crate::{
-    Host,
-    found::Found,
-    host::{install_tls_provider, refused, root_cause, with_causes},
-};
+use crate::{Host, found::Found, google, host::refused};
 use auth_methods::Request;
 use config::auto_join::Gce;
-use google_cloud_auth::credentials::{
-    CacheableResource, Credentials, external_account, external_account_authorized_user, impersonated, mds,
-    service_account, user_account,
-};
 use serde::Deserialize;
-use serde_json::Value;
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
@@ -121,49 +112,9 @@ async fn own_project(host: &Host) -> Result<String, String> {
 
 /// The headers that authenticate a request.
 async fn authenticate(host: &Host, query: &Gce) -> Result<Vec<(String, String)>, String> {
-    install_tls_provider();
-    // The library panics if it cannot build this client, which happens on a host without CA certificates.
-    reqwest::Client::builder().build().map_err(|e| with_causes(&e))?;
     let named = query.credentials_file.clone().or_else(|| host.variable(&["GOOGLE_APPLICATION_CREDENTIALS"]));
     let of_gcloud = host
         .variable(&["HOME"])
         .map(|home| Path::new(&home).join(".config/gcloud/application_default_credentials.json"));
-    let headers = match named.map(PathBuf::from).or(of_gcloud.filter(|path| path.exists())) {
-        Some(path) => {
-            let failed = |error| format!("{}: {error}", path.display());
-            let credentials = from_file(&path).map_err(failed)?;
-            credentials.headers(http::Extensions::new()).await.map_err(|e| failed(with_causes(&e)))?
-        }
-        None => {
-            let credentials = mds::Builder::default().build().map_err(|e| with_causes(&e))?;
-            let headers = credentials.headers(http::Extensions::new()).await;
-            headers.map_err(|e| {
-                format!("no file is set, and the metadata server gave no token: {}", root_cause(&e))
-            })?
-        }
-    };
-    match headers {
-        CacheableResource::New { data, .. } => Ok(data
-            .iter()
-            .filter_map(|(name, value)| Some((name.to_string(), value.to_str().ok()?.to_owned())))
-            .collect()),
-        CacheableResource::NotModified => Err("no token was issued".to_owned()),
-    }
-}
-
-fn from_file(path: &Path) -> Result<Credentials, String> {
-    let bytes = std::fs::read(path).map_err(|e| e.to_string())?;
-    let text = types::text::decode(&bytes).map_err(|e| e.to_string())?;
-    let json: Value = serde_json::from_str(&text).map_err(|e| format!("invalid JSON: {e}"))?;
-    let built = match json["type"].as_str() {
-        Some("service_account") => service_account::Builder::new(json).build(),
-        Some("authorized_user") => user_account::Builder::new(json).build(),
-        Some("impersonated_service_account") => impersonated::Builder::new(json).build(),
-        Some("external_account") => external_account::Builder::new(json).build(),
-        Some("external_account_authorized_user") => {
-            external_account_authorized_user::Builder::new(json).build()
-        }
-        _ => return Err("\"type\" is missing or not a supported type of credentials".to_owned()),
-    };
-    built.map_err(|e| with_causes(&e))
+    google::headers(named.map(PathBuf::from).or(of_gcloud.filter(|path| path.exists())).as_deref()).await
 }

@@ -46,36 +46,48 @@ pub(crate) struct Failing {
     pub(crate) retry_at: Instant,
 }
 
+/// What this process knows about a stored backup.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Verdict {
+    Intact,
+    Corrupt,
+    /// Its upload succeeded, but it could not be read back.
+    Unverified,
+}
+
+/// By ID and size.
+type Verdicts = BTreeMap<(u64, u64), Verdict>;
+
 pub(crate) struct Destination {
     pub(crate) label: String,
     pub(crate) status: Mutex<Status>,
     storage: Storage,
-    /// Whether a backup, by ID and size, proved intact. Locked while the storage is in use.
-    intact: tokio::sync::Mutex<BTreeMap<(u64, u64), bool>>,
+    /// Locked while the storage is in use.
+    verdicts: tokio::sync::Mutex<Verdicts>,
 }
 
 impl Destination {
     pub(crate) fn new(label: String, storage: Storage) -> Self {
-        Self { label, status: Mutex::default(), storage, intact: tokio::sync::Mutex::default() }
+        Self { label, status: Mutex::default(), storage, verdicts: tokio::sync::Mutex::default() }
     }
 
     /// Finds the newest intact backup. A name proves nothing, because its writer may have died before verifying it, so each
     /// backup that this process did not write is downloaded once.
     pub(crate) async fn survey(&self, scratch: &Path, clock: &dyn WallClock) -> Result<(), String> {
-        let mut intact = self.intact.lock().await;
+        let mut verdicts = self.verdicts.lock().await;
         let mut stored = self.storage.list().await?;
         stored.sort();
-        forget_deleted(&mut intact, &stored);
+        forget_deleted(&mut verdicts, &stored);
         let mut last_good = None;
         for backup in stored.iter().rev() {
             let Some(taken_ms) = backup.taken_ms(clock.unix_ms()) else { continue };
             let key = (backup.id, backup.size);
-            let good = match intact.get(&key) {
-                Some(good) => *good,
-                None => self.is_intact(backup.id, scratch).await?,
+            let verdict = match verdicts.get(&key) {
+                None | Some(Verdict::Unverified) => self.verify(backup.id, scratch).await?,
+                Some(known) => *known,
             };
-            intact.insert(key, good);
-            if good {
+            verdicts.insert(key, verdict);
+            if verdict == Verdict::Intact {
                 last_good = Some(Good { taken_ms, size: backup.size });
                 break;
             }
@@ -84,13 +96,13 @@ impl Destination {
         Ok(())
     }
 
-    async fn is_intact(&self, id: u64, scratch: &Path) -> Result<bool, String> {
+    async fn verify(&self, id: u64, scratch: &Path) -> Result<Verdict, String> {
         match Scratch::download(scratch, self.storage.get(id).await?).await?.verify().await {
-            Ok(_) => Ok(true),
+            Ok(_) => Ok(Verdict::Intact),
             Err(ArchiveError::Io(e)) => Err(e.to_string()),
             Err(error) => {
                 tracing::error!(destination = self.label, id, %error, "a stored backup is corrupt");
-                Ok(false)
+                Ok(Verdict::Corrupt)
             }
         }
     }
@@ -102,25 +114,31 @@ impl Destination {
         retain: usize,
         is_leader: &impl AsyncFn() -> bool,
     ) -> Result<(), String> {
-        let mut intact = self.intact.lock().await;
+        let mut verdicts = self.verdicts.lock().await;
         let Snapshot { archive, index, taken_ms, .. } = snapshot;
         // A backup without retention is better than none.
         let stored = self.storage.list().await;
         if let Ok(stored) = &stored {
-            forget_deleted(&mut intact, stored);
+            forget_deleted(&mut verdicts, stored);
         }
         let id = plan::next_id(stored.as_deref().unwrap_or_default(), *taken_ms);
         self.storage.put(id, archive).await?;
-        let read_back = async { archive.compare(self.storage.get(id).await?).await };
-        if let Err(error) = read_back.await {
-            if !self.storage.overwrites()
-                && let Err(error) = self.delete(id, is_leader).await
-            {
-                tracing::error!(destination = self.label, id, error, "cannot delete an unverified backup");
+        let read_back = async { archive.equals(self.storage.get(id).await?).await };
+        match read_back.await {
+            Ok(true) => verdicts.insert((id, archive.size), Verdict::Intact),
+            Ok(false) => {
+                if !self.storage.overwrites()
+                    && let Err(error) = self.delete(id, is_leader).await
+                {
+                    tracing::error!(destination = self.label, id, error, "cannot delete a corrupt backup");
+                }
+                return Err("cannot verify the stored backup: it differs from what was written".to_owned());
             }
-            return Err(format!("cannot verify the stored backup: {error}"));
-        }
-        intact.insert((id, archive.size), true);
+            Err(error) => {
+                verdicts.insert((id, archive.size), Verdict::Unverified);
+                return Err(format!("cannot verify the stored backup, which is kept: {error}"));
+            }
+        };
         tracing::info!(destination = self.label, id, index, bytes = archive.size, "Saved snapshot");
         {
             let mut status = self.status.lock();
@@ -132,10 +150,12 @@ impl Destination {
             return Ok(());
         }
         let prune = async {
-            let corrupt = |backup: &Stored| intact.get(&(backup.id, backup.size)) == Some(&false);
+            let suspect = |backup: &Stored| {
+                verdicts.get(&(backup.id, backup.size)).is_some_and(|v| *v != Verdict::Intact)
+            };
             let mut first_error = None;
             // One backup that cannot be deleted, such as under a legal hold, must not keep all later ones.
-            for id in plan::expired(&stored?, id, retain, corrupt) {
+            for id in plan::expired(&stored?, id, retain, suspect) {
                 if !is_leader().await {
                     return Err(NOT_LEADER.to_owned());
                 }
@@ -165,9 +185,9 @@ impl Destination {
 
 const NOT_LEADER: &str = "leadership is not confirmed";
 
-fn forget_deleted(intact: &mut BTreeMap<(u64, u64), bool>, stored: &[Stored]) {
+fn forget_deleted(verdicts: &mut Verdicts, stored: &[Stored]) {
     let keys = stored.iter().map(|backup| (backup.id, backup.size));
-    *intact = keys.filter_map(|key| Some((key, *intact.get(&key)?))).collect();
+    *verdicts = keys.filter_map(|key| Some((key, *verdicts.get(&key)?))).collect();
 }
 
 #[cfg(test)]

@@ -7,6 +7,8 @@ const CLOCK_SKEW_MS: u64 = 5 * 60 * 1000;
 /// Wait after a failure; it doubles with each further one.
 const RETRY_FIRST: Duration = Duration::from_secs(15);
 const NANOS_PER_MS: u64 = 1_000_000;
+/// How every [`name`] begins.
+pub(crate) const NAME_PREFIX: &str = "consul-";
 
 /// A stored backup, verified or not.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -28,12 +30,12 @@ impl Stored {
 /// The name matches Consul's `consul-*.snap`, on which storage policies rely. The suffix keeps retention away from the backups
 /// of Consul's own agent, which may be the only ones that Consul can restore.
 pub(crate) fn name(id: u64) -> String {
-    format!("consul-{id:019}-praetor.snap")
+    format!("{NAME_PREFIX}{id:019}-praetor.snap")
 }
 
 /// The inverse of [`name`].
 pub(crate) fn id_of(file: &str) -> Option<u64> {
-    let id = file.strip_prefix("consul-")?.strip_suffix("-praetor.snap")?.parse().ok()?;
+    let id = file.strip_prefix(NAME_PREFIX)?.strip_suffix("-praetor.snap")?.parse().ok()?;
     (name(id) == file).then_some(id)
 }
 
@@ -46,12 +48,12 @@ pub(crate) fn next_id(stored: &[Stored], now_ms: u64) -> u64 {
     stored.iter().map(|backup| backup.id.saturating_add(1)).fold(id_at(now_ms), u64::max)
 }
 
-/// The backups to delete once `new` is verified, oldest first. Corrupt ones do not count towards `retain`; 0 keeps all.
+/// The backups to delete once `new` is verified, oldest first. Suspect ones do not count towards `retain`; 0 keeps all.
 pub(crate) fn expired(
     stored: &[Stored],
     new: u64,
     retain: usize,
-    corrupt: impl Fn(&Stored) -> bool,
+    suspect: impl Fn(&Stored) -> bool,
 ) -> Vec<u64> {
     let Some(others) = retain.checked_sub(1) else { return Vec::new() };
     let mut older: Vec<&Stored> = stored.iter().filter(|backup| backup.id < new).collect();
@@ -60,7 +62,7 @@ pub(crate) fn expired(
     while kept < others
         && let Some(backup) = older.pop()
     {
-        kept += usize::from(!corrupt(backup));
+        kept += usize::from(!suspect(backup));
     }
     older.into_iter().map(|backup| backup.id).collect()
 }

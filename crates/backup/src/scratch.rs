@@ -64,14 +64,13 @@ impl Scratch {
         read.await.map_err(|e| os_error("read the temporary file", &e))
     }
 
-    /// Checks that a download has the same content.
-    pub(crate) async fn compare(&self, mut chunks: Chunks) -> Result<(), String> {
+    /// Whether a download has the same content. An error says nothing about that.
+    pub(crate) async fn equals(&self, mut chunks: Chunks) -> Result<bool, String> {
         let mut hash = Context::new(&SHA256);
         while let Some(chunk) = next(&mut chunks).await? {
             hash.update(&chunk);
         }
-        let same = hash.finish().as_ref() == self.digest.as_ref();
-        same.then_some(()).ok_or_else(|| "it differs from what was written".to_owned())
+        Ok(hash.finish().as_ref() == self.digest.as_ref())
     }
 }
 

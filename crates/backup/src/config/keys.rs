@@ -68,6 +68,7 @@ pub const KEYS: &[Key] = &[
     text(AWS, "s3_key_prefix", "aws-s3-key-prefix", "Prefix of the S3 keys. Default: consul-snapshot."),
     text(AWS, "s3_endpoint", "aws-s3-endpoint", "URL of an S3-compatible service. [AWS_S3_ENDPOINT]"),
     boolean(AWS, "s3_force_path_style", "aws-s3-force-path-style", "Put the bucket in the URL's path instead of its host name."),
+    boolean(AWS, "s3_disable_checksum", "aws-s3-disable-checksum", "Send no x-amz-checksum-sha256 header, for services that refuse it."),
     text(AWS, "s3_static_snapshot_name", "aws-s3-static-snapshot-name", "Overwrite this one key, for buckets with versioning."),
     boolean(AWS, "s3_server_side_encryption", "aws-s3-server-side-encryption", "Encrypt with S3-managed keys (SSE-S3)."),
     boolean(AWS, "s3_enable_kms", "aws-s3-enable-kms", "Encrypt with AWS KMS (SSE-KMS)."),

@@ -56,6 +56,8 @@ pub(crate) enum Provider {
     },
     Google {
         credentials_file: Option<String>,
+        /// Where gcloud keeps its default credentials, if it has any.
+        gcloud_file: Option<String>,
     },
 }
 
@@ -133,6 +135,8 @@ fn target(
             single_key: false,
             provider: Provider::Google {
                 credentials_file: env("GOOGLE_APPLICATION_CREDENTIALS").map(str::to_owned),
+                gcloud_file: env("HOME")
+                    .map(|home| format!("{home}/.config/gcloud/application_default_credentials.json")),
             },
         },
     };
@@ -165,6 +169,10 @@ fn s3(name: String, values: &Values, env: Lookup<'_>, warnings: &mut Vec<String>
         url.set_host(Some(host)).map_err(|e| values.about("aws-s3-bucket", e))?;
     }
     let mut options = vec![("aws_virtual_hosted_style_request", host.is_some().to_string())];
+    // A bucket with Object Lock refuses an upload without a checksum.
+    if !values.is_true("aws-s3-disable-checksum") {
+        options.push(("aws_checksum_algorithm", "sha256".to_owned()));
+    }
     if values.is_true("aws-s3-enable-kms") {
         options.push(("aws_server_side_encryption", "aws:kms".to_owned()));
         options.extend(values.get("aws-s3-kms-key").map(|key| ("aws_sse_kms_key_id", key.to_owned())));

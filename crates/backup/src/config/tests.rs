@@ -69,6 +69,18 @@ fn destinations_have_the_endpoints_of_their_clouds() {
 }
 
 #[test]
+fn s3_uploads_have_a_checksum_unless_it_is_disabled() {
+    for disabled in [false, true] {
+        let body = format!(
+            r#"aws_storage {{ s3_bucket = "b", s3_region = "r", s3_disable_checksum = {disabled} }}"#
+        );
+        let Place::Bucket(bucket) = hcl(&body).unwrap().targets.remove(0).place else { panic!("no bucket") };
+        let Provider::S3 { options, .. } = bucket.provider else { panic!("not S3") };
+        assert_eq!(options.contains(&("aws_checksum_algorithm", "sha256".to_owned())), !disabled);
+    }
+}
+
+#[test]
 fn errors_name_the_file_line_and_key() {
     for (body, expected) in [
         ("snapshot {\n retian = 3 }", "a.hcl:3: snapshot.retian: unknown key"),

@@ -1,6 +1,6 @@
 //! Backups in S3, Azure Blob Storage or Google Cloud Storage.
 
-use super::aws::Credentials;
+use super::credentials;
 use crate::{
     config::{self, Provider},
     plan::{self, Stored},
@@ -10,9 +10,13 @@ use crate::{
 use futures_util::{StreamExt, TryStreamExt};
 use object_store::{
     ClientOptions, Error, MultipartUpload, ObjectMeta, ObjectStore, ObjectStoreExt, RetryConfig,
-    aws::AmazonS3Builder, azure::MicrosoftAzureBuilder, gcp::GoogleCloudStorageBuilder, path::Path,
+    aws::AmazonS3Builder,
+    azure::MicrosoftAzureBuilder,
+    gcp::GoogleCloudStorageBuilder,
+    list::{PaginatedListOptions, PaginatedListStore},
+    path::Path,
 };
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 use tokio::sync::Mutex;
 
 /// Size of one part of an upload. Only one part per destination is in memory, and S3's 10,000 parts hold the largest archive.
@@ -24,8 +28,11 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Retries of one request after a network or server error.
 const RETRIES: usize = 3;
 
+trait Store: ObjectStore + PaginatedListStore {}
+impl<T: ObjectStore + PaginatedListStore> Store for T {}
+
 pub(crate) struct Bucket {
-    store: Box<dyn ObjectStore>,
+    store: Box<dyn Store>,
     path: Path,
     pub(super) single_key: bool,
     /// Kept here so that it can be aborted after `put` was cancelled.
@@ -61,9 +68,20 @@ impl Bucket {
                 Err(e) => Err(describe(e)),
             };
         }
-        let listing = self.store.list_with_delimiter(Some(&self.path)).await.map_err(describe)?;
         let ours = |object: &ObjectMeta| Some(stored(plan::id_of(object.location.filename()?)?, object));
-        Ok(listing.objects.iter().filter_map(ours).collect())
+        // `object_store` fails a listing that has a key such as `prefix//name`, so only keys that begin like ours are listed.
+        let prefix = self.path.clone().join(plan::NAME_PREFIX);
+        let (mut all, mut page_token) = (Vec::new(), None);
+        loop {
+            let options =
+                PaginatedListOptions { delimiter: Some("/".into()), page_token, ..Default::default() };
+            let page = self.store.list_paginated(Some(prefix.as_ref()), options).await.map_err(describe)?;
+            all.extend(page.result.objects.iter().filter_map(ours));
+            page_token = page.page_token.filter(|token| !token.is_empty());
+            if page_token.is_none() {
+                return Ok(all);
+            }
+        }
     }
 
     pub(super) async fn put(&self, id: u64, archive: &Scratch) -> Result<(), String> {
@@ -103,7 +121,7 @@ impl Bucket {
     }
 }
 
-fn client(settings: &config::Bucket) -> Result<Box<dyn ObjectStore>, Error> {
+fn client(settings: &config::Bucket) -> Result<Box<dyn Store>, Error> {
     let config::Bucket { name, endpoint, provider, .. } = settings;
     let retry =
         RetryConfig { max_retries: RETRIES, retry_timeout: REQUEST_TIMEOUT, ..RetryConfig::default() };
@@ -119,7 +137,7 @@ fn client(settings: &config::Bucket) -> Result<Box<dyn ObjectStore>, Error> {
                 builder = builder.with_config(key.parse()?, value);
             }
             let builder = builder.with_bucket_name(name).with_endpoint(endpoint).with_region(&source.region);
-            let credentials = Arc::new(Credentials::new(source.as_ref().clone()));
+            let credentials = credentials::aws(source.as_ref().clone());
             // Not every S3-compatible service has bulk deletion.
             Box::new(builder.with_credentials(credentials).with_disable_bulk_delete(true).build()?)
         }
@@ -130,9 +148,12 @@ fn client(settings: &config::Bucket) -> Result<Box<dyn ObjectStore>, Error> {
             }
             Box::new(builder.with_container_name(name).with_endpoint(endpoint.clone()).build()?)
         }
-        Provider::Google { credentials_file } => {
+        Provider::Google { credentials_file, gcloud_file } => {
             let mut builder = GoogleCloudStorageBuilder::new().with_client_options(http).with_retry(retry);
-            if let Some(file) = credentials_file {
+            let file = credentials_file.as_ref().or(gcloud_file.as_ref());
+            if let Some(credentials) = file.and_then(|file| credentials::google(file.as_ref())) {
+                builder = builder.with_credentials(credentials);
+            } else if let Some(file) = credentials_file {
                 builder = builder.with_application_credentials(file);
             }
             Box::new(builder.with_bucket_name(name).with_base_url(endpoint).build()?)

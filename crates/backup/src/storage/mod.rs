@@ -1,7 +1,7 @@
 //! Directories and buckets behind one interface. A backup appears under its name whole or not at all.
 
-mod aws;
 mod bucket;
+mod credentials;
 mod directory;
 
 use crate::{
