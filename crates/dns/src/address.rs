@@ -16,9 +16,12 @@ pub(crate) enum Target {
 }
 
 impl Target {
-    fn parse(text: &str) -> Option<Self> {
+    fn parse(text: &str, imported: bool) -> Option<Self> {
+        let in_host_name = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
         match text.parse() {
             Ok(ip) => Some(Self::Ip(ip)),
+            // A peer may export any text, such as a URL.
+            Err(_) if imported && (matches!(text, "" | ".") || !text.bytes().all(in_host_name)) => None,
             Err(_) => Name::from_text(text).map(Self::Host),
         }
     }
@@ -39,7 +42,12 @@ pub(crate) struct Choice {
     pub host: Option<Name>,
 }
 
-fn choose<'a>(address: &'a str, tagged: impl Fn(&str) -> Option<&'a str>, wan: bool) -> Option<Choice> {
+fn choose<'a>(
+    address: &'a str,
+    tagged: impl Fn(&str) -> Option<&'a str>,
+    wan: bool,
+    imported: bool,
+) -> Option<Choice> {
     let tag = |key: &str| tagged(key).filter(|a| !a.is_empty());
     let (mut default, mut v4, mut v6) = (address, tag("lan_ipv4"), tag("lan_ipv6"));
     if wan {
@@ -51,9 +59,9 @@ fn choose<'a>(address: &'a str, tagged: impl Fn(&str) -> Option<&'a str>, wan: b
     if any_text.is_empty() && default.is_empty() {
         return None;
     }
-    let for_v4 = Target::parse(v4.unwrap_or(default));
-    let for_v6 = Target::parse(v6.unwrap_or(default));
-    let any = Target::parse(any_text);
+    let for_v4 = Target::parse(v4.unwrap_or(default), imported);
+    let for_v6 = Target::parse(v6.unwrap_or(default), imported);
+    let any = Target::parse(any_text, imported);
     let host = [&any, &for_v4, &for_v6].into_iter().flatten().find_map(|t| match t {
         Target::Host(name) => Some(name.clone()),
         Target::Ip(_) => None,
@@ -79,13 +87,14 @@ fn map_tag<'a>(tags: Option<&'a Map>, key: &str) -> Option<&'a str> {
 
 /// Choice for a node.
 pub(crate) fn of_node(node: &Node, wan: bool) -> Choice {
-    choose(&node.address, |key| map_tag(node.tagged_addresses.as_ref(), key), wan).unwrap_or_default()
+    choose(&node.address, |key| map_tag(node.tagged_addresses.as_ref(), key), wan, !node.peer.is_local())
+        .unwrap_or_default()
 }
 
 /// Choice for an instance by its own addresses; `None` when it has none, so that the node's count.
 pub(crate) fn of_service(service: &NodeService, wan: bool) -> Option<Choice> {
     let tags = service.tagged_addresses.as_ref();
-    choose(&service.address, |key| tags?.get(key).map(|a| a.address.as_str()), wan)
+    choose(&service.address, |key| tags?.get(key).map(|a| a.address.as_str()), wan, !service.peer.is_local())
 }
 
 /// Number of an instance's named port, if it has one of that name. Only the default port has a WAN number.
@@ -100,4 +109,23 @@ pub(crate) fn port(service: &NodeService, wan: bool) -> u16 {
         service.tagged_addresses.as_ref().filter(|_| wan).and_then(|t| t.get("wan")).map_or(0, |a| a.port);
     let port = if wan_port == 0 { service.port } else { wan_port };
     u16::try_from(port).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_imported_address_that_is_no_host_gives_no_record() {
+        let target = |address: &str| {
+            let peer = types::PeerName::new("east");
+            let service = NodeService { address: address.into(), peer, ..NodeService::default() };
+            let choice = of_service(&service, false).unwrap();
+            choice.any.or(choice.host.map(Target::Host))
+        };
+        assert!(target("db.example.").is_some() && target("2001:db8::1").is_some());
+        for odd in ["https://example.com/a", "unix:///run/web.sock", "[2001:db8::1]", "fe80::1%eth0", "."] {
+            assert_eq!(target(odd), None, "{odd}");
+        }
+    }
 }

@@ -49,6 +49,7 @@ impl Client {
     /// # Errors
     /// The connection failed, or the server refused the call at once.
     pub async fn call(&mut self, uri: &str, messages: Body) -> Result<Receiver, ReceiveError> {
+        // A peering acceptor takes a client with a user agent for Consul, and sends it smaller messages.
         let request =
             Request::post(uri).header(header::CONTENT_TYPE, GRPC_CONTENT_TYPE).header(header::TE, "trailers");
         let request = request.body(messages).map_err(transport)?;

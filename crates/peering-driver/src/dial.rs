@@ -123,7 +123,9 @@ pub(crate) async fn open_stream(
             client.call(&uri(peering, STREAM_RESOURCES), body).await.map_err(receive_failure)?;
         let first_message =
             receiver.next(MESSAGE_BYTES_MAX).await.map_err(receive_failure)?.ok_or(Failure::Closed)?;
-        Ok((client, Stream { sender, receiver, secret: secret.clone() }, first_message))
+        let stream =
+            Stream { sender, receiver, secret: secret.clone(), message_bytes_max: MESSAGE_BYTES_MAX };
+        Ok((client, stream, first_message))
     };
     let (position, (client, stream, first_message)) = first_of(addresses, attempt).await?;
     Ok(Opened { client, stream, first_message, position })

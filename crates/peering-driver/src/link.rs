@@ -24,6 +24,8 @@ pub(crate) struct Stream {
     pub receiver: grpc::Receiver,
     /// The secret that opened it.
     pub secret: SecretToken,
+    /// The largest message that the peer accepts.
+    pub message_bytes_max: usize,
 }
 
 /// An authenticated stream on its way to the worker.

@@ -11,7 +11,7 @@ use hyper::body::Incoming;
 use parking_lot::Mutex;
 use peering::{
     Failure,
-    limits::OPEN_BYTES_MAX,
+    limits::{CONSUL_DIALER_BYTES_MAX, MESSAGE_BYTES_MAX, OPEN_BYTES_MAX},
     message::{
         EXCHANGE_SECRET, ExchangeRequest, ExchangeResponse, Message, Payload, SERVICE, STREAM_RESOURCES,
     },
@@ -70,7 +70,9 @@ impl Service<Request<Incoming>> for PeerStream {
             let receiver = grpc::Receiver::new(Body::new(body));
             let result = match head.uri.path().splitn(3, '/').nth(2) {
                 Some(EXCHANGE_SECRET) => service.admit(service.exchange(receiver)).await,
-                Some(STREAM_RESOURCES) => service.admit(service.open(receiver)).await,
+                Some(STREAM_RESOURCES) => {
+                    service.admit(service.open(receiver, dialer_limit(&head.headers))).await
+                }
                 _ => return Ok(Status::unimplemented("").into_http()),
             };
             Ok(result.unwrap_or_else(|failure| {
@@ -126,7 +128,11 @@ impl PeerStream {
         }
     }
 
-    pub async fn open(&self, mut receiver: grpc::Receiver) -> Result<Response<Body>, Failure> {
+    pub async fn open(
+        &self,
+        mut receiver: grpc::Receiver,
+        message_bytes_max: usize,
+    ) -> Result<Response<Body>, Failure> {
         let context = &self.context;
         if context.deps.leadership.borrow().is_none() {
             return Err(Failure::NotLeader);
@@ -156,7 +162,10 @@ impl PeerStream {
         }
         Ok(respond(|sender| async move {
             let (done, result) = oneshot::channel();
-            match link.accepted.try_send(Accepted { stream: Stream { sender, receiver, secret }, done }) {
+            match link
+                .accepted
+                .try_send(Accepted { stream: Stream { sender, receiver, secret, message_bytes_max }, done })
+            {
                 // The worker is dropped when leadership is lost.
                 Ok(()) => result.await.unwrap_or(Err(Failure::NotLeader)),
                 Err(_) if link.accepted.is_closed() => Err(Failure::NotLeader),
@@ -164,6 +173,12 @@ impl PeerStream {
             }
         }))
     }
+}
+
+/// The largest message that a dialer accepts. The protocol does not state it, but gRPC libraries send a user agent, and no release of
+/// Praetor does.
+pub(crate) fn dialer_limit(headers: &http::HeaderMap) -> usize {
+    if headers.contains_key(http::header::USER_AGENT) { CONSUL_DIALER_BYTES_MAX } else { MESSAGE_BYTES_MAX }
 }
 
 async fn first_message(receiver: &mut grpc::Receiver) -> Result<Bytes, Failure> {

@@ -61,7 +61,7 @@ pub(crate) async fn run(
     stream: Stream,
     first: Option<Bytes>,
 ) -> Result<(), Failure> {
-    let Stream { sender, mut receiver, secret } = stream;
+    let Stream { sender, mut receiver, secret, message_bytes_max } = stream;
     // A new leader may not have applied everything yet, and a write of the previous stream may still be in flight.
     context.submit(Command::Noop).await.map_err(write_failure)?;
     let peering = context.store().peering(&link.id).cloned().ok_or(Failure::Ended)?;
@@ -89,7 +89,7 @@ pub(crate) async fn run(
             result = session.read(&mut receiver, first, updates) => result,
             Err(failure) = session.import(queued_updates) => Err(failure),
             Err(failure) = session.answer(queued_answers) => Err(failure),
-            Err(failure) = session.export() => Err(failure),
+            Err(failure) = session.export(message_bytes_max) => Err(failure),
             Err(failure) = session.send_heartbeats() => Err(failure),
             failure = session.expect_heartbeats() => Err(failure),
         }
@@ -268,8 +268,9 @@ impl Session<'_> {
         Ok(())
     }
 
-    async fn export(&self) -> Result<Infallible, Failure> {
-        let mut exporter = Exporter::new(self.peering.clone(), self.context.config.datacenter.clone());
+    async fn export(&self, message_bytes_max: usize) -> Result<Infallible, Failure> {
+        let mut exporter =
+            Exporter::new(self.peering.clone(), self.context.config.datacenter.clone(), message_bytes_max);
         let mut servers = self.context.deps.servers.clone();
         let mut changes = self.context.watch([]);
         loop {

@@ -3,7 +3,7 @@
 use crate::{
     Config, Deps, Peerings,
     link::{Accepted, Stream},
-    service::{OPEN_TIMEOUT, PeerStream, UNAUTHENTICATED_MAX},
+    service::{OPEN_TIMEOUT, PeerStream, UNAUTHENTICATED_MAX, dialer_limit},
 };
 use catalog::{ApplyCtx, ChangeSet, Store};
 use parking_lot::Mutex;
@@ -97,6 +97,7 @@ impl Leader {
             sender: theirs,
             receiver: grpc::Receiver::new(inbound),
             secret: SecretToken::new("secret"),
+            message_bytes_max: usize::MAX,
         };
         assert!(
             self.peerings.0.link("id").unwrap().accepted.try_send(Accepted { stream, done: report }).is_ok()
@@ -201,11 +202,20 @@ async fn idle_callers_are_displaced_and_time_out() {
         let service = service.clone();
         calls.spawn(async move {
             let (_idle, body) = grpc::channel::<Message>();
-            let failure = service.admit(service.open(grpc::Receiver::new(body))).await.unwrap_err();
+            let failure =
+                service.admit(service.open(grpc::Receiver::new(body), usize::MAX)).await.unwrap_err();
             (failure == Failure::Busy, began.elapsed())
         });
     }
     let ended = calls.join_all().await;
     assert_eq!(ended[0], (true, Duration::ZERO));
     assert!(ended[1..].iter().all(|end| *end == (false, OPEN_TIMEOUT)));
+}
+
+#[test]
+fn a_consul_dialer_gets_smaller_messages() {
+    let mut headers = http::HeaderMap::new();
+    assert_eq!(dialer_limit(&headers), 50 << 20);
+    headers.insert(http::header::USER_AGENT, http::HeaderValue::from_static("grpc-go/1.65.0"));
+    assert_eq!(dialer_limit(&headers), 8 << 20);
 }

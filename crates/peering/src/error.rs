@@ -1,6 +1,6 @@
 //! Why a stream ends or a resource is refused, and what the operator can do.
 
-use crate::limits::{HEARTBEAT_TIMEOUT, MESSAGE_BYTES_MAX};
+use crate::limits::HEARTBEAT_TIMEOUT;
 use types::Str;
 
 /// gRPC status codes.
@@ -172,8 +172,8 @@ pub enum Refusal {
     #[error("{0}")]
     Conflict(Str),
     /// An exported service does not fit in a message, and is sent without instances.
-    #[error("its instances exceed the message limit of {MESSAGE_BYTES_MAX} bytes")]
-    TooLarge,
+    #[error("its instances exceed the peer's message limit of {0} bytes")]
+    TooLarge(usize),
     /// The peer refused it.
     #[error("the peer answered: {0}")]
     Peer(String),
@@ -188,7 +188,7 @@ impl Refusal {
     pub fn code(&self) -> i32 {
         match self {
             Self::Invalid(_) => code::INVALID_ARGUMENT,
-            Self::Limit(..) | Self::TooLarge => code::RESOURCE_EXHAUSTED,
+            Self::Limit(..) | Self::TooLarge(_) => code::RESOURCE_EXHAUSTED,
             Self::Conflict(_) | Self::Peer(_) => code::INTERNAL,
         }
     }
@@ -197,7 +197,7 @@ impl Refusal {
     pub fn remedy(&self) -> &'static str {
         match self {
             Self::Invalid(_) => "Correct it on the exporting cluster.",
-            Self::Limit(..) | Self::TooLarge => EXPORT_LESS,
+            Self::Limit(..) | Self::TooLarge(_) => EXPORT_LESS,
             Self::Conflict(_) => {
                 "Check that no other peering, and not this cluster, has the peer's trust domain."
             }

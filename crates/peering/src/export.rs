@@ -6,7 +6,6 @@
 use crate::{
     addresses,
     error::Refusal,
-    limits::MESSAGE_BYTES_MAX,
     message::Kind,
     names::{display_name, wire_name},
     protocol::Subscriptions,
@@ -68,6 +67,8 @@ enum Job {
 pub struct Exporter {
     peering: Arc<Peering>,
     datacenter: Str,
+    /// The largest message that the peer accepts.
+    message_bytes_max: usize,
     /// By name on the wire.
     services: BTreeMap<Str, Service>,
     exports: Watch,
@@ -85,12 +86,13 @@ pub struct Exporter {
 
 impl Exporter {
     /// An exporter that has sent nothing.
-    pub fn new(peering: Arc<Peering>, datacenter: Str) -> Self {
+    pub fn new(peering: Arc<Peering>, datacenter: Str, message_bytes_max: usize) -> Self {
         let any_chain = Query::Chain { tenancy: Tenancy::default(), service: Default::default() };
         let chains =
             topics_of(&any_chain, false).into_iter().filter(|topic| !matches!(topic, Topic::VirtualIp(..)));
         Self {
             datacenter,
+            message_bytes_max,
             services: BTreeMap::new(),
             exports: Watch::default(),
             roots: Watch::new([TableTopic::CaRoots.into()]),
@@ -271,8 +273,8 @@ impl Exporter {
             Ok(Bytes::new())
         };
         let (value, problem) = match encoded {
-            Ok(value) if value.len() + ENVELOPE_BYTES > MESSAGE_BYTES_MAX => {
-                (Bytes::new(), Some(Refusal::TooLarge))
+            Ok(value) if value.len() + ENVELOPE_BYTES > self.message_bytes_max => {
+                (Bytes::new(), Some(Refusal::TooLarge(self.message_bytes_max)))
             }
             Ok(value) => (value, None),
             Err(problem) => (Bytes::new(), Some(problem)),

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 /// Largest message on an authenticated stream, in bytes.
 pub const MESSAGE_BYTES_MAX: usize = 50 << 20;
+/// Largest message that a Consul dialer accepts, in bytes.
+pub const CONSUL_DIALER_BYTES_MAX: usize = 8 << 20;
 /// Largest message before authentication, in bytes.
 pub const OPEN_BYTES_MAX: usize = 4096;
 /// Longest peering token, in bytes.

@@ -93,7 +93,10 @@ impl Pair {
 
     fn stream(east: &Store, west: &Store) -> (Exporter, Importer) {
         let record = |store: &Store| Arc::clone(store.peerings().next().unwrap());
-        (Exporter::new(record(east), "dc1".into()), Importer::new(west, record(west)))
+        (
+            Exporter::new(record(east), "dc1".into(), crate::limits::MESSAGE_BYTES_MAX),
+            Importer::new(west, record(west)),
+        )
     }
 
     fn reconnect(&mut self) {

@@ -49,11 +49,7 @@ pub(crate) fn instance(
         }
         Ok(())
     });
-    let complete = match node.name.is_empty() || service.id.is_empty() {
-        true => Err(Refusal::invalid("node name or service ID is missing")),
-        false => Ok(()),
-    };
-    parsed.and(complete).map_err(|why| {
+    parsed.and_then(|()| check_complete(&node, &service)).map_err(|why| {
         let (id, node) = (excerpt(&service.id), excerpt(&node.name));
         Refusal::Invalid(format!("instance {id:?} on node {node:?}: {why}"))
     })?;
@@ -71,14 +67,26 @@ pub(crate) fn instance(
     Ok(CheckServiceNode { node: Arc::new(node), service: Arc::new(service), checks })
 }
 
+/// An ordinary instance may have any address, such as a URL, which only the HTTP API returns. A sidecar's address is dialed by proxies.
+fn check_complete(node: &Node, service: &NodeService) -> Result<(), Refusal> {
+    if node.name.is_empty() || service.id.is_empty() {
+        return Err(Refusal::invalid("node name or service ID is missing"));
+    }
+    let address = if service.address.is_empty() { &node.address } else { &service.address };
+    if service.kind == ServiceKind::ConnectProxy && !address.is_empty() && !is_host(address) {
+        return Err(Refusal::Invalid(format!("{:?} is not an IP address or host name", excerpt(address))));
+    }
+    Ok(())
+}
+
 fn read_node(bytes: &[u8], node: &mut Node) -> Result<(), Refusal> {
     fields(bytes, |field, value| {
         match field {
             1 => node.id = Some(value.text()?).filter(|id| is_uuid(id)).map(Str::new).unwrap_or_default(),
             2 => node.name = name("node name", value)?.into(),
-            3 => node.address = host(value)?,
+            3 => node.address = name("node address", value)?,
             4 => node.datacenter = name("datacenter", value)?.into(),
-            5 => entry(value, &mut node.tagged_addresses, |_, address| host(address).map(Some))?,
+            5 => entry(value, &mut node.tagged_addresses, |_, address| host(address))?,
             6 => entry(value, &mut node.meta, |_, text| map_text(text).map(Some))?,
             10 => node.locality = Some(locality(value)?),
             _ => {}
@@ -101,7 +109,7 @@ fn read_service(
             2 => service.id = name("service ID", value)?.into(),
             4 if tags.len() == TAGS_MAX => return Err(Refusal::Limit("tags", TAGS_MAX)),
             4 => tags.push(Str::new(value.text()?)),
-            5 => service.address = host(value)?,
+            5 => service.address = name("address", value)?,
             6 => entry(value, &mut service.meta, |_, text| map_text(text).map(Some))?,
             7 => service.port = number("port", value)?,
             8 => service.weights = weights(value)?,
@@ -221,11 +229,9 @@ fn name(what: &'static str, value: Value<'_>) -> Result<Str, Refusal> {
     limits::name(what, text).map(|()| Str::new(text)).map_err(|why| Refusal::Invalid(why.to_string()))
 }
 
-fn host(value: Value<'_>) -> Result<Str, Refusal> {
-    match value.text()? {
-        text if text.is_empty() || is_host(text) => Ok(Str::new(text)),
-        text => Err(Refusal::Invalid(format!("{:?} is not an IP address or host name", excerpt(text)))),
-    }
+/// A tagged address; `None` if it is neither an IP address nor a host name.
+fn host(value: Value<'_>) -> Result<Option<Str>, Refusal> {
+    Ok(Some(value.text()?).filter(|text| text.is_empty() || is_host(text)).map(Str::new))
 }
 
 fn number(what: &str, value: Value<'_>) -> Result<i64, Refusal> {
@@ -252,16 +258,16 @@ fn tagged_address(tag: &str, value: Value<'_>) -> Result<Option<ServiceAddress>,
     if tag.starts_with(VIRTUAL_TAG) {
         return Ok(None);
     }
-    let mut tagged = ServiceAddress::default();
+    let (mut address, mut port) = (Some(Str::default()), Some(0));
     fields(value.bytes()?, |field, value| {
         match field {
-            1 => tagged.address = host(value)?,
-            2 => tagged.port = number("port", value)?,
+            1 => address = host(value)?,
+            2 => port = number("port", value).ok(),
             _ => {}
         }
         Ok(())
     })?;
-    Ok(Some(tagged))
+    Ok(address.zip(port).map(|(address, port)| ServiceAddress { address, port }))
 }
 
 fn locality(value: Value<'_>) -> Result<Locality, Refusal> {

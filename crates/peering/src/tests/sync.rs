@@ -175,3 +175,22 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_service_above_the_peers_message_limit_is_sent_without_instances() {
+    let mut pair = Pair::new();
+    pair.exporter = Exporter::new(Arc::clone(pair.east.peerings().next().unwrap()), "dc1".into(), 8192);
+    pair.export(&[("big", "west"), ("web", "west")]);
+    pair.register("n1", instance("web", "web"), "passing");
+    pair.register(
+        "n1",
+        NodeService { tags: Some(vec!["x".repeat(200).into(); 50]), ..instance("big", "big") },
+        "passing",
+    );
+    let sent = pair.outgoing();
+    let of = |id: &str| {
+        sent.iter().find(|out| out.id == id).map(|out| (out.value.is_empty(), out.problem.clone()))
+    };
+    assert_eq!(of("big"), Some((true, Some(Refusal::TooLarge(8192)))));
+    assert_eq!(of("web"), Some((false, None)));
+}

@@ -6,7 +6,10 @@ use crate::{
     resource::{encode, encode_bundle, encode_list},
     wire::Writer,
 };
-use types::{peering::PeerMeta, record::Node};
+use types::{
+    peering::PeerMeta,
+    record::{Node, ServiceAddress},
+};
 
 fn row(service: NodeService) -> CheckServiceNode {
     let node = Arc::new(Node { name: "n1".into(), ..Node::default() });
@@ -59,7 +62,7 @@ fn an_invalid_instance_is_removed_and_the_others_stay() {
     for (bad, why) in [
         (NodeService { port: 65_536, ..other() }, "port 65536 is out of range"),
         (NodeService { port: -1, ..other() }, "port -1 is out of range"),
-        (NodeService { address: "a b".into(), ..other() }, "is not an IP address or host name"),
+        (NodeService { address: "a\nb".into(), ..other() }, "address"),
         (NodeService { tags: Some(vec![Str::default(); 10_001]), ..other() }, "more than 10000 tags"),
         (NodeService { tags: Some(vec!["x".repeat(600_000).into()]), ..other() }, "bytes in an instance"),
         (instance("web", ""), "service ID is missing"),
@@ -80,6 +83,43 @@ fn an_invalid_instance_is_removed_and_the_others_stay() {
     }
     assert_eq!(pair.offer(Kind::Service, "web", &b"\x0a\xff"[..]), "malformed protobuf");
     assert_eq!(pair.imported("web"), []);
+}
+
+#[test]
+fn any_address_is_imported_except_for_a_sidecar_or_under_a_tag() {
+    let mut pair = Pair::new();
+    let roots = token(&pair.east).roots;
+    pair.offer(Kind::TrustBundle, "roots", encode_bundle(DOMAIN, [roots[0].as_str()], "default"));
+    let meta = PeerMeta {
+        sni: vec![format!("web.default.default.west.external.{DOMAIN}").into()],
+        spiffe_ids: vec![format!("spiffe://{DOMAIN}/gateway/mesh/dc/dc1").into()],
+        protocol: "tcp".into(),
+    };
+    for odd in ["https://example.com/a", "unix:///run/web.sock", "[2001:db8::1]", "fe80::1%eth0"] {
+        let tags =
+            [("lan", "10.0.0.1"), ("wan", odd)].map(|(tag, address)| (Str::new(tag), Str::new(address)));
+        let node = Node {
+            name: "n1".into(),
+            address: odd.into(),
+            tagged_addresses: Some(tags.clone().into()),
+            ..Node::default()
+        };
+        let tagged = tags.map(|(tag, address)| (tag, ServiceAddress { address, port: 80 }));
+        let service = NodeService {
+            address: odd.into(),
+            tagged_addresses: Some(tagged.into()),
+            ..instance("web", "web")
+        };
+        let rows = [CheckServiceNode { node: Arc::new(node), ..row(service) }];
+        assert_eq!(pair.offer(Kind::Service, "web", encode::service("web", &rows)), "");
+        let CheckServiceNode { node, service, .. } = &pair.imported("web")[0];
+        assert_eq!([node.address.as_str(), service.address.as_str()], [odd; 2]);
+        assert!(node.tagged_addresses.iter().flatten().map(|(tag, _)| tag.as_str()).eq(["lan"]));
+        assert!(service.tagged_addresses.iter().flatten().map(|(tag, _)| tag.as_str()).eq(["lan"]));
+
+        let refusal = pair.offer(Kind::Service, "web-sidecar-proxy", encode::sidecar("web", &rows, &meta));
+        assert!(refusal.contains("is not an IP address or host name"), "{refusal}");
+    }
 }
 
 #[test]
