@@ -103,10 +103,15 @@ fn a_secure_datacenter_is_made_and_grows() -> Result<()> {
     wait_for("the servers by name", answer).with_context(logs)?;
 
     let one_more = format!("web-2={}", address(5));
-    let added = praetor(&["secure", "-add-client", &one_more, path])?;
+    let added = praetor(&["secure", "-add-client", &one_more, "-add-server", &address(6), path])?;
     ensure!(added.status.success(), "{}", said(&added));
     agents.push(start(&dir.join("web-2"))?);
-    wait_for("a fifth member", || (nodes(&dir)? == 5).then_some(())).with_context(logs)?;
+    agents.push(start(&dir.join("server-4"))?);
+    wait_for("six members", || (nodes(&dir)? == 6).then_some(())).with_context(logs)?;
+    let peers = || said(&operate(&dir, "operator raft list-peers").ok()?).contains("server-4").then_some(());
+    wait_for("a fourth Raft peer", peers).with_context(logs)?;
+    let log = fs::read_to_string(dir.join("server-4/log.txt"))?;
+    ensure!(!log.contains("failed to bootstrap"), "{log}");
 
     // A token that an operator makes works at once, and not any more once it is gone.
     let token =

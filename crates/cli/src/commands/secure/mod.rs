@@ -49,6 +49,11 @@ pub(super) static COMMAND: Command = Command {
             Kind::List,
             "Add a client agent to the running datacenter; same format as -client.",
         ),
+        Flag::new(
+            "add-server",
+            Kind::List,
+            "Add a server to the running datacenter; same format as -server.",
+        ),
         Flag::new("client", Kind::List, "Client agent, as NAME, ADDRESS or NAME=ADDRESS. May be repeated."),
         Flag::new("dc", Kind::Text, "Datacenter name. Default: dc1."),
         Flag::new("days", Kind::Int, "Validity of agent certificates, in days. Default: 365."),
@@ -64,7 +69,8 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     let Some(dir) = session.flags.args.first().map(PathBuf::from) else {
         return Err(Failure::with_help("Missing DIRECTORY argument"));
     };
-    let added = session.flags.list("add-client").to_vec();
+    let of = |flag, server| session.flags.list(flag).iter().map(move |text| (text.clone(), server));
+    let added: Vec<(String, bool)> = of("add-server", true).chain(of("add-client", false)).collect();
     let stored = stored(&dir)?;
     let given = !session.flags.list("server").is_empty() || !session.flags.list("client").is_empty();
     let mut plan = match stored {
@@ -72,7 +78,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         Some(plan) => plan,
         None if !added.is_empty() => {
             return Err(Failure::new(format!(
-                "There is no {PLAN} in {}: -add-client adds to a datacenter that this command made",
+                "There is no {PLAN} in {}: -add-client and -add-server add to a datacenter that this command made",
                 dir.display()
             )));
         }
@@ -83,12 +89,14 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
             plan
         }
     };
-    let mut made = authority(&dir, &plan)?;
-    for text in &added {
-        let agent = new_agent(text, false, plan.agents.iter().filter(|a| !a.server).count() + 1)?;
-        if plan.agents.iter().any(|a| a.name == agent.name) {
-            continue;
+    let mut grown = plan.clone();
+    for (text, server) in added {
+        if let Some((name, address)) = grown.addition(&text, server).map_err(Failure::new)? {
+            grown.agents.push(Agent { name, address, server, added: server, token: new_secret()? });
         }
+    }
+    let mut made = authority(&dir, &plan)?;
+    for agent in grown.agents.split_off(plan.agents.len()) {
         // Its token comes first: a directory whose agent is let in nowhere helps nobody.
         admit(session, &dir, &plan, &agent)?;
         plan.agents.push(agent);
@@ -181,10 +189,13 @@ fn same(session: &Context<'_, '_>, stored: Plan) -> Result<Plan, Failure> {
         let of = plan.agents.iter().filter(|a| a.server == server);
         of.map(|a| (a.name.clone(), a.address.clone())).collect::<BTreeSet<_>>()
     };
-    // Clients may have been added since.
-    if who(&asked, true) != who(&stored, true) || !who(&asked, false).is_subset(&who(&stored, false)) {
+    // Agents may have been added since.
+    let original = stored.servers().filter(|a| !a.added);
+    if !original.map(|a| (a.name.clone(), a.address.clone())).all(|a| who(&asked, true).contains(&a))
+        || [true, false].into_iter().any(|server| !who(&asked, server).is_subset(&who(&stored, server)))
+    {
         return Err(Failure::new(
-            "The directory holds a datacenter with other agents. Add clients with -add-client; servers are not changed here",
+            "The directory holds a datacenter with other agents. Add agents with -add-client or -add-server",
         ));
     }
     Ok(stored)
@@ -192,7 +203,7 @@ fn same(session: &Context<'_, '_>, stored: Plan) -> Result<Plan, Failure> {
 
 fn new_agent(text: &str, server: bool, number: usize) -> Result<Agent, Failure> {
     let (name, address) = plan::named(text, server, number).map_err(Failure::new)?;
-    Ok(Agent { name, address, server, token: new_secret()? })
+    Ok(Agent { name, address, server, added: false, token: new_secret()? })
 }
 
 fn random<const N: usize>() -> Result<[u8; N], Failure> {
@@ -262,7 +273,7 @@ fn authority(dir: &Path, plan: &Plan) -> Result<bool, Failure> {
     Ok(made | add(&dir.join(ENV), &text, CERT_MODE)?)
 }
 
-/// Makes the token of a new client in the running datacenter.
+/// Makes the token of a new agent in the running datacenter.
 fn admit(session: &mut Context<'_, '_>, dir: &Path, plan: &Plan, agent: &Agent) -> Outcome {
     let url = plan.servers().next().map(Agent::url).unwrap_or_default();
     let (ca, token) = (dir.join(CA).display().to_string(), dir.join(TOKEN).display().to_string());

@@ -28,6 +28,9 @@ pub(super) struct Agent {
     /// IP address or host name, `""` where the agent finds its address itself.
     pub(super) address: String,
     pub(super) server: bool,
+    /// A server that was added to the running datacenter. It takes no part in bootstrapping.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) added: bool,
     /// Secret of its token.
     pub(super) token: SecretToken,
 }
@@ -79,6 +82,30 @@ impl Plan {
         self.agents.iter().filter(|a| a.server)
     }
 
+    /// The name and address of an agent to add; `None` if it exists.
+    ///
+    /// # Errors
+    /// It is invalid, or another agent has its name or address.
+    pub(super) fn addition(&self, text: &str, server: bool) -> Result<Option<(String, String)>, String> {
+        let by_name = |name: &str| self.agents.iter().find(|a| a.name.eq_ignore_ascii_case(name));
+        let mut number = self.agents.iter().filter(|a| a.server == server).count() + 1;
+        let (mut name, address) = named(text, server, number)?;
+        let is_named = address != text;
+        while !is_named && by_name(&name).is_some() {
+            number += 1;
+            (name, _) = named(text, server, number)?;
+        }
+        let by_address = || self.agents.iter().find(|a| !address.is_empty() && a.address == address);
+        let Some(other) = by_name(&name).or_else(by_address) else { return Ok(Some((name, address))) };
+        if is_named && !other.name.eq_ignore_ascii_case(&name) || !is_named && other.server != server {
+            return Err(format!("{} already has the address {address}", other.name));
+        }
+        if other.server != server || !address.is_empty() && other.address != address {
+            return Err(format!("Another agent is already named {}", other.name));
+        }
+        Ok(None)
+    }
+
     /// The configuration of an agent, which finds its other files beside it.
     pub(super) fn configuration(&self, agent: &Agent) -> String {
         let text = |text: &str| json!(text).to_string();
@@ -92,8 +119,8 @@ impl Plan {
         if self.domain != "consul" {
             out += &format!("domain     = {}\n", text(&self.domain));
         }
-        if agent.server {
-            out += &format!("bootstrap_expect = {}\n", self.servers().count());
+        if agent.server && !agent.added {
+            out += &format!("bootstrap_expect = {}\n", self.servers().filter(|s| !s.added).count());
         }
         out += "\ndata_dir = \"data\"\n";
         if agent.ip().is_some() {
@@ -140,5 +167,34 @@ mod tests {
             assert_eq!(named(bad, false), Err(()), "{bad:?}");
         }
         assert_eq!(named("", true), Err(()));
+    }
+
+    #[test]
+    fn an_added_server_gets_a_free_name_and_does_not_bootstrap() {
+        let server = |name: &str, address: &str, added| Agent {
+            name: name.into(),
+            address: address.into(),
+            server: true,
+            added,
+            token: SecretToken::default(),
+        };
+        let plan = Plan {
+            datacenter: "dc1".into(),
+            domain: "consul".into(),
+            gossip_key: SecretToken::default(),
+            management: SecretToken::default(),
+            agents: vec![server("server-1", "10.0.0.1", false), server("server-3", "10.0.0.3", true)],
+        };
+        assert!(plan.configuration(&plan.agents[0]).contains("bootstrap_expect = 1\n"));
+        assert!(!plan.configuration(&plan.agents[1]).contains("bootstrap"));
+        assert_eq!(plan.addition("10.0.0.4", true), Ok(Some(("server-4".into(), "10.0.0.4".into()))));
+        for existing in ["10.0.0.3", "Server-3=10.0.0.3"] {
+            assert_eq!(plan.addition(existing, true), Ok(None), "{existing}");
+        }
+        for (text, server) in
+            [("x=10.0.0.3", true), ("server-1=10.0.0.9", true), ("10.0.0.1", false), ("server-1", false)]
+        {
+            assert!(plan.addition(text, server).unwrap_err().contains("already"), "{text}");
+        }
     }
 }
