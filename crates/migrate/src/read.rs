@@ -1,5 +1,7 @@
 //! Reads one group of objects from a cluster. A read that fails is an error, never an empty listing.
 
+pub(crate) mod changes;
+
 use crate::{
     Cluster, Error, Selection,
     carry::Profile,
@@ -22,6 +24,8 @@ pub(crate) struct Watch {
     pub(crate) path: Path,
     pub(crate) params: Params,
     pub(crate) index: u64,
+    /// The KV prefix that it watches, if any.
+    pub(crate) prefix: Option<(Scope, String)>,
 }
 
 /// The route of one ACL object, partition or namespace, and of their listing.
@@ -73,10 +77,31 @@ struct Reader<'a> {
     watches: Vec<Watch>,
 }
 
-impl Reader<'_> {
+impl<'a> Reader<'a> {
+    /// A reader whose listing has the cluster's scopes and no objects.
+    async fn with_scopes(cluster: &'a Cluster, profile: &Profile) -> Result<Self, Error> {
+        let mut reader = Self { cluster, listing: Listing::default(), watches: Vec::new() };
+        if profile.tenancy {
+            reader.tenancies().await?;
+        }
+        reader.listing.objects.clear();
+        Ok(reader)
+    }
+
+    /// The names have the same index as the keys, and a small response.
+    fn watch_prefix(&mut self, scope: &Scope, prefix: &str, answer: &Answer) {
+        self.listing.filtered |= is_filtered(answer);
+        self.watches.push(Watch {
+            path: Path::of("/v1/kv/", prefix),
+            params: names_params(scope),
+            index: answer.index,
+            prefix: Some((scope.clone(), prefix.to_owned())),
+        });
+    }
+
     fn watch(&mut self, path: Path, params: Params, answer: &Answer) {
         self.listing.filtered |= is_filtered(answer);
-        self.watches.push(Watch { path, params, index: answer.index });
+        self.watches.push(Watch { path, params, index: answer.index, prefix: None });
     }
 
     async fn rows(&mut self, path: &str, scope: &Scope) -> Result<Vec<Value>, Error> {
@@ -167,12 +192,11 @@ impl Reader<'_> {
         let (answer, whole) = match self.cluster.get(path.clone(), with("recurse")).await {
             // More than the client takes in one response.
             Err(e) if e.to_string().contains("length limit exceeded") => {
-                (self.cluster.get(path.clone(), with("keys")).await?, false)
+                (self.cluster.get(path, with("keys")).await?, false)
             }
             answer => (answer?, true),
         };
-        // The same index, with a small response.
-        self.watch(path, [with("keys"), vec![("separator", "/".into())]].concat(), &answer);
+        self.watch_prefix(scope, prefix, &answer);
         // The index shows that this 404 is the agent's, and not that of a proxy in front of it.
         if answer.status == 404 && answer.index != 0 {
             return Ok(());
@@ -204,6 +228,11 @@ impl Reader<'_> {
         }
         Ok(())
     }
+}
+
+/// The parameters that list the keys and folders directly under a prefix.
+fn names_params(scope: &Scope) -> Params {
+    [scope.params(), vec![("keys", String::new()), ("separator", "/".into())]].concat()
 }
 
 /// A KV operation of a transaction, in a namespace.

@@ -235,11 +235,19 @@ pub(crate) fn external_node(scope: &Scope, row: &Value, locality: &Value) -> Vec
         return vec![(node, Object { hold, ..Object::new(Value::Null) })];
     }
     let checks = |service: &str| {
-        let mut own: Vec<_> =
-            items(&row["Checks"]).iter().filter(|c| text(c, "ServiceID") == service).collect();
+        let is_own = |check: &&Value| text(check, "ServiceID").to_lowercase() == service.to_lowercase();
+        let mut own: Vec<_> = items(&row["Checks"]).iter().filter(is_own).collect();
         own.sort_by_key(|check| text(check, "CheckID"));
-        let shaped =
-            |check: &Value| finish(scope, check.clone(), &["ServiceName", "ServiceTags"], Vec::new()).body;
+        let shaped = |check: &Value| {
+            let mut check = check.clone();
+            // Consul keeps the letter case in which a check named its node and service.
+            for (field, spelling) in [("Node", name), ("ServiceID", service)] {
+                if let Some(value) = check.get_mut(field) {
+                    *value = spelling.into();
+                }
+            }
+            finish(scope, check, &["ServiceName", "ServiceTags"], Vec::new()).body
+        };
         own.into_iter().map(shaped).collect::<Value>()
     };
     let mut out = Vec::new();

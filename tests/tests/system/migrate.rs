@@ -160,6 +160,25 @@ fn a_cluster_is_copied_followed_and_copied_back() -> Result<()> {
     old.send("DELETE", "/v1/kv/app/?recurse", &Value::Null)?;
     printed(&format!("delete token {ACCESSOR}")).and_then(|_| printed("delete kv app/a"))?;
     ensure!(new.status("/v1/acl/token/self", SECRET) == 403 && new.has("/v1/kv/app/b?raw", "moved"));
+
+    // Among many keys, the follower searches for the ones that changed. The conflict and the count carry over.
+    let set = |n: usize| json!({"KV": {"Verb": "set", "Key": format!("many/{}/{n}", n / 10), "Value": ""}});
+    for first in [0, 100, 200] {
+        old.send("PUT", "/v1/txn", &(first..first + 100).map(set).collect())?;
+    }
+    let status = |objects: usize| format!("In sync except for 1 conflict: {objects} objects");
+    printed(&status(309))?;
+    old.send("PUT", "/v1/kv/many/17/171", &json!("changed"))?;
+    old.send("DELETE", "/v1/kv/many/2/?recurse", &Value::Null)?;
+    old.send("PUT", "/v1/kv/many/.new", &json!(1))?;
+    printed("update kv many/17/171")
+        .and_then(|_| printed("create kv many/.new"))
+        .and_then(|_| printed("delete kv many/2/29"))?;
+    ensure!(
+        new.has("/v1/kv/many/17/171?raw", "changed") && new.status("/v1/kv/many/20/200", new.token) == 200
+    );
+    old.send("DELETE", "/v1/kv/many/?recurse", &Value::Null)?;
+    wait_for("the deletion", || (new.status("/v1/kv/many/?keys", new.token) == 404).then_some(()))?;
     follower.signal(Signal::TERM)?;
     ensure!(follower.wait_end(Duration::from_secs(20)).is_some_and(|status| status.success()));
 

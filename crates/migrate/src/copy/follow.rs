@@ -23,16 +23,22 @@ const GAP: Duration = Duration::from_millis(200);
 pub(super) struct Round {
     pub(super) watches: Vec<Watch>,
     pub(super) took: Duration,
+    /// Time since the whole group was compared.
+    pub(super) age: Duration,
     pub(super) conflicts: bool,
     /// Copies in a row that ended with errors.
     pub(super) failures: u32,
 }
 
+/// How often a whole group without errors is compared.
+pub(super) fn resync_interval(conflicts: bool) -> Duration {
+    if conflicts { CONFLICT_RESYNC } else { RESYNC }
+}
+
 /// Returns when the source has changed, or when it is time to compare anyway.
 pub(super) async fn until_due(source: &Cluster, round: Round) {
     let mut limit = match round.failures {
-        0 if round.conflicts => CONFLICT_RESYNC,
-        0 => RESYNC,
+        0 => resync_interval(round.conflicts).saturating_sub(round.age),
         failures => (GAP * (1 << failures.min(10))).min(RETRY_MAX),
     };
     if round.watches.len() > WATCHES_MAX || round.watches.iter().any(|watch| watch.index == 0) {

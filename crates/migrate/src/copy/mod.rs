@@ -10,8 +10,12 @@ mod write;
 use crate::{
     Cluster, Error, Selection,
     carry::{Profile, Route},
-    object::{Group, Kind, Listing, Scope, short_hash},
-    read::{Watch, read},
+    object::{Group, Id, Kind, Listing, Scope, short_hash},
+    read::{
+        Watch,
+        changes::{Changes, KnownKeys, read_keys},
+        read,
+    },
 };
 use follow::Round;
 use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
@@ -75,8 +79,18 @@ pub async fn run(
     };
     let record =
         Record::open(&options.state_dir, &source_name, &dest_name, options.dry_run).map_err(Error::Fatal)?;
-    let mut copy =
-        Copier { source, dest, from, to, options, clock, record, report, simulated: BTreeSet::new() };
+    let mut copy = Copier {
+        source,
+        dest,
+        from,
+        to,
+        options,
+        clock,
+        record,
+        report,
+        simulated: BTreeSet::new(),
+        followed: None,
+    };
     let (follow, owner) = (copy.options.follow, copy.record.owner.clone());
     if follow {
         guard::claim(dest, &source_name, &owner).await?;
@@ -152,6 +166,21 @@ struct Copier<'a> {
     report: Report<'a>,
     /// The namespaces that a dry run would have created.
     simulated: BTreeSet<Scope>,
+    followed: Option<FollowedKeys>,
+}
+
+/// What a follower keeps from a copy of the KV group without errors, so that the next one covers only the keys that changed.
+struct FollowedKeys {
+    known: KnownKeys,
+    findings: Findings,
+    /// When all keys were last compared.
+    compared: Instant,
+}
+
+impl FollowedKeys {
+    fn is_current(&self) -> bool {
+        self.compared.elapsed() < follow::resync_interval(self.findings.count(Level::Conflict) > 0)
+    }
 }
 
 impl Copier<'_> {
@@ -200,7 +229,9 @@ impl Copier<'_> {
     /// Copies one group. A failed request becomes a finding.
     async fn round(&mut self, group: Group) -> Result<(Findings, Round), Error> {
         let (started, mut findings) = (Instant::now(), Findings::default());
-        let watches = match self.copy(group, &mut findings).await {
+        let last = self.followed.take_if(|_| group == Group::Kv).filter(FollowedKeys::is_current);
+        let is_scheduled = last.is_none();
+        let watches = match self.copy_changes_or_all(group, last, &mut findings).await {
             Ok(watches) => watches,
             Err(Error::Request(why)) => {
                 findings.note(Level::Error, group.name(), why);
@@ -208,17 +239,56 @@ impl Copier<'_> {
             }
             Err(fatal) => return Err(fatal),
         };
-        Ok((findings, Round { watches, took: started.elapsed(), ..Round::default() }))
+        let mut round = Round { watches, took: started.elapsed(), ..Round::default() };
+        if let Some(followed) = self.followed.as_ref().filter(|_| group == Group::Kv) {
+            round.age = followed.compared.elapsed();
+            // The next copy is cheap, so it need not wait.
+            if is_scheduled {
+                round.took = Duration::ZERO;
+            }
+        }
+        Ok((findings, round))
     }
 
-    /// Reads the source, and holds back what must not be written.
-    async fn read_source(
-        &self,
+    async fn copy_changes_or_all(
+        &mut self,
         group: Group,
+        mut last: Option<FollowedKeys>,
         findings: &mut Findings,
-    ) -> Result<(Listing, Vec<Watch>), Error> {
+    ) -> Result<Vec<Watch>, Error> {
+        let changes = match &mut last {
+            // If the source fails, the complete read reports it.
+            Some(last) => last.known.read_changes(self.source, &self.from).await.unwrap_or_default(),
+            None => None,
+        };
+        let (known, compared, watches) = if let Some((last, changes)) = last.zip(changes) {
+            let Changes { ids, listing, watches } = changes;
+            *findings = last.findings;
+            let subjects: BTreeSet<String> = ids.keys().map(Id::to_string).collect();
+            findings.notes.retain(|(_, subject, _)| !subjects.contains(subject));
+            let selection = &self.options.selection;
+            findings.objects -= ids.iter().filter(|(id, existed)| **existed && selection.covers(id)).count();
+            let ids: BTreeSet<Id> = ids.into_keys().filter(|id| selection.covers(id)).collect();
+            if !ids.is_empty() {
+                self.copy(group, listing, Some(&ids), findings).await?;
+            }
+            (Some(last.known), last.compared, watches)
+        } else {
+            let (source, watches) = read(self.source, &self.from, group, &self.options.selection).await?;
+            let known =
+                (group == Group::Kv && self.options.follow).then(|| KnownKeys::new(&source, &watches));
+            self.copy(group, source, None, findings).await?;
+            (known, Instant::now(), watches)
+        };
+        if let Some(known) = known.filter(|_| findings.count(Level::Error) == 0) {
+            self.followed = Some(FollowedKeys { known, findings: findings.clone(), compared });
+        }
+        Ok(watches)
+    }
+
+    /// Holds back what must not be written.
+    fn hold_back(&self, group: Group, source: &mut Listing, findings: &mut Findings) {
         let selection = &self.options.selection;
-        let (mut source, watches) = read(self.source, &self.from, group, selection).await?;
         if source.filtered {
             findings.note(
                 Level::Error,
@@ -240,11 +310,13 @@ impl Copier<'_> {
                 findings.note(Level::Warning, id, why);
             }
         }
-        Ok((source, watches))
     }
 
-    async fn read_dest(&self, group: Group) -> Result<Listing, Error> {
-        let (mut dest, _) = read(self.dest, &self.to, group, &self.options.selection).await?;
+    async fn read_dest(&self, group: Group, only: Option<&BTreeSet<Id>>) -> Result<Listing, Error> {
+        let mut dest = match only {
+            Some(ids) => read_keys(self.dest, &self.to, ids).await?,
+            None => read(self.dest, &self.to, group, &self.options.selection).await?.0,
+        };
         if dest.filtered {
             return Err(self.dest.error("ACLs hide some from the token, so none is written"));
         }
@@ -263,17 +335,24 @@ impl Copier<'_> {
         Ok(())
     }
 
-    async fn copy(&mut self, group: Group, findings: &mut Findings) -> Result<Vec<Watch>, Error> {
-        let (source, watches) = self.read_source(group, findings).await?;
-        let mut dest = self.read_dest(group).await?;
+    /// Copies a group, or `only` some of its keys.
+    async fn copy(
+        &mut self,
+        group: Group,
+        mut source: Listing,
+        only: Option<&BTreeSet<Id>>,
+        findings: &mut Findings,
+    ) -> Result<(), Error> {
+        self.hold_back(group, &mut source, findings);
+        let mut dest = self.read_dest(group, only).await?;
         let mut outcomes: BTreeMap<Step, write::Outcome> = BTreeMap::new();
         let mut written = BTreeSet::new();
         let mut progress = false;
         let plan = loop {
             let (record, options, accessor) = (&self.record, &self.options, &*self.to.accessor);
-            let mut plan =
-                Planner { group, source: &source, dest: &dest, record, options, accessor, written: &written }
-                    .plan();
+            let planner =
+                Planner { group, source: &source, dest: &dest, record, options, accessor, written: &written };
+            let mut plan = only.map_or_else(|| planner.plan(), |ids| planner.plan_for(ids.iter().collect()));
             // What the destination refused may depend on what was written since, as config entries do.
             let is_open =
                 |step: &&Step| outcomes.get(step).is_none_or(|outcome| outcome.is_err() && progress);
@@ -292,7 +371,7 @@ impl Copier<'_> {
                 done.iter().for_each(|step| plan::simulate(step, &source, &mut dest));
             } else {
                 drop(dest);
-                dest = self.read_dest(group).await?;
+                dest = self.read_dest(group, only).await?;
             }
             if self.options.dry_run {
                 self.simulated.clone_from(&dest.scopes);
@@ -300,7 +379,7 @@ impl Copier<'_> {
             written =
                 done.into_iter().filter(|step| step.action != Action::Delete).map(|step| step.id).collect();
         };
-        findings.objects = plan.objects;
+        findings.objects += plan.objects;
         plan.notes.into_iter().for_each(|(level, id, why)| findings.note(level, id, why));
         for step in plan.steps {
             let why = outcomes.remove(&step).and_then(Result::err);
@@ -321,7 +400,7 @@ impl Copier<'_> {
                 );
             }
         }
-        Ok(watches)
+        Ok(())
     }
 
     /// Carries out steps and records them. Returns those that succeeded.

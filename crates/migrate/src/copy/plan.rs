@@ -89,6 +89,12 @@ struct Context<'a> {
 
 impl<'a> Planner<'a> {
     pub(crate) fn plan(&self) -> Plan {
+        let recorded = self.record.entries.keys().filter(|id| id.kind.group() == self.group);
+        self.plan_for(self.source.objects.keys().chain(self.dest.objects.keys()).chain(recorded).collect())
+    }
+
+    /// Plans only for these objects, of which the listings must have all that exist.
+    pub(crate) fn plan_for(&self, ids: BTreeSet<&'a Id>) -> Plan {
         let mut context = Context::default();
         for (id, object) in &self.dest.objects {
             // The server itself refuses to delete a namespace that is in use.
@@ -99,9 +105,6 @@ impl<'a> Planner<'a> {
                 context.tokens_by_secret.insert(object.text("SecretID"), (id, object));
             }
         }
-        let recorded = self.record.entries.keys().filter(|id| id.kind.group() == self.group);
-        let ids: BTreeSet<&Id> =
-            self.source.objects.keys().chain(self.dest.objects.keys()).chain(recorded).collect();
         let mut plan = Plan::default();
         for id in ids {
             // The source's agents register themselves wherever they move.

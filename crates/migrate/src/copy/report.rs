@@ -5,10 +5,11 @@ use crate::object::Group;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The state of one group after a copy.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Findings {
     pub(super) objects: usize,
-    pub(super) notes: BTreeSet<(Level, String)>,
+    /// Each with its subject and reason.
+    pub(super) notes: BTreeSet<(Level, String, String)>,
 }
 
 impl Findings {
@@ -18,7 +19,7 @@ impl Findings {
         subject: impl std::fmt::Display,
         why: impl std::fmt::Display,
     ) {
-        self.notes.insert((level, format!("{subject}: {why}")));
+        self.notes.insert((level, subject.to_string(), why.to_string()));
     }
 
     pub(super) fn count(&self, level: Level) -> usize {
@@ -63,14 +64,14 @@ impl<'a> Report<'a> {
 
     pub(super) fn group(&mut self, group: Group, findings: Findings) {
         let before = self.groups.remove(&group).unwrap_or_default();
-        for (level, text) in findings.notes.difference(&before.notes) {
+        for (level, subject, why) in findings.notes.difference(&before.notes) {
             let word = match level {
                 Level::Skip => "skip",
                 Level::Warning => "warning",
                 Level::Conflict => "conflict",
                 Level::Error => "error",
             };
-            (self.print)(&format!("{word} {text}"));
+            (self.print)(&format!("{word} {subject}: {why}"));
         }
         self.news |= findings.notes != before.notes;
         self.groups.insert(group, findings);

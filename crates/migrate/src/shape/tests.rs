@@ -36,6 +36,17 @@ fn a_node_or_service_is_registered_together_with_its_checks() {
 }
 
 #[test]
+fn a_check_may_spell_its_node_and_service_in_another_case() {
+    let node = |check: Value| {
+        bodies(Kind::Node, json!({"Node": "SQL-01", "Services": [{"ID": "Db"}], "Checks": [check]}))
+    };
+    assert_eq!(
+        node(json!({"CheckID": "up", "Node": "sql-01", "ServiceID": "DB"})),
+        node(json!({"CheckID": "up", "Node": "SQL-01", "ServiceID": "Db"}))
+    );
+}
+
+#[test]
 fn empty_values_that_have_a_meaning_are_kept() {
     let entry = json!({
         "Kind": "k", "Name": "n", "Subsets": {"v1": {}}, "TLS": {"Enabled": false}, "Limit": 0,

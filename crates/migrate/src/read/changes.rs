@@ -1,0 +1,293 @@
+//! Finds the keys that changed since the last read, without reading the others.
+//!
+//! Neither product lists changes, but a listing of any prefix has the index of the last write or deletion under it. The search
+//! descends, one character at a time, into the prefixes whose index has moved, and reads those that are small.
+
+use super::{Reader, Watch, names_params};
+use crate::{
+    Cluster, Error,
+    carry::Profile,
+    cluster::is_filtered,
+    object::{Id, Kind, Listing, Scope},
+};
+use api_client::{Answer, Path};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+};
+use types::txn::TXN_OPS_MAX;
+
+/// A prefix with at most this many keys is read instead of searched.
+const SMALL_PREFIX_KEYS: usize = 128;
+/// Most listings in one search. With more, or with more changed keys, reading everything is cheaper.
+const LISTINGS_MAX: usize = 1024;
+const CHANGES_MAX: usize = 8192;
+const LISTINGS_AT_ONCE: usize = 8;
+
+/// The `ModifyIndex` of each key.
+type Indexes = BTreeMap<String, u64>;
+
+/// The source's keys as they were last read.
+pub(crate) struct KnownKeys {
+    scopes: BTreeSet<Scope>,
+    /// The index of each selected prefix.
+    prefixes: BTreeMap<(Scope, String), u64>,
+    keys: BTreeMap<Scope, Indexes>,
+}
+
+/// What happened in the source since the last read.
+pub(crate) struct Changes {
+    /// The keys that were written or deleted, and whether each existed before.
+    pub(crate) ids: BTreeMap<Id, bool>,
+    /// Those of them that exist.
+    pub(crate) listing: Listing,
+    pub(crate) watches: Vec<Watch>,
+}
+
+impl KnownKeys {
+    /// From a complete read of the KV group.
+    pub(crate) fn new(listing: &Listing, watches: &[Watch]) -> Self {
+        let mut keys = BTreeMap::<Scope, Indexes>::new();
+        for (id, object) in &listing.objects {
+            keys.entry(id.scope.clone()).or_default().insert(id.name.clone(), object.index);
+        }
+        let prefixes =
+            watches.iter().filter_map(|watch| Some((watch.prefix.clone()?, watch.index))).collect();
+        Self { scopes: listing.scopes.clone(), prefixes, keys }
+    }
+
+    /// Reads what changed, and remembers it. After `None` or an error, everything must be read again.
+    pub(crate) async fn read_changes(
+        &mut self,
+        cluster: &Cluster,
+        profile: &Profile,
+    ) -> Result<Option<Changes>, Error> {
+        let mut reader = Reader::with_scopes(cluster, profile).await?;
+        if reader.listing.scopes != self.scopes {
+            return Ok(None);
+        }
+        let mut ids = BTreeMap::new();
+        for ((scope, prefix), since) in &mut self.prefixes {
+            let top = names(cluster, scope, prefix).await?;
+            // An index goes back after a restore.
+            if top.index == 0 || top.index < *since {
+                return Ok(None);
+            }
+            reader.watch_prefix(scope, prefix, &top);
+            let (index, known) = (top.index, self.keys.entry(scope.clone()).or_default());
+            let Some((found, gone)) = search(cluster, scope, known, *since, (prefix.clone(), top)).await?
+            else {
+                return Ok(None);
+            };
+            for (id, object) in found.objects {
+                let before = known.insert(id.name.clone(), object.index);
+                if before != Some(object.index) {
+                    ids.insert(id.clone(), before.is_some());
+                    reader.listing.objects.insert(id, object);
+                }
+            }
+            for key in gone {
+                known.remove(&key);
+                ids.insert(Id::new(Kind::Kv, scope, &key), true);
+            }
+            *since = index;
+        }
+        let Reader { listing, watches, .. } = reader;
+        Ok((!listing.filtered && ids.len() <= CHANGES_MAX).then_some(Changes { ids, listing, watches }))
+    }
+}
+
+/// Reads some keys. The listing also has the cluster's scopes.
+pub(crate) async fn read_keys(
+    cluster: &Cluster,
+    profile: &Profile,
+    ids: &BTreeSet<Id>,
+) -> Result<Listing, Error> {
+    let mut reader = Reader::with_scopes(cluster, profile).await?;
+    let mut by_scope = BTreeMap::<&Scope, Vec<String>>::new();
+    for id in ids.iter().filter(|id| id.scope.is_default() || reader.listing.scopes.contains(&id.scope)) {
+        by_scope.entry(&id.scope).or_default().push(id.name.clone());
+    }
+    for (scope, keys) in by_scope {
+        for keys in keys.chunks(TXN_OPS_MAX) {
+            reader.values(scope, keys).await?;
+        }
+    }
+    Ok(reader.listing)
+}
+
+/// The keys and folders directly under a prefix.
+async fn names(cluster: &Cluster, scope: &Scope, prefix: &str) -> Result<Answer, Error> {
+    cluster.get(Path::of("/v1/kv/", prefix), names_params(scope)).await
+}
+
+/// Returns at least the keys under `top` that were written after `since`, and the known keys that were deleted. `None` if they
+/// cannot be found this way.
+async fn search(
+    cluster: &Cluster,
+    scope: &Scope,
+    known: &Indexes,
+    since: u64,
+    top: (String, Answer),
+) -> Result<Option<(Listing, Vec<String>)>, Error> {
+    let mut reader = Reader { cluster, listing: Listing::default(), watches: Vec::new() };
+    let (mut level, mut listings, mut single) = (vec![top], 0, Vec::new());
+    let is_missing =
+        |listing: &Listing, key: &str| !listing.objects.contains_key(&Id::new(Kind::Kv, scope, key));
+    while !level.is_empty() {
+        let mut next = Vec::new();
+        for (prefix, answer) in level {
+            let names: Vec<String> = match answer.status {
+                _ if answer.index == 0 || is_filtered(&answer) => return Ok(None),
+                200 if answer.index <= since => continue,
+                404 => Vec::new(),
+                _ => cluster.decode("/v1/kv", &answer)?,
+            };
+            // A key that is not UTF-8 cannot be asked for.
+            if names.iter().any(|name| name.contains('\u{fffd}')) {
+                return Ok(None);
+            }
+            if let Some(Split { key, prefixes }) = split(&prefix, &names, known) {
+                single.extend(key);
+                next.extend(prefixes);
+                continue;
+            }
+            if !names.is_empty() {
+                reader.keys(scope, &prefix).await?;
+            }
+            // A deletion is confirmed by reading the key itself.
+            single.extend(
+                under(known, &prefix, &prefix).filter(|key| is_missing(&reader.listing, key)).cloned(),
+            );
+        }
+        listings += next.len();
+        if listings > LISTINGS_MAX || single.len() > CHANGES_MAX {
+            return Ok(None);
+        }
+        let list = async |prefix: String| names(cluster, scope, &prefix).await.map(|answer| (prefix, answer));
+        level = stream::iter(next).map(list).buffered(LISTINGS_AT_ONCE).try_collect().await?;
+    }
+    for keys in single.chunks(TXN_OPS_MAX) {
+        reader.values(scope, keys).await?;
+    }
+    single.retain(|key| known.contains_key(key) && is_missing(&reader.listing, key));
+    Ok((!reader.listing.filtered).then_some((reader.listing, single)))
+}
+
+/// The known keys under `prefix`, beginning at `from`.
+fn under<'a>(known: &'a Indexes, prefix: &'a str, from: &str) -> impl Iterator<Item = &'a String> + use<'a> {
+    let rest = known.range::<str, _>((Bound::Included(from), Bound::Unbounded));
+    rest.map(|(key, _)| key).take_while(move |key| key.starts_with(prefix))
+}
+
+/// The parts of a prefix. They do not overlap, and together they cover its present and its known keys.
+#[derive(PartialEq, Eq, Debug)]
+struct Split {
+    /// The key that all others begin with.
+    key: Option<String>,
+    prefixes: BTreeSet<String>,
+}
+
+/// Splits a prefix where its keys first differ. `names` is its listing; `None` if it should be read whole.
+fn split(prefix: &str, names: &[String], known: &Indexes) -> Option<Split> {
+    if names.is_empty() || under(known, prefix, prefix).nth(SMALL_PREFIX_KEYS).is_none() {
+        return None;
+    }
+    let mut all: Vec<&str> = names.iter().map(String::as_str).collect();
+    let mut rest = under(known, prefix, prefix);
+    while let Some(key) = rest.next() {
+        let Some(at) = key[prefix.len()..].find('/').map(|at| prefix.len() + at) else {
+            all.push(key);
+            continue;
+        };
+        all.push(&key[..=at]);
+        // Skips the folder's other keys, so that the cost depends only on the size of the listing. `0` follows `/`.
+        rest = under(known, prefix, &format!("{}0", &key[..at]));
+    }
+    let (first, last) = (*all.iter().min()?, *all.iter().max()?);
+    let common: usize =
+        first.chars().zip(last.chars()).take_while(|(a, b)| a == b).map(|(a, _)| a.len_utf8()).sum();
+    let mut split = Split { key: None, prefixes: BTreeSet::new() };
+    let mut previous = None;
+    for name in all {
+        if previous.is_some_and(|part: &str| name.starts_with(part)) {
+            continue;
+        }
+        let is_folder = name.len() > prefix.len() && name.ends_with('/');
+        if name.len() == common && !is_folder {
+            split.key = Some(name.to_owned());
+            continue;
+        }
+        let ends = name.char_indices().map(|(at, c)| at + c.len_utf8());
+        let mut parts = ends.filter(|end| *end > common || *end == name.len()).map(|end| &name[..end]);
+        let part = parts.find(|part| is_clean(part))?;
+        split.prefixes.insert(part.to_owned());
+        previous = Some(part);
+    }
+    split.prefixes.iter().all(|part| part.len() > prefix.len()).then_some(split)
+}
+
+/// Whether the agent takes it as a path, instead of redirecting to another.
+fn is_clean(prefix: &str) -> bool {
+    !prefix.strip_suffix('/').unwrap_or(prefix).split('/').any(|step| matches!(step, "" | "." | ".."))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn indexes(keys: impl Iterator<Item = String>) -> Indexes {
+        keys.map(|key| (key, 1)).collect()
+    }
+
+    /// What `?keys&separator=/` returns.
+    fn listing(keys: &Indexes, prefix: &str) -> Vec<String> {
+        let cut = |key: &String| {
+            key[..key[prefix.len()..].find('/').map_or(key.len(), |at| prefix.len() + at + 1)].to_owned()
+        };
+        under(keys, prefix, prefix).map(cut).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    /// The listings and the known keys that are read to find a change of `key`.
+    fn cost(known: &Indexes, now: &Indexes, key: &str) -> (usize, usize) {
+        let (mut prefix, mut listings) = (String::new(), 1);
+        while let Some(Split { key: single, prefixes }) = split(&prefix, &listing(now, &prefix), known) {
+            listings += prefixes.len();
+            assert!(prefixes.iter().all(|part| is_clean(part)), "{prefixes:?}");
+            let mut parts: Vec<_> = prefixes.into_iter().filter(|part| key.starts_with(part)).collect();
+            assert_eq!(parts.len() + usize::from(single.as_deref() == Some(key)), 1, "{key} in {parts:?}");
+            let Some(part) = parts.pop() else { return (listings, 1) };
+            prefix = part;
+        }
+        (listings, under(known, &prefix, &prefix).count())
+    }
+
+    #[test]
+    fn one_change_among_many_keys_takes_few_small_reads() {
+        let layouts: [fn(u32) -> String; 3] =
+            [|n| format!("app/{}/{n}", n / 100), |n| format!("key-{n}"), |n| format!("a/.{}é/{n}/", n % 7)];
+        for layout in layouts {
+            let known = indexes((0..5000).map(layout));
+            for key in [layout(1234), layout(1), layout(70_000), "app/".to_owned(), "new".to_owned()] {
+                let mut now = known.clone();
+                if now.remove(&key).is_none() {
+                    now.insert(key.clone(), 2);
+                }
+                let (listings, read) = cost(&known, &now, &key);
+                assert!(
+                    listings <= 40 && read <= SMALL_PREFIX_KEYS,
+                    "{key}: {listings} listings, {read} keys"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_deleted_folder_is_searched_and_an_unclean_one_is_read_with_its_parent() {
+        let known = indexes((0..200).map(|n| format!("{}/{n}", ["a", "b"][n % 2])));
+        let prefixes = ["a".to_owned(), "b".to_owned()].into();
+        assert_eq!(split("", &["a/".to_owned()], &known), Some(Split { key: None, prefixes }));
+        assert_eq!(split("", &["/".to_owned(), "a/".to_owned()], &known), None);
+    }
+}
