@@ -196,7 +196,8 @@ def check_grpc_services(d: Deployment) -> None:
     token = TOKEN["login"] = secondary.login(login | {6: "dc1"})
     proxy = {2: "dc1-client", 6: "api-sidecar-proxy"}
     assert primary.call(BOOTSTRAP, proxy | {5: "shop"}, token=token)[3] == [b"shop"]
-    primary.refuses("NOT_FOUND", BOOTSTRAP, proxy, token=token)
+    assert primary.call(BOOTSTRAP, proxy, token=token)[3] == [b"shop"], "the token supplies the namespace"
+    primary.refuses("NOT_FOUND", BOOTSTRAP, proxy | {5: "default"}, token=token)
     for client in [primary, Client(f"{ADDRESS['dc1-client']}:8502")]:
         assert client.resolves("api.service.consul", ADDRESS["dc1-client"], token=token, namespace="shop")
         assert not client.resolves("api.service.consul", ADDRESS["dc1-client"], token=token)

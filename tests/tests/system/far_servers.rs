@@ -57,8 +57,10 @@ fn a_server_without_its_disk_is_filled_and_counts_again() -> Result<()> {
     std::fs::remove_dir_all(node.data_dir())?;
     node.start()?;
     let node = cluster.node(&lost)?;
-    wait_for("the data on the empty server", || node.get("/v1/kv/before?stale"))
-        .with_context(|| cluster.logs())?;
+    // It reports a leader once it has caught up. Until then, other servers answer its stale reads.
+    let caught_up = || node.get("/v1/status/leader").filter(|leader| leader != "");
+    wait_for("the empty server to catch up", caught_up).with_context(|| cluster.logs())?;
+    ensure!(node.get("/v1/kv/before?stale").is_some());
     // What it has counts: it makes the majority when another one is gone, and elects a leader with what was written.
     cluster.node_mut(&other)?.kill();
     wait_for("a write with the server that was empty", || put(cluster.node(&leader).ok()?, "after"))
