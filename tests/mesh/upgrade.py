@@ -1,7 +1,7 @@
 """A rolling upgrade and rollback of the datacenters of `production.py`, with three servers each: `upgrade.py NEW ENVOY OLD`, as root.
 
 Throughout, each client agent is asked over HTTP and DNS for the services of both datacenters. No answer may be wrong, and no
-question may fail for longer than `GAP_MAX`, except while the agent that is asked restarts.
+question may fail for longer than `GAP_MAX` seconds. It needs the Python packages of `production.py`.
 """
 
 from __future__ import annotations
@@ -112,10 +112,14 @@ def replace(d: Deployment, program: str, agents: list[str]) -> None:
         d.run(f"praetor kv put -datacenter {agent[:3]} {program}/{agent} done", at("dc2-client"))
 
 
-def cluster_ids(d: Deployment, dc: str) -> set[str]:
-    """The cluster IDs that the agents of a datacenter report."""
-    stats = [get(d, agent, "agent/self")["Stats"]["serf_lan"] for agent in ADDRESS if agent.startswith(dc)]
-    return {lan["cluster_id"] for lan in stats}
+def wait_for_cluster_id(d: Deployment, dc: str) -> None:
+    """Waits until the agents of a datacenter report the same cluster ID."""
+
+    def agreed() -> bool:
+        ids = {get(d, a, "agent/self")["Stats"]["serf_lan"]["cluster_id"] for a in ADDRESS if a.startswith(dc)}
+        return len(ids) == 1 and all(ids)
+
+    wait_for(f"{dc} has one cluster ID", agreed)
 
 
 def main(d: Deployment) -> None:
@@ -131,7 +135,7 @@ def main(d: Deployment) -> None:
     agents = sorted(ADDRESS, reverse=True)
     replace(d, "new", agents)
     for dc in ["dc1", "dc2"]:
-        wait_for(f"{dc} has one cluster ID", lambda dc=dc: len(ids := cluster_ids(d, dc)) == 1 and all(ids))  # type: ignore[misc]
+        wait_for_cluster_id(d, dc)
     wait_for("web reaches api", lambda: answers(WEB_TO_API, "api"))
     replace(d, "old", agents)
     for prober in running:
