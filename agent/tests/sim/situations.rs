@@ -90,6 +90,8 @@ pub async fn empty_restart(world: &Arc<World>, rng: &mut impl Rng) {
     if write(world, &world.up()[0], "kept").await.is_none() {
         return;
     }
+    // A stale read may miss the last moments before a crash, whose commit index was not on disk yet.
+    sleep(Duration::from_secs(1)).await;
     let at = rng.random_range(0..SERVERS);
     (0..SERVERS).for_each(|at| world.crash(at, Life::Gone, rng));
     world.lose_disk(at);

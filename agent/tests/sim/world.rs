@@ -43,9 +43,8 @@ pub const SERVERS: usize = 3;
 pub const HOSTS: usize = 5;
 /// How long applications run, simulated.
 const BUSY: Duration = Duration::from_secs(25);
-/// How long everything may take to be whole again, simulated. A registration that was in flight when its agent crashed can
-/// commit after the restarted agent's first sync, and only the next full sync, up to 120 s later, removes it.
-const HEALING: Duration = Duration::from_secs(150);
+/// How long everything may take to be whole again, simulated. Gossip retries a failed member about every 30 s.
+const HEALING: Duration = Duration::from_secs(60);
 
 /// All servers record their state at the indexes that are multiples of this, to be compared.
 const COMPARE_EVERY: u64 = 64;
