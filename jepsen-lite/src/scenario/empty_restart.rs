@@ -6,7 +6,7 @@ use crate::{
     cluster::PATIENCE,
     run::StopOnDrop,
 };
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 const CLIENT: usize = SERVERS;
@@ -77,6 +77,11 @@ pub(super) fn run(stage: &Stage<'_>) -> Result<Verdict> {
         serde_json::json!({ "Node": "external", "Address": "192.0.2.1", "Service": { "Service": NAME } });
     stage.put(0, "/v1/catalog/register", &service.to_string())?;
     wait_data(stage)?;
+    // A server saves its commit index with the next entry, so it may restart without the last write, which is merely stale.
+    stage.put(0, "/v1/kv/later", "1")?;
+    for n in 0..SERVERS {
+        stage.wait(|| stage.get(n, "/v1/kv/later?stale&raw")?.as_u64().context("not replicated"))?;
+    }
     stage.cluster.servers.iter().for_each(crate::cluster::Server::kill);
     stage.cluster.servers[EMPTIED].forget()?;
 
