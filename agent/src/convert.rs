@@ -267,7 +267,8 @@ pub fn leader(config: &RuntimeConfig) -> LeaderConfig {
     out.ca_config = ca_config(config);
     // They were looked at when the configuration was built. A secondary datacenter has those of its primary.
     if config.node.datacenter == config.node.primary_datacenter {
-        out.config_entries = config.config_entries.iter().filter_map(|e| entries::read(e).ok()).collect();
+        out.config_entries =
+            config.config_entries.iter().filter_map(|e| Some(entries::read_bootstrap(e).ok()?.0)).collect();
     }
     out
 }

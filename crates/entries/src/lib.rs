@@ -70,9 +70,25 @@ pub fn doubts(entry: &ConfigEntry) -> Vec<String> {
 /// # Errors
 /// The text of what is wrong with it.
 pub fn read(value: &serde_json::Value) -> Result<ConfigEntry, Refusal> {
-    let mut entry = api::entry::decode(value).map_err(|e| Refusal::Invalid(e.to_string()))?;
+    let mut entry = decode(value)?;
     prepare(&mut entry)?;
     Ok(entry)
+}
+
+/// As [`read`] for `config_entries.bootstrap`, where an error stops the agent. Headers with operators that are not allowed are removed
+/// instead of rejected, and the reason for each is returned.
+///
+/// # Errors
+/// As [`read`].
+pub fn read_bootstrap(value: &serde_json::Value) -> Result<(ConfigEntry, Vec<String>), Refusal> {
+    let mut entry = decode(value)?;
+    let removed = proxy::headers::remove_unsafe(&mut entry.body);
+    prepare(&mut entry)?;
+    Ok((entry, removed))
+}
+
+fn decode(value: &serde_json::Value) -> Result<ConfigEntry, Refusal> {
+    api::entry::decode(value).map_err(|e| Refusal::Invalid(e.to_string()))
 }
 
 #[cfg(test)]

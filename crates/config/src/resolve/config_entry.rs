@@ -9,7 +9,11 @@ pub(super) fn bootstrap(r: &Reader<'_>) -> Result<Vec<Json>, ConfigError> {
     let mut out = Vec::new();
     for (i, entry) in list.iter().enumerate() {
         let Value::Any(entry @ Json::Object(_)) = entry else { continue };
-        entries::read(entry).map_err(|e| rule(format!("config_entries.bootstrap[{i}]: {e}")))?;
+        let (_, removed) = entries::read_bootstrap(entry)
+            .map_err(|e| rule(format!("config_entries.bootstrap[{i}]: {e}")))?;
+        for why in removed {
+            r.warn(format!("config_entries.bootstrap[{i}]: a header is ignored: {why}"));
+        }
         out.push(entry.clone());
     }
     Ok(out)

@@ -109,6 +109,8 @@ fn unsafe_operators_are_refused_in_every_header() {
             assert_eq!(crate::prepare_stored(&mut stored).err(), None, "{value}");
             assert_eq!(crate::proxy::headers::remove_unsafe(&mut stored.body).len(), 1, "{value}");
             assert_eq!(crate::prepare(&mut stored).err(), None, "{value}");
+            let (bootstrap, removed) = crate::read_bootstrap(&value).unwrap();
+            assert_eq!((bootstrap.body, removed.len()), (stored.body, 1), "{value}");
         }
     }
 }
