@@ -390,6 +390,7 @@ fn peered(binary: Option<PathBuf>, time: Duration, seed: Option<u64>, keep: bool
 }
 
 /// Runs a scenario and prints its verdict.
+#[allow(clippy::disallowed_methods, reason = "real processes run in real time")]
 fn scenario(scenario: Scenario, setup: &Setup, observe: Duration, here: &Here) -> Came {
     let begin = Instant::now();
     let (came, verdict) =

@@ -71,7 +71,7 @@ pub async fn silent_server(world: &Arc<World>, rng: &mut impl Rng) {
                 match timeout(quiet + WATCH_BOUND, read(world, agent, mode, index)).await {
                     Ok(Ok(Some(value))) if value == "new" => {}
                     other => {
-                        world.journal.fail(format!("a {mode:?} watcher on {} got {other:?}", name(client)))
+                        world.journal.fail(format!("a {mode:?} watcher on {} got {other:?}", name(client)));
                     }
                 }
             }

@@ -280,5 +280,5 @@ async fn doubted(freshness: &mut Option<Freshness<'_>>) {
     {
         return;
     }
-    std::future::pending().await
+    std::future::pending::<()>().await;
 }

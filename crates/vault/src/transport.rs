@@ -217,7 +217,7 @@ mod tests {
                     format!("HTTP/1.1 {status} X\r\nConnection: close\r\nContent-Length: 2\r\n\r\nok");
                 stream.write_all(response.as_bytes()).await.unwrap();
             }
-            std::future::pending().await
+            std::future::pending::<()>().await;
         };
         let client = async {
             let request = Request { method: Method::GET, namespace: "", path: "x".into(), body: None };

@@ -56,7 +56,7 @@ pub fn files(mut sources: Sources, machine: &Machine<'_>) -> Vec<Finding> {
         Ok(ignored) => warnings.extend(ignored.iter().map(|warning| format!("connect.ca_config: {warning}"))),
         Err(e) => errors.push(format!("connect.ca_provider: {e}")),
     }
-    unsupported(&config, &mut errors, &mut warnings);
+    unsupported(&config, &mut errors);
     errors.extend((machine.startup)(&config).err());
     // Every server logs how it bootstraps, in Consul too.
     warnings.retain(|warning| !warning.to_lowercase().starts_with("bootstrap"));
@@ -66,7 +66,7 @@ pub fn files(mut sources: Sources, machine: &Machine<'_>) -> Vec<Finding> {
 }
 
 /// Values that the resolver accepts without a warning, and that Praetor does not implement.
-fn unsupported(config: &RuntimeConfig, errors: &mut Vec<String>, warnings: &mut Vec<String>) {
+fn unsupported(config: &RuntimeConfig, errors: &mut Vec<String>) {
     let parts = [&config.tls.internal_rpc, &config.tls.https, &config.tls.grpc];
     let is_cbc = |suite: &types::Str| suite.contains("_CBC_");
     if parts.iter().any(|part| !part.cipher_suites.is_empty() && part.cipher_suites.iter().all(is_cbc)) {

@@ -73,7 +73,7 @@ impl Service {
         loop {
             match self.reach_read_point(server, hold).await {
                 Err(e) if e.is_transient() && e != RequestError::Overloaded => {
-                    self.wait_for_leader(hold).await?
+                    self.wait_for_leader(hold).await?;
                 }
                 done => return done,
             }
