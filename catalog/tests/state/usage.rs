@@ -3,7 +3,9 @@
 use crate::support::*;
 use catalog::Usage;
 use types::{
-    command::KvOp,
+    Tenancy,
+    command::{Command, KvOp},
+    entry::{ConfigEntry, EntryKind},
     record::{NodeService, ServiceKind},
 };
 
@@ -32,4 +34,18 @@ fn everything_is_counted_once_and_again_when_it_changes() {
     let usage = w.store.usage(&same);
     assert_eq!((usage.nodes, usage.services, usage.instances), (1, 1, 1));
     assert_eq!(usage.connect["mesh-gateway"], 0);
+}
+
+#[test]
+fn entries_with_an_unreadable_body_are_listed() {
+    const FULL_BODY_KEY: &str = "praetor: this entry has fields that this agent does not understand. Upgrade the agent, or \
+        send the request to an upgraded one, to read or change the entry";
+    let mut w = World::default();
+    let [plain, mut newer] = ["db", "web"].map(|name| ConfigEntry::new(EntryKind::ServiceDefaults, name));
+    newer.meta.insert(FULL_BODY_KEY.into(), r#"{"LaterField":1}"#.into());
+    for entry in [plain, newer] {
+        w.apply(Command::ConfigEntrySet { entry: Box::new(entry), cas: None });
+    }
+    let expected = (EntryKind::ServiceDefaults, Tenancy::default(), "web".into());
+    assert_eq!(w.store.usage(&Usage::default()).restricted_entries, [expected]);
 }

@@ -292,3 +292,12 @@ fn tracing_takes_its_collector_from_the_mesh_configuration() {
     );
     assert!(import.is_equivalent(), "{:?}", import.notes);
 }
+
+#[test]
+fn a_header_with_an_unsafe_operator_is_removed_and_reported() {
+    let headers = "headers: {request: {set: {x-leak: '%ENVIRONMENT(TOKEN)%', x-kept: a}}}";
+    let import = mesh_routes(&format!("{{{headers}, {TO_WEB}}}"));
+    let found = &import.json("service-router", "web")["Routes"][0]["Destination"]["RequestHeaders"];
+    assert_eq!(*found, json!({ "Set": { "x-kept": "a" }, "Remove": ["x-leak"] }));
+    assert!(!import.is_equivalent());
+}

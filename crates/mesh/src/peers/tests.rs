@@ -378,3 +378,17 @@ fn the_built_in_proxy_closes_the_listeners_whose_settings_it_cannot_apply() {
         assert!(reports.contains(report) && reports.is_empty() == report.is_empty(), "{defaults}: {reports}");
     }
 }
+
+#[test]
+fn the_built_in_proxy_closes_an_upstream_that_is_a_lambda_function() {
+    let mut world = World { built_in: true, ..World::new() };
+    let lambda = json!({ "Name": "builtin/aws/lambda", "Arguments": { "ARN": "arn:aws:lambda:us-east-1:1:function:f" } });
+    world.write(
+        json!({ "Kind": "service-defaults", "Name": "db", "Protocol": "http", "EnvoyExtensions": [lambda] }),
+    );
+    let upstreams = json!([{ "DestinationName": "db", "LocalBindPort": 2 }]);
+    let resources =
+        world.proxy("connect-proxy", json!({ "DestinationServiceName": "web", "Upstreams": upstreams }));
+    assert!(resources.of_kind(Kind::Listener).all(|(name, _)| !name.starts_with("db")));
+    assert!(resources.refused.iter().any(|(_, _, why)| why.contains("builtin/aws/lambda needs Envoy")));
+}
