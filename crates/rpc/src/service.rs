@@ -114,6 +114,8 @@ pub struct Service {
     replication: ArcSwap<SecretToken>,
     /// Notified repeatedly while this server is cut off from its leader.
     doubts: watch::Sender<()>,
+    /// Until then, a server without state holds stale reads instead of forwarding them.
+    startup_end: Instant,
 }
 
 impl Service {
@@ -133,6 +135,7 @@ impl Service {
         Arc::new(Self {
             client_limits: server.as_ref().map(limits).map(Arc::new),
             access: Access::new(config.access.clone(), &config.datacenter, &config.primary, seed, meter),
+            startup_end: Instant::now() + config.hold,
             config,
             server,
             servers,

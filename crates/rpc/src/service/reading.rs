@@ -77,6 +77,12 @@ impl Service {
                     if options.consistency == Consistency::Stale
                         && self.lacks_state_for(server, &options.token) =>
                 {
+                    if Instant::now() < self.startup_end {
+                        return Box::pin(async move {
+                            self.await_state_at_startup(server).await;
+                            self.route_read(query, options).await
+                        });
+                    }
                     None
                 }
                 Ok(None) if Self::passes_on(server, &options) => {

@@ -61,6 +61,10 @@ async fn a_stale_read_gets_the_data_or_an_error() {
     assert!(
         empty.query_now(&key(), &stale(None)).is_none() && empty.version_now(&key(), &stale(None)).is_none()
     );
+    // A starting server first waits for a state of its own.
+    assert!(Instant::now() < empty.startup_end);
+    assert_eq!(finds(&empty, None).await, Ok(true));
+    assert!(Instant::now() >= empty.startup_end);
     let askers = [(&empty, None), (&client, None), (&remote, Some("dc1"))];
     for (asker, datacenter) in askers {
         let begun = Instant::now();
