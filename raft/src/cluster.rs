@@ -1,43 +1,28 @@
-//! Keeps clusters apart: agrees on an [`Identity`], and refuses servers that have another one.
-//!
-//! A leader without an agreed identity proposes one to every member, and the identity is agreed once all have stored it. Any later
-//! leader has therefore stored it too and proposes the same one, so a cluster never gets two. A member that runs an earlier release
-//! delays this until it is upgraded or removed. The others learn of the agreement from the leader's next entries or heartbeat.
+//! The cluster identity that this server holds, and the count and log of its refusals.
 
 use crate::{
-    AdminError, Peer, ServerId, TransportError,
-    handle::Shared,
+    ServerId,
     identity::{Identity, Stored},
     storage::Storage,
-    wire::{IDENTITY_FORMAT, Report, Request, Response},
 };
-use faults::Fault;
-use futures_util::future::join_all;
-use openraft::{ServerState, async_runtime::watch::WatchReceiver};
 use parking_lot::Mutex;
 use std::{
-    io,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
 use tokio::{sync::watch, time::Instant};
 use types::member::ClusterId;
 
-/// First and longest delay between proposals.
-const RETRY: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(2));
 /// Least time between two log lines about refusals.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
-const REMEDY: &str = "to move a server to another cluster, stop it and empty its data directory";
+pub(crate) const REMEDY: &str = "to move a server to another cluster, stop it and empty its data directory";
 
 /// This server's identity, and its refusals.
 pub(crate) struct Cluster {
-    storage: Storage,
+    pub(crate) storage: Storage,
     /// The content of the file. The lock is held from a decision until it is on disk.
-    stored: tokio::sync::Mutex<Option<Stored>>,
-    agreed: Mutex<Option<Identity>>,
+    pub(crate) stored: tokio::sync::Mutex<Option<Stored>>,
+    pub(crate) agreed: Mutex<Option<Identity>>,
     pub(crate) id: watch::Sender<Option<ClusterId>>,
     pub(crate) refusals: AtomicU64,
     logged_at: Mutex<Option<Instant>>,
@@ -75,175 +60,5 @@ impl Cluster {
             tracing::error!("{why}");
         }
         why
-    }
-}
-
-impl Shared {
-    fn member_ids(&self) -> Vec<ServerId> {
-        self.server_metrics.borrow_watched().membership_config.nodes().map(|(id, _)| *id).collect()
-    }
-
-    /// The refusal of a request from `from`, whose agreed identity is `theirs`.
-    pub(crate) fn refuse_other_cluster(
-        &self,
-        from: ServerId,
-        theirs: Option<Identity>,
-        request: &Request,
-    ) -> Option<Response> {
-        let ours = self.cluster.agreed();
-        // Without both identities, only the membership can tell. Without either, the sender may be a member that this server has missed.
-        let related = ours == theirs
-            || (ours.is_none() || theirs.is_none()) && {
-                let members = self.member_ids();
-                members.is_empty() || members.contains(&from)
-            };
-        // Where the identities do not conflict, the sender of these decides by the report.
-        let asks = matches!(request, Request::Identify | Request::ProposeIdentity { .. });
-        if related || (asks && ours.zip(theirs).is_none()) || faults::on(Fault::ForeignClusterAccepted) {
-            return None;
-        }
-        self.cluster.refused(from, theirs);
-        Some(match theirs {
-            Some(_) => Response::OtherCluster(ours),
-            // The sender may run an earlier release.
-            None => Response::Failed(format!("it holds the Raft log of another cluster; {REMEDY}")),
-        })
-    }
-
-    /// Stores the agreed identity of a leader whose entries this server accepts.
-    pub(crate) async fn adopt_identity(&self, identity: Identity) -> io::Result<()> {
-        if self.cluster.agreed().is_some() {
-            return Ok(());
-        }
-        self.store_identity(&mut *self.cluster.stored.lock().await, Stored { identity, agreed: true }).await
-    }
-
-    async fn store_identity(&self, slot: &mut Option<Stored>, new: Stored) -> io::Result<()> {
-        if slot.is_some_and(|old| old.agreed || old == new) {
-            return Ok(());
-        }
-        let storage = self.cluster.storage.clone();
-        self.on_disk(move || new.save(&*storage.files, &storage.dir)).await?;
-        *slot = Some(new);
-        if new.agreed {
-            *self.cluster.agreed.lock() = Some(new.identity);
-            self.cluster.id.send_replace(Some(new.identity.cluster));
-            tracing::info!(cluster_id = %new.identity, "stored the cluster ID");
-        }
-        Ok(())
-    }
-
-    /// Answers [`Request::Identify`], and with `proposal` [`Request::ProposeIdentity`].
-    pub(crate) async fn identify(&self, from: ServerId, proposal: Option<(u64, Identity)>) -> Response {
-        let mut slot = self.cluster.stored.lock().await;
-        if let Some((term, identity)) = proposal
-            && self.leader_in(term) == Some(from)
-            && let Err(error) = self.store_identity(&mut slot, Stored { identity, agreed: false }).await
-        {
-            return Response::Failed(format!("failed to store the cluster ID: {error}"));
-        }
-        Response::Identity(Report {
-            identity: slot.map(|s| s.identity),
-            agreed: slot.is_some_and(|s| s.agreed),
-            members: self.member_ids(),
-        })
-    }
-
-    /// The leader, if `term` is the current term.
-    fn leader_in(&self, term: u64) -> Option<ServerId> {
-        let metrics = self.server_metrics.borrow_watched();
-        metrics.current_leader.filter(|_| metrics.vote.leader_id.term == term)
-    }
-
-    /// One attempt of the leader of `term` to get an identity agreed. `fresh` is for a cluster in which none was proposed yet.
-    async fn propose_identity(&self, term: u64, fresh: Identity) -> io::Result<()> {
-        let identity = {
-            let mut slot = self.cluster.stored.lock().await;
-            let identity = slot.map_or(fresh, |s| s.identity);
-            self.store_identity(&mut slot, Stored { identity, agreed: false }).await?;
-            identity
-        };
-        let members = self.server_metrics.borrow_watched().membership_config.clone();
-        let propose = |(id, peer): (&ServerId, &Peer)| {
-            let (id, peer) = (*id, peer.clone());
-            async move {
-                let request = Request::ProposeIdentity { term, identity };
-                match self.caller.call(id, &peer, request, self.confirm_limit).await {
-                    Ok(Response::Identity(report))
-                        if report.identity == Some(identity) || report.members.contains(&self.id) =>
-                    {
-                        Some(report)
-                    }
-                    _ => None,
-                }
-            }
-        };
-        let reports = join_all(members.nodes().filter(|(id, _)| **id != self.id).map(propose)).await;
-        if let Some(agreed) = reports.iter().flatten().find(|r| r.agreed).and_then(|r| r.identity) {
-            return self.adopt_identity(agreed).await;
-        }
-        let unchanged = self.server_metrics.borrow_watched().membership_config.log_id() == members.log_id();
-        if unchanged && reports.iter().all(|r| r.as_ref().is_some_and(|r| r.identity == Some(identity))) {
-            self.adopt_identity(identity).await?;
-        }
-        Ok(())
-    }
-
-    /// Checks that a server is reachable and holds no other cluster's log, before it becomes a member.
-    pub(crate) async fn check_newcomer(&self, id: ServerId, peer: &Peer) -> Result<(), AdminError> {
-        if faults::on(Fault::ForeignClusterAccepted) || self.newer.refuses(IDENTITY_FORMAT).is_some() {
-            return Ok(());
-        }
-        let members = self.member_ids();
-        let call = |request| self.caller.call(id, peer, request, self.confirm_limit);
-        let answer = match call(Request::Identify).await {
-            // An earlier release only reveals its leader.
-            Err(TransportError::Unsupported(_)) => call(Request::ReadPoint).await,
-            answer => answer,
-        };
-        let (related, theirs) = match answer.map_err(|error| AdminError::NotAdded(error.to_string()))? {
-            Response::Identity(Report { identity, agreed: true, .. }) => {
-                (identity == self.cluster.stored.lock().await.map(|s| s.identity), identity)
-            }
-            Response::Identity(report) => {
-                (report.members.is_empty() || report.members.iter().any(|id| members.contains(id)), None)
-            }
-            Response::NotLeader(leader) => (leader.is_none_or(|(id, _)| members.contains(&id)), None),
-            _ => (false, None),
-        };
-        if related { Ok(()) } else { Err(AdminError::NotAdded(self.cluster.refused(id, theirs))) }
-    }
-}
-
-/// Proposes an identity whenever this server leads, until one is agreed.
-pub(crate) async fn run(shared: Arc<Shared>, fresh: Identity) {
-    if shared.newer.refuses(IDENTITY_FORMAT).is_some() {
-        return;
-    }
-    let work = async {
-        let (mut metrics, mut delay) = (shared.server_metrics.clone(), RETRY.0);
-        while shared.cluster.agreed().is_none() {
-            let term = {
-                let metrics = metrics.borrow_watched();
-                (metrics.state == ServerState::Leader).then_some(metrics.vote.leader_id.term)
-            };
-            let Some(term) = term else {
-                delay = RETRY.0;
-                if metrics.changed().await.is_err() {
-                    return;
-                }
-                continue;
-            };
-            if let Err(error) = shared.propose_identity(term, fresh).await {
-                tracing::warn!(%error, "failed to store the cluster ID, trying again");
-            }
-            tokio::time::sleep(delay).await;
-            delay = (delay * 2).min(RETRY.1);
-        }
-    };
-    tokio::select! {
-        biased;
-        () = shared.stop.wait() => {}
-        () = work => {}
     }
 }

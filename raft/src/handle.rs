@@ -4,7 +4,7 @@ use crate::{
     AdminError, BootstrapError, Membership, Observer, Peer, RaftConfig, RaftStatus, Role, ServerId,
     StartError, Transport,
     caller::Caller,
-    cluster::{self, Cluster},
+    cluster::Cluster,
     disk_loss_guard::DiskLossGuard,
     identity::Identity,
     log_store::LogStore,
@@ -181,7 +181,7 @@ impl RaftHandle {
             crate::own_state::start(&shared);
             shared.tasks.spawn("raft-proposals", proposals::run(shared.clone(), queued));
             let fresh = Identity::random(&mut seed.fork("cluster id"));
-            shared.tasks.spawn("raft-identity", cluster::run(shared.clone(), fresh));
+            shared.tasks.spawn("raft-identity", shared.clone().agree_on_identity(fresh));
             let (tx, status_rx) = watch::channel(status);
             shared.tasks.spawn("raft-status", status::run(shared.clone(), tx));
             Ok(Self { shared, status: status_rx, reads, proposals })

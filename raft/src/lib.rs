@@ -13,6 +13,7 @@
 
 mod admin;
 mod admission;
+mod agreement;
 mod caller;
 mod cluster;
 mod config;

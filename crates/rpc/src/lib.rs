@@ -33,6 +33,7 @@ mod script;
 pub mod server;
 pub mod servers;
 pub mod service;
+mod service_config;
 mod shared;
 pub mod tunnel;
 
@@ -50,5 +51,6 @@ pub use readiness::Readiness;
 pub use renewals::Renewals;
 pub use script::Script;
 pub use servers::ServerList;
-pub use service::{AsServer, ServerSide, Service, ServiceConfig, request_tenancy};
+pub use service::{AsServer, ServerSide, Service, request_tenancy};
+pub use service_config::ServiceConfig;
 pub use tunnel::{Sinks, Tunnel, TunnelSink, Tunnels};

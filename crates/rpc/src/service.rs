@@ -24,7 +24,7 @@ mod tenancies;
 mod world;
 
 use crate::{
-    access::{Access, AccessConfig, AccessMeter},
+    access::{Access, AccessMeter},
     consensus::Consensus,
     datacenters::Datacenters,
     envelope::{Body, Envelope},
@@ -36,45 +36,19 @@ use crate::{
     readiness::Readiness,
     renewals::Renewals,
     servers::ServerList,
+    service_config::ServiceConfig,
 };
 use arc_swap::ArcSwap;
 pub use as_server::AsServer;
 pub use resolve_token::request_tenancy;
 use routing::unexpected;
 use runtime::{BoxFuture, RngSeed, WallClock};
-use std::{
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::sync::{Arc, OnceLock};
 use tokio::{sync::watch, time::Instant};
 use types::{
     DatacenterName, RequestError, SecretToken,
     ca::{CaAnswer, CaRequest},
 };
-
-/// Limits of the service.
-#[derive(Clone, Debug)]
-pub struct ServiceConfig {
-    /// Own datacenter.
-    pub datacenter: DatacenterName,
-    /// The datacenter that applies what all of them share.
-    pub primary: DatacenterName,
-    /// How long a request waits for a leader (`performance.rpc_hold_timeout`).
-    pub hold: Duration,
-    /// Wait of a blocking query that names none.
-    pub default_wait: Duration,
-    /// Longest wait.
-    pub max_wait: Duration,
-    /// Access control.
-    pub access: AccessConfig,
-}
-
-impl ServiceConfig {
-    /// How long a blocking query waits that asks for this.
-    pub(crate) fn wait(&self, asked: Option<Duration>) -> Duration {
-        asked.filter(|w| !w.is_zero()).unwrap_or(self.default_wait).min(self.max_wait)
-    }
-}
 
 /// The part that only servers have.
 #[derive(Clone)]
