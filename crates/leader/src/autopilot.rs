@@ -270,7 +270,12 @@ fn removal(
             |(id, seen): (&ServerId, &Seen)| *id != s.id && is_alive(seen.status) && seen.addr == s.addr;
         !status(s).is_some_and(is_alive) && gossip.iter().any(at_its_place)
     };
-    if let Some(gone) = others().find(|s| replaced(s) && (decidable || !s.voter)) {
+    let now_client = |s: &RaftServer| {
+        let is_it =
+            |m: &Member| is_alive(m.status) && m.server().is_none() && server_id(m.tag("id")) == Some(s.id);
+        status(s).is_none() && view.members.iter().any(is_it)
+    };
+    if let Some(gone) = others().find(|s| (replaced(s) || now_client(s)) && (decidable || !s.voter)) {
         return Some(Action::Remove(gone.id, RemoveReason::Dead));
     }
     if !view.config.cleanup_dead_servers {

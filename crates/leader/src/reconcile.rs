@@ -103,6 +103,18 @@ fn alive(member: &Member, rows: &NodeState, datacenter: &DatacenterName) -> Vec<
         let node = Node { id: Str::new(member.tag("id")), ..node.clone() };
         ops.push(TxnOp::Node { verb: RowVerb::Set, node: Box::new(node) });
     }
+    if member.server().is_none() {
+        // A former server. The metadata tells its row from a service of this name that the client agent registered.
+        let is_servers = |s: &NodeService| {
+            s.id.as_str() == SERVER_SERVICE
+                && s.meta.as_ref().is_some_and(|meta| meta.contains_key("raft_version"))
+        };
+        ops.extend(services.iter().filter(|s| is_servers(s)).map(|s| TxnOp::Service {
+            verb: RowVerb::Delete,
+            node: node.name.clone(),
+            service: Box::new(NodeService::clone(s)),
+        }));
+    }
     let service = service.filter(|wanted| {
         !services.iter().any(|s| {
             s.id == wanted.id

@@ -174,6 +174,13 @@ fn whoever_lives_where_a_dead_server_lived_takes_its_place() {
 }
 
 #[test]
+fn a_server_that_returns_as_a_client_is_removed_at_once() {
+    let mut w = voters_of_which_failed(3, &[]);
+    w.members[2] = member(3, Alive, false);
+    assert_eq!(w.at(1_000), [Action::Remove(id(3), RemoveReason::Dead)]);
+}
+
+#[test]
 fn two_of_five_go_one_after_the_other_and_a_majority_never() {
     let mut w = voters_of_which_failed(5, &[4, 5]);
     assert_eq!(w.at(20_000), [Action::Remove(id(4), RemoveReason::Dead)]);

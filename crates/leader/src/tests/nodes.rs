@@ -317,3 +317,12 @@ fn autopilot_is_not_told_of_copies_of_a_server() {
     let pool = [copy, Member { status: Failed, ..first }];
     assert_eq!(without_clones(&pool, &[raft(2, true)]), None);
 }
+
+#[test]
+fn a_server_that_returns_as_a_client_loses_the_server_service() {
+    let mut catalog = Catalog::default();
+    catalog.pass(&[member(2, Alive, true)]);
+    assert_eq!(catalog.rows("n2").services.len(), 1);
+    catalog.pass(&[member(2, Alive, false)]);
+    assert!(catalog.rows("n2").node.is_some() && catalog.rows("n2").services.is_empty());
+}
