@@ -60,7 +60,9 @@ pub enum StartError {
         what: String,
     },
     /// The data directory belongs to a server with another id.
-    #[error("the Raft data in {path} belongs to server {found}, this server is {expected}")]
+    #[error(
+        "the Raft data in {path} belongs to server {found}, this server is {expected}; set node_id to {found}, or use an empty data directory"
+    )]
     OtherServer {
         /// Directory.
         path: PathBuf,
