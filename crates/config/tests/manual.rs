@@ -233,6 +233,8 @@ fn runs_with(text: &str) -> String {
     let sources = Sources { files: vec![file], ..Sources::default() };
     let mut config = build(&sources, &env).unwrap_or_else(|e| panic!("{text}\n{e}")).config;
     config.written = Default::default();
+    // Whether `suspicion_mult` is written matters by design; its value is still compared.
+    (config.gossip.lan.suspicion_fixed, config.gossip.wan.suspicion_fixed) = (false, false);
     format!("{config:?}")
 }
 
