@@ -241,8 +241,10 @@ pub(crate) fn update(shared: &Shared, old: &RaftStatus) -> RaftStatus {
     }
 }
 
-/// How long a half-way membership change of a former leader is left alone.
+/// How long a half-way membership change of this leader is left to the request that began it.
 const CHANGE_GRACE: Duration = Duration::from_secs(5);
+/// Time between attempts to finish a former leader's change. Until it is finished, a quorum needs a majority of both configurations.
+const INHERITED_CHANGE_RETRY: Duration = Duration::from_millis(50);
 
 /// Pause after an update that changed only counters. They change several times for each write.
 const COUNTERS_PAUSE: Duration = Duration::from_millis(10);
@@ -276,7 +278,8 @@ pub(crate) async fn run(shared: Arc<Shared>, out: watch::Sender<RaftStatus>) {
         let failed = failed.or_else(|| ended.then(|| "it panicked".to_owned()));
         if status.role == Role::Leader && status.membership.changing {
             let since = *changing_since.get_or_insert_with(Instant::now);
-            if since.elapsed() > CHANGE_GRACE {
+            let begun_in = metrics.borrow_watched().membership_config.log_id().as_ref().map_or(0, term);
+            if since.elapsed() > if begun_in < status.term { INHERITED_CHANGE_RETRY } else { CHANGE_GRACE } {
                 changing_since = None;
                 let owner = shared.clone();
                 shared.tasks.spawn("raft-finish-change", async move { owner.finish_change().await });
