@@ -149,7 +149,8 @@ def named_ports(one: Datacenter, two: Datacenter) -> None:
     one.stop("api")
     one.run("api-built-in", [*command[:-1], "api"], {"CONSUL_HTTP_ADDR": f"127.0.0.1:{one.http}"})
     one.reaches(plain, "api:http")
-    assert ask(admin).status == 503
+    answer = ask(admin)
+    assert answer.status == 503, answer
 
 
 def resolve(name: str) -> str | None:

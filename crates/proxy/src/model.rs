@@ -68,13 +68,20 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
-    /// Whether an authenticated client is authorized.
+    /// The filter chain that an SNI selects, if it is not the default one.
+    pub(crate) fn chain_of(&self, sni: Option<&str>) -> Option<&Peer> {
+        sni.and_then(|sni| self.peers.iter().find(|peer| peer.is_named_by(sni)))
+    }
+
+    /// Whether the filter chain that an authenticated client selects authorizes it, and trusts the roots that verified it.
     pub(crate) fn allows(&self, caller: &Caller) -> bool {
-        let Caller { uri, address, roots } = caller;
-        if roots == LOCAL_ROOTS {
-            return self.rules.as_ref().is_some_and(|rules| rules.allow(uri, *address));
+        let Caller { uri, address, sni, roots } = caller;
+        match self.chain_of(sni.as_deref()) {
+            Some(peer) => peer.roots == *roots && peer.allows(uri, *address),
+            None => {
+                roots == LOCAL_ROOTS && self.rules.as_ref().is_some_and(|rules| rules.allow(uri, *address))
+            }
         }
-        self.peers.iter().any(|peer| peer.roots == *roots && peer.allows(uri, *address))
     }
 }
 
@@ -83,6 +90,7 @@ impl Listener {
 pub(crate) struct Caller {
     pub(crate) uri: String,
     pub(crate) address: Option<IpAddr>,
+    pub(crate) sni: Option<String>,
     /// The secret whose roots verified its certificate.
     pub(crate) roots: String,
 }

@@ -252,13 +252,12 @@ async fn admit(
     from: Option<IpAddr>,
 ) -> Result<(Endpoint, Caller), String> {
     let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await.map_err(|e| e.to_string())?;
-    let peer =
-        start.client_hello().server_name().and_then(|sni| listener.peers.iter().find(|p| p.is_named_by(sni)));
-    let roots = peer.map_or(LOCAL_ROOTS, |peer| &peer.roots);
+    let sni = start.client_hello().server_name().map(str::to_owned);
+    let roots = listener.chain_of(sni.as_deref()).map_or(LOCAL_ROOTS, |peer| &peer.roots);
     let config = identity.server(roots, listener.params)?;
     let session = start.into_stream(config).await.map_err(|e| e.to_string())?;
     let uri = uri(session.get_ref().1.peer_certificates()).ok_or("the caller has no identity")?;
-    let caller = Caller { uri, address: from, roots: roots.to_owned() };
+    let caller = Caller { uri, address: from, sni, roots: roots.to_owned() };
     if !listener.allows(&caller) {
         return Err(format!("{} may not come in", caller.uri));
     }

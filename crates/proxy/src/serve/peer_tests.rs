@@ -125,7 +125,12 @@ async fn each_ca_vouches_only_for_its_own_trust_domain() {
 fn the_client_of_a_deleted_peer_is_not_judged_by_the_local_rules() {
     let ca = Ca::new();
     let mut public = sidecar(&ca, &ca, &ca).listeners.remove("public").unwrap();
-    let caller = Caller { uri: "spiffe://west/svc/web".into(), address: None, roots: "peer:west".into() };
+    let caller = Caller {
+        uri: "spiffe://west/svc/web".into(),
+        address: None,
+        sni: Some("db.west.external.local".into()),
+        roots: "peer:west".into(),
+    };
     assert!(public.allows(&caller));
     public.peers.retain(|peer| peer.roots != caller.roots);
     assert!(!public.allows(&caller));
