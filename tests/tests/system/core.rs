@@ -266,6 +266,7 @@ fn namespaces_and_partitions_are_made_used_and_removed() -> Result<()> {
 /// Clients without measure, for a time that is far above an election timeout, on every server at once.
 #[test]
 fn a_flooded_datacenter_keeps_its_leader() -> Result<()> {
+    use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
     const FLOOD: Duration = Duration::from_secs(6);
     let mut cluster = Cluster::new(3, 0)?;
     let file = cluster.dir().join("limits.hcl");
@@ -280,23 +281,25 @@ fn a_flooded_datacenter_keeps_its_leader() -> Result<()> {
     let term = |node: &Node| node.get("/v1/agent/self")?["Stats"]["raft"]["term"].as_str().map(str::to_owned);
     let before = term(cluster.node(&leader)?).context("no term")?;
     let end = now() + FLOOD;
-    let client = |node: &Node, method: &str| -> Result<(u32, u32)> {
-        let (mut served, mut refused) = (0, 0);
-        while now() < end {
+    let (served, refused) = (AtomicU32::new(0), AtomicU32::new(0));
+    let is_flooded = || refused.load(Relaxed) > served.load(Relaxed) / 10;
+    // On a busy host the clients may stay below the limits for a while, which is no flood.
+    let goes_on = || now() < end || (!is_flooded() && now() < end + FLOOD * 20);
+    let client = |node: &Node, method: &str| -> Result<()> {
+        while goes_on() {
             let answer = node.call(method, "/v1/kv/flood", "x");
             match answer.status {
-                200 | 404 => served += 1,
+                200 | 404 => _ = served.fetch_add(1, Relaxed),
                 429 | 503 => {
                     let head = answer.head.to_ascii_lowercase();
                     ensure!(head.contains("\r\nretry-after: 1"), "{head}");
-                    refused += 1;
+                    refused.fetch_add(1, Relaxed);
                 }
                 other => anyhow::bail!("{method}: {other} {}", answer.body),
             }
         }
-        Ok((served, refused))
+        Ok(())
     };
-    let (mut served, mut refused) = (0, 0);
     std::thread::scope(|scope| -> Result<()> {
         let floods: Vec<_> = cluster
             .nodes
@@ -305,17 +308,16 @@ fn a_flooded_datacenter_keeps_its_leader() -> Result<()> {
             .map(|(node, method)| scope.spawn(move || client(node, method)))
             .collect();
         // What an operator needs most is still there.
-        while now() < end {
+        while goes_on() {
             let seen = cluster.nodes[0].call("GET", "/v1/operator/raft/configuration", "");
             ensure!(seen.status == 200, "{} {}", seen.status, seen.body);
         }
         for flood in floods {
-            let (s, r) = flood.join().map_err(|_panic| anyhow::anyhow!("a client panicked"))??;
-            (served, refused) = (served + s, refused + r);
+            flood.join().map_err(|_panic| anyhow::anyhow!("a client panicked"))??;
         }
         Ok(())
     })?;
-    ensure!(served > 0 && refused > served / 10, "{served} served, {refused} refused");
+    ensure!(served.load(Relaxed) > 0 && is_flooded(), "{served:?} served, {refused:?} refused");
     ensure!(cluster.leader()? == leader, "another leads");
     let after = term(cluster.node(&leader)?).context("no term")?;
     ensure!(after == before, "there was an election: term {before}, then {after}");

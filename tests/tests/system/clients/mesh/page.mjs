@@ -172,9 +172,10 @@ await sees(/\blive\b/);
 await put('agent/service/register', { Name: 'after-the-start' });
 await sees('after-the-start');
 
-// Ten thousand services.
+// Ten thousand services, on a node without an agent: anti-entropy would remove them from any other.
+await put('catalog/register', { Node: 'external', Address: '192.0.2.1' });
 for (let from = 0; from < 10_000; from += 1000) {
-  const batch = Array.from({ length: 1000 }, (_, i) => ({ Service: { Verb: 'set', Node: 'one', Service: { ID: `many-${from + i}`, Service: `many-${from + i}` } } }));
+  const batch = Array.from({ length: 1000 }, (_, i) => ({ Service: { Verb: 'set', Node: 'external', Service: { ID: `many-${from + i}`, Service: `many-${from + i}` } } }));
   for (let at = 0; at < batch.length; at += 100) await put('txn', batch.slice(at, at + 100));
 }
 await goto('services');
