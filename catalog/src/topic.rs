@@ -134,6 +134,8 @@ pub enum AclTopic {
     Tokens,
     /// The token with this lower-case accessor.
     Token(Str),
+    /// The policy or role with this ID.
+    Linked(Str),
     /// Policies.
     Policies,
     /// Roles.
@@ -146,7 +148,7 @@ pub enum AclTopic {
 
 impl AclTopic {
     /// The topic of a token, whatever the case of its accessor.
-    pub(crate) fn token(accessor: &str) -> Self {
+    pub fn token(accessor: &str) -> Self {
         Self::Token(types::names::fold(accessor))
     }
     /// The topics that an ACL query depends on.
@@ -176,7 +178,7 @@ impl AclTopic {
     pub(crate) fn place(&self) -> usize {
         match self {
             Self::Tokens | Self::Token(_) => 0,
-            Self::Policies => 1,
+            Self::Policies | Self::Linked(_) => 1,
             Self::Roles => 2,
             Self::AuthMethods => 3,
             Self::BindingRules => 4,

@@ -79,6 +79,11 @@ impl AclTable {
     }
 
     pub fn index(&self, topic: &AclTopic) -> u64 {
+        if let AclTopic::Linked(id) = topic {
+            let stored = self.policies.get(id).map(|p| p.index).or(self.roles.get(id).map(|r| r.index));
+            return stored
+                .map_or(self.index(&AclTopic::Policies).max(self.index(&AclTopic::Roles)), |i| i.modify);
+        }
         let AclTopic::Token(accessor) = topic else { return self.state.changed[topic.place()] };
         // The topic has the lower-case accessor, which may stand for several tokens if one has capitals.
         let only = self.tokens.get(accessor).filter(|_| self.capitalized.get(accessor).is_none());

@@ -20,9 +20,8 @@ const ROWS_MAX: usize = 100_000;
 const UNUSED_MAX: Duration = Duration::from_secs(3600);
 /// Time between two executions of a prepared query, which cannot block on its instances.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// A change of an ACL policy does not end a blocking query, so the lookup is repeated after each wait.
 const PACE: Pace = Pace {
-    wait: Duration::from_secs(25),
+    wait: Duration::from_secs(60),
     pause: Duration::from_secs(1),
     pause_max: Duration::from_secs(10),
     gap: Duration::from_millis(100),
@@ -169,9 +168,6 @@ impl AgentCache {
                     () = stop.wait() => return,
                     answer = next => answer,
                 };
-                if answer.as_ref().is_ok_and(|update| !update.changed) {
-                    follower.restart();
-                }
                 let mut entries = entries.lock();
                 // The key may belong to a newer entry by now.
                 if !stop.is_triggered() {
@@ -217,7 +213,7 @@ mod tests {
         ]));
         let (cache, web, minute) =
             (cache(&script, ["web".into()]), lookup("web", "a"), Duration::from_secs(60));
-        assert_eq!(script.played().await, [1, 2, 0, 0]);
+        assert_eq!(script.played().await, [1, 2, 2, 0]);
         assert_eq!(cache.get(&web, minute / 2).as_deref(), Some(&changed));
         assert_eq!(cache.get(&lookup("web", "another token"), minute), None);
         sleep(minute).await;

@@ -12,7 +12,10 @@ use types::{
     query::{Query, QueryOptions, QueryResult},
 };
 
-/// Who asks, as one version of the state says.
+/// A token with more policies and roles than this subscribes to all of them, which bounds the size of a subscription.
+const LINKED_TOPICS_MAX: usize = 8;
+
+/// Resolves the token of a query against one version of the state.
 pub type Rights<'a> = &'a (dyn Fn(&Store) -> Result<Caller, RequestError> + Send + Sync);
 
 /// What a read found.
@@ -36,8 +39,8 @@ pub struct Freshness<'a> {
     pub confirm: &'a (dyn Fn() -> BoxFuture<'a, Result<(), RequestError>> + Send + Sync),
 }
 
-/// Answers `query` from the published state, parking until its index passes `options.min_index` or `deadline` comes. Who asks is
-/// decided at each look anew, and a wait ends when its token goes.
+/// Answers `query` from the published state, parking until its index passes `options.min_index` or `deadline` comes. The token
+/// is authorized again at each look. A wait also ends when the token is deleted, or a change of its permissions changes the result.
 ///
 /// With `freshness`, "nothing has changed" is confirmed before it is answered. Cancel safe.
 ///
@@ -55,12 +58,8 @@ pub async fn blocking_query(
         let store = hub.load().clone();
         return run(&store, query, options, &rights(&store)?);
     }
-    let mut progress = Progress {
-        min_index: options.min_index,
-        was_absent: false,
-        restores: hub.restores(),
-        begun_with: None,
-    };
+    let mut progress =
+        Progress { min_index: options.min_index, was_absent: false, restores: hub.restores(), rights: None };
     let (mut subscription, mut expired) = (None, false);
     loop {
         let found = progress.look(hub, query, options, rights, &mut subscription)?;
@@ -88,8 +87,8 @@ struct Progress {
     was_absent: bool,
     /// A restored state may have gone back; a query that waits for a higher index must then return.
     restores: u64,
-    /// The permissions at the first look.
-    begun_with: Option<Arc<Authorizer>>,
+    /// The permissions at the previous look.
+    rights: Option<Arc<Authorizer>>,
 }
 
 impl Progress {
@@ -109,15 +108,18 @@ impl Progress {
             let shared = hub.shared().run(&store, query, options, &caller);
             let found = Result::as_ref(&shared).map_err(RequestError::clone)?;
             let (result, index) = (&found.result, found.index);
-            // An empty list would say that there is nothing. Any change of any policy gives the permissions a new id, so only the
-            // answer under the earlier ones tells whether this token lost access.
-            let earlier = self.begun_with.get_or_insert_with(|| caller.rights.clone());
-            if earlier.id() != found.rights && found.filtered && is_empty(result) {
-                let earlier = Caller { rights: earlier.clone(), ..caller.clone() };
-                if matches!(&*hub.shared().run(&store, query, options, &earlier), Ok(seen) if !is_empty(&seen.result))
-                {
-                    return Err(RequestError::PermissionDenied(Str::new_static(RIGHTS_CHANGED)));
-                }
+            // Any change of any policy gives the permissions a new ID, so only the results tell whether this token is affected.
+            if let Some(earlier) = self.rights.replace(caller.rights.clone())
+                && earlier.id() != found.rights
+                && let Ok(seen) =
+                    &*hub.shared().run(&store, query, options, &Caller { rights: earlier, ..caller.clone() })
+                && seen.result != *result
+            {
+                // An empty list would say that there is nothing.
+                return match found.filtered && is_empty(result) {
+                    true => Err(RequestError::PermissionDenied(Str::new_static(RIGHTS_CHANGED))),
+                    false => Ok(shared),
+                };
             }
             // A thing that stays absent keeps its watchers asleep although the table's index moves.
             let absent = is_absent(result);
@@ -131,7 +133,8 @@ impl Progress {
             let mut topics =
                 wake_topics(&store, query, is_narrowed(options) || !caller.rights.allows_everything());
             if !caller.rights.allows_everything() {
-                topics.push(Topic::Acl(AclTopic::Token(caller.accessor.clone())));
+                topics.push(Topic::Acl(AclTopic::token(&caller.accessor)));
+                topics.extend(linked_topics(&store, &caller.accessor).into_iter().map(Topic::Acl));
                 topics.extend(exports::topics(&caller, query).iter().cloned());
             }
             *subscription = Some(hub.subscribe(topics.clone()).ok_or(RequestError::Overloaded)?);
@@ -140,6 +143,18 @@ impl Progress {
             }
         }
     }
+}
+
+/// The topics of the policies and roles that a token has.
+fn linked_topics(store: &Store, accessor: &str) -> Vec<AclTopic> {
+    let Some(resolved) = store.acl_token(accessor).map(|token| store.resolve_token(token)) else {
+        return Vec::new();
+    };
+    if resolved.policies.len() + resolved.roles.len() > LINKED_TOPICS_MAX {
+        return vec![AclTopic::Policies, AclTopic::Roles];
+    }
+    let ids = resolved.policies.iter().map(|p| &p.id).chain(resolved.roles.iter().map(|r| &r.id));
+    ids.cloned().map(AclTopic::Linked).collect()
 }
 
 /// Runs a query for a caller, with its filter, and sorts the rows by distance if that is asked for.

@@ -24,7 +24,7 @@ pub struct Follower {
 pub struct Update {
     /// The whole answer, also when nothing is new.
     pub response: QueryResponse,
-    /// It may differ from the one before. `false` only when the wait ran out.
+    /// The index has changed. If not, the wait ran out, or the permissions of the token changed the result.
     pub changed: bool,
 }
 

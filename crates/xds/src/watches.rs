@@ -224,9 +224,8 @@ impl WatchSet {
                 Ok(latest) => {
                     is_failing = false;
                     let index = latest.response.meta.index;
-                    if latest.changed {
-                        publish(entry, Answer::Read(Arc::new(ordered(latest.response.result))));
-                    }
+                    // Also at the same index, because the token's permissions may have changed.
+                    publish(entry, Answer::Read(Arc::new(ordered(latest.response.result))));
                     if std::mem::take(&mut is_first) {
                         follower = follow(Consistency::Stale).resume(index);
                     }

@@ -26,6 +26,10 @@ fn refuse<T>(text: String) -> Result<T, Str> {
     Err(Str::from(text))
 }
 
+fn touch_linked(id: &Str, changes: &mut ChangeSet) {
+    changes.touch(Topic::Acl(AclTopic::Linked(id.clone())));
+}
+
 impl AclTable {
     /// Applies a change.
     ///
@@ -103,12 +107,14 @@ impl AclTable {
                     ));
                 }
                 self.take_policy(id).ok_or(NO_POLICY_TO_DELETE)?;
+                touch_linked(id, changes);
                 self.touch(index, AclTopic::Policies, changes);
                 Ok(())
             }
             AclCommand::RoleSet { role, create } => self.set_role(index, role, *create, changes),
             AclCommand::RoleDelete { id } => {
                 self.take_role(id).ok_or(NO_ROLE_TO_DELETE)?;
+                touch_linked(id, changes);
                 self.touch(index, AclTopic::Roles, changes);
                 Ok(())
             }
@@ -323,6 +329,7 @@ impl AclTable {
             ));
         }
         row.index = RaftIndex { create: stored.map_or(index, |p| p.index.create), modify: index };
+        touch_linked(&row.id, changes);
         self.put_policy(Arc::new(row));
         self.touch(index, AclTopic::Policies, changes);
         Ok(())
@@ -343,6 +350,7 @@ impl AclTable {
         let no_id = |id: &str| format!("Failed to apply role upsert request: No such policy with ID: {id}");
         self.link_policies(&row.tenancy.clone(), &mut row.grants.policies, no_id)?;
         row.index = RaftIndex { create: stored.map_or(index, |r| r.index.create), modify: index };
+        touch_linked(&row.id, changes);
         self.put_role(Arc::new(row));
         self.touch(index, AclTopic::Roles, changes);
         Ok(())
@@ -403,6 +411,10 @@ impl AclTable {
         }
         if !(replica.roles.is_empty() && replica.roles_gone.is_empty()) {
             self.touch(index, AclTopic::Roles, changes);
+        }
+        let changed = replica.policies.iter().map(|p| &p.id).chain(replica.roles.iter().map(|r| &r.id));
+        for id in changed.chain(&replica.policies_gone).chain(&replica.roles_gone) {
+            touch_linked(id, changes);
         }
         for token in &replica.tokens {
             self.store_token(index, token.clone(), changes);

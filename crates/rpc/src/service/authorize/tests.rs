@@ -8,12 +8,14 @@ use crate::{
     server::Handler as _,
     service::world::{World, put},
 };
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 use types::{
     Denial, RequestError, SecretToken, Str, Tenancy,
     acl::{AclCommand, AclGrants, AclLink, AclPolicy, AclToken, TokenWrite},
     command::{Command, KvOp, Writer},
     login::LoginRequest,
-    query::{Query, QueryOptions},
+    query::{Query, QueryOptions, QueryResult},
 };
 
 fn uuid(n: u8) -> Str {
@@ -117,6 +119,54 @@ async fn a_blocking_query_is_refused_only_when_its_own_token_lost_access() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_blocking_query_returns_when_a_policy_change_changes_its_result() {
+    let all_keys = "key_prefix \"\" { policy = \"read\" }";
+    let same_keys = "key \"other\" { policy = \"read\" }";
+    for (rules, rows, early) in [(all_keys, Some(2), true), ("", None, true), (same_keys, Some(1), false)] {
+        let (world, [all, other]) = secured().await;
+        let service = &world.dc1(0).service;
+        service.submit(None, &all, put("hidden", 0)).await.unwrap();
+        let (min_index, _) = service.submit(None, &all, put("other", 0)).await.unwrap();
+        let list = Query::KvList { tenancy: Tenancy::default(), prefix: Str::default() };
+        let waiting =
+            service.query(list, QueryOptions { token: other, min_index, ..QueryOptions::default() });
+        let policy =
+            AclPolicy { id: uuid(4), name: "other".into(), rules: rules.into(), ..AclPolicy::default() };
+        let change =
+            Command::Acl(Box::new(AclCommand::PolicySet { policy: Box::new(policy), create: false }));
+        let begun = Instant::now();
+        let (answer, done) = tokio::join!(waiting, async {
+            sleep(Duration::from_secs(1)).await;
+            service.submit(None, &all, change).await
+        });
+        done.unwrap();
+        let found = answer.ok().map(|answer| match answer.result {
+            QueryResult::KvList(rows) => rows.len(),
+            other => panic!("{other:?}"),
+        });
+        assert_eq!((found, begun.elapsed() < Duration::from_secs(2)), (rows, early), "{rules}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn deleting_a_token_with_an_upper_case_accessor_ends_its_blocking_queries() {
+    let (world, [all, _]) = secured().await;
+    let service = &world.dc1(0).service;
+    let change = async |command| service.submit(None, &all, Command::Acl(Box::new(command))).await.unwrap();
+    let (accessor, secret) = (Str::from(uuid(10).to_uppercase()), SecretToken::new(uuid(11)));
+    let token = AclToken { accessor: accessor.clone(), secret: secret.clone(), ..AclToken::default() };
+    let (min_index, _) =
+        change(AclCommand::TokenSet(Box::new(TokenWrite { token, ..TokenWrite::default() }))).await;
+    let list = Query::KvList { tenancy: Tenancy::default(), prefix: Str::default() };
+    let waiting = service.query(list, QueryOptions { token: secret, min_index, ..QueryOptions::default() });
+    let (answer, _) = tokio::join!(waiting, async {
+        sleep(Duration::from_secs(1)).await;
+        change(AclCommand::TokenDelete { accessor }).await
+    });
+    assert_eq!(answer, Err(acl::not_found()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn requests_fail_closed_until_the_server_tasks_are_set() {
     let (world, [all, _]) = secured().await;
     let service = world.starting_leader();
@@ -143,7 +193,7 @@ async fn a_client_asks_once_for_the_namespace_of_a_token_and_keeps_it_without_se
     assert_eq!(client.token_tenancy(&all).await, Ok(Tenancy::default()));
     assert_eq!(client.token_tenancy_now(&all), Some(Tenancy::default()));
     world.servers["dc1"].iter().for_each(|server| world.kill(server));
-    tokio::time::sleep(std::time::Duration::from_secs(3600)).await;
+    sleep(Duration::from_secs(3600)).await;
     assert_eq!(client.token_tenancy_now(&all), None);
     assert_eq!(client.token_tenancy(&all).await, Ok(Tenancy::default()));
     assert_eq!(client.token_tenancy_now(&all), Some(Tenancy::default()), "only one request waits");
