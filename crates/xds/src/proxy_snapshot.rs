@@ -166,6 +166,10 @@ impl ProxySnapshot {
         for (kind, name, why) in built.refused.iter().filter(|refused| !logged.contains(refused)) {
             tracing::warn!(proxy = %self.proxy.id, ?kind, %name, "a part of a proxy's configuration is left out: {why}");
         }
+        let missing = self.answers.0.values().filter(|(subscription, _)| !subscription.is_settled()).count();
+        if missing > 0 {
+            tracing::warn!(proxy = %self.proxy.id, missing, "configuring a proxy although some queries have not been answered");
+        }
         self.resources = Some(built);
         Ok(true)
     }
