@@ -5,6 +5,8 @@
 
 #[path = "upgrade/identity.rs"]
 mod identity;
+#[path = "upgrade/joint.rs"]
+mod joint;
 
 use bytes::Bytes;
 use catalog::{ChangeSet, Store};

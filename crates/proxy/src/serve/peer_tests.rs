@@ -122,6 +122,20 @@ async fn each_ca_vouches_only_for_its_own_trust_domain() {
 }
 
 #[test]
+fn a_local_client_is_authorized_by_the_chain_that_its_sni_selects() {
+    let ca = Ca::new();
+    let mut public = sidecar(&ca, &ca, &ca).listeners.remove("public").unwrap();
+    // Like the chain of a named port, it trusts the local roots.
+    public.peers.iter_mut().for_each(|chain| chain.roots = LOCAL_ROOTS.into());
+    let allows = |sni: Option<&str>| {
+        let (uri, roots) = ("spiffe://local/svc/web".into(), LOCAL_ROOTS.into());
+        public.allows(&Caller { uri, address: None, sni: sni.map(Into::into), roots })
+    };
+    assert!(allows(None) && allows(Some("db.internal.local")));
+    assert!(!allows(Some("db.west.external.local")));
+}
+
+#[test]
 fn the_client_of_a_deleted_peer_is_not_judged_by_the_local_rules() {
     let ca = Ca::new();
     let mut public = sidecar(&ca, &ca, &ca).listeners.remove("public").unwrap();
