@@ -20,7 +20,7 @@ use types::{
 const WATCH_BOUND: Duration = Duration::from_secs(15);
 const KEY: &str = "situation";
 /// The host of the other cluster's server.
-const NEIGHBOUR: usize = 8;
+const NEIGHBOR: usize = 8;
 
 /// Writes the key through `agent`, and returns the index once every running server has applied it.
 async fn write(world: &World, agent: &Agent, value: &str) -> Option<u64> {
@@ -119,14 +119,14 @@ pub async fn empty_restart(world: &Arc<World>, rng: &mut impl Rng) {
 }
 
 /// Another cluster has the same datacenter name and key. Operators join the two, and one of its agents gets a client's address.
-pub async fn neighbour(world: &Arc<World>, rng: &mut impl Rng) {
+pub async fn neighbor(world: &Arc<World>, rng: &mut impl Rng) {
     let other = async |at: usize, settings: String| {
         let settings = format!(
             "node_name = \"other-{at}\"\nnode_id = \"11111111-0000-0000-0000-{at:012x}\"\n{settings}"
         );
         world.start_with(at, &settings, MemFiles::new()).await
     };
-    let Some(server) = other(NEIGHBOUR, "server = true\nbootstrap = true".into()).await else { return };
+    let Some(server) = other(NEIGHBOR, "server = true\nbootstrap = true".into()).await else { return };
     if let Some(raft) = server.raft() {
         let _ = timeout(WATCH_BOUND, raft.cluster_id().wait_for(Option::is_some)).await;
     }
@@ -137,7 +137,7 @@ pub async fn neighbour(world: &Arc<World>, rng: &mut impl Rng) {
         _ => world.crash(at, Life::Silent, rng),
     }
     sleep(Duration::from_secs(rng.random_range(1..15))).await;
-    let Some(client) = other(at, format!("retry_join = [\"{}\"]", ip(NEIGHBOUR))).await else { return };
+    let Some(client) = other(at, format!("retry_join = [\"{}\"]", ip(NEIGHBOR))).await else { return };
     // Long enough for every member to try the address.
     sleep(Duration::from_secs(45)).await;
     let (ours, theirs) = (world.up(), [server, client]);

@@ -687,7 +687,7 @@ pub async fn history(seed: u64) -> History {
         _ if !world.journal.failures().is_empty() => {}
         1 => situations::silent_server(&world, &mut rng).await,
         2 => situations::empty_restart(&world, &mut rng).await,
-        3 => situations::neighbour(&world, &mut rng).await,
+        3 => situations::neighbor(&world, &mut rng).await,
         _ => {}
     }
     match world.leader() {

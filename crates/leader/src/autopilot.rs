@@ -271,9 +271,9 @@ fn removal(
         !status(s).is_some_and(is_alive) && gossip.iter().any(at_its_place)
     };
     let now_client = |s: &RaftServer| {
-        let is_it =
+        let is_client_with_its_id =
             |m: &Member| is_alive(m.status) && m.server().is_none() && server_id(m.tag("id")) == Some(s.id);
-        status(s).is_none() && view.members.iter().any(is_it)
+        status(s).is_none() && view.members.iter().any(is_client_with_its_id)
     };
     if let Some(gone) = others().find(|s| (replaced(s) || now_client(s)) && (decidable || !s.voter)) {
         return Some(Action::Remove(gone.id, RemoveReason::Dead));

@@ -105,11 +105,11 @@ fn alive(member: &Member, rows: &NodeState, datacenter: &DatacenterName) -> Vec<
     }
     if member.server().is_none() {
         // A former server. The metadata tells its row from a service of this name that the client agent registered.
-        let is_servers = |s: &NodeService| {
+        let is_server_service = |s: &NodeService| {
             s.id.as_str() == SERVER_SERVICE
                 && s.meta.as_ref().is_some_and(|meta| meta.contains_key("raft_version"))
         };
-        ops.extend(services.iter().filter(|s| is_servers(s)).map(|s| TxnOp::Service {
+        ops.extend(services.iter().filter(|s| is_server_service(s)).map(|s| TxnOp::Service {
             verb: RowVerb::Delete,
             node: node.name.clone(),
             service: Box::new(NodeService::clone(s)),

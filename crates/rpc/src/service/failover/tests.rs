@@ -30,10 +30,10 @@ async fn a_watch_leaves_a_server_that_is_silent_or_cut_off_within_15_seconds() {
         for (fault, remote) in [(0, false), (0, true), (1, false), (1, true)] {
             let world = World::start().await;
             let mut options = after(write(&world, 0, 1).await, consistency);
-            let mut asker = world.client([1, 2, 0]);
+            let mut agent = world.client([1, 2, 0]);
             if remote {
-                (asker, options.datacenter) = (world.dc2(0).service.clone(), Some("dc1".into()));
-                asker.datacenters.get("dc1").unwrap().servers.replace(world.dc1(0).at, world.dc1(1).at);
+                (agent, options.datacenter) = (world.dc2(0).service.clone(), Some("dc1".into()));
+                agent.datacenters.get("dc1").unwrap().servers.replace(world.dc1(0).at, world.dc1(1).at);
             }
             let change = async {
                 sleep(Duration::from_secs(40)).await;
@@ -41,7 +41,7 @@ async fn a_watch_leaves_a_server_that_is_silent_or_cut_off_within_15_seconds() {
                 [World::silence, World::cut_off][fault](&world, world.dc1(1));
                 (write(&world, 0, 2).await, Instant::now())
             };
-            let (seen, (written, at)) = tokio::join!(watch(&asker, options), change);
+            let (seen, (written, at)) = tokio::join!(watch(&agent, options), change);
             assert_eq!(seen, Ok(written), "{consistency:?} {fault} {remote}");
             assert!(
                 at.elapsed() < Duration::from_secs(15),
