@@ -271,6 +271,9 @@ impl Consensus for RaftConsensus {
     fn has_state(&self) -> bool {
         self.raft.has_state()
     }
+    fn wait_for_state(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.raft.wait_for_state())
+    }
     fn is_stopped(&self) -> bool {
         self.raft.stopped().is_some()
     }

@@ -2,7 +2,7 @@
 
 use crate::{
     AdminError, Peer, ServerId,
-    handle::Shared,
+    shared::Shared,
     type_config::{C, index},
 };
 use openraft::{

@@ -6,7 +6,7 @@
 
 use crate::{
     Peer, ServerId, TransportError,
-    handle::Shared,
+    shared::Shared,
     type_config::{LogId, index},
     wire::{Request, Response},
 };

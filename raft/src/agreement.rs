@@ -7,8 +7,8 @@
 use crate::{
     AdminError, Peer, ServerId, TransportError,
     cluster::REMEDY,
-    handle::Shared,
     identity::{Identity, Stored},
+    shared::Shared,
     wire::{IDENTITY_FORMAT, Report, Request, Response},
 };
 use faults::Fault;

@@ -3,22 +3,13 @@
 use crate::{
     AdminError, BootstrapError, Membership, Observer, Peer, RaftConfig, RaftStatus, Role, ServerId,
     StartError, Transport,
-    caller::Caller,
-    cluster::Cluster,
-    disk_loss_guard::DiskLossGuard,
     identity::Identity,
-    log_store::LogStore,
-    machine::Published,
-    newer::Newer,
-    peer_log_state::PeerLogState,
     proposals, reads,
-    round_trips::RoundTrips,
-    serve,
-    snapshot::SnapshotDir,
-    status::{self, Heard},
+    shared::Shared,
+    status,
     storage::Storage,
-    type_config::{C, Data, Raft},
-    wire::{Envelope, IDENTITY_FORMAT, Identified, MALFORMED, Request, Response},
+    type_config::Data,
+    wire::{MALFORMED, Response},
 };
 use bytes::Bytes;
 use catalog::Store;
@@ -27,20 +18,16 @@ use openraft::{
     async_runtime::watch::WatchReceiver,
     errors::{ClientWriteError, InitializeError, RaftError},
     impls::ProgressResponder,
-    metrics::RaftServerMetrics,
 };
-use runtime::{BoxFuture, RngSeed, Shutdown, Tasks, WallClock};
+use runtime::{BoxFuture, RngSeed, Tasks, WallClock};
 use std::{
     collections::BTreeMap,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 use tokio::{
-    sync::{Semaphore, mpsc, oneshot, watch},
-    time::{Instant, timeout},
+    sync::{mpsc, oneshot, watch},
+    time::timeout,
 };
 use types::{
     RequestError, codec,
@@ -50,69 +37,6 @@ use types::{
 
 /// Callers of a linearizable read that may wait at once.
 const READERS_MAX: usize = 65_536;
-
-/// What the clones of a handle and its tasks share.
-pub(crate) struct Shared {
-    pub(crate) id: ServerId,
-    pub(crate) raft: Raft,
-    pub(crate) log: LogStore,
-    pub(crate) published: Arc<Published>,
-    pub(crate) server_metrics: openraft::type_config::alias::WatchReceiverOf<C, RaftServerMetrics<C>>,
-    pub(crate) caller: Arc<Caller>,
-    pub(crate) cluster: Arc<Cluster>,
-    pub(crate) clock: Arc<dyn WallClock>,
-    pub(crate) snapshots: SnapshotDir,
-    pub(crate) receiving: tokio::sync::Mutex<Option<serve::Receiving>>,
-    pub(crate) heard: Heard,
-    /// See [`RaftHandle::has_state`]. Never reset.
-    pub(crate) has_state: AtomicBool,
-    pub(crate) proposals: Semaphore,
-    pub(crate) propose_limit: Duration,
-    pub(crate) read_limit: Duration,
-    pub(crate) confirm_limit: Duration,
-    pub(crate) lease: Duration,
-    pub(crate) inline: bool,
-    pub(crate) pristine_start: bool,
-    pub(crate) disk_guard: DiskLossGuard,
-    pub(crate) newer: Arc<Newer>,
-    /// A server that cannot lead on looks for another that can.
-    pub(crate) handing_over: AtomicBool,
-    /// Servers with an empty disk, and when they last asked to be let in.
-    pub(crate) askers: parking_lot::Mutex<BTreeMap<ServerId, Instant>>,
-    pub(crate) trips: Arc<RoundTrips>,
-    pub(crate) peer_logs: Arc<PeerLogState>,
-    /// Ends this handle's own tasks.
-    pub(crate) stop: Shutdown,
-    pub(crate) tasks: Tasks,
-}
-
-impl Shared {
-    /// The leader known now, with its address.
-    pub(crate) fn leader(&self) -> Option<(ServerId, Peer)> {
-        let metrics = self.server_metrics.borrow_watched();
-        let id = metrics.current_leader?;
-        Some((id, metrics.membership_config.get_node(&id)?.clone()))
-    }
-    /// Decodes a request, with the sender's identity if it has one.
-    fn decode(&self, request: &[u8]) -> Result<(Option<Identity>, Envelope), String> {
-        let decoded = if types::format::of_message(request) >= IDENTITY_FORMAT {
-            codec::decode::<Identified>(request).map(|r| (Some(r.identity), r.envelope))
-        } else {
-            codec::decode(request).map(|envelope| (None, envelope))
-        };
-        let (identity, envelope): (_, Envelope) = decoded.map_err(|e| e.to_string())?;
-        let is_about_identity = identity.is_some()
-            || matches!(envelope.request, Request::Identify | Request::ProposeIdentity { .. });
-        match is_about_identity.then(|| self.newer.refuses(IDENTITY_FORMAT)).flatten() {
-            Some(why) => Err(why),
-            None => Ok((identity, envelope)),
-        }
-    }
-    /// Notes that the leader was heard of.
-    pub(crate) fn heard_from(&self, leader: ServerId) {
-        self.heard.note(leader, Instant::now());
-    }
-}
 
 fn enqueue<T>(queue: &mpsc::Sender<T>, item: T) -> Result<(), RequestError> {
     queue.try_send(item).map_err(|e| match e {
@@ -343,6 +267,11 @@ impl RaftHandle {
     /// data has none until it has caught up with a leader.
     pub fn has_state(&self) -> bool {
         self.shared.has_state()
+    }
+
+    /// Waits until [`Self::has_state`] is true.
+    pub async fn wait_for_state(&self) {
+        self.shared.has_state.wait().await;
     }
 
     /// This server's id.

@@ -41,6 +41,7 @@ pub mod recovery;
 mod round_trips;
 mod runtime;
 mod serve;
+mod shared;
 mod snapshot;
 mod start;
 mod status;

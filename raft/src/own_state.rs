@@ -1,11 +1,8 @@
 //! The state that a server answers stale reads from: whether it has one, and that a restart finds it again.
 
-use crate::handle::Shared;
+use crate::shared::Shared;
 use openraft::async_runtime::watch::WatchReceiver as _;
-use std::{
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 use tokio::time::sleep;
 
 /// Pause between two requests for a read point while this server has no state.
@@ -16,15 +13,16 @@ const COMMIT_SAVE_DELAY: Duration = Duration::from_millis(200);
 impl Shared {
     /// See [`crate::RaftHandle::has_state`].
     pub(crate) fn has_state(&self) -> bool {
-        self.has_state.load(Ordering::Acquire) || self.has_taken_over()
+        self.has_state.initialized() || self.has_taken_over()
     }
 }
 
 /// Call it once the committed part of the log has been replayed.
 pub(crate) fn start(shared: &Arc<Shared>) {
     // An incomplete log ends somewhere in the middle of the first replication.
-    let restarted = shared.disk_guard.is_complete() && shared.published.store.load().index() > 0;
-    shared.has_state.store(restarted, Ordering::Release);
+    if shared.disk_guard.is_complete() && shared.published.store.load().index() > 0 {
+        let _ = shared.has_state.set(());
+    }
     let owner = shared.clone();
     shared.tasks.spawn("raft-state", async move {
         tokio::select! {
@@ -38,7 +36,7 @@ pub(crate) fn start(shared: &Arc<Shared>) {
 
 async fn catch_up(shared: &Shared) {
     let mut changes = shared.server_metrics.clone();
-    while !shared.has_state.load(Ordering::Acquire) {
+    while !shared.has_state.initialized() {
         if shared.leader().is_none() {
             if changes.changed().await.is_err() {
                 return;
@@ -46,7 +44,7 @@ async fn catch_up(shared: &Shared) {
         } else if let Ok(index) = shared.round().await
             && shared.wait_applied(index).await
         {
-            shared.has_state.store(true, Ordering::Release);
+            let _ = shared.has_state.set(());
         } else {
             sleep(RETRY).await;
         }

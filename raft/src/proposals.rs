@@ -4,7 +4,7 @@
 //! that arrive while a batch is being committed would wait for its sync and round trip anyway, so they form the next batch.
 
 use crate::{
-    handle::Shared,
+    shared::Shared,
     type_config::{C, Data, index},
 };
 use openraft::{impls::ProgressResponder, raft::ClientWriteResult};

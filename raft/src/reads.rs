@@ -1,7 +1,7 @@
 //! Linearizable read points: many callers share one confirmation of leadership.
 
 use crate::{
-    handle::Shared,
+    shared::Shared,
     wire::{Request, Response},
 };
 use faults::Fault;

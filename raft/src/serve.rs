@@ -2,8 +2,8 @@
 
 use crate::{
     ServerId,
-    handle::Shared,
     identity::Identity,
+    shared::Shared,
     snapshot::Incoming,
     type_config::{C, Vote},
     wire::{Chunk, Envelope, Request, Response, has_gap},

@@ -2,7 +2,7 @@
 
 use crate::{
     Peer, ServerId,
-    handle::Shared,
+    shared::Shared,
     type_config::{StoredMembership, index, term},
 };
 use openraft::{ServerState, async_runtime::watch::WatchReceiver};
@@ -120,30 +120,31 @@ impl RaftStatus {
 
 /// When the leader was last heard of.
 #[derive(Default)]
-pub(crate) struct Heard(
-    Mutex<(Option<(ServerId, Instant)>, bool)>,
+pub(crate) struct Heard {
+    /// The leader and the time, and whether a task waits for the end of its lease.
+    leader: Mutex<(Option<(ServerId, Instant)>, bool)>,
     /// When a quorum last acknowledged this server as its leader.
-    Mutex<Option<Instant>>,
-);
+    quorum: Mutex<Option<Instant>>,
+}
 
 impl Heard {
     pub(crate) fn note(&self, leader: ServerId, at: Instant) {
-        self.0.lock().0 = Some((leader, at));
+        self.leader.lock().0 = Some((leader, at));
     }
     pub(crate) fn last(&self, leader: ServerId) -> Option<Instant> {
-        self.0.lock().0.filter(|(id, _)| *id == leader).map(|(_, at)| at)
+        self.leader.lock().0.filter(|(id, _)| *id == leader).map(|(_, at)| at)
     }
     /// The last contact with any leader, or with a quorum as the leader.
     fn latest(&self) -> Option<Instant> {
-        let leader = self.0.lock().0.map(|(_, at)| at);
-        leader.max(*self.1.lock())
+        let leader = self.leader.lock().0.map(|(_, at)| at);
+        leader.max(*self.quorum.lock())
     }
     /// Whether nobody waits for the end of a lease yet.
     pub(crate) fn start_watching(&self) -> bool {
-        !std::mem::replace(&mut self.0.lock().1, true)
+        !std::mem::replace(&mut self.leader.lock().1, true)
     }
     pub(crate) fn stop_watching(&self) {
-        self.0.lock().1 = false;
+        self.leader.lock().1 = false;
     }
 }
 
@@ -265,7 +266,7 @@ pub(crate) async fn run(shared: Arc<Shared>, out: watch::Sender<RaftStatus>) {
         };
         let status = update(&shared, &out.borrow());
         if status.is_leader() {
-            *shared.heard.1.lock() = status.last_contact;
+            *shared.heard.quorum.lock() = status.last_contact;
         }
         // What is decided counts, also where this server cannot apply it.
         let decided = index(metrics.borrow_watched().last_applied.as_ref());

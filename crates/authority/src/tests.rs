@@ -78,6 +78,9 @@ impl Consensus for Log {
     fn last_contact(&self) -> Duration {
         Duration::ZERO
     }
+    fn wait_for_state(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
     fn has_state(&self) -> bool {
         true
     }

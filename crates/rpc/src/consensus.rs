@@ -48,6 +48,8 @@ pub trait Consensus: Send + Sync + 'static {
     fn last_contact(&self) -> Duration;
     /// Whether the published state may answer stale reads: this server restarted with its data, or has caught up with a leader.
     fn has_state(&self) -> bool;
+    /// Resolves once [`Self::has_state`] is true.
+    fn wait_for_state(&self) -> BoxFuture<'_, ()>;
     /// Whether this server applies nothing any more, because it met something newer than itself.
     fn is_stopped(&self) -> bool {
         false

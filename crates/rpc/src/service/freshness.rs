@@ -8,7 +8,7 @@ use crate::{
     message::{Request, Response},
 };
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, timeout_at};
 use types::{
     RequestError, SecretToken,
     query::{Consistency, QueryOptions},
@@ -16,7 +16,6 @@ use types::{
 
 /// A server that has had no contact with a leader for this long, or a leader with a quorum, counts as cut off.
 pub(super) const CUT_OFF_AFTER: Duration = Duration::from_secs(5);
-const STATE_POLL: Duration = Duration::from_millis(25);
 
 impl ServerSide {
     pub(super) fn has_state(&self) -> bool {
@@ -72,8 +71,8 @@ impl Service {
     /// Waits until this server has a state or its startup ends. Scripts take an answered stale read as the sign that a restarted server
     /// has caught up, and then stop the next one.
     pub(super) async fn await_state_at_startup(&self, server: &ServerSide) {
-        while !server.has_state() && Instant::now() < self.startup_end {
-            sleep_until(self.startup_end.min(Instant::now() + STATE_POLL)).await;
+        if !server.has_state() {
+            let _ = timeout_at(self.startup_end, server.consensus.wait_for_state()).await;
         }
     }
 

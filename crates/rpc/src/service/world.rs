@@ -147,7 +147,7 @@ pub(super) struct Mock {
     /// Since when it gets nothing from the others.
     cut_off: Mutex<Option<Instant>>,
     /// It has not caught up since it started with an empty disk.
-    empty: Mutex<bool>,
+    pub empty: watch::Sender<bool>,
 }
 
 impl Mock {
@@ -209,7 +209,10 @@ impl Consensus for Mock {
         self.cut_off.lock().map_or(Duration::ZERO, |since| since.elapsed())
     }
     fn has_state(&self) -> bool {
-        !*self.empty.lock()
+        !*self.empty.borrow()
+    }
+    fn wait_for_state(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async { drop(self.empty.subscribe().wait_for(|empty| !empty).await) })
     }
     fn peers(&self) -> Vec<SocketAddr> {
         self.leadership.borrow().leader.into_iter().collect()
@@ -361,7 +364,7 @@ impl World {
             changes: Mutex::default(),
             mute: Mutex::default(),
             cut_off: Mutex::default(),
-            empty: Mutex::default(),
+            empty: watch::Sender::default(),
         });
         let (seed, tasks, clock) =
             (RngSeed::fixed(1), Tasks::new(Shutdown::new()), Arc::new(TestClock::at(0)));
@@ -483,7 +486,7 @@ impl World {
     /// Has a follower return with an empty disk and without a leader.
     pub fn wipe(&self, server: &Server) {
         self.cut_off(server);
-        *server.consensus.empty.lock() = true;
+        server.consensus.empty.send_replace(true);
         server.consensus.leadership.send_replace(Leadership::default());
         server.hub.replace(Arc::new(Store::new()));
     }

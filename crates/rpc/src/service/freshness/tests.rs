@@ -42,13 +42,13 @@ fn wipe(world: &World) -> Arc<Service> {
 async fn a_stale_snapshot_comes_from_a_server_with_state() {
     let (world, token) = (World::start().await, SecretToken::default());
     let (index, _) = world.dc1(0).service.submit(None, &token, put("k", 1)).await.unwrap();
-    let askers = [wipe(&world), world.client([1, 2, 0])];
-    for asker in &askers {
-        assert_eq!(asker.open_snapshot(None, true, token.clone()).await.unwrap().index, index);
+    let agents = [wipe(&world), world.client([1, 2, 0])];
+    for agent in &agents {
+        assert_eq!(agent.open_snapshot(None, true, token.clone()).await.unwrap().index, index);
     }
     [0, 2].into_iter().for_each(|n| world.wipe(world.dc1(n)));
-    for asker in &askers {
-        assert_eq!(asker.open_snapshot(None, true, token.clone()).await, Err(RequestError::NoLeader));
+    for agent in &agents {
+        assert_eq!(agent.open_snapshot(None, true, token.clone()).await, Err(RequestError::NoLeader));
     }
 }
 
@@ -65,17 +65,31 @@ async fn a_stale_read_gets_the_data_or_an_error() {
     assert!(Instant::now() < empty.startup_end);
     assert_eq!(finds(&empty, None).await, Ok(true));
     assert!(Instant::now() >= empty.startup_end);
-    let askers = [(&empty, None), (&client, None), (&remote, Some("dc1"))];
-    for (asker, datacenter) in askers {
+    let agents = [(&empty, None), (&client, None), (&remote, Some("dc1"))];
+    for (agent, datacenter) in agents {
         let begun = Instant::now();
-        assert_eq!(finds(asker, datacenter).await, Ok(true));
+        assert_eq!(finds(agent, datacenter).await, Ok(true));
         assert!(begun.elapsed() < Duration::from_secs(1));
     }
     assert_eq!(empty.as_server().query(key(), stale(None)).await, Err(RequestError::NoLeader));
     [0, 2].into_iter().for_each(|n| world.wipe(world.dc1(n)));
-    for (asker, datacenter) in askers {
-        assert_eq!(finds(asker, datacenter).await, Err(RequestError::NoLeader));
+    for (agent, datacenter) in agents {
+        assert_eq!(finds(agent, datacenter).await, Err(RequestError::NoLeader));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_held_stale_read_is_answered_as_soon_as_the_server_has_state() {
+    let world = World::start().await;
+    world.dc1(0).service.submit(None, &SecretToken::default(), put("k", 1)).await.unwrap();
+    let (empty, begun) = (wipe(&world), Instant::now());
+    let catches_up = async {
+        sleep(HOLD / 4).await;
+        world.dc1(1).hub.replace(world.dc1(0).hub.load().clone());
+        world.dc1(1).consensus.empty.send_replace(false);
+    };
+    assert_eq!(tokio::join!(finds(&empty, None), catches_up).0, Ok(true));
+    assert_eq!(begun.elapsed(), HOLD / 4);
 }
 
 #[tokio::test(start_paused = true)]
