@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
     from datacenter import Json
 
-TABLE = Path(__file__).parents[2] / "crates/envoy/src/operators.txt"
+TABLE = Path(__file__).parents[2] / "crates/service-mesh/envoy/src/operators.txt"
 OPERATORS = [line.split() for line in TABLE.read_text().splitlines() if not line.startswith("#")]
 TEXTS = ("", " ", "a b", "a\nb", "a\0b", "a\x7f", "é", "*", "%", "50% off", "%C3%A9", "x" * 300, "x" * 1100, "%a" * 8000)
 NUMBERS = (-1, 0, 1, 101, 65536, 2**23 + 1, 2**32 - 1, 2**32, 2**63 - 1)

@@ -1,4 +1,4 @@
-//! Generates Rust code from `crates/*/proto/*.proto` into `proto/generated` of the same crate.
+//! Generates Rust code from `crates/*/*/proto/*.proto` into `proto/generated` of the same crate.
 //!
 //! The output is checked in, so that building the agent needs neither `protoc` nor the generators.
 
@@ -34,11 +34,11 @@ pub(crate) fn check(root: &Path) -> Result<()> {
 }
 
 fn proto_directories(root: &Path) -> Result<Vec<PathBuf>> {
-    Ok(list(&root.join("crates"))?
-        .iter()
-        .map(|path| path.join("proto"))
-        .filter(|path| path.is_dir())
-        .collect())
+    let mut directories = Vec::new();
+    for group in list(&root.join("crates"))? {
+        directories.extend(list(&group)?.iter().map(|path| path.join("proto")).filter(|path| path.is_dir()));
+    }
+    Ok(directories)
 }
 
 /// The code for one directory, by file name.
@@ -82,7 +82,7 @@ mod tests {
     #[test]
     fn missing_outdated_and_leftover_code_is_found() {
         let root = tempfile::tempdir().unwrap();
-        let directory = root.path().join("crates/a/proto");
+        let directory = root.path().join("crates/group/a/proto");
         fs::create_dir_all(&directory).unwrap();
         for source in ["package a; message A {}", "package a; message B {}", "package a;"] {
             fs::write(directory.join("a.proto"), format!("syntax = \"proto3\"; {source}")).unwrap();

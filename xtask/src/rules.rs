@@ -156,6 +156,9 @@ const SHELLS: &[(&str, &[&str])] = &[
 /// Those that put the others together or look at them from outside, and may name any.
 const TOP: &[&str] = &["praetor", "tests", "praetor-fuzz", "bench", "jepsen-lite"];
 
+/// The group of crates that depend on no other group.
+const BASE: &str = "crates/base";
+
 /// Programs that are not the agent.
 const OUTSIDE: &[&str] = &["tests", "bench", "jepsen-lite", "xtask", "workspace-hack"];
 
@@ -175,8 +178,9 @@ const WRAPPED: &[(&str, &[&str])] = &[
 /// # Errors
 /// Something is.
 pub(crate) fn check(root: &Path) -> Result<()> {
-    let deps = dependencies(root)?;
+    let (deps, base) = dependencies(root)?;
     let mut problems = direction(&deps);
+    problems.extend(base_stands_alone(&deps, &base));
     problems.extend(log_names(root, &deps)?);
     problems.extend(tidy(root)?);
     for p in &problems {
@@ -188,22 +192,36 @@ pub(crate) fn check(root: &Path) -> Result<()> {
 }
 
 /// Normal dependencies of each workspace crate.
-fn dependencies(root: &Path) -> Result<BTreeMap<String, BTreeSet<String>>> {
+type Dependencies = BTreeMap<String, BTreeSet<String>>;
+
+/// The dependencies, and the names of the crates in [`BASE`].
+fn dependencies(root: &Path) -> Result<(Dependencies, BTreeSet<String>)> {
     let out = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
         .args(["metadata", "--format-version=1", "--no-deps", "--offline"])
         .current_dir(root)
         .output()?;
     ensure!(out.status.success(), "cargo metadata: {}", String::from_utf8_lossy(&out.stderr));
     let meta: Value = serde_json::from_slice(&out.stdout)?;
-    let mut all = BTreeMap::new();
+    let (mut all, mut base) = (BTreeMap::new(), BTreeSet::new());
     for package in meta["packages"].as_array().context("packages")? {
         let name = package["name"].as_str().context("name")?.to_owned();
         let deps = package["dependencies"].as_array().context("dependencies")?;
         let normal =
             deps.iter().filter(|d| d["kind"].is_null()).filter_map(|d| d["name"].as_str().map(str::to_owned));
+        if Path::new(package["manifest_path"].as_str().context("manifest_path")?).starts_with(root.join(BASE))
+        {
+            base.insert(name.clone());
+        }
         all.insert(name, normal.collect());
     }
-    Ok(all)
+    Ok((all, base))
+}
+
+fn base_stands_alone(deps: &Dependencies, base: &BTreeSet<String>) -> Vec<String> {
+    let of_base = deps.iter().filter(|(name, _)| base.contains(*name));
+    let edges = of_base.flat_map(|(name, has)| has.iter().map(move |d| (name, d)));
+    let leaving = edges.filter(|(_, d)| deps.contains_key(*d) && !base.contains(*d));
+    leaving.map(|(name, d)| format!("{name} is in {BASE} and must not depend on {d}, which is not")).collect()
 }
 
 fn direction(deps: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
@@ -244,7 +262,7 @@ fn direction(deps: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
 
 /// Crates of the agent that log without a name in its log count as libraries there, and nobody sees what they say at INFO.
 fn log_names(root: &Path, deps: &BTreeMap<String, BTreeSet<String>>) -> Result<Vec<String>> {
-    const FILE: &str = "crates/telemetry/src/logs/names.rs";
+    const FILE: &str = "crates/base/telemetry/src/logs/names.rs";
     let names = std::fs::read_to_string(root.join(FILE)).context(FILE)?;
     let logs = deps.iter().filter(|(name, has)| has.contains("tracing") && !OUTSIDE.contains(&name.as_str()));
     let nameless = logs.filter(|(name, _)| !names.contains(&format!("(\"{}\", ", name.replace('-', "_"))));
@@ -306,6 +324,15 @@ mod tests {
         assert!(direction(&deps).is_empty());
         deps.insert("catalog".into(), ["rpc".to_owned(), "tokio".to_owned(), "openraft".to_owned()].into());
         assert_eq!(direction(&deps).len(), 3);
+    }
+
+    #[test]
+    fn a_dependency_of_the_base_on_another_group_is_found() {
+        let set = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<BTreeSet<_>>();
+        let deps = [("types", set(&["serde"])), ("poll", set(&["types", "rpc"])), ("rpc", set(&["types"]))];
+        let deps = deps.into_iter().map(|(name, has)| (name.to_owned(), has)).collect();
+        let problems = base_stands_alone(&deps, &set(&["types", "poll"]));
+        assert_eq!(problems, ["poll is in crates/base and must not depend on rpc, which is not"]);
     }
 
     #[test]

@@ -93,7 +93,7 @@ fn every_endpoint_is_closed_to_those_without_a_rule() -> Result<()> {
     }
     let (_, other) = token(server, "other", "key \"other\" { policy = \"write\" }")?;
 
-    let table = include_str!("../../../crates/http/src/route/endpoints.txt");
+    let table = include_str!("../../../crates/interfaces/http-api/src/route/endpoints.txt");
     let endpoints = table.lines().filter(|l| !l.is_empty() && !l.starts_with('#'));
     let (mut seen, mut asked) = (0, 0);
     for line in endpoints {

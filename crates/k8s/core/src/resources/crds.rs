@@ -178,7 +178,7 @@ fn the_chart_has_the_current_definitions() {
         append(&mut text, &definition(kind));
     }
     text.push_str("{{- end }}\n{{- end }}\n");
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging/chart/templates/crds.yaml");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../packaging/chart/templates/crds.yaml");
     if std::env::var_os("PRAETOR_UPDATE").is_some() {
         std::fs::write(path, &text).unwrap();
     }

@@ -42,7 +42,7 @@ fn page() -> String {
 
 #[test]
 fn the_page_is_what_the_table_says() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/metrics.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/metrics.md");
     if std::env::var_os("PRAETOR_UPDATE").is_some() {
         fs::write(&path, page()).unwrap();
     }
@@ -70,10 +70,10 @@ fn what_is_listed_is_emitted_somewhere() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut all = String::new();
     sources(&root.join("src/metrics"), &mut all);
-    sources(&root.join("../../agent/src"), &mut all);
-    sources(&root.join("../checks/src"), &mut all);
-    sources(&root.join("../peering-driver/src"), &mut all);
-    sources(&root.join("../rpc/src/limits"), &mut all);
+    sources(&root.join("../../../agent/src"), &mut all);
+    sources(&root.join("../../discovery/checks/src"), &mut all);
+    sources(&root.join("../../cluster/peering-driver/src"), &mut all);
+    sources(&root.join("../../cluster/rpc/src/limits"), &mut all);
     // Their names are put together.
     let composed = |name: &str| name.starts_with("leader.replication.");
     let missing: Vec<_> =

@@ -13,10 +13,10 @@ use http::{HeaderMap, StatusCode, header};
 use std::{collections::BTreeMap, path::PathBuf, sync::LazyLock};
 
 const ASSETS: &str = "assets/";
-const PAGE: &str = include_str!("../../../ui/index.html");
+const PAGE: &str = include_str!("../../../../ui/index.html");
 
 macro_rules! files {
-    ($($name:literal),+ $(,)?) => { &[$(($name, include_bytes!(concat!("../../../ui/", $name)))),+] };
+    ($($name:literal),+ $(,)?) => { &[$(($name, include_bytes!(concat!("../../../../ui/", $name)))),+] };
 }
 
 /// Every file that the page loads.
@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn every_file_is_brought_along() {
-        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../ui");
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../ui");
         let in_dir = |sub: &str| -> Vec<String> {
             let files = fs::read_dir(dir.join(sub)).unwrap().map(|e| e.unwrap());
             let names = files

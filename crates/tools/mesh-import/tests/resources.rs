@@ -156,7 +156,7 @@ fn round_trip(source: Source, input: &str) -> Import {
 }
 
 fn secret(namespace: &str, name: &str) -> String {
-    let example = include_str!("../../../configs/entries/inline-certificate.hcl");
+    let example = include_str!("../../../../configs/entries/inline-certificate.hcl");
     let pem = |label: &str| {
         let end = format!("{label}-----\n");
         let block = example.split("-----BEGIN").find(|block| block.contains(&end)).unwrap();

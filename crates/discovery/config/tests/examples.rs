@@ -12,7 +12,7 @@ use std::{
 };
 
 fn configs() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../configs")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../configs")
 }
 
 /// Every configuration below `dir`.

@@ -16,7 +16,7 @@ use types::{
 };
 
 fn fixture(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/consul").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/fixtures/consul").join(name)
 }
 
 /// The state in an archive of the fixtures.

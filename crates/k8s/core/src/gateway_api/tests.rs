@@ -53,7 +53,7 @@ impl World {
     }
 
     fn secret(&mut self, path: &str) {
-        let example = include_str!("../../../../configs/entries/inline-certificate.hcl");
+        let example = include_str!("../../../../../configs/entries/inline-certificate.hcl");
         let pem = |label: &str| {
             let end = format!("{label}-----\n");
             let block = example.split("-----BEGIN").find(|block| block.contains(&end)).unwrap();

@@ -209,7 +209,7 @@ fn every_key_is_told_once() {
 
 #[test]
 fn the_page_is_what_the_schema_says() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/configuration.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/configuration.md");
     if std::env::var_os("PRAETOR_UPDATE").is_some() {
         fs::write(&path, page()).unwrap();
     }
