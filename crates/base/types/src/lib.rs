@@ -16,6 +16,7 @@ pub mod entry;
 pub mod error;
 pub mod event;
 pub mod format;
+pub mod hash;
 pub mod login;
 pub mod member;
 pub mod names;

@@ -29,6 +29,7 @@ const NAMES: &[(&str, &str)] = &[
     ("authority", "agent.server.connect"),
     ("vault", "agent.server.connect"),
     ("auto_join", "agent"),
+    ("cloud_credentials", "agent"),
     ("backup", "snapshot"),
     ("auth_methods", "agent.server.acl"),
     ("federation", "agent.server.federation"),
