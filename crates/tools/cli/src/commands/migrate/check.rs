@@ -2,7 +2,7 @@
 
 use super::{PROBLEMS, in_runtime};
 use crate::{
-    commands::{Command, Common, Context, Failure, Outcome, snapshot_inspect::losses},
+    commands::{Command, Common, Context, Failure, Outcome, snapshot::inspect::losses},
     flags::{Flag, Kind},
 };
 use config::{flags::AgentFlags, load};

@@ -1,0 +1,612 @@
+//! `connect envoy`: runs Envoy as a proxy of the mesh, or shows what it would be started with.
+
+mod pipe;
+
+use crate::{
+    commands::{Command, Common, Context, Failure, Outcome},
+    flags::{Flag, Kind},
+};
+use ::proxy::Who;
+use api_client::Path;
+use api_client::blocking::{Client, Params};
+use gateway_process::{Plan, Registration};
+use mesh::bootstrap::{Bootstrap, Prometheus, XdsAddress, tag_version};
+use serde::Deserialize;
+use serde_json::{Map, Value as Json};
+use service_config::settings::{Settings, overlay};
+use std::{
+    net::{SocketAddr, ToSocketAddrs as _},
+    os::unix::process::CommandExt as _,
+};
+use types::record::AccessLogs;
+
+const KINDS: [(&str, &str); 4] = [
+    ("mesh", "mesh-gateway"),
+    ("terminating", "terminating-gateway"),
+    ("ingress", "ingress-gateway"),
+    ("api", "api-gateway"),
+];
+/// Defaults for Envoy's options. A replaced listener keeps its connections, under its old rules, until it has drained.
+const DRAINING: [(&str, &str); 2] = [("--drain-time-s", "30"), ("--drain-strategy", "immediate")];
+/// Where the configuration is served if nobody says otherwise.
+const GRPC_PORT: u16 = 8502;
+
+pub(crate) static COMMAND: Command = Command {
+    path: "connect envoy",
+    synopsis: "Run or configure Envoy as a mesh proxy",
+    usage: "[options] [-- Envoy arguments]",
+    about: "Runs Envoy as a gateway, or as the sidecar of a service registered with the\n\
+            agent. This command generates the bootstrap configuration and then execs\n\
+            Envoy, which receives the rest of its configuration and all updates from the\n\
+            agent.\n\n    \
+            praetor connect envoy -sidecar-for web\n\n\
+            With -bootstrap, prints the bootstrap configuration and exits.",
+    flags: &[
+        Flag::new(
+            "sidecar-for",
+            Kind::Text,
+            "ID of the service to run the sidecar for. [CONNECT_SIDECAR_FOR]",
+        ),
+        Flag::new("proxy-id", Kind::Text, "Service ID of the proxy. [CONNECT_PROXY_ID]"),
+        Flag::new(
+            "node-name",
+            Kind::Text,
+            "Catalog node of a proxy that has no local agent. Requires -proxy-id.",
+        ),
+        Flag::new("gateway", Kind::Text, "Gateway kind: mesh, terminating, ingress or api."),
+        Flag::new("mesh-gateway", Kind::Bool, "Deprecated: use -gateway=mesh."),
+        Flag::new("register", Kind::Bool, "Register the gateway with the agent first."),
+        Flag::new(
+            "service",
+            Kind::Text,
+            "Service name and ID of the gateway to register. Default: its kind.",
+        ),
+        Flag::new(
+            "address",
+            Kind::Text,
+            "LAN address to register, as ip:port or a template. Default: :8443.",
+        ),
+        Flag::new("wan-address", Kind::Text, "Address that other datacenters connect to."),
+        Flag::new(
+            "bind-address",
+            Kind::List,
+            "Listen address, as name=ip:port, instead of -address. May be repeated.",
+        ),
+        Flag::new(
+            "expose-servers",
+            Kind::Bool,
+            "Also route connections to servers. Mesh gateways only; requires -register.",
+        ),
+        Flag::new(
+            "deregister-after-critical",
+            Kind::Text,
+            "Deregister the gateway after it has been unreachable this long. Default: 6h.",
+        ),
+        Flag::new("admin-bind", Kind::Text, "Address of Envoy's admin API. Default: localhost:19000."),
+        Flag::new(
+            "admin-access-log-path",
+            Kind::Text,
+            "Access log of the admin API. Deprecated: set AccessLogs in proxy-defaults.",
+        ),
+        Flag::new("bootstrap", Kind::Bool, "Print the bootstrap configuration instead of running Envoy."),
+        Flag::new("envoy-binary", Kind::Text, "Path of the Envoy binary. Default: envoy on the PATH."),
+        Flag::new("envoy-version", Kind::Text, "With -bootstrap: avoid fields that Envoy deprecates."),
+        Flag::new(
+            "ignore-envoy-compatibility",
+            Kind::Bool,
+            "Ignored: any Envoy version that accepts the configuration works.",
+        ),
+        Flag::new("no-central-config", Kind::Bool, "Ignore the bootstrap settings in proxy-defaults."),
+        Flag::new(
+            "grpc-addr",
+            Kind::Text,
+            "The agent's xDS address: [https://]host:port or unix:///path. [CONSUL_GRPC_ADDR]",
+        ),
+        Flag::new("grpc-ca-file", Kind::Text, "CA certificate file for the gRPC port. [CONSUL_GRPC_CACERT]"),
+        Flag::new(
+            "grpc-ca-path",
+            Kind::Text,
+            "CA certificate directory for the gRPC port. [CONSUL_GRPC_CAPATH]",
+        ),
+        Flag::new("omit-deprecated-tags", Kind::Bool, "Omit deprecated metric tags."),
+        Flag::new("envoy-ready-bind-address", Kind::Text, "IP address of the /ready endpoint."),
+        Flag::new("envoy-ready-bind-port", Kind::Uint, "Port of the /ready endpoint."),
+        Flag::new("prometheus-backend-port", Kind::Uint, "Scrape this port instead of Envoy's own metrics."),
+        Flag::new("prometheus-scrape-path", Kind::Text, "Path that Prometheus scrapes. Default: /metrics."),
+        Flag::new("prometheus-ca-file", Kind::Text, "CA certificate file for verifying scrapers."),
+        Flag::new("prometheus-ca-path", Kind::Text, "CA certificate directory for verifying scrapers."),
+        Flag::new("prometheus-cert-file", Kind::Text, "TLS certificate of the metrics listener."),
+        Flag::new("prometheus-key-file", Kind::Text, "Private key for -prometheus-cert-file."),
+        Flag::new("enable-config-gen-logging", Kind::Bool, "Ignored: the agent logs what it generates."),
+    ],
+    common: Common::ServerTenancy,
+    run,
+};
+
+/// A registered proxy, as the API shows it.
+#[derive(Clone, Default, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Registered {
+    kind: String,
+    #[serde(rename = "ID")]
+    id: String,
+    service: String,
+    address: String,
+    port: i64,
+    datacenter: String,
+    namespace: String,
+    partition: String,
+    meta: Json,
+    proxy: RegisteredProxy,
+}
+
+#[derive(Clone, Default, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct RegisteredProxy {
+    destination_service_name: String,
+    #[serde(rename = "DestinationServiceID")]
+    destination_service_id: String,
+    config: Option<Map<String, Json>>,
+    access_logs: Logs,
+}
+
+#[derive(Clone, Default, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Logs {
+    enabled: bool,
+    disable_listener_logs: bool,
+    r#type: String,
+    path: String,
+    #[serde(rename = "JSONFormat")]
+    json_format: String,
+    text_format: String,
+}
+
+impl Logs {
+    fn into_record(self) -> Option<AccessLogs> {
+        self.enabled.then(|| AccessLogs {
+            enabled: true,
+            disable_listener_logs: self.disable_listener_logs,
+            kind: self.r#type.into(),
+            path: self.path.into(),
+            json_format: self.json_format.into(),
+            text_format: self.text_format.into(),
+        })
+    }
+}
+
+fn run(session: &mut Context<'_, '_>) -> Outcome {
+    if let [word, rest @ ..] = session.flags.args.as_slice()
+        && word == pipe::COMMAND
+    {
+        return pipe::run(rest).map_err(|e| Failure::new(e.to_string()));
+    }
+    let kind = gateway_kind(session)?;
+    if kind == Some("mesh-gateway") && !session.flags.bool("bootstrap") && !has_envoy(session) {
+        // Who names a program wants that one.
+        if session.flags.given("envoy-binary").is_none() && session.flags.text("proxy-id").is_empty() {
+            session.io.warn("There is no envoy on the PATH: running the built-in mesh gateway.");
+            return super::gateway::serve(session, true);
+        }
+    }
+    if kind.is_none() && !session.flags.bool("bootstrap") && !has_envoy(session) {
+        let is_own =
+            session.flags.given("envoy-binary").is_none() && session.flags.text("node-name").is_empty();
+        if is_own {
+            let id = sidecar(session)?;
+            session.io.warn("There is no envoy on the PATH: running the built-in proxy, which sees nothing of HTTP requests.");
+            return super::proxy::serve(session, Who::Registered(id), None);
+        }
+    }
+    let client = session.client()?;
+    if session.flags.bool("register") {
+        register(session, &client, kind)?;
+    }
+    let proxy = find(session, &client, kind)?;
+    let document = document(session, &client, proxy)?;
+    let text = serde_json::to_string_pretty(&document).map_err(|e| Failure::new(e.to_string()))?;
+    if session.flags.bool("bootstrap") {
+        session.io.say(text);
+        return Ok(());
+    }
+    become_envoy(session, &text)
+}
+
+/// The kind of gateway that is wanted, and whether flags fit together.
+fn gateway_kind(session: &Context<'_, '_>) -> Result<Option<&'static str>, Failure> {
+    let flags = &session.flags;
+    let refuse = |text: &str| Err(Failure::new(text));
+    let word = flags.text("gateway");
+    if flags.bool("mesh-gateway") && !word.is_empty() {
+        return refuse("The mesh-gateway flag is deprecated and cannot be used alongside the gateway flag");
+    }
+    let word = if flags.bool("mesh-gateway") { "mesh" } else { word };
+    let kind = match KINDS.iter().find(|(short, _)| *short == word) {
+        Some((_, kind)) => Some(*kind),
+        None if word.is_empty() => None,
+        None => return refuse("Gateway must be one of: api, terminating, mesh, or ingress"),
+    };
+    let (register, node) = (flags.bool("register"), flags.text("node-name"));
+    if flags.bool("expose-servers") {
+        if kind != Some("mesh-gateway") {
+            return refuse("'-expose-servers' can only be used for mesh gateways");
+        }
+        if !register {
+            return refuse("'-expose-servers' requires '-register'");
+        }
+    }
+    if !node.is_empty() && flags.text("proxy-id").is_empty() {
+        return refuse("'-node-name' requires '-proxy-id'");
+    }
+    if !node.is_empty() && register {
+        return refuse("'-register' cannot be used with '-node-name'");
+    }
+    if register && kind.is_none() {
+        return refuse("Auto-Registration can only be used for gateways");
+    }
+    let tls = ["prometheus-cert-file", "prometheus-key-file"].map(|name| !flags.text(name).is_empty());
+    let authority =
+        ["prometheus-ca-file", "prometheus-ca-path"].iter().any(|name| !flags.text(name).is_empty());
+    if (tls[0] || tls[1] || authority) && !(tls[0] && tls[1] && authority) {
+        return refuse(
+            "Must provide a CA (-prometheus-ca-file or -prometheus-ca-path) as well as -prometheus-cert-file and \
+             -prometheus-key-file to enable TLS for prometheus metrics",
+        );
+    }
+    Ok(kind)
+}
+
+fn register(session: &mut Context<'_, '_>, client: &Client, kind: Option<&'static str>) -> Outcome {
+    let kind = kind.unwrap_or_default();
+    let flags = &session.flags;
+    let text = |name: &str| flags.text(name).to_owned();
+    let service = if flags.text("service").is_empty() { kind.to_owned() } else { text("service") };
+    let wanted = Registration {
+        service: service.clone(),
+        address: text("address"),
+        wan_address: text("wan-address"),
+        bind_addresses: flags.list("bind-address").to_vec(),
+        expose_servers: flags.bool("expose-servers"),
+        deregister_after: text("deregister-after-critical"),
+    };
+    let plan = Plan::new(&wanted, &config::load::interfaces()).map_err(Failure::new)?;
+    let mut body = plan.registration().cloned().unwrap_or_default();
+    body["Kind"] = kind.into();
+    match kind {
+        "api-gateway" => {
+            body.as_object_mut().map(|fields| fields.remove("Check"));
+        }
+        _ => {
+            body["Check"]["Name"] = format!("{kind} listening").into();
+            // Envoy is not there yet.
+            body["Check"].as_object_mut().map(|fields| fields.remove("Status"));
+        }
+    }
+    if !flags.text("proxy-id").is_empty() {
+        body["ID"] = text("proxy-id").into();
+    }
+    client
+        .put("/v1/agent/service/register", client.scoped(Params::new()), body.to_string().into_bytes())
+        .map_err(Failure::request("Error registering service"))?;
+    if !session.flags.bool("bootstrap") {
+        session.io.say(format!("Registered service: {service}"));
+    }
+    Ok(())
+}
+
+/// Id of the sidecar that flags and environment mean.
+pub(super) fn sidecar(session: &mut Context<'_, '_>) -> Result<String, Failure> {
+    let client = session.client()?;
+    Ok(find(session, &client, None)?.id)
+}
+
+/// The proxy that flags and environment mean.
+fn find(
+    session: &Context<'_, '_>,
+    client: &Client,
+    kind: Option<&'static str>,
+) -> Result<Registered, Failure> {
+    let flags = &session.flags;
+    let either = |flag: &str, var: &str| {
+        let given = flags.text(flag);
+        if given.is_empty() { session.env.get(var).unwrap_or_default() } else { given }.to_owned()
+    };
+    let id = either("proxy-id", "CONNECT_PROXY_ID");
+    let node = flags.text("node-name");
+    if !node.is_empty() {
+        #[derive(Deserialize)]
+        #[serde(rename_all = "PascalCase")]
+        struct Listed {
+            services: Option<Vec<Registered>>,
+        }
+        let path = Path::of("/v1/catalog/node-services/", node);
+        let what = "failed fetch proxy config from catalog";
+        let listed: Listed = client
+            .get(path, client.scoped(Params::new()))
+            .and_then(|answer| answer.json())
+            .map_err(Failure::request(what))?;
+        let found = listed.services.into_iter().flatten().find(|s| s.id == id);
+        return found.ok_or_else(|| Failure::new(format!("Proxy service with ID {id:?} not found")));
+    }
+    let gateway_id = match kind {
+        Some(kind) if flags.bool("register") => {
+            if flags.text("service").is_empty() {
+                kind.to_owned()
+            } else {
+                flags.text("service").to_owned()
+            }
+        }
+        _ => String::new(),
+    };
+    let id = if id.is_empty() { gateway_id } else { id };
+    let what = "failed fetch proxy config from local agent";
+    if !id.is_empty() {
+        let path = Path::of("/v1/agent/service/", &id);
+        return client
+            .get(path, client.scoped(Params::new()))
+            .and_then(|answer| answer.json())
+            .map_err(Failure::request(what));
+    }
+    let sidecar_for = either("sidecar-for", "CONNECT_SIDECAR_FOR");
+    if sidecar_for.is_empty() && kind.is_none() {
+        return Err(Failure::new(
+            "No proxy ID specified. One of -proxy-id, -sidecar-for, or -gateway is required",
+        ));
+    }
+    let all: std::collections::BTreeMap<String, Registered> = client
+        .get("/v1/agent/services", client.scoped(Params::new()))
+        .and_then(|answer| answer.json())
+        .map_err(Failure::request(what))?;
+    let fits = |s: &Registered| match kind {
+        Some(kind) => s.kind == kind,
+        None => {
+            s.kind == "connect-proxy" && s.proxy.destination_service_id.eq_ignore_ascii_case(&sidecar_for)
+        }
+    };
+    let mut found: Vec<Registered> = all.into_values().filter(fits).collect();
+    match (found.len(), kind) {
+        (1, _) => Ok(found.remove(0)),
+        (0, Some(kind)) => Err(Failure::new(format!("No {kind} services registered with this agent"))),
+        (0, None) => Err(Failure::new(format!("No sidecar proxy registered for {sidecar_for}"))),
+        (_, kind) => {
+            let ids: Vec<&str> = found.iter().map(|s| s.id.as_str()).collect();
+            let what = match kind {
+                Some(kind) => format!("More than one {kind} registered with this agent."),
+                None => format!("More than one sidecar proxy registered for {sidecar_for}."),
+            };
+            Err(Failure::new(format!(
+                "{what} Start proxy with -proxy-id and one of the following IDs: {}",
+                ids.join(", ")
+            )))
+        }
+    }
+}
+
+/// What Envoy is started with.
+fn document(session: &mut Context<'_, '_>, client: &Client, proxy: Registered) -> Result<Json, Failure> {
+    let service = match proxy.kind.as_str() {
+        "connect-proxy" => proxy.proxy.destination_service_name.clone(),
+        _ if KINDS.iter().any(|(_, kind)| *kind == proxy.kind) => proxy.service.clone(),
+        _ => return Err(Failure::new("service is not a Connect proxy or gateway")),
+    };
+    let (mut config, mut logs) = (Map::new(), proxy.proxy.access_logs.clone());
+    if !session.flags.bool("no-central-config") {
+        let found = client.find("/v1/config/proxy-defaults/global", client.scoped(Params::new()));
+        let defaults: Option<Json> = match found {
+            Ok(answer) => answer.and_then(|a| a.json().ok()),
+            Err(error) => return Err(Failure::request("failed to read proxy-defaults")(error)),
+        };
+        if let Some(defaults) = defaults {
+            config = defaults["Config"].as_object().cloned().unwrap_or_default();
+            if !logs.enabled {
+                logs = serde_json::from_value(defaults["AccessLogs"].clone()).unwrap_or_default();
+            }
+        }
+    }
+    overlay(&mut config, proxy.proxy.config.clone().unwrap_or_default());
+    tag_version(&mut config, proxy.meta["version"].as_str().unwrap_or_default());
+    // The token of a service may not ask; then flags or defaults say where the agent serves proxies.
+    let about: Json =
+        client.get("/v1/agent/self", Params::new()).and_then(|answer| answer.json()).unwrap_or_default();
+    let (xds, secure) = xds(session, &about)?;
+    let settings = session.settings()?;
+    let token = settings.token().expose().to_owned();
+    if token.is_empty() && about["DebugConfig"]["ACLsEnabled"] == Json::Bool(true) {
+        session.io.warn("No ACL token was provided to Envoy. Because the ACL system is enabled, pass a suitable token to the command.");
+    }
+    let old_log = session.flags.text("admin-access-log-path").to_owned();
+    if !old_log.is_empty() {
+        session.io.warn(
+            "-admin-access-log-path is deprecated and will be removed in a future version of Consul. Configure access \
+             logging with proxy-defaults.accessLogs.",
+        );
+    }
+    let flags = &session.flags;
+    let admin = flags.given("admin-bind").unwrap_or("localhost:19000");
+    let admin = resolve(admin).map_err(|e| Failure::new(format!("Invalid admin bind address: {e}")))?;
+    let env = session.env;
+    let or_default = |text: &String| if text.is_empty() { "default".to_owned() } else { text.clone() };
+    let bootstrap = Bootstrap {
+        id: &proxy.id,
+        service: &service,
+        node: flags.text("node-name"),
+        namespace: &or_default(&proxy.namespace),
+        partition: &or_default(&proxy.partition),
+        datacenter: match proxy.datacenter.as_str() {
+            "" => about["Config"]["Datacenter"].as_str().unwrap_or_default(),
+            own => own,
+        },
+        admin,
+        admin_log: if old_log.is_empty() { "/dev/null" } else { &old_log },
+        logs: logs.into_record(),
+        ca_pem: if secure { Some(authorities(session)?) } else { None },
+        xds,
+        token: &token,
+        config: Settings::of(Some(Json::Object(config))),
+        // Scripts edit a printed bootstrap, so it keeps Consul's form unless a version is named.
+        traces_by_listener: !flags.bool("bootstrap") || flags.given("envoy-version").is_some(),
+        deprecated_tags: !flags.bool("omit-deprecated-tags"),
+        ready: ready(session, &proxy)?,
+        prometheus: prometheus(session)?,
+        env: &|name| env.get(name).map(str::to_owned),
+    };
+    bootstrap.document().map_err(Failure::new)
+}
+
+/// Where the agent serves the configuration, and whether with TLS.
+fn xds(session: &mut Context<'_, '_>, about: &Json) -> Result<(XdsAddress, bool), Failure> {
+    let given = session.flags.given("grpc-addr").or_else(|| session.env.get("CONSUL_GRPC_ADDR"));
+    let text = match given.filter(|text| !text.is_empty()) {
+        Some(text) => text.to_owned(),
+        None => {
+            let ports = &about["xDS"]["Ports"];
+            let port = |name: &str| ports[name].as_i64().filter(|port| *port > 0);
+            // Who names authorities wants them to be asked.
+            let trusts =
+                ["grpc-ca-file", "grpc-ca-path"].iter().any(|name| !session.flags.text(name).is_empty());
+            match (port("TLS"), port("Plaintext").filter(|_| !trusts), ports.is_object()) {
+                (Some(port), None, _) => format!("https://localhost:{port}"),
+                (_, Some(port), _) => format!("localhost:{port}"),
+                (None, None, true) => {
+                    return Err(Failure::new("Error looking up xDS port: agent has grpc disabled"));
+                }
+                (None, None, false) => {
+                    session.io.warn(format!(
+                        "-grpc-addr not provided and unable to discover a gRPC address for xDS. Defaulting to localhost:{GRPC_PORT}"
+                    ));
+                    format!("localhost:{GRPC_PORT}")
+                }
+            }
+        }
+    };
+    if let Some(path) = text.strip_prefix("unix://") {
+        return Ok((XdsAddress::Socket(path.to_owned()), false));
+    }
+    let (secure, rest) = match text.split_once("://") {
+        Some((scheme, rest)) => (scheme.eq_ignore_ascii_case("https"), rest),
+        None => (false, text.as_str()),
+    };
+    let tls_port = about["xDS"]["Ports"]["TLS"].as_i64().filter(|port| *port > 0);
+    let at = resolve(rest).map_err(|e| Failure::new(format!("Invalid grpc address {text:?}: {e}")))?;
+    Ok((XdsAddress::Port(at), secure || tls_port == Some(i64::from(at.port()))))
+}
+
+/// One address of a host and port.
+fn resolve(text: &str) -> Result<SocketAddr, String> {
+    let found: Vec<SocketAddr> = text.to_socket_addrs().map_err(|e| format!("{text:?}: {e}"))?.collect();
+    // Most listen on IPv4 alone.
+    let first = found.iter().find(|at| at.is_ipv4()).or_else(|| found.first());
+    first.copied().ok_or_else(|| format!("{text:?} has no address"))
+}
+
+/// PEM of all certificates in a file, or in the files of a directory.
+fn certificates(file: &str, directory: &str) -> Result<String, String> {
+    if !file.is_empty() {
+        return crate::text::text_file(file);
+    }
+    let fail = |e: std::io::Error| format!("{directory}: {e}");
+    let mut paths: Vec<_> =
+        std::fs::read_dir(directory).map_err(fail)?.filter_map(|e| Some(e.ok()?.path())).collect();
+    paths.sort();
+    let files = paths.iter().filter(|path| path.is_file());
+    files.map(|path| crate::text::text_file(&path.to_string_lossy())).collect()
+}
+
+fn authorities(session: &Context<'_, '_>) -> Result<String, Failure> {
+    let (flags, env) = (&session.flags, session.env);
+    let named =
+        |flag: &str, var: &str| flags.given(flag).or_else(|| env.get(var)).unwrap_or_default().to_owned();
+    let own = (named("grpc-ca-file", "CONSUL_GRPC_CACERT"), named("grpc-ca-path", "CONSUL_GRPC_CAPATH"));
+    let (file, directory) = match (own.0.is_empty(), own.1.is_empty()) {
+        (true, true) => (named("ca-file", "CONSUL_CACERT"), named("ca-path", "CONSUL_CAPATH")),
+        _ => own,
+    };
+    if file.is_empty() && directory.is_empty() {
+        // Envoy has no trust store of its own, and verifies nothing without a bundle.
+        let pem = tls::HostAuthorities::at(env.get("SSL_CERT_FILE"), env.get("SSL_CERT_DIR")).pem();
+        let none = || Failure::new("Error loading CA: this host trusts none; set -grpc-ca-file");
+        return Some(pem).filter(|pem| !pem.is_empty()).ok_or_else(none);
+    }
+    certificates(&file, &directory).map_err(|e| Failure::new(format!("Error loading CA: {e}")))
+}
+
+/// Port of a gateway where none is said.
+const GATEWAY_PORT: u16 = 8443;
+
+fn ready(session: &Context<'_, '_>, proxy: &Registered) -> Result<Option<SocketAddr>, Failure> {
+    let flags = &session.flags;
+    let address = flags.text("envoy-ready-bind-address");
+    let port = flags.number::<u16>("envoy-ready-bind-port").unwrap_or(0);
+    if !address.is_empty() && port != 0 {
+        let ip = address
+            .parse()
+            .map_err(|_e| Failure::new(format!("-envoy-ready-bind-address {address:?} is no IP address")))?;
+        return Ok(Some(SocketAddr::new(ip, port)));
+    }
+    // An ingress gateway listens on ports of its entry alone: this is what the check looks at that is registered with it.
+    let own = || proxy.address.parse().unwrap_or(std::net::Ipv4Addr::LOCALHOST.into());
+    let registered = flags.bool("register") || !flags.text("address").is_empty();
+    // Agents take any number, so one that is no port is possible.
+    let port = u16::try_from(proxy.port).ok().filter(|port| registered && *port > 0).unwrap_or(GATEWAY_PORT);
+    Ok((proxy.kind == "ingress-gateway").then(|| SocketAddr::new(own(), port)))
+}
+
+fn prometheus<'a>(session: &'a Context<'_, '_>) -> Result<Prometheus<'a>, Failure> {
+    let flags = &session.flags;
+    let certificate = flags.text("prometheus-cert-file");
+    let tls = match certificate {
+        "" => None,
+        certificate => {
+            let trusted = certificates(flags.text("prometheus-ca-file"), flags.text("prometheus-ca-path"));
+            let trusted =
+                trusted.map_err(|e| Failure::new(format!("Error loading -prometheus-ca-file: {e}")))?;
+            Some((trusted, certificate, flags.text("prometheus-key-file")))
+        }
+    };
+    Ok(Prometheus {
+        path: flags.given("prometheus-scrape-path").unwrap_or("/metrics"),
+        backend: flags.number("prometheus-backend-port"),
+        tls,
+    })
+}
+
+fn binary<'a>(session: &'a Context<'_, '_>) -> &'a str {
+    session.flags.given("envoy-binary").unwrap_or("envoy")
+}
+
+/// Whether there is an Envoy to run.
+fn has_envoy(session: &Context<'_, '_>) -> bool {
+    let (binary, path) = (binary(session), session.env.get("PATH").unwrap_or_default());
+    match binary.contains('/') {
+        true => std::path::Path::new(binary).is_file(),
+        false => std::env::split_paths(path).any(|dir| dir.join(binary).is_file()),
+    }
+}
+
+/// Puts Envoy in the place of this process.
+fn become_envoy(session: &Context<'_, '_>, document: &str) -> Outcome {
+    let binary = binary(session);
+    if !has_envoy(session) {
+        return Err(Failure::new(format!(
+            "Couldn't find envoy binary: {binary:?} is not there. Install Envoy, or name it with -envoy-binary"
+        )));
+    }
+    let pipe = pipe::offer(document)
+        .map_err(|e| Failure::new(format!("cannot hand over the configuration: {e}")))?;
+    let given = &session.flags.args;
+    let restarts = |arg: &String| {
+        ["--restart-epoch", "--base-id", "--use-dynamic-base-id"].iter().any(|option| arg.starts_with(option))
+    };
+    let mut command = std::process::Command::new(binary);
+    command.arg("--config-path").arg(&pipe);
+    if !given.iter().any(restarts) {
+        command.arg("--disable-hot-restart");
+    }
+    for (option, default) in DRAINING {
+        if !given.iter().any(|arg| arg.starts_with(option)) {
+            command.args([option, default]);
+        }
+    }
+    let error = command.args(given).exec();
+    Err(Failure::new(format!("Failed to exec envoy {binary:?}: {error}")))
+}

@@ -1,0 +1,198 @@
+//! `connect proxy`: the built-in proxy of the mesh.
+
+use crate::{
+    commands::{Command, Common, Context, Failure, NAMESPACE, Outcome},
+    flags::{Flag, Kind},
+};
+use ::proxy::{Options, Who};
+use serde_json::{Value as Json, json};
+use telemetry::{Level, LogConfig};
+
+pub(crate) static COMMAND: Command = Command {
+    path: "connect proxy",
+    synopsis: "Run the built-in mesh proxy",
+    usage: "[options]",
+    about: "Proxies inbound and outbound mesh connections over mutual TLS, without Envoy.\n\
+            It receives the same configuration as Envoy but works at L4 only: anything\n\
+            that depends on HTTP requests is denied or omitted, and logged.\n\n\
+            To run the sidecar of a registered service:\n\n    \
+            praetor connect proxy -sidecar-for web\n\n\
+            To reach an upstream as the unregistered service \"operator\":\n\n    \
+            praetor connect proxy -service operator -upstream db:5432",
+    flags: &[
+        Flag::new(
+            "sidecar-for",
+            Kind::Text,
+            "ID of the service to run the sidecar for. [CONNECT_SIDECAR_FOR]",
+        ),
+        Flag::new("proxy-id", Kind::Text, "Service ID of the proxy. [CONNECT_PROXY_ID]"),
+        Flag::new(
+            "node-name",
+            Kind::Text,
+            "Catalog node of the proxy, for running without a client agent. Requires -proxy-id.",
+        ),
+        NAMESPACE,
+        Flag::new("service", Kind::Text, "Name of the service that the proxy represents."),
+        Flag::new(
+            "upstream",
+            Kind::List,
+            "Upstream and its local listener, as name:port or name:ip:port; use name.query for a prepared query. May be repeated.",
+        ),
+        Flag::new(
+            "listen",
+            Kind::Text,
+            "Address for inbound mesh connections, as ip:port. Requires -service-addr.",
+        ),
+        Flag::new("service-addr", Kind::Text, "Address of the local application, as host:port."),
+        Flag::new("register", Kind::Bool, "Register the proxy while it runs. Requires -service and -listen."),
+        Flag::new("register-id", Kind::Text, "Suffix of the registered service ID."),
+        Flag::new("pprof-addr", Kind::Text, "Ignored."),
+        Flag::new("log-level", Kind::Text, "Log level: TRACE, DEBUG, INFO (default), WARN or ERR."),
+        Flag::new("log-json", Kind::Bool, "Write logs as JSON lines."),
+    ],
+    common: Common::ClientPartition,
+    run,
+};
+
+fn run(session: &mut Context<'_, '_>) -> Outcome {
+    session.at_most(0)?;
+    let flags = &session.flags;
+    let text = |name: &str| flags.text(name);
+    let either = |flag: &str, var: &str| {
+        flags.given(flag).or_else(|| session.env.get(var)).unwrap_or_default().to_owned()
+    };
+    let (id, sidecar_for) =
+        (either("proxy-id", "CONNECT_PROXY_ID"), either("sidecar-for", "CONNECT_SIDECAR_FOR"));
+    let node = text("node-name").to_owned();
+    if !node.is_empty() && (id.is_empty() || !text("service").is_empty()) {
+        return Err(Failure::new("-node-name requires -proxy-id, and cannot be combined with -service"));
+    }
+    if text("service").is_empty() {
+        let own = ["upstream", "listen", "service-addr", "register-id"];
+        if let Some(flag) = own.iter().find(|flag| !text(flag).is_empty()) {
+            return Err(Failure::new(format!("-{flag} needs -service")));
+        }
+        if flags.bool("register") {
+            return Err(Failure::new("-register flag requires the -service flag to be set"));
+        }
+        if id.is_empty() && sidecar_for.is_empty() {
+            return Err(Failure::with_help("One of -sidecar-for, -proxy-id or -service is needed"));
+        }
+        if !node.is_empty() {
+            return serve(session, Who::OnNode { id, node }, None);
+        }
+        let id = super::envoy::sidecar(session)?;
+        return serve(session, Who::Registered(id), None);
+    }
+    let registration = registration(session).map_err(Failure::new)?;
+    if session.flags.bool("register") {
+        let id = registration["ID"].as_str().unwrap_or_default().to_owned();
+        return serve(session, Who::Registered(id), Some(registration));
+    }
+    serve(session, Who::Given(registration), None)
+}
+
+/// Runs the proxy until it is told to end.
+pub(super) fn serve(session: &mut Context<'_, '_>, who: Who, registration: Option<Json>) -> Outcome {
+    let flags = &session.flags;
+    let level: Level = flags
+        .given("log-level")
+        .unwrap_or("INFO")
+        .parse()
+        .map_err(|e: telemetry::logs::UnknownLevel| Failure::new(format!("-log-level: {e}")))?;
+    let log = LogConfig { level, json: flags.bool("log-json"), ..LogConfig::default() };
+    let settings = session.settings()?;
+    ::proxy::run(Options { who, registration, log }, settings).map_err(Failure::new)
+}
+
+/// Host and port; without a host that of this machine alone.
+fn address(flag: &str, text: &str) -> Result<(String, u16), String> {
+    let (host, port) = text.rsplit_once(':').unwrap_or(("", text));
+    let host = host.trim_start_matches('[').trim_end_matches(']');
+    let port = port.parse().ok().filter(|port| *port > 0);
+    let port = port.ok_or_else(|| format!("-{flag} {text:?}: there is no port from 1 to 65535"))?;
+    Ok((if host.is_empty() { "127.0.0.1" } else { host }.to_owned(), port))
+}
+
+/// `db:5432`, `db.query:127.0.0.2:5432`
+fn upstream(text: &str) -> Result<Json, String> {
+    let (name, at) = text
+        .split_once(':')
+        .filter(|(name, _)| !name.is_empty())
+        .ok_or_else(|| format!("-upstream {text:?}: write it as name:port"))?;
+    let (host, port) = address("upstream", at)?;
+    let (name, kind) = match name.rsplit_once('.') {
+        Some((name, "query")) => (name, "prepared_query"),
+        Some((name, "service")) => (name, "service"),
+        _ => (name, "service"),
+    };
+    Ok(
+        json!({ "DestinationName": name, "DestinationType": kind, "LocalBindAddress": host, "LocalBindPort": port }),
+    )
+}
+
+/// The proxy that flags describe, as it would be registered.
+fn registration(session: &Context<'_, '_>) -> Result<Json, String> {
+    let flags = &session.flags;
+    let service = flags.text("service");
+    let upstreams =
+        flags.list("upstream").iter().map(|text| upstream(text)).collect::<Result<Vec<_>, _>>()?;
+    let mut id = format!("{service}-proxy");
+    if !flags.text("register-id").is_empty() {
+        id = format!("{id}-{}", flags.text("register-id"));
+    }
+    let mut out = json!({
+        "Kind": "connect-proxy",
+        "Name": format!("{service}-proxy"),
+        "ID": id,
+        "Proxy": { "DestinationServiceName": service, "Upstreams": upstreams },
+    });
+    match (flags.text("listen"), flags.text("service-addr")) {
+        ("", "") if flags.bool("register") => {
+            return Err("-register flag requires the -listen flag".to_owned());
+        }
+        ("", "") if upstreams.is_empty() => {
+            return Err("There is nothing to do: give -upstream, or -listen with -service-addr".to_owned());
+        }
+        ("", "") => {}
+        (_, "") => return Err("-listen needs -service-addr: where does the application listen?".to_owned()),
+        ("", _) => return Err("-service-addr needs -listen: where do others come in?".to_owned()),
+        (listen, application) => {
+            let (host, port) = address("listen", listen)?;
+            let (there, its_port) = address("service-addr", application)?;
+            out["Address"] = host.into();
+            out["Port"] = port.into();
+            out["Proxy"]["LocalServiceAddress"] = there.into();
+            out["Proxy"]["LocalServicePort"] = its_port.into();
+            out["Check"] = json!({ "Name": "proxy heartbeat", "TTL": "30s", "Status": "passing",
+                "DeregisterCriticalServiceAfter": "24h" });
+        }
+    }
+    Ok(out)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn upstreams_as_people_write_them() {
+        let seen = |text: &str| {
+            let u = upstream(text).unwrap();
+            let field = |name: &str| u[name].as_str().unwrap_or_default().to_owned();
+            format!(
+                "{} {} {}:{}",
+                field("DestinationType"),
+                field("DestinationName"),
+                field("LocalBindAddress"),
+                u["LocalBindPort"]
+            )
+        };
+        assert_eq!(seen("db:5432"), "service db 127.0.0.1:5432");
+        assert_eq!(seen("near.db.query:127.0.0.2:1"), "prepared_query near.db 127.0.0.2:1");
+        assert_eq!(seen("db.service:[::1]:9"), "service db ::1:9");
+        for bad in ["db", ":5", "db:", "db:x", "db:0"] {
+            assert!(upstream(bad).unwrap_err().contains("-upstream"), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! `operator`: inspects and repairs a cluster.
+
+pub(super) mod autopilot;
+pub(super) mod federation;
+pub(super) mod raft;
+pub(super) mod recover;
+pub(super) mod usage;
