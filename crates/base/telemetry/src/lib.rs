@@ -11,6 +11,8 @@
 pub mod audit;
 pub mod logs;
 pub mod metrics;
+#[cfg(test)]
+mod page;
 mod rotated;
 pub mod sinks;
 

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a test says what it measured")]
 
+#[path = "it/common/mod.rs"]
 mod common;
 
 use common::{dial, gateway, hello, limits, table, until};

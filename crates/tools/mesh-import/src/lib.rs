@@ -17,6 +17,8 @@ mod object;
 mod output;
 mod report;
 #[cfg(test)]
+mod resource_tests;
+#[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests;

@@ -1,0 +1,4 @@
+//! The example files and the generated reference.
+
+mod examples;
+mod manual;

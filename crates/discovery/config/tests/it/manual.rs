@@ -1,0 +1,277 @@
+//! `docs/configuration.md` is generated from the schema and the descriptions in `manual/keys.txt`.
+//! `PRAETOR_UPDATE=1 cargo test -p config --test it manual` writes it.
+
+#![expect(clippy::panic, reason = "a test, and its helpers fail by panicking too")]
+
+use config::{
+    Env, Sources, build,
+    resolve::{NoDisk, SourceText},
+    schema::{self, Field, Kind, NO_EFFECT_YET, Rule},
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Write as _,
+    fs,
+    path::Path,
+};
+
+const HEAD: &str = include_str!("manual/head.md");
+const KEYS: &str = include_str!("manual/keys.txt");
+
+/// The entries of `NO_EFFECT_YET` that Praetor does not need. The others are documented as not implemented.
+const NOT_NEEDED: &[&str] = &[
+    "acl.role_ttl",
+    "enable_central_service_config",
+    "experiments",
+    "ports.proxy_max_port",
+    "ports.proxy_min_port",
+    "raft_logstore",
+    "rpc",
+    "segment_limit",
+    "server_name",
+    "telemetry.disable_per_tenancy_usage_metrics",
+    "use_streaming_backend",
+];
+
+/// The documentation of one key.
+struct Line {
+    key: &'static str,
+    /// As it would be written.
+    default: Option<&'static str>,
+    meaning: &'static str,
+}
+
+enum Part {
+    Text(&'static str),
+    Keys(Vec<Line>),
+}
+
+fn parts() -> Vec<Part> {
+    let mut parts = Vec::new();
+    for line in KEYS.lines().filter(|l| !l.is_empty()) {
+        let Some((key, meaning)) = line.split_once(" | ") else {
+            parts.push(Part::Text(line));
+            continue;
+        };
+        let (key, default) = match key.split_once(" = ") {
+            Some((key, default)) => (key, Some(default)),
+            None => (key, None),
+        };
+        let line = Line { key, default, meaning };
+        match parts.last_mut() {
+            Some(Part::Keys(lines)) => lines.push(line),
+            _ => parts.push(Part::Keys(vec![line])),
+        }
+    }
+    parts
+}
+
+fn lines() -> Vec<Line> {
+    parts().into_iter().flat_map(|p| if let Part::Keys(lines) = p { lines } else { vec![] }).collect()
+}
+
+struct Found {
+    kind: Kind,
+    reloads: bool,
+    status: &'static str,
+}
+
+/// All keys that a user can set, by their path. Services and checks stand by themselves, wherever they are.
+fn walk(found: &mut BTreeMap<String, Found>, fields: &[Field], path: &str, reloads: bool) {
+    for field in fields.iter().filter(|f| !matches!(f.rule, Rule::Fixed | Rule::Enterprise)) {
+        let key = if path.is_empty() { field.name.to_owned() } else { format!("{path}.{}", field.name) };
+        if schema::older_spellings().any(|(old, _)| old == key) {
+            continue;
+        }
+        let reloads = reloads || field.rule == Rule::Reload;
+        let inner = match field.kind {
+            Kind::Stanza(f) | Kind::StanzaList(f) | Kind::MapOf(f) => Some(f),
+            _ => None,
+        };
+        let repeated = |f: &[Field]| {
+            std::ptr::eq(f, schema::SERVICE.as_slice()) || std::ptr::eq(f, schema::CHECK.as_slice())
+        };
+        let status = match NO_EFFECT_YET.iter().find(|k| key == **k || key.starts_with(&format!("{k}."))) {
+            Some(ignored) if NOT_NEEDED.contains(ignored) => "*No effect.* ",
+            Some(_) => "*Not implemented.* ",
+            None => "",
+        };
+        match inner {
+            // The parts of `tls` are alike.
+            Some(_) if matches!(key.as_str(), "tls.https" | "cloud") => {}
+            _ if key == "snapshot_agent" || key.starts_with("telemetry.circonus_") => {}
+            Some(f) if !repeated(f) && key != "service.tagged_addresses" => walk(found, f, &key, reloads),
+            _ => drop(found.insert(key, Found { kind: field.kind, reloads, status })),
+        }
+    }
+}
+
+fn schema_keys() -> BTreeMap<String, Found> {
+    let mut found = BTreeMap::new();
+    walk(&mut found, schema::TOP, "", false);
+    walk(&mut found, &schema::SERVICE, "service", true);
+    walk(&mut found, &schema::CHECK, "check", true);
+    // What the parts of `tls` have in common is told once.
+    found.retain(|key, _| {
+        let told = |part: &str, own: &str| key.starts_with(part) && key != own;
+        let is_told = told("tls.internal_rpc.", "tls.internal_rpc.verify_server_hostname")
+            || told("tls.grpc.", "tls.grpc.use_auto_cert")
+            || matches!(key.as_str(), "tls.defaults.verify_server_hostname" | "tls.defaults.use_auto_cert");
+        !is_told
+    });
+    found
+}
+
+fn kind(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Bool => "boolean",
+        Kind::Int | Kind::Uint => "integer",
+        Kind::Float => "number",
+        Kind::Text => "string",
+        Kind::Duration => "duration",
+        Kind::TextList => "list of strings",
+        Kind::TextMap => "map of strings",
+        Kind::TextListMap => "map of string lists",
+        Kind::Stanza(_) => "block",
+        Kind::StanzaList(_) => "list of blocks",
+        Kind::MapOf(_) => "map of blocks",
+        Kind::AnyMap => "object",
+        Kind::AnyMapList => "list of objects",
+    }
+}
+
+fn page() -> String {
+    let keys = schema_keys();
+    let mut out = HEAD.to_owned();
+    for part in parts() {
+        match part {
+            Part::Text(text) => {
+                let _ = write!(out, "\n{text}\n");
+            }
+            Part::Keys(lines) => {
+                out.push_str("\n| Key | Type | Default | Reload | Description |\n|---|---|---|---|---|\n");
+                for Line { key, default, meaning } in lines {
+                    let Some(found) = keys.get(key) else { panic!("manual/keys.txt: there is no key {key}") };
+                    let default = default.map(|d| format!("`{d}`")).unwrap_or_default();
+                    let reloads = if found.reloads && found.status.is_empty() { "yes" } else { "" };
+                    let status = found.status;
+                    let kind = kind(found.kind);
+                    let _ = writeln!(out, "| `{key}` | {kind} | {default} | {reloads} | {status}{meaning} |");
+                }
+            }
+        }
+    }
+    out.push_str(
+        "\n## Deprecated keys\n\nThese keys still work, and each logs a warning.\n\n| Deprecated | Replacement |\n|---|---|\n",
+    );
+    for (old, new) in schema::older_spellings() {
+        let _ = writeln!(out, "| `{old}` | `{new}` |");
+    }
+    out.push_str(
+        "\n## Ignored keys\n\nThese Consul Enterprise keys are accepted so that existing files load, but have no effect: ",
+    );
+    let paid: Vec<_> = enterprise(schema::TOP, "").iter().map(|k| format!("`{k}`")).collect();
+    let _ = writeln!(
+        out,
+        "{}. `cloud`, `snapshot_agent` and \
+         `telemetry.circonus_*` are accepted but not implemented.",
+        paid.join(", ")
+    );
+    out
+}
+
+fn enterprise(fields: &[Field], path: &str) -> Vec<String> {
+    let mut all = Vec::new();
+    for field in fields {
+        let key = if path.is_empty() { field.name.to_owned() } else { format!("{path}.{}", field.name) };
+        match field.kind {
+            _ if field.rule == Rule::Enterprise => all.push(key),
+            Kind::Stanza(f) if path.is_empty() && !matches!(field.name, "service" | "check") => {
+                all.extend(enterprise(f, &key));
+            }
+            _ => {}
+        }
+    }
+    all
+}
+
+#[test]
+fn every_key_is_told_once() {
+    let keys = schema_keys();
+    let mut told = BTreeSet::new();
+    for line in lines() {
+        assert!(told.insert(line.key), "{} is told twice", line.key);
+        assert!(keys.contains_key(line.key), "there is no key {}", line.key);
+    }
+    let missing: Vec<_> = keys.keys().filter(|k| !told.contains(k.as_str())).collect();
+    assert!(missing.is_empty(), "manual/keys.txt says nothing of {missing:?}");
+}
+
+#[test]
+fn the_page_is_what_the_schema_says() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/configuration.md");
+    if std::env::var_os("PRAETOR_UPDATE").is_some() {
+        fs::write(&path, page()).unwrap();
+    }
+    let written = fs::read_to_string(&path).unwrap_or_default();
+    assert!(
+        written == page(),
+        "docs/configuration.md is stale: PRAETOR_UPDATE=1 cargo test -p config --test it manual"
+    );
+}
+
+/// What an agent runs with, without the record of what was written.
+fn runs_with(text: &str) -> String {
+    let file = SourceText { name: "a.hcl".into(), text: text.into(), format: config::text::Format::Hcl };
+    let env = Env {
+        host_name: "host".into(),
+        interfaces: vec![],
+        intro_token: None,
+        open_files: None,
+        disk: &NoDisk,
+    };
+    let sources = Sources { files: vec![file], ..Sources::default() };
+    let mut config = build(&sources, &env).unwrap_or_else(|e| panic!("{text}\n{e}")).config;
+    config.written = Default::default();
+    // Whether `suspicion_mult` is written matters by design; its value is still compared.
+    (config.gossip.lan.suspicion_fixed, config.gossip.wan.suspicion_fixed) = (false, false);
+    format!("{config:?}")
+}
+
+/// A key that is written with what the page says it is anyway changes nothing.
+#[test]
+fn defaults_are_those_of_the_code() {
+    let mut wrong = Vec::new();
+    for server in [false, true] {
+        let base = format!("server = {server}\ndata_dir = \"/d\"\nbind_addr = \"127.0.0.1\"\n");
+        for Line { key, default, .. } in lines() {
+            let (Some(default), false) = (default, key == "server") else { continue };
+            let audit = "audit { enabled = true sink \"s\" { path = \"/x\"";
+            let (base, path, close) = match key.split_once('.') {
+                Some(("service", rest)) => (format!("{base}service {{ name = \"s\" port = 0"), rest, " }"),
+                Some(("check", rest)) => (format!("{base}check {{ name = \"c\" ttl = \"10s\""), rest, " }"),
+                _ => match key.strip_prefix("audit.sink.") {
+                    Some(rest) => (format!("{base}{audit}"), rest, " } }"),
+                    None => (base.clone(), key, ""),
+                },
+            };
+            if matches!(key, "service.port") {
+                continue;
+            }
+            let parts: Vec<_> = path.split('.').collect();
+            let (name, blocks) = parts.split_last().unwrap();
+            let open: String = blocks.iter().map(|b| format!("{b} {{ ")).collect();
+            let written = format!("{base} {open}{name} = {default}{}{close}", " }".repeat(blocks.len()));
+            let (with, without) = (runs_with(&written), runs_with(&format!("{base}{close}")));
+            if let Some(at) = with.bytes().zip(without.bytes()).position(|(a, b)| a != b) {
+                let around = |text: &str| text[at.saturating_sub(40)..(at + 40).min(text.len())].to_owned();
+                wrong.push(format!(
+                    "{key} = {default}, server {server}: {} is {}",
+                    around(&with),
+                    around(&without)
+                ));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}

@@ -1,0 +1,6 @@
+//! The HTTP server over mocks of its ports.
+
+mod common;
+mod network;
+mod parking;
+mod server;

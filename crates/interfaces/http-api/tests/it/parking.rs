@@ -1,0 +1,179 @@
+//! Blocking queries wait without a hyper connection, and clients cannot tell.
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a failing test panics")]
+
+use crate::common::{Client, Running};
+use http::Method;
+use http_api::{HttpConfig, Loopback};
+use std::time::Duration;
+use tokio::io::AsyncWriteExt as _;
+use types::SecretToken;
+
+const BLOCKING: &str = "GET /v1/kv/a?raw&index=5 HTTP/1.1\r\n\r\n";
+const LEADER: &str = "GET /v1/status/leader HTTP/1.1\r\n\r\n";
+const ADDRESS: &str = "\"127.0.0.1:8300\"";
+
+/// Returns once so many queries wait. The server shares the test's only thread, so their tasks have gone as far as they can.
+async fn waiting(server: &Running, queries: usize) {
+    while server.state.index.receiver_count() != queries {
+        tokio::task::yield_now().await;
+    }
+}
+
+async fn park(server: &Running, request: &str) -> Client {
+    let before = server.state.index.receiver_count();
+    let mut client = server.connect().await;
+    client.raw(request.as_bytes()).await;
+    waiting(server, before + 1).await;
+    client
+}
+
+#[tokio::test]
+async fn a_connection_parks_repeatedly_and_each_request_is_accounted_once() {
+    let s = Running::start(HttpConfig::default()).await;
+    let mut c = s.connect().await;
+    for index in 5..8 {
+        *s.agent.accounted.lock() = Some(Vec::new());
+        // The quotes make hyper refuse the head unless the start of each request is still known.
+        c.send("GET", &format!("/v1/kv/a?index={index}&x=\"y\""), &[("X-Consul-Token", "t")], b"").await;
+        waiting(&s, 1).await;
+        s.state.index.send_replace(index + 1);
+        let woken = c.answer(false).await;
+        assert_eq!((woken.status, woken.header("x-consul-index")), (200, Some(&*(index + 1).to_string())));
+        assert_eq!(s.state.asked.lock().pop().unwrap().1.token.expose(), "t");
+        let accounted = s.agent.accounted.lock().take().unwrap();
+        assert_eq!(accounted, ["OperationStart", "admitted", "OperationComplete", "GET /v1/kv/"]);
+    }
+    c.send("PUT", "/v1/kv/a", &[], &[b'v'; 20_000]).await;
+    assert_eq!(c.answer(false).await.text(), "true");
+}
+
+#[tokio::test]
+async fn pipelined_bytes_survive_wherever_they_are_cut() {
+    let s = Running::start(HttpConfig::default()).await;
+    for cut in 0..=LEADER.len() {
+        let (first, rest) = LEADER.split_at(cut);
+        let (second, third) = rest.split_at(rest.len() / 2);
+        s.state.index.send_replace(5);
+        let mut c = park(&s, &format!("{LEADER}{BLOCKING}{first}")).await;
+        assert_eq!(c.answer(false).await.text(), ADDRESS);
+        c.raw(second.as_bytes()).await;
+        // A round trip on another connection lets the parked one read.
+        s.ask("GET", "/v1/status/leader", "").await;
+        s.state.index.send_replace(6);
+        assert_eq!(c.answer(false).await.text(), "hi");
+        c.raw(third.as_bytes()).await;
+        assert_eq!(c.answer(false).await.text(), ADDRESS, "cut at {cut}");
+    }
+}
+
+#[tokio::test]
+async fn responses_larger_than_the_socket_buffers_arrive_whole() {
+    let s = Running::start(HttpConfig::default()).await;
+    let value = vec![b'v'; 12 << 20];
+    *s.state.value.lock() = Some(value.clone().into());
+    let mut c = s.connect().await;
+    c.raw(format!("GET /v1/kv/a?raw HTTP/1.1\r\n\r\n{BLOCKING}").as_bytes()).await;
+    assert!(c.answer(false).await.body == value);
+    waiting(&s, 1).await;
+    s.state.index.send_replace(6);
+    assert!(c.answer(false).await.body == value);
+    c.raw(LEADER.as_bytes()).await;
+    assert_eq!(c.answer(false).await.text(), ADDRESS);
+}
+
+#[tokio::test]
+async fn version_and_keep_alive_are_those_of_the_request() {
+    let s = Running::start(HttpConfig::default()).await;
+    for (head, status_line, stays_open) in [
+        ("HTTP/1.1\r\nConnection: x\r\nConnection: close", "HTTP/1.1 200", false),
+        ("HTTP/1.0", "HTTP/1.0 200", false),
+        ("HTTP/1.0\r\nConnection: keep-alive", "HTTP/1.0 200", true),
+    ] {
+        s.state.index.send_replace(5);
+        let mut c = park(&s, &format!("GET /v1/kv/a?raw&index=5 {head}\r\n\r\n")).await;
+        s.state.index.send_replace(6);
+        if stays_open {
+            assert_eq!(c.answer(false).await.header("connection"), Some("keep-alive"));
+            c.raw(b"GET /v1/kv/a?raw HTTP/1.0\r\n\r\n").await;
+        }
+        let rest = String::from_utf8(c.rest().await).unwrap();
+        assert!(rest.starts_with(status_line) && rest.ends_with("\r\n\r\nhi"), "{head}: {rest}");
+    }
+}
+
+#[tokio::test]
+async fn a_disconnect_ends_the_query() {
+    let s = Running::start(HttpConfig::default()).await;
+    for more in ["", "\n", "G", LEADER] {
+        drop(park(&s, &format!("{BLOCKING}{more}")).await);
+        waiting(&s, 0).await;
+        let mut c = park(&s, BLOCKING).await;
+        c.raw(more.as_bytes()).await;
+        drop(c);
+        waiting(&s, 0).await;
+    }
+    assert!(s.state.asked.lock().is_empty());
+}
+
+#[tokio::test]
+async fn a_disconnect_ends_a_stream() {
+    let s = Running::start(HttpConfig::default()).await;
+    let mut c = park(&s, "GET /v1/kv/a?watch=sse&index=5 HTTP/1.1\r\n\r\n").await;
+    c.until("200 OK").await;
+    drop(c);
+    waiting(&s, 0).await;
+    assert!(s.state.asked.lock().is_empty());
+}
+
+#[tokio::test]
+async fn a_client_that_closed_its_sending_side_gets_its_responses() {
+    let s = Running::start(HttpConfig::default()).await;
+    let mut c = park(&s, &format!("{BLOCKING}PUT /v1/kv/a HTTP/1.1\r\nContent-Length: 1\r\n\r\nv")).await;
+    c.stream.shutdown().await.unwrap();
+    // The server has seen the end of the input once the response begins.
+    c.stream.peek(&mut [0]).await.unwrap();
+    s.state.index.send_replace(6);
+    let rest = String::from_utf8(c.rest().await).unwrap();
+    assert!(rest.starts_with("HTTP/1.1 200 OK\r\n"), "{rest}");
+    assert!(rest.contains("\r\n\r\nhiHTTP/1.1 200 OK\r\n") && rest.ends_with("\r\n\r\ntrue"), "{rest}");
+}
+
+#[tokio::test]
+async fn the_header_timeout_applies_after_the_response_and_not_before() {
+    let header_read_timeout = Duration::from_millis(300);
+    let s = Running::start(HttpConfig { header_read_timeout, ..HttpConfig::default() }).await;
+    let mut c = s.connect().await;
+    c.send("GET", "/v1/kv/a?index=5&wait=400ms", &[], b"").await;
+    assert_eq!(c.answer(false).await.header("x-consul-index"), Some("5"));
+    assert!(c.rest().await.is_empty());
+}
+
+#[tokio::test]
+async fn a_shutdown_answers_parked_connections_and_closes_idle_ones() {
+    let hour = Duration::from_secs(3600);
+    let config = HttpConfig { drain_timeout: hour, header_read_timeout: hour, ..HttpConfig::default() };
+    let s = Running::start(config).await;
+    let mut idle = park(&s, BLOCKING).await;
+    let mut parked = park(&s, "GET /v1/kv/a?index=6 HTTP/1.1\r\n\r\n").await;
+    s.state.index.send_replace(6);
+    assert_eq!(idle.answer(false).await.text(), "hi");
+    s.stopped().await;
+    let last = parked.answer(false).await;
+    assert!(last.text().ends_with("agent is shutting down"), "{last:?}");
+    assert_eq!(last.header("connection"), Some("close"));
+    assert!(parked.rest().await.is_empty() && idle.rest().await.is_empty());
+}
+
+#[tokio::test]
+async fn the_loopback_client_parks_too() {
+    let s = Running::start(HttpConfig::default()).await;
+    let loopback = Loopback::new(s.server.clone(), s.shutdown.clone());
+    let (query, token, limit) =
+        ([("index", "5".to_owned())], SecretToken::default(), Duration::from_secs(60));
+    let change = async {
+        waiting(&s, 1).await;
+        s.state.index.send_replace(6);
+    };
+    let call = loopback.call(Method::GET, "/v1/kv/a", &query, &token, bytes::Bytes::new(), limit);
+    assert_eq!(tokio::join!(call, change).0.unwrap().index, 6);
+}

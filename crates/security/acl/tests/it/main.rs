@@ -1,0 +1,5 @@
+//! ACL decisions through the public API.
+
+mod decisions;
+mod permissions;
+mod tenancy;

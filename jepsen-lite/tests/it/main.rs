@@ -1,0 +1,4 @@
+//! Short runs against the workspace's own binary.
+
+mod sweep;
+mod upgrade;

@@ -1,0 +1,4 @@
+//! Several servers with simulated time, network and disks.
+
+mod sim;
+mod upgrade;

@@ -1,0 +1,45 @@
+//! A cluster on simulated time, network and disks: loss, delay, partitions, power failures that lose what was not synced,
+//! and disks that are lost as a whole.
+//!
+//! Each seed is one history. `PRAETOR_SIM_SEEDS` says how many (20), `PRAETOR_SIM_SEED` runs a single one again.
+
+mod check;
+mod net;
+mod world;
+
+fn env(name: &str) -> Option<u64> {
+    std::env::var(name).ok()?.parse().ok()
+}
+
+/// Answers how many disks were lost.
+fn run(seed: u64) -> usize {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .build()
+        .expect("a runtime");
+    let (failures, disks_lost) = runtime.block_on(world::history(seed));
+    assert!(
+        failures.is_empty(),
+        "seed {seed}:\n  {}\nreplay with: PRAETOR_SIM_SEED={seed} cargo test -p raft --test it sim::",
+        failures.join("\n  ")
+    );
+    disks_lost
+}
+
+#[test]
+fn histories_keep_every_promise() {
+    match env("PRAETOR_SIM_SEED") {
+        Some(seed) => drop(run(seed)),
+        None => {
+            let all = env("PRAETOR_SIM_SEEDS").unwrap_or(20);
+            let threads = std::thread::available_parallelism().map_or(1, |n| n.get() as u64);
+            let lost: usize = std::thread::scope(|scope| {
+                let share = |first| move || (first..=all).step_by(threads as usize).map(run).sum::<usize>();
+                let running: Vec<_> = (1..=threads).map(|first| scope.spawn(share(first))).collect();
+                running.into_iter().map(|t| t.join().expect("a history that keeps every promise")).sum()
+            });
+            assert!(lost > 0, "no history lost a disk");
+        }
+    }
+}
