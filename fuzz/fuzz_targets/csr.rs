@@ -1,3 +1,3 @@
-//! Fuzz target `csr`; see `tests::hostile`.
+//! Fuzz target `csr`; see `praetor_fuzz::hostile`.
 #![cfg_attr(fuzzing, no_main)]
 praetor_fuzz::target!("csr");

@@ -1,3 +1,3 @@
-//! Fuzz target `dns_question`; see `tests::hostile`.
+//! Fuzz target `dns_question`; see `praetor_fuzz::hostile`.
 #![cfg_attr(fuzzing, no_main)]
 praetor_fuzz::target!("dns_question");

@@ -1,3 +1,3 @@
-//! Fuzz target `log_entry`; see `tests::hostile`.
+//! Fuzz target `log_entry`; see `praetor_fuzz::hostile`.
 #![cfg_attr(fuzzing, no_main)]
 praetor_fuzz::target!("log_entry");

@@ -1,3 +1,3 @@
-//! Fuzz target `snapshot`; see `tests::hostile`.
+//! Fuzz target `snapshot`; see `praetor_fuzz::hostile`.
 #![cfg_attr(fuzzing, no_main)]
 praetor_fuzz::target!("snapshot");

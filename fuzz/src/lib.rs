@@ -1,7 +1,7 @@
 //! Fuzz targets, one program each: `cargo +nightly fuzz run <target>` from the repository's root looks for inputs that hurt.
 //!
 //! Built in the usual way, a target runs once on each file that it is given: `cargo run -p praetor-fuzz --bin <target> -- <file>`
-//! shows what a finding does, without a nightly compiler. What the targets do is in `tests::hostile`; an ordinary test there runs
+//! shows what a finding does, without a nightly compiler. What the targets do is in [`hostile`]; an ordinary test runs
 //! them over `fuzz/corpus`.
 
 /// The program of the target of this name.
@@ -18,7 +18,11 @@ macro_rules! target {
     };
 }
 
-pub use tests::hostile::run;
+#[cfg(test)]
+mod corpus;
+pub mod hostile;
+
+pub use hostile::run;
 
 /// Runs the target `name` on each file of the command line.
 ///

@@ -183,7 +183,7 @@ fn main() -> ExitCode {
         None => sweep(&flags),
         Some(Other::Peering { time, binary, seed, keep }) => peered(binary.clone(), *time, *seed, *keep),
         Some(Other::Scenario { names, time, binary, keep }) => scenarios(names, binary.clone(), *time, *keep),
-        Some(Other::Record { from, into }) => tests::stored::record(from, into).map(|()| 0),
+        Some(Other::Record { from, into }) => harness::stored::record(from, into).map(|()| 0),
         Some(Other::Upgrade { from, to, orders, keep, verbose }) => {
             upgrades(from, to.as_deref(), usize::from(*orders), *keep, *verbose)
         }
@@ -224,30 +224,9 @@ fn interrupted() -> bool {
 
 /// Builds the workspace's program, plain or with faults.
 fn build(faulty: bool) -> Result<PathBuf> {
-    let own = std::env::current_exe()?;
-    let profile = own.parent().context("this program lies nowhere")?;
-    let name = if faulty { "praetor-faults" } else { "praetor" };
-    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    // As `tests::process::binary` does: with the features and the profile of `cargo test --workspace`, no dependency is built again.
-    command.args(["build", "--quiet", "--workspace", "--bin", name, "--test", "program"]);
-    if faulty {
-        command.args(["--features", "praetor/faults"]);
-    }
-    // Build scripts would take the variables that `cargo run` sets for a change.
-    for (name, _) in std::env::vars_os() {
-        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|own| name.to_string_lossy().starts_with(own)) {
-            command.env_remove(name);
-        }
-    }
-    let release = profile.file_name().is_some_and(|n| n == "release");
-    command.args(["--profile", if release { "release" } else { "test" }]);
-    if let Some(target) = profile.parent() {
-        command.arg("--target-dir").arg(target);
-    }
-    if !command.status().context("cargo cannot be run; --binary names a program instead")?.success() {
-        bail!("the program cannot be built");
-    }
-    Ok(profile.join(name))
+    let (name, features): (_, &[&str]) =
+        if faulty { ("praetor-faults", &["--features", "praetor/faults"]) } else { ("praetor", &[]) };
+    harness::process::build(name, features).context("--binary names a program instead")
 }
 
 /// Whether a program is ours.

@@ -150,24 +150,26 @@ const SHELLS: &[(&str, &[&str])] = &[
     ),
     ("peering-driver", &["types", "catalog", "grpc", "peering", "rpc", "runtime", "telemetry", "tls"]),
     ("xtask", &[]),
+    ("harness", &[]),
+    ("tests", &["harness"]),
     ("workspace-hack", &[]),
 ];
 
 /// Those that put the others together or look at them from outside, and may name any.
-const TOP: &[&str] = &["praetor", "tests", "praetor-fuzz", "bench", "jepsen-lite"];
+const TOP: &[&str] = &["praetor", "white-box-tests", "praetor-fuzz", "bench", "jepsen-lite"];
 
 /// The group of crates that depend on no other group.
 const BASE: &str = "crates/base";
 
 /// Programs that are not the agent.
-const OUTSIDE: &[&str] = &["tests", "bench", "jepsen-lite", "xtask", "workspace-hack"];
+const OUTSIDE: &[&str] = &["bench", "jepsen-lite", "xtask", "workspace-hack"];
 
 /// Libraries that only these crates may name.
 const WRAPPED: &[(&str, &[&str])] = &[
     ("openraft", &["raft"]),
     ("foca", &["gossip"]),
     ("bincode", &["types"]),
-    ("regex", &["tests", "workspace-hack"]),
+    ("regex", &["harness", "tests", "workspace-hack"]),
     ("regex-automata", &["pattern", "workspace-hack"]),
     ("kube", &["praetor-k8s", "auto-join"]),
     ("k8s-openapi", &["k8s-core", "praetor-k8s", "auto-join"]),

@@ -13,6 +13,7 @@ use crate::{
 use anyhow::{Context, Result, bail};
 use disk::Disk;
 use faults::Fault;
+use harness::process::{Child, clean_command, free_ports};
 use parking_lot::Mutex;
 use rustix::process::Signal;
 use std::{
@@ -24,7 +25,6 @@ use std::{
     sync::atomic::{AtomicU32, Ordering},
     time::{Duration, Instant},
 };
-use tests::process::{Child, clean_command, free_ports};
 
 /// Made for this program; it protects nothing.
 const GOSSIP_KEY: &str = "J/4mE4cVZUVsQFF5KsXKLNhsZYIvGTUmLzpGUxKvZnI=";

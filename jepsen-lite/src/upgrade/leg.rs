@@ -11,13 +11,13 @@ use crate::{
     workload::{self, Shared, Worker, Workload},
 };
 use anyhow::{Context, Result, bail, ensure};
+use harness::stored::{self, Answers};
 use rustix::process::Signal;
 use std::{
     path::Path,
     thread,
     time::{Duration, Instant},
 };
-use tests::stored::{self, Answers};
 
 /// What clients do: each kind by so many of them, spread over all agents.
 const WORKLOADS: &str = "kv,set,lock,session,register,watch";

@@ -10,9 +10,9 @@ pub use row::{HEAD, Row, text};
 
 use crate::cluster::{Cluster, Setup};
 use anyhow::{Context, Result};
+use harness::stored::{AGENT, SERVERS, answers, store};
 use leg::Leg;
 use std::{path::PathBuf, time::Duration};
-use tests::stored::{AGENT, SERVERS, answers, store};
 
 /// Turns in which three servers are replaced: 0 is the one that leads at the begin, so leaders come first, last and between.
 pub const ORDERS: [[usize; 3]; 6] = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [2, 0, 1], [1, 2, 0], [2, 1, 0]];

@@ -3,6 +3,7 @@
 //! `PRAETOR_ATTACK_SECONDS` makes it longer or shorter, `PRAETOR_SEED` repeats the choices of an earlier run.
 
 use anyhow::{Context, Result, anyhow, ensure};
+use harness::tools::skipped;
 use jepsen_lite::{
     attack::{Here, Tried, attack},
     cluster::Setup,
@@ -12,7 +13,6 @@ use jepsen_lite::{
     scenario::Scenario,
     workload,
 };
-use std::io::Write as _;
 use std::{thread, time::Duration};
 
 /// Each nemesis meets the workload that says most about it. The rows run side by side, since they mostly wait.
@@ -30,7 +30,7 @@ fn promises_hold_under_attack() -> Result<()> {
     let seconds = setting("PRAETOR_ATTACK_SECONDS").unwrap_or(30);
     let seed = setting("PRAETOR_SEED").unwrap_or_else(rand::random);
     println!("PRAETOR_SEED={seed} PRAETOR_ATTACK_SECONDS={seconds}");
-    let binary = tests::process::binary()?;
+    let binary = harness::process::binary()?;
     let dir = tempfile::tempdir()?;
     let here = Here::look(dir.path());
     let plan = Plan { time: Duration::from_secs(seconds), seed, linear: "", verbose: false };
@@ -67,7 +67,7 @@ fn promises_hold_under_attack() -> Result<()> {
                     failed += usize::from(!outcomes.passed());
                 }
                 Tried::NotHere(why) => {
-                    writeln!(std::io::stdout(), "SKIPPED: {name} {}: {why}", nemesis.name())?;
+                    skipped(&format!("{name} {}: {why}", nemesis.name()));
                 }
             }
         }
@@ -78,9 +78,10 @@ fn promises_hold_under_attack() -> Result<()> {
 
 #[test]
 fn guarantees_hold_in_the_scenarios() -> Result<()> {
-    let (binary, dir) = (tests::process::binary()?, tempfile::tempdir()?);
+    let (binary, dir) = (harness::process::binary()?, tempfile::tempdir()?);
     if let Some(why) = Here::look(dir.path()).net {
-        return Ok(writeln!(std::io::stdout(), "SKIPPED: scenarios: {why}")?);
+        skipped(&why);
+        return Ok(());
     }
     let one = |scenario: &Scenario| {
         let setup = Setup::new(binary.clone(), dir.path().join(scenario.name()));

@@ -8,7 +8,7 @@ use jepsen_lite::{
 
 #[test]
 fn agents_are_replaced_one_after_the_other() -> Result<()> {
-    let binary = tests::process::binary()?;
+    let binary = harness::process::binary()?;
     let dir = tempfile::tempdir()?;
     let spaces = Here::look(dir.path()).net.is_none();
     let (from, to, dir) = (binary.clone(), binary, dir.path().join("data"));

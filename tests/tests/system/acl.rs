@@ -3,12 +3,12 @@
 mod namespaces;
 
 use anyhow::{Context, Result, ensure};
-use serde_json::{Value, json};
-use std::time::Duration;
-use tests::{
+use harness::{
     cluster::{Cluster, Node, wait_for},
     process::{Answer, call, now},
 };
+use serde_json::{Value, json};
+use std::time::Duration;
 
 const MANAGEMENT: &str = "e0000000-0000-4000-8000-00000000000e";
 const ACL: &str = r#"

@@ -1,11 +1,11 @@
 //! Access control of two datacenters: what the primary knows counts in the secondary, which goes on deciding when it is cut off.
 
 use anyhow::{Context, Result, ensure};
-use serde_json::{Value, json};
-use tests::{
+use harness::{
     cluster::{Cluster, Node, wait_for},
     process::{Answer, call},
 };
+use serde_json::{Value, json};
 
 const MANAGEMENT: &str = "e0000000-0000-4000-8000-00000000000e";
 

@@ -1,11 +1,11 @@
 //! ACLs from the first start on: readiness, restores, `auto_encrypt` and a new secondary datacenter.
 
 use anyhow::{Context, Result, ensure};
-use serde_json::{Value, json};
-use tests::{
+use harness::{
     cluster::{Cluster, Node, wait_for},
     process::{binary, call, clean_command},
 };
+use serde_json::{Value, json};
 
 const MANAGEMENT: &str = "e0000000-0000-4000-8000-00000000000e";
 const OTHER: &str = "e0000000-0000-4000-8000-00000000000f";

@@ -1,12 +1,12 @@
 //! The audit log: who asked for what, and nothing that must not be there.
 
 use anyhow::{Context, Result, ensure};
-use serde_json::Value;
-use std::fs;
-use tests::{
+use harness::{
     cluster::{Cluster, wait_for},
     process::call,
 };
+use serde_json::Value;
+use std::fs;
 
 const MANAGEMENT: &str = "e0000000-0000-4000-8000-00000000000e";
 

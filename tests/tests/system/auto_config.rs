@@ -2,13 +2,13 @@
 
 use super::logins::Signer;
 use anyhow::{Context, Result, ensure};
-use rustix::process::Signal;
-use serde_json::{Value, json};
-use std::{fs, os::unix::fs::PermissionsExt as _, path::Path};
-use tests::{
+use harness::{
     cluster::{Cluster, Node, wait_for},
     process::call,
 };
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use std::{fs, os::unix::fs::PermissionsExt as _, path::Path};
 
 const MANAGEMENT: &str = "e0000000-0000-4000-8000-00000000000e";
 
@@ -81,7 +81,7 @@ fn a_client_is_configured_once_and_restarts_without_its_intro_token() -> Result<
     ensure!(fs::metadata(&file)?.permissions().mode() & 0o777 == 0o600);
     let saved = read_json(&file)?;
     let agent_token = saved["Config"]["ACL"]["Tokens"]["Agent"].as_str().context("no agent token")?;
-    ensure!(saved["Config"]["Gossip"]["Encryption"]["Key"] == tests::GOSSIP_KEY);
+    ensure!(saved["Config"]["Gossip"]["Encryption"]["Key"] == harness::GOSSIP_KEY);
     ensure!(call(client.http(), "PUT", "/v1/agent/reload", "", MANAGEMENT).status == 200);
     ensure!(client.call("GET", "/v1/agent/self", "").status == 403, "ACLs are still on");
     let shown = manage(client, "GET", "/v1/agent/self").context("no answer")?.to_string();
@@ -106,7 +106,7 @@ fn a_client_is_configured_once_and_restarts_without_its_intro_token() -> Result<
     client.start()?;
     wait_for_log(client, "agent running!", 4)?;
     for text in [shown, client.log(), server.log()] {
-        for secret in [agent_token, &intro_token, tests::GOSSIP_KEY, "PRIVATE KEY"] {
+        for secret in [agent_token, &intro_token, harness::GOSSIP_KEY, "PRIVATE KEY"] {
             ensure!(!text.contains(secret), "{text}");
         }
     }

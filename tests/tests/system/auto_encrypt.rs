@@ -1,7 +1,7 @@
 //! Client agents that get their certificates from the servers.
 
 use anyhow::{Result, bail, ensure};
-use tests::cluster::{Cluster, wait_for};
+use harness::cluster::{Cluster, wait_for};
 
 /// Verifies servers, and has no certificate to show.
 fn without_certificate(cluster: &mut Cluster, node: &str, more: &str) -> Result<()> {

@@ -2,8 +2,12 @@
 
 mod cloud;
 
-use crate::clients::agent::skipped;
 use anyhow::{Context as _, Result};
+use harness::tools::skipped;
+use harness::{
+    federation::Net,
+    process::{Child, binary, call},
+};
 use serde_json::{Value, json};
 use std::{
     fs::{self, File},
@@ -13,10 +17,6 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
     thread,
     time::Duration,
-};
-use tests::{
-    federation::Net,
-    process::{Child, binary, call},
 };
 
 const MOCK: &str = "127.0.0.1:8001";

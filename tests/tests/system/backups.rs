@@ -1,9 +1,9 @@
 //! The snapshot agent, with SeaweedFS as its S3 server. The scenario is `tests/mesh/backups.py`.
 
-use crate::clients::agent::{installed, skipped};
 use anyhow::{Result, ensure};
+use harness::process::binary;
+use harness::tools::{installed, skipped};
 use std::process::{Command, Stdio};
-use tests::process::binary;
 
 #[test]
 fn backups_are_verified_retained_and_restored() -> Result<()> {

@@ -1,13 +1,13 @@
 //! Mistakes and hostile input, from outside: an agent says what is wrong, and a running one is not hurt.
 
 use anyhow::{Result, ensure};
+use harness::cluster::{Cluster, Node, ask_dns, wait_for};
 use rustix::process::Signal;
 use std::{
     io::{Read, Write},
     net::{SocketAddr, TcpListener, TcpStream, UdpSocket},
     time::Duration,
 };
-use tests::cluster::{Cluster, Node, ask_dns, wait_for};
 
 const OTHER_KEY: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
 const LIMIT: Duration = Duration::from_secs(15);

@@ -2,12 +2,12 @@
 //! every leaf.
 
 use anyhow::{Context, Result, bail, ensure};
-use serde_json::Value;
-use std::{fs, path::Path, process::Command};
-use tests::{
+use harness::{
     cluster::{Cluster, Node, wait_for},
     process::{binary, clean_command},
 };
+use serde_json::Value;
+use std::{fs, path::Path, process::Command};
 
 /// `server1` is dc1, the primary; `server2` and `client1` are dc2. All show certificates to each other.
 fn federation() -> Result<Cluster> {

@@ -1,7 +1,7 @@
 //! Clusters stay apart, clients survive the replacement of their servers, and dead servers stay out of Raft.
 
 use anyhow::{Result, ensure};
-use tests::cluster::{Cluster, Node, wait_for};
+use harness::cluster::{Cluster, Node, wait_for};
 
 /// Makes a server a cluster of its own.
 fn bootstrap_alone(node: &mut Node) {

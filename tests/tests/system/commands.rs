@@ -1,12 +1,12 @@
 //! Commands that run on, against a real agent: locks exclude each other and are given back, watches call their handlers.
 
 use anyhow::{Context, Result, ensure};
-use rustix::process::Signal;
-use std::{path::Path, process::Command};
-use tests::{
+use harness::{
     cluster::{Cluster, PATIENCE, wait_for},
     process::{Child, binary, clean_command},
 };
+use rustix::process::Signal;
+use std::{path::Path, process::Command};
 
 fn command(cluster: &Cluster, args: &[&str]) -> Result<Command> {
     let mut command = clean_command(&binary()?);

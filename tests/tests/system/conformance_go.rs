@@ -6,6 +6,10 @@
 //! of Go's `-run`) runs some tests only. Needs Go and its module registry: without them the test says so and is skipped.
 
 use anyhow::{Context, Result, bail};
+use harness::{
+    process::{binary, clean_command},
+    tools::client,
+};
 use serde::Deserialize;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +19,6 @@ use std::{
     path::{Path, PathBuf},
     process::{Command, Stdio},
 };
-use tests::process::{binary, clean_command};
 
 /// The packages, by the name that the list of gaps uses, with what `go test` is told beside the common flags.
 const PACKAGES: [(&str, &str, &[&str]); 2] = [
@@ -58,9 +61,7 @@ enum End {
 #[test]
 fn go_client_suite() -> Result<()> {
     let module = Path::new(env!("CARGO_MANIFEST_DIR")).join("conformance");
-    if let Err(why) = can_run(&module) {
-        // Past the test runner, which shows nothing of a test that passes.
-        writeln!(io::stderr(), "SKIPPED: the Go client's tests cannot be had here: {why:#}")?;
+    if client("go").is_none() {
         return Ok(());
     }
     let gaps = gaps(&fs::read_to_string(module.join("known_gaps.tsv"))?)?;
@@ -123,19 +124,6 @@ fn go_client_suite() -> Result<()> {
     }
     if !problems.is_empty() {
         bail!("{} problems:\n{}", problems.len(), problems.join("\n"));
-    }
-    Ok(())
-}
-
-/// Whether there is a Go that can have the modules.
-fn can_run(module: &Path) -> Result<()> {
-    let out = Command::new("go")
-        .args(["mod", "download", "github.com/hashicorp/consul/api"])
-        .current_dir(module)
-        .output()
-        .context("there is no program `go`")?;
-    if !out.status.success() {
-        bail!("go mod download: {}", String::from_utf8_lossy(&out.stderr).trim());
     }
     Ok(())
 }

@@ -1,16 +1,16 @@
 //! Sessions, snapshots, watches by events, namespaces and limits, on real servers and a client agent.
 
 use anyhow::{Context, Result, ensure};
+use harness::{
+    cluster::{Cluster, Node, PATIENCE, wait_for},
+    process::{binary, clean_command, now},
+};
 use serde_json::Value;
 use std::{
     io::{BufRead, BufReader, Write},
     net::TcpStream,
     process::Command,
     time::Duration,
-};
-use tests::{
-    cluster::{Cluster, Node, PATIENCE, wait_for},
-    process::{binary, clean_command, now},
 };
 
 fn cluster(servers: u8, clients: u8) -> Result<Cluster> {
@@ -116,7 +116,7 @@ fn a_snapshot_comes_back_on_every_server() -> Result<()> {
 
     let waiting = std::thread::spawn({
         let addr = server.http();
-        move || tests::process::call(addr, "GET", &format!("/v1/kv/later?index={index}&wait=80s"), "", "")
+        move || harness::process::call(addr, "GET", &format!("/v1/kv/later?index={index}&wait=80s"), "", "")
     });
     let restored = praetor(&cluster.nodes[1], &["snapshot", "restore", &file])?.output()?;
     ensure!(restored.status.success(), "{}", String::from_utf8_lossy(&restored.stderr));

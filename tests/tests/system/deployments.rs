@@ -1,15 +1,12 @@
 //! Scripted deployments from `tests/mesh/`, in which many features meet.
 
-use crate::clients::{
-    agent::{installed, skipped},
-    mesh::{envoy, python},
-};
 use anyhow::{Result, ensure};
+use harness::process::{binary, clean_command};
+use harness::tools::{envoy, installed, python, skipped};
 use std::{
     path::{Path, PathBuf},
     process::{Command, Stdio},
 };
-use tests::process::{binary, clean_command};
 
 pub(crate) fn run(script: &str, programs: &[PathBuf]) -> Result<()> {
     let isolation =

@@ -3,13 +3,13 @@
 mod relay;
 
 use anyhow::{Context, Result, ensure};
-use relay::Relay;
-use serde_json::Value;
-use std::{net::SocketAddr, time::Duration};
-use tests::{
+use harness::{
     cluster::{Cluster, Node, wait_for},
     process::now,
 };
+use relay::Relay;
+use serde_json::Value;
+use std::{net::SocketAddr, time::Duration};
 
 const HEALTH: &str = "/v1/operator/autopilot/health";
 const CONFIGURATION: &str = "/v1/operator/raft/configuration";

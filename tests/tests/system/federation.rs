@@ -6,6 +6,11 @@
 #![allow(clippy::print_stdout, reason = "a test says what it measured")]
 
 use anyhow::{Context, Result, bail, ensure};
+use harness::{
+    cluster::{ask_dns, wait_for},
+    federation::{GATEWAY_PORT, Process, World},
+    process::{Child, now},
+};
 use serde_json::Value;
 use std::{
     io::{BufRead as _, BufReader, Read as _, Write as _},
@@ -15,11 +20,6 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
     thread,
     time::{Duration, Instant},
-};
-use tests::{
-    cluster::{ask_dns, wait_for},
-    federation::{GATEWAY_PORT, Process, World},
-    process::{Child, now},
 };
 
 /// Set, it asks for the smaller form also where there are namespaces.
@@ -217,7 +217,7 @@ fn leaf(world: &World, client: &str, service: &str) -> Result<PathBuf> {
 /// A service of dc2 is reached from dc1 and dc3 through the gateways, both sides showing leaves of their own datacenter's authority.
 fn service(world: &mut World) -> Result<()> {
     if Command::new("openssl").arg("version").output().is_err() {
-        crate::clients::agent::skipped(
+        harness::tools::skipped(
             "openssl is not installed, so mesh traffic through the gateways is not tested",
         );
         return Ok(());
@@ -458,7 +458,7 @@ fn rotate(world: &mut World) -> Result<()> {
         }
         for server in servers {
             // The WAN pool is one for all: the first to remove it does so everywhere.
-            let _already = world.of(server)?.cli(&["keyring", "-remove", tests::GOSSIP_KEY]);
+            let _already = world.of(server)?.cli(&["keyring", "-remove", harness::GOSSIP_KEY]);
         }
         for server in servers {
             let rings = world.of(server)?.get("/v1/operator/keyring").context("keyring")?;

@@ -1,6 +1,10 @@
 //! Files as people and their editors save them, and configurations that other versions took.
 
 use anyhow::{Context, Result, ensure};
+use harness::{
+    cluster::{ask_dns, wait_for},
+    process::{Child, binary, call, clean_command, free_ports},
+};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::Value;
 use std::{
@@ -13,10 +17,6 @@ use std::{
     thread,
 };
 use tempfile::TempDir;
-use tests::{
-    cluster::{ask_dns, wait_for},
-    process::{Child, binary, call, clean_command, free_ports},
-};
 
 /// How an editor saves a text.
 type Saved = fn(&str) -> Vec<u8>;

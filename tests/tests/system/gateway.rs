@@ -3,6 +3,10 @@
 #![allow(clippy::print_stdout, reason = "a test says what it measured")]
 
 use anyhow::{Context, Result, ensure};
+use harness::{
+    cluster::wait_for,
+    process::{Answer, Child, binary, call, clean_command, free_ports, now},
+};
 use rustix::process::Signal;
 use rustls::{
     ClientConfig, ClientConnection, ServerConfig, ServerConnection, StreamOwned,
@@ -21,10 +25,6 @@ use std::{
     time::Duration,
 };
 use tempfile::TempDir;
-use tests::{
-    cluster::wait_for,
-    process::{Answer, Child, binary, call, clean_command, free_ports, now},
-};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 

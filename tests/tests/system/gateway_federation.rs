@@ -3,6 +3,10 @@
 #![allow(clippy::print_stdout, reason = "a test says what it measured")]
 
 use anyhow::{Context, Result, ensure};
+use harness::{
+    cluster::wait_for,
+    process::{Answer, Child, binary, call, clean_command, free_ports},
+};
 use serde_json::{Value, json};
 use std::{
     fs::File,
@@ -11,10 +15,6 @@ use std::{
     process::{Command, Stdio},
 };
 use tempfile::TempDir;
-use tests::{
-    cluster::wait_for,
-    process::{Answer, Child, binary, call, clean_command, free_ports},
-};
 
 const MANAGEMENT: &str = "e0000000-0000-4000-8000-00000000000e";
 

@@ -1,14 +1,14 @@
 //! Recorded command lines, replayed. `GOLDEN_CLI=members,kv-a` runs some groups only.
 
 use anyhow::Result;
+use harness::{
+    golden_cli::{Case, cases, gaps, replay},
+    process::binary,
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Mutex,
     thread,
-};
-use tests::{
-    golden_cli::{Case, cases, gaps, replay},
-    process::binary,
 };
 
 /// Groups replayed at a time.

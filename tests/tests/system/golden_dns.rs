@@ -1,7 +1,7 @@
 //! Recorded DNS questions, replayed.
 
 use anyhow::Result;
-use tests::{
+use harness::{
     golden_http::{cases, gaps, replay, settle},
     process::binary,
 };

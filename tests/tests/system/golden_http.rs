@@ -1,7 +1,7 @@
 //! Recorded HTTP requests, replayed.
 
 use anyhow::Result;
-use tests::{
+use harness::{
     golden_http::{cases, gaps, replay, settle},
     process::binary,
 };

@@ -1,7 +1,11 @@
 //! What the system around an agent does: service managers, refused system calls, new directories.
 
-use crate::clients::agent::skipped;
 use anyhow::{Context, Result, ensure};
+use harness::tools::skipped;
+use harness::{
+    cluster::{PATIENCE, ask_dns, wait_for},
+    process::{Answer, Child, binary, call, clean_command, free_ports},
+};
 use rustix::process::Signal;
 use std::{
     cell::RefCell,
@@ -15,10 +19,6 @@ use std::{
     process::{Command, Stdio},
 };
 use tempfile::TempDir;
-use tests::{
-    cluster::{PATIENCE, ask_dns, wait_for},
-    process::{Answer, Child, binary, call, clean_command, free_ports},
-};
 
 /// One agent on 127.0.0.1, with everything it has in a directory of its own.
 struct Agent {

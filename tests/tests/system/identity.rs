@@ -1,9 +1,9 @@
 //! Machines that are replaced, renamed and cloned: health and DNS know a member by name, id and address.
 
 use anyhow::{Context, Result, ensure};
+use harness::cluster::{Cluster, Node, ask_dns, wait_for};
 use serde_json::Value;
 use std::path::Path;
-use tests::cluster::{Cluster, Node, ask_dns, wait_for};
 
 const SERVICE: &str = r#"service { name = "api" port = 80 }"#;
 /// Whoever ends is killed and not taken leave of.

@@ -1,11 +1,11 @@
 //! IDs match without regard to case; secrets do not.
 
 use anyhow::{Context, Result, ensure};
-use serde_json::{Value, json};
-use tests::{
+use harness::{
     cluster::{Cluster, wait_for},
     process::{call, call_with},
 };
+use serde_json::{Value, json};
 
 const ACCESSOR: &str = "7C9E6679-7425-40DE-944B-E07FC1F90AE7";
 const SECRET: &str = "AAAA6679-7425-40DE-944B-E07FC1F90AE7";

@@ -1,15 +1,12 @@
 //! The chart, the image and the control plane on a real Kubernetes node, which `tests/kubernetes/run.py` starts.
 
-use crate::clients::{
-    agent::{installed, skipped},
-    mesh::{envoy, python},
-};
 use anyhow::{Context, Result, ensure};
+use harness::process::{binary, clean_command, k8s_binary, xtask_binary};
+use harness::tools::{envoy, installed, python, skipped};
 use std::{
     path::{Path, PathBuf},
     process::{Command, Stdio},
 };
-use tests::process::{binary, clean_command, k8s_binary};
 
 fn file(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("kubernetes").join(name)
@@ -42,7 +39,15 @@ fn annotated_pods_join_the_mesh_after_helm_install() -> Result<()> {
     binary()?;
     let k8s = k8s_binary()?;
     let binaries = k8s.parent().context("praetor-k8s has no directory")?;
-    passes(script("run.py").arg("--quick").arg("--envoy").arg(envoy).arg("--binaries").arg(binaries))
+    passes(
+        script("run.py")
+            .env("PRAETOR_TEST_XTASK", xtask_binary()?)
+            .arg("--quick")
+            .arg("--envoy")
+            .arg(envoy)
+            .arg("--binaries")
+            .arg(binaries),
+    )
 }
 
 #[test]

@@ -1,9 +1,8 @@
 //! Input past a limit is refused at once, and input below it is served.
 
 use anyhow::{Context, Result, ensure};
+use harness::cluster::{Cluster, Node, wait_for};
 use serde_json::{Value, json};
-use std::{io::Write, net::TcpStream};
-use tests::cluster::{Cluster, Node, wait_for};
 
 const REGISTER: &str = "/v1/agent/service/register";
 
@@ -168,20 +167,5 @@ fn regular_expressions_are_re2_and_bounded_wherever_they_are_used() -> Result<()
     }
     let found = cluster.nodes[1].call("GET", "/v1/query/sconsul/execute", "").body;
     ensure!(found.contains("server1"), "{found}");
-    Ok(())
-}
-
-#[test]
-fn an_archive_with_correct_checksums_and_no_state_never_enters_the_log() -> Result<()> {
-    let cluster = start(0)?;
-    let mut writer = archive::SnapshotWriter::begin(Vec::new(), &archive::Meta::new(1, 1, 4 << 20, 0), 0)?;
-    writer.put(&vec![0; 4 << 20])?;
-    let body = writer.finish()?;
-    let mut stream = TcpStream::connect(cluster.nodes[0].http())?;
-    write!(stream, "PUT /v1/snapshot HTTP/1.0\r\nContent-Length: {}\r\n\r\n", body.len())?;
-    stream.write_all(&body)?;
-    let response = std::io::read_to_string(stream)?;
-    // A refusal by the servers would start with "failed to restore".
-    ensure!(response.contains("failed to read snapshot file: the snapshot is damaged"), "{response}");
     Ok(())
 }

@@ -5,6 +5,10 @@ use base64::{
     Engine as _,
     engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD as BASE64},
 };
+use harness::{
+    cluster::{Cluster, Node, PATIENCE, wait_for},
+    process::{Answer, Child, binary, call, clean_command, free_ports},
+};
 use ring::{
     rand::SystemRandom,
     signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _},
@@ -18,10 +22,6 @@ use std::{
     net::TcpListener,
     sync::{Arc, Mutex},
     thread,
-};
-use tests::{
-    cluster::{Cluster, Node, PATIENCE, wait_for},
-    process::{Answer, Child, binary, call, clean_command, free_ports},
 };
 
 const MANAGEMENT: &str = "e0000000-0000-4000-8000-00000000000e";

@@ -1,9 +1,9 @@
 //! What dashboards and alerts read.
 
 use anyhow::{Context, Result, ensure};
+use harness::cluster::{Cluster, Node, ask_dns, wait_for};
 use rustix::process::Signal;
 use std::{collections::BTreeMap, net::UdpSocket, time::Duration};
-use tests::cluster::{Cluster, Node, ask_dns, wait_for};
 
 /// What the queries of the dashboard "Consul Server Monitoring" (13396) name, and those of the panels and alerts that go with it
 /// most often.

@@ -1,13 +1,13 @@
 //! `migrate check` and `migrate copy`.
 
 use anyhow::{Context, Result, ensure};
-use rustix::process::Signal;
-use serde_json::{Value, json};
-use std::{fs::File, process::Command, time::Duration};
-use tests::{
+use harness::{
     cluster::{Cluster, wait_for},
     process::{Child, binary, call, clean_command},
 };
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use std::{fs::File, process::Command, time::Duration};
 
 const ACCESSOR: &str = "a0000000-0000-4000-8000-00000000000a";
 const SECRET: &str = "b0000000-0000-4000-8000-00000000000b";

@@ -1,11 +1,11 @@
 //! What the clients and Kubernetes controllers of Consul 1.22 and later rely on: named ports, unset new fields and status indexes.
 
 use anyhow::{Context, Result, ensure};
-use serde_json::{Value, json};
-use tests::{
+use harness::{
     cluster::{Cluster, Node, wait_for},
     process::{binary, clean_command},
 };
+use serde_json::{Value, json};
 
 /// One server that also reads `agent.hcl`.
 fn start(config: &str) -> Result<Cluster> {

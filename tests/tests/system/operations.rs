@@ -1,6 +1,10 @@
 //! Day-to-day operation of an agent: signals, logs, connections and keyrings.
 
 use anyhow::{Context, Result, ensure};
+use harness::{
+    cluster::{Cluster, Node, PATIENCE, wait_for},
+    process::{Child, binary, call, clean_command},
+};
 use rustix::process::Signal;
 use std::{
     fs::{self, File},
@@ -9,10 +13,6 @@ use std::{
     os::unix::fs::MetadataExt,
     path::Path,
     process::{Command, Stdio},
-};
-use tests::{
-    cluster::{Cluster, Node, PATIENCE, wait_for},
-    process::{Child, binary, call, clean_command},
 };
 
 const MANAGEMENT: &str = "e0000000-0000-4000-8000-00000000000e";

@@ -1,23 +1,18 @@
 //! What users install: the packages are the same bytes each time, and do their job from installation to purge.
 
-use crate::clients::agent::{installed, skipped};
 use anyhow::{Context, Result, ensure};
+use harness::process::{binary, xtask_binary};
+use harness::tools::{installed, skipped};
 use std::{
     fs,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     process::{Command, Output},
 };
-use tests::process::binary;
 
 /// Makes packages of a program, and answers the tarball and the Debian package.
 fn package(program: &Path, out: &Path) -> Result<(PathBuf, PathBuf)> {
-    let mut xtask = std::env::var_os("PRAETOR_TEST_XTASK").map(Command::new).unwrap_or_else(|| {
-        let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-        cargo.args(["run", "--quiet", "--package", "xtask", "--"]);
-        cargo
-    });
-    let made = xtask
+    let made = Command::new(xtask_binary()?)
         .args(["package", "--program"])
         .arg(program)
         .arg("--out")

@@ -1,11 +1,11 @@
 //! Cluster peering through the HTTP API, the CLI and DNS, with ACLs and through a client agent.
 
 use anyhow::{Context, Result, ensure};
-use serde_json::{Value, json};
-use tests::{
+use harness::{
     cluster::{Cluster, Node, ask_dns, wait_for},
     process::{binary, call, clean_command, free_ports},
 };
+use serde_json::{Value, json};
 
 const MANAGEMENT: &str = "e0000000-0000-4000-8000-00000000000e";
 const READER: &str = "e0000000-0000-4000-8000-00000000000f";

@@ -2,9 +2,9 @@
 //! for, and comes to the secondary by itself.
 
 use anyhow::{Context, Result, ensure};
+use harness::cluster::{Cluster, Node, wait_for};
 use serde_json::Value;
 use std::time::Duration;
-use tests::cluster::{Cluster, Node, wait_for};
 
 /// `server1` is dc1, the primary; `server2` and `client1` are dc2.
 fn federation() -> Result<Cluster> {

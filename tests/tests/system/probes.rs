@@ -1,13 +1,13 @@
 //! Health checks, and web handlers of watches, against servers as they really answer.
 
 use anyhow::{Result, ensure};
+use harness::cluster::{Cluster, wait_for};
 use std::{
     io::{BufReader, Write as _},
     net::{TcpListener, TcpStream},
     sync::{Arc, Mutex, PoisonError},
     thread,
 };
-use tests::cluster::{Cluster, wait_for};
 
 /// `ops:s3cr t` in base64, which has to be sent; the password must be shown nowhere.
 const AUTHORIZATION: &str = "Basic b3BzOnMzY3IgdA==";

@@ -1,11 +1,11 @@
 //! Two of three servers are lost for good; the third comes back alone, with all data: by `operator recover` and by `peers.json`.
 
 use anyhow::{Result, ensure};
-use std::process::Command;
-use tests::{
+use harness::{
     cluster::{Cluster, ask_dns, wait_for},
     process::{binary, clean_command},
 };
+use std::process::Command;
 
 const KEYS: usize = 50;
 
@@ -23,7 +23,7 @@ fn lost_two() -> Result<Cluster> {
     // The one that is kept must have them all.
     let path = format!("/v1/kv/kept/{}?stale", KEYS - 1);
     wait_for("the last key on the third server", || cluster.nodes[2].get(&path))?;
-    cluster.nodes.iter_mut().for_each(tests::cluster::Node::kill);
+    cluster.nodes.iter_mut().for_each(harness::cluster::Node::kill);
     for node in &cluster.nodes[..2] {
         std::fs::remove_dir_all(node.data_dir())?;
     }

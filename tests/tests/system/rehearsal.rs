@@ -1,8 +1,9 @@
 //! The migration rehearsal, which runs the commands of `docs/from-consul.md`.
 
-use crate::{clients::agent::installed, deployments::run};
+use crate::deployments::run;
 use anyhow::Result;
-use tests::process::binary;
+use harness::process::binary;
+use harness::tools::installed;
 
 /// Praetor also plays the old cluster, unless `PRAETOR_TEST_CONSUL` is the path of a Consul binary.
 #[test]

@@ -1,15 +1,15 @@
 //! Requests and redirects as clients, proxies and Terraform send and expect them.
 
 use anyhow::{Context, Result, ensure};
+use harness::{
+    cluster::{Cluster, wait_for},
+    process::{binary, clean_command},
+};
 use serde_json::{Value, json};
 use std::{
     io::{BufRead, BufReader, Read, Write},
     net::{SocketAddr, TcpListener, TcpStream},
     thread,
-};
-use tests::{
-    cluster::{Cluster, wait_for},
-    process::{binary, clean_command},
 };
 
 fn one_server() -> Result<Cluster> {

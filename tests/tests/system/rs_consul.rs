@@ -1,25 +1,23 @@
 //! The Rust client `rs-consul`: the live tests that its package holds, run against one server.
 //!
-//! The package comes from the registry, into a directory that is kept between runs, and so is what is built of it.
 //! `tests/conformance/rs_consul_gaps.tsv` lists what does not pass yet (test, reason, parted by a tab): a listed test that
 //! passes is an error, as is one that fails and is not listed. Without the registry the test says so and is skipped.
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
+use harness::{
+    process::{Child, binary, call, cargo, clean_command, free_ports},
+    tools::client,
+};
 use std::{
     collections::BTreeMap,
     fs::{self, File},
     io::{self, Write as _},
     net::SocketAddr,
-    path::{Path, PathBuf},
-    process::{Command, Stdio},
+    path::Path,
+    process::Stdio,
     time::Duration,
 };
-use tests::process::{Child, binary, call, clean_command, free_ports, now};
 
-/// The release that the list of gaps was written for.
-const RELEASE: &str = "0.15.0";
-/// Of the package, what is not for us: its wish for a compiler, and what the registry notes.
-const LEFT_OUT: [&str; 4] = ["rust-toolchain", "Cargo.toml.orig", ".cargo_vcs_info.json", ".cargo-ok"];
 /// Patience with the agent; far more than it needs.
 const PATIENCE: Duration = Duration::from_secs(90);
 
@@ -27,24 +25,20 @@ const PATIENCE: Duration = Duration::from_secs(90);
 fn rust_client_suite() -> Result<()> {
     let list = Path::new(env!("CARGO_MANIFEST_DIR")).join("conformance/rs_consul_gaps.tsv");
     let gaps = gaps(&fs::read_to_string(list)?)?;
-    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("rs-consul");
-    let package = match package(&dir) {
-        Ok(package) => package,
-        Err(why) => {
-            // Past the test runner, which shows nothing of a test that passes.
-            writeln!(io::stderr(), "SKIPPED: rs-consul {RELEASE} cannot be had here: {why:#}")?;
-            return Ok(());
-        }
-    };
-    let began = now();
-    let built = cargo(&package, &dir, &["test", "--offline", "--lib", "--test", "test_runner", "--no-run"])
-        .output()?;
-    ensure!(built.status.success(), "building rs-consul:\n{}", String::from_utf8_lossy(&built.stderr));
-    writeln!(io::stderr(), "rs-consul {RELEASE}: built in {} s", began.elapsed().as_secs())?;
-
+    let Some(package) = client("rust") else { return Ok(()) };
     let agent = Agent::start(&package)?;
-    let mut command =
-        cargo(&package, &dir, &["test", "--offline", "--lib", "--test", "test_runner", "--no-fail-fast"]);
+    let mut command = cargo();
+    command.args([
+        "test",
+        "--offline",
+        "--target-dir",
+        "target",
+        "--lib",
+        "--test",
+        "test_runner",
+        "--no-fail-fast",
+    ]);
+    command.current_dir(&package).stdin(Stdio::null()).env("CARGO_TERM_COLOR", "never");
     command.env("CONSUL_HTTP_ADDR", format!("http://{}", agent.http));
     let out = command.output()?;
     let text = String::from_utf8_lossy(&out.stdout);
@@ -72,7 +66,7 @@ fn rust_client_suite() -> Result<()> {
         problems.push(format!("rs_consul_gaps.tsv: {test} did not run"));
     }
     for (kind, count) in &counts {
-        writeln!(io::stderr(), "rs-consul {RELEASE}: {count} {kind}")?;
+        writeln!(io::stderr(), "rs-consul: {count} {kind}")?;
     }
     ensure!(
         problems.is_empty(),
@@ -81,86 +75,6 @@ fn rust_client_suite() -> Result<()> {
         problems.join("\n"),
         agent.log()
     );
-    Ok(())
-}
-
-/// Cargo in `at`, which is no part of this workspace, building into `dir`.
-fn cargo(at: &Path, dir: &Path, arguments: &[&str]) -> Command {
-    let mut command = clean_command(&std::env::var_os("CARGO").map_or_else(|| "cargo".into(), PathBuf::from));
-    command.args(arguments).current_dir(at).stdin(Stdio::null());
-    command.env("CARGO_TARGET_DIR", dir.join("target"));
-    command
-        .env("CARGO_PROFILE_DEV_DEBUG", "0")
-        .env("CARGO_INCREMENTAL", "0")
-        .env("CARGO_TERM_COLOR", "never");
-    command.env("CARGO_NET_RETRY", "1");
-    command
-}
-
-/// The package with all that it needs, from an earlier run or the registry.
-fn package(dir: &Path) -> Result<PathBuf> {
-    let package = dir.join(format!("rs-consul-{RELEASE}"));
-    let fetched = |at: &Path, how: &[&str]| -> Result<()> {
-        let mut arguments = vec!["fetch", "--quiet"];
-        arguments.extend(how);
-        let out = cargo(at, dir, &arguments).output().context("cargo")?;
-        ensure!(out.status.success(), "cargo fetch: {}", String::from_utf8_lossy(&out.stderr).trim());
-        Ok(())
-    };
-    if package.join("Cargo.toml").exists() && fetched(&package, &["--offline"]).is_ok() {
-        return Ok(package);
-    }
-    // A package that has it as a dependency makes cargo bring it.
-    let scratch = dir.join("scratch");
-    fs::create_dir_all(scratch.join("src"))?;
-    fs::write(scratch.join("src/lib.rs"), "")?;
-    let manifest = format!(
-        "[package]\nname = \"scratch\"\nversion = \"0.0.0\"\nedition = \"2024\"\n[workspace]\n[dependencies]\nrs-consul = \"={RELEASE}\"\n"
-    );
-    fs::write(scratch.join("Cargo.toml"), manifest)?;
-    fetched(&scratch, &[])?;
-    let out = cargo(&scratch, dir, &["metadata", "--format-version=1", "--offline"]).output()?;
-    let known: serde_json::Value = serde_json::from_slice(&out.stdout).context("cargo metadata")?;
-    let manifest = known["packages"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .find(|p| p["name"] == "rs-consul")
-        .and_then(|p| p["manifest_path"].as_str())
-        .context("cargo metadata names no rs-consul")?;
-    let source = Path::new(manifest).parent().context("a manifest without a directory")?;
-    // Under another name until it is whole.
-    let part = dir.join("part");
-    if part.exists() {
-        fs::remove_dir_all(&part)?;
-    }
-    copy(source, &part)?;
-    // It lies below this workspace, and is none of it.
-    let manifest = part.join("Cargo.toml");
-    let text = format!("{}\n[workspace]\n", fs::read_to_string(&manifest)?);
-    fs::write(&manifest, text)?;
-    fetched(&part, &[])?;
-    if package.exists() {
-        fs::remove_dir_all(&package)?;
-    }
-    fs::rename(&part, &package)?;
-    Ok(package)
-}
-
-fn copy(from: &Path, to: &Path) -> Result<()> {
-    fs::create_dir_all(to)?;
-    for entry in fs::read_dir(from)? {
-        let entry = entry?;
-        let (name, target) = (entry.file_name(), to.join(entry.file_name()));
-        if LEFT_OUT.iter().any(|left_out| name == *left_out) {
-            continue;
-        }
-        match entry.file_type()?.is_dir() {
-            true => copy(&entry.path(), &target)?,
-            // Not `fs::copy`, which takes the registry's read-only mode along.
-            false => fs::write(target, fs::read(entry.path())?)?,
-        }
-    }
     Ok(())
 }
 

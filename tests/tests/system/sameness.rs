@@ -1,11 +1,11 @@
 //! Peers and sameness groups in discovery chains, intentions and `connect explain`, between two peered clusters.
 
 use anyhow::{Context, Result, ensure};
-use serde_json::{Value, json};
-use tests::{
+use harness::{
     cluster::{Cluster, Node, wait_for},
     process::{binary, call, clean_command, free_ports},
 };
+use serde_json::{Value, json};
 
 fn start() -> Result<Cluster> {
     let mut cluster = Cluster::new(1, 0)?;

@@ -1,15 +1,15 @@
 //! `praetor secure`: from nothing to a datacenter that lets nobody in who does not belong, with the files as they are made.
 
 use anyhow::{Context, Result, ensure};
+use harness::{
+    cluster::{ask_dns, wait_for},
+    process::{Child, binary, clean_command},
+};
 use serde_json::Value;
 use std::{
     fs::{self, File},
     path::Path,
     process::{Command, Output},
-};
-use tests::{
-    cluster::{ask_dns, wait_for},
-    process::{Child, binary, clean_command},
 };
 
 /// Addresses of this process alone: the files have the usual ports.

@@ -3,6 +3,10 @@
 //! `PRAETOR_KILLS` says how often, `PRAETOR_SEED` repeats the moments of an earlier run.
 
 use anyhow::{Result, bail, ensure};
+use harness::{
+    cluster::{Cluster, wait_for},
+    process::{call, now},
+};
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 use serde_json::Value;
 use std::{
@@ -11,10 +15,6 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
     thread,
     time::Duration,
-};
-use tests::{
-    cluster::{Cluster, wait_for},
-    process::{call, now},
 };
 
 const KILLS: usize = 50;
@@ -79,7 +79,7 @@ fn stored(cluster: &Cluster, prefix: &str) -> Result<HashMap<String, String>> {
 
 fn wait_leader(cluster: &Cluster) -> Result<()> {
     let all = || {
-        let leads = |n: &tests::cluster::Node| n.call("GET", "/v1/kv/none?consistent", "").status == 404;
+        let leads = |n: &harness::cluster::Node| n.call("GET", "/v1/kv/none?consistent", "").status == 404;
         cluster.nodes.iter().all(leads).then_some(())
     };
     wait_for("a leader", all).map(|_formed| ())
@@ -97,7 +97,7 @@ fn acknowledged_writes_survive_the_death_of_all_servers() -> Result<()> {
     println!("PRAETOR_SEED={seed} PRAETOR_KILLS={kills}");
     let mut rng = SmallRng::seed_from_u64(seed);
     let mut cluster = Cluster::new(3, 0)?;
-    let servers: Vec<SocketAddr> = cluster.nodes.iter().map(tests::cluster::Node::http).collect();
+    let servers: Vec<SocketAddr> = cluster.nodes.iter().map(harness::cluster::Node::http).collect();
     let mut acknowledged: Vec<String> = Vec::new();
     let (begin, mut slowest, mut back_sum) = (now(), Duration::ZERO, Duration::ZERO);
     cluster.start()?;
@@ -125,7 +125,7 @@ fn acknowledged_writes_survive_the_death_of_all_servers() -> Result<()> {
             // Dies again while it still reads its log, or elects.
             cluster.start()?;
             thread::sleep(Duration::from_millis(rng.random_range(0..1500)));
-            cluster.nodes.iter_mut().for_each(tests::cluster::Node::kill);
+            cluster.nodes.iter_mut().for_each(harness::cluster::Node::kill);
         }
         let up = now();
         cluster.start()?;

@@ -1,12 +1,12 @@
 //! Partitions and namespaces as boundaries: their administrators, exports between them, and their replication.
 
 use anyhow::{Context, Result, ensure};
-use serde_json::{Value, json};
-use std::thread;
-use tests::{
+use harness::{
     cluster::{Cluster, Node, wait_for},
     process::{Answer, call},
 };
+use serde_json::{Value, json};
+use std::thread;
 
 const MANAGEMENT: &str = "e0000000-0000-4000-8000-00000000000e";
 

@@ -3,15 +3,15 @@
 #![allow(clippy::print_stdout, reason = "a test says what it measured")]
 
 use anyhow::{Context, Result, ensure};
+use harness::{
+    cluster::{Cluster, wait_for},
+    process::{binary, call, clean_command, free_ports, now},
+};
 use rustix::process::Signal;
 use std::{
     path::{Path, PathBuf},
     process::Output,
     time::Duration,
-};
-use tests::{
-    cluster::{Cluster, wait_for},
-    process::{binary, call, clean_command, free_ports, now},
 };
 
 /// Certificates in the cluster's directory: authorities in `ca` and `other`, what agents use beside them by node name.

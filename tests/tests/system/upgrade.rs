@@ -1,14 +1,14 @@
 //! What each released format stored opens in today's program, and is answered as it was then.
 
-use crate::clients::agent::skipped;
 use anyhow::{Result, ensure};
-use std::path::{Path, PathBuf};
-use tests::{
+use harness::tools::skipped;
+use harness::{
     cluster::wait_for,
     federation::Net,
     process::{binary, call},
     stored::{Datacenter, PLACES, configure, unpack, wait_same},
 };
+use std::path::{Path, PathBuf};
 
 fn recording(format: u8) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("fixtures/format-{format}"))

@@ -1,21 +1,19 @@
 //! Vault as the mesh CA, with a real Vault in a network namespace that has no route out.
 
-use crate::{
-    ca::{active, leaf, roots, verify},
-    clients::agent::skipped,
-};
+use crate::ca::{active, leaf, roots, verify};
 use anyhow::{Context, Result, ensure};
+use harness::{
+    cluster::{Cluster, Node, wait_for},
+    federation::Net,
+    process::{Child, binary, call_with, clean_command},
+    tools::skipped,
+};
 use serde_json::{Value, json};
 use std::{
     env, fs,
     net::SocketAddr,
     path::Path,
     process::{Command, Stdio},
-};
-use tests::{
-    cluster::{Cluster, Node, wait_for},
-    federation::Net,
-    process::{Child, binary, call_with, clean_command},
 };
 
 const ADDRESS: &str = "127.0.0.1:8200";
@@ -209,7 +207,8 @@ fn scenario(program: &Path, cluster: &mut Cluster) -> Result<()> {
     vault.put("dc1/roles/praetor-leaf", role)?;
     verify(dir, &leaf(cluster, "server1", "role")?, &trusted)?;
     let pem = leaf(cluster, "server1", "role")?["CertPEM"].take();
-    ensure!(connect_ca::CertFacts::read_pem(pem.as_str().context("PEM")?)?.subject.is_empty());
+    let (_, pem) = x509_parser::pem::parse_x509_pem(pem.as_str().context("PEM")?.as_bytes())?;
+    ensure!(pem.parse_x509()?.subject().iter().next().is_none());
 
     vault.call("DELETE", "sys/mounts/dc1", &json!({}))?;
     verify(dir, &leaf(cluster, "server1", "remounted")?, &trusted)?;

@@ -4,15 +4,15 @@
 #![allow(clippy::print_stdout, reason = "a test says what it measured")]
 
 use anyhow::{Context, Result, ensure};
+use harness::{
+    cluster::{Cluster, Node, ask_dns, wait_for},
+    process::now,
+};
 use serde_json::Value;
 use std::{
     sync::atomic::{AtomicBool, Ordering},
     thread,
     time::Duration,
-};
-use tests::{
-    cluster::{Cluster, Node, ask_dns, wait_for},
-    process::now,
 };
 
 /// What a registration may take until every agent shows it. Unloaded it is a fraction of a second.
@@ -121,7 +121,7 @@ fn leader_dies(cluster: &mut Cluster) -> Result<(String, Vec<String>)> {
             while !stop.load(Ordering::Relaxed) {
                 let key = format!("walk/{n}");
                 n += 1;
-                let answer = tests::process::call(client, "PUT", &format!("/v1/kv/{key}?cas=0"), &key, "");
+                let answer = harness::process::call(client, "PUT", &format!("/v1/kv/{key}?cas=0"), &key, "");
                 if answer.status == 200 && answer.body.trim() == "true" {
                     gap = gap.max(last.elapsed());
                     last = now();

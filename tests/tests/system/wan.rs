@@ -1,13 +1,13 @@
 //! Three datacenters joined over the WAN pool: what one has, the others can ask for; one that is gone hurts nobody.
 
 use anyhow::{Context, Result, bail, ensure};
-use rustix::process::Signal;
-use serde_json::Value;
-use std::{thread, time::Duration};
-use tests::{
+use harness::{
     cluster::{Cluster, Node, ask_dns, wait_for},
     process::now,
 };
+use rustix::process::Signal;
+use serde_json::Value;
+use std::{thread, time::Duration};
 
 const GONE: &str = "Remote DC has no server currently reachable";
 

@@ -1,9 +1,9 @@
 //! Five servers in three redundancy zones, one of them a read replica: who votes, who stands by, who takes over.
 
 use anyhow::{Context, Result, ensure};
+use harness::cluster::{Cluster, Node, wait_for};
 use serde_json::Value;
 use std::collections::BTreeMap;
-use tests::cluster::{Cluster, Node, wait_for};
 
 const STATE: &str = "/v1/operator/autopilot/state";
 const ZONES: &str = r#"autopilot { redundancy_zone_tag = "zone" server_stabilization_time = "1s" }"#;

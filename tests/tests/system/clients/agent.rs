@@ -1,15 +1,9 @@
 //! One server with a few services.
 
 use anyhow::{Result, ensure};
+use harness::process::{Answer, Child, binary, call, clean_command, free_ports};
 use serde_json::Value;
-use std::{
-    fs::File,
-    io::Write as _,
-    net::SocketAddr,
-    process::{Command, Stdio},
-    time::Duration,
-};
-use tests::process::{Answer, Child, binary, call, clean_command, free_ports};
+use std::{fs::File, net::SocketAddr, process::Stdio, time::Duration};
 
 /// Patience with anything that a process does; far more than it needs.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(90);
@@ -108,25 +102,4 @@ impl Agent {
         ensure!(status == 200, "{status} {body}");
         Ok(())
     }
-}
-
-/// Says on the real stdout, past the test runner that keeps what passing tests print, that a test tested nothing.
-pub(crate) fn skipped(why: &str) {
-    // Nobody reads where stdout is closed.
-    let _ = writeln!(std::io::stdout(), "SKIPPED: {why}");
-}
-
-/// Whether a program can be run; says so if not.
-pub(crate) fn installed(program: &str, argument: &str) -> bool {
-    let found = Command::new(program)
-        .arg(argument)
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .status()
-        .is_ok_and(|status| status.success());
-    if !found {
-        skipped(&format!("{program} is not installed"));
-    }
-    found
 }

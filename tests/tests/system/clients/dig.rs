@@ -1,7 +1,8 @@
 //! `dig`, every record type.
 
-use super::agent::{Agent, installed};
+use super::agent::Agent;
 use anyhow::{Context, Result, ensure};
+use harness::tools::installed;
 use std::process::Command;
 
 /// What `dig` shows of an answer.
@@ -140,7 +141,7 @@ fn sizes_and_extensions() -> Result<()> {
         }))?;
     }
     let all = || agent.dig("+tcp many.service.consul SRV").ok().filter(|r| r.answer.len() == 60);
-    tests::cluster::wait_for("all instances in DNS", all)?;
+    harness::cluster::wait_for("all instances in DNS", all)?;
 
     // Without EDNS a few answers; with it, what the client takes.
     let size = |reply: &Reply| -> Result<usize> {

@@ -1,7 +1,9 @@
 //! HAProxy with a `server-template` that it fills from SRV records.
 
-use super::agent::{Agent, PATIENCE, installed};
+use super::agent::{Agent, PATIENCE};
 use anyhow::{Context, Result, ensure};
+use harness::process::{Child, call, free_ports};
+use harness::tools::installed;
 use std::{
     collections::BTreeSet,
     fs::File,
@@ -15,7 +17,6 @@ use std::{
     thread,
     time::Duration,
 };
-use tests::process::{Child, call, free_ports};
 
 /// Answers every request with its own name.
 struct Backend {

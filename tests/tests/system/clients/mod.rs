@@ -3,6 +3,6 @@
 pub(crate) mod agent;
 mod dig;
 mod haproxy;
-pub(crate) mod mesh;
+mod mesh;
 mod npm;
 mod python;

@@ -1,44 +1,16 @@
-//! The npm package `consul`, in a directory that is kept between runs.
+//! The npm package `consul`.
 
-use super::agent::{Agent, PATIENCE, installed, skipped};
+use super::agent::{Agent, PATIENCE};
 use anyhow::{Context, Result, ensure};
-use std::{
-    fs::File,
-    path::{Path, PathBuf},
-    process::{Command, Stdio},
+use harness::{
+    process::{Child, clean_command},
+    tools::client,
 };
-use tests::process::{Child, clean_command};
-
-/// The release that the script was written for.
-const RELEASE: &str = "consul@2.0.1";
-
-/// Directory with the package; `None`, said on stdout, where it cannot be had.
-fn modules() -> Result<Option<PathBuf>> {
-    if !installed("node", "--version") || !installed("npm", "--version") {
-        return Ok(None);
-    }
-    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("npm-consul");
-    let modules = dir.join("node_modules");
-    if modules.join("consul/package.json").exists() {
-        return Ok(Some(modules));
-    }
-    std::fs::create_dir_all(&dir)?;
-    let mut install = Command::new("npm");
-    install
-        .args(["install", "--no-save", "--no-audit", "--no-fund", "--silent", "--prefix"])
-        .arg(&dir)
-        .arg(RELEASE);
-    install.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    if install.status().is_ok_and(|status| status.success()) && modules.join("consul/package.json").exists() {
-        return Ok(Some(modules));
-    }
-    skipped(&format!("{RELEASE} cannot be installed (npm and a package index are needed)"));
-    Ok(None)
-}
+use std::{fs::File, path::Path, process::Stdio};
 
 #[test]
 fn npm_consul() -> Result<()> {
-    let Some(modules) = modules()? else { return Ok(()) };
+    let Some(modules) = client("node").map(|dir| dir.join("node_modules")) else { return Ok(()) };
     let agent = Agent::start("")?;
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/system/clients/npm_consul.js");
     let log = agent.dir.path().join("node.log");

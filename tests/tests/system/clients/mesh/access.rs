@@ -10,7 +10,6 @@ use base64::{
     Engine as _,
     engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
 };
-use connect_ca::encode_component;
 use model::{Request, Service, Token, Validity};
 use ring::hmac;
 use rustls::{
@@ -100,6 +99,11 @@ fn plain(path: &'static str, token: Option<Token>) -> Request {
 struct Caller {
     service: Service,
     tls: Arc<ClientConfig>,
+}
+
+/// A name as it appears in a URI. The names of these tests need escapes only outside ASCII.
+fn encode_component(name: &str) -> String {
+    percent_encoding::utf8_percent_encode(name, percent_encoding::CONTROLS).to_string()
 }
 
 impl Caller {

@@ -1,13 +1,8 @@
 //! The web page in a real browser, as people use it.
 
 use super::*;
-use std::{
-    process::ChildStdin,
-    sync::{Mutex, PoisonError},
-};
+use std::process::ChildStdin;
 
-/// Releases that the script was written for.
-const PACKAGES: [&str; 2] = ["puppeteer-core@24.43.1", "axe-core@4.14.1"];
 const ROOT: &str = "e0000000-0000-4000-8000-00000000000e";
 
 /// The browser and the packages that steer it; `None`, said on stdout, where they cannot be had.
@@ -21,28 +16,7 @@ fn browser() -> Result<Option<(PathBuf, PathBuf)>> {
         skipped("there is no chromium");
         return Ok(None);
     };
-    if !installed("node", "--version") || !installed("npm", "--version") {
-        return Ok(None);
-    }
-    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("browser");
-    // Two tests share the directory.
-    static INSTALLING: Mutex<()> = Mutex::new(());
-    let _alone = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
-    let ready = || dir.join("node_modules/axe-core/package.json").exists();
-    if !ready() {
-        std::fs::create_dir_all(&dir)?;
-        let mut install = Command::new("npm");
-        install
-            .args(["install", "--no-save", "--no-audit", "--no-fund", "--silent", "--prefix"])
-            .arg(&dir)
-            .args(PACKAGES);
-        install.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        if !install.status().is_ok_and(|status| status.success()) || !ready() {
-            skipped(&format!("{PACKAGES:?} cannot be installed (npm and a package index are needed)"));
-            return Ok(None);
-        }
-    }
-    Ok(Some((browser, dir)))
+    Ok(client("node").map(|dir| (browser, dir)))
 }
 
 /// Where the operator's own numbers are, in the form that Consul's page knows.

@@ -89,9 +89,10 @@ fn reported(mesh: &Mesh, [partition, namespace, name]: Service, target: &str) ->
         read(mesh, &format!("/v1/connect/intentions/check?source={source}&destination=shop/{target}"))?;
     let roots = read(mesh, "/v1/connect/ca/roots")?;
     let trust_domain = roots["TrustDomain"].as_str().unwrap_or_default();
+    let partition = if partition == "default" { String::new() } else { format!("/ap/{partition}") };
     let uri =
-        connect_ca::SpiffeId::service(trust_domain, &types::Tenancy::new(partition, namespace), "dc1", name);
-    let body = json!({ "Target": target, "ClientCertURI": uri.to_string() }).to_string();
+        format!("spiffe://{trust_domain}{partition}/ns/{namespace}/dc/dc1/svc/{}", encode_component(name));
+    let body = json!({ "Target": target, "ClientCertURI": uri }).to_string();
     let answer = call(mesh.http, "POST", "/v1/agent/connect/authorize?ns=shop", &body, "").body;
     let answer: Value = serde_json::from_str(&answer).context(answer)?;
     Ok([check["Allowed"].clone(), answer["Authorized"].clone()])

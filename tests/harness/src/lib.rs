@@ -1,0 +1,21 @@
+//! What system tests share: processes, clusters, third-party tools and recorded responses. It links no product crate, so a change of the
+//! product does not recompile the tests that use only the binary.
+
+pub mod cluster;
+pub mod federation;
+pub mod golden_cli;
+pub mod golden_config;
+pub mod golden_http;
+pub mod process;
+pub mod stored;
+pub mod tools;
+
+use std::path::{Path, PathBuf};
+
+/// Key of gossip, in tests alone.
+pub const GOSSIP_KEY: &str = "J/4mE4cVZUVsQFF5KsXKLNhsZYIvGTUmLzpGUxKvZnI=";
+
+/// A path below the `tests` directory of this checkout.
+pub fn in_tests(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name(path)
+}

@@ -1,0 +1,72 @@
+//! Finds the programs under test.
+
+use anyhow::{Context, Result, anyhow, ensure};
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+    sync::OnceLock,
+};
+
+/// `PRAETOR_BINARY` if set; else the workspace's own, built in the profile of this test, once for all tests of a process.
+pub fn binary() -> Result<PathBuf> {
+    static BUILT: OnceLock<Result<PathBuf, String>> = OnceLock::new();
+    if let Some(path) = std::env::var_os("PRAETOR_BINARY") {
+        return Ok(path.into());
+    }
+    BUILT.get_or_init(|| build("praetor", &[]).map_err(|e| format!("{e:#}"))).clone().map_err(|e| anyhow!(e))
+}
+
+/// The `praetor-k8s` beside [`binary`], built in the same way unless `PRAETOR_BINARY` is set.
+pub fn k8s_binary() -> Result<PathBuf> {
+    match std::env::var_os("PRAETOR_BINARY") {
+        Some(path) => Ok(PathBuf::from(path).with_file_name("praetor-k8s")),
+        None => build("praetor-k8s", &[]),
+    }
+}
+
+/// `PRAETOR_TEST_XTASK` if set; else the workspace's `xtask`.
+pub fn xtask_binary() -> Result<PathBuf> {
+    std::env::var_os("PRAETOR_TEST_XTASK").map_or_else(|| build("xtask", &[]), |path| Ok(path.into()))
+}
+
+/// The directory of the profile that this process was built in, such as `target/debug`.
+fn profile_directory() -> PathBuf {
+    let own = std::env::current_exe().expect("a process knows its executable");
+    let mut directories = own.ancestors().skip(1);
+    directories.find(|dir| !dir.ends_with("deps") && !dir.ends_with("examples")).unwrap_or(&own).to_owned()
+}
+
+/// Cargo's target directory.
+pub(crate) fn target_directory() -> PathBuf {
+    profile_directory().with_file_name("")
+}
+
+/// A command without the variables that cargo sets for the running package. A build script that reads them, as that of `ring` does,
+/// would count them as a change, and most crates would be compiled again.
+pub fn cargo_free_command(program: &Path) -> Command {
+    let mut command = super::clean_command(program);
+    for (name, _) in std::env::vars_os() {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|own| name.to_string_lossy().starts_with(own)) {
+            command.env_remove(name);
+        }
+    }
+    command
+}
+
+/// A command that runs cargo.
+pub fn cargo() -> Command {
+    cargo_free_command(&std::env::var_os("CARGO").map_or_else(|| "cargo".into(), PathBuf::from))
+}
+
+/// Builds a binary of the workspace beside the running one. `arguments` go to `cargo build`.
+pub fn build(program: &str, arguments: &[&str]) -> Result<PathBuf> {
+    let (profile, mut build) = (profile_directory(), cargo());
+    // With the whole workspace and one of its tests, cargo selects the features of `cargo test --workspace` and reuses that build.
+    build.args(["build", "--quiet", "--workspace", "--bin", program, "--test", "program"]).args(arguments);
+    build.args(["--profile", if profile.ends_with("release") { "release" } else { "test" }]);
+    build.arg("--target-dir").arg(target_directory());
+    let path = profile.join(program);
+    let built = build.status().context("cargo cannot be run")?.success() && path.exists();
+    ensure!(built, "the program {} cannot be built", path.display());
+    Ok(path)
+}

@@ -1,0 +1,80 @@
+//! Ports that nothing else uses.
+
+use anyhow::Result;
+use rustix::net::{
+    AddressFamily, SocketFlags, SocketType, bind, getsockname, ipproto::TCP, socket_with, sockopt,
+};
+use std::{
+    net::{Ipv4Addr, SocketAddr, SocketAddrV4, UdpSocket},
+    os::{fd::OwnedFd, linux::net::SocketAddrExt as _, unix::net as unix},
+    sync::Mutex,
+};
+
+/// The sockets that keep this process's ports from other tests.
+static RESERVED: Mutex<Vec<OwnedFd>> = Mutex::new(Vec::new());
+
+/// Whether no running test has `port`, in this process or another. From now on this process has it.
+pub(crate) fn claim(port: u16) -> bool {
+    reserve(port, None)
+}
+
+/// The claim is an abstract socket: like a port, it belongs to the network namespace and ends with the process.
+fn reserve(port: u16, socket: Option<OwnedFd>) -> bool {
+    let name = unix::SocketAddr::from_abstract_name(format!("praetor-test-port-{port}"));
+    let Ok(claim) = name.and_then(|name| unix::UnixDatagram::bind_addr(&name)) else { return false };
+    RESERVED.lock().map(|mut reserved| reserved.extend(socket.into_iter().chain([claim.into()]))).is_ok()
+}
+
+/// `n` ports of 127.0.0.1 that are free for TCP and UDP, and stay free until a test listens there.
+///
+/// Each is kept by a socket that is bound and never listens. The system gives such a port to no outgoing connection and
+/// to nobody who asks for any port; a server that names it may listen, since servers set `SO_REUSEADDR`.
+///
+/// # Errors
+/// When the system gives no ports.
+pub fn free_ports(n: usize) -> Result<Vec<u16>> {
+    let mut held = Vec::new();
+    let mut out = Vec::new();
+    while out.len() < n {
+        let socket = socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, Some(TCP))?;
+        sockopt::set_socket_reuseaddr(&socket, true)?;
+        bind(&socket, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0))?;
+        let port = SocketAddr::try_from(getsockname(&socket)?)?.port();
+        // Kept until all are found, or the system would offer them again.
+        let udp = UdpSocket::bind(("127.0.0.1", port));
+        if udp.is_ok() && reserve(port, Some(socket)) {
+            out.push(port);
+        }
+        held.push(udp);
+    }
+    Ok(out)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::net::{TcpListener, TcpStream};
+
+    #[test]
+    fn a_port_is_claimed_once() {
+        assert_eq!([claim(1), claim(1)], [true, false]);
+    }
+
+    #[test]
+    fn only_who_names_a_port_gets_it() -> Result<()> {
+        let ports = free_ports(200)?;
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        let at = listener.local_addr()?;
+        for _ in 0..2000 {
+            let stream = TcpStream::connect(at)?;
+            anyhow::ensure!(!ports.contains(&stream.local_addr()?.port()), "a connection took a port");
+            listener.accept()?;
+        }
+        for port in ports {
+            anyhow::ensure!(TcpStream::connect(("127.0.0.1", port)).is_err(), "somebody listens at {port}");
+            let server = TcpListener::bind(("127.0.0.1", port))?;
+            TcpStream::connect(server.local_addr()?)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,57 @@
+//! Everything that is stored, in the Raft log and in snapshots, or asked of servers has the bytes that released versions know.
+
+use ::types::{
+    ca::{CaAnswer, CaRequest},
+    codec,
+    command::{Command, CommandResponse, KvOp, Proposal},
+    entry::{ConfigEntry, EntryKind},
+    event::UserEvent,
+    query::{Query, QueryOptions, QueryResponse, QueryResult},
+};
+use catalog::snapshot::{Records, show_records};
+use exemplar::Book;
+use serde::{Serialize, de::DeserializeOwned};
+
+struct InBook<'b>(&'b mut Book);
+
+impl Records for InBook<'_> {
+    fn see<T: Serialize + DeserializeOwned>(&mut self) {
+        self.0.check::<T>("Record");
+    }
+}
+
+/// An entry of each kind with every field set. Its added fields are stored as JSON, so their names are part of the format.
+fn check_full_entries(book: &mut Book) -> anyhow::Result<()> {
+    for kind in EntryKind::ALL {
+        let entry = ConfigEntry { body: kind.sample(), ..ConfigEntry::new(*kind, "web") };
+        book.line(&format!("FullEntry/{kind}"), &codec::encode(&entry)?, |recorded| {
+            let read: ConfigEntry = codec::decode(recorded).map_err(|e| e.to_string())?;
+            if read.is_restricted() {
+                return Err("only its restricted form is understood".to_owned());
+            }
+            codec::encode(&read).map_err(|e| e.to_string())
+        });
+    }
+    Ok(())
+}
+
+#[test]
+fn commands_queries_and_answers_keep_their_bytes() -> anyhow::Result<()> {
+    let mut book = Book::open(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/formats/types.txt"));
+    book.check::<ConfigEntry>("ConfigEntry");
+    book.check::<KvOp>("KvOp");
+    book.check::<Command>("Command");
+    book.check::<Proposal>("Proposal");
+    book.check::<CommandResponse>("CommandResponse");
+    book.check::<Query>("Query");
+    book.check::<QueryOptions>("QueryOptions");
+    book.check::<QueryResult>("QueryResult");
+    book.check::<QueryResponse>("QueryResponse");
+    book.check::<CaRequest>("CaRequest");
+    book.check::<CaAnswer>("CaAnswer");
+    book.check::<UserEvent>("UserEvent");
+    show_records(&mut InBook(&mut book));
+    check_full_entries(&mut book)?;
+    book.finish();
+    Ok(())
+}

@@ -1,0 +1,10 @@
+//! System tests that link product crates, as a peer, a client or a decoder. Those that need only the binary are in `tests/tests/system`.
+
+mod consul_snapshot;
+mod formats;
+mod golden_config;
+mod mesh_resources;
+mod partition_gossip;
+mod peering;
+mod rate_limits;
+mod snapshot_restore;

@@ -1,0 +1,465 @@
+//! What proxies are configured with: a record for each kind of setting, loaded by a real Envoy, and what holds for any entries.
+
+use anyhow::{Context, Result, ensure};
+use catalog::{ApplyCtx, ChangeSet, Store, run_query};
+use harness::tools::envoy;
+use mesh::{AgentContext, Answer, ExposedChecks, Input, InputSource, Kind, Proxy, Resources, configure};
+use proptest::{collection::vec, prelude::*, test_runner::TestRunner};
+use serde_json::{Map, Value, json};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, Ipv4Addr},
+    path::{Path, PathBuf},
+    process::Command as Process,
+    sync::Arc,
+};
+use types::{
+    Str, Tenancy,
+    ca::{CaConfig, CaProviderState, CaRoot, ServiceLeaf, SignedLeaf},
+    command::{Command, CommandResponse},
+    record::ExposePath,
+};
+
+const CLUSTER: &str = "11111111-2222-3333-4444-555555555555";
+/// Stands for the CAs of the host.
+const SYSTEM_ROOTS: &str = "SYSTEM ROOTS";
+
+fn dir() -> PathBuf {
+    harness::in_tests("golden/mesh")
+}
+
+/// The state of two datacenters, without agents.
+#[derive(Default)]
+struct World {
+    own: Store,
+    other: Store,
+    index: u64,
+}
+
+impl World {
+    fn new() -> Self {
+        let mut world = Self::default();
+        for other in [false, true] {
+            let root = CaRoot { id: "r".into(), root_cert: "ROOT".into(), active: true, ..CaRoot::default() };
+            let config =
+                CaConfig { cluster_id: CLUSTER.into(), provider: "consul".into(), ..CaConfig::default() };
+            world.apply(
+                other,
+                &Command::CaSet {
+                    expect_index: 0,
+                    config,
+                    state: CaProviderState::default(),
+                    roots: vec![root],
+                },
+            );
+        }
+        world
+    }
+
+    fn apply(&mut self, other: bool, command: &Command) -> CommandResponse {
+        self.index += 1;
+        let store = if other { &mut self.other } else { &mut self.own };
+        store.apply(&ApplyCtx { index: self.index, proposed_at_ms: 0 }, command, &mut ChangeSet::new())
+    }
+
+    fn register(&mut self, other: bool, node: &str, address: &str, service: Value) -> Result<()> {
+        let check = json!({ "CheckID": service["ID"], "Status": "passing", "ServiceID": service["ID"] });
+        let body = json!({ "Node": node, "Address": address, "Service": service, "Check": check });
+        let register = api::request::register(body.to_string().as_bytes())?;
+        let done = self.apply(other, &Command::Register(Box::new(register)));
+        ensure!(done == CommandResponse::Ok, "{body}: {done:?}");
+        Ok(())
+    }
+
+    /// Answers whether the entry was taken.
+    fn write(&mut self, entry: &Value) -> Result<bool> {
+        let mut entry = api::entry::decode(entry).with_context(|| entry.to_string())?;
+        entries::prepare(&mut entry).with_context(|| format!("{} {}", entry.kind().as_str(), entry.name))?;
+        let done = self.apply(false, &Command::ConfigEntrySet { entry: Box::new(entry), cas: None });
+        Ok(done == CommandResponse::Bool(true))
+    }
+
+    /// A service with a sidecar on a node of its own.
+    fn sidecar(&mut self, other: bool, id: &str, name: &str, address: &str, meta: &Value) -> Result<()> {
+        let proxy =
+            json!({ "DestinationServiceName": name, "DestinationServiceID": id, "LocalServicePort": 8080 });
+        let service = json!({ "ID": id, "Service": name, "Port": 8080, "Meta": meta });
+        self.register(other, id, address, service)?;
+        let proxy_id = format!("{id}-proxy");
+        let sidecar = json!({ "ID": proxy_id, "Service": proxy_id, "Kind": "connect-proxy", "Port": 21000, "Meta": meta, "Proxy": proxy });
+        self.register(other, id, address, sidecar)
+    }
+
+    /// What everybody reaches.
+    fn neighbours(&mut self) -> Result<()> {
+        self.sidecar(false, "db1", "db", "10.0.0.2", &json!({ "version": "v1" }))?;
+        self.sidecar(false, "db2", "db", "10.0.0.3", &json!({ "version": "v2" }))?;
+        self.sidecar(false, "api", "api", "10.0.0.4", &json!({}))?;
+        self.sidecar(true, "db", "db", "10.2.0.2", &json!({}))?;
+        let gateway = |address: &str| {
+            let wan = json!({ "Address": address, "Port": 443 });
+            json!({ "ID": "mesh", "Service": "mesh", "Kind": "mesh-gateway", "Port": 8443, "TaggedAddresses": { "wan": wan } })
+        };
+        self.register(false, "edge", "10.0.0.9", gateway("203.0.113.1"))?;
+        self.register(true, "edge", "10.2.0.9", gateway("203.0.113.2"))?;
+        self.register(
+            false,
+            "edge",
+            "10.0.0.9",
+            json!({ "ID": "out", "Service": "out", "Kind": "terminating-gateway", "Port": 8444 }),
+        )?;
+        self.register(false, "old", "192.0.2.9", json!({ "ID": "old", "Service": "old", "Port": 5432 }))?;
+        let named = json!({ "ID": "named", "Service": "named", "Address": "named.example.com", "Port": 443, "Meta": { "color": "blue" } });
+        self.register(false, "old", "192.0.2.9", named)
+    }
+
+    /// The configuration of a proxy on the node `web`.
+    fn configured(&self, id: &str) -> Result<Resources> {
+        let around = AgentContext {
+            datacenter: "dc1".into(),
+            default_allow: true,
+            domains: vec!["consul".into()],
+            system_roots: SYSTEM_ROOTS.into(),
+        };
+        let proxy = Proxy {
+            node: "web".into(),
+            id: id.into(),
+            tenancy: Tenancy::default(),
+            version: Some((1, 36, 0)),
+            tracer: Str::default(),
+            given: None,
+            connections_only: false,
+        };
+        configure(&around, &proxy, self).resources.context("there is no configuration")
+    }
+}
+
+impl InputSource for World {
+    fn get(&self, ask: &Input) -> Option<Answer> {
+        Some(match ask {
+            Input::Read { datacenter, query, filter } => {
+                let store = if datacenter.is_some() { &self.other } else { &self.own };
+                let (mut result, _) = run_query(store, query, &[]);
+                if !filter.is_empty() {
+                    filter::apply_to(&mut result, filter).ok()?;
+                }
+                Answer::Read(Arc::new(result))
+            }
+            Input::Leaf { service, hosts, .. } => Answer::Leaf(Arc::new(ServiceLeaf {
+                service: service.clone(),
+                cert: SignedLeaf {
+                    cert_pem: format!("LEAF of {service} {hosts:?}").into(),
+                    ..SignedLeaf::default()
+                },
+                private_key_pem: types::SecretToken::new("KEY"),
+            })),
+            Input::Checks { .. } => {
+                let path = ExposePath {
+                    listener_port: 21500,
+                    path: "/health".into(),
+                    local_path_port: 8080,
+                    protocol: "http".into(),
+                    parsed_from_check: true,
+                };
+                let callers = vec![IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1))];
+                Answer::Checks(Arc::new(ExposedChecks { paths: vec![path], callers }))
+            }
+        })
+    }
+}
+
+/// Puts fields over those that are there.
+fn overlay(base: &mut Value, more: &Value) {
+    match (base, more) {
+        (Value::Object(base), Value::Object(more)) => {
+            more.iter()
+                .for_each(|(name, value)| overlay(base.entry(name.clone()).or_insert(Value::Null), value));
+        }
+        (base, more) if !more.is_null() => *base = more.clone(),
+        _ => {}
+    }
+}
+
+/// The configuration that a case is about.
+fn made(case: &Value) -> Result<Resources> {
+    let mut world = World::new();
+    world.neighbours()?;
+    let (service, id) = match case["kind"].as_str() {
+        None => {
+            let mut upstream =
+                json!({ "DestinationType": "service", "DestinationName": "db", "LocalBindPort": 5000 });
+            overlay(&mut upstream, &case["upstream"]);
+            let mut proxy = json!({ "DestinationServiceName": "web", "DestinationServiceID": "web", "LocalServiceAddress": "127.0.0.1",
+                "LocalServicePort": 8080, "Upstreams": [upstream] });
+            overlay(&mut proxy, &case["proxy"]);
+            world.register(
+                false,
+                "web",
+                "10.0.0.1",
+                json!({ "ID": "web", "Service": "web", "Port": 8080 }),
+            )?;
+            (
+                json!({ "ID": "web-proxy", "Service": "web-proxy", "Kind": "connect-proxy", "Port": 21000, "Proxy": proxy }),
+                "web-proxy",
+            )
+        }
+        Some(kind) => {
+            world.sidecar(false, "web1", "web", "10.0.0.5", &json!({}))?;
+            let mut service = json!({ "ID": "gateway", "Service": "gateway", "Kind": kind, "Port": 8443, "Proxy": case["proxy"] });
+            overlay(&mut service, &case["service"]);
+            (service, "gateway")
+        }
+    };
+    world.register(false, "web", "10.0.0.1", service)?;
+    for entry in case["entries"].as_array().into_iter().flatten() {
+        ensure!(world.write(entry)?, "{entry} is refused");
+    }
+    // Entries that an earlier release accepted.
+    for entry in case["stored"].as_array().into_iter().flatten() {
+        ensure!(entries::read(entry).is_err(), "{entry} is still accepted");
+        let done = world.apply(
+            false,
+            &Command::ConfigEntrySet { entry: Box::new(api::entry::decode(entry)?), cas: None },
+        );
+        ensure!(done == CommandResponse::Bool(true), "{entry}: {done:?}");
+    }
+    world.configured(id)
+}
+
+fn shown(resources: &Resources) -> Value {
+    let of_kind = |kind: Kind| -> Map<String, Value> {
+        resources.of_kind(kind).map(|(name, r)| (name.to_string(), r.to_json(kind))).collect()
+    };
+    let mut out: Map<String, Value> = Kind::ALL
+        .into_iter()
+        .map(|kind| (format!("{kind:?}"), Value::Object(of_kind(kind))))
+        .filter(|(_, all)| all.as_object().is_some_and(|all| !all.is_empty()))
+        .collect();
+    if !resources.refused.is_empty() {
+        let each = resources.refused.iter().map(|(kind, name, why)| format!("{kind:?} {name}: {why}").into());
+        out.insert("refused".into(), Value::Array(each.collect()));
+    }
+    Value::Object(out)
+}
+
+/// Names that a resource refers to, by the kind of what they name.
+fn names(value: &Value, out: &mut BTreeSet<(Kind, String)>) {
+    match value {
+        Value::Object(fields) => {
+            let own = fields
+                .get("sds_config")
+                .or_else(|| fields.get("config_source"))
+                .is_some_and(|s| s.get("ads").is_some());
+            for (name, value) in fields {
+                let kind = match (name.as_str(), value) {
+                    ("cluster", Value::String(_)) => Some(Kind::Cluster),
+                    ("route_config_name", _) if own => Some(Kind::Route),
+                    ("name", _) if own => Some(Kind::Secret),
+                    _ => None,
+                };
+                match (kind, value) {
+                    (Some(kind), Value::String(text)) if !text.is_empty() => {
+                        out.insert((kind, text.clone()));
+                    }
+                    _ if name == "weighted_clusters" => {
+                        for share in value["clusters"].as_array().into_iter().flatten() {
+                            out.insert((
+                                Kind::Cluster,
+                                share["name"].as_str().unwrap_or_default().to_owned(),
+                            ));
+                        }
+                    }
+                    _ => names(value, out),
+                }
+            }
+        }
+        Value::Array(values) => values.iter().for_each(|value| names(value, out)),
+        _ => {}
+    }
+}
+
+/// Names that nothing stands for.
+fn missing(resources: &Resources) -> Vec<(Kind, String)> {
+    let mut all = BTreeSet::new();
+    for kind in Kind::ALL {
+        for (name, resource) in resources.of_kind(kind) {
+            let value = resource.to_json(kind);
+            names(&value, &mut all);
+            if kind == Kind::Cluster {
+                if value["type"] == "EDS" {
+                    all.insert((Kind::Endpoints, name.to_string()));
+                }
+                let members =
+                    value["cluster_type"]["typed_config"]["clusters"].as_array().into_iter().flatten();
+                all.extend(
+                    members.filter_map(Value::as_str).map(|member| (Kind::Cluster, member.to_owned())),
+                );
+            }
+        }
+    }
+    all.into_iter().filter(|(kind, name)| resources.get(*kind, &Str::new(name)).is_none()).collect()
+}
+
+fn cases() -> Result<Vec<Value>> {
+    let text = std::fs::read_to_string(dir().join("cases.jsonl"))?;
+    text.lines().map(|line| serde_json::from_str(line).with_context(|| line.to_owned())).collect()
+}
+
+#[test]
+fn recorded_configurations() -> Result<()> {
+    let update = std::env::var_os("PRAETOR_UPDATE").is_some();
+    let (mut wrong, mut known) = (Vec::new(), BTreeSet::from(["cases.jsonl".to_owned()]));
+    for case in cases()? {
+        let name = case["name"].as_str().context("a case without a name")?;
+        let resources = made(&case).with_context(|| name.to_owned())?;
+        let lost = missing(&resources);
+        ensure!(lost.is_empty(), "{name}: nothing stands for {lost:?}");
+        let text = format!("{}\n", serde_json::to_string_pretty(&shown(&resources))?);
+        let file = format!("{name}.json");
+        let path = dir().join(&file);
+        known.insert(file);
+        if update {
+            std::fs::write(&path, text)?;
+        } else if std::fs::read_to_string(&path).ok().as_ref() != Some(&text) {
+            let got = std::env::temp_dir().join(format!("mesh-{name}.json"));
+            std::fs::write(&got, text)?;
+            wrong.push(format!("diff {} {}", path.display(), got.display()));
+        }
+    }
+    let files = std::fs::read_dir(dir())?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
+    let files: BTreeSet<String> = files.collect::<Result<_>>()?;
+    ensure!(files == known, "files without a case: {:?}", files.difference(&known));
+    ensure!(wrong.is_empty(), "not as recorded (PRAETOR_UPDATE=1 records anew):\n{}", wrong.join("\n"));
+    Ok(())
+}
+
+/// The smallest program that Envoy takes for a filter.
+const WASM: &[u8] = b"\0asm\x01\0\0\0\x01\x09\x02\x60\0\0\x60\x01\x7f\x01\x7f\x03\x03\x02\0\x01\x05\x03\x01\0\x01\
+    \x07\x2d\x03\x06memory\x02\0\x17proxy_abi_version_0_2_1\0\0\x06malloc\0\x01\x0a\x09\x02\x02\0\x0b\x04\0\x41\0\x0b";
+
+/// Files that configurations name, in a directory that stands for `/etc`.
+fn files(dir: &Path) -> Result<()> {
+    let own = rcgen::generate_simple_self_signed(["old.example.com".to_owned()])?;
+    std::fs::write(dir.join("ca.pem"), own.cert.pem())?;
+    std::fs::write(dir.join("cert.pem"), own.cert.pem())?;
+    std::fs::write(dir.join("key.pem"), own.signing_key.serialize_pem())?;
+    Ok(std::fs::write(dir.join("filter.wasm"), WASM)?)
+}
+
+#[test]
+fn envoy_takes_recorded_configurations() -> Result<()> {
+    let Some(envoy) = envoy() else { return Ok(()) };
+    let scratch = tempfile::tempdir()?;
+    files(scratch.path())?;
+    let grpc = json!({ "api_type": "DELTA_GRPC", "transport_api_version": "V3", "grpc_services": [{ "envoy_grpc": { "cluster_name": "agent" } }] });
+    let place = json!({ "address": { "socket_address": { "address": "127.0.0.1", "port_value": 8502 } } });
+    let cluster = |name: &str| {
+        json!({ "name": name, "type": "STATIC", "connect_timeout": "1s", "load_assignment": {
+            "cluster_name": name, "endpoints": [{ "lb_endpoints": [{ "endpoint": place }] }] } })
+    };
+    let mut refused = Vec::new();
+    for case in cases()? {
+        let name = case["name"].as_str().unwrap_or_default();
+        let resources = made(&case)?;
+        let all = |kind: Kind| resources.of_kind(kind).map(move |(_, r)| r.to_json(kind));
+        let clusters: Vec<Value> = all(Kind::Cluster).chain([cluster("agent"), cluster("sds")]).collect();
+        // Envoy loads a route table only as part of a listener.
+        let tables = all(Kind::Route).zip(1..).map(|(routes, port)| {
+            let kind = "type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager";
+            let manager = json!({ "name": "http", "typed_config": { "@type": kind, "stat_prefix": "routes", "route_config": routes } });
+            let address = json!({ "socket_address": { "address": "127.0.0.2", "port_value": port } });
+            json!({ "address": address, "filter_chains": [{ "filters": [manager] }] })
+        });
+        let bootstrap = json!({
+            "node": { "id": name, "cluster": name },
+            "layered_runtime": { "layers": [{ "name": "base", "static_layer": { "re2.max_program_size.error_level": 1_048_576 } }] },
+            "dynamic_resources": { "ads_config": grpc },
+            "static_resources": { "clusters": clusters, "listeners": all(Kind::Listener).chain(tables).collect::<Vec<_>>() },
+        });
+        let path = scratch.path().join(format!("{name}.json"));
+        let etc = scratch.path().display().to_string();
+        let roots = json!(std::fs::read_to_string(scratch.path().join("ca.pem"))?).to_string();
+        let bootstrap = bootstrap.to_string().replace(&json!(SYSTEM_ROOTS).to_string(), &roots);
+        std::fs::write(&path, bootstrap.replace("/etc/", &format!("{etc}/")))?;
+        let out = Process::new(&envoy)
+            .args(["--mode", "validate", "--log-level", "error", "-c"])
+            .arg(&path)
+            .output()?;
+        if !out.status.success() {
+            refused.push(format!("{name}: {}", String::from_utf8_lossy(&out.stderr)));
+        }
+    }
+    ensure!(refused.is_empty(), "{}", refused.join("\n"));
+    Ok(())
+}
+
+/// An entry about one of a few services, which may be refused.
+fn entry() -> impl Strategy<Value = Value> {
+    let name = || prop::sample::select(vec!["db", "api", "web"]);
+    let subset = || prop::sample::select(vec!["", "v1"]);
+    prop_oneof![
+        (name(), prop::sample::select(vec!["http", "tcp", "grpc"]))
+            .prop_map(|(name, protocol)| json!({ "Kind": "service-defaults", "Name": name, "Protocol": protocol })),
+        (name(), name(), subset()).prop_map(|(name, to, subset)| {
+            let to = json!({ "Service": to, "ServiceSubset": subset });
+            json!({ "Kind": "service-router", "Name": name, "Routes": [{ "Match": { "HTTP": { "PathPrefix": "/x" } }, "Destination": to }] })
+        }),
+        (name(), name(), subset(), 0..=100u8).prop_map(|(name, to, subset, share)| {
+            let splits = json!([{ "Weight": share, "Service": to, "ServiceSubset": subset }, { "Weight": 100 - share }]);
+            json!({ "Kind": "service-splitter", "Name": name, "Splits": splits })
+        }),
+        (name(), name(), any::<bool>(), any::<bool>()).prop_map(|(name, to, redirects, far)| {
+            let subsets = json!({ "v1": { "Filter": "Service.Meta.version == v1" } });
+            let mut out = json!({ "Kind": "service-resolver", "Name": name });
+            let to = if far { json!({ "Service": to, "Datacenter": "dc2" }) } else { json!({ "Service": to }) };
+            if redirects {
+                out["Redirect"] = to;
+            } else {
+                (out["Subsets"], out["Failover"]) = (subsets, json!({ "*": { "Targets": [to] } }));
+            }
+            out
+        }),
+        (name(), name(), any::<bool>()).prop_map(|(name, from, allow)| {
+            let action = if allow { "allow" } else { "deny" };
+            json!({ "Kind": "service-intentions", "Name": name, "Sources": [{ "Name": from, "Action": action }] })
+        }),
+        prop::sample::select(vec!["", "local", "remote"])
+            .prop_map(|mode| json!({ "Kind": "proxy-defaults", "Name": "global", "MeshGateway": { "Mode": mode } })),
+    ]
+}
+
+#[test]
+fn whatever_is_configured_is_there() -> Result<()> {
+    let mut runner =
+        TestRunner::new(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(300) });
+    let gateway = json!({ "Kind": "ingress-gateway", "Name": "in", "Listeners": [{ "Port": 80, "Protocol": "tcp", "Services": [{ "Name": "db" }] }] });
+    runner.run(&(vec(entry(), 0..12), any::<bool>()), |(entries, transparent)| {
+        let mut world = World::new();
+        let mut taken = BTreeMap::new();
+        let failed = |e: anyhow::Error| TestCaseError::fail(format!("{e:#}"));
+        world.neighbours().map_err(failed)?;
+        let upstreams = json!([{ "DestinationName": "db", "LocalBindPort": 1 }, { "DestinationName": "api", "LocalBindPort": 2 }]);
+        let mode = if transparent { "transparent" } else { "direct" };
+        let proxy = json!({ "DestinationServiceName": "web", "DestinationServiceID": "web", "Upstreams": upstreams, "Mode": mode });
+        let sidecar = json!({ "ID": "p", "Service": "p", "Kind": "connect-proxy", "Port": 21000, "Proxy": proxy });
+        world.register(false, "web", "10.0.0.1", sidecar).map_err(failed)?;
+        for (id, kind) in [("in", "ingress-gateway"), ("mesh", "mesh-gateway")] {
+            let service = json!({ "ID": id, "Service": id, "Kind": kind, "Port": 8443 });
+            world.register(false, "web", "10.0.0.1", service).map_err(failed)?;
+        }
+        for entry in entries.iter().chain([&gateway]) {
+            // What is refused leaves everything as it was.
+            let done = world.write(entry).unwrap_or(false);
+            taken.insert(entry.to_string(), done);
+        }
+        for id in ["p", "in", "mesh"] {
+            let resources = world.configured(id).map_err(failed)?;
+            let lost = missing(&resources);
+            prop_assert!(lost.is_empty(), "{id}: nothing stands for {lost:?} with {taken:?}");
+            // The same state makes the same configuration.
+            prop_assert_eq!(resources.version(), world.configured(id).map_err(failed)?.version());
+        }
+        Ok(())
+    })?;
+    Ok(())
+}
