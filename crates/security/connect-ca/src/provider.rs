@@ -87,7 +87,7 @@ impl Provider {
     }
 }
 
-/// Checks `connect.ca_provider` with its `connect.ca_config`, unless it is the built-in one, and returns warnings.
+/// Checks `connect.ca_provider` with its `connect.ca_config`, and returns warnings.
 ///
 /// # Errors
 /// [`CaError::Config`] when no CA could be initialized with them.
@@ -98,7 +98,12 @@ pub fn check_provider(
 ) -> Result<Vec<String>, CaError> {
     let given = Opaque::from_json(&Value::Object(ca_config.clone()));
     match provider {
-        "" | "consul" => Ok(Vec::new()),
+        // Only a warning, because a datacenter that has its CA does not use these settings.
+        "" | "consul" => {
+            let usable = default_config("", Some(&given)).map(|(_, settings)| can_make(settings.key));
+            let why = usable.ok().and_then(Result::err);
+            Ok(why.iter().map(|why| format!("no CA can be created from connect.ca_config: {why}")).collect())
+        }
         other => Provider::given(other, &given, None, primary).map(|checked| checked.warnings),
     }
 }

@@ -125,14 +125,14 @@ fn given_key(settings: &Settings) -> Result<KeyPair, CaError> {
 /// Whether keys of this kind can be made.
 ///
 /// # Errors
-/// [`CaError::Config`] for those that can only be given.
+/// [`CaError::Config`] for the curves that are not supported.
 pub fn can_make(kind: KeyKind) -> Result<(), CaError> {
     let KeyKind { rsa, bits } = kind;
     if rsa || matches!(bits, 256 | 384) {
         return Ok(());
     }
     Err(CaError::Config(format!(
-        "error configuring provider: not built yet: making a private key of type ec with {bits} bits; use 256 or 384 bits, or give PrivateKey"
+        "error configuring provider: EC keys with {bits} bits are not supported; use 256 or 384 bits"
     )))
 }
 

@@ -182,7 +182,7 @@ fn settings_say_whether_the_root_changes() {
     let again = state.private_key_pem.clone();
     assert_eq!(make(serde_json::json!({"PrivateKey": again})).unwrap().0.signing_key_id, root.signing_key_id);
     let words = make(serde_json::json!({"PrivateKeyBits": 521})).unwrap_err().to_string();
-    assert!(words.contains("not built yet") && words.contains("521"), "{words}");
+    assert!(words.contains("not supported") && words.contains("521"), "{words}");
 }
 
 /// A root as an operator makes it: without a trust domain, and with an attribute type twice in its name.

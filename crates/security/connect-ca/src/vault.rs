@@ -254,6 +254,10 @@ impl Split {
             match shown.iter().find(|name| plain(name) == plain(&key)) {
                 Some(name) => drop(params.insert((*name).to_owned(), value)),
                 None if plain(&key) == plain(hidden) => found = secret(hidden, Some(&value)),
+                // The file is never removed.
+                None if key == "remove_secret_id_file_after_reading" && value == false => {
+                    drop(params.insert(key, value));
+                }
                 None => self.ignored.push(format!("{AUTH_METHOD}.Params.{key}")),
             }
         }

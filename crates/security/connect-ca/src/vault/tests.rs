@@ -128,3 +128,21 @@ fn an_unsupported_login_is_imported_without_its_secrets() {
     assert!(!format!("{config:?}").contains("SECRET") && state.private_key_pem.is_empty());
     assert!(VaultSettings::of(&config, &state).unwrap_err().to_string().contains("\"aws\""));
 }
+
+#[test]
+fn keeping_the_secret_id_file_comes_back_without_a_warning() {
+    for (remove, warnings) in [(false, 0), (true, 1)] {
+        let params = json!({ "role_id": "r", "secret_id_file_path": "/s", "remove_secret_id_file_after_reading": remove });
+        let provider = given(method("approle", params)).unwrap();
+        let shown = provider.config.config.unwrap().to_json()["AuthMethod"]["Params"].take();
+        assert_eq!((shown.as_object().unwrap().len(), provider.warnings.len()), (3 - warnings, warnings));
+    }
+}
+
+#[test]
+fn a_curve_that_the_built_in_provider_lacks_is_a_warning() {
+    for (bits, warnings) in [(384, 0), (521, 1)] {
+        let settings = object(json!({ "private_key_type": "ec", "private_key_bits": bits })).unwrap();
+        assert_eq!(check_provider("", &settings, true).unwrap().len(), warnings);
+    }
+}
