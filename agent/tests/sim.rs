@@ -6,7 +6,8 @@
 //! and register services through every agent, in every third history with access control on. `check.rs` says what must hold.
 //! Three of four histories end with one of `situations.rs`.
 //!
-//! `PRAETOR_SIM_SEEDS` says how many histories are run (10), `PRAETOR_SIM_SEED` runs a single one again, and
+//! `PRAETOR_SIM_SEEDS` says how many histories are run (10), from `PRAETOR_SIM_FIRST_SEED` (1).
+//! `PRAETOR_SIM_SEED` runs a single one again, and
 //! `PRAETOR_SIM_LOG=1` shows what happened, with simulated time. With `--features faults`, `PRAETOR_FAULT` names a deliberate bug.
 
 #![allow(missing_docs, clippy::print_stdout, clippy::panic, reason = "a test")]
@@ -61,11 +62,12 @@ fn a_datacenter_keeps_its_promises() {
     match env("PRAETOR_SIM_SEED") {
         Some(seed) => run(seed),
         None => {
-            let all = env("PRAETOR_SIM_SEEDS").unwrap_or(10);
+            let first = env("PRAETOR_SIM_FIRST_SEED").unwrap_or(1);
+            let end = first + env("PRAETOR_SIM_SEEDS").unwrap_or(10);
             let threads = std::thread::available_parallelism().map_or(1, |n| n.get() as u64);
             std::thread::scope(|scope| {
-                for first in 1..=threads {
-                    scope.spawn(move || (first..=all).step_by(threads as usize).for_each(run));
+                for first in first..first + threads {
+                    scope.spawn(move || (first..end).step_by(threads as usize).for_each(run));
                 }
             });
         }

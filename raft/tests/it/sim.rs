@@ -1,7 +1,8 @@
 //! A cluster on simulated time, network and disks: loss, delay, partitions, power failures that lose what was not synced,
 //! and disks that are lost as a whole.
 //!
-//! Each seed is one history. `PRAETOR_SIM_SEEDS` says how many (20), `PRAETOR_SIM_SEED` runs a single one again.
+//! Each seed is one history. `PRAETOR_SIM_SEEDS` says how many (20), from `PRAETOR_SIM_FIRST_SEED` (1).
+//! `PRAETOR_SIM_SEED` runs a single one again.
 
 mod check;
 mod net;
@@ -32,11 +33,13 @@ fn histories_keep_every_promise() {
     match env("PRAETOR_SIM_SEED") {
         Some(seed) => drop(run(seed)),
         None => {
-            let all = env("PRAETOR_SIM_SEEDS").unwrap_or(20);
+            let first = env("PRAETOR_SIM_FIRST_SEED").unwrap_or(1);
+            let end = first + env("PRAETOR_SIM_SEEDS").unwrap_or(20);
             let threads = std::thread::available_parallelism().map_or(1, |n| n.get() as u64);
             let lost: usize = std::thread::scope(|scope| {
-                let share = |first| move || (first..=all).step_by(threads as usize).map(run).sum::<usize>();
-                let running: Vec<_> = (1..=threads).map(|first| scope.spawn(share(first))).collect();
+                let share = |first| move || (first..end).step_by(threads as usize).map(run).sum::<usize>();
+                let running: Vec<_> =
+                    (first..first + threads).map(|first| scope.spawn(share(first))).collect();
                 running.into_iter().map(|t| t.join().expect("a history that keeps every promise")).sum()
             });
             assert!(lost > 0, "no history lost a disk");
