@@ -8,7 +8,7 @@ use crate::{
     tunnel::Tunnels,
 };
 use bytes::Bytes;
-use runtime::{Net, Tasks};
+use runtime::{BoxFuture, Net, Tasks};
 use std::{
     collections::HashMap,
     net::{IpAddr, SocketAddr},
@@ -202,35 +202,39 @@ impl Pool {
     ///
     /// # Errors
     /// Those of the server, or [`RequestError::Transport`].
-    pub async fn enroll(
-        &self,
+    pub fn enroll<'a>(
+        &'a self,
         to: SocketAddr,
-        token: &types::SecretToken,
+        token: &'a types::SecretToken,
         csr: Str,
-    ) -> Result<Enrolled, RequestError> {
-        let request = Request::from(Envelope::new(None, token, Body::Enroll { csr }));
-        if let Response::Enrolled(enrolled) = self.call_as_newcomer(to, &request).await? {
-            Ok(enrolled)
-        } else {
-            Err(RequestError::Malformed("certificate expected".into()))
-        }
+    ) -> BoxFuture<'a, Result<Enrolled, RequestError>> {
+        Box::pin(async move {
+            let request = Request::from(Envelope::new(None, token, Body::Enroll { csr }));
+            if let Response::Enrolled(enrolled) = self.call_as_newcomer(to, &request).await? {
+                Ok(enrolled)
+            } else {
+                Err(RequestError::Malformed("certificate expected".into()))
+            }
+        })
     }
 
     /// Sends an `auto_config` request to the server at `to`, once that is verified. The caller sets the deadline.
     ///
     /// # Errors
     /// Those of the server, or [`RequestError::Transport`].
-    pub async fn auto_config(
+    pub fn auto_config(
         &self,
         to: SocketAddr,
         request: AutoConfigRequest,
-    ) -> Result<AutoConfigured, RequestError> {
-        let answer = self.call_as_newcomer(to, &Request::AutoConfig(Box::new(request))).await?;
-        if let Response::AutoConfig(configured) = answer {
-            Ok(*configured)
-        } else {
-            Err(RequestError::Malformed("settings expected".into()))
-        }
+    ) -> BoxFuture<'_, Result<AutoConfigured, RequestError>> {
+        Box::pin(async move {
+            let answer = self.call_as_newcomer(to, &Request::AutoConfig(Box::new(request))).await?;
+            if let Response::AutoConfig(configured) = answer {
+                Ok(*configured)
+            } else {
+                Err(RequestError::Malformed("settings expected".into()))
+            }
+        })
     }
 
     async fn call_as_newcomer(&self, to: SocketAddr, request: &Request) -> Answer {
@@ -249,8 +253,8 @@ impl Pool {
     ///
     /// # Errors
     /// [`RequestError::Transport`].
-    pub async fn call_raft(&self, to: SocketAddr, request: Bytes) -> Result<Bytes, RequestError> {
-        self.conn(to, None, Channel::Raft).await?.call_raft(request).await
+    pub fn call_raft(&self, to: SocketAddr, request: Bytes) -> BoxFuture<'_, Result<Bytes, RequestError>> {
+        Box::pin(async move { self.conn(to, None, Channel::Raft).await?.call_raft(request).await })
     }
 
     /// A request to `to` that began at `since` was not answered in time. If nothing else was heard on its connection, a question

@@ -72,6 +72,8 @@ pub struct ServerSide {
 }
 
 /// `Reader` and `Writer` of one agent.
+///
+/// Its public futures are boxed. Each crate that awaits an `async fn` compiles its body again, and proves again that it is `Send`.
 pub struct Service {
     config: ServiceConfig,
     server: Option<ServerSide>,
@@ -154,18 +156,25 @@ impl Service {
     ///
     /// # Errors
     /// When no server there answers.
-    pub async fn status(&self, datacenter: Option<&str>) -> Result<StatusAnswer, RequestError> {
-        let answer = self.ask(Envelope::bare(datacenter, Body::Status)).await?;
-        if let Response::Status(s) = answer { Ok(s) } else { Err(unexpected(&answer)) }
+    pub fn status<'a>(
+        &'a self,
+        datacenter: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<StatusAnswer, RequestError>> {
+        Box::pin(async move {
+            let answer = self.ask(Envelope::bare(datacenter, Body::Status)).await?;
+            if let Response::Status(s) = answer { Ok(s) } else { Err(unexpected(&answer)) }
+        })
     }
 
     /// Names of all datacenters, the own one first, then by distance.
     ///
     /// # Errors
     /// On a client, when no server answers.
-    pub async fn datacenters(&self) -> Result<Vec<DatacenterName>, RequestError> {
-        let answer = self.ask(Envelope::bare(None, Body::Datacenters)).await?;
-        if let Response::Datacenters(names) = answer { Ok(names) } else { Err(unexpected(&answer)) }
+    pub fn datacenters(&self) -> BoxFuture<'_, Result<Vec<DatacenterName>, RequestError>> {
+        Box::pin(async move {
+            let answer = self.ask(Envelope::bare(None, Body::Datacenters)).await?;
+            if let Response::Datacenters(names) = answer { Ok(names) } else { Err(unexpected(&answer)) }
+        })
     }
 
     /// How many datacenters this agent knows by itself.

@@ -5,6 +5,7 @@ use crate::{
     envelope::{Body, Envelope},
     message::{DeskAnswer, DeskRequest, Response},
 };
+use runtime::BoxFuture;
 use types::{RequestError, SecretToken};
 
 impl Service {
@@ -12,13 +13,15 @@ impl Service {
     ///
     /// # Errors
     /// When no server there answers, or it refuses.
-    pub async fn desk(
-        &self,
-        datacenter: Option<&str>,
-        token: &SecretToken,
+    pub fn desk<'a>(
+        &'a self,
+        datacenter: Option<&'a str>,
+        token: &'a SecretToken,
         request: DeskRequest,
-    ) -> Result<DeskAnswer, RequestError> {
-        let answer = self.ask(Envelope::new(datacenter, token, Body::Desk(request))).await?;
-        if let Response::Desk(answer) = answer { Ok(answer) } else { Err(unexpected(&answer)) }
+    ) -> BoxFuture<'a, Result<DeskAnswer, RequestError>> {
+        Box::pin(async move {
+            let answer = self.ask(Envelope::new(datacenter, token, Body::Desk(request))).await?;
+            if let Response::Desk(answer) = answer { Ok(answer) } else { Err(unexpected(&answer)) }
+        })
     }
 }

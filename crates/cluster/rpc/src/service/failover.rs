@@ -10,7 +10,7 @@ use crate::{
     facts::{Facts, Wait},
     message::{Answer, Request, Response},
 };
-use runtime::Shutdown;
+use runtime::{BoxFuture, Shutdown};
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{
     task::JoinSet,
@@ -105,12 +105,14 @@ impl Forwarded {
 
 impl Service {
     /// Checks the servers on which queries wait, and this server itself. Ends with `shutdown`.
-    pub async fn check_servers(self: Arc<Self>, shutdown: Shutdown) {
-        tokio::select! {
-            biased;
-            () = shutdown.wait() => {}
-            _ = async { tokio::join!(self.check_own_contact(), self.check_others()) } => {}
-        }
+    pub fn check_servers(self: Arc<Self>, shutdown: Shutdown) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = shutdown.wait() => {}
+                _ = async { tokio::join!(self.check_own_contact(), self.check_others()) } => {}
+            }
+        })
     }
 
     async fn check_own_contact(&self) {

@@ -16,14 +16,16 @@ impl Service {
     ///
     /// # Errors
     /// When no server there answers, or it refuses.
-    pub async fn login(
-        &self,
-        datacenter: Option<&str>,
-        token: &SecretToken,
+    pub fn login<'a>(
+        &'a self,
+        datacenter: Option<&'a str>,
+        token: &'a SecretToken,
         request: LoginRequest,
-    ) -> Result<LoginAnswer, RequestError> {
-        let answer = self.ask(Envelope::new(datacenter, token, Body::Login(request))).await?;
-        if let Response::Login(answer) = answer { Ok(answer) } else { Err(unexpected(&answer)) }
+    ) -> BoxFuture<'a, Result<LoginAnswer, RequestError>> {
+        Box::pin(async move {
+            let answer = self.ask(Envelope::new(datacenter, token, Body::Login(request))).await?;
+            if let Response::Login(answer) = answer { Ok(answer) } else { Err(unexpected(&answer)) }
+        })
     }
 
     pub(super) fn login_here(&self, token: SecretToken, request: LoginRequest) -> BoxFuture<'_, Answer> {

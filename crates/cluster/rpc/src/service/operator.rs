@@ -6,6 +6,7 @@ use crate::{
     message::{FederationView, RaftConfiguration, Response},
     report::AutopilotReport,
 };
+use runtime::BoxFuture;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use types::{RequestError, SecretToken};
@@ -18,69 +19,78 @@ impl Service {
     ///
     /// # Errors
     /// When there is no leader.
-    pub async fn raft_configuration(
-        &self,
-        datacenter: Option<&str>,
-        token: &SecretToken,
-    ) -> Result<RaftConfiguration, RequestError> {
-        let answer = self.ask(Envelope::new(datacenter, token, Body::RaftConfiguration)).await?;
-        if let Response::RaftConfiguration(c) = answer { Ok(c) } else { Err(unexpected(&answer)) }
+    pub fn raft_configuration<'a>(
+        &'a self,
+        datacenter: Option<&'a str>,
+        token: &'a SecretToken,
+    ) -> BoxFuture<'a, Result<RaftConfiguration, RequestError>> {
+        Box::pin(async move {
+            let answer = self.ask(Envelope::new(datacenter, token, Body::RaftConfiguration)).await?;
+            if let Response::RaftConfiguration(c) = answer { Ok(c) } else { Err(unexpected(&answer)) }
+        })
     }
 
     /// The leader's Raft configuration, or else this server's. Client agents and requests for other datacenters need a leader.
     ///
     /// # Errors
     /// The token lacks `operator:read`, or the request was forwarded and there is no leader.
-    pub async fn stale_raft_configuration(
-        &self,
-        datacenter: Option<&str>,
-        token: &SecretToken,
-    ) -> Result<RaftConfiguration, RequestError> {
-        let Some(server) = self.server.as_ref().filter(|_| self.is_own(datacenter)) else {
-            return self.raft_configuration(datacenter, token).await;
-        };
-        // Only the leader knows how far each server has replicated, so it is asked first.
-        if let Ok(Ok(found)) = timeout(STALE_LEADER_TIMEOUT, self.raft_configuration(datacenter, token)).await
-        {
-            return Ok(found);
-        }
-        let request = Envelope::new(datacenter, token, Body::RaftConfiguration);
-        let answer = self.answer(server, request, Instant::now() + self.config.hold).await?;
-        if let Response::RaftConfiguration(c) = answer { Ok(c) } else { Err(unexpected(&answer)) }
+    pub fn stale_raft_configuration<'a>(
+        &'a self,
+        datacenter: Option<&'a str>,
+        token: &'a SecretToken,
+    ) -> BoxFuture<'a, Result<RaftConfiguration, RequestError>> {
+        Box::pin(async move {
+            let Some(server) = self.server.as_ref().filter(|_| self.is_own(datacenter)) else {
+                return self.raft_configuration(datacenter, token).await;
+            };
+            // Only the leader knows how far each server has replicated, so it is asked first.
+            if let Ok(Ok(found)) =
+                timeout(STALE_LEADER_TIMEOUT, self.raft_configuration(datacenter, token)).await
+            {
+                return Ok(found);
+            }
+            let request = Envelope::new(datacenter, token, Body::RaftConfiguration);
+            let answer = self.answer(server, request, Instant::now() + self.config.hold).await?;
+            if let Response::RaftConfiguration(c) = answer { Ok(c) } else { Err(unexpected(&answer)) }
+        })
     }
 
     /// How the leader of a datacenter sees the others, or with `here` this server.
     ///
     /// # Errors
     /// When there is no leader.
-    pub async fn federation(
-        &self,
-        datacenter: Option<&str>,
+    pub fn federation<'a>(
+        &'a self,
+        datacenter: Option<&'a str>,
         here: bool,
-        token: &SecretToken,
-    ) -> Result<FederationView, RequestError> {
-        if let Some(server) = self.server.as_ref().filter(|_| here && self.is_own(datacenter)) {
-            if self.access.config().enabled {
-                self.await_state(server).await?;
+        token: &'a SecretToken,
+    ) -> BoxFuture<'a, Result<FederationView, RequestError>> {
+        Box::pin(async move {
+            if let Some(server) = self.server.as_ref().filter(|_| here && self.is_own(datacenter)) {
+                if self.access.config().enabled {
+                    self.await_state(server).await?;
+                }
+                self.permit(server, token, &Body::Federation)?;
+                return self.own_view();
             }
-            self.permit(server, token, &Body::Federation)?;
-            return self.own_view();
-        }
-        let answer = self.ask(Envelope::new(datacenter, token, Body::Federation)).await?;
-        if let Response::Federation(view) = answer { Ok(view) } else { Err(unexpected(&answer)) }
+            let answer = self.ask(Envelope::new(datacenter, token, Body::Federation)).await?;
+            if let Response::Federation(view) = answer { Ok(view) } else { Err(unexpected(&answer)) }
+        })
     }
 
     /// What autopilot of a datacenter thinks of its servers, as the leader there tells it.
     ///
     /// # Errors
     /// When there is no leader.
-    pub async fn autopilot(
-        &self,
-        datacenter: Option<&str>,
-        token: &SecretToken,
-    ) -> Result<AutopilotReport, RequestError> {
-        let answer = self.ask(Envelope::new(datacenter, token, Body::Autopilot)).await?;
-        if let Response::Autopilot(report) = answer { Ok(report) } else { Err(unexpected(&answer)) }
+    pub fn autopilot<'a>(
+        &'a self,
+        datacenter: Option<&'a str>,
+        token: &'a SecretToken,
+    ) -> BoxFuture<'a, Result<AutopilotReport, RequestError>> {
+        Box::pin(async move {
+            let answer = self.ask(Envelope::new(datacenter, token, Body::Autopilot)).await?;
+            if let Response::Autopilot(report) = answer { Ok(report) } else { Err(unexpected(&answer)) }
+        })
     }
 
     pub(super) fn own_view(&self) -> Result<FederationView, RequestError> {
@@ -91,20 +101,28 @@ impl Service {
     ///
     /// # Errors
     /// When there is no leader, or it refuses.
-    pub async fn remove_server(
-        &self,
-        datacenter: Option<&str>,
-        token: &SecretToken,
+    pub fn remove_server<'a>(
+        &'a self,
+        datacenter: Option<&'a str>,
+        token: &'a SecretToken,
         id: u128,
-    ) -> Result<(), RequestError> {
-        self.ask(Envelope::new(datacenter, token, Body::RemoveServer { id })).await.map(|_ok| ())
+    ) -> BoxFuture<'a, Result<(), RequestError>> {
+        Box::pin(async move {
+            self.ask(Envelope::new(datacenter, token, Body::RemoveServer { id })).await.map(|_ok| ())
+        })
     }
 
     /// Asks the leader to hand leadership over, to the voter `to` or to the best one.
     ///
     /// # Errors
     /// When there is no leader, or nobody can take over.
-    pub async fn transfer_leader(&self, token: &SecretToken, to: Option<u128>) -> Result<(), RequestError> {
-        self.ask(Envelope::new(None, token, Body::TransferLeader { to })).await.map(|_ok| ())
+    pub fn transfer_leader<'a>(
+        &'a self,
+        token: &'a SecretToken,
+        to: Option<u128>,
+    ) -> BoxFuture<'a, Result<(), RequestError>> {
+        Box::pin(async move {
+            self.ask(Envelope::new(None, token, Body::TransferLeader { to })).await.map(|_ok| ())
+        })
     }
 }

@@ -5,6 +5,7 @@ use crate::{
     envelope::{Body, Envelope},
     message::Response,
 };
+use runtime::BoxFuture;
 use types::{
     RequestError, SecretToken,
     peering::{self, PeeringAnswer, PeeringRequest},
@@ -15,15 +16,18 @@ impl Service {
     ///
     /// # Errors
     /// There is no leader, a server is too old, or the leader refuses.
-    pub async fn peering(
-        &self,
-        token: &SecretToken,
+    pub fn peering<'a>(
+        &'a self,
+        token: &'a SecretToken,
         request: PeeringRequest,
-    ) -> Result<PeeringAnswer, RequestError> {
-        if let Some(why) = self.server_tasks.get().and_then(|tasks| tasks.format_refusal(peering::FORMAT)) {
-            return Err(RequestError::Refused(why));
-        }
-        let answer = self.ask(Envelope::new(None, token, Body::Peering(request))).await?;
-        if let Response::Peering(answer) = answer { Ok(answer) } else { Err(unexpected(&answer)) }
+    ) -> BoxFuture<'a, Result<PeeringAnswer, RequestError>> {
+        Box::pin(async move {
+            if let Some(why) = self.server_tasks.get().and_then(|tasks| tasks.format_refusal(peering::FORMAT))
+            {
+                return Err(RequestError::Refused(why));
+            }
+            let answer = self.ask(Envelope::new(None, token, Body::Peering(request))).await?;
+            if let Response::Peering(answer) = answer { Ok(answer) } else { Err(unexpected(&answer)) }
+        })
     }
 }

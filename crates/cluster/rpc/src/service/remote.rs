@@ -6,7 +6,7 @@ use crate::{
     envelope::Envelope,
     message::{Answer, Request},
 };
-use runtime::Shutdown;
+use runtime::{BoxFuture, Shutdown};
 use std::{sync::Arc, time::Duration};
 use tokio::{task::JoinSet, time::Instant};
 use types::{Outcome, RequestError, Str};
@@ -88,30 +88,32 @@ impl Service {
 
     /// Measures the way to every other datacenter from time to time, also to those that are not asked any more. Ends with
     /// `shutdown`; only servers run it.
-    pub async fn probe_datacenters(self: Arc<Self>, shutdown: Shutdown) {
-        let mut regular = Instant::now() + PROBE_INTERVAL;
-        loop {
-            tokio::select! {
-                () = shutdown.wait() => return,
-                () = tokio::time::sleep(PROBE_SOON) => {}
-            }
-            let all = Instant::now() >= regular;
-            if all {
-                regular = Instant::now() + PROBE_INTERVAL;
-            }
-            let mut probes = JoinSet::new();
-            for remote in self.datacenters.remotes() {
-                let reach = remote.reach();
-                if all || (1..SOON_MAX).contains(&reach.failures) {
-                    let this = self.clone();
-                    probes.spawn(async move { this.probe(&remote).await });
+    pub fn probe_datacenters(self: Arc<Self>, shutdown: Shutdown) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut regular = Instant::now() + PROBE_INTERVAL;
+            loop {
+                tokio::select! {
+                    () = shutdown.wait() => return,
+                    () = tokio::time::sleep(PROBE_SOON) => {}
+                }
+                let all = Instant::now() >= regular;
+                if all {
+                    regular = Instant::now() + PROBE_INTERVAL;
+                }
+                let mut probes = JoinSet::new();
+                for remote in self.datacenters.remotes() {
+                    let reach = remote.reach();
+                    if all || (1..SOON_MAX).contains(&reach.failures) {
+                        let this = self.clone();
+                        probes.spawn(async move { this.probe(&remote).await });
+                    }
+                }
+                tokio::select! {
+                    () = shutdown.wait() => return,
+                    _ = probes.join_all() => {}
                 }
             }
-            tokio::select! {
-                () = shutdown.wait() => return,
-                _ = probes.join_all() => {}
-            }
-        }
+        })
     }
 
     async fn probe(&self, remote: &Remote) {

@@ -5,6 +5,7 @@ use crate::{access::DownPolicy, ports::Reader as _};
 use acl::{Authorizer, Caller, Defaults, not_found};
 use lru::LruCache;
 use parking_lot::Mutex;
+use runtime::BoxFuture;
 use std::{num::NonZeroUsize, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use types::{
@@ -55,41 +56,43 @@ impl Service {
     ///
     /// # Errors
     /// [`RequestError::PermissionDenied`] for a token that nobody knows, and a server's rate limit for one that is not cached.
-    pub async fn identify(&self, token: &SecretToken) -> Result<Caller, RequestError> {
-        let access = &self.access;
-        if !access.config().enabled {
-            return Ok(access.trusted());
-        }
-        if let Some(server) = &self.server {
-            if self.lacks_state_for(server, token) {
-                return Box::pin(self.resolve(token, Consistency::Stale)).await;
+    pub fn identify<'a>(&'a self, token: &'a SecretToken) -> BoxFuture<'a, Result<Caller, RequestError>> {
+        Box::pin(async move {
+            let access = &self.access;
+            if !access.config().enabled {
+                return Ok(access.trusted());
             }
-            if token != access.own_token() {
-                self.await_state(server).await?;
+            if let Some(server) = &self.server {
+                if self.lacks_state_for(server, token) {
+                    return Box::pin(self.resolve(token, Consistency::Stale)).await;
+                }
+                if token != access.own_token() {
+                    self.await_state(server).await?;
+                }
+                if self.needs_primary(server, token) {
+                    Box::pin(self.resolve_in_primary(token)).await;
+                }
+                return access.caller(&server.hub.load(), token, server.clock.unix_ms());
             }
-            if self.needs_primary(server, token) {
-                Box::pin(self.resolve_in_primary(token)).await;
+            let known = self.learned.0.lock().get(token.expose()).map(|k| (k.caller.clone(), k.resolved_at));
+            if let Some((caller, at)) = &known
+                && at.elapsed() < access.config().ttl
+            {
+                return Ok(caller.clone());
             }
-            return access.caller(&server.hub.load(), token, server.clock.unix_ms());
-        }
-        let known = self.learned.0.lock().get(token.expose()).map(|k| (k.caller.clone(), k.resolved_at));
-        if let Some((caller, at)) = &known
-            && at.elapsed() < access.config().ttl
-        {
-            return Ok(caller.clone());
-        }
-        match self.resolve(token, Consistency::Stale).await {
-            found @ (Ok(_) | Err(RequestError::PermissionDenied(_))) => found,
-            // The servers are up, so a flood of requests must not gain what the down policy allows.
-            Err(error @ (RequestError::Overloaded | RequestError::RateLimited(_))) => {
-                let cached = known.filter(|_| access.config().down_policy != DownPolicy::Deny);
-                cached.map(|(caller, _)| caller).ok_or(error)
+            match self.resolve(token, Consistency::Stale).await {
+                found @ (Ok(_) | Err(RequestError::PermissionDenied(_))) => found,
+                // The servers are up, so a flood of requests must not gain what the down policy allows.
+                Err(error @ (RequestError::Overloaded | RequestError::RateLimited(_))) => {
+                    let cached = known.filter(|_| access.config().down_policy != DownPolicy::Deny);
+                    cached.map(|(caller, _)| caller).ok_or(error)
+                }
+                Err(error) => {
+                    tracing::debug!(%error, "no server answers about a token, the down policy decides");
+                    Ok(self.while_down(known.map(|(caller, _)| caller)))
+                }
             }
-            Err(error) => {
-                tracing::debug!(%error, "no server answers about a token, the down policy decides");
-                Ok(self.while_down(known.map(|(caller, _)| caller)))
-            }
-        }
+        })
     }
 
     /// Asks the servers about a token. A client agent keeps the result.
@@ -135,15 +138,20 @@ impl Service {
     ///
     /// # Errors
     /// No server can tell. A guess could send a request to the wrong namespace.
-    pub async fn token_tenancy(&self, token: &SecretToken) -> Result<Tenancy, RequestError> {
-        let known = self.learned.0.lock().get_mut(token.expose()).map(|known| {
-            known.tenancy_checked = Instant::now();
-            known.caller.tenancy.clone()
-        });
-        let Some(known) = known else { return self.ask_tenancy(token).await };
-        // Reads from the agent's cache go on while no server answers.
-        let refreshed = tokio::time::timeout(TENANCY_REFRESH_TIMEOUT, self.ask_tenancy(token)).await;
-        Ok(refreshed.ok().and_then(Result::ok).unwrap_or(known))
+    pub fn token_tenancy<'a>(
+        &'a self,
+        token: &'a SecretToken,
+    ) -> BoxFuture<'a, Result<Tenancy, RequestError>> {
+        Box::pin(async move {
+            let known = self.learned.0.lock().get_mut(token.expose()).map(|known| {
+                known.tenancy_checked = Instant::now();
+                known.caller.tenancy.clone()
+            });
+            let Some(known) = known else { return self.ask_tenancy(token).await };
+            // Reads from the agent's cache go on while no server answers.
+            let refreshed = tokio::time::timeout(TENANCY_REFRESH_TIMEOUT, self.ask_tenancy(token)).await;
+            Ok(refreshed.ok().and_then(Result::ok).unwrap_or(known))
+        })
     }
 
     async fn ask_tenancy(&self, token: &SecretToken) -> Result<Tenancy, RequestError> {

@@ -279,14 +279,20 @@ impl Service {
     ///
     /// # Errors
     /// No server answers, or `token` lacks `node:write`.
-    pub async fn renew_certificate(&self, token: &SecretToken, csr: Str) -> Result<Enrolled, RequestError> {
-        let answer = self.ask(Envelope::new(None, token, Body::RenewCertificate { csr })).await;
-        if let (Err(_), Some(server)) = (&answer, self.servers.pick()) {
-            // It may be of an older release, or have `auto_config` switched off.
-            self.servers.failed(server);
-        }
-        let answer = answer?;
-        if let Response::Enrolled(enrolled) = answer { Ok(enrolled) } else { Err(unexpected(&answer)) }
+    pub fn renew_certificate<'a>(
+        &'a self,
+        token: &'a SecretToken,
+        csr: Str,
+    ) -> BoxFuture<'a, Result<Enrolled, RequestError>> {
+        Box::pin(async move {
+            let answer = self.ask(Envelope::new(None, token, Body::RenewCertificate { csr })).await;
+            if let (Err(_), Some(server)) = (&answer, self.servers.pick()) {
+                // It may be of an older release, or have `auto_config` switched off.
+                self.servers.failed(server);
+            }
+            let answer = answer?;
+            if let Response::Enrolled(enrolled) = answer { Ok(enrolled) } else { Err(unexpected(&answer)) }
+        })
     }
 
     /// A certificate for an agent that has none.
@@ -301,14 +307,20 @@ impl Service {
     ///
     /// # Errors
     /// The CA is not ready, or refuses the request.
-    pub async fn sign_for_agent(&self, csr: Str, trust: tls::Enrollment) -> Result<Enrolled, RequestError> {
-        let request = CaRequest::Enroll { csr };
-        let answer = ports::Authority::authority(self, None, self.access.own_token(), request);
-        let CaAnswer::Leaf(cert) = answer.await? else {
-            return Err(RequestError::Malformed("certificate expected".into()));
-        };
-        let tls::Enrollment { authorities, verify_server_hostname } = trust;
-        Ok(Enrolled { cert, authorities, verify_server_hostname })
+    pub fn sign_for_agent(
+        &self,
+        csr: Str,
+        trust: tls::Enrollment,
+    ) -> BoxFuture<'_, Result<Enrolled, RequestError>> {
+        Box::pin(async move {
+            let request = CaRequest::Enroll { csr };
+            let answer = ports::Authority::authority(self, None, self.access.own_token(), request);
+            let CaAnswer::Leaf(cert) = answer.await? else {
+                return Err(RequestError::Malformed("certificate expected".into()));
+            };
+            let tls::Enrollment { authorities, verify_server_hostname } = trust;
+            Ok(Enrolled { cert, authorities, verify_server_hostname })
+        })
     }
 }
 

@@ -5,6 +5,7 @@ use crate::{
     envelope::{Body, Envelope},
     message::Response,
 };
+use runtime::BoxFuture;
 use std::sync::Arc;
 use tokio::time::Instant;
 use types::{RequestError, SecretToken, Str, Tenancy, query::Query, record::Session};
@@ -14,16 +15,18 @@ impl Service {
     ///
     /// # Errors
     /// When there is no leader.
-    pub async fn renew_session(
-        &self,
-        datacenter: Option<&str>,
-        token: &SecretToken,
+    pub fn renew_session<'a>(
+        &'a self,
+        datacenter: Option<&'a str>,
+        token: &'a SecretToken,
         tenancy: Tenancy,
         id: Str,
-    ) -> Result<Option<Arc<Session>>, RequestError> {
-        let renewal = Envelope::new(datacenter, token, Body::RenewSession { tenancy, id });
-        let answer = self.ask(renewal).await?;
-        if let Response::Session(session) = answer { Ok(session) } else { Err(unexpected(&answer)) }
+    ) -> BoxFuture<'a, Result<Option<Arc<Session>>, RequestError>> {
+        Box::pin(async move {
+            let renewal = Envelope::new(datacenter, token, Body::RenewSession { tenancy, id });
+            let answer = self.ask(renewal).await?;
+            if let Response::Session(session) = answer { Ok(session) } else { Err(unexpected(&answer)) }
+        })
     }
 
     /// Renews a session as the leader: that it leads is confirmed first, so that whoever leads next has not begun to count

@@ -11,6 +11,7 @@ use crate::{
 };
 use archive::{Configuration, ConfigurationServer, Meta, SnapshotWriter};
 use bytes::Bytes;
+use runtime::BoxFuture;
 use std::{
     collections::HashMap,
     io,
@@ -83,29 +84,31 @@ impl Service {
     ///
     /// # Errors
     /// When no server, or no leader, answers, or too many are open.
-    pub async fn open_snapshot(
+    pub fn open_snapshot(
         &self,
         datacenter: Option<Str>,
         stale: bool,
         token: SecretToken,
-    ) -> Result<SnapshotHead, RequestError> {
-        let hold = Instant::now() + self.config.hold;
-        let opening = Envelope { datacenter, token, body: Body::SnapshotOpen { stale } };
-        let Some(server) = &self.server else {
-            return self.open_at(&self.servers, None, &self.wire(opening), hold).await;
-        };
-        if let Some(remote) = self.place(opening.datacenter.as_deref())? {
-            return self.open_at(&remote.servers, Some(&remote.name), &self.wire(opening), hold).await;
-        }
-        if stale && self.lacks_state_for(server, &opening.token) {
-            return self.open_at(&self.servers, None, &self.wire(opening), hold).await;
-        }
-        self.await_state(server).await?;
-        if self.needs_primary(server, &opening.token) {
-            Box::pin(self.resolve_in_primary(&opening.token)).await;
-        }
-        self.permit_snapshot(server, &opening.token)?;
-        self.make_here(server, stale, hold).await
+    ) -> BoxFuture<'_, Result<SnapshotHead, RequestError>> {
+        Box::pin(async move {
+            let hold = Instant::now() + self.config.hold;
+            let opening = Envelope { datacenter, token, body: Body::SnapshotOpen { stale } };
+            let Some(server) = &self.server else {
+                return self.open_at(&self.servers, None, &self.wire(opening), hold).await;
+            };
+            if let Some(remote) = self.place(opening.datacenter.as_deref())? {
+                return self.open_at(&remote.servers, Some(&remote.name), &self.wire(opening), hold).await;
+            }
+            if stale && self.lacks_state_for(server, &opening.token) {
+                return self.open_at(&self.servers, None, &self.wire(opening), hold).await;
+            }
+            self.await_state(server).await?;
+            if self.needs_primary(server, &opening.token) {
+                Box::pin(self.resolve_in_primary(&opening.token)).await;
+            }
+            self.permit_snapshot(server, &opening.token)?;
+            self.make_here(server, stale, hold).await
+        })
     }
 
     /// Opens an archive at the first of `servers` that has a state and can be reached.
@@ -144,28 +147,30 @@ impl Service {
     ///
     /// # Errors
     /// When it cannot be made, or nobody asked for so long that it was given up.
-    pub async fn snapshot_piece(&self, id: u64) -> Result<Option<Bytes>, RequestError> {
-        let source = self.snapshots.source(id).ok_or_else(|| {
-            RequestError::Refused(Str::new_static("the snapshot is not being made any more; start again"))
-        })?;
-        let piece = match source {
-            Source::Here(pieces) => {
-                pieces.lock().await.recv().await.transpose().map_err(|e| failed(&e.to_string()))
-            }
-            Source::There { server, datacenter, id } => {
-                let limit = Instant::now() + self.config.hold * 4;
-                let request = Envelope::bare(None, Body::SnapshotNext { id }).into();
-                match self.call_there(server, datacenter.as_deref(), &request, limit).await {
-                    Ok(Response::SnapshotPiece(piece)) => Ok(piece),
-                    Ok(other) => Err(unexpected(&other)),
-                    Err(e) => Err(e),
+    pub fn snapshot_piece(&self, id: u64) -> BoxFuture<'_, Result<Option<Bytes>, RequestError>> {
+        Box::pin(async move {
+            let source = self.snapshots.source(id).ok_or_else(|| {
+                RequestError::Refused(Str::new_static("the snapshot is not being made any more; start again"))
+            })?;
+            let piece = match source {
+                Source::Here(pieces) => {
+                    pieces.lock().await.recv().await.transpose().map_err(|e| failed(&e.to_string()))
                 }
+                Source::There { server, datacenter, id } => {
+                    let limit = Instant::now() + self.config.hold * 4;
+                    let request = Envelope::bare(None, Body::SnapshotNext { id }).into();
+                    match self.call_there(server, datacenter.as_deref(), &request, limit).await {
+                        Ok(Response::SnapshotPiece(piece)) => Ok(piece),
+                        Ok(other) => Err(unexpected(&other)),
+                        Err(e) => Err(e),
+                    }
+                }
+            };
+            if !matches!(piece, Ok(Some(_))) {
+                self.snapshots.close(id);
             }
-        };
-        if !matches!(piece, Ok(Some(_))) {
-            self.snapshots.close(id);
-        }
-        piece
+            piece
+        })
     }
 
     async fn make_here(
