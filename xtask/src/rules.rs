@@ -171,7 +171,7 @@ const WRAPPED: &[(&str, &[&str])] = &[
     ("bincode", &["types"]),
     ("regex", &["harness", "tests", "workspace-hack"]),
     ("regex-automata", &["pattern", "workspace-hack"]),
-    ("kube", &["praetor-k8s", "auto-join"]),
+    ("kube", &["praetor-k8s", "auto-join", "workspace-hack"]),
     ("k8s-openapi", &["k8s-core", "praetor-k8s", "auto-join"]),
 ];
 
