@@ -388,41 +388,19 @@ fn cut_off(world: &mut World) -> Result<()> {
 
 /// A read over a long line costs one round trip.
 fn long_line(world: &mut World) -> Result<()> {
-    const EACH_WAY: Duration = Duration::from_millis(25);
+    const READS: u64 = 300;
     let Some(line) = &world.line else { return Ok(()) };
     world.of("dc2-c1")?.put("/v1/kv/line", "here")?;
-    line.delay(EACH_WAY);
     let leader = world.of("dc1-s1")?;
-    // Connect first; and what a stale read costs is the line, not the consensus behind it.
-    for _ in 0..3 {
-        ensure!(
-            leader.call("GET", "/v1/kv/line?raw&stale&dc=dc2", "").body == "here",
-            "no answer over the long line"
-        );
-    }
-    let stop = AtomicBool::new(false);
-    let asked = leader.twin();
-    let measured = thread::scope(|scope| {
-        let asking = scope.spawn(|| load(&asked, "/v1/kv/line?raw&stale&dc=dc2", "here", &stop));
-        thread::sleep(Duration::from_secs(4));
-        stop.store(true, Ordering::Release);
-        asking.join().map_err(|_panic| anyhow::anyhow!("the load panicked"))?
-    })?;
-    if let Some(line) = &world.line {
-        line.delay(Duration::ZERO);
-    }
-    let round_trip = EACH_WAY * 2;
-    let over = |percent| measured.at(percent).saturating_sub(round_trip);
-    println!(
-        "reads over a line of {round_trip:?}: {}, over it p50 {:?} p99 {:?}",
-        measured.times.len(),
-        over(50),
-        over(99)
-    );
-    ensure!(measured.bad.is_empty(), "{:?}", measured.bad);
-    ensure!(measured.at(50) >= round_trip, "the line is not as long as it should be: {:?}", measured.at(50));
-    // A second round trip would delay every read, and a busy machine only some.
-    ensure!(measured.at(10) < round_trip * 2, "more than one round trip: {:?}", measured.at(10));
+    let found = || leader.call("GET", "/v1/kv/line?raw&stale&dc=dc2", "").body == "here";
+    world.told(wait_for("the key over the long line", || found().then_some(())))?;
+    line.delay(Duration::from_millis(5));
+    let before = line.round_trips();
+    ensure!((0..READS).all(|_| found()), "no answer over the long line");
+    let round_trips = line.round_trips() - before;
+    line.delay(Duration::ZERO);
+    // Gossip and pings add some; a second round trip for each read would double them.
+    ensure!((READS..2 * READS).contains(&round_trips), "{READS} reads took {round_trips} round trips");
     Ok(())
 }
 

@@ -10,7 +10,10 @@ const ZONES: &str = r#"autopilot { redundancy_zone_tag = "zone" server_stabiliza
 
 /// `Status` and `NodeType` by server.
 fn parts(node: &Node) -> Option<BTreeMap<String, (String, String)>> {
-    let state = node.get(STATE)?;
+    parts_in(&node.get(STATE)?)
+}
+
+fn parts_in(state: &Value) -> Option<BTreeMap<String, (String, String)>> {
     let text = |v: &Value| v.as_str().unwrap_or_default().to_owned();
     let servers = state["Servers"].as_object()?.values();
     Some(servers.map(|s| (text(&s["Name"]), (text(&s["Status"]), text(&s["NodeType"])))).collect())
@@ -49,22 +52,24 @@ fn a_zone_has_one_vote_and_a_read_replica_none() -> Result<()> {
     cluster.start()?;
     cluster.wait_formed(5)?;
 
-    // Asked of the read replica, the leader answers.
+    // Asked of the read replica, the leader answers. Health is momentary, so all of this must hold in one response.
     let replica = cluster.node("client2")?;
     let settled = || {
-        let parts = parts(replica)?;
+        let state = replica.get(STATE)?;
+        let (parts, zone) = (parts_in(&state)?, &state["RedundancyZones"]["c"]);
         let voters = parts.values().filter(|(_, kind)| kind == "zone-voter").count();
+        let count = |list: &Value| list.as_array().map(Vec::len);
         let ready = is(&parts.get("client2").cloned(), "non-voter", "read-replica")
-            && is(&parts.get("client1").cloned(), "non-voter", "zone-standby");
-        (ready && voters == 3 && parts.len() == 5).then_some(())
+            && (voters, parts.len(), count(&state["ReadReplicas"])) == (3, 5, Some(1))
+            && (count(&zone["Servers"]), count(&zone["Voters"])) == (Some(2), Some(1))
+            && zone["FailureTolerance"] == 1
+            && state["FailureTolerance"] == 1
+            && state["OptimisticFailureTolerance"] == 2;
+        // A voter that stalls until gossip declares it failed loses its vote to the standby for good, so either may have it.
+        let mut orders = [["server3", "client1"], ["client1", "server3"]].into_iter();
+        orders.find(|[_, standby]| ready && is(&parts.get(*standby).cloned(), "non-voter", "zone-standby"))
     };
-    wait_for("a vote for each zone", settled).with_context(|| cluster.logs())?;
-    let state = replica.get(STATE).context("the state")?;
-    ensure!(state["ReadReplicas"].as_array().map(Vec::len) == Some(1), "{state}");
-    let zone = &state["RedundancyZones"]["c"];
-    ensure!(zone["Servers"].as_array().map(Vec::len) == Some(2), "{state}");
-    ensure!(zone["Voters"].as_array().map(Vec::len) == Some(1) && zone["FailureTolerance"] == 1, "{state}");
-    ensure!(state["FailureTolerance"] == 1 && state["OptimisticFailureTolerance"] == 2, "{state}");
+    let ([voter, standby], _) = wait_for("a vote for each zone", settled).with_context(|| cluster.logs())?;
     let pilot = replica.get("/v1/operator/autopilot/configuration").context("the configuration")?;
     ensure!(pilot["RedundancyZoneTag"] == "zone", "{pilot}");
     write(&cluster, "client2", "before")?;
@@ -72,25 +77,23 @@ fn a_zone_has_one_vote_and_a_read_replica_none() -> Result<()> {
     wait_for("the key on the replica", || replica.get("/v1/kv/before?stale"))?;
 
     // The voter of zone c dies; who stands by there takes its vote, and the dead one goes.
-    cluster.node_mut("server3")?.kill();
+    cluster.node_mut(voter)?.kill();
     let replica = cluster.node("client2")?;
     let taken = || {
         let parts = parts(replica)?;
         let role = |name: &str| parts.get(name).cloned();
-        (role("server3").is_none()
-            && role("client1").is_some_and(|(s, k)| s != "non-voter" && k == "zone-voter"))
-        .then_some(())
+        (role(voter).is_none() && role(standby).is_some_and(|(s, k)| s != "non-voter" && k == "zone-voter"))
+            .then_some(())
     };
     wait_for("the standby to vote", taken).with_context(|| cluster.logs())?;
-    write(&cluster, "client1", "after")?;
+    write(&cluster, standby, "after")?;
     let settled =
         || is(&part(cluster.node("server1").ok()?, "client2"), "non-voter", "read-replica").then_some(());
     wait_for("the replica's part", settled)?;
 
     // It comes back and stands by.
-    cluster.node_mut("server3")?.start()?;
-    let back =
-        || is(&part(cluster.node("server1").ok()?, "server3"), "non-voter", "zone-standby").then_some(());
+    cluster.node_mut(voter)?.start()?;
+    let back = || is(&part(cluster.node("server1").ok()?, voter), "non-voter", "zone-standby").then_some(());
     wait_for("the former voter to stand by", back).with_context(|| cluster.logs())?;
 
     // Without zones all vote but the replica.

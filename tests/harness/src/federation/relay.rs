@@ -23,6 +23,7 @@ const ON_THE_WAY: usize = 4096;
 #[derive(Debug)]
 pub struct Relay {
     delay_us: Arc<AtomicU64>,
+    round_trips: Arc<AtomicU64>,
     stop: Arc<AtomicBool>,
     at: SocketAddr,
     space: Space,
@@ -37,6 +38,8 @@ impl Relay {
         let (delay_us, stop) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
         let listener = space.within(|| Ok(TcpListener::bind(at)?))?;
         let (delay, ended, of) = (delay_us.clone(), stop.clone(), space.clone());
+        let round_trips = Arc::new(AtomicU64::new(0));
+        let counted = round_trips.clone();
         thread::spawn(move || {
             for client in listener.incoming() {
                 if ended.load(Ordering::Acquire) {
@@ -45,15 +48,27 @@ impl Relay {
                 let Ok(client) = client else { continue };
                 let connected = of.within(|| Ok(TcpStream::connect_timeout(&to, Duration::from_secs(5))?));
                 let Ok(server) = connected else { continue };
-                for (from, into) in [(&client, &server), (&server, &client)] {
+                let requested = Arc::new(AtomicBool::new(false));
+                for (from, into, is_request) in [(&client, &server, true), (&server, &client, false)] {
+                    let (requested, counted) = (requested.clone(), counted.clone());
+                    let received = move || {
+                        if requested.swap(is_request, Ordering::AcqRel) && !is_request {
+                            counted.fetch_add(1, Ordering::AcqRel);
+                        }
+                    };
                     // The machine may be out of descriptors: then the connection ends.
                     if let (Ok(from), Ok(into)) = (from.try_clone(), into.try_clone()) {
-                        carry(from, into, delay.clone());
+                        carry(from, into, delay.clone(), received);
                     }
                 }
             }
         });
-        Ok(Self { delay_us, stop, at, space: space.clone() })
+        Ok(Self { delay_us, round_trips, stop, at, space: space.clone() })
+    }
+
+    /// How often a server has sent something after its client did, on all connections so far.
+    pub fn round_trips(&self) -> u64 {
+        self.round_trips.load(Ordering::Acquire)
     }
 
     /// From now on each direction takes so long.
@@ -72,7 +87,12 @@ impl Drop for Relay {
 }
 
 /// Two threads for one direction: one takes and notes the time, the other waits until it is due.
-fn carry(mut from: TcpStream, mut into: TcpStream, delay: Arc<AtomicU64>) {
+fn carry(
+    mut from: TcpStream,
+    mut into: TcpStream,
+    delay: Arc<AtomicU64>,
+    received: impl Fn() + Send + 'static,
+) {
     // A delayed line is measured; gathering small writes would add to it.
     let _ = (from.set_nodelay(true), into.set_nodelay(true));
     let (tx, rx) = mpsc::sync_channel::<(Instant, Vec<u8>)>(ON_THE_WAY);
@@ -80,6 +100,7 @@ fn carry(mut from: TcpStream, mut into: TcpStream, delay: Arc<AtomicU64>) {
         let mut buf = vec![0; 64 << 10];
         loop {
             let n = from.read(&mut buf).unwrap_or(0);
+            received();
             let due = now() + Duration::from_micros(delay.load(Ordering::Acquire));
             if tx.send((due, buf[..n].to_vec())).is_err() || n == 0 {
                 return;
