@@ -4,7 +4,6 @@ use crate::{
     base::Base,
     events::Events,
     gauges::Gauges,
-    gossip_pools::GossipPools,
     interfaces::{DnsSettings, Http},
     metering::ApiMeter,
     reload::Reloading,
@@ -13,6 +12,7 @@ use crate::{
 use authority::Leaves;
 use checks::LocalState;
 use gossip_driver::GossipHandle;
+use membership::GossipPools;
 use raft::RaftHandle;
 use rpc::Service;
 use runtime::Shutdown;

@@ -1,7 +1,8 @@
 //! What autopilot of this server tells while it leads.
 
-use crate::{base::Base, members::Members, server::Server};
+use crate::{base::Base, server::Server};
 use leader::{Membership, MembershipView, ServerFacts, report};
+use membership::Members;
 use rpc::report::AutopilotReport;
 use types::{
     NodeName, Str, Tenancy,

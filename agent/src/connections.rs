@@ -2,10 +2,10 @@
 
 use crate::{
     base::Base,
-    consensus::Addresses,
     error::StartError,
     tunnels::{self, Tunnels},
 };
+use membership::Addresses;
 use rpc::{Datacenters, Pool, ServerList};
 use std::sync::Arc;
 

@@ -1,9 +1,10 @@
 //! Consensus plugged into the rest: the `raft` handle behind the ports that `rpc` and `leader` define, and the
 //! transport that carries raft's requests over the server port.
 
-use crate::{formats::Formats, metering::LogMeter};
+use crate::metering::LogMeter;
 use bytes::Bytes;
 use leader::MembershipError;
+use membership::Addresses;
 use parking_lot::Mutex;
 use raft::{AdminError, RaftHandle, RaftStatus, ServerId, Transport, TransportError};
 use rpc::{
@@ -11,7 +12,7 @@ use rpc::{
     message::{RaftConfiguration, RaftServer},
 };
 use runtime::{BoxFuture, Tasks};
-use std::{collections::HashMap, net::SocketAddr, sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{sync::watch, time::Instant};
 use types::{
     RequestError, Str,
@@ -25,31 +26,6 @@ const PROMISE_HOLDS: Duration = Duration::from_secs(30);
 /// The last contact of a server that has heard from no leader since it started. It exceeds any `max_stale` that is meant as a
 /// bound but not the default of DNS, and fits a signed 64-bit count of nanoseconds.
 const UNKNOWN_CONTACT: Duration = Duration::from_secs(365 * 24 * 3600);
-
-/// Where servers are now: gossip knows a new address before the Raft configuration does.
-#[derive(Default)]
-pub struct Addresses {
-    places: Mutex<HashMap<u128, SocketAddr>>,
-    /// What they understand.
-    pub formats: Formats,
-}
-
-impl Addresses {
-    /// Takes over what gossip says.
-    pub fn set(&self, servers: impl IntoIterator<Item = (u128, SocketAddr)>) {
-        let mut map = self.places.lock();
-        map.clear();
-        map.extend(servers);
-    }
-
-    fn of(&self, id: u128) -> Option<SocketAddr> {
-        self.places.lock().get(&id).copied()
-    }
-
-    fn id_at(&self, addr: SocketAddr) -> Option<u128> {
-        self.places.lock().iter().find(|(_, a)| **a == addr).map(|(id, _)| *id)
-    }
-}
 
 /// Carries raft's requests through the connection pool.
 pub struct PoolTransport {

@@ -7,6 +7,7 @@ use dns::{DnsConfig, RecursorStrategy, ServiceTtl, SoaConfig};
 use gossip_driver::{DriverConfig, Key, Keyring, Pool, Timing};
 use http_api::HttpConfig;
 use leader::LeaderConfig;
+use membership::{ServerSettings, tags};
 use mesh::AgentContext;
 use raft::{Peer, RaftConfig, ServerId};
 use rpc::ServiceConfig;
@@ -18,7 +19,7 @@ use std::{
 use types::{API_LEVEL, Opaque, SecretToken, Str, record::Map};
 use xds::XdsConfig;
 
-use crate::{data_dir::DataDir, tags};
+use crate::data_dir::DataDir;
 
 /// The key of `encrypt`, if there is one.
 ///
@@ -33,11 +34,36 @@ pub fn keyring(config: &RuntimeConfig) -> Result<Option<Keyring>, String> {
     Ok(Some(Keyring::new(key)))
 }
 
+/// The identity and role of this agent in gossip.
+pub fn membership(config: &RuntimeConfig, node_id: &Str) -> membership::Settings {
+    let (node, net) = (&config.node, &config.net);
+    membership::Settings {
+        node_name: node.name.clone(),
+        node_id: node_id.clone(),
+        datacenter: node.datacenter.clone(),
+        primary_datacenter: node.primary_datacenter.clone(),
+        tenancy: node.tenancy.clone(),
+        acls_enabled: config.acl.enabled,
+        server: config.server.then(|| ServerSettings {
+            bootstrap: config.bootstrap,
+            bootstrap_expect: config.bootstrap_expect,
+            read_replica: node.read_replica,
+            denies_by_default: !allows_by_default(config),
+            rpc_port: net.rpc_advertise.port(),
+            grpc_port: net.ports.grpc,
+            grpc_tls_port: net.ports.grpc_tls,
+            wan_ip: (net.advertise_wan != net.advertise_lan).then_some(net.advertise_wan),
+            wan_gossip: net.serf_wan_advertise,
+            wan_through_gateways: config.connect.mesh_gateway_wan_federation,
+        }),
+    }
+}
+
 /// Settings of a gossip pool.
 pub fn gossip(
     pool: Pool,
     config: &RuntimeConfig,
-    node_id: &str,
+    member: &membership::Settings,
     bind: SocketAddr,
     advertise: SocketAddr,
     keyring: Option<Keyring>,
@@ -74,8 +100,8 @@ pub fn gossip(
         _ => advertise,
     };
     out.tags = match pool {
-        Pool::Lan => tags::lan(config, node_id),
-        Pool::Wan => tags::wan(config, node_id),
+        Pool::Lan => tags::lan(member),
+        Pool::Wan => tags::wan(member),
     };
     out.timing = Timing {
         gossip_interval: timing.gossip_interval,
@@ -303,7 +329,7 @@ pub fn federation(config: &RuntimeConfig) -> federation::Settings {
 }
 
 /// Whether services may connect where no intention says anything, as far as this agent's files decide it.
-pub fn allows_by_default(config: &RuntimeConfig) -> bool {
+fn allows_by_default(config: &RuntimeConfig) -> bool {
     let (policy, acl) = (&config.connect.default_intention_policy, &config.acl);
     entries::allowed_by_default(policy, &acl.default_policy)
 }

@@ -1,6 +1,7 @@
 //! Coordinates on their way: this agent tells servers where it is, and servers write down what they were told in batches.
 
-use crate::{base::Base, gossip_pools::GossipPools, members::Members};
+use crate::base::Base;
+use membership::{GossipPools, Members};
 use parking_lot::Mutex;
 use rpc::{Datacenters, Service, Writer as _, message::DeskRequest};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};

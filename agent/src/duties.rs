@@ -1,10 +1,9 @@
 //! What a server does for its datacenter while it leads: duties of the leader, the certificate authority, federation.
 
-use crate::{
-    base::Base, connections::Connections, convert, members::Members, requests::Requests, server::Server,
-};
+use crate::{base::Base, connections::Connections, convert, requests::Requests, server::Server};
 use authority::CaRotation;
 use leader::{Leader, MemberEvent};
+use membership::Members;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 

@@ -1,8 +1,9 @@
 //! User events of this agent: which it fires, which of those that gossip brings are meant for it, and the latest of them.
 
-use crate::{base::Base, members::Members, remote_exec::RemoteExec};
+use crate::{base::Base, remote_exec::RemoteExec};
 use checks::LocalState;
 use gossip_driver::GossipHandle;
+use membership::Members;
 use parking_lot::Mutex;
 use pattern::Regex;
 use rpc::Service;

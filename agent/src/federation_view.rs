@@ -1,6 +1,7 @@
 //! How this server sees the other datacenters, for operators.
 
-use crate::{base::Base, gossip_pools::GossipPools, server::Server};
+use crate::{base::Base, server::Server};
+use membership::GossipPools;
 use rpc::{
     Datacenters,
     message::{DatacenterView, FederationView, GatewayView, ReplicationView},

@@ -1,7 +1,8 @@
 //! Gauges that are read rather than counted.
 
-use crate::{base::Base, gossip_pools::GossipPools, metering::PoolMeter, server::Server};
+use crate::{base::Base, metering::PoolMeter, server::Server};
 use catalog::Usage;
+use membership::GossipPools;
 use parking_lot::Mutex;
 use raft::{RaftStatus, Role, ServerId};
 use rpc::{Datacenters, Service};

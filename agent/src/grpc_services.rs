@@ -1,28 +1,43 @@
 //! Connects the public gRPC services to the agent, and keeps the list of servers that they announce.
 
-use crate::{agent::Agent, formats::WAN_ADDRESS_TAG, members::Members, server::Server};
+use crate::{base::Base, server::Server};
 use dns_server::DnsServer;
 use grpc::Router;
 use grpc_api::{Context, ServerInfo};
+use membership::{Members, formats::WAN_ADDRESS_TAG};
+use peering_driver::Peerings;
 use raft::ServerId;
 use rand::RngCore as _;
+use rpc::Service;
 use runtime::Tasks;
-use std::net::IpAddr;
+use std::{net::IpAddr, sync::Arc};
 use tokio::sync::watch;
 use types::member::{Member, MemberStatus};
 
+/// The parts of the agent that answer the public services.
+pub(crate) struct Backends<'a> {
+    pub(crate) service: &'a Arc<Service>,
+    pub(crate) members: &'a Members,
+    /// On a server.
+    pub(crate) server: Option<&'a Server>,
+    /// On a server.
+    pub(crate) peerings: Option<&'a Arc<Peerings>>,
+    pub(crate) dns: DnsServer,
+}
+
 /// Adds this agent's public services to `router`.
-pub(crate) fn add(router: Router, agent: &Agent, dns: DnsServer) -> Router {
+pub(crate) fn add(router: Router, base: &Base, backends: Backends<'_>) -> Router {
+    let Backends { service, members, server, peerings, dns } = backends;
     let router = grpc_api::with_dns(router, dns);
-    let Some(server) = &agent.server else { return router };
-    let (base, config) = (&agent.base, agent.base.config.load());
-    let router = match &agent.peerings {
+    let Some(server) = server else { return router };
+    let config = base.config.load();
+    let router = match peerings {
         Some(peerings) => peerings.route(router),
         None => router,
     };
     let context = Context {
-        rpc: agent.service.clone(),
-        servers: watch_servers(server, agent.gossip.members.clone(), &base.tasks, describe),
+        rpc: service.clone(),
+        servers: watch_servers(server, members.clone(), &base.tasks, describe),
         datacenter: config.node.datacenter.0.clone(),
         acls_enabled: config.acl.enabled,
         connect_enabled: config.connect.enabled,

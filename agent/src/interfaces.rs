@@ -1,8 +1,7 @@
 //! What others ask this agent by: DNS, HTTP, and the watches of the configuration, which ask over HTTP as well.
 
 use crate::{
-    agent::Agent, base::Base, convert, error::StartError, grpc_services, metering, requests::Requests,
-    watches::Watches,
+    base::Base, convert, error::StartError, grpc_services, metering, requests::Requests, watches::Watches,
 };
 use arc_swap::ArcSwap;
 use checks::Environment;
@@ -66,18 +65,22 @@ pub(crate) async fn start_dns(
 }
 
 /// Starts xDS and the other gRPC services on `listeners`.
-pub(crate) fn start_grpc(agent: &Arc<Agent>, dns: DnsServer, listeners: Vec<GrpcListener>) -> Xds {
-    let base = &agent.base;
+pub(crate) fn start_grpc(
+    base: &Base,
+    backends: grpc_services::Backends<'_>,
+    agent: Arc<dyn xds::Agent>,
+    listeners: Vec<GrpcListener>,
+) -> Xds {
     let config = base.config.load();
     let seed = base.world.seed.fork("proxies").next_u64();
-    let (query, clock) = (agent.service.clone(), base.world.clock.clone());
+    let (query, clock) = (backends.service.clone(), base.world.clock.clone());
     let [file, directories] = ["SSL_CERT_FILE", "SSL_CERT_DIR"].map(|name| std::env::var(name).ok());
     let host = tls::HostAuthorities::at(file.as_deref(), directories.as_deref());
     // Only Envoy needs them, and it connects over gRPC.
     let roots = if listeners.is_empty() { String::new() } else { host.pem() };
-    let xds = Xds::new(convert::xds(&config, roots.into()), query, agent.clone(), clock, &base.tasks, seed);
+    let xds = Xds::new(convert::xds(&config, roots.into()), query, agent, clock, &base.tasks, seed);
     let router = Router::default().with(grpc::health()).with(xds.service());
-    let router = grpc_services::add(router, agent, dns);
+    let router = grpc_services::add(router, base, backends);
     let keepalive = Keepalive {
         interval: config.rpc.grpc_keepalive_interval,
         timeout: config.rpc.grpc_keepalive_timeout,

@@ -1,10 +1,11 @@
 //! How this agent finds the others.
 
-use crate::{base::Base, bootstrap, gossip_pools::GossipPools, members, server::Server, tunnels};
+use crate::{base::Base, convert, server::Server, tunnels};
 use auto_join::{Host, Targets};
 use config::auto_join::redact;
 use futures_util::future;
 use gossip_driver::{JoinError, RetryJoin, RetryJoinError, Try};
+use membership::{GossipPools, bootstrap, members};
 use rand::Rng as _;
 use rpc::Pool;
 use runtime::Shutdown;
@@ -35,7 +36,7 @@ pub(crate) async fn start(
             tracing::info!("Raft data found, not bootstrapping");
         } else if config.bootstrap || config.dev_mode {
             if let Err(error) = bootstrap::alone(
-                &server.consensus,
+                server.consensus.raft(),
                 base.server_id.0,
                 &config.node.name,
                 config.net.rpc_advertise,
@@ -46,11 +47,12 @@ pub(crate) async fn start(
             }
         } else if config.bootstrap_expect > 0 {
             members::bootstrap_when_ready(
-                server.consensus.clone(),
+                &convert::membership(&config, &base.node_id),
                 &gossip.members,
+                server.consensus.raft().clone(),
+                server.consensus.clone(),
                 pool.clone(),
                 base.server_id.0,
-                &config,
                 &base.tasks,
             );
         }

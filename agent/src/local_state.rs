@@ -1,15 +1,9 @@
 //! The start of this agent's own services and checks.
 
-use crate::{
-    base::Base,
-    convert,
-    error::StartError,
-    members::{Members, duplicate_node_id},
-    requests::Requests,
-    tokens::Tokens,
-};
+use crate::{base::Base, convert, error::StartError, requests::Requests, tokens::Tokens};
 use checks::{Environment, FileDefinitions, LocalState};
 use config::RuntimeConfig;
+use membership::{Members, members::duplicate_node_id};
 use rpc::ServerList;
 use std::sync::Arc;
 

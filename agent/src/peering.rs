@@ -1,7 +1,8 @@
 //! Connects cluster peering to a server.
 
-use crate::{base::Base, grpc_services, members::Members, server::Server};
+use crate::{base::Base, grpc_services, server::Server};
 use authority::PeeringLeaf;
+use membership::Members;
 use peering_driver::{Config, Deps, Peerings};
 use rpc::Service;
 use std::{net::SocketAddr, sync::Arc};

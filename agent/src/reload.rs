@@ -1,8 +1,9 @@
 //! A new configuration while the agent runs.
 
-use crate::{agent::Agent, convert, local_state, metering, tags};
+use crate::{agent::Agent, convert, local_state, metering};
 use config::RuntimeConfig;
 use dns::DnsConfig;
+use membership::tags;
 use std::sync::Arc;
 
 /// Reads the configuration anew: its value and warnings, or the text for the operator.
@@ -92,7 +93,7 @@ impl Agent {
             self.gossip
                 .members
                 .pool()
-                .set_tags(tags::lan(&old, &self.base.node_id))
+                .set_tags(tags::lan(&convert::membership(&old, &self.base.node_id)))
                 .await
                 .map_err(|e| e.to_string())?;
         }

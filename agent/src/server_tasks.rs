@@ -3,15 +3,14 @@
 use crate::{
     auto_config, autopilot,
     base::Base,
-    consensus::Addresses,
     coordinates::{self, Gathered},
     data_dir::read_text,
     events, federation_view,
-    gossip_pools::GossipPools,
     logins::ServerState,
     server::Server,
 };
 use auth_methods::Logins;
+use membership::{Addresses, GossipPools};
 use peering_driver::Peerings;
 use rpc::{
     Datacenters, ServerTasks, Service,

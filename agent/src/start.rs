@@ -6,18 +6,17 @@ use crate::{
     base::Base,
     certificates,
     connections::Connections,
-    coordinates, duties, enroll,
+    convert, coordinates, duties, enroll,
     error::StartError,
     events,
     events::Events,
-    formats, gauges,
+    gauges,
     gauges::Gauges,
-    gossip_pools::GossipPools,
-    interfaces, joining,
+    grpc_services, interfaces, joining,
     listeners::Listeners,
-    local_state, logins, members,
+    local_state, logins,
     metering::ApiMeter,
-    peering, readiness,
+    peering, pools, readiness,
     reload::{Reloader, Reloading},
     requests::Requests,
     server::Server,
@@ -62,22 +61,19 @@ impl Agent {
         let requests = Requests::start(&base, &connections, server.as_ref(), listeners.rpc);
         let (service, readiness) = (requests.service.clone(), requests.readiness.clone());
 
+        let settings = convert::membership(&base.config.load(), &base.node_id);
         let (gossip, member_events) =
-            GossipPools::start(&base, &connections, server.as_ref(), &service).await?;
+            pools::start(&base, &settings, &connections, server.as_ref(), &service).await?;
         enroll::start(&base, &connections, &service);
-        let consensus = server.as_ref().map(|s| s.consensus.clone());
-        let strict = formats::follow(
+        let strict =
+            pools::follow_servers(&base, &settings, &gossip.members, &connections, server.as_ref(), &service);
+        let hints = membership::members::follow_events(
+            &settings,
             &gossip.members,
-            &base.config.load(),
-            &connections.addresses,
-            consensus,
+            member_events,
+            base.metrics.clone(),
             &base.tasks,
         );
-        members::follow(&base, &gossip.members, &connections);
-        if server.is_some() {
-            members::cloned_server::watch(&base, &gossip.members, service.as_server());
-        }
-        let hints = members::follow_events(&base, &gossip.members, member_events, server.is_some());
         if let Some((server, hints)) = server.as_ref().zip(hints) {
             duties::start(&base, &connections, server, &requests, &gossip.members, hints);
         }
@@ -140,7 +136,14 @@ impl Agent {
             interfaces::start_http(&agent.base, requests, agent.clone(), listeners.http, &environment)?;
         // Set once, here.
         let _ = agent.http.set(http);
-        let _ = agent.xds.set(interfaces::start_grpc(&agent, dns_server, listeners.grpc));
+        let backends = grpc_services::Backends {
+            service: &agent.service,
+            members: &agent.gossip.members,
+            server: agent.server.as_ref(),
+            peerings: agent.peerings.as_ref(),
+            dns: dns_server,
+        };
+        let _ = agent.xds.set(interfaces::start_grpc(&agent.base, backends, agent.clone(), listeners.grpc));
 
         let Self { base, gossip, service, .. } = &*agent;
         events::start(base, &gossip.members, &agent.events, &agent.local, service);

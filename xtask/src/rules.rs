@@ -97,6 +97,10 @@ const SHELLS: &[(&str, &[&str])] = &[
     ("checks", &["types", "api", "local", "outbound", "rpc", "runtime", "telemetry", "tls"]),
     ("federation", &["types", "rpc", "runtime", "tls"]),
     ("leader", &["types", "connect-ca", "rpc", "runtime", "telemetry", "api"]),
+    (
+        "membership",
+        &["types", "federation", "gossip-driver", "leader", "raft", "rpc", "runtime", "telemetry"],
+    ),
     ("authority", &["types", "acl", "catalog", "connect-ca", "rpc", "runtime", "tls", "vault"]),
     ("gateway", &["poll", "runtime"]),
     ("api-client", &["types", "runtime", "tls"]),

@@ -1,15 +1,11 @@
 //! The server's side of `auto_config`.
 
 use super::saved::{Grant, Received};
-use crate::{
-    base::Base,
-    enroll,
-    logins::ServerState,
-    members::{Members, partitions::is_server},
-};
+use crate::{base::Base, enroll, logins::ServerState};
 use auth_methods::{AutoConfigAuthorizer, Logins};
 use config::RuntimeConfig;
 use connect_ca::{Csr, Identity};
+use membership::{Members, members::partitions::is_server};
 use rpc::{
     Service,
     message::{AutoConfigRequest, AutoConfigured, Enrolled},

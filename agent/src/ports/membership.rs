@@ -1,10 +1,11 @@
 //! Identity, members, joining, leaving, reloading.
 
-use crate::{agent::Agent, convert, formats, stats};
+use crate::{agent::Agent, convert, stats};
 use gossip_driver::{ForceLeaveError, GossipHandle};
 use http_api::port::{
     AgentTokenKind, MembershipPort, PortError, PortFuture, SelfConfig, SelfInfo, VersionInfo, XdsPorts,
 };
+use membership::formats;
 use types::{API_LEVEL, SecretToken, Str, Tenancy, member::Member};
 
 fn failed(e: impl ToString) -> PortError {

@@ -1,8 +1,9 @@
 //! Raft, autopilot and keyring.
 
-use crate::{agent::Agent, members::partitions::node_name};
+use crate::agent::Agent;
 use gossip_driver::GossipHandle;
 use http_api::port::{OperatorPort, PeerSelector, PortError, PortFuture, RaftConfiguration, RaftServer};
+use membership::members::partitions::node_name;
 use raft::ServerId;
 use rpc::message::{DeskAnswer, DeskRequest, KeyringOp, KeyringPool};
 use types::{RequestError, SecretToken, Str, Tenancy};

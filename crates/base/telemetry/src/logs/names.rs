@@ -30,6 +30,7 @@ const NAMES: &[(&str, &str)] = &[
     ("vault", "agent.server.connect"),
     ("auto_join", "agent"),
     ("cloud_credentials", "agent"),
+    ("membership", "agent"),
     ("backup", "snapshot"),
     ("auth_methods", "agent.server.acl"),
     ("federation", "agent.server.federation"),

@@ -2,11 +2,11 @@
 //! denies connections that no intention is about.
 
 use crate::{
-    consensus::{Addresses, RaftConsensus},
+    Settings,
     members::{Members, partitions},
 };
-use config::RuntimeConfig;
 use parking_lot::Mutex;
+use raft::RaftHandle;
 use runtime::Tasks;
 use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::sync::watch;
@@ -19,7 +19,7 @@ use types::{
 /// Tag of a server that applies nothing any more.
 const STOPPED_TAG: &str = "stopped";
 /// Tag of a server that denies what no intention is about.
-pub const STRICT_TAG: &str = "strict";
+pub(crate) const STRICT_TAG: &str = "strict";
 /// Tag with a server's advertised WAN address, if that differs from its LAN address.
 pub const WAN_ADDRESS_TAG: &str = "wan_ip";
 /// Period in which all is compared although nothing was heard.
@@ -110,25 +110,25 @@ pub fn shown(mut member: Member) -> Member {
     member
 }
 
-/// Keeps `addresses.formats` in step with gossip, and tells the others
+/// Keeps `formats` in step with gossip, and tells the others
 /// when this server has met something newer than itself. Answers whether a server denies what no intention is about.
-pub(crate) fn follow(
+pub fn follow(
+    settings: &Settings,
     members: &Members,
-    config: &RuntimeConfig,
-    addresses: &Arc<Addresses>,
-    consensus: Option<Arc<RaftConsensus>>,
+    formats: Arc<Formats>,
+    raft: Option<RaftHandle>,
     tasks: &Tasks,
 ) -> watch::Receiver<bool> {
-    let strict = addresses.formats.1.subscribe();
-    let (members, addresses, shutdown) = (members.clone(), addresses.clone(), tasks.shutdown().clone());
-    let datacenter = config.node.datacenter.clone();
+    let strict = formats.1.subscribe();
+    let (members, shutdown) = (members.clone(), tasks.shutdown().clone());
+    let datacenter = settings.datacenter.clone();
     tasks.spawn_critical("formats", async move {
         let mut changes = members.changes();
         loop {
             changes.mark_unchanged();
-            addresses.formats.hear(&members.local(), &datacenter);
+            formats.hear(&members.local(), &datacenter);
             let own = members.pool().local_member();
-            if consensus.as_ref().is_some_and(|c| c.raft().stopped().is_some())
+            if raft.as_ref().is_some_and(|raft| raft.stopped().is_some())
                 && own.tag(STOPPED_TAG).is_empty()
             {
                 let mut tags = own.tags;

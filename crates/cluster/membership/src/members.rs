@@ -1,18 +1,17 @@
 //! What membership means to the other parts: where servers are, what the leader should look at, when to form a cluster.
 
-pub(crate) mod cloned_server;
+pub mod cloned_server;
 pub mod duplicate_node_id;
 mod lan;
-pub(crate) mod partitions;
+pub mod partitions;
 
-pub(crate) use lan::Members;
+pub use lan::Members;
 
-use crate::{base::Base, bootstrap, connections::Connections, consensus::RaftConsensus};
-use config::RuntimeConfig;
+use crate::{Addresses, Settings, bootstrap};
 use federation::names::{PRIMARY_TAG, Routes};
 use gossip_driver::{GossipHandle, MemberEvent};
-use raft::ServerId;
-use rpc::{Datacenters, Pool};
+use raft::{RaftHandle, ServerId};
+use rpc::{Consensus, Datacenters, Pool, ServerList};
 use runtime::Tasks;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,6 +19,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
+use telemetry::Metrics;
 use tokio::{
     sync::{Semaphore, mpsc, watch},
     time::Instant,
@@ -43,12 +43,16 @@ const BOOTSTRAP_PAUSE: Duration = Duration::from_millis(250);
 const REBALANCE: Duration = Duration::from_secs(150);
 
 /// Keeps addresses and the server list in step with gossip.
-pub(crate) fn follow(base: &Base, members: &Members, connections: &Connections) {
-    let (members, shutdown) = (members.clone(), base.tasks.shutdown().clone());
-    let (addresses, list) = (connections.addresses.clone(), connections.servers.clone());
-    let node = base.config.load().node.clone();
-    let (datacenter, own_name) = (node.datacenter, node.name);
-    base.tasks.spawn_critical("membership", async move {
+pub fn follow(
+    settings: &Settings,
+    members: &Members,
+    addresses: Arc<Addresses>,
+    list: Arc<ServerList>,
+    tasks: &Tasks,
+) {
+    let (members, shutdown) = (members.clone(), tasks.shutdown().clone());
+    let (datacenter, own_name) = (settings.datacenter.clone(), settings.node_name.clone());
+    tasks.spawn_critical("membership", async move {
         let (mut clones, mut places) = (duplicate_node_id::Clones::default(), BTreeMap::new());
         let mut changes = members.changes();
         let mut rebalance = tokio::time::interval(REBALANCE);
@@ -81,14 +85,14 @@ pub(crate) fn follow(base: &Base, members: &Members, connections: &Connections) 
 pub(crate) fn follow_wan(
     wan: &GossipHandle,
     members: &Members,
-    config: &RuntimeConfig,
+    settings: &Settings,
     datacenters: Arc<Datacenters>,
     routes: Option<Arc<Routes>>,
     tasks: &Tasks,
 ) {
     let (wan, members, own, shutdown) =
-        (wan.clone(), members.clone(), config.node.datacenter.clone(), tasks.shutdown().clone());
-    let (primary, owner) = (config.node.primary_datacenter.clone(), tasks.clone());
+        (wan.clone(), members.clone(), settings.datacenter.clone(), tasks.shutdown().clone());
+    let (primary, owner) = (settings.primary_datacenter.clone(), tasks.clone());
     tasks.spawn_critical("WAN membership", async move {
         let (mut far, mut near) = (wan.member_changes(), members.changes());
         let (mut complained, joins) = (BTreeSet::new(), Arc::new(Semaphore::new(1)));
@@ -249,15 +253,16 @@ const HINTS_MAX: usize = 1024;
 
 /// Counts what happens to members of the LAN pools. On a server the answer
 /// brings the same as hints for the leader's duties.
-pub(crate) fn follow_events(
-    base: &Base,
+pub fn follow_events(
+    settings: &Settings,
     members: &Members,
     mut events: mpsc::Receiver<MemberEvent>,
-    server: bool,
+    metrics: Metrics,
+    tasks: &Tasks,
 ) -> Option<mpsc::Receiver<leader::MemberEvent>> {
-    let (members, shutdown, metrics) = (members.clone(), base.tasks.shutdown().clone(), base.metrics.clone());
-    let (hints, hinted) = server.then(|| mpsc::channel(HINTS_MAX)).unzip();
-    base.tasks.spawn("member events", async move {
+    let (members, shutdown) = (members.clone(), tasks.shutdown().clone());
+    let (hints, hinted) = settings.server.is_some().then(|| mpsc::channel(HINTS_MAX)).unzip();
+    tasks.spawn("member events", async move {
         let (mut lost, mut flaps) = (false, Flaps::default());
         loop {
             let event = tokio::select! {
@@ -300,21 +305,23 @@ pub(crate) fn follow_events(
 }
 
 /// Forms the cluster once gossip shows enough servers; ends when this server belongs to one.
-pub(crate) fn bootstrap_when_ready(
-    consensus: Arc<RaftConsensus>,
+pub fn bootstrap_when_ready(
+    settings: &Settings,
     members: &Members,
+    raft: RaftHandle,
+    consensus: Arc<dyn Consensus>,
     pool: Pool,
     own_id: u128,
-    config: &RuntimeConfig,
     tasks: &Tasks,
 ) {
-    let (members, datacenter, expect, shutdown) =
-        (members.clone(), config.node.datacenter.clone(), config.bootstrap_expect, tasks.shutdown().clone());
+    let expect = settings.server.as_ref().map_or(0, |server| server.bootstrap_expect);
+    let (members, datacenter, shutdown) =
+        (members.clone(), settings.datacenter.clone(), tasks.shutdown().clone());
     tasks.spawn("bootstrap", async move {
         let mut changes = members.changes();
-        let mut status: watch::Receiver<_> = consensus.raft().status();
+        let mut status: watch::Receiver<_> = raft.status();
         let mut last_mistake = String::new();
-        while !consensus.raft().is_initialized() {
+        while !raft.is_initialized() {
             changes.mark_unchanged();
             match bootstrap::plan(own_id, expect, &members.servers(&datacenter)) {
                 bootstrap::Plan::Wait => {}
@@ -326,7 +333,7 @@ pub(crate) fn bootstrap_when_ready(
                 }
                 bootstrap::Plan::Propose(set) => {
                     let names: Vec<_> = set.iter().map(|(_, p)| format!("{}={}", p.name, p.addr)).collect();
-                    match bootstrap::propose(&consensus, &pool, own_id, set).await {
+                    match bootstrap::propose(&raft, &*consensus, &pool, own_id, set).await {
                         Ok(true) => {
                             tracing::info!(
                                 peers = names.join(" "),

@@ -2,20 +2,17 @@
 //!
 //! The servers join each other in it only once it has a client. Until then each is alone, and the pool runs no timer and sends nothing.
 
-use super::keys::shares_a_key;
-use crate::{
-    consensus::RaftConsensus,
-    members::{
-        Members,
-        partitions::{FALLBACK_TAG, admit, has_pools, is_server, lacks_pools, node_name},
-    },
+use super::lan::shares_a_key;
+use crate::members::{
+    Members,
+    partitions::{FALLBACK_TAG, admit, has_pools, is_server, lacks_pools, node_name},
 };
 use futures_util::future::join_all;
 use gossip_driver::GossipHandle;
+use raft::RaftHandle;
 use runtime::Tasks;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
     time::Duration,
 };
 use tokio::{
@@ -72,7 +69,7 @@ impl DefaultPool {
 pub(super) struct Upkeep {
     pub(super) pool: GossipHandle,
     pub(super) members: Members,
-    pub(super) consensus: Arc<RaftConsensus>,
+    pub(super) raft: RaftHandle,
 }
 
 impl Upkeep {
@@ -230,7 +227,7 @@ impl Upkeep {
             .map(|name| (name.clone(), moved_at.remove(&name).unwrap_or_else(Instant::now)))
             .collect();
         // Only the leader: if it heard of the removal before it knew the client in this pool, it would deregister the node.
-        if self.consensus.raft().status_now().is_leader() {
+        if self.raft.status_now().is_leader() {
             for (name, _) in moved_at.iter().filter(|(_, at)| at.elapsed() >= REMOVE_AFTER) {
                 let _ = self.members.pool().force_leave(name, true).await;
             }

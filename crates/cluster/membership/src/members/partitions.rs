@@ -14,7 +14,8 @@ pub(crate) const FALLBACK_TAG: &str = "fallback";
 /// Ends a server's name in a partition's pool, which leaves the plain name to a client.
 pub(crate) const SERVER_SUFFIX: &str = "@server";
 
-pub(crate) fn is_server(member: &Member) -> bool {
+/// Whether the member is a server.
+pub fn is_server(member: &Member) -> bool {
     member.tag("role") == "consul"
 }
 
@@ -35,7 +36,7 @@ pub(crate) fn admit(partition: &str, member: &Member) -> bool {
 }
 
 /// The node name of a member.
-pub(crate) fn node_name(member: &Member) -> &str {
+pub fn node_name(member: &Member) -> &str {
     member.name.strip_suffix(SERVER_SUFFIX).filter(|_| has_pools(member)).unwrap_or(&member.name)
 }
 

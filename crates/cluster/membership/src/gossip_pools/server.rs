@@ -1,17 +1,15 @@
 //! A server's pools of partitions, which start and stop with the partitions in its state.
 
 use super::{
-    Lan,
+    lan::Lan,
     upkeep::{DefaultPool, Upkeep},
 };
-use crate::{
-    consensus::RaftConsensus,
-    members::{Members, partitions::SERVER_SUFFIX},
-};
+use crate::members::{Members, partitions::SERVER_SUFFIX};
 use gossip_driver::{GossipHandle, Keyring, StartError};
+use raft::RaftHandle;
 use rpc::{AsServer, Follower, Pace};
 use runtime::Tasks;
-use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 use tokio::sync::watch;
 use types::{
     Str,
@@ -47,7 +45,9 @@ fn wanted(partitions: &[PartitionDetails]) -> Wanted {
 struct Pools {
     lan: Lan,
     members: Members,
-    consensus: Arc<RaftConsensus>,
+    /// Holds a directory for each pool.
+    partitions_dir: Option<PathBuf>,
+    raft: RaftHandle,
     default: watch::Sender<DefaultPool>,
     /// What is in effect of [`Wanted`], with the tasks of each pool.
     current: BTreeMap<Str, Option<(u64, Tasks)>>,
@@ -56,11 +56,17 @@ struct Pools {
 }
 
 /// Keeps a pool running for each partition, until the agent stops.
-pub(super) fn start(lan: Lan, members: Members, consensus: Arc<RaftConsensus>, state: AsServer) {
-    let tasks = lan.base.tasks.clone();
+pub(super) fn start(
+    lan: Lan,
+    partitions_dir: Option<PathBuf>,
+    members: Members,
+    raft: RaftHandle,
+    state: AsServer,
+) {
+    let tasks = lan.tasks.clone();
     let stop = tasks.shutdown().clone();
     let default = watch::Sender::default();
-    let pools = Pools { lan, members, consensus, default, current: BTreeMap::new(), keys: None };
+    let pools = Pools { lan, members, partitions_dir, raft, default, current: BTreeMap::new(), keys: None };
     tasks.spawn_critical("partition pools", async move {
         tokio::select! {
             () = stop.wait() => {}
@@ -146,7 +152,7 @@ impl Pools {
 
     /// The index keeps a partition from inheriting the keys of a deleted one, also while the log is replayed.
     fn directory(&self, partition: &str, index: u64) -> Option<PathBuf> {
-        Some(self.lan.base.data.as_ref()?.path(&format!("serf/partitions/{partition}.{index}")))
+        Some(self.partitions_dir.as_ref()?.join(format!("{partition}.{index}")))
     }
 
     fn start(&self, partition: &Str, index: u64) -> Result<Tasks, StartError> {
@@ -160,11 +166,11 @@ impl Pools {
         config.snapshot_file = moved(config.snapshot_file);
         let has_file = config.keyring_file.as_ref().is_some_and(|file| file.exists());
         config.keyring = default.keys().filter(|_| !has_file);
-        let tasks = self.lan.base.tasks.child();
+        let tasks = self.lan.tasks.child();
         let (pool, events): (GossipHandle, _) = self.lan.start(config, &tasks)?;
         self.members.set_partition(partition.clone(), Some(pool.clone()));
         self.members.attach_partition(&pool, events, &tasks);
-        let upkeep = Upkeep { pool, members: self.members.clone(), consensus: self.consensus.clone() };
+        let upkeep = Upkeep { pool, members: self.members.clone(), raft: self.raft.clone() };
         upkeep.start(self.default.subscribe(), &tasks);
         Ok(tasks)
     }
@@ -185,6 +191,7 @@ impl Pools {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::sync::Arc;
     use types::record::{Partition, RaftIndex};
 
     #[test]

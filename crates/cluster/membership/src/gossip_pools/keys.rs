@@ -1,9 +1,9 @@
 //! Keyring operations on the pools of this agent.
 
-use super::GossipPools;
+use super::{GossipPools, lan::shares_a_key};
 use crate::members::partitions::has_pools;
 use futures_util::{StreamExt as _, stream};
-use gossip_driver::{GossipHandle, Keyring, KeyringOp as DriverOp};
+use gossip_driver::{GossipHandle, KeyringOp as DriverOp};
 use rpc::message::{KeyringOp, KeyringPool};
 use std::{collections::BTreeMap, time::Duration};
 use types::{
@@ -16,13 +16,9 @@ const POOLS_AT_ONCE: usize = 64;
 /// Timeout for each of them, so that one partition's members cannot hold up the answer for all.
 const POOL_TIMEOUT: Duration = Duration::from_secs(4);
 
-pub(super) fn shares_a_key(pool: &GossipHandle, ring: &Keyring) -> bool {
-    pool.keys().is_some_and(|own| own.keys().iter().any(|key| ring.keys().contains(key)))
-}
-
 impl GossipPools {
     /// Runs `op` in this agent's own LAN pool.
-    pub(crate) async fn local_keyring(&self, datacenter: &str, op: &KeyringOp) -> KeyringPool {
+    pub async fn local_keyring(&self, datacenter: &str, op: &KeyringOp) -> KeyringPool {
         keyring_of(&self.members.pool(), datacenter, op, &[]).await
     }
 
@@ -30,7 +26,7 @@ impl GossipPools {
     ///
     /// With `only`, it runs in that partition alone. Otherwise a change skips the partitions that share no key with the default
     /// pool: they were separated on purpose, and must not learn its new key.
-    pub(crate) async fn keyring(
+    pub async fn keyring(
         &self,
         datacenter: &str,
         op: &KeyringOp,

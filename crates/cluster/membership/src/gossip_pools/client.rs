@@ -3,7 +3,7 @@
 //! It gossips in its partition's pool alone. Only while a server of an earlier release, which has no such pool, belongs to the
 //! datacenter is it also in the default pool. It leaves that one after every live server has accepted it in the other.
 
-use super::Lan;
+use super::lan::Lan;
 use crate::members::{
     Members,
     partitions::{FALLBACK_TAG, is_server, lacks_pools},
@@ -56,7 +56,7 @@ impl PartitionClient {
         lan: Lan,
         partition: &str,
     ) -> Result<(Arc<Self>, Members, mpsc::Receiver<MemberEvent>), StartError> {
-        let tasks = lan.base.tasks.clone();
+        let tasks = lan.tasks.clone();
         let (partition, participation) = (Some(Str::new(partition)), Participation::ManualRejoin);
         let (own, pool_events) =
             lan.start(DriverConfig { partition, participation, ..lan.config.clone() }, &tasks)?;
@@ -155,7 +155,7 @@ impl PartitionClient {
             return Err(failed("this agent has left".to_owned()));
         }
         if fallback.is_none() {
-            let tasks = self.lan.base.tasks.child();
+            let tasks = self.lan.tasks.child();
             let config = default_pool(&self.lan, &self.own, Participation::ManualRejoin);
             let (pool, events) = self.lan.start(config, &tasks).map_err(|e| failed(e.to_string()))?;
             tracing::info!(
@@ -191,7 +191,7 @@ impl PartitionClient {
 
     /// Keeps this client connected to the servers, in the right pool.
     async fn run(&self) {
-        let mut rng = self.lan.base.world.seed.fork("partition pool");
+        let mut rng = self.lan.seed.fork("partition pool");
         let mut former = [self.observer.rejoin_targets(), self.own.rejoin_targets()].concat();
         let (mut changes, mut delay) = (self.members.changes(), RETRY.0);
         while !self.is_leaving() {

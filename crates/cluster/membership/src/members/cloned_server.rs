@@ -2,9 +2,10 @@
 //! itself, and does not start again before somebody has decided what it shall be.
 
 use super::{Members, duplicate_node_id};
-use crate::base::Base;
+use crate::Settings;
 use rpc::{AsServer, Reader as _};
-use std::{sync::Arc, time::Duration};
+use runtime::Tasks;
+use std::{io, time::Duration};
 use tokio::time::Instant;
 use types::{
     NodeName, Tenancy,
@@ -25,30 +26,36 @@ async fn is_registered(own: &AsServer, twin: &NodeName, id: &str) -> bool {
 }
 
 /// Ends this server when another one lives that has its id, and was there first.
-pub(crate) fn watch(base: &Arc<Base>, members: &Members, own: AsServer) {
-    let (base, members) = (base.clone(), members.clone());
-    let tasks = base.tasks.clone();
+///
+/// `mark_copied` records the other server's name, so that this one refuses to start again.
+pub fn watch(
+    settings: &Settings,
+    members: &Members,
+    own: AsServer,
+    mark_copied: impl Fn(&NodeName) -> io::Result<()> + Send + 'static,
+    tasks: &Tasks,
+) {
+    let (name, node_id) = (settings.node_name.clone(), settings.node_id.clone());
+    let (members, shutdown) = (members.clone(), tasks.shutdown().clone());
     tasks.spawn_critical("guard against copies", async move {
-        let (name, shutdown) = (base.config.load().node.name.clone(), base.tasks.shutdown().clone());
         let mut changes = members.changes();
         let mut since = None;
         loop {
             changes.mark_unchanged();
-            let twins = duplicate_node_id::names(&members.local(), &name, &base.node_id);
+            let twins = duplicate_node_id::names(&members.local(), &name, &node_id);
             if twins.is_empty() {
                 since = None;
             } else if since.get_or_insert_with(Instant::now).elapsed() >= duplicate_node_id::TELL_AFTER {
                 for twin in &twins {
-                    if !is_registered(&own, twin, &base.node_id).await {
+                    if !is_registered(&own, twin, &node_id).await {
                         continue;
                     }
-                    let marked = base.data.as_ref().map_or(Ok(()), |data| data.mark_copied(&base.node_id, twin));
-                    if let Err(error) = marked {
+                    if let Err(error) = mark_copied(twin) {
                         tracing::warn!(%error, "a restart of this server will not know that it is a copy");
                     }
                     tracing::error!(
                         "this server is a copy of {twin}, which lives and has the same node id {}: it ends, since two servers with one id could lose acknowledged writes. Empty its data directory, and start it again to add it as a server of its own",
-                        base.node_id
+                        node_id
                     );
                     return;
                 }

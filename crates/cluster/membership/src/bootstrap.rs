@@ -5,13 +5,12 @@
 //! for a promise to take part in exactly this set, and only with all promises does it write the configuration. Two
 //! overlapping sets can therefore never both form: the server in both would have promised twice.
 
-use crate::consensus::RaftConsensus;
-use raft::{Peer, ServerId};
+use raft::{BootstrapError, Peer, RaftHandle, ServerId};
 use rpc::{
     Consensus, Pool,
     message::{Request, Response},
 };
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 use types::{
     Str,
@@ -28,7 +27,7 @@ const PROMISE_AGAIN: Duration = Duration::from_secs(2);
 
 /// What a look at the members says.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Plan {
+pub(crate) enum Plan {
     /// Not enough servers, or not our turn.
     Wait,
     /// A mistake that someone must mend; the text says which.
@@ -38,7 +37,7 @@ pub enum Plan {
 }
 
 /// Decides from the alive servers (this one among them). Pure.
-pub fn plan(own_id: u128, expect: u32, servers: &[ServerInfo]) -> Plan {
+pub(crate) fn plan(own_id: u128, expect: u32, servers: &[ServerInfo]) -> Plan {
     let alive: Vec<_> =
         servers.iter().filter(|s| s.status == MemberStatus::Alive && !s.read_replica).collect();
     if let Some(other) = alive.iter().find(|s| s.bootstrap) {
@@ -74,8 +73,9 @@ pub fn plan(own_id: u128, expect: u32, servers: &[ServerInfo]) -> Plan {
 ///
 /// # Errors
 /// A text for the log: who did not answer, or what raft said.
-pub async fn propose(
-    consensus: &Arc<RaftConsensus>,
+pub(crate) async fn propose(
+    raft: &RaftHandle,
+    consensus: &dyn Consensus,
     pool: &Pool,
     own_id: u128,
     set: Vec<(u128, Peer)>,
@@ -107,10 +107,10 @@ pub async fn propose(
         return Ok(false);
     }
     let voters = set.iter().map(|(id, peer)| (ServerId(*id), peer.clone())).collect();
-    consensus.raft().bootstrap(voters).await.map_err(|e| e.to_string())?;
+    raft.bootstrap(voters).await.map_err(|e| e.to_string())?;
     // A server that restarts now has forgotten its promise, and without one its empty disk keeps it from voting. As long as this
     // log holds the first entry alone, nobody has led, so nothing was decided that such a vote could harm.
-    let mut status = consensus.raft().status();
+    let mut status = raft.status();
     while status.borrow_and_update().last_log == 0 {
         tokio::select! {
             changed = status.changed() => if changed.is_err() { break },
@@ -131,13 +131,13 @@ pub async fn propose(
 /// # Errors
 /// What raft said.
 pub async fn alone(
-    consensus: &Arc<RaftConsensus>,
+    raft: &RaftHandle,
     own_id: u128,
     name: &str,
     addr: std::net::SocketAddr,
-) -> Result<(), String> {
+) -> Result<(), BootstrapError> {
     let voters = [(ServerId(own_id), Peer { name: Str::new(name), addr })].into();
-    consensus.raft().bootstrap(voters).await.map_err(|e| e.to_string())
+    raft.bootstrap(voters).await
 }
 
 #[cfg(test)]

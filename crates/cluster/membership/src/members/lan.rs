@@ -31,7 +31,7 @@ type List = Arc<Vec<Member>>;
 /// Every agent has its *own pool*: the default pool, or for a client in another partition that partition's. A server is also in
 /// the pool of each partition, but learns only that partition's clients from it.
 #[derive(Clone)]
-pub(crate) struct Members(Arc<Shared>);
+pub struct Members(Arc<Shared>);
 
 struct Shared {
     own: ArcSwap<GossipHandle>,
@@ -74,17 +74,17 @@ impl Members {
     }
 
     /// The agent's own pool: the one in which it finds the servers.
-    pub(crate) fn pool(&self) -> GossipHandle {
+    pub fn pool(&self) -> GossipHandle {
         GossipHandle::clone(&self.0.own.load())
     }
 
     /// The pools of partitions that this server is in.
-    pub(crate) fn partition_pools(&self) -> Vec<GossipHandle> {
+    pub fn partition_pools(&self) -> Vec<GossipHandle> {
         self.0.partitions.lock().values().filter_map(|pool| pool.handle.clone()).collect()
     }
 
     /// This agent's pool for the clients of `partition`.
-    pub(crate) fn pool_of(&self, partition: &Tenancy) -> Option<GossipHandle> {
+    pub fn pool_of(&self, partition: &Tenancy) -> Option<GossipHandle> {
         let own = self.pool();
         if own.partition().unwrap_or(types::names::DEFAULT) == partition.partition() {
             return Some(own);
@@ -93,12 +93,12 @@ impl Members {
     }
 
     /// The members of the agent's own pool, in any state.
-    pub(crate) fn local(&self) -> List {
+    pub fn local(&self) -> List {
         self.0.own.load().members()
     }
 
     /// The members of all pools, in any state, each node once.
-    pub(crate) fn all(&self) -> List {
+    pub fn all(&self) -> List {
         let pools = self.partition_pools();
         if pools.is_empty() {
             return self.local();
@@ -117,17 +117,17 @@ impl Members {
     }
 
     /// The servers of `datacenter`, in any state.
-    pub(crate) fn servers(&self, datacenter: &str) -> Vec<ServerInfo> {
+    pub fn servers(&self, datacenter: &str) -> Vec<ServerInfo> {
         self.local().iter().filter_map(Member::server).filter(|s| &*s.datacenter == datacenter).collect()
     }
 
     /// Notified when [`Self::local`] changes.
-    pub(crate) fn changes(&self) -> watch::Receiver<u64> {
+    pub fn changes(&self) -> watch::Receiver<u64> {
         self.0.changes.subscribe()
     }
 
     /// The user events for this agent. Only the first caller gets them.
-    pub(crate) fn user_events(&self) -> Option<mpsc::Receiver<UserEvent>> {
+    pub fn user_events(&self) -> Option<mpsc::Receiver<UserEvent>> {
         self.0.user_events.1.lock().take()
     }
 

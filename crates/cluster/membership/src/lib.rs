@@ -1,0 +1,18 @@
+//! An agent's gossip pools, and what follows from their members: the addresses and formats of the servers, the other
+//! datacenters, events for the leader, and the first Raft configuration.
+//!
+//! The gossip protocol is in `gossip`, and `leader` writes members to the catalog. This crate reads no configuration: the agent
+//! passes [`Settings`]. Start reading at [`GossipPools::start`], then [`members`].
+
+mod addresses;
+pub mod bootstrap;
+pub mod formats;
+mod gossip_pools;
+pub mod members;
+mod settings;
+pub mod tags;
+
+pub use addresses::Addresses;
+pub use gossip_pools::{AmbiguousNode, Deps, GossipPools, PoolSettings, StartError};
+pub use members::Members;
+pub use settings::{ServerSettings, Settings};
