@@ -21,6 +21,9 @@ const IGNORED_KEYS: [&str; 9] = [
     "envoy_extra_static_listeners_json",
 ];
 
+/// The report for a setting that closes no listener. `connect explain` recognises it by this text, also from older agents.
+pub const IGNORED_SETTING: &str = "it is ignored, because it needs Envoy";
+
 fn is_set(settings: &Settings, key: &str) -> bool {
     settings.get(key).is_some_and(|value| !value.is_null() && value != "")
 }
@@ -54,7 +57,7 @@ pub(crate) fn restrict(out: &mut Resources, service: &NodeService) {
     let keys = IGNORED_KEYS.into_iter().filter(|key| is_set(&settings, key)).map(str::to_owned);
     let ignored: Vec<String> = keys.chain(out.extensions().optional().map(str::to_owned)).collect();
     for setting in ignored {
-        out.report(Kind::Listener, &setting, "it is ignored, because it needs Envoy".to_owned());
+        out.report(Kind::Listener, &setting, IGNORED_SETTING.to_owned());
     }
     out.keep_nothing();
 }

@@ -47,6 +47,7 @@ mod upstream;
 use service_config::settings;
 
 pub use access_log::admin_log;
+pub use built_in::IGNORED_SETTING;
 pub use configure::{Configured, configure};
 pub use input::{AgentContext, Answer, ExposedChecks, Input, InputSource, Proxy, Version};
 pub use kind::Kind;

@@ -1,25 +1,26 @@
 //! What the dry run of a destination's intentions would decide, and what its proxy has counted.
 
-use super::{Call, Step, intention, list, read, text};
-use crate::commands::{Context, troubleshoot::Admin};
-use api_client::blocking::{Client, Params};
+use super::intentions::intention;
+use crate::commands::connect::explain::{
+    call::Call,
+    json::{list, text},
+    step::Step,
+};
 use serde_json::{Value as Json, json};
 use std::cmp::Reverse;
 
-pub(super) const ABOUT: &str = "dry run";
+pub(crate) const ABOUT: &str = "dry run";
 
-/// Never stops a request. `enforced` are the destination's intentions.
-pub(super) fn judge(
-    client: &Client,
+/// Never stops a request. `entries` are the `service-intentions` of the destination's namespace, and `enforced` the destination's intentions.
+pub(crate) fn judge(
+    entries: &Json,
     enforced: &Json,
     default_allow: bool,
     protocol: &str,
     call: &Call<'_>,
 ) -> Option<Step> {
     let (to, mut all) = (call.destination, Vec::new());
-    // A listing, because the agent logs a warning for each entry that is missing or hidden.
-    let entries = read(client, "/v1/config/service-intentions", to.owner()).ok()?;
-    for entry in list(&entries) {
+    for entry in list(entries) {
         let name = text(entry, "Name");
         if name != "*" && !name.eq_ignore_ascii_case(to.name) {
             continue;
@@ -48,18 +49,12 @@ pub(super) fn judge(
     all.extend_from_slice(list(enforced));
     all.sort_by_key(|one| Reverse(one["Precedence"].as_i64()));
     let step = intention(&all.into(), default_allow, protocol, call);
-    Some(Step { warns: step.stops, ..Step::good(ABOUT, format!("if enforced: {}", step.text)) })
+    let text = format!("if enforced: {}", step.text);
+    Some(if step.stops() { Step::warning(ABOUT, text) } else { Step::good(ABOUT, text) })
 }
 
-/// The shadow counters of the Envoy that `-envoy-admin-endpoint` names.
-pub(super) fn counts(session: &Context<'_, '_>) -> Step {
-    let Some(at) = session.flags.given("envoy-admin-endpoint") else {
-        return Step::good(ABOUT, "for its counts, set -envoy-admin-endpoint to the destination's proxy");
-    };
-    let query = Params::new().with("format", "json").with("filter", "shadow_");
-    let Ok(stats) = Admin::new(session).and_then(|admin| admin.get("/stats", query)) else {
-        return Step::warning(ABOUT, format!("cannot read the statistics of Envoy at {at}"));
-    };
+/// The shadow counters in the `stats` of the Envoy `at` an address.
+pub(crate) fn counts(stats: &Json, at: &str) -> Step {
     let [allowed, denied] = ["rbac.shadow_allowed", "rbac.shadow_denied"].map(|suffix| {
         let counters = list(&stats["stats"]).iter().filter(|stat| text(stat, "name").ends_with(suffix));
         counters.filter_map(|stat| stat["value"].as_u64()).sum::<u64>()
@@ -67,5 +62,5 @@ pub(super) fn counts(session: &Context<'_, '_>) -> Step {
     let text = format!(
         "Envoy at {at} would have allowed {allowed} and denied {denied}, of all callers since it started"
     );
-    Step { warns: denied > 0, ..Step::good(ABOUT, text) }
+    if denied > 0 { Step::warning(ABOUT, text) } else { Step::good(ABOUT, text) }
 }

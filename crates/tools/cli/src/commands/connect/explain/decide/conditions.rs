@@ -1,39 +1,14 @@
-//! The conditions of a permission on addresses, ports, hosts and mutual TLS, and its exclusions.
+//! The conditions of a permission on paths, methods, addresses, ports, hosts and mutual TLS, and its exclusions.
 
-use super::{Call, fits, list, requires_jwt};
-use crate::commands::{Context, Failure};
+use crate::commands::connect::explain::{
+    call::Call,
+    json::{list, text},
+};
 use entries::intentions::conditions::network;
 use mesh::access::{Condition, Request};
+use pattern::Regex;
 use serde_json::Value as Json;
-use std::{net::IpAddr, str::FromStr};
-
-/// What the flags say about a call.
-#[derive(Default)]
-pub(super) struct Given {
-    pub(super) source_ip: Option<IpAddr>,
-    pub(super) client_ip: Option<IpAddr>,
-    pub(super) port: Option<u16>,
-    pub(super) host: Option<String>,
-}
-
-impl Given {
-    pub(super) fn read(session: &Context<'_, '_>) -> Result<Self, Failure> {
-        Ok(Self {
-            source_ip: flag(session, "source-ip")?,
-            client_ip: flag(session, "client-ip")?,
-            port: flag(session, "port")?,
-            host: flag(session, "host")?,
-        })
-    }
-}
-
-fn flag<T: FromStr<Err: std::fmt::Display>>(
-    session: &Context<'_, '_>,
-    name: &str,
-) -> Result<Option<T>, Failure> {
-    let parse = |text: &str| text.parse().map_err(|e| Failure::new(format!("-{name} {text}: {e}")));
-    session.flags.given(name).map(parse).transpose()
-}
+use std::net::IpAddr;
 
 /// Whether a permission can only be evaluated for an HTTP request.
 pub(super) fn needs_http(permission: &Json) -> bool {
@@ -75,4 +50,21 @@ pub(super) fn open(permission: &Json, call: &Call<'_>) -> Option<Vec<&'static st
     out.sort_unstable();
     out.dedup();
     met.then_some(out)
+}
+
+pub(super) fn requires_jwt(of: &Json) -> bool {
+    !list(&of["JWT"]["Providers"]).is_empty()
+}
+
+/// Whether path and method of a request are those of a match. Its headers and parameters are not known here.
+pub(super) fn fits(http: &Json, call: &Call<'_>) -> bool {
+    let asked = call.path.split_once('?').map_or(call.path, |(path, _query)| path);
+    let path = match (text(http, "PathExact"), text(http, "PathPrefix"), text(http, "PathRegex")) {
+        ("", "", "") => true,
+        ("", "", regex) => Regex::anchored(regex).is_ok_and(|r| r.is_match(asked)),
+        ("", prefix, _) => asked.starts_with(prefix),
+        (exact, ..) => asked == exact,
+    };
+    let methods = list(&http["Methods"]);
+    path && (methods.is_empty() || methods.iter().any(|m| m == call.method))
 }

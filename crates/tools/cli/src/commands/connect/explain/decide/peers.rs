@@ -1,59 +1,23 @@
 //! The steps of a call that crosses a peering, on the importing and on the exporting side.
 
-use super::{Service, Step, healthy, list, or_default, read, text};
-use crate::commands::Failure;
-use api_client::{
-    Path,
-    blocking::{Client, Params},
+use crate::commands::connect::explain::{
+    call::Service,
+    json::{healthy, list, or_default, text},
+    step::Step,
 };
 use connect_ca::CertFacts;
 use serde_json::Value as Json;
-use types::names::DEFAULT;
+use std::fmt::Display;
 
-/// What the importing side knows about a peer's service. `mode` is the mesh gateway mode.
-pub(super) fn outbound(client: &Client, service: Service<'_>, mode: &str) -> Result<Vec<Step>, Failure> {
-    let (mut steps, peering) = peering(client, service);
-    if steps.iter().any(|step| step.stops) {
-        return Ok(steps);
-    }
-    let rows =
-        |lookup| read(client, Path::of(lookup, service.name), service.owner().with("peer", service.peer));
-    let (instances, gateways) = (rows("/v1/health/service/")?, rows("/v1/health/connect/")?);
-    steps.extend(imports(service, &peering, &instances, &gateways));
-    if mode == "local" {
-        steps.push(local_gateways(client, service.partition)?);
-    }
-    Ok(steps)
-}
-
-/// What the exporting side requires of a call from a peer, besides intentions.
-pub(super) fn inbound(
-    client: &Client,
-    source: Service<'_>,
-    destination: Service<'_>,
-) -> Result<Vec<Step>, Failure> {
-    let (mut steps, _) = peering(client, source);
-    let shown = destination.shown(destination.partition);
-    steps.push(match super::is_exported(client, destination, "", "Peers", source.peer) {
-        Some(true) => Step::good("export", format!("{shown} is exported to peer {}", source.peer)),
-        Some(false) => Step::bad("export", format!("{shown} is not exported to peer {}", source.peer)),
-        None => Step::warning("export", "cannot read the exported services, which needs mesh:read"),
-    });
-    steps.push(local_gateways(client, destination.partition)?);
-    Ok(steps)
-}
-
-/// The state and trust bundle of a service's peering, and its record if the token can read it.
-fn peering(client: &Client, service: Service<'_>) -> (Vec<Step>, Json) {
-    let query = client.scoped(Params::new().with("partition", service.partition));
-    let found = client.find(Path::of("/v1/peering/", service.peer), query);
-    match found.and_then(|found| found.map(|answer| answer.json::<Json>()).transpose()) {
-        Ok(Some(peering)) => (state(&peering), peering),
+/// The state and trust bundle of a service's peering, from the result of looking it up.
+pub(crate) fn peering(found: &Result<Option<Json>, impl Display>, service: Service<'_>) -> Vec<Step> {
+    match found {
+        Ok(Some(peering)) => state(peering),
         Ok(None) => {
             let why = format!("partition {} has no peering named {}", service.partition, service.peer);
-            (vec![Step::bad("peering", why)], Json::Null)
+            vec![Step::bad("peering", why)]
         }
-        Err(e) => (vec![Step::warning("peering", format!("cannot read {}: {e}", service.peer))], Json::Null),
+        Err(e) => vec![Step::warning("peering", format!("cannot read {}: {e}", service.peer))],
     }
 }
 
@@ -88,7 +52,7 @@ fn state(peering: &Json) -> Vec<Step> {
 }
 
 /// A peer's service is reached through the peer's mesh gateways, which are imported as its sidecars.
-fn imports(service: Service<'_>, peering: &Json, instances: &Json, gateways: &Json) -> Vec<Step> {
+pub(crate) fn imports(service: Service<'_>, peering: &Json, instances: &Json, gateways: &Json) -> Vec<Step> {
     let (peer, name) = (service.peer, Service { peer: "", ..service }.shown(service.partition));
     let (instances, gateways) = (list(instances), list(gateways));
     let names = list(&peering["StreamStatus"]["ImportedServices"]);
@@ -119,24 +83,34 @@ fn imports(service: Service<'_>, peering: &Json, instances: &Json, gateways: &Js
     vec![import, gateway]
 }
 
-fn local_gateways(client: &Client, partition: &str) -> Result<Step, Failure> {
-    let query = || Params::new().with("partition", partition).with("ns", DEFAULT);
-    let (services, mut rows) = (read(client, "/v1/internal/ui/services", query())?, Vec::new());
-    for gateway in list(&services).iter().filter(|service| text(service, "Kind") == "mesh-gateway") {
-        let found = read(client, Path::of("/v1/health/service/", text(gateway, "Name")), query())?;
-        rows.extend_from_slice(list(&found));
-    }
-    Ok(match (rows.len(), healthy(&rows)) {
+/// `rows` are the instances of the mesh gateways of `partition`.
+pub(crate) fn local_gateways(rows: &[Json], partition: &str) -> Step {
+    match (rows.len(), healthy(rows)) {
         (0, _) => {
             Step::bad("gateway", format!("partition {partition} has no mesh gateway that the token can read"))
         }
         (all, 0) => Step::bad("gateway", format!("none of {all} local mesh gateways is healthy")),
         (all, up) => Step::good("gateway", format!("local mesh gateways: {up} of {all} healthy")),
-    })
+    }
+}
+
+/// Whether `destination` is exported to `peer`; `None` if that is not known.
+pub(crate) fn export(exported: Option<bool>, destination: Service<'_>, peer: &str) -> Step {
+    let shown = destination.shown(destination.partition);
+    match exported {
+        Some(true) => Step::good("export", format!("{shown} is exported to peer {peer}")),
+        Some(false) => Step::bad("export", format!("{shown} is not exported to peer {peer}")),
+        None => Step::warning("export", "cannot read the exported services, which needs mesh:read"),
+    }
+}
+
+pub(crate) fn decided_by_peer(service: Service<'_>) -> Step {
+    let text = format!("decided by {}; run connect explain there with a peer: source", service.peer);
+    Step::warning("intention", text)
 }
 
 /// The service of a discovery chain's target.
-pub(super) fn of_target(target: &Json) -> Service<'_> {
+pub(crate) fn of_target(target: &Json) -> Service<'_> {
     Service {
         peer: text(target, "Peer"),
         partition: or_default(text(target, "Partition")),
@@ -148,10 +122,12 @@ pub(super) fn of_target(target: &Json) -> Service<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commands::connect::explain::print::mark;
     use serde_json::json;
+    use types::names::DEFAULT;
 
     fn marks(steps: &[Step]) -> String {
-        steps.iter().map(|step| format!("{} {}", step.mark(), step.about)).collect::<Vec<_>>().join(", ")
+        steps.iter().map(|step| format!("{} {}", mark(step), step.about)).collect::<Vec<_>>().join(", ")
     }
 
     #[test]

@@ -1,31 +1,33 @@
 //! The target at which a request ends: the primary one, or the first failover target that can take it.
 
-use super::{Call, End, Service, Step, healthy, is_exported, list, peers, text};
-use crate::commands::Failure;
-use api_client::{
-    Path,
-    blocking::{Client, Params},
+use super::{chain::End, peers};
+use crate::commands::connect::explain::{
+    call::{Call, Service},
+    json::{healthy, list, or_default, text},
+    step::Step,
 };
 use serde_json::Value as Json;
 
 /// The steps to the target that takes the request, and that target. If none can, the primary one.
-pub(super) fn choose<'c>(
-    client: &Client,
+///
+/// `inspect` gives the findings for one target. Those after the chosen one are not inspected.
+pub(crate) fn choose<'c, E>(
     chain: &'c Json,
     end: &End,
     call: &Call<'_>,
-) -> Result<(Vec<Step>, Service<'c>), Failure> {
+    inspect: impl Fn(&Json) -> Result<Vec<Step>, E>,
+) -> Result<(Vec<Step>, Service<'c>), E> {
     // The mesh gateway that serves a peer does not fail over.
     let failover = end.failover.iter().filter(|_| call.source.peer.is_empty());
     let targets: Vec<&Json> =
         [&end.target].into_iter().chain(failover).map(|id| &chain["Targets"][id]).collect();
     let (mut skipped, mut primary) = (Vec::new(), Vec::new());
     for (i, &target) in targets.iter().enumerate() {
-        let mut steps = inspect(client, target, call)?;
+        let mut steps = inspect(target)?;
         if let Some(last) = steps.last_mut().filter(|_| end.share < 100.0) {
             last.text = format!("{}% to {}", end.share, last.text);
         }
-        if let Some(cause) = steps.iter().find(|step| step.stops) {
+        if let Some(cause) = steps.iter().find(|step| step.stops()) {
             skipped.push(Step::warning(
                 "failover",
                 match cause.about {
@@ -52,7 +54,7 @@ pub(super) fn choose<'c>(
     Ok((primary, peers::of_target(targets[0])))
 }
 
-fn name(target: &Json, call: &Call<'_>) -> String {
+pub(crate) fn name(target: &Json, call: &Call<'_>) -> String {
     let mut name = peers::of_target(target).shown(call.source.partition);
     for (key, before) in [("ServiceSubset", ", subset "), ("Datacenter", " in ")] {
         if !text(target, key).is_empty() {
@@ -62,37 +64,38 @@ fn name(target: &Json, call: &Call<'_>) -> String {
     name
 }
 
-/// Whether the source can reach a target, and whether it has healthy instances.
-fn inspect(client: &Client, target: &Json, call: &Call<'_>) -> Result<Vec<Step>, Failure> {
-    let (service, own, place) = (peers::of_target(target), call.source.partition, name(target, call));
-    if !service.peer.is_empty() {
-        let mode = Some(call.mode).filter(|m| !m.is_empty()).unwrap_or(text(&target["MeshGateway"], "Mode"));
-        return match call.source.peer.is_empty() && service.partition.eq_ignore_ascii_case(own) {
-            true => peers::outbound(client, service, mode),
-            false => Ok(vec![Step::bad(
-                "peering",
-                format!("only partition {} can call {place}", service.partition),
-            )]),
-        };
+/// Why the source cannot call a target at a peer, if it cannot: a peering serves only its own partition.
+pub(crate) fn foreign_peering(target: &Json, call: &Call<'_>) -> Option<Step> {
+    let partition = peers::of_target(target).partition;
+    let usable = call.source.peer.is_empty() && partition.eq_ignore_ascii_case(call.source.partition);
+    (!usable)
+        .then(|| Step::bad("peering", format!("only partition {partition} can call {}", name(target, call))))
+}
+
+/// Whether a service of another partition is exported to the partition `own`.
+pub(crate) fn export(exported: bool, service: Service<'_>, own: &str) -> Step {
+    let shown = service.shown(own);
+    match exported {
+        true => Step::good("export", format!("{shown} is exported to partition {own}")),
+        false => Step::bad("export", format!("{shown} is not exported to partition {own}")),
     }
-    let (datacenter, mut steps) = (text(target, "Datacenter"), Vec::new());
-    if !service.partition.eq_ignore_ascii_case(own) {
-        let shown = service.shown(own);
-        steps.extend(is_exported(client, service, datacenter, "Partitions", own).map(|open| match open {
-            true => Step::good("export", format!("{shown} is exported to partition {own}")),
-            false => Step::bad("export", format!("{shown} is not exported to partition {own}")),
-        }));
-    }
-    let query: Params =
-        service.owner().with("dc", datacenter).with_some("filter", text(&target["Subset"], "Filter"));
-    let rows = client
-        .get(Path::of("/v1/health/connect/", service.name), query)
-        .and_then(|answer| answer.json::<Json>())
-        .map_err(Failure::request(format!("Error reading instances of {place}")))?;
-    steps.push(match (list(&rows).len(), healthy(list(&rows))) {
+}
+
+/// Whether the target named `place` has healthy instances.
+pub(crate) fn instances(rows: &[Json], place: &str) -> Step {
+    match (rows.len(), healthy(rows)) {
         (0, _) => Step::bad("instances", format!("{place} has no instance in the mesh")),
         (all, 0) => Step::bad("instances", format!("none of {all} instances of {place} is healthy")),
         (all, up) => Step::good("instances", format!("{place}: {up} of {all} healthy")),
-    });
-    Ok(steps)
+    }
+}
+
+/// Whether `consumer` is among the `Peers` or `Partitions` to which `all` exports a service.
+pub(crate) fn is_exported(all: &Json, service: Service<'_>, kind: &str, consumer: &str) -> bool {
+    let is_it = |row: &&Json| {
+        text(row, "Service").eq_ignore_ascii_case(service.name)
+            && or_default(text(row, "Namespace")).eq_ignore_ascii_case(service.namespace)
+    };
+    let to = list(all).iter().find(is_it).map_or(&[][..], |row| list(&row["Consumers"][kind]));
+    to.iter().filter_map(Json::as_str).any(|one| one == "*" || one.eq_ignore_ascii_case(consumer))
 }

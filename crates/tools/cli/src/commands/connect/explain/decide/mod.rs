@@ -1,0 +1,13 @@
+//! Turns API responses into findings. Pure.
+
+pub(super) mod chain;
+mod conditions;
+pub(super) mod dry_run;
+pub(super) mod intentions;
+pub(super) mod peers;
+pub(super) mod proxies;
+pub(super) mod targets;
+pub(super) mod upstream;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,157 @@
+use super::{
+    chain::{ends, rewritten},
+    intentions::intention,
+    proxies::states,
+    upstream::{of_gateway, of_proxies},
+};
+use crate::commands::connect::explain::{
+    call::{Call, Given, Service, parted},
+    print,
+};
+use serde_json::{Value as Json, json};
+use types::names::DEFAULT;
+
+const fn service(name: &str) -> Service<'_> {
+    Service { peer: "", partition: DEFAULT, namespace: DEFAULT, name }
+}
+
+const CALL: Call<'_> = Call {
+    source: service("web"),
+    destination: service("api"),
+    path: "/admin/x",
+    method: "GET",
+    given: &Given { source_ip: None, client_ip: None, port: None, host: None },
+    mode: "",
+};
+
+#[test]
+fn an_upstream_of_another_namespace_is_another_service() {
+    let proxies = json!([{ "Service": { "ID": "web-proxy", "Proxy": { "Upstreams": [
+        { "DestinationName": "api", "DestinationNamespace": "team", "LocalBindPort": 9191 },
+    ] } } }]);
+    assert!(of_proxies(&proxies, &CALL).0.stops());
+    let there = Service { namespace: "team", ..CALL.destination };
+    let (step, _) = of_proxies(&proxies, &Call { destination: there, ..CALL });
+    assert_eq!(
+        (step.stops(), step.text.as_str()),
+        (false, "web calls team/api at 127.0.0.1:9191 (proxy web-proxy)")
+    );
+    let near = Service { peer: "", partition: "p", namespace: "x", name: "" };
+    let read = |text| parted(text, near).map(|s| s.whole()).ok();
+    assert_eq!(read("q/team/api").as_deref(), Some("q/team/api"));
+    assert_eq!((read("team/api"), read("api")), (Some("p/team/api".into()), Some("p/x/api".into())));
+    assert!(read("a/b/c/d").is_none() && read("/c").is_none() && read("").is_none());
+    // The intentions of a destination are about sources of its own partition, unless they say another.
+    let denied =
+        json!([{ "SourceName": "web", "DestinationName": "api", "Precedence": 9, "Action": "deny" }]);
+    let far = Service { partition: "far", ..CALL.source };
+    assert!(intention(&denied, true, "tcp", &CALL).stops());
+    assert!(!intention(&denied, true, "tcp", &Call { source: far, ..CALL }).stops());
+    let from_far = json!([{ "SourceName": "web", "SourcePartition": "far", "DestinationName": "api",
+        "Precedence": 9, "Action": "deny" }]);
+    let step = intention(&from_far, true, "tcp", &Call { source: far, ..CALL });
+    assert_eq!(step.text, "web => default/default/api (precedence 9) denies it");
+}
+
+#[test]
+fn a_peers_service_is_not_the_local_one() {
+    let west = parted("peer:west/api", CALL.source).ok().unwrap();
+    assert_eq!(west, Service { peer: "west", ..CALL.destination });
+    assert!(["peer:west", "peer:/api", "peer:west/a/b/c"].iter().all(|s| parted(s, CALL.source).is_err()));
+    let upstream = json!({ "DestinationName": "api", "DestinationPeer": "west" });
+    let proxies = json!([{ "Service": { "Proxy": { "Upstreams": [upstream] } } }]);
+    assert!(of_proxies(&proxies, &CALL).0.stops());
+    assert!(!of_proxies(&proxies, &Call { destination: west, ..CALL }).0.stops());
+    let found = json!([{ "SourceName": "*", "SourcePeer": "west", "DestinationName": "api",
+        "Precedence": 8, "Action": "allow" }]);
+    assert!(intention(&found, false, "tcp", &CALL).stops());
+    let step = intention(&found, false, "tcp", &Call { source: west, ..CALL });
+    assert_eq!(step.text, "peer:west/* => api (precedence 8) allows it");
+}
+
+#[test]
+fn the_intention_that_counts_most_decides() {
+    let one = |source: &str, action: &str| json!({ "SourceName": source, "DestinationName": "api", "Precedence": 9, "Action": action });
+    let stops = |found: Json, allowed, protocol| intention(&found, allowed, protocol, &CALL).stops();
+    assert!(stops(json!([one("web", "deny"), one("*", "allow")]), false, "tcp"));
+    assert!(!stops(json!([one("cron", "deny"), one("*", "allow")]), true, "tcp"));
+    assert!(stops(Json::Null, false, "tcp") && !stops(Json::Null, true, "tcp"));
+    let mut requests = one("web", "");
+    requests["Permissions"] = json!([
+        { "Action": "deny", "HTTP": { "PathPrefix": "/admin", "Methods": ["POST"] } },
+        { "Action": "allow", "HTTP": { "PathRegex": "/adm.*" } },
+    ]);
+    assert!(stops(json!([requests]), false, "tcp"), "nobody can look at requests");
+    let step = intention(&json!([requests]), false, "http", &CALL);
+    assert_eq!(step.text, "web => api (precedence 9), permission 2 allows GET /admin/x");
+}
+
+#[test]
+fn routes_lead_from_an_api_gateway() {
+    let bound = json!({ "Services": { "API": [{ "Kind": "tcp-route", "Name": "raw" }], "team/api": [] } });
+    let step = of_gateway(&json!([]), Some(&bound), &CALL);
+    assert_eq!(
+        (step.stops(), step.text.as_str()),
+        (false, "web is a gateway, and its tcp-route raw leads there")
+    );
+    let elsewhere = Call { destination: service("db"), ..CALL };
+    assert!(of_gateway(&json!([]), Some(&bound), &elsewhere).stops());
+    assert!(of_gateway(&json!([]), None, &CALL).text.contains("not in the mesh"));
+}
+
+#[test]
+fn a_route_may_ask_for_another_path() {
+    let to = json!({ "PrefixRewrite": "/v2/" });
+    assert_eq!(rewritten("/admin/x", &json!({ "PathPrefix": "/admin/" }), &to), "/v2/x");
+    assert_eq!(rewritten("/admin/x", &json!({ "PathExact": "/admin/x" }), &to), "/v2/");
+    assert_eq!(rewritten("/admin/x", &json!({ "PathPrefix": "/admin/" }), &json!({})), "/admin/x");
+}
+
+#[test]
+fn a_request_follows_routes_and_shares() {
+    let route =
+        |http: Json, next: &str| json!({ "Definition": { "Match": { "HTTP": http } }, "NextNode": next });
+    let resolver = |target: &str| json!({ "Type": "resolver", "Resolver": { "Target": target } });
+    let chain = json!({ "Nodes": {
+        "router:api": { "Type": "router", "Routes": [
+            route(json!({ "PathPrefix": "/", "QueryParam": [{ "Name": "new" }] }), "resolver:two"),
+            route(json!({ "PathExact": "/other" }), "resolver:two"),
+            route(json!({ "PathPrefix": "/" }), "splitter:api"),
+        ] },
+        "splitter:api": { "Type": "splitter", "Splits": [
+            { "Weight": 90, "NextNode": "resolver:one" }, { "Weight": 10, "NextNode": "resolver:two" } ] },
+        "resolver:one": resolver("one"), "resolver:two": resolver("two"),
+    } });
+    let mut steps = Vec::new();
+    let found = ends(&chain, "router:api", &CALL, 100.0, &mut steps);
+    let shares: Vec<_> = found.iter().map(|e| (e.target.as_str(), e.share.round())).collect();
+    assert_eq!(shares, [("one", 90.0), ("two", 10.0)]);
+    let texts: Vec<_> = steps.iter().map(|s| s.text.as_str()).collect();
+    assert_eq!(texts, ["route 1 takes it if headers and parameters fit", "route 3 takes it"]);
+}
+
+#[test]
+fn a_setting_that_the_built_in_proxy_ignores_is_only_a_note() {
+    let steps = |refused: Json| {
+        let proxy =
+            json!({ "ID": "api-proxy", "Service": "api", "CertificateEnd": "2030", "Refused": refused });
+        states(&json!([proxy]), &["web", "api"])
+    };
+    let ignored = json!({ "Type": "listener", "Name": "(envoy_statsd_url)", "Reason": "it is ignored, because it needs Envoy" });
+    let closed =
+        json!({ "Type": "listener", "Name": "(public_listener)", "Reason": "it refuses all traffic" });
+
+    let found = steps(json!([ignored]));
+    let rows: Vec<_> = found.iter().map(|step| (print::mark(step), step.text.as_str())).collect();
+    assert_eq!(
+        rows,
+        [
+            ("ok", "api-proxy is configured, certificate until 2030"),
+            ("note", "api-proxy ignores envoy_statsd_url, which needs Envoy")
+        ]
+    );
+    assert_eq!(print::obstacle(&found, "web", "api"), None);
+
+    let obstacle = print::obstacle(&steps(json!([ignored, closed])), "web", "api").unwrap();
+    assert_eq!(obstacle.trim(), "web does not reach api: api-proxy lacks a listener: it refuses all traffic");
+}

@@ -1,0 +1,219 @@
+//! Follows a request through the API, and passes each response to `decide`.
+
+use super::{
+    call::{Call, Service},
+    decide::{
+        chain::ends,
+        dry_run,
+        intentions::intention,
+        peers::{self, decided_by_peer},
+        proxies::states,
+        targets,
+        upstream::{of_gateway, of_proxies},
+    },
+    json::{list, text},
+    step::Step,
+};
+use crate::commands::{Context, Failure, troubleshoot::Admin};
+use api_client::{
+    Path,
+    blocking::{Client, Params},
+};
+use serde_json::Value as Json;
+use types::names::DEFAULT;
+
+/// The partition that is meant where nobody says one: that of the flags, or of the agent.
+pub(super) fn own_partition(client: &Client, destination: Service<'_>) -> Result<String, Failure> {
+    // Whatever is compiled says whose it is, and nobody needs a right for this name that he does not need anyway.
+    let own = read(client, Path::of("/v1/discovery-chain/", destination.name), Params::new())?;
+    Ok(Some(text(&own["Chain"], "Partition")).filter(|p| !p.is_empty()).unwrap_or(DEFAULT).to_owned())
+}
+
+fn read(client: &Client, path: impl Into<Path>, query: Params) -> Result<Json, Failure> {
+    client
+        .get(path, client.scoped(query))
+        .and_then(|answer| answer.json())
+        .map_err(Failure::request("Error reading what the mesh knows"))
+}
+
+/// How a local source sends the request, and the upstream that it uses, if any.
+fn origin(client: &Client, call: &Call<'_>) -> Result<(Step, Json), Failure> {
+    let source = call.source;
+    let query = owner(source).flag("merge-central-config", true);
+    let proxies = read(client, Path::of("/v1/health/connect/", source.name), query)?;
+    if !list(&proxies).is_empty() {
+        return Ok(of_proxies(&proxies, call));
+    }
+    let exposed = read(client, Path::of("/v1/catalog/gateway-services/", source.name), owner(source))?;
+    // Only an API gateway has such an entry.
+    let bound = client
+        .get(Path::of("/v1/config/bound-api-gateway/", source.name), owner(source))
+        .and_then(|answer| answer.json())
+        .ok();
+    Ok((of_gateway(&exposed, bound.as_ref(), call), Json::Null))
+}
+
+/// All findings for a call, in the order in which the request meets them.
+pub(super) fn follow(client: &Client, call: &Call<'_>) -> Result<Vec<Step>, Failure> {
+    let (source, destination) = (call.source, call.destination);
+    let (mut steps, upstream) = match source.peer {
+        "" => origin(client, call).map(|(step, upstream)| (vec![step], upstream))?,
+        _ => (inbound(client, source, destination)?, Json::Null),
+    };
+    let call = &Call { mode: text(&upstream["MeshGateway"], "Mode"), ..*call };
+    let chain = if destination.peer.is_empty() {
+        let there = owner(destination).with_some("compile-dc", text(&upstream, "Datacenter"));
+        read(client, Path::of("/v1/discovery-chain/", destination.name), there)?
+    } else {
+        // An upstream of a peer has no discovery chain.
+        steps.extend(outbound(client, destination, call.mode)?);
+        steps.push(decided_by_peer(destination));
+        Json::Null
+    };
+    let chain = &chain["Chain"];
+    let ends = if chain.is_null() {
+        Vec::new()
+    } else {
+        ends(chain, text(chain, "StartNode"), call, 100.0, &mut steps)
+    };
+    // Whoever answers in the end decides who may call.
+    let mut judged = Vec::new();
+    for end in &ends {
+        let (found, answering) = targets::choose(chain, end, call, |target| inspect(client, target, call))?;
+        let there = Call { destination: answering, path: &end.path, ..*call };
+        if !judged.contains(&(answering, &end.path)) {
+            judged.push((answering, &end.path));
+            steps.extend(match answering.peer {
+                "" => judge(client, text(chain, "Protocol"), &there)?,
+                _ => vec![decided_by_peer(answering)],
+            });
+        }
+        steps.extend(found);
+    }
+    // Nobody but the agent beside a proxy knows how that one is.
+    let served = client.get("/v1/agent/connect/proxies", Params::new()).and_then(|answer| answer.json());
+    if let Ok(served) = served {
+        let all = std::iter::once(source).chain(judged.iter().map(|(service, _)| *service));
+        let local: Vec<_> =
+            all.filter(|service| service.peer.is_empty()).map(|service| service.name).collect();
+        steps.extend(states(&served, &local));
+    }
+    Ok(steps)
+}
+
+/// What intentions say of a call to a service.
+fn judge(client: &Client, protocol: &str, call: &Call<'_>) -> Result<Vec<Step>, Failure> {
+    let destination = call.destination;
+    let about = owner(destination).with("by", "destination").with("name", destination.name);
+    let intentions = read(client, "/v1/connect/intentions/match", about)?;
+    // No intention can name the partition `*`, so this source gets the default policy.
+    let about = Params::new().with("source", "*/*/*").with("destination", destination.whole());
+    let default_allow = read(client, "/v1/connect/intentions/check", about)?["Allowed"] == true;
+    let found = intentions.as_object().and_then(|o| o.values().next()).unwrap_or(&Json::Null);
+    // A listing, because the agent logs a warning for each entry that is missing or hidden.
+    let entries = read(client, "/v1/config/service-intentions", owner(destination)).ok();
+    let dry_run = entries.and_then(|entries| dry_run::judge(&entries, found, default_allow, protocol, call));
+    Ok([intention(found, default_allow, protocol, call)].into_iter().chain(dry_run).collect())
+}
+
+/// Whether the source can reach a target, and whether it has healthy instances.
+fn inspect(client: &Client, target: &Json, call: &Call<'_>) -> Result<Vec<Step>, Failure> {
+    let (service, own, place) =
+        (peers::of_target(target), call.source.partition, targets::name(target, call));
+    if !service.peer.is_empty() {
+        let mode = Some(call.mode).filter(|m| !m.is_empty()).unwrap_or(text(&target["MeshGateway"], "Mode"));
+        return match targets::foreign_peering(target, call) {
+            None => outbound(client, service, mode),
+            Some(obstacle) => Ok(vec![obstacle]),
+        };
+    }
+    let (datacenter, mut steps) = (text(target, "Datacenter"), Vec::new());
+    if !service.partition.eq_ignore_ascii_case(own) {
+        let exported = is_exported(client, service, datacenter, "Partitions", own);
+        steps.extend(exported.map(|exported| targets::export(exported, service, own)));
+    }
+    let query = owner(service).with("dc", datacenter).with_some("filter", text(&target["Subset"], "Filter"));
+    let rows = client
+        .get(Path::of("/v1/health/connect/", service.name), query)
+        .and_then(|answer| answer.json::<Json>())
+        .map_err(Failure::request(format!("Error reading instances of {place}")))?;
+    steps.push(targets::instances(list(&rows), &place));
+    Ok(steps)
+}
+
+/// What the importing side knows about a peer's service. `mode` is the mesh gateway mode.
+fn outbound(client: &Client, service: Service<'_>, mode: &str) -> Result<Vec<Step>, Failure> {
+    let (mut steps, peering) = peering(client, service);
+    if steps.iter().any(Step::stops) {
+        return Ok(steps);
+    }
+    let rows =
+        |lookup| read(client, Path::of(lookup, service.name), owner(service).with("peer", service.peer));
+    let (instances, gateways) = (rows("/v1/health/service/")?, rows("/v1/health/connect/")?);
+    steps.extend(peers::imports(service, &peering, &instances, &gateways));
+    if mode == "local" {
+        steps.push(local_gateways(client, service.partition)?);
+    }
+    Ok(steps)
+}
+
+/// What the exporting side requires of a call from a peer, besides intentions.
+fn inbound(client: &Client, source: Service<'_>, destination: Service<'_>) -> Result<Vec<Step>, Failure> {
+    let (mut steps, _) = peering(client, source);
+    let exported = is_exported(client, destination, "", "Peers", source.peer);
+    steps.push(peers::export(exported, destination, source.peer));
+    steps.push(local_gateways(client, destination.partition)?);
+    Ok(steps)
+}
+
+/// The state and trust bundle of a service's peering, and its record if the token can read it.
+fn peering(client: &Client, service: Service<'_>) -> (Vec<Step>, Json) {
+    let query = client.scoped(Params::new().with("partition", service.partition));
+    let found = client.find(Path::of("/v1/peering/", service.peer), query);
+    let found = found.and_then(|found| found.map(|answer| answer.json::<Json>()).transpose());
+    (peers::peering(&found, service), found.ok().flatten().unwrap_or_default())
+}
+
+fn local_gateways(client: &Client, partition: &str) -> Result<Step, Failure> {
+    let query = || Params::new().with("partition", partition).with("ns", DEFAULT);
+    let (services, mut rows) = (read(client, "/v1/internal/ui/services", query())?, Vec::new());
+    for gateway in list(&services).iter().filter(|service| text(service, "Kind") == "mesh-gateway") {
+        let found = read(client, Path::of("/v1/health/service/", text(gateway, "Name")), query())?;
+        rows.extend_from_slice(list(&found));
+    }
+    Ok(peers::local_gateways(&rows, partition))
+}
+
+/// Whether `consumer` is among the `Peers` or `Partitions` to which a service is exported; `None` if the token may not see that.
+fn is_exported(
+    client: &Client,
+    service: Service<'_>,
+    datacenter: &str,
+    kind: &str,
+    consumer: &str,
+) -> Option<bool> {
+    let query = Params::new().with("partition", service.partition);
+    let query = if datacenter.is_empty() { client.scoped(query) } else { query.with("dc", datacenter) };
+    let all: Json = client.get("/v1/exported-services", query).and_then(|answer| answer.json()).ok()?;
+    Some(targets::is_exported(&all, service, kind, consumer))
+}
+
+/// The shadow counters of the Envoy that `-envoy-admin-endpoint` names.
+pub(super) fn dry_run_counts(session: &Context<'_, '_>) -> Step {
+    let Some(at) = session.flags.given("envoy-admin-endpoint") else {
+        return Step::good(
+            dry_run::ABOUT,
+            "for its counts, set -envoy-admin-endpoint to the destination's proxy",
+        );
+    };
+    let query = Params::new().with("format", "json").with("filter", "shadow_");
+    match Admin::new(session).and_then(|admin| admin.get("/stats", query)) {
+        Ok(stats) => dry_run::counts(&stats, at),
+        Err(_) => Step::warning(dry_run::ABOUT, format!("cannot read the statistics of Envoy at {at}")),
+    }
+}
+
+/// The parameters that select the namespace and partition of a service.
+fn owner(service: Service<'_>) -> Params {
+    Params::new().with("ns", service.namespace).with("partition", service.partition)
+}

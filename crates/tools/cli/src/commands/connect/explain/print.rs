@@ -1,0 +1,25 @@
+//! Formats the findings.
+
+use super::step::{Severity, Step};
+use crate::table::{columns, row};
+
+/// One row for each step.
+pub(super) fn table(steps: &[Step]) -> String {
+    let rows: Vec<_> = steps.iter().map(|step| row([mark(step), step.about, &step.text])).collect();
+    columns(&rows)
+}
+
+/// The closing line, if a step blocks the request.
+pub(super) fn obstacle(steps: &[Step], source: &str, destination: &str) -> Option<String> {
+    let first = steps.iter().find(|step| step.stops())?;
+    Some(format!("\n{source} does not reach {destination}: {}", first.text))
+}
+
+pub(super) fn mark(step: &Step) -> &'static str {
+    match step.severity {
+        Severity::Ok => "ok",
+        Severity::Note => "note",
+        Severity::Warning => "warn",
+        Severity::Blocked => "NO",
+    }
+}

@@ -1,0 +1,39 @@
+//! One finding about a request.
+
+/// How a finding affects the request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Severity {
+    Ok,
+    /// It has no effect on the request, but the operator should know.
+    Note,
+    /// Something is wrong or unknown, but the request may still succeed.
+    Warning,
+    /// The request fails.
+    Blocked,
+}
+
+/// A finding on the way.
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) struct Step {
+    pub(crate) about: &'static str,
+    pub(crate) severity: Severity,
+    pub(crate) text: String,
+}
+
+impl Step {
+    pub(crate) fn good(about: &'static str, text: impl Into<String>) -> Self {
+        Self { about, severity: Severity::Ok, text: text.into() }
+    }
+    pub(crate) fn note(about: &'static str, text: impl Into<String>) -> Self {
+        Self { about, severity: Severity::Note, text: text.into() }
+    }
+    pub(crate) fn warning(about: &'static str, text: impl Into<String>) -> Self {
+        Self { about, severity: Severity::Warning, text: text.into() }
+    }
+    pub(crate) fn bad(about: &'static str, text: impl Into<String>) -> Self {
+        Self { about, severity: Severity::Blocked, text: text.into() }
+    }
+    pub(crate) fn stops(&self) -> bool {
+        self.severity == Severity::Blocked
+    }
+}
