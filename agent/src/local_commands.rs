@@ -18,7 +18,9 @@ impl Local for Program {
     }
 
     fn check_auto_config(&self, settings: &config::settings::AutoConfigSettings) -> Result<(), String> {
-        auth_methods::AutoConfigAuthorizer::new(&settings.jwt, &settings.claim_assertions).map(drop)
+        auth_methods::AutoConfigAuthorizer::new(&settings.jwt, &settings.claim_assertions)
+            .map(drop)
+            .map_err(|e| e.to_string())
     }
 
     fn check_startup(&self, config: &RuntimeConfig) -> Result<(), String> {
@@ -54,7 +56,9 @@ impl Local for Program {
             return Ok(Vec::new());
         }
         let mut nowhere = io::sink();
-        let converted = consul_snapshot::convert(state, &mut nowhere, auth_methods::Logins::check_stored);
+        let converted = consul_snapshot::convert(state, &mut nowhere, |method, rules| {
+            auth_methods::Logins::check_stored(method, rules).map_err(|e| e.to_string())
+        });
         let losses = converted.map_err(|e| e.to_string())?.losses.into_iter().map(|loss| {
             let summary = loss.to_string();
             Loss {

@@ -1,8 +1,9 @@
 //! Auth methods on this server: what they need of the replicated state, and of the network.
 
 use crate::{base::Base, convert};
-use auth_methods::{Deps, HttpFetch, Logins, Machine, State};
+use auth_methods::{Deps, Logins, State};
 use checks::Environment;
+use cloud_credentials::{HttpFetch, aws::Machine};
 use rpc::{Reader as _, Service, Writer as _};
 use runtime::BoxFuture;
 use std::sync::Arc;
@@ -89,5 +90,5 @@ pub(crate) fn aws_bearer_token(asked: &cli::AwsLogin) -> Result<String, String> 
     let web = HttpFetch::new(&environment);
     let near = HttpFetch::for_metadata();
     let machine = Machine::of_process(&web, &near, runtime::WallClock::unix_ms(&runtime::SystemClock));
-    runtime.block_on(asked.bearer_token(&machine))
+    runtime.block_on(asked.bearer_token(&machine)).map_err(|e| e.to_string())
 }

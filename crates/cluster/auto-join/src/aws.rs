@@ -5,8 +5,9 @@ use crate::{
     found::Found,
     host::{decode, refused},
 };
-use auth_methods::{AwsService, AwsSource, Machine};
+use cloud_credentials::aws::{AwsService, AwsSource, Machine};
 use config::auto_join::{AddressType, Aws, AwsResource};
+use futures_util::TryFutureExt as _;
 use roxmltree::{Document, Node};
 use serde_json::{Value, json};
 use url::form_urlencoded::Serializer;
@@ -28,7 +29,8 @@ pub(crate) async fn lookup(host: &Host, query: &Aws, found: &mut Found) -> Resul
         region,
         ..AwsSource::default()
     };
-    let service = |name| AwsService::new(&machine, name, &source, query.endpoint.as_deref());
+    let service =
+        |name| AwsService::new(&machine, name, &source, query.endpoint.as_deref()).map_err(|e| e.to_string());
     match &query.resource {
         AwsResource::Instances(address) => {
             instances(&service("ec2").await?, &query.tag, *address, found).await
@@ -69,7 +71,7 @@ async fn instances(
             .extend_pairs([("Filter.2.Name", "instance-state-name"), ("Filter.2.Value.1", "running")])
             .extend_pairs(token.map(|token: String| ("NextToken", token)))
             .finish();
-        let answer = ec2.post(Vec::new(), &form).await?;
+        let answer = ec2.post(Vec::new(), &form).await.map_err(|e| e.to_string())?;
         let document = Document::parse(&answer.body);
         if answer.status != 200 {
             let field = |name| text(document.as_ref().ok()?.root_element(), &["Errors", "Error", name]);
@@ -148,7 +150,7 @@ async fn call(ecs: &AwsService<'_>, action: &str, request: &Value) -> Result<Val
         ("Content-Type".to_owned(), "application/x-amz-json-1.1".to_owned()),
         ("X-Amz-Target".to_owned(), format!("AmazonEC2ContainerServiceV20141113.{action}")),
     ];
-    let answer = ecs.post(headers, &request.to_string()).await?;
+    let answer = ecs.post(headers, &request.to_string()).await.map_err(|e| e.to_string())?;
     // The letter case depends on the kind of error.
     let message = if answer.body.contains("\"Message\"") { "/Message" } else { "/message" };
     decode(action, answer.status, answer.body.as_bytes(), message)

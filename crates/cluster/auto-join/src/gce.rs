@@ -1,8 +1,9 @@
 //! Compute Engine instances.
 
-use crate::{Host, found::Found, google, host::refused};
-use auth_methods::Request;
+use crate::{Host, found::Found, host::refused};
+use cloud_credentials::Request;
 use config::auto_join::Gce;
+use google_credentials::GoogleError;
 use serde::Deserialize;
 use std::{
     collections::BTreeMap,
@@ -103,7 +104,7 @@ async fn own_project(host: &Host) -> Result<String, String> {
         headers: vec![("Metadata-Flavor".to_owned(), "Google".to_owned())],
         ..Request::default()
     };
-    let answer = host.metadata.fetch(request).await?;
+    let answer = host.metadata.fetch(request).await.map_err(|e| e.to_string())?;
     match answer.status {
         200 => Ok(answer.body.trim().to_owned()),
         status => Err(refused("the metadata request", status, "no project ID")),
@@ -111,10 +112,13 @@ async fn own_project(host: &Host) -> Result<String, String> {
 }
 
 /// The headers that authenticate a request.
-async fn authenticate(host: &Host, query: &Gce) -> Result<Vec<(String, String)>, String> {
+async fn authenticate(host: &Host, query: &Gce) -> Result<Vec<(String, String)>, GoogleError> {
     let named = query.credentials_file.clone().or_else(|| host.variable(&["GOOGLE_APPLICATION_CREDENTIALS"]));
     let of_gcloud = host
         .variable(&["HOME"])
         .map(|home| Path::new(&home).join(".config/gcloud/application_default_credentials.json"));
-    google::headers(named.map(PathBuf::from).or(of_gcloud.filter(|path| path.exists())).as_deref()).await
+    google_credentials::headers(
+        named.map(PathBuf::from).or(of_gcloud.filter(|path| path.exists())).as_deref(),
+    )
+    .await
 }

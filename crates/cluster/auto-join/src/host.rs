@@ -1,10 +1,10 @@
 //! What lookups use of the host, and the HTTP helpers that providers share.
 
-use auth_methods::{Fetch, HttpFetch, Request};
+use cloud_credentials::{Fetch, HttpFetch, Request};
 use runtime::WallClock;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use std::{error::Error, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 use url::Url;
 
 /// Largest page of a provider's response, in bytes.
@@ -59,7 +59,7 @@ impl Host {
         headers: Vec<(String, String)>,
     ) -> Result<T, String> {
         let request = Request { method: "GET", url: url.to_string(), headers, ..Request::default() };
-        let answer = self.web.fetch(request).await?;
+        let answer = self.web.fetch(request).await.map_err(|e| e.to_string())?;
         decode(url.path(), answer.status, answer.body.as_bytes(), "/error/message")
     }
 }
@@ -85,26 +85,4 @@ pub(crate) fn decode<T: DeserializeOwned>(
 /// The error for a response with another status than 200.
 pub(crate) fn refused(operation: &str, status: u16, message: &str) -> String {
     format!("{operation} failed with status {status}: {message}")
-}
-
-/// An error of a library with its causes, which it may or may not have included.
-pub(crate) fn with_causes(error: &dyn Error) -> String {
-    let mut text = error.to_string();
-    for cause in std::iter::successors(error.source(), |&cause| cause.source()).map(ToString::to_string) {
-        if !text.contains(&cause) {
-            text = format!("{text}: {cause}");
-        }
-    }
-    text
-}
-
-/// The innermost cause of an error, for libraries whose outer messages only describe their retries.
-pub(crate) fn root_cause(error: &dyn Error) -> String {
-    error.source().map_or_else(|| error.to_string(), root_cause)
-}
-
-/// The libraries of Google and Kubernetes panic without a process-wide TLS provider.
-pub(crate) fn install_tls_provider() {
-    // It fails only if one is installed already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
 }

@@ -7,7 +7,6 @@ mod aws;
 mod azure;
 mod found;
 mod gce;
-mod google;
 mod host;
 mod kubernetes;
 mod source;
@@ -15,6 +14,5 @@ mod source;
 mod tests;
 
 pub use found::Address;
-pub use google::google_access_token;
 pub use host::Host;
 pub use source::{Source, Targets};

@@ -11,14 +11,18 @@ pub struct Environment {
     docker_host: Option<String>,
 }
 
+/// A PEM text that should list CAs contains no certificate.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("the text of authorities holds no PEM certificate")]
+pub struct NoCertificate;
+
 impl Environment {
     /// A copy that trusts only the CAs in `pem`.
     ///
     /// # Errors
     /// `pem` contains no certificate.
-    pub fn trusting(&self, pem: &str) -> Result<Self, String> {
-        let authorities =
-            HostAuthorities::only(pem).ok_or("the text of authorities holds no PEM certificate")?;
+    pub fn trusting(&self, pem: &str) -> Result<Self, NoCertificate> {
+        let authorities = HostAuthorities::only(pem).ok_or(NoCertificate)?;
         Ok(Self { authorities, ..self.clone() })
     }
 

@@ -18,6 +18,6 @@ pub mod wire;
 
 pub use address::redact_url;
 pub use client::{Client, Response, ResponseTail};
-pub use environment::Environment;
+pub use environment::{Environment, NoCertificate};
 pub use request::{Request, TlsOptions, USER_AGENT};
 pub use tail::Tail;

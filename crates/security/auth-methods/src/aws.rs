@@ -4,28 +4,20 @@
 //! What is sent on is written by whoever logs in. So it goes to nobody but AWS, or the place that the operator names; it asks
 //! nothing but who they are; and the answer counts only in the form that AWS has for it.
 
-mod credentials;
-mod endpoints;
 mod login;
-mod machine;
-mod profiles;
-mod service;
-mod sign;
 mod signed;
 
-pub use credentials::{AwsSource, aws_credentials};
-pub use login::AwsLogin;
-pub use machine::Machine;
-pub use service::AwsService;
-pub use sign::Keys as AwsKeys;
+pub use login::{AwsLogin, AwsLoginError};
 
 use crate::{
     Identity,
     arn::{Principal, is_pattern},
     decode::{Slot, decode},
-    fetch::Fetch,
 };
-use roxmltree::{Document, Node};
+use cloud_credentials::{
+    Fetch,
+    aws::xml::{find, parse, text},
+};
 use serde_json::Value;
 use signed::{SERVER_ID, Service, Signed};
 use types::Str;
@@ -120,7 +112,7 @@ pub(crate) async fn identify(s: &Settings, bearer: &str, fetch: &dyn Fetch) -> R
     let sts = Service { name: "STS", hosts: &["sts", "sts-fips"], endpoint: &s.sts_endpoint };
     request.asks(&["GetCallerIdentity"], &[])?;
     let answer = send(&request, &sts, s, fetch).await?;
-    let document = parse(&answer)?;
+    let document = parse(&answer).map_err(|e| e.to_string())?;
     let told = find(document.root(), &["GetCallerIdentityResponse", "GetCallerIdentityResult"])
         .ok_or("STS says nothing of the caller")?;
     let arn = text(told, "Arn");
@@ -135,7 +127,7 @@ pub(crate) async fn identify(s: &Settings, bearer: &str, fetch: &dyn Fetch) -> R
     let mut known = s.blank();
     if s.details {
         let answer = entity(&request, &principal, s, fetch).await?;
-        let document = parse(&answer)?;
+        let document = parse(&answer).map_err(|e| e.to_string())?;
         let (path, id_name) = match principal.kind {
             "user" => (["GetUserResponse", "GetUserResult", "User"], "UserId"),
             _ => (["GetRoleResponse", "GetRoleResult", "Role"], "RoleId"),
@@ -209,18 +201,4 @@ async fn send(
         }
         return Ok(answer.body);
     }
-}
-
-fn parse(text: &str) -> Result<Document<'_>, String> {
-    // The library refuses document types, so nothing in it grows.
-    Document::parse(text).map_err(|e| format!("error parsing the answer of AWS: {e}"))
-}
-
-/// The first element at the end of a path of names.
-fn find<'a, 'i>(from: Node<'a, 'i>, path: &[&str]) -> Option<Node<'a, 'i>> {
-    path.iter().try_fold(from, |node, name| node.children().find(|child| child.tag_name().name() == *name))
-}
-
-fn text<'a>(node: Node<'a, '_>, name: &str) -> &'a str {
-    find(node, &[name]).and_then(|found| found.text()).unwrap_or_default()
 }

@@ -1,11 +1,11 @@
 //! JSON documents that providers publish, such as their keys, kept for a while.
 
 use crate::{
-    fetch::{Fetch, Request, quoted},
     jwt::Token,
     keys::Key,
     method::{KeySource, Place},
 };
+use cloud_credentials::{Fetch, Request, quoted};
 use lru::LruCache;
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -94,7 +94,7 @@ impl Documents {
         for _ in 0..=REDIRECTS_MAX {
             let authorities = place.authorities.clone();
             let request = Request { method: "GET", url: url.clone(), authorities, ..Request::default() };
-            let answer = self.fetch.fetch(request).await?;
+            let answer = self.fetch.fetch(request).await.map_err(|e| e.to_string())?;
             match answer.status {
                 200 => {
                     let document = serde_json::from_str(&answer.body);

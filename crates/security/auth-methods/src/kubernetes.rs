@@ -1,11 +1,7 @@
 //! Service accounts of Kubernetes: its API server says whose a token is.
 
-use crate::{
-    Identity,
-    fetch::{Answer, Fetch, Request, quoted},
-    jwt::Parts,
-    method::Kubernetes,
-};
+use crate::{Identity, jwt::Parts, method::Kubernetes};
+use cloud_credentials::{Answer, Fetch, Request, quoted};
 use serde_json::{Value, json};
 use types::Str;
 
@@ -75,7 +71,7 @@ async fn ask(
     ];
     let url = format!("{}{path}", method.host.trim_end_matches('/'));
     let request = Request { method: verb, url, headers, body, authorities: method.authorities.clone() };
-    let Answer { status, body, .. } = fetch.fetch(request).await?;
+    let Answer { status, body, .. } = fetch.fetch(request).await.map_err(|e| e.to_string())?;
     let read = serde_json::from_str::<Value>(&body);
     if !(200..300).contains(&status) {
         let message = read.ok().and_then(|v| v["message"].as_str().map(quoted)).unwrap_or_default();

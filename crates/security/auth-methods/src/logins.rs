@@ -2,18 +2,18 @@
 
 mod auto_config;
 
-pub use auto_config::AutoConfigAuthorizer;
+pub use auto_config::{AuthorizerError, AutoConfigAuthorizer};
 
 use crate::{
     Identity, aws,
     binding::{self, Bound, fits},
     documents::Documents,
-    fetch::Fetch,
     kubernetes,
     method::{self, KeySource, Method},
     oidc::{self, Begun},
     template::fill,
 };
+use cloud_credentials::Fetch;
 use parking_lot::Mutex;
 use rand::{Rng as _, RngCore as _};
 use rand_chacha::ChaCha8Rng;
@@ -70,6 +70,22 @@ pub struct Deps {
     pub primary: bool,
 }
 
+/// Why a stored auth method would not work. The messages are those with which a write is refused.
+#[derive(Debug, thiserror::Error)]
+pub enum StoredMethodError {
+    /// The method's own settings are invalid.
+    #[error("{0}")]
+    Method(String),
+    /// One of its binding rules is invalid.
+    #[error("{reason}")]
+    Rule {
+        /// The rule's ID.
+        id: Str,
+        /// What is wrong with it.
+        reason: String,
+    },
+}
+
 /// Auth methods at work.
 pub struct Logins {
     documents: Documents,
@@ -98,10 +114,13 @@ impl Logins {
     ///
     /// # Errors
     /// Why logins would not work as configured.
-    pub fn check_stored(method: &AuthMethod, rules: &[BindingRule]) -> Result<(), String> {
-        method::check(method, None, true)?;
-        let settings = Method::read(method)?;
-        rules.iter().try_for_each(|rule| binding::check(rule, &settings))
+    pub fn check_stored(method: &AuthMethod, rules: &[BindingRule]) -> Result<(), StoredMethodError> {
+        method::check(method, None, true).map_err(StoredMethodError::Method)?;
+        let settings = Method::read(method).map_err(StoredMethodError::Method)?;
+        rules.iter().try_for_each(|rule| {
+            binding::check(rule, &settings)
+                .map_err(|reason| StoredMethodError::Rule { id: rule.id.clone(), reason })
+        })
     }
 
     /// Asks nobody yet.

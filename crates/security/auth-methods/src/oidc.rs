@@ -7,12 +7,12 @@
 use crate::{
     Identity,
     documents::Documents,
-    fetch::{Request, quoted},
     jwt::{Expected, Token, is_for},
     keys::BASE64,
     method::{KeySource, Oidc, Place},
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use cloud_credentials::{Request, quoted};
 use ring::{
     aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey},
     digest::{SHA256, digest},
@@ -260,7 +260,7 @@ async fn exchange(
 ) -> Result<Value, String> {
     let request = exchange_request(oidc, begun, code, provider)?;
     let failed = |e: String| format!("Error exchanging oidc code: {e}");
-    let answer = documents.fetch().fetch(request).await.map_err(failed)?;
+    let answer = documents.fetch().fetch(request).await.map_err(|e| failed(e.to_string()))?;
     let read = serde_json::from_str::<Value>(&answer.body);
     if answer.status != 200 {
         let told = read.unwrap_or_default();

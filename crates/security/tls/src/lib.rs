@@ -41,3 +41,4 @@ pub use refusals::Refusals;
 pub use settings::{LoadError, Part, Settings, server_name};
 pub use state::{Fingerprint, Tls};
 pub use stream::Prefixed;
+pub use suites::install_default_provider;

@@ -20,6 +20,12 @@ pub(crate) fn all() -> CryptoProvider {
     }
 }
 
+/// Makes ring the process-wide provider, unless there is one. The client libraries of Kubernetes and cloud providers panic without it.
+pub fn install_default_provider() {
+    // It fails only if one is installed already.
+    let _ = ring::default_provider().install_default();
+}
+
 /// The library with the suites that the part allows. Suites of TLS 1.3 are not subject to choice.
 pub(crate) fn provider(part: &Part) -> Result<CryptoProvider, LoadError> {
     let mut provider = all();

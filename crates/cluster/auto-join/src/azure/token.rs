@@ -1,7 +1,6 @@
 //! Access tokens from Microsoft Entra ID or a managed identity, through `azure_identity`.
 
-use crate::{Host, host::root_cause};
-use auth_methods::Fetch;
+use crate::Host;
 use azure_core::{
     credentials::{Secret, TokenCredential},
     error::{Error, ErrorKind},
@@ -14,6 +13,7 @@ use azure_identity::{
     ManagedIdentityCredential, ManagedIdentityCredentialOptions, UserAssignedId, WorkloadIdentityCredential,
     WorkloadIdentityCredentialOptions,
 };
+use cloud_credentials::{Fetch, causes::root_cause};
 use config::auto_join::Azure;
 use runtime::BoxFuture;
 use std::{fmt, sync::Arc};
@@ -84,7 +84,7 @@ impl HttpClient for Client {
         Self: 'f,
     {
         let url = request.url().as_str();
-        let request = auth_methods::Request {
+        let request = cloud_credentials::Request {
             method: request.method().as_str(),
             url: match (&self.metadata, url.strip_prefix(METADATA)) {
                 (Some(host), Some(path)) => format!("{}{path}", host.trim_end_matches('/')),
@@ -100,12 +100,15 @@ impl HttpClient for Client {
                 // Token requests are not streamed.
                 Body::SeekableStream(_) => String::new(),
             },
-            ..auth_methods::Request::default()
+            ..cloud_credentials::Request::default()
         };
         Box::pin(async move {
             // The library would retry an I/O error beyond the lookup's timeout, which would hide the cause.
-            let answer =
-                self.fetch.fetch(request).await.map_err(|e| Error::with_message(ErrorKind::Other, e))?;
+            let answer = self
+                .fetch
+                .fetch(request)
+                .await
+                .map_err(|e| Error::with_message(ErrorKind::Other, e.to_string()))?;
             Ok(AsyncRawResponse::from_bytes(answer.status.into(), Headers::new(), answer.body))
         })
     }

@@ -1,9 +1,7 @@
 //! A Kubernetes client from a kubeconfig file or the pod's service account.
 
-use crate::{
-    Host,
-    host::{install_tls_provider, with_causes},
-};
+use crate::Host;
+use cloud_credentials::causes::with_causes;
 use kube::{
     Client, Config, Error,
     client::AuthError,
@@ -18,7 +16,7 @@ pub(super) async fn connect(
     kubeconfig: Option<String>,
     blocking: &Arc<Semaphore>,
 ) -> Result<Client, String> {
-    install_tls_provider();
+    tls::install_default_provider();
     let has_default = host.variable(&["KUBECONFIG"]).is_some()
         || host.variable(&["HOME"]).is_some_and(|home| Path::new(&home).join(".kube/config").exists());
     let permit = blocking.clone().try_acquire_owned();

@@ -120,7 +120,9 @@ fn unpack(archive: impl Read) -> io::Result<(State, Vec<Loss>)> {
     let limits = Limits { state_bytes_max: STATE_BYTES_MAX };
     let read = archive::read_with(archive, limits, |state| {
         if consul_snapshot::is_consul(state)? {
-            let converted = consul_snapshot::convert(state, &mut out, auth_methods::Logins::check_stored);
+            let converted = consul_snapshot::convert(state, &mut out, |method, rules| {
+                auth_methods::Logins::check_stored(method, rules).map_err(|e| e.to_string())
+            });
             return converted.map(Some).map_err(io::Error::other);
         }
         let mut verifier = SnapshotVerifier::new(&mut out);

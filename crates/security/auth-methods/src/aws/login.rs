@@ -1,17 +1,17 @@
 //! The other side of `aws-iam`: what somebody logs in with whose keys are from AWS.
 
-use super::{
-    credentials,
-    endpoints::{self, Endpoint},
-    find,
-    machine::Machine,
-    parse,
-    sign::{Keys, Scope, signed_form},
-    signed::{ENTITY, SERVER_ID},
-    text,
-};
-use crate::{arn::Principal, fetch::Request};
+use super::signed::{ENTITY, SERVER_ID};
+use crate::arn::Principal;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use cloud_credentials::{
+    Request,
+    aws::{
+        AwsError, Keys, Machine, Scope, default_chain,
+        endpoints::{self, Endpoint},
+        signed_form,
+        xml::{find, parse, text},
+    },
+};
 use serde_json::{Map, Value, json};
 use url::Url;
 
@@ -36,17 +36,40 @@ pub struct AwsLogin {
     pub include_entity: bool,
 }
 
+/// Why no bearer token was made.
+#[derive(Debug, thiserror::Error)]
+pub enum AwsLoginError {
+    /// A secret access key was given without its ID.
+    #[error("-aws-secret-access-key needs -aws-access-key-id")]
+    MissingKeyId,
+    /// An access key ID was given without its secret.
+    #[error("-aws-access-key-id needs -aws-secret-access-key")]
+    MissingSecret,
+    /// This STS endpoint lacks a host or has a path.
+    #[error("{0:?} is no URL of a host")]
+    StsEndpoint(String),
+    /// The IAM endpoint of the region is not a URL.
+    #[error("{0}")]
+    IamEndpoint(url::ParseError),
+    /// STS returned this ARN, which is neither a user nor a role.
+    #[error("AWS does not say that these keys belong to a user or a role: {0:?}")]
+    UnknownPrincipal(String),
+    /// There are no credentials, or a request failed.
+    #[error(transparent)]
+    Aws(#[from] AwsError),
+}
+
 impl AwsLogin {
-    async fn keys(&self, machine: &Machine<'_>, sts: &Endpoint) -> Result<Keys, String> {
+    async fn keys(&self, machine: &Machine<'_>, sts: &Endpoint) -> Result<Keys, AwsLoginError> {
         match (self.access_key_id.is_empty(), self.secret_access_key.is_empty()) {
-            (true, true) => credentials::resolve(machine, sts).await,
+            (true, true) => Ok(default_chain(machine, sts).await?),
             (false, false) => Ok(Keys {
                 id: self.access_key_id.clone(),
                 secret: self.secret_access_key.clone(),
                 session: self.session_token.clone(),
             }),
-            (true, false) => Err("-aws-secret-access-key needs -aws-access-key-id".to_owned()),
-            (false, true) => Err("-aws-access-key-id needs -aws-secret-access-key".to_owned()),
+            (true, false) => Err(AwsLoginError::MissingKeyId),
+            (false, true) => Err(AwsLoginError::MissingSecret),
         }
     }
 
@@ -54,7 +77,7 @@ impl AwsLogin {
     ///
     /// # Errors
     /// Where no keys are found, or AWS does not say who they belong to.
-    pub async fn bearer_token(&self, machine: &Machine<'_>) -> Result<String, String> {
+    pub async fn bearer_token(&self, machine: &Machine<'_>) -> Result<String, AwsLoginError> {
         let region = if self.region.is_empty() { machine.region() } else { self.region.clone() };
         let mut endpoint = endpoints::sts(&region);
         if !self.sts_endpoint.is_empty() {
@@ -63,7 +86,7 @@ impl AwsLogin {
         let sts = Url::parse(&endpoint.url)
             .ok()
             .filter(|url| url.has_host() && url.path() == "/")
-            .ok_or_else(|| format!("{:?} is no URL of a host", endpoint.url))?;
+            .ok_or_else(|| AwsLoginError::StsEndpoint(endpoint.url.clone()))?;
         let keys = self.keys(machine, &endpoint).await?;
         let of_sts = Scope { region: &endpoint.region, service: "sts", unix_ms: machine.now_ms };
         let mut headers = Vec::new();
@@ -72,10 +95,10 @@ impl AwsLogin {
         }
         if self.include_entity {
             let question = signed_form(&keys, of_sts, &sts, Vec::new(), WHO_AM_I)?;
-            let form = about(&machine.fetch.fetch(question).await?.body)?;
+            let form = about(&machine.fetch.fetch(question).await.map_err(AwsError::Fetch)?.body)?;
             let endpoint = endpoints::iam(&region);
             let of_iam = Scope { region: &endpoint.region, service: "iam", unix_ms: machine.now_ms };
-            let iam = Url::parse(&endpoint.url).map_err(|e| e.to_string())?;
+            let iam = Url::parse(&endpoint.url).map_err(AwsLoginError::IamEndpoint)?;
             let question = signed_form(&keys, of_iam, &iam, headers.clone(), &form)?;
             for (part, value) in [
                 ("Method", question.method.to_owned()),
@@ -98,12 +121,11 @@ impl AwsLogin {
 }
 
 /// The question for the path and the tags of whom STS names.
-fn about(answer: &str) -> Result<String, String> {
+fn about(answer: &str) -> Result<String, AwsLoginError> {
     let document = parse(answer)?;
     let told = find(document.root(), &["GetCallerIdentityResponse", "GetCallerIdentityResult"]);
     let arn = told.map_or("", |told| text(told, "Arn"));
-    let principal = Principal::read(arn)
-        .ok_or_else(|| format!("AWS does not say that these keys belong to a user or a role: {arn:?}"))?;
+    let principal = Principal::read(arn).ok_or_else(|| AwsLoginError::UnknownPrincipal(arn.to_owned()))?;
     let (action, field) =
         if principal.kind == "user" { ("GetUser", "UserName") } else { ("GetRole", "RoleName") };
     let mut form = url::form_urlencoded::Serializer::new(String::new());

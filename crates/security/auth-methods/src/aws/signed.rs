@@ -1,8 +1,7 @@
 //! Requests that somebody has signed for AWS (Signature Version 4), and the bounds within which they are sent on.
 
-use super::endpoints::is_service_host;
-use crate::fetch::Request;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use cloud_credentials::{Request, aws::endpoints::is_service_host};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use url::{Host, Url};

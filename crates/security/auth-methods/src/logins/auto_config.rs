@@ -3,10 +3,10 @@
 use super::{Logins, State, refused, unexpected};
 use crate::{
     binding::fits,
-    fetch::quoted,
     method::{Jwt, claim_shape},
     template::fill,
 };
+use cloud_credentials::quoted;
 use filter::Filter;
 use ring::digest::{SHA256, digest};
 use serde_json::Value;
@@ -28,18 +28,33 @@ pub struct AutoConfigAuthorizer {
     checks_partition: bool,
 }
 
+/// An invalid setting in `auto_config.authorization.static`.
+#[derive(Debug, thiserror::Error)]
+pub enum AuthorizerError {
+    /// The settings for verifying a JWT are invalid.
+    #[error("auto_config.authorization.static has invalid configuration: {0}")]
+    Jwt(String),
+    /// A claim assertion is invalid.
+    #[error("auto_config.authorization.static.claim_assertion {assertion:?} is invalid: {reason}")]
+    Assertion {
+        /// The assertion as it was written.
+        assertion: String,
+        /// What is wrong with it.
+        reason: String,
+    },
+}
+
 impl AutoConfigAuthorizer {
     /// `config` has the shape of a `jwt` auth method's `Config`.
     ///
     /// # Errors
     /// Names the invalid setting.
-    pub fn new(config: &Value, assertions: &[Str]) -> Result<Self, String> {
-        const KEY: &str = "auto_config.authorization.static";
-        let jwt = Jwt::read(config).map_err(|e| format!("{KEY} has invalid configuration: {e}"))?;
+    pub fn new(config: &Value, assertions: &[Str]) -> Result<Self, AuthorizerError> {
+        let jwt = Jwt::read(config).map_err(AuthorizerError::Jwt)?;
         for assertion in assertions {
             expand(assertion, "node", "partition")
                 .and_then(|sample| Filter::over_names(&sample, claim_shape).map_err(|e| e.to_string()))
-                .map_err(|e| format!("{KEY}.claim_assertion {:?} is invalid: {e}", assertion.as_str()))?;
+                .map_err(|reason| AuthorizerError::Assertion { assertion: assertion.to_string(), reason })?;
         }
         let checks_partition = assertions.iter().any(|text| expand(text, "", "a") != expand(text, "", "b"));
         Ok(Self { jwt, assertions: assertions.to_vec(), checks_partition })

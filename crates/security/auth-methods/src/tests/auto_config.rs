@@ -8,7 +8,7 @@ use types::{SecretToken, Str, Tenancy};
 fn authorizer(mut config: Value, assertion: &str) -> Result<AutoConfigAuthorizer, String> {
     config["ClaimMappings"] = json!({"sub": "node", "team": "team"});
     config["ListClaimMappings"] = json!({"nodes": "nodes"});
-    AutoConfigAuthorizer::new(&config, &[Str::new(assertion)])
+    AutoConfigAuthorizer::new(&config, &[Str::new(assertion)]).map_err(|e| e.to_string())
 }
 
 #[tokio::test]

@@ -1,9 +1,10 @@
 //! What the command signs, the server understands: wherever the keys are found.
 
 use super::support::{NOW, Server, Web};
-use crate::{AwsLogin, Machine};
+use crate::AwsLogin;
+use cloud_credentials::aws::Machine;
 use serde_json::{Value, json};
-use std::{collections::BTreeMap, path::Path};
+use std::{collections::BTreeMap, io, path::Path};
 
 const STS: &str = "https://sts.eu-west-1.amazonaws.com/";
 const IAM: &str = "https://iam.amazonaws.com/";
@@ -26,13 +27,15 @@ async fn bearer(web: &Web, asked: &AwsLogin, has: &Value, files: &Value) -> Resu
         variable: &|name| text(has, name),
         file: &|path: &Path| text(files, &path.display().to_string()),
         process: &|line| {
-            Box::pin(std::future::ready(text(files, line).ok_or_else(|| "exit status: 127".to_owned())))
+            Box::pin(std::future::ready(
+                text(files, line).ok_or_else(|| io::Error::other("exit status: 127")),
+            ))
         },
         fetch: web,
         near: web,
         now_ms: NOW * 1000,
     };
-    asked.bearer_token(&machine).await
+    asked.bearer_token(&machine).await.map_err(|e| e.to_string())
 }
 
 fn keys_in_environment() -> Value {

@@ -1,7 +1,8 @@
 //! Keys that sign, a web that answers, and a state that remembers.
 
-use crate::{Answer, Deps, Fetch, Logins, Request, State, keys::BASE64};
+use crate::{Deps, Logins, State, keys::BASE64};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use cloud_credentials::{Answer, Fetch, FetchError, Request};
 use parking_lot::Mutex;
 use ring::{
     rand::SystemRandom,
@@ -81,11 +82,13 @@ impl Web {
 }
 
 impl Fetch for Web {
-    fn fetch(&self, request: Request) -> BoxFuture<'_, Result<Answer, String>> {
+    fn fetch(&self, request: Request) -> BoxFuture<'_, Result<Answer, FetchError>> {
         let what = format!("{} {}", request.method, request.url);
         self.asked.lock().push(request);
         let answer = self.answers.lock().get(&what).cloned();
-        Box::pin(std::future::ready(answer.ok_or_else(|| format!("{what}: connection refused"))))
+        Box::pin(std::future::ready(
+            answer.ok_or_else(|| FetchError::Transport(format!("{what}: connection refused"))),
+        ))
     }
 }
 

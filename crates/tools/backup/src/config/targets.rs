@@ -6,7 +6,7 @@ use super::{
     values::{Collected, Values},
 };
 use crate::Lookup;
-use auth_methods::AwsSource;
+use cloud_credentials::aws::AwsSource;
 use object_store::path::Path;
 use std::path::PathBuf;
 use url::Url;

@@ -41,8 +41,7 @@ pub(crate) struct Bucket {
 
 impl Bucket {
     pub(super) fn connect(settings: &config::Bucket) -> Result<Self, String> {
-        // An error means that a provider is installed already.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        tls::install_default_provider();
         let store = client(settings).map_err(describe)?;
         Ok(Self {
             store,

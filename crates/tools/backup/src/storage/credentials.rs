@@ -1,6 +1,6 @@
 //! Credentials that `object_store` lacks: AWS profiles and roles, and Google's federation and impersonation.
 
-use auth_methods::{AwsSource, aws_credentials};
+use cloud_credentials::aws::{AwsSource, aws_credentials};
 use object_store::{
     CredentialProvider, Error,
     aws::{AwsCredential, AwsCredentialProvider},
@@ -24,7 +24,7 @@ pub(super) fn aws(source: AwsSource) -> AwsCredentialProvider {
     cached("S3", move || {
         let source = source.clone();
         Box::pin(async move {
-            let keys = aws_credentials(&source).await?;
+            let keys = aws_credentials(&source).await.map_err(|e| e.to_string())?;
             let token = Some(keys.session).filter(|token| !token.is_empty());
             Ok(AwsCredential { key_id: keys.id, secret_key: keys.secret, token })
         })
@@ -38,7 +38,8 @@ pub(super) fn google(file: &Path) -> Option<GcpCredentialProvider> {
     Some(cached("GCS", move || {
         let file = file.clone();
         Box::pin(async move {
-            let bearer = crate::within(TOKEN_TIMEOUT, auto_join::google_access_token(&file)).await?;
+            let token = async { google_credentials::access_token(&file).await.map_err(|e| e.to_string()) };
+            let bearer = crate::within(TOKEN_TIMEOUT, token).await?;
             Ok(GcpCredential { bearer })
         })
     }))

@@ -73,14 +73,14 @@ fn validate<'a>(
             write.purpose = if id.name == ANONYMOUS { TokenPurpose::Update } else { TokenPurpose::Create };
             acl(AclCommand::TokenSet(write.into()))?;
         }
-        Kind::AuthMethod => Logins::check_stored(&method(object)?, &[])?,
+        Kind::AuthMethod => Logins::check_stored(&method(object)?, &[]).map_err(message)?,
         Kind::BindingRule => {
             let rule = request::binding_rule(&bytes(object), &tenancy).map_err(message)?;
             let parent = object.needs.first().and_then(|need| listing.objects.get(need));
             // An invalid method has its own finding.
             let parent = parent.and_then(|parent| method(parent).ok());
             if let Some(parent) = parent.filter(|parent| Logins::check_stored(parent, &[]).is_ok()) {
-                Logins::check_stored(&parent, &[rule])?;
+                Logins::check_stored(&parent, &[rule]).map_err(message)?;
             }
         }
         Kind::Config => {

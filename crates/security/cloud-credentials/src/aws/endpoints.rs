@@ -69,9 +69,11 @@ fn partition(region: &str) -> Option<&'static Partition> {
 }
 
 /// A service's URL, and the region for which requests to it are signed.
-pub(super) struct Endpoint {
-    pub(super) url: String,
-    pub(super) region: String,
+pub struct Endpoint {
+    /// The URL.
+    pub url: String,
+    /// The signing region.
+    pub region: String,
 }
 
 /// The URL of a regional service.
@@ -80,7 +82,7 @@ pub(super) fn regional(service: &str, region: &str) -> String {
 }
 
 /// STS of a region; the global endpoint without one.
-pub(super) fn sts(region: &str) -> Endpoint {
+pub fn sts(region: &str) -> Endpoint {
     match region {
         "" | "aws-global" => Endpoint {
             url: "https://sts.amazonaws.com/".to_owned(),
@@ -91,13 +93,13 @@ pub(super) fn sts(region: &str) -> Endpoint {
 }
 
 /// IAM of a region's partition.
-pub(super) fn iam(region: &str) -> Endpoint {
+pub fn iam(region: &str) -> Endpoint {
     let Partition { domain, iam_host, iam_region, .. } = partition(region).unwrap_or(&COMMERCIAL);
     Endpoint { url: format!("https://{iam_host}.{domain}/"), region: (*iam_region).to_owned() }
 }
 
 /// Whether `host` is an endpoint of one of `services`. Customers control other names in the same domains, such as S3 buckets.
-pub(super) fn is_service_host(host: &str, services: &[&str]) -> bool {
+pub fn is_service_host(host: &str, services: &[&str]) -> bool {
     let Some((_, rest)) = host.split_once('.').filter(|(service, _)| services.contains(service)) else {
         return false;
     };

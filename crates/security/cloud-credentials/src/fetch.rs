@@ -1,5 +1,6 @@
-//! Questions to those whom auth methods trust.
+//! The interface for HTTP requests to identity providers and cloud APIs.
 
+use outbound::NoCertificate;
 use runtime::BoxFuture;
 
 /// An HTTP request. It may hold secrets and is never logged.
@@ -30,17 +31,28 @@ pub struct Answer {
     pub body: String,
 }
 
-/// The way to them. Implementations follow no redirects, and bound both the time and the size of an answer.
+/// Why a [`Request`] got no complete response. The message holds no secret.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum FetchError {
+    /// [`Request::authorities`] is invalid. Nothing was sent.
+    #[error(transparent)]
+    Authorities(#[from] NoCertificate),
+    /// The request failed or timed out, or the response is truncated or too large.
+    #[error("{0}")]
+    Transport(String),
+}
+
+/// Sends requests. Implementations follow no redirects, and bound both the time and the size of an answer.
 pub trait Fetch: Send + Sync + 'static {
     /// Sends a request.
     ///
     /// # Errors
     /// Why there is no whole answer, without secrets.
-    fn fetch(&self, request: Request) -> BoxFuture<'_, Result<Answer, String>>;
+    fn fetch(&self, request: Request) -> BoxFuture<'_, Result<Answer, FetchError>>;
 }
 
 /// A body as it is quoted in errors: short, and of one line.
-pub(crate) fn quoted(body: &str) -> String {
+pub fn quoted(body: &str) -> String {
     let line: String = body.chars().map(|c| if c.is_control() { ' ' } else { c }).take(200).collect();
     line.trim().to_owned()
 }

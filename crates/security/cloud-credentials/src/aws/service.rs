@@ -3,6 +3,7 @@
 use super::{
     credentials::AwsSource,
     endpoints,
+    error::AwsError,
     machine::Machine,
     sign::{Keys, Scope, signed_form},
 };
@@ -29,15 +30,15 @@ impl<'a> AwsService<'a> {
         name: &'a str,
         source: &'a AwsSource,
         endpoint: Option<&str>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, AwsError> {
         let region = source.region.as_str();
         // It becomes part of a host name.
         if region.is_empty() || !region.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-') {
-            return Err("the AWS region may contain only letters, digits and dashes".to_owned());
+            return Err(AwsError::InvalidRegion);
         }
         let variable = format!("AWS_ENDPOINT_URL_{}", name.to_ascii_uppercase());
         let url = match endpoint {
-            Some(url) => Url::parse(url).map_err(|e| format!("invalid AWS endpoint: {e}"))?,
+            Some(url) => Url::parse(url).map_err(AwsError::InvalidCustomEndpoint)?,
             None => machine.endpoint(&variable, &endpoints::regional(name, region))?,
         };
         Ok(Self { machine, name, region, url, keys: source.resolve(machine).await? })
@@ -47,8 +48,8 @@ impl<'a> AwsService<'a> {
     ///
     /// # Errors
     /// The request cannot be signed, or gets no complete response.
-    pub async fn post(&self, headers: Vec<(String, String)>, body: &str) -> Result<Answer, String> {
+    pub async fn post(&self, headers: Vec<(String, String)>, body: &str) -> Result<Answer, AwsError> {
         let scope = Scope { region: self.region, service: self.name, unix_ms: self.machine.now_ms };
-        self.machine.fetch.fetch(signed_form(&self.keys, scope, &self.url, headers, body)?).await
+        Ok(self.machine.fetch.fetch(signed_form(&self.keys, scope, &self.url, headers, body)?).await?)
     }
 }

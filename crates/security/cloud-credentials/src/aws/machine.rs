@@ -1,10 +1,10 @@
 //! The AWS settings and credentials that a host provides: environment, files, container and instance metadata.
 
-use super::{profiles::Profiles, sign::Keys};
+use super::{error::AwsError, profiles::Profiles, sign::Keys};
 use crate::fetch::{Fetch, Request};
 use runtime::BoxFuture;
 use serde_json::Value;
-use std::{path::PathBuf, process::Stdio};
+use std::{io, path::PathBuf, process::Stdio};
 use url::Url;
 
 /// Lends keys to containers.
@@ -13,7 +13,7 @@ const CONTAINERS: &str = "http://169.254.170.2";
 const METADATA: &str = "http://169.254.169.254";
 const METADATA_V6: &str = "http://[fd00:ec2::254]";
 
-type Output = BoxFuture<'static, Result<String, String>>;
+type Output = BoxFuture<'static, io::Result<String>>;
 
 /// What a machine knows, and what it can ask.
 pub struct Machine<'a> {
@@ -73,7 +73,7 @@ impl<'a> Machine<'a> {
     }
 
     /// The region that the machine is set to; empty if none.
-    pub(super) fn region(&self) -> String {
+    pub fn region(&self) -> String {
         self.first_set(&["AWS_REGION", "AWS_DEFAULT_REGION"])
             .or_else(|| Some(self.profiles().profile(&self.profile_name())?.get("region")?.to_owned()))
             .unwrap_or_default()
@@ -88,7 +88,7 @@ impl<'a> Machine<'a> {
     }
 
     /// Credentials of an ECS task or an EKS pod identity; `None` outside of one.
-    pub(super) async fn keys_of_container(&self) -> Result<Option<Keys>, String> {
+    pub(super) async fn keys_of_container(&self) -> Result<Option<Keys>, AwsError> {
         let relative = self.first_set(&["AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"]);
         let full = self.first_set(&["AWS_CONTAINER_CREDENTIALS_FULL_URI"]);
         let Some(url) = relative.map(|path| format!("{CONTAINERS}{path}")).or(full) else { return Ok(None) };
@@ -101,7 +101,7 @@ impl<'a> Machine<'a> {
     }
 
     /// Keys for the role of the virtual machine.
-    pub(super) async fn keys_of_machine(&self) -> Result<Keys, String> {
+    pub(super) async fn keys_of_machine(&self) -> Result<Keys, AwsError> {
         let keys = async {
             let (metadata, token) = self.metadata_session().await?;
             let roles = format!("{metadata}/iam/security-credentials/");
@@ -109,16 +109,14 @@ impl<'a> Machine<'a> {
             let role = role.lines().next().unwrap_or_default().trim();
             lent(&self.ask("GET", &format!("{roles}{role}"), token).await?)
         };
-        keys.await.map_err(|e| {
-            format!("no AWS credentials found: configure an access key, a profile or a role, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY ({e})")
-        })
+        keys.await.map_err(|e| AwsError::NoCredentials(Box::new(e)))
     }
 
     /// The region of the environment or profile, or else of this ECS task or EC2 instance.
     ///
     /// # Errors
     /// None of them gives one.
-    pub async fn own_region(&self) -> Result<String, String> {
+    pub async fn own_region(&self) -> Result<String, AwsError> {
         let configured = self.region();
         if !configured.is_empty() {
             return Ok(configured);
@@ -127,9 +125,7 @@ impl<'a> Machine<'a> {
             let task = self.ask("GET", &format!("{url}/task"), Vec::new()).await?;
             let task: Value = serde_json::from_str(&task).unwrap_or_default();
             let region = task["TaskARN"].as_str().and_then(|arn| arn.split(':').nth(3));
-            return region
-                .map(str::to_owned)
-                .ok_or_else(|| "the ECS task metadata has no TaskARN".to_owned());
+            return region.map(str::to_owned).ok_or(AwsError::MetadataWithoutTask);
         }
         let (metadata, token) = self.metadata_session().await?;
         Ok(self.ask("GET", &format!("{metadata}/placement/region"), token).await?.trim().to_owned())
@@ -137,10 +133,10 @@ impl<'a> Machine<'a> {
 
     /// The URL of the instance metadata, and the header with an IMDSv2 token. Like the AWS SDKs, it falls back to IMDSv1: the
     /// default hop limit keeps the token from reaching a container.
-    async fn metadata_session(&self) -> Result<(String, Vec<(&'static str, String)>), String> {
+    async fn metadata_session(&self) -> Result<(String, Vec<(&'static str, String)>), AwsError> {
         let is = |name, value| self.variable(name).eq_ignore_ascii_case(value);
         if is("AWS_EC2_METADATA_DISABLED", "true") {
-            return Err("AWS_EC2_METADATA_DISABLED is set".to_owned());
+            return Err(AwsError::MetadataDisabled);
         }
         let default =
             if is("AWS_EC2_METADATA_SERVICE_ENDPOINT_MODE", "IPv6") { METADATA_V6 } else { METADATA };
@@ -156,9 +152,9 @@ impl<'a> Machine<'a> {
     }
 
     /// A service's URL, unless `variable` or `AWS_ENDPOINT_URL` overrides it.
-    pub(super) fn endpoint(&self, variable: &str, default: &str) -> Result<Url, String> {
+    pub(super) fn endpoint(&self, variable: &str, default: &str) -> Result<Url, AwsError> {
         let url = self.first_set(&[variable, "AWS_ENDPOINT_URL"]).unwrap_or_else(|| default.to_owned());
-        Url::parse(&url).map_err(|e| format!("invalid AWS endpoint {url:?}: {e}"))
+        Url::parse(&url).map_err(|error| AwsError::InvalidEndpoint { url, error })
     }
 
     async fn ask(
@@ -166,33 +162,32 @@ impl<'a> Machine<'a> {
         method: &'static str,
         url: &str,
         headers: Vec<(&str, String)>,
-    ) -> Result<String, String> {
+    ) -> Result<String, AwsError> {
         let headers = headers.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
         let request = Request { method, url: url.to_owned(), headers, ..Request::default() };
         let answer = self.near.fetch(request).await?;
         match answer.status {
             200 => Ok(answer.body),
-            status => Err(format!("{url} answers with status {status}")),
+            status => Err(AwsError::MetadataStatus { url: url.to_owned(), status }),
         }
     }
 }
 
 /// Runs the `credential_process` of a profile. It may prompt the user on stdin and stderr.
-async fn credential_process(line: String) -> Result<String, String> {
+async fn credential_process(line: String) -> io::Result<String> {
     let mut command = tokio::process::Command::new("/bin/sh");
-    let child = command.args(["-c", &line]).stdout(Stdio::piped()).kill_on_drop(true).spawn();
-    let output = child.map_err(|e| e.to_string())?.wait_with_output().await.map_err(|e| e.to_string())?;
+    let child = command.args(["-c", &line]).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
+    let output = child.wait_with_output().await?;
     if !output.status.success() {
-        return Err(output.status.to_string());
+        return Err(io::Error::other(output.status.to_string()));
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 /// Keys as containers and machines get them.
-fn lent(body: &str) -> Result<Keys, String> {
+fn lent(body: &str) -> Result<Keys, AwsError> {
     let told: Value = serde_json::from_str(body).unwrap_or_default();
-    keys_in(&told, ["AccessKeyId", "SecretAccessKey", "Token"])
-        .ok_or_else(|| "AWS lends no keys here".to_owned())
+    keys_in(&told, ["AccessKeyId", "SecretAccessKey", "Token"]).ok_or(AwsError::MetadataWithoutKeys)
 }
 
 /// Credentials in a JSON object, by the names of its fields for key ID, secret and session token.

@@ -3,12 +3,11 @@
 
 use super::{
     endpoints::{self, Endpoint},
-    find,
+    error::AwsError,
     machine::{Machine, keys_in},
-    parse,
     profiles::{Profiles, Section},
     sign::{Keys, Scope, signed_form},
-    text,
+    xml::{find, parse, text},
 };
 use crate::{
     HttpFetch,
@@ -47,7 +46,7 @@ pub struct AwsSource {
 ///
 /// # Errors
 /// As [`AwsSource::resolve`].
-pub async fn aws_credentials(source: &AwsSource) -> Result<Keys, String> {
+pub async fn aws_credentials(source: &AwsSource) -> Result<Keys, AwsError> {
     let web = HttpFetch::new(&outbound::Environment::read(|name| std::env::var(name).ok()));
     source.resolve(&Machine::of_process(&web, &HttpFetch::for_metadata(), SystemClock.unix_ms())).await
 }
@@ -57,7 +56,7 @@ impl AwsSource {
     ///
     /// # Errors
     /// No source has credentials, or a configured one fails. The message holds no secret.
-    pub async fn resolve(&self, machine: &Machine<'_>) -> Result<Keys, String> {
+    pub async fn resolve(&self, machine: &Machine<'_>) -> Result<Keys, AwsError> {
         let region = if self.region.is_empty() { machine.region() } else { self.region.clone() };
         let sts = endpoints::sts(&region);
         let variable = |name: &str| match name {
@@ -71,13 +70,13 @@ impl AwsSource {
             return chain.web_identity(&self.web_identity_token_file, &self.role_arn, session).await;
         }
         let keys = match (self.access_key_id.is_empty(), self.secret_access_key.is_empty()) {
-            (true, true) => resolve(machine, &sts).await?,
+            (true, true) => default_chain(machine, &sts).await?,
             (false, false) => Keys {
                 id: self.access_key_id.clone(),
                 secret: self.secret_access_key.clone(),
                 session: self.session_token.clone(),
             },
-            _ => return Err("an AWS access key ID and its secret access key must be set together".to_owned()),
+            _ => return Err(AwsError::IncompleteKeys),
         };
         match self.role_arn.as_str() {
             "" => Ok(keys),
@@ -87,7 +86,10 @@ impl AwsSource {
 }
 
 /// Finds credentials in the environment, the shared files, the container or the instance. Roles are assumed at `sts`.
-pub(super) async fn resolve(machine: &Machine<'_>, sts: &Endpoint) -> Result<Keys, String> {
+///
+/// # Errors
+/// As [`AwsSource::resolve`].
+pub async fn default_chain(machine: &Machine<'_>, sts: &Endpoint) -> Result<Keys, AwsError> {
     if let Some(keys) = machine.keys_of_environment() {
         return Ok(keys);
     }
@@ -100,8 +102,9 @@ pub(super) async fn resolve(machine: &Machine<'_>, sts: &Endpoint) -> Result<Key
         let session = machine.first_set(&["AWS_ROLE_SESSION_NAME"]);
         return chain.web_identity(&file, &machine.variable("AWS_ROLE_ARN"), session.as_deref()).await;
     }
+    let in_profile = |error| AwsError::Profile { name: name.clone(), error: Box::new(error) };
     if (profile.is_some() || name != "default")
-        && let Some(keys) = chain.profile(&name, 0).await.map_err(|e| format!("AWS profile {name:?}: {e}"))?
+        && let Some(keys) = chain.profile(&name, 0).await.map_err(in_profile)?
     {
         return Ok(keys);
     }
@@ -119,11 +122,8 @@ struct Chain<'a> {
 
 impl Chain<'_> {
     /// The credentials of a profile that is `depth` links down a chain of roles; `None` if it configures none.
-    async fn profile(&self, name: &str, depth: usize) -> Result<Option<Keys>, String> {
-        let profile = self
-            .profiles
-            .profile(name)
-            .ok_or_else(|| format!("no profile {name:?} in the config or credentials file"))?;
+    async fn profile(&self, name: &str, depth: usize) -> Result<Option<Keys>, AwsError> {
+        let profile = self.profiles.profile(name).ok_or_else(|| AwsError::UnknownProfile(name.to_owned()))?;
         let key_id = profile.get("aws_access_key_id");
         // Static keys end a chain, so that a profile can be its own source.
         let keys = if let Some(role) = profile.get("role_arn").filter(|_| depth == 0 || key_id.is_none()) {
@@ -137,38 +137,35 @@ impl Chain<'_> {
         } else if let Some(account) = profile.get("sso_account_id") {
             self.sso(profile, account).await?
         } else if let Some(line) = profile.get("credential_process") {
-            let output =
-                (self.machine.process)(line).await.map_err(|e| format!("credential_process failed: {e}"))?;
+            let output = (self.machine.process)(line).await.map_err(AwsError::ProcessFailed)?;
             let output: Value = serde_json::from_str(&output).unwrap_or_default();
             keys_in(&output, ["AccessKeyId", "SecretAccessKey", "SessionToken"])
                 .filter(|_| output["Version"] == 1)
-                .ok_or("credential_process must print JSON with Version 1, AccessKeyId and SecretAccessKey")?
+                .ok_or(AwsError::ProcessOutput)?
         } else {
             return refuse_interactive(profile, "login_session").map(|()| None);
         };
         Ok(Some(keys))
     }
 
-    async fn role(&self, profile: &Section, role: &str, depth: usize) -> Result<Keys, String> {
+    async fn role(&self, profile: &Section, role: &str, depth: usize) -> Result<Keys, AwsError> {
         let session = profile.get("role_session_name");
         if let Some(file) = profile.get("web_identity_token_file") {
             return self.web_identity(file, role, session).await;
         }
         refuse_interactive(profile, "mfa_serial")?;
         if depth >= ROLE_CHAIN_MAX {
-            return Err(format!(
-                "source_profile forms a loop or a chain of more than {ROLE_CHAIN_MAX} roles"
-            ));
+            return Err(AwsError::RoleChainTooLong(ROLE_CHAIN_MAX));
         }
         let source = match (profile.get("source_profile"), profile.get("credential_source")) {
             (Some(source), None) => Box::pin(self.profile(source, depth + 1)).await?,
             (None, Some("Environment")) => self.machine.keys_of_environment(),
             (None, Some("EcsContainer")) => self.machine.keys_of_container().await?,
             (None, Some("Ec2InstanceMetadata")) => Some(self.machine.keys_of_machine().await?),
-            (None, Some(other)) => return Err(format!("unknown credential_source {other:?}")),
-            _ => return Err("role_arn needs either source_profile or credential_source".to_owned()),
+            (None, Some(other)) => return Err(AwsError::UnknownCredentialSource(other.to_owned())),
+            _ => return Err(AwsError::AmbiguousRoleSource),
         };
-        let source = source.ok_or_else(|| format!("the source of role {role} has no credentials"))?;
+        let source = source.ok_or_else(|| AwsError::EmptyRoleSource(role.to_owned()))?;
         self.assume_role(&source, role, session, profile.get("external_id")).await
     }
 
@@ -178,7 +175,7 @@ impl Chain<'_> {
         role: &str,
         session: Option<&str>,
         external_id: Option<&str>,
-    ) -> Result<Keys, String> {
+    ) -> Result<Keys, AwsError> {
         let action = "AssumeRole";
         let form = role_form(action, role, session, external_id.map(|id| ("ExternalId", id)));
         let scope = Scope { region: &self.sts.region, service: "sts", unix_ms: self.machine.now_ms };
@@ -186,9 +183,9 @@ impl Chain<'_> {
         self.assume(action, role, signed_form(source, scope, &url, Vec::new(), &form)?).await
     }
 
-    async fn web_identity(&self, file: &str, role: &str, session: Option<&str>) -> Result<Keys, String> {
-        let token = (self.machine.file)(file.as_ref())
-            .ok_or_else(|| format!("cannot read the web identity token file {file}"))?;
+    async fn web_identity(&self, file: &str, role: &str, session: Option<&str>) -> Result<Keys, AwsError> {
+        let token =
+            (self.machine.file)(file.as_ref()).ok_or_else(|| AwsError::WebIdentityFile(file.to_owned()))?;
         let action = "AssumeRoleWithWebIdentity";
         let request = Request {
             method: "POST",
@@ -200,13 +197,13 @@ impl Chain<'_> {
         self.assume(action, role, request).await
     }
 
-    async fn assume(&self, action: &str, role: &str, request: Request) -> Result<Keys, String> {
+    async fn assume(&self, action: &str, role: &str, request: Request) -> Result<Keys, AwsError> {
         let answer = self.machine.fetch.fetch(request).await?;
         let document = parse(&answer.body)?;
         let (response, result) = (format!("{action}Response"), format!("{action}Result"));
         let found = find(document.root(), &[&response, &result, "Credentials"]).ok_or_else(|| {
             let code = find(document.root(), &["ErrorResponse", "Error"]).map_or("", |e| text(e, "Code"));
-            format!("cannot assume role {role}: STS answers {} {}", answer.status, quoted(code))
+            AwsError::AssumeRole { role: role.to_owned(), status: answer.status, code: quoted(code) }
         })?;
         let [id, secret, session] =
             ["AccessKeyId", "SecretAccessKey", "SessionToken"].map(|name| text(found, name).to_owned());
@@ -214,11 +211,14 @@ impl Chain<'_> {
     }
 
     /// Exchanges the token that `aws sso login` has cached.
-    async fn sso(&self, profile: &Section, account: &str) -> Result<Keys, String> {
+    async fn sso(&self, profile: &Section, account: &str) -> Result<Keys, AwsError> {
         let (session, cache_key) = match profile.get("sso_session") {
-            Some(name) => {
-                (self.profiles.sso_session(name).ok_or_else(|| format!("no sso-session {name:?}"))?, name)
-            }
+            Some(name) => (
+                self.profiles
+                    .sso_session(name)
+                    .ok_or_else(|| AwsError::UnknownSsoSession(name.to_owned()))?,
+                name,
+            ),
             None => (profile, profile.require("sso_start_url")?),
         };
         let hash = digest(&SHA1_FOR_LEGACY_USE_ONLY, cache_key.as_bytes());
@@ -226,7 +226,7 @@ impl Chain<'_> {
         let path = format!("{}/.aws/sso/cache/{hash}.json", self.machine.variable("HOME"));
         let cached: Value =
             serde_json::from_str(&(self.machine.file)(path.as_ref()).unwrap_or_default()).unwrap_or_default();
-        let token = cached["accessToken"].as_str().ok_or("no cached SSO token: run `aws sso login`")?;
+        let token = cached["accessToken"].as_str().ok_or(AwsError::NoSsoToken)?;
         let portal = endpoints::regional("portal.sso", session.require("sso_region")?);
         let mut url = self.machine.endpoint("AWS_ENDPOINT_URL_SSO", &portal)?;
         url.set_path("/federation/credentials");
@@ -238,13 +238,13 @@ impl Chain<'_> {
         let answer = self.machine.fetch.fetch(request).await?;
         let body: Value = serde_json::from_str(&answer.body).unwrap_or_default();
         keys_in(&body["roleCredentials"], ["accessKeyId", "secretAccessKey", "sessionToken"])
-            .ok_or_else(|| format!("SSO answers {}: run `aws sso login`", answer.status))
+            .ok_or(AwsError::SsoRefused(answer.status))
     }
 }
 
-fn refuse_interactive(profile: &Section, setting: &str) -> Result<(), String> {
+fn refuse_interactive(profile: &Section, setting: &'static str) -> Result<(), AwsError> {
     match profile.get(setting) {
-        Some(_) => Err(format!("{setting} is not supported: use `aws configure export-credentials`")),
+        Some(_) => Err(AwsError::InteractiveSetting(setting)),
         None => Ok(()),
     }
 }

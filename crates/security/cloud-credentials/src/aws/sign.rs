@@ -1,5 +1,6 @@
 //! Signs form POSTs to AWS with Signature Version 4, using `aws-sigv4`.
 
+use super::error::AwsError;
 use crate::fetch::Request;
 use aws_credential_types::Credentials;
 use aws_sigv4::{
@@ -26,29 +27,30 @@ pub struct Keys {
 
 /// The region, service and time of a signature.
 #[derive(Clone, Copy)]
-pub(super) struct Scope<'a> {
-    pub(super) region: &'a str,
+pub struct Scope<'a> {
+    /// The signing region.
+    pub region: &'a str,
     /// `sts`, `iam`.
-    pub(super) service: &'a str,
-    pub(super) unix_ms: i64,
+    pub service: &'a str,
+    /// Unix milliseconds.
+    pub unix_ms: i64,
 }
 
 /// Builds a signed POST, of a form unless `headers` has a `Content-Type`. `Host` is signed but not returned, because the HTTP client derives it from the URL.
 ///
 /// # Errors
 /// The URL or a header is not valid in HTTP.
-pub(super) fn signed_form(
+pub fn signed_form(
     keys: &Keys,
     scope: Scope<'_>,
     url: &Url,
     mut headers: Vec<(String, String)>,
     form: &str,
-) -> Result<Request, String> {
+) -> Result<Request, AwsError> {
     if !headers.iter().any(|(name, _)| name == "Content-Type") {
         headers.push(("Content-Type".to_owned(), "application/x-www-form-urlencoded".to_owned()));
     }
-    let signature = signature(keys, scope, url, &headers, form)
-        .map_err(|e| format!("cannot sign the AWS request: {e}"))?;
+    let signature = signature(keys, scope, url, &headers, form).map_err(AwsError::Sign)?;
     for name in ["X-Amz-Date", "X-Amz-Security-Token", "Authorization"] {
         let added = signature.headers().find(|(added, _)| added.eq_ignore_ascii_case(name));
         headers.extend(added.map(|(_, value)| (name.to_owned(), value.to_owned())));
@@ -68,7 +70,7 @@ fn signature(
     url: &Url,
     headers: &[(String, String)],
     form: &str,
-) -> Result<SigningInstructions, Box<dyn Error>> {
+) -> Result<SigningInstructions, Box<dyn Error + Send + Sync>> {
     let session = (!keys.session.is_empty()).then(|| keys.session.clone());
     let identity = Credentials::new(&keys.id, &keys.secret, session, None, "praetor").into();
     let params = SigningParams::builder()

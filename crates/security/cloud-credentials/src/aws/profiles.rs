@@ -1,5 +1,6 @@
 //! The shared AWS files `~/.aws/config` and `~/.aws/credentials`.
 
+use super::error::AwsError;
 use std::collections::BTreeMap;
 
 /// The settings of a profile or an SSO session.
@@ -12,8 +13,8 @@ impl Section {
         self.0.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 
-    pub(super) fn require(&self, name: &str) -> Result<&str, String> {
-        self.get(name).ok_or_else(|| format!("{name} is not set"))
+    pub(super) fn require(&self, name: &'static str) -> Result<&str, AwsError> {
+        self.get(name).ok_or(AwsError::MissingSetting(name))
     }
 }
 
