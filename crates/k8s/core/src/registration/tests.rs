@@ -413,3 +413,49 @@ fn a_token_belongs_to_a_pod_only_within_its_method_and_partition() {
     assert_eq!(token("shop/web-1", "").owner("m", "default", false), None);
     assert_eq!(token("shop/../../secrets", "").owner("m", "default", true), None);
 }
+
+/// Transactions that use every field of the rows, with and without the optional ones.
+fn sample_transactions() -> Value {
+    let values =
+        json!({ "connectInject": { "consulNode": { "meta": { "rack": "a", "synthetic-node": "no" } } } });
+    let namespaces = NamespaceMapping::Mirror { prefix: "k-".into() };
+    let mut cluster = cluster(&Install { namespace: "shop".into(), namespaces, values, ..install() });
+    let mut ledger = Ledger::default();
+    let mut write = |cluster: &mut Cluster| {
+        let uids = cluster.take_changed(usize::MAX);
+        let changes: Vec<_> = uids.iter().filter_map(|uid| ledger.plan(cluster, uid).0).collect();
+        ledger.confirm(cluster, &changes, &[]);
+        transaction(&changes)
+    };
+    let mut bare = pod("bare", json!({}));
+    bare["spec"]["containers"] = json!([{ "name": "web" }]);
+    bare["status"]["conditions"] = json!([]);
+    set_pod(&mut cluster, &bare);
+    let first = write(&mut cluster);
+
+    cluster.set_pod("bare", None);
+    let labels = json!({ "topology.kubernetes.io/region": "r", "topology.kubernetes.io/zone": "z" });
+    cluster.set_node("n1", Some(&from_value(json!({ "metadata": { "labels": labels } })).unwrap()));
+    set_service(&mut cluster, &service("web", "NodePort", "10.2.0.1"));
+    let full = json!({
+        "connect-service-port": "grpc,http", "transparent-proxy-status": "enabled", "service-tags": "a,b",
+        "proxy-config-map": r#"{"protocol": "http"}"#, "exposed-paths": r#"[{"Path": "/ready", "ListenerPort": 20300}]"#,
+        "connect-service-upstreams": "api.team.part:1:dc2?destination_port=admin&mesh_gateway_mode=local&local_bind_address=::1,\
+            db.svc.east.peer:2,prepared_query:near:3",
+    });
+    set_pod(&mut cluster, &pod("full", full));
+    for kind in ["mesh", "ingress", "terminating"] {
+        let annotations = json!({
+            "gateway-kind": format!("{kind}-gateway"), "gateway-consul-service-name": kind, "gateway-wan-address-source": "Service",
+        });
+        set_pod(&mut cluster, &pod(kind, annotations));
+    }
+    json!([first, write(&mut cluster)])
+}
+
+#[test]
+fn transactions_match_the_recorded_json() {
+    let sent = sample_transactions();
+    let recorded: Value = serde_json::from_str(include_str!("transactions.json")).unwrap();
+    assert!(sent == recorded, "now sent: {sent}");
+}
