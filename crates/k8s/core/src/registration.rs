@@ -9,6 +9,7 @@ mod ledger;
 mod naming;
 mod rows;
 mod tokens;
+pub(crate) mod txn;
 mod virtual_ips;
 mod workload;
 

@@ -202,21 +202,19 @@ impl Checker<'_> {
         let registration = self.registry.registration("", None).map_err(|notice| notice.message)?;
         let registration = registration.ok_or("the pod would not be registered")?;
         warnings.extend(registration.notice.filter(|notice| notice.warning).map(|notice| notice.message));
+        let rows = registration.instances.iter().map(|instance| &instance.service);
         let (proxies, services): (Vec<_>, Vec<_>) =
-            registration.instances.iter().map(|(row, _)| row).partition(|row| row["Kind"] == "connect-proxy");
+            rows.partition(|row| row.role.kind == Some(registration::txn::ServiceKind::ConnectProxy));
         let services = services.iter().map(|row| {
-            let name = format!("service {}/{}", registration.namespace, text(&row["Service"]));
-            match row["Port"].as_u64().filter(|port| *port != 0) {
-                Some(port) => format!("{name} on port {port}"),
-                None => name,
+            let name = format!("service {}/{}", registration.namespace, row.service);
+            match row.role.port {
+                0 => name,
+                port => format!("{name} on port {port}"),
             }
         });
-        let upstreams = proxies.iter().flat_map(|row| items(&row["Proxy"]["Upstreams"])).map(|upstream| {
-            format!(
-                "upstream {} on local port {}",
-                text(&upstream["DestinationName"]),
-                upstream["LocalBindPort"]
-            )
+        let sidecars = proxies.iter().filter_map(|row| row.role.proxy.as_ref()?.sidecar.as_ref());
+        let upstreams = sidecars.flat_map(|sidecar| &sidecar.upstreams).map(|upstream| {
+            format!("upstream {} on local port {}", upstream.destination_name, upstream.local_bind_port)
         });
         Ok(services.chain(upstreams).collect::<Vec<_>>().join(", "))
     }

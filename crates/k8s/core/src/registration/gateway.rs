@@ -2,13 +2,14 @@
 
 use super::{
     cluster::{KubeService, ServiceType},
+    txn::{Proxy, Role, ServiceKind, TaggedAddress},
     workload::Workload,
 };
 use crate::{
     annotations::{Annotations, Invalid},
     sidecar::INBOUND_PORT,
 };
-use serde_json::{Value, json};
+use serde_json::json;
 use types::{Str, names::DEFAULT};
 
 /// The port of a mesh or terminating gateway, unless it names another.
@@ -90,33 +91,38 @@ impl Gateway {
     ///
     /// # Errors
     /// The WAN address of a mesh gateway is not known yet.
-    pub(super) fn fields(&self, pod: &Workload, service: Option<&KubeService>) -> Result<Value, String> {
+    pub(super) fn fields(&self, pod: &Workload, service: Option<&KubeService>) -> Result<Role, String> {
         let kind = match self.kind {
-            Kind::Mesh => "mesh-gateway",
-            Kind::Ingress => "ingress-gateway",
-            Kind::Terminating => "terminating-gateway",
-            Kind::Api => "api-gateway",
+            Kind::Mesh => ServiceKind::MeshGateway,
+            Kind::Ingress => ServiceKind::IngressGateway,
+            Kind::Terminating => ServiceKind::TerminatingGateway,
+            Kind::Api => ServiceKind::ApiGateway,
         };
-        let mut fields = json!({ "Kind": kind, "Port": self.port, "Proxy": { "Config": pod.proxy_config } });
+        let mut fields = Role { kind: Some(kind), port: self.port, ..Role::default() };
         if matches!(self.kind, Kind::Mesh | Kind::Ingress) {
-            fields["TaggedAddresses"]["lan"] = json!({ "Address": pod.ip, "Port": self.port });
+            fields
+                .tagged_addresses
+                .insert("lan".into(), TaggedAddress { address: pod.ip.clone(), port: self.port });
             match self.wan(pod, service) {
                 Ok(Some((address, port))) => {
-                    fields["TaggedAddresses"]["wan"] = json!({ "Address": address, "Port": port });
+                    fields.tagged_addresses.insert("wan".into(), TaggedAddress { address, port });
                 }
                 // Remote datacenters would dial the pod's address, which they cannot reach.
                 Err(reason) if self.is_mesh() => return Err(reason),
                 Ok(None) | Err(_) => {}
             }
         }
+        let mut config = pod.proxy_config.clone();
         // All addresses, so that `kubectl port-forward` reaches the listeners on loopback.
         if matches!(self.kind, Kind::Ingress | Kind::Api) {
             let any = if pod.ip.contains(':') { "::" } else { "0.0.0.0" };
-            let config = &mut fields["Proxy"]["Config"];
-            config["envoy_gateway_no_default_bind"] = json!(true);
-            config["envoy_gateway_bind_addresses"] = json!({ "all-interfaces": { "Address": any } });
+            config.insert("envoy_gateway_no_default_bind".to_owned(), json!(true));
+            config.insert(
+                "envoy_gateway_bind_addresses".to_owned(),
+                json!({ "all-interfaces": { "Address": any } }),
+            );
         }
-        Ok(fields)
+        Ok(Role { proxy: Some(Proxy { config, sidecar: None }), ..fields })
     }
 
     fn wan(&self, pod: &Workload, service: Option<&KubeService>) -> Result<Option<(Str, u16)>, String> {

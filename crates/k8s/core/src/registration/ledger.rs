@@ -3,6 +3,7 @@
 use super::{
     cluster::Cluster,
     rows::{CLUSTER_META, Notice, Registration},
+    txn::{Instance, Operation, ServiceId, Verb},
 };
 use crate::annotations::MANAGER;
 use serde::Deserialize;
@@ -45,9 +46,27 @@ pub struct Change {
     pub uid: Str,
     /// Its new rows, if it should have any.
     pub registration: Option<Registration>,
-    operations: Vec<Value>,
+    /// The rows to delete, each with its node.
+    removals: Vec<(Str, ServiceId)>,
     bytes: usize,
     hash: u64,
+}
+
+impl Change {
+    fn operations(&self) -> impl Iterator<Item = Operation<'_>> {
+        let removals = self.removals.iter().map(|(node, service)| Operation::ServiceById {
+            verb: Verb::Delete,
+            node,
+            service,
+        });
+        let instances = self.registration.iter().flat_map(|registration| &registration.instances);
+        removals.chain(instances.flat_map(|Instance { service, check }| {
+            [
+                Operation::Service { verb: Verb::Set, node: &check.node, service },
+                Operation::Check { verb: Verb::Set, check },
+            ]
+        }))
+    }
 }
 
 /// A service row, as `/v1/catalog/node-services` returns it.
@@ -167,25 +186,22 @@ impl Ledger {
         let rows = registration.as_ref().map(row_keys).unwrap_or_default();
         entry.rows.retain(|row| self.owners.get(row) == Some(uid));
         let obsolete = entry.rows.iter().filter(|row| !rows.contains(row));
-        let mut operations: Vec<Value> =
-            obsolete.map(|row| removal(row, &cluster.settings.partition)).collect();
-        for (service, check) in registration.iter().flat_map(|registration| &registration.instances) {
-            operations
-                .push(json!({ "Service": { "Verb": "set", "Node": check["Node"], "Service": service } }));
-            operations.push(json!({ "Check": { "Verb": "set", "Check": check } }));
-        }
+        let removals: Vec<_> = obsolete.map(|row| removal(row, &cluster.settings.partition)).collect();
+        let is_empty = removals.is_empty() && rows.is_empty();
         let (mut hasher, mut bytes) = (DefaultHasher::new(), 0);
-        for (service, check) in registration.iter().flat_map(|registration| &registration.instances) {
-            let text = format!("{service}{check}");
+        for Instance { service, check } in
+            registration.iter().flat_map(|registration| &registration.instances)
+        {
+            let text = format!("{}{}", json!(service), json!(check));
             bytes += text.len();
             text.hash(&mut hasher);
         }
         let hash = hasher.finish();
-        if operations.is_empty() && !cluster.pods.contains_key(uid) {
+        if is_empty && !cluster.pods.contains_key(uid) {
             self.entries.remove(uid);
             return (None, notice);
         }
-        if operations.is_empty() || entry.written.is_some_and(|(written, _)| written == hash) {
+        if is_empty || entry.written.is_some_and(|(written, _)| written == hash) {
             return (None, notice);
         }
         // Until the write is confirmed, both the old and the new rows may exist.
@@ -195,7 +211,7 @@ impl Ledger {
                 entry.rows.push(row);
             }
         }
-        (Some(Change { uid: uid.clone(), registration, operations, bytes, hash }), notice)
+        (Some(Change { uid: uid.clone(), registration, removals, bytes, hash }), notice)
     }
 
     /// Pods of the same name in two Kubernetes namespaces have the same IDs if those map to one Consul namespace. The first one keeps them.
@@ -277,20 +293,17 @@ impl Ledger {
 }
 
 fn row_keys(registration: &Registration) -> Vec<RowKey> {
-    let text = |value: &Value| Str::new(value.as_str().unwrap_or_default());
-    let key = |(service, check): &(Value, Value)| RowKey {
-        node: text(&check["Node"]),
+    let key = |instance: &Instance| RowKey {
+        node: instance.check.node.clone(),
         namespace: registration.namespace.clone(),
-        id: text(&service["ID"]),
+        id: instance.service.id.clone(),
     };
     registration.instances.iter().map(key).collect()
 }
 
-fn removal(row: &RowKey, partition: &str) -> Value {
-    // The API requires a service name, but selects the row by its ID alone.
-    let service =
-        json!({ "ID": row.id, "Service": row.id, "Namespace": row.namespace, "Partition": partition });
-    json!({ "Service": { "Verb": "delete", "Node": row.node, "Service": service } })
+fn removal(row: &RowKey, partition: &str) -> (Str, ServiceId) {
+    let RowKey { node, namespace, id } = row.clone();
+    (node, ServiceId { service: id.clone(), id, namespace, partition: Str::new(partition) })
 }
 
 /// Groups changes so that each group fits one transaction. Removals come first: a new pod may reuse the IDs of a removed one.
@@ -299,7 +312,7 @@ pub fn batches(mut changes: Vec<Change>) -> Vec<Vec<Change>> {
     let (mut batches, mut operations, mut bytes) = (Vec::<Vec<Change>>::new(), 0, 0);
     for change in changes {
         // One more for its node.
-        let needed = change.operations.len() + 1;
+        let needed = change.operations().count() + 1;
         (operations, bytes) = (operations + needed, bytes + change.bytes);
         match batches.last_mut() {
             Some(batch) if operations <= TXN_OPS_MAX && bytes <= BATCH_BYTES => batch.push(change),
@@ -317,8 +330,8 @@ pub fn transaction(batch: &[Change]) -> Value {
     let nodes: BTreeMap<_, _> = batch
         .iter()
         .filter_map(|change| change.registration.as_ref())
-        .map(|r| (r.node["Node"].as_str(), &r.node))
+        .map(|r| (&r.node.node, &r.node))
         .collect();
-    let nodes = nodes.into_values().map(|node| json!({ "Node": { "Verb": "set", "Node": node } }));
-    nodes.chain(batch.iter().flat_map(|change| change.operations.iter().cloned())).collect()
+    let nodes = nodes.into_values().map(|node| Operation::Node { verb: Verb::Set, node });
+    nodes.chain(batch.iter().flat_map(Change::operations)).map(|operation| json!(operation)).collect()
 }

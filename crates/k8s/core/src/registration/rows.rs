@@ -4,17 +4,23 @@ use super::{
     cluster::{Cluster, KubeService, ServiceType},
     gateway::{Gateway, Kind},
     naming,
+    txn::{
+        CheckRow, Expose, Instance, Locality, MeshGateway, NamedPort, NodeRow, Proxy, Role, ServiceKind,
+        ServiceRow, Sidecar, TaggedAddress, UpstreamRow,
+    },
     workload::{Health, PodRef, Workload},
 };
 use crate::{annotations::MANAGER, install::NamespaceMapping, sidecar::INBOUND_PORT, upstreams::Upstream};
-use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
 use types::{Str, names::DEFAULT, record::ServiceProxy, service_ports::ServicePort};
 
 /// The type of the checks that mirror pod readiness.
 pub const CHECK_TYPE: &str = "kubernetes-readiness";
 /// The metadata key that identifies the cluster of an instance or a node.
 pub const CLUSTER_META: &str = "k8s-cluster-id";
+/// The metadata key of the ports that bypass the sidecar.
+const EXPOSED_PORTS_META: &str = "k8s-exposed-ports";
 
 /// The name of the catalog node that stands for a Kubernetes node.
 pub fn virtual_node(node: &str) -> Str {
@@ -52,9 +58,9 @@ pub struct Registration {
     /// The Consul namespace.
     pub namespace: Str,
     /// The node row.
-    pub node: Value,
+    pub(crate) node: NodeRow,
     /// Each service row with its check.
-    pub instances: Vec<(Value, Value)>,
+    pub(crate) instances: Vec<Instance>,
     /// Something about the name that the pod's owner should know.
     pub notice: Option<Notice>,
     /// The name and cluster IPs of the Service whose redirected traffic belongs to this service.
@@ -188,116 +194,109 @@ impl Cluster {
     ) {
         let port = pod.ports.get(usize::from(position)).map_or(0, |port| port.number);
         let id = format!("{}-{name}", pod.pod.name);
-        let mut application = json!({ "Port": port });
         let named = if pod.names.len() <= 1 && pod.ports.len() > 1 { &pod.ports[..] } else { &[] };
+        let ports: Vec<_> = (named.iter().enumerate())
+            .map(|(at, port)| ServicePort {
+                name: port.mesh_name(),
+                port: port.number.into(),
+                default: at == 0,
+            })
+            .collect();
+        let mut application = Role {
+            port,
+            ports: ports
+                .iter()
+                .map(|p| NamedPort { name: p.name.clone(), port: p.port, default: p.default })
+                .collect(),
+            ..Role::default()
+        };
+        let mut config = pod.proxy_config.clone();
+        // Older servers refuse `LocalServicePorts` but accept its stored form. Invalid ports fail the service's row.
+        let mut stored = ServiceProxy::default();
+        if !ports.is_empty()
+            && stored.store_local_ports(&ports).is_ok()
+            && let Some(Value::Object(stored)) = stored.config.map(|config| config.to_json())
+        {
+            config.extend(stored);
+        }
         let upstreams =
             pod.upstreams.iter().filter(|_| position == 0).map(|upstream| self.upstream(upstream));
-        let mut proxy = json!({
-            "DestinationServiceName": name,
-            "DestinationServiceID": id,
-            "Upstreams": upstreams.collect::<Value>(),
-            "Config": pod.proxy_config,
-            "Mode": if pod.transparent { "transparent" } else { "" },
-        });
-        if port != 0 {
-            proxy["LocalServiceAddress"] = json!("127.0.0.1");
-            proxy["LocalServicePort"] = json!(port);
-        }
-        if !named.is_empty() {
-            let ports: Vec<_> = (named.iter().enumerate())
-                .map(|(at, port)| ServicePort {
-                    name: port.mesh_name(),
-                    port: port.number.into(),
-                    default: at == 0,
-                })
-                .collect();
-            application["Ports"] = ports
-                .iter()
-                .map(|p| json!({ "Name": p.name, "Port": p.port, "Default": p.default }))
-                .collect();
-            // Older servers refuse `LocalServicePorts` but accept its stored form. Invalid ports fail the service's row.
-            let mut stored = ServiceProxy::default();
-            if stored.store_local_ports(&ports).is_ok()
-                && let Some(Value::Object(config)) = stored.config.map(|config| config.to_json())
-            {
-                config.into_iter().for_each(|(key, value)| proxy["Config"][key] = value);
-            }
-        }
-        if let Some(paths) = pod.exposed_paths.as_deref().filter(|_| position == 0) {
-            proxy["Expose"]["Paths"] = serde_json::from_str(paths).unwrap_or_default();
-        }
-        let mut sidecar = json!({ "Kind": "connect-proxy", "Port": INBOUND_PORT + position, "Proxy": proxy });
+        let paths = pod.exposed_paths.as_deref().filter(|_| position == 0);
+        let destination = Sidecar {
+            destination_service_name: Str::new(name),
+            destination_service_id: Str::new(&id),
+            local_service_address: (port != 0).then_some("127.0.0.1"),
+            local_service_port: (port != 0).then_some(port),
+            upstreams: upstreams.collect(),
+            mode: if pod.transparent { "transparent" } else { "" },
+            expose: paths.map(|paths| Expose { paths: serde_json::from_str(paths).unwrap_or_default() }),
+        };
+        let mut sidecar = Role {
+            kind: Some(ServiceKind::ConnectProxy),
+            port: INBOUND_PORT + position,
+            proxy: Some(Proxy { config, sidecar: Some(destination) }),
+            ..Role::default()
+        };
         if let Some(service) = service.filter(|_| pod.transparent)
             && let Some(ip) = service.cluster_ips.first()
         {
             let address = |port| {
                 let published = service.ports.iter().find(|published| published.target(pod) == Some(port));
-                json!({ "Address": ip, "Port": published.map_or(0, |published| published.port) })
+                TaggedAddress { address: ip.clone(), port: published.map_or(0, |published| published.port) }
             };
-            application["TaggedAddresses"]["virtual"] = address(port);
-            sidecar["TaggedAddresses"]["virtual"] = address(port);
+            application.tagged_addresses.insert("virtual".into(), address(port));
+            sidecar.tagged_addresses.insert("virtual".into(), address(port));
             for port in named {
                 let address = address(port.number);
-                if address["Port"] != 0 && address["Port"] != port.number {
-                    sidecar["TaggedAddresses"][format!("virtual:{}", port.mesh_name())] = address;
+                if address.port != 0 && address.port != port.number {
+                    sidecar.tagged_addresses.insert(format!("virtual:{}", port.mesh_name()).into(), address);
                 }
             }
         }
+        let application = self.row(pod, registration, &id, name, service, application);
+        let (id, name) = (format!("{id}-sidecar-proxy"), format!("{name}-sidecar-proxy"));
+        let mut sidecar = self.row(pod, registration, &id, &name, service, sidecar);
         if pod.transparent && self.settings.exclude_exposed_ports {
             let exposing = selecting.iter().filter(|service| service.kind != ServiceType::ClusterIp);
             let ports: BTreeSet<u16> =
                 exposing.flat_map(|service| &service.ports).filter_map(|p| p.target(pod)).collect();
             if !ports.is_empty() {
-                sidecar["Meta"]["k8s-exposed-ports"] =
-                    json!(ports.iter().map(u16::to_string).collect::<Vec<_>>().join(","));
+                let list = ports.iter().map(u16::to_string).collect::<Vec<_>>().join(",");
+                sidecar.service.meta.insert(EXPOSED_PORTS_META.into(), list.into());
             }
         }
-        let rows = [
-            self.row(pod, registration, &id, name, service, application),
-            self.row(
-                pod,
-                registration,
-                &format!("{id}-sidecar-proxy"),
-                &format!("{name}-sidecar-proxy"),
-                service,
-                sidecar,
-            ),
-        ];
-        registration.instances.extend(rows);
+        registration.instances.extend([application, sidecar]);
     }
 
-    fn upstream(&self, upstream: &Upstream) -> Value {
+    fn upstream(&self, upstream: &Upstream) -> UpstreamRow {
         let local = upstream.partition.is_none() && upstream.peer.is_none() && upstream.datacenter.is_none();
         // Without Consul namespaces, the services of all Kubernetes namespaces are in `default`.
-        let flattened = |name: &&str| {
-            local && self.settings.namespaces == NamespaceMapping::Off && self.namespaces.contains(*name)
+        let flattened = |name: &str| {
+            local && self.settings.namespaces == NamespaceMapping::Off && self.namespaces.contains(name)
         };
-        let mut row = json!({
-            "DestinationType": if upstream.prepared_query { "prepared_query" } else { "service" },
-            "DestinationName": upstream.name,
-            "DestinationNamespace": upstream.namespace.as_deref().filter(|name| !flattened(name)),
-            "DestinationPartition": upstream.partition,
-            "DestinationPeer": upstream.peer,
-            "Datacenter": upstream.datacenter,
-            "LocalBindAddress": upstream.bind_address,
-            "LocalBindPort": upstream.port,
-            "MeshGateway": { "Mode": upstream.mesh_gateway_mode },
-        });
-        if let Some(port) = &upstream.destination_port {
-            row["DestinationPort"] = json!(port);
+        UpstreamRow {
+            destination_type: if upstream.prepared_query { "prepared_query" } else { "service" },
+            destination_name: upstream.name.clone(),
+            destination_namespace: upstream.namespace.clone().filter(|name| !flattened(name)),
+            destination_partition: upstream.partition.clone(),
+            destination_peer: upstream.peer.clone(),
+            destination_port: upstream.destination_port.clone(),
+            datacenter: upstream.datacenter.clone(),
+            local_bind_address: upstream.bind_address,
+            local_bind_port: upstream.port,
+            mesh_gateway: MeshGateway { mode: upstream.mesh_gateway_mode.clone() },
         }
-        row
     }
 
     fn empty(&self, pod: &Workload, name: Str, namespace: Str) -> Registration {
-        let mut node = json!({
-            "Node": virtual_node(&pod.node),
-            "Address": pod.host_ip,
-            "Partition": self.settings.partition,
-            "Meta": self.settings.node_meta,
-        });
-        node["Meta"]["synthetic-node"] = json!("true");
-        node["Meta"][CLUSTER_META] = json!(self.settings.cluster_id);
+        let given = self.settings.node_meta.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+        let own = [("synthetic-node", "true"), (CLUSTER_META, &self.settings.cluster_id)];
+        let node = NodeRow {
+            node: virtual_node(&pod.node),
+            address: pod.host_ip.clone(),
+            partition: Str::new(&self.settings.partition),
+            meta: metadata(given.chain(own)),
+        };
         Registration {
             pod: pod.pod.clone(),
             name,
@@ -309,7 +308,7 @@ impl Cluster {
         }
     }
 
-    /// Completes `row` with what all instances of a pod share, and makes its check.
+    /// Completes `role` with what all instances of a pod share, and makes its check.
     fn row(
         &self,
         pod: &Workload,
@@ -317,8 +316,8 @@ impl Cluster {
         id: &str,
         name: &str,
         service: Option<&KubeService>,
-        mut row: Value,
-    ) -> (Value, Value) {
+        role: Role,
+    ) -> Instance {
         let PodRef { namespace, name: pod_name, uid } = &pod.pod;
         let own = [
             ("pod-name", pod_name.as_str()),
@@ -332,19 +331,19 @@ impl Cluster {
         ];
         // The controller's keys win: ownership and traffic redirection depend on them.
         let meta = pod.metadata();
-        let given = meta.iter().filter(|(key, _)| *key != "k8s-exposed-ports");
-        for (key, value) in given.map(|(key, value)| (key.as_str(), value.as_str())).chain(own) {
-            row["Meta"][key] = json!(value);
-        }
-        row["ID"] = json!(id);
-        row["Service"] = json!(name);
-        row["Address"] = json!(pod.ip);
-        row["Tags"] = json!(pod.tags);
-        row["Namespace"] = json!(registration.namespace);
-        row["Partition"] = json!(self.settings.partition);
-        if let Some(Some((region, zone))) = self.nodes.get(&pod.node) {
-            row["Locality"] = json!({ "Region": region, "Zone": zone });
-        }
+        let given = meta.iter().filter(|(key, _)| *key != EXPOSED_PORTS_META);
+        let locality = self.nodes.get(&pod.node).cloned().flatten();
+        let service = ServiceRow {
+            id: Str::new(id),
+            service: Str::new(name),
+            namespace: registration.namespace.clone(),
+            partition: Str::new(&self.settings.partition),
+            address: pod.ip.clone(),
+            tags: pod.tags.clone(),
+            locality: locality.map(|(region, zone)| Locality { region, zone }),
+            meta: metadata(given.map(|(key, value)| (key.as_str(), value.as_str())).chain(own)),
+            role,
+        };
         let (status, output) = match pod.health {
             Health::Ready => ("passing", "Kubernetes health checks passing".to_owned()),
             Health::NotReady => ("critical", format!("Pod \"{namespace}/{pod_name}\" is not ready")),
@@ -352,17 +351,24 @@ impl Cluster {
                 ("critical", format!("Pod \"{namespace}/{pod_name}\" is terminating"))
             }
         };
-        let check = json!({
-            "Node": registration.node["Node"],
-            "CheckID": format!("{namespace}/{id}"),
-            "Name": "Kubernetes Readiness Check",
-            "Type": CHECK_TYPE,
-            "Status": status,
-            "Output": output,
-            "ServiceID": id,
-            "Namespace": registration.namespace,
-            "Partition": self.settings.partition,
-        });
-        (row, check)
+        let check = CheckRow {
+            node: registration.node.node.clone(),
+            check_id: format!("{namespace}/{id}"),
+            name: "Kubernetes Readiness Check",
+            r#type: CHECK_TYPE,
+            status,
+            output,
+            service_id: service.id.clone(),
+            namespace: service.namespace.clone(),
+            partition: service.partition.clone(),
+        };
+        Instance { service, check }
     }
+}
+
+/// Of two pairs with the same key, the later one wins.
+fn metadata<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> BTreeMap<Str, Str> {
+    let mut meta = BTreeMap::new();
+    meta.extend(pairs.map(|(key, value)| (Str::new(key), Str::new(value))));
+    meta
 }

@@ -60,6 +60,13 @@ fn register(install: &Install, pod: &Value, services: &[Value]) -> Result<Regist
         .map_err(|e| e.message)
 }
 
+impl Registration {
+    /// The JSON of each service row and its check.
+    fn json(&self) -> Vec<(Value, Value)> {
+        self.instances.iter().map(|instance| (json!(instance.service), json!(instance.check))).collect()
+    }
+}
+
 /// Applies transactions as the servers do, as far as the ledger can tell.
 #[derive(Default)]
 struct Catalog {
@@ -133,7 +140,7 @@ fn a_pod_becomes_a_service_and_a_proxy() {
     pod["metadata"]["labels"]["app.kubernetes.io/version"] = json!("v2");
     let install = Install { namespaces: NamespaceMapping::Mirror { prefix: "k-".into() }, ..install() };
     let registration = register(&install, &pod, &[service("web", "ClusterIP", "10.2.0.1")]).unwrap();
-    let [(application, check), (proxy, _)] = &registration.instances[..] else { panic!("two rows expected") };
+    let [(application, check), (proxy, _)] = &registration.json()[..] else { panic!("two rows expected") };
     assert_eq!(
         [&application["ID"], &application["Namespace"], &check["Node"]],
         ["web-1-web", "k-shop", "n1-virtual"]
@@ -154,7 +161,7 @@ fn labels_become_metadata_as_far_as_they_fit() {
     {
         labels[key] = json!("label");
     }
-    let meta = |pod: &Value| register(&install(), pod, &[]).unwrap().instances[1].0["Meta"].clone();
+    let meta = |pod: &Value| register(&install(), pod, &[]).unwrap().json()[1].0["Meta"].clone();
     let few = meta(&pod);
     assert_eq!(["a_example_track", "team", "pod-uid"].map(|key| &few[key]), ["label", "annotated", "web-1"]);
     assert_eq!(few.as_object().unwrap().values().filter(|value| *value == "label").count(), 1);
@@ -174,7 +181,7 @@ fn the_proxy_knows_named_ports() {
     });
     let services = [service("web", "ClusterIP", "10.2.0.1")];
     let registration = register(&install(), &pod("web-1", annotations), &services).unwrap();
-    let sidecar = &registration.instances[1].0;
+    let sidecar = &registration.json()[1].0;
     let body = json!({ "Node": "n", "Address": "10.0.0.1", "Service": sidecar }).to_string();
     let proxy = api::request::register(body.as_bytes()).unwrap().service.unwrap().proxy.unwrap();
     let ports: Vec<_> =
@@ -191,7 +198,7 @@ fn only_a_ready_pod_that_is_not_terminating_passes() {
         edit(&mut pod);
         let mut cluster = cluster(&install());
         set_pod(&mut cluster, &pod);
-        cluster.registration("web-1", None).unwrap().map(|r| r.instances[1].1["Status"].clone())
+        cluster.registration("web-1", None).unwrap().map(|r| r.json()[1].1["Status"].clone())
     };
     assert_eq!(
         status(|pod| pod["status"]["conditions"][0]["status"] = json!("Unknown")),
@@ -237,7 +244,7 @@ fn exposed_ports_come_only_from_services() {
             "web-1",
             json!({ "transparent-proxy-status": "enabled", "service-meta-k8s-exposed-ports": "1" }),
         );
-        register(install, &pod, &[service("web", kind, "10.2.0.1")]).unwrap().instances[1].0["Meta"]["k8s-exposed-ports"].clone()
+        register(install, &pod, &[service("web", kind, "10.2.0.1")]).unwrap().json()[1].0["Meta"]["k8s-exposed-ports"].clone()
     };
     assert_eq!(exposed(&install(), "NodePort"), "8080");
     assert_eq!(exposed(&install(), "ClusterIP"), Value::Null);
@@ -247,7 +254,7 @@ fn exposed_ports_come_only_from_services() {
 
 #[test]
 fn several_ports_make_named_ports_or_several_services() {
-    let rows = |annotations| register(&install(), &pod("p", annotations), &[]).unwrap().instances;
+    let rows = |annotations| register(&install(), &pod("p", annotations), &[]).unwrap().json();
     let named = rows(json!({ "connect-service-port": "http,9090", "connect-service-default-port": "grpc" }));
     assert_eq!(named[0].0["Ports"][0], json!({ "Name": "grpc", "Port": 9090, "Default": true }));
     let several = rows(json!({ "connect-service": "a,b", "connect-service-port": "http,grpc" }));
@@ -290,7 +297,7 @@ fn a_mesh_gateway_waits_for_its_wan_address() {
     let annotations = json!({ "gateway-kind": "mesh-gateway", "gateway-consul-service-name": "gw", "gateway-wan-address-source": "Service" });
     let wan = |service| {
         register(&install, &pod("gw-1", annotations.clone()), &[service])
-            .map(|r| r.instances[0].0["TaggedAddresses"]["wan"].clone())
+            .map(|r| r.json()[0].0["TaggedAddresses"]["wan"].clone())
     };
     assert_eq!(
         wan(service("gw", "NodePort", "10.2.0.1")),
@@ -310,7 +317,7 @@ fn without_namespaces_an_upstream_may_name_a_kubernetes_namespace() {
     cluster.set_namespace("team", true);
     assert_eq!(cluster.take_changed(usize::MAX), ["p"]);
     let upstreams =
-        cluster.registration("p", None).unwrap().unwrap().instances[1].0["Proxy"]["Upstreams"].clone();
+        cluster.registration("p", None).unwrap().unwrap().json()[1].0["Proxy"]["Upstreams"].clone();
     assert_eq!([0, 1].map(|at| upstreams[at]["DestinationNamespace"].as_str()), [None, Some("vms")]);
 }
 
