@@ -61,6 +61,57 @@ pub struct Store {
     pub(crate) staging: Option<Staging>,
 }
 
+// The compiler would derive `Send` and `Sync` from the hundreds of types in the store, and does so again for each function with bounds
+// of its own that holds one, in every crate. That takes about a second each time, so they are proved once here.
+#[expect(unsafe_code, reason = "the compiler checks the claim")]
+const _: () = {
+    // SAFETY: every field is `Send` and `Sync`, or the function below does not compile.
+    unsafe impl Send for Store {}
+    // SAFETY: as above.
+    unsafe impl Sync for Store {}
+
+    #[deny(unused_variables, reason = "each field must be in the result")]
+    fn _fields(
+        Store {
+            index,
+            catalog,
+            kv,
+            entries,
+            acl,
+            authority,
+            autopilot,
+            federation,
+            peerings,
+            queries,
+            sessions,
+            tenancies,
+            lineage,
+            vips,
+            coordinates,
+            staging,
+        }: Store,
+    ) -> Box<dyn Send + Sync> {
+        Box::new((
+            index,
+            catalog,
+            kv,
+            entries,
+            acl,
+            authority,
+            autopilot,
+            federation,
+            peerings,
+            queries,
+            sessions,
+            tenancies,
+            lineage,
+            vips,
+            coordinates,
+            staging,
+        ))
+    }
+};
+
 /// Index adjustments after a restore, whose rows may come from a log with higher or lower indexes.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Lineage {
