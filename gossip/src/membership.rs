@@ -26,7 +26,7 @@ use crate::{
     claim::Claim,
     codec::WireCodec,
     counters::Counters,
-    meta::Meta,
+    meta::{MemberError, Meta},
     packet::{Item, Packet},
     queue::Queue,
     rng::FocaRng,
@@ -213,12 +213,12 @@ impl Core {
     ///
     /// # Errors
     /// What is too large about name or tags, in words for the operator.
-    pub fn new(config: CoreConfig, now: Duration, mut rng: ChaCha8Rng) -> Result<Self, String> {
+    pub fn new(config: CoreConfig, now: Duration, mut rng: ChaCha8Rng) -> Result<Self, MemberError> {
         let mut fork = || ChaCha8Rng::from_seed(rng.random());
         let (foca_rng, seal_rng, own_rng) = (fork(), fork(), fork());
         let id = NodeId::new(config.addr, &config.name, config.bump);
         if config.addr.port() == 0 || config.addr.ip().is_unspecified() {
-            return Err(format!("others cannot reach the address {}", config.addr));
+            return Err(MemberError::Unreachable(config.addr));
         }
         let meta = Meta::new(id, 1, false, config.name.clone(), &config.tags)?;
         let mut label = config.label;
@@ -463,7 +463,7 @@ impl Core {
     }
 
     /// Makes a new version of our record known. Nothing changes when the tags do not fit.
-    fn publish(&mut self, tags: BTreeMap<Str, Str>, leaving: bool) -> Result<(), String> {
+    fn publish(&mut self, tags: BTreeMap<Str, Str>, leaving: bool) -> Result<(), MemberError> {
         let all = tags.clone().into_iter().chain(self.claim.map(Claim::tag)).collect();
         let meta = Meta::new(self.id(), self.meta.version + 1, leaving, self.meta.name.clone(), &all)?;
         self.meta = meta.clone();

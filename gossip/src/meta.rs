@@ -5,7 +5,7 @@ use crate::{
     claim::Claim,
     wire::{Reader, WireError, put_node},
 };
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 use types::Str;
 
 /// Most bytes of one encoded record: it must fit into a packet beside a header.
@@ -42,6 +42,34 @@ pub(crate) const KNOWN_KEYS: [&str; 24] = [
 ];
 const KEY_SPELLED: u8 = 255;
 const VALUE_UUID: u16 = 0xffff;
+
+/// Why a member's address, name or tags cannot be gossiped.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum MemberError {
+    /// This advertised address is a wildcard or has no port.
+    #[error("others cannot reach the address {0}")]
+    Unreachable(SocketAddr),
+    /// The name is empty or too long.
+    #[error("the name has {0} bytes, 1 to 255 are allowed")]
+    NameLength(usize),
+    /// There are too many tags.
+    #[error("{0} tags, at most {max} are allowed", max = TAGS_MAX)]
+    TagCount(usize),
+    /// The name of a tag is too long.
+    #[error("a tag name has {0} bytes, at most 255 are allowed")]
+    TagNameLength(usize),
+    /// The value of a tag is too long.
+    #[error("tag {key} has {bytes} bytes")]
+    TagValueLength {
+        /// The tag's name.
+        key: Str,
+        /// The length of its value.
+        bytes: usize,
+    },
+    /// Name and tags together do not fit into a packet.
+    #[error("name and tags have {0} bytes, at most {max} are allowed", max = META_BYTES_MAX)]
+    RecordLength(usize),
+}
 
 /// What a member says of itself in one version. Clones share it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -83,12 +111,12 @@ impl Meta {
         leaving: bool,
         name: Str,
         tags: &BTreeMap<Str, Str>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, MemberError> {
         if name.is_empty() || name.len() > 255 {
-            return Err(format!("the name has {} bytes, 1 to 255 are allowed", name.len()));
+            return Err(MemberError::NameLength(name.len()));
         }
         if tags.len() > TAGS_MAX {
-            return Err(format!("{} tags, at most {TAGS_MAX} are allowed", tags.len()));
+            return Err(MemberError::TagCount(tags.len()));
         }
         let mut out = Vec::with_capacity(160);
         put_node(&mut out, &id);
@@ -105,7 +133,7 @@ impl Meta {
                     out.extend([KEY_SPELLED, key.len() as u8]);
                     out.extend(key.as_bytes());
                 }
-                None => return Err(format!("a tag name has {} bytes, at most 255 are allowed", key.len())),
+                None => return Err(MemberError::TagNameLength(key.len())),
             }
             match packed_uuid(value) {
                 Some(bytes) => {
@@ -116,14 +144,11 @@ impl Meta {
                     out.extend((value.len() as u16).to_be_bytes());
                     out.extend(value.as_bytes());
                 }
-                None => return Err(format!("tag {key} has {} bytes", value.len())),
+                None => return Err(MemberError::TagValueLength { key: key.clone(), bytes: value.len() }),
             }
         }
         if out.len() > META_BYTES_MAX {
-            return Err(format!(
-                "name and tags have {} bytes, at most {META_BYTES_MAX} are allowed",
-                out.len()
-            ));
+            return Err(MemberError::RecordLength(out.len()));
         }
         let claim = tags.iter().find_map(|(key, value)| Claim::of_tag(key, value));
         Ok(Self(Arc::new(Fields { id, version, leaving, name, claim, encoded: out.into(), tags_at })))
@@ -285,7 +310,10 @@ mod tests {
     fn what_does_not_fit_is_refused_in_words() {
         let id = NodeId::new("10.0.0.1:8301".parse().unwrap(), &Str::new("x"), 1);
         let tags = BTreeMap::from([(Str::new("k"), Str::from("v".repeat(1200)))]);
-        assert_eq!(Meta::new(id, 1, false, Str::new("x"), &tags).unwrap_err(), "tag k has 1200 bytes");
+        assert_eq!(
+            Meta::new(id, 1, false, Str::new("x"), &tags).unwrap_err().to_string(),
+            "tag k has 1200 bytes"
+        );
         assert!(Meta::new(id, 1, false, Str::new(""), &BTreeMap::new()).is_err());
         let upper = "A0000000-0000-4000-8000-00000000000F";
         assert_eq!(packed_uuid(upper), None, "only what can be given back unchanged");

@@ -16,6 +16,11 @@ const EVENTS_MAX: usize = 1024;
 /// A clock beyond this is no clock: it would overflow before long.
 const CLOCK_MAX: u64 = 1 << 62;
 
+/// The name or payload of a user event exceeds its limit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("the name and content of an event have more than {} bytes", USER_EVENT_BYTES_MAX)]
+pub struct EventTooLarge;
+
 /// A message to all members of the pool. What it means is the agent's.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UserEvent {

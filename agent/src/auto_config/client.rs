@@ -178,7 +178,7 @@ pub(super) async fn request(config: &RuntimeConfig, pool: &Pool, world: &World) 
     let mut failures = Vec::new();
     for target in auto_join::Targets::new(&settings.server_addresses).resolve(&host).await {
         let resolved = gossip_driver::resolve_target(&target, config.net.ports.server).await;
-        for server in resolved.map_err(|error| failures.push(error)).unwrap_or_default() {
+        for server in resolved.map_err(|error| failures.push(error.to_string())).unwrap_or_default() {
             let failure = match timeout(REQUEST_TIMEOUT, pool.auto_config(server, request.clone())).await {
                 Ok(Ok(answer)) => match parse(answer.settings.expose()) {
                     Ok(received) => return Ok(Saved::new(received, answer.enrolled, key)),

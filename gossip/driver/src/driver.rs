@@ -1,9 +1,9 @@
 //! What the tasks of a pool share.
 
 use crate::{
-    DriverConfig, Participation, Pool, SharedPort,
+    DriverConfig, ExchangeError, Participation, Pool, SaveKeysError, SharedPort,
     files::{self, Former, Snapshot},
-    net_error, stream,
+    stream,
 };
 use gossip::{
     Core, Keyring, KeyringAction, KeysAnswer, MemberEvent, NodeId, Output, PoolId, Refusal, StreamBinding,
@@ -308,7 +308,7 @@ impl Driver {
         to: SocketAddr,
         body: &[u8],
         limit: Duration,
-    ) -> Result<Vec<u8>, String> {
+    ) -> Result<Vec<u8>, ExchangeError> {
         self.exchange_or(to, body, limit, |_| ()).await
     }
 
@@ -319,15 +319,16 @@ impl Driver {
         body: &[u8],
         limit: Duration,
         unreachable: impl FnOnce(&io::Error),
-    ) -> Result<Vec<u8>, String> {
+    ) -> Result<Vec<u8>, ExchangeError> {
         let work = async {
             let local = Some(self.local_addr.ip()).filter(|ip| !ip.is_unspecified());
             let connected = self.port.net().connect(local, to, limit).await;
-            let mut stream = connected.inspect_err(unreachable).map_err(|e| net_error::dial(to, &e))?;
+            let mut stream =
+                connected.inspect_err(unreachable).map_err(|error| ExchangeError::Dial { to, error })?;
             let binding = stream::write(self, &mut *stream, self.id, body, StreamBinding::REQUEST).await?;
             Ok(stream::read(self, &mut *stream, binding, None).await?.0)
         };
-        tokio::time::timeout(limit, work).await.unwrap_or_else(|_| Err(format!("dial tcp {to}: i/o timeout")))
+        tokio::time::timeout(limit, work).await.unwrap_or(Err(ExchangeError::Timeout(to)))
     }
 
     /// Exchanges the full state with `to`. `former` names the member that had the address.
@@ -343,7 +344,8 @@ impl Driver {
         let mut repeats = true;
         loop {
             let body = self.with_core(|core, now| core.sync_request(now, occasion == Occasion::Join));
-            let answer = self.exchange(to, &body, STREAM_LIMIT).await.map_err(SyncError::Failed)?;
+            let answer =
+                self.exchange(to, &body, STREAM_LIMIT).await.map_err(|e| SyncError::Failed(e.to_string()))?;
             return match self.with_core(|core, now| match occasion {
                 Occasion::Periodic => core.sync_answered(now, &answer),
                 Occasion::Rejoin | Occasion::Join => core.join_answered(now, &answer),
@@ -358,7 +360,8 @@ impl Driver {
     /// Checks that `to` is still a server in the datacenter of the WAN member `former`. No cluster ID keeps out a server of an
     /// unrelated datacenter that has been given the address.
     async fn check_datacenter(&self, to: SocketAddr, former: &str) -> Result<(), String> {
-        let answer = self.exchange(to, &Core::peek_request(false), STREAM_LIMIT).await?;
+        let answer =
+            self.exchange(to, &Core::peek_request(false), STREAM_LIMIT).await.map_err(|e| e.to_string())?;
         let members = Core::peek_answered(&answer).map_err(|e| e.to_string())?;
         let datacenter = |name: &str| name.rsplit_once('.').map(|(_, dc)| types::names::fold(dc));
         match members.first() {
@@ -424,7 +427,7 @@ impl Driver {
     }
 
     /// Serves one stream of another member, whose first record has `header`.
-    pub(crate) async fn serve(&self, stream: &mut dyn Stream, header: [u8; 4]) -> Result<(), String> {
+    pub(crate) async fn serve(&self, stream: &mut dyn Stream, header: [u8; 4]) -> Result<(), ExchangeError> {
         let (body, binding) = stream::read(self, stream, StreamBinding::REQUEST, Some(header)).await?;
         if let Some(answer) = self.pool_keys(&body) {
             return stream::write(self, stream, None, &answer, binding).await.map(drop);
@@ -434,7 +437,7 @@ impl Driver {
             let before = core.keyring().cloned();
             (core.handle_request(now, &body), before)
         });
-        let mut answer = answer.map_err(|e| e.to_string())?;
+        let mut answer = answer?;
         if answer.keys_changed
             && let Err(why) = self.write_keys().await
         {
@@ -442,7 +445,7 @@ impl Driver {
                 if let Some(ring) = before {
                     core.restore_keyring(ring);
                 }
-                core.keys_refused(&why)
+                core.keys_refused(&why.to_string())
             });
         }
         drop(one_at_a_time);
@@ -463,7 +466,7 @@ impl Driver {
     }
 
     /// Replaces our own keys, if there are any.
-    pub(crate) async fn set_keys(&self, ring: Keyring) -> Result<(), String> {
+    pub(crate) async fn set_keys(&self, ring: Keyring) -> Result<(), SaveKeysError> {
         let _one_at_a_time = self.keyring_writer.lock().await;
         if self.with_core(|core, _| core.keyring() == Some(&ring)) {
             return Ok(());
@@ -485,7 +488,7 @@ impl Driver {
                     core.restore_keyring(ring);
                 }
             });
-            answer.error = why;
+            answer.error = why.to_string();
         }
         answer
     }
@@ -495,20 +498,19 @@ impl Driver {
         to: SocketAddr,
         action: KeyringAction,
         key: &str,
-    ) -> Result<KeysAnswer, String> {
+    ) -> Result<KeysAnswer, ExchangeError> {
         let body = self.with_core(|core, _| core.keyring_request(action, key));
         let answer = self.exchange(to, &body, STREAM_LIMIT).await?;
-        self.with_core(|core, _| core.keyring_answered(&answer)).map_err(|e| e.to_string())
+        self.with_core(|core, _| core.keyring_answered(&answer)).map_err(ExchangeError::Message)
     }
 
-    async fn write_keys(&self) -> Result<(), String> {
+    async fn write_keys(&self) -> Result<(), SaveKeysError> {
         let Some(path) = self.config.keyring_file.clone() else { return Ok(()) };
         let Some(ring) = self.with_core(|core, _| core.keyring().cloned()) else { return Ok(()) };
         let written = tokio::task::spawn_blocking(move || files::save_keyring(&path, &ring)).await;
         match written {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(e)) => Err(format!("keyring file cannot be written: {e}")),
-            Err(_) => Err("keyring file cannot be written: agent is shutting down".to_owned()),
+            Ok(written) => written.map_err(SaveKeysError::Write),
+            Err(_) => Err(SaveKeysError::Shutdown),
         }
     }
 

@@ -1,14 +1,15 @@
 //! The handle that the agent holds.
 
 use crate::{
-    DriverConfig, ForceLeaveError, JoinError, KeyringError, KeyringOp, KeyringResponse, Participation,
-    RetryJoin, RetryJoinError, SetTagsError, SharedPort, StartError,
+    DriverConfig, ExchangeError, ForceLeaveError, JoinError, KeyringError, KeyringOp, KeyringResponse,
+    Participation, PeekError, PoolKeysError, ResolveError, RetryJoin, RetryJoinError, SaveKeysError,
+    SetTagsError, SharedPort, StartError, TargetError,
     driver::{Driver, Occasion, PACKETS_MAX, STREAM_LIMIT},
     files::{self, Snapshot},
     keyring, retry, target, tasks,
 };
 use bytes::Bytes;
-use gossip::{Core, CoreConfig, Counters, Key, Keyring, MemberEvent, UserEvent};
+use gossip::{Core, CoreConfig, Counters, EventTooLarge, Key, Keyring, MemberEvent, UserEvent};
 use parking_lot::Mutex;
 use runtime::{Net, RngSeed, Tasks, WallClock};
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
@@ -272,34 +273,35 @@ impl GossipHandle {
     ///
     /// # Errors
     /// The keyring file cannot be written; the new keys are in use nevertheless.
-    pub async fn set_keys(&self, ring: Keyring) -> Result<(), String> {
+    pub async fn set_keys(&self, ring: Keyring) -> Result<(), SaveKeysError> {
         self.driver.set_keys(ring).await
     }
     /// Asks the server at `to`, through the default LAN pool, for its keys of the pool of `partition`.
     ///
     /// # Errors
     /// It does not answer, or has no such keys.
-    pub async fn keys_of_pool(&self, to: SocketAddr, partition: &str) -> Result<Keyring, String> {
+    pub async fn keys_of_pool(&self, to: SocketAddr, partition: &str) -> Result<Keyring, PoolKeysError> {
         let body = self.driver.exchange(to, &Core::pool_keys_request(partition), STREAM_LIMIT).await?;
         let answer =
-            self.driver.with_core(|core, _| core.keyring_answered(&body)).map_err(|e| e.to_string())?;
+            self.driver.with_core(|core, _| core.keyring_answered(&body)).map_err(ExchangeError::Message)?;
         let mut keys = answer.keys.iter().map(|key| Key::from_base64(key));
-        let ring = keys.next().ok_or_else(|| answer.error.clone())?.and_then(|primary| {
-            let mut ring = Keyring::new(primary);
-            keys.try_for_each(|key| ring.install(key?)).map(|()| ring)
-        });
-        ring.map_err(|e| e.to_string())
+        let ring =
+            keys.next().ok_or_else(|| PoolKeysError::NoKeys(answer.error.clone()))?.and_then(|primary| {
+                let mut ring = Keyring::new(primary);
+                keys.try_for_each(|key| ring.install(key?)).map(|()| ring)
+            });
+        ring.map_err(PoolKeysError::Key)
     }
     /// Returns the members that `target` knows, without joining. Earlier releases ignore `servers_only`.
     ///
     /// # Errors
     /// Why the last address of `target` did not answer.
-    pub async fn peek(&self, target: &str, servers_only: bool) -> Result<Vec<Member>, String> {
-        let mut failure = String::new();
+    pub async fn peek(&self, target: &str, servers_only: bool) -> Result<Vec<Member>, PeekError> {
+        let mut failure = PeekError::Resolve(ResolveError::new(target, TargetError::Empty));
         for to in target::resolve(target, self.local_addr().port()).await? {
             match self.driver.exchange(to, &Core::peek_request(servers_only), STREAM_LIMIT).await {
-                Ok(body) => return Core::peek_answered(&body).map_err(|e| e.to_string()),
-                Err(why) => failure = why,
+                Ok(body) => return Ok(Core::peek_answered(&body).map_err(ExchangeError::Message)?),
+                Err(why) => failure = why.into(),
             }
         }
         Err(failure)
@@ -319,8 +321,8 @@ impl GossipHandle {
     /// Tells all members, this one included; answers the Lamport time of the event.
     ///
     /// # Errors
-    /// What is too large, in words.
-    pub fn fire(&self, name: Str, payload: Bytes) -> Result<u64, String> {
+    /// The event is too large.
+    pub fn fire(&self, name: Str, payload: Bytes) -> Result<u64, EventTooLarge> {
         self.driver.with_core(|core, _| core.fire_event(name, payload))
     }
     /// The user events of this pool, for the first who asks.

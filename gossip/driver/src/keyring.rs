@@ -1,6 +1,6 @@
 //! Keyring operations over the whole pool.
 
-use crate::driver::Driver;
+use crate::{ExchangeError, driver::Driver};
 use futures_util::{StreamExt as _, stream};
 use gossip::{Key, KeyError, KeyringAction, KeysAnswer};
 use std::collections::BTreeMap;
@@ -132,7 +132,7 @@ pub(crate) async fn run(
                 (m.name, answer)
             })
             .buffer_unordered(ASKED_AT_ONCE);
-        let answers: Vec<(Str, Result<KeysAnswer, String>)> = answers.collect().await;
+        let answers: Vec<(Str, Result<KeysAnswer, ExchangeError>)> = answers.collect().await;
         for (name, answer) in answers {
             add(&mut response, name, answer);
         }
@@ -140,7 +140,7 @@ pub(crate) async fn run(
     Ok(response)
 }
 
-fn add(response: &mut KeyringResponse, name: Str, answer: Result<KeysAnswer, String>) {
+fn add(response: &mut KeyringResponse, name: Str, answer: Result<KeysAnswer, ExchangeError>) {
     response.num_nodes += 1;
     let answer = match answer {
         Ok(answer) => {
@@ -149,7 +149,7 @@ fn add(response: &mut KeyringResponse, name: Str, answer: Result<KeysAnswer, Str
         }
         Err(why) => {
             response.num_err += 1;
-            response.messages.insert(name, why);
+            response.messages.insert(name, why.to_string());
             return;
         }
     };

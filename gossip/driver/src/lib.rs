@@ -21,10 +21,15 @@ mod target;
 mod tasks;
 
 pub use config::{DriverConfig, Participation, Pool};
-pub use error::{ForceLeaveError, JoinError, SetTagsError, StartError};
-pub use gossip::{Counters, Key, KeyError, Keyring, MemberEvent, Timing, UserEvent};
+pub use error::{
+    ExchangeError, ForceLeaveError, JoinError, PeekError, PoolKeysError, SaveKeysError, SetTagsError,
+    StartError,
+};
+pub use gossip::{
+    Counters, EventTooLarge, Key, KeyError, Keyring, MemberError, MemberEvent, Timing, UserEvent,
+};
 pub use handle::GossipHandle;
 pub use keyring::{KeyringError, KeyringOp, KeyringResponse};
 pub use retry::{RetryJoin, RetryJoinError, Try};
 pub use shared_port::SharedPort;
-pub use target::resolve as resolve_target;
+pub use target::{ResolveError, TargetError, resolve as resolve_target};

@@ -26,3 +26,14 @@ pub(crate) fn dial(to: std::net::SocketAddr, e: &io::Error) -> String {
         _ => format!("dial tcp {to}: connect: {}", plain(e)),
     }
 }
+
+/// Why no message arrived.
+pub(crate) fn read(e: &io::Error) -> String {
+    match e.kind() {
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {
+            "remote closed the connection without an answer (another encryption key or datacenter?)"
+                .to_owned()
+        }
+        _ => plain(e),
+    }
+}

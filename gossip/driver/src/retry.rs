@@ -60,7 +60,7 @@ pub(crate) async fn join(
         let named = target.rsplit_once('/').map(|(name, _)| name.to_owned());
         match target::resolve(target, default_port).await {
             Ok(found) => addrs.extend(found.iter().map(|to| (named.clone(), *to))),
-            Err(why) => failures.push(why),
+            Err(why) => failures.push(why.to_string()),
         }
     }
     if addrs.is_empty() && failures.is_empty() {

@@ -1,7 +1,7 @@
 //! One UDP and TCP port for several pools: each packet and stream goes to the pool whose ID it starts with.
 
 use crate::{
-    StartError,
+    ExchangeError, StartError,
     driver::{Driver, STREAM_LIMIT},
 };
 use gossip::PoolId;
@@ -192,8 +192,12 @@ impl SharedPort {
         }
     }
 
-    async fn serve(&self, stream: &mut dyn Stream, unrouted: OwnedSemaphorePermit) -> Result<(), String> {
-        let (id, header) = read_head(stream).await.map_err(|e| crate::stream::read_error(&e))?;
+    async fn serve(
+        &self,
+        stream: &mut dyn Stream,
+        unrouted: OwnedSemaphorePermit,
+    ) -> Result<(), ExchangeError> {
+        let (id, header) = read_head(stream).await.map_err(ExchangeError::Read)?;
         drop(unrouted);
         // Routine while servers start a pool one after another, and while a client looks for its own.
         let Some(pool) = self.pool(id) else {

@@ -1,9 +1,8 @@
 //! One message on a stream: sealed records behind their lengths.
 
-use crate::driver::Driver;
+use crate::{ExchangeError, driver::Driver};
 use gossip::{PoolId, StreamBinding, StreamReader};
 use runtime::Stream;
-use std::io;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 /// Reads one message, whose first header the caller may have read. Not cancel safe: close the stream when it does not end.
@@ -12,18 +11,16 @@ pub(crate) async fn read(
     stream: &mut dyn Stream,
     bound_to: StreamBinding,
     mut first: Option<[u8; 4]>,
-) -> Result<(Vec<u8>, StreamBinding), String> {
+) -> Result<(Vec<u8>, StreamBinding), ExchangeError> {
     let mut reader = StreamReader::new(bound_to);
     loop {
         let header = match first.take() {
             Some(first) => first,
-            None => stream.read_u32().await.map_err(|e| read_error(&e))?.to_be_bytes(),
+            None => stream.read_u32().await.map_err(ExchangeError::Read)?.to_be_bytes(),
         };
-        let mut record = vec![0; StreamReader::record_len(header).map_err(|e| e.to_string())?];
-        stream.read_exact(&mut record).await.map_err(|e| read_error(&e))?;
-        let done = driver
-            .with_core(|core, _| core.open_record(&mut reader, header, &record))
-            .map_err(|e| e.to_string())?;
+        let mut record = vec![0; StreamReader::record_len(header)?];
+        stream.read_exact(&mut record).await.map_err(ExchangeError::Read)?;
+        let done = driver.with_core(|core, _| core.open_record(&mut reader, header, &record))?;
         if done {
             let binding = reader.binding();
             return Ok((reader.into_body(), binding));
@@ -38,22 +35,12 @@ pub(crate) async fn write(
     id: Option<PoolId>,
     body: &[u8],
     bound_to: StreamBinding,
-) -> Result<StreamBinding, String> {
+) -> Result<StreamBinding, ExchangeError> {
     let (mut bytes, binding) = driver.with_core(|core, _| core.seal_stream(body, bound_to));
     if let Some(id) = id {
         bytes = [id.as_bytes(), &bytes].concat();
     }
-    stream.write_all(&bytes).await.map_err(|e| crate::net_error::plain(&e))?;
-    stream.flush().await.map_err(|e| crate::net_error::plain(&e))?;
+    stream.write_all(&bytes).await.map_err(ExchangeError::Write)?;
+    stream.flush().await.map_err(ExchangeError::Write)?;
     Ok(binding)
-}
-
-pub(crate) fn read_error(e: &io::Error) -> String {
-    match e.kind() {
-        io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {
-            "remote closed the connection without an answer (another encryption key or datacenter?)"
-                .to_owned()
-        }
-        _ => crate::net_error::plain(e),
-    }
 }

@@ -17,12 +17,48 @@ pub(crate) enum Target {
     Name(String, u16),
 }
 
+/// A target that has no address.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("Failed to resolve {target}: {reason}")]
+pub struct ResolveError {
+    /// The target as it was given.
+    pub target: String,
+    /// Why.
+    pub reason: TargetError,
+}
+
+impl ResolveError {
+    pub(crate) fn new(target: &str, reason: TargetError) -> Self {
+        Self { target: target.to_owned(), reason }
+    }
+}
+
+/// Why a target has no address.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum TargetError {
+    /// It is empty.
+    #[error("empty address")]
+    Empty,
+    /// This port is not a number from 0 to 65535.
+    #[error("invalid port \"{0}\"")]
+    Port(String),
+    /// It is neither `host:port` nor an IPv6 address.
+    #[error("too many colons in address")]
+    TooManyColons,
+    /// This name does not resolve.
+    #[error("lookup {0}: no such host")]
+    UnknownHost(String),
+    /// The lookup of this name timed out.
+    #[error("lookup {0}: i/o timeout")]
+    Timeout(String),
+}
+
 /// Takes a target apart. The default port is this agent's own.
-pub(crate) fn parse(text: &str, default_port: u16) -> Result<Target, String> {
+pub(crate) fn parse(text: &str, default_port: u16) -> Result<Target, TargetError> {
     // Before a slash stands the node's name, which only routing through gateways needs.
     let text = text.rsplit_once('/').map_or(text, |(_, addr)| addr).trim();
     if text.is_empty() {
-        return Err("empty address".to_owned());
+        return Err(TargetError::Empty);
     }
     if let Ok(addr) = text.parse::<SocketAddr>() {
         return Ok(Target::Addr(addr));
@@ -34,9 +70,9 @@ pub(crate) fn parse(text: &str, default_port: u16) -> Result<Target, String> {
     match text.rsplit_once(':') {
         Some((host, port)) if !host.contains(':') && !host.is_empty() => match port.parse() {
             Ok(port) => Ok(Target::Name(host.to_owned(), port)),
-            Err(_) => Err(format!("invalid port \"{port}\"")),
+            Err(_) => Err(TargetError::Port(port.to_owned())),
         },
-        Some(_) => Err("too many colons in address".to_owned()),
+        Some(_) => Err(TargetError::TooManyColons),
         None => Ok(Target::Name(text.to_owned(), default_port)),
     }
 }
@@ -45,8 +81,8 @@ pub(crate) fn parse(text: &str, default_port: u16) -> Result<Target, String> {
 ///
 /// # Errors
 /// It is malformed, or its name does not resolve.
-pub async fn resolve(text: &str, default_port: u16) -> Result<Vec<SocketAddr>, String> {
-    let failed = |why: String| format!("Failed to resolve {text}: {why}");
+pub async fn resolve(text: &str, default_port: u16) -> Result<Vec<SocketAddr>, ResolveError> {
+    let failed = |reason| ResolveError::new(text, reason);
     match parse(text, default_port).map_err(failed)? {
         Target::Addr(addr) => Ok(vec![addr]),
         Target::Name(host, port) => {
@@ -54,13 +90,13 @@ pub async fn resolve(text: &str, default_port: u16) -> Result<Vec<SocketAddr>, S
                 tokio::time::timeout(LOOKUP_LIMIT, tokio::net::lookup_host((host.as_str(), port))).await;
             let mut addrs: Vec<SocketAddr> = match found {
                 Ok(Ok(addrs)) => addrs.collect(),
-                Ok(Err(_)) => return Err(failed(format!("lookup {host}: no such host"))),
-                Err(_) => return Err(failed(format!("lookup {host}: i/o timeout"))),
+                Ok(Err(_)) => return Err(failed(TargetError::UnknownHost(host.clone()))),
+                Err(_) => return Err(failed(TargetError::Timeout(host.clone()))),
             };
             addrs.sort_unstable();
             addrs.dedup();
             addrs.truncate(ADDRS_MAX);
-            if addrs.is_empty() { Err(failed(format!("lookup {host}: no such host"))) } else { Ok(addrs) }
+            if addrs.is_empty() { Err(failed(TargetError::UnknownHost(host.clone()))) } else { Ok(addrs) }
         }
     }
 }

@@ -1,7 +1,7 @@
 //! What the agent asks for.
 
 use super::{Core, Leave, Output};
-use crate::{NodeId, packet::Item};
+use crate::{MemberError, NodeId, packet::Item};
 use std::{collections::BTreeMap, time::Duration};
 use types::{Str, member::MemberStatus};
 
@@ -13,7 +13,7 @@ impl Core {
     ///
     /// # Errors
     /// What is too large, in words for the operator; the old tags stay.
-    pub fn set_tags(&mut self, tags: BTreeMap<Str, Str>) -> Result<(), String> {
+    pub fn set_tags(&mut self, tags: BTreeMap<Str, Str>) -> Result<(), MemberError> {
         if tags == self.tags {
             return Ok(());
         }

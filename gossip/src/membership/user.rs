@@ -6,7 +6,7 @@ use crate::{
     identity::AddrKey,
     packet::Item,
     sync::SyncEvent,
-    user::{USER_EVENT_BYTES_MAX, UserEvent},
+    user::{EventTooLarge, USER_EVENT_BYTES_MAX, UserEvent},
 };
 use bytes::Bytes;
 use std::{net::SocketAddr, time::Duration};
@@ -16,12 +16,10 @@ impl Core {
     /// Tells all members of the pool, this one included; answers the Lamport time of the event.
     ///
     /// # Errors
-    /// What is too large, in words; nothing was sent then.
-    pub fn fire_event(&mut self, name: Str, payload: Bytes) -> Result<u64, String> {
+    /// The event is too large; nothing was sent then.
+    pub fn fire_event(&mut self, name: Str, payload: Bytes) -> Result<u64, EventTooLarge> {
         if name.len() > usize::from(u8::MAX) || name.len() + payload.len() > USER_EVENT_BYTES_MAX {
-            return Err(format!(
-                "the name and content of an event have more than {USER_EVENT_BYTES_MAX} bytes"
-            ));
+            return Err(EventTooLarge);
         }
         let event = self.user.fire(name, payload);
         let ltime = event.ltime;

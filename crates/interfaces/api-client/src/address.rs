@@ -19,8 +19,32 @@ pub(crate) struct Address {
     pub(crate) prefix: String,
 }
 
+/// Why an agent's address is invalid.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum AddressError {
+    /// This scheme is not supported.
+    #[error("Unknown protocol scheme: {0}")]
+    Scheme(String),
+    /// It contains credentials, which the message omits.
+    #[error(
+        "the address of the agent holds a user name or password: leave it out, and set CONSUL_HTTP_AUTH=name:password"
+    )]
+    Credentials,
+    /// The port is not a number from 0 to 65535.
+    #[error("address {address}: invalid port {port:?}")]
+    Port {
+        /// Host and port.
+        address: String,
+        /// The port as it was written.
+        port: String,
+    },
+    /// This IPv6 address lacks its closing bracket.
+    #[error("address {0}: missing ']' in address")]
+    MissingBracket(String),
+}
+
 impl Address {
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, AddressError> {
         let (scheme, rest) = text.split_once("://").map_or((None, text), |(s, r)| (Some(s), r));
         let tls = match scheme {
             Some("unix") => {
@@ -29,17 +53,19 @@ impl Address {
             }
             Some("https") => Some(true),
             Some("http" | "tcp") | None => None,
-            Some(other) => return Err(format!("Unknown protocol scheme: {other}")),
+            Some(other) => return Err(AddressError::Scheme(other.to_owned())),
         };
         let (place, prefix) = rest.split_once('/').map_or((rest, ""), |(p, x)| (p, x.trim_end_matches('/')));
         if place.contains('@') {
             // Taken for a host it would be shown in errors, and asked of name servers.
-            return Err("the address of the agent holds a user name or password: leave it out, and set CONSUL_HTTP_AUTH=name:password".into());
+            return Err(AddressError::Credentials);
         }
         let prefix = if prefix.is_empty() { String::new() } else { format!("/{prefix}") };
         let (host, port) = split_port(place)?;
         let port = match port {
-            Some(port) => port.parse().map_err(|_why| format!("address {place}: invalid port {port:?}"))?,
+            Some(port) => port
+                .parse()
+                .map_err(|_why| AddressError::Port { address: place.to_owned(), port: port.to_owned() })?,
             None if scheme.is_none() => 8500,
             None if tls == Some(true) => 443,
             None => 80,
@@ -48,10 +74,10 @@ impl Address {
     }
 }
 
-fn split_port(place: &str) -> Result<(String, Option<&str>), String> {
+fn split_port(place: &str) -> Result<(String, Option<&str>), AddressError> {
     if let Some(rest) = place.strip_prefix('[') {
         let (host, after) =
-            rest.split_once(']').ok_or_else(|| format!("address {place}: missing ']' in address"))?;
+            rest.split_once(']').ok_or_else(|| AddressError::MissingBracket(place.to_owned()))?;
         return Ok((host.to_owned(), after.strip_prefix(':')));
     }
     match place.rsplit_once(':') {
@@ -83,9 +109,9 @@ mod tests {
                 "{text}"
             );
         }
-        assert_eq!(Address::parse("ftp://x").unwrap_err(), "Unknown protocol scheme: ftp");
-        let refused = Address::parse("http://bob:secret@x:1").unwrap_err();
+        assert_eq!(Address::parse("ftp://x").unwrap_err().to_string(), "Unknown protocol scheme: ftp");
+        let refused = Address::parse("http://bob:secret@x:1").unwrap_err().to_string();
         assert!(refused.contains("CONSUL_HTTP_AUTH") && !refused.contains("secret"), "{refused}");
-        assert!(Address::parse("x:port").unwrap_err().contains("invalid port"));
+        assert!(Address::parse("x:port").unwrap_err().to_string().contains("invalid port"));
     }
 }

@@ -1,7 +1,7 @@
 //! One request at a time, for commands. Must not be used within a runtime: it has its own.
 
 use crate::{
-    ClientError, Path, Settings,
+    ClientError, Path, Settings, SetupError,
     connect::{Dialer, Failure},
     file_body::{BoxError, FileBody},
     redirect::{Ask, HOPS_MAX},
@@ -94,12 +94,12 @@ impl Client {
     ///
     /// # Errors
     /// Settings that cannot be used.
-    pub fn new(settings: Settings) -> Result<Self, String> {
+    pub fn new(settings: Settings) -> Result<Self, SetupError> {
         let dialer = Dialer::new(settings)?;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
-            .map_err(|e| format!("cannot start: {e}"))?;
+            .map_err(SetupError::Runtime)?;
         Ok(Self { dialer, runtime })
     }
 

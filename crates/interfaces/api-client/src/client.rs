@@ -1,7 +1,7 @@
 //! Many requests at a time, for programs that run on: connections are kept and used again.
 
 use crate::{
-    ClientError, Path, Settings,
+    ClientError, Path, Settings, SetupError, StreamError,
     connect::{Dialer, Failure},
     redirect::{Ask, HOPS_MAX, Place},
     request::{ask, authorize, circle, network, parameter, sent_on},
@@ -67,7 +67,7 @@ impl Client {
     ///
     /// # Errors
     /// Settings that cannot be used.
-    pub fn new(settings: Settings, tasks: Tasks) -> Result<Self, String> {
+    pub fn new(settings: Settings, tasks: Tasks) -> Result<Self, SetupError> {
         Ok(Self { dialer: Dialer::new(settings)?, idle: Mutex::default(), tasks })
     }
 
@@ -146,39 +146,43 @@ impl Client {
         self.whole(fresh, method, ask, body).await
     }
 
-    /// Gives what `path` streams within `time` to `take` as it comes, at most `bytes_max`; answers why it ended early, if it did.
-    pub async fn stream(
+    /// Gives what `path` streams within `time` to `take` as it comes, at most `bytes_max`.
+    ///
+    /// # Errors
+    /// The stream ended before `time` had passed.
+    pub async fn stream<E>(
         &self,
         path: impl Into<Path>,
         query: &[(&'static str, String)],
         time: Duration,
         bytes_max: usize,
-        mut take: impl FnMut(&[u8]) -> Result<(), String>,
-    ) -> Option<String> {
+        mut take: impl FnMut(&[u8]) -> Result<(), E>,
+    ) -> Result<(), StreamError<E>> {
         let reading = async {
-            let response = self.streamed(self.asked(path, query)).await.map_err(|e| e.to_string())?;
+            let response = self.streamed(self.asked(path, query)).await.map_err(StreamError::Request)?;
             let status = response.status().as_u16();
             let mut body = response.into_body();
             let (mut left, mut refusal) = (bytes_max, Vec::new());
             while let Some(frame) = body.frame().await {
-                let Ok(data) = frame.map_err(|e| e.to_string())?.into_data() else { continue };
+                let Ok(data) = frame.map_err(StreamError::Body)?.into_data() else { continue };
                 let data = &data[..data.len().min(left)];
                 left -= data.len();
                 match status {
-                    200 => take(data)?,
+                    200 => take(data).map_err(StreamError::Consumer)?,
                     _ => refusal.extend_from_slice(data),
                 }
                 if left == 0 {
-                    return Err(format!("it is cut after {bytes_max} bytes"));
+                    return Err(StreamError::Truncated(bytes_max));
                 }
             }
             Err(match status {
-                200 => "the agent ended it".to_owned(),
-                _ => format!("status {status} ({})", String::from_utf8_lossy(&refusal).trim()),
+                200 => StreamError::Ended,
+                _ => {
+                    StreamError::Status { status, body: String::from_utf8_lossy(&refusal).trim().to_owned() }
+                }
             })
         };
-        let ended: Result<Result<(), String>, _> = tokio::time::timeout(time, reading).await;
-        ended.ok().and_then(Result::err)
+        tokio::time::timeout(time, reading).await.unwrap_or(Ok(()))
     }
 
     /// The body of a successful `GET`, to be read as it arrives. The caller sets the timeouts.

@@ -1,7 +1,7 @@
 //! Opens the byte stream to the agent.
 
 use crate::text::os_words;
-use crate::{address::Target, redirect::Place, settings::Settings, tls};
+use crate::{address::Target, redirect::Place, settings::Settings, setup_error::SetupError, tls};
 use rustls_pki_types::ServerName;
 use std::{
     io,
@@ -36,7 +36,7 @@ pub(crate) struct Dialer {
 
 impl Dialer {
     /// Fails on settings that cannot be used.
-    pub(crate) fn new(settings: Settings) -> Result<Self, String> {
+    pub(crate) fn new(settings: Settings) -> Result<Self, SetupError> {
         let dialer = Self { settings, tls: OnceLock::new() };
         if dialer.settings.tls {
             dialer.connector()?;
@@ -44,12 +44,12 @@ impl Dialer {
         Ok(dialer)
     }
 
-    fn connector(&self) -> Result<&TlsConnector, String> {
-        if self.tls.get().is_none() {
-            let connector = TlsConnector::from(Arc::new(tls::client_config(&self.settings)?));
-            return Ok(self.tls.get_or_init(|| connector));
+    fn connector(&self) -> Result<&TlsConnector, SetupError> {
+        if let Some(connector) = self.tls.get() {
+            return Ok(connector);
         }
-        self.tls.get().ok_or_else(|| "TLS cannot be set up".to_owned())
+        let connector = TlsConnector::from(Arc::new(tls::client_config(&self.settings)?));
+        Ok(self.tls.get_or_init(|| connector))
     }
 
     pub(crate) async fn open(&self, place: &Place) -> Result<Box<dyn Stream>, Failure> {
@@ -95,7 +95,7 @@ impl Dialer {
     }
 
     async fn secure(&self, place: &Place, host: &str, stream: TcpStream) -> Result<Box<dyn Stream>, Failure> {
-        let connector = self.connector().map_err(|reason| Failure { reason, hint: None })?;
+        let connector = self.connector().map_err(|e| Failure { reason: e.to_string(), hint: None })?;
         let name = self.settings.server_name.as_deref().unwrap_or(host);
         let server = ServerName::try_from(name.to_owned())
             .map_err(|e| Failure { reason: format!("tls: invalid server name {name:?}: {e}"), hint: None })?;

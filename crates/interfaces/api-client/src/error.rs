@@ -36,6 +36,34 @@ pub enum ClientError {
     },
 }
 
+/// Why a streamed response ended early. `E` is the error of its consumer.
+#[derive(Debug, Error)]
+pub enum StreamError<E> {
+    /// No response came.
+    #[error("{0}")]
+    Request(ClientError),
+    /// The agent refused.
+    #[error("status {status} ({body})")]
+    Status {
+        /// HTTP status.
+        status: u16,
+        /// The agent's message.
+        body: String,
+    },
+    /// The connection broke.
+    #[error("{0}")]
+    Body(hyper::Error),
+    /// The response reached this limit, in bytes.
+    #[error("it is cut after {0} bytes")]
+    Truncated(usize),
+    /// The agent finished the response.
+    #[error("the agent ended it")]
+    Ended,
+    /// The consumer failed.
+    #[error("{0}")]
+    Consumer(E),
+}
+
 /// Advice for a rejection, unless the agent's message is enough.
 fn advice(rejection: Rejection<'_>) -> Option<String> {
     const ANOTHER: &str =

@@ -17,11 +17,14 @@ mod redirect;
 mod rejection;
 mod request;
 mod settings;
+mod setup_error;
 pub mod text;
 mod tls;
 
+pub use address::AddressError;
 pub use client::{Answer, Client};
-pub use error::ClientError;
+pub use error::{ClientError, StreamError};
 pub use path::Path;
 pub use rejection::Rejection;
 pub use settings::{Settings, parse_bool};
+pub use setup_error::{PemError, SetupError};

@@ -80,7 +80,7 @@ impl Ask {
                 return Err(format!("it is sent on to {scheme}://, which is no HTTP"));
             }
             let host = authority.rsplit_once('@').map_or(authority, |(_, host)| host);
-            let address = Address::parse(&format!("{scheme}://{host}"))?;
+            let address = Address::parse(&format!("{scheme}://{host}")).map_err(|e| e.to_string())?;
             return Ok(Self { place: Place { target: address.target, tls: scheme == "https" }, path });
         }
         let prefix = &settings.address.prefix;

@@ -1,6 +1,6 @@
 //! Flags and environment into connection settings.
 
-use crate::{address::Address, text::text_file};
+use crate::{address::Address, setup_error::SetupError, text::text_file};
 use std::path::PathBuf;
 use tls::HostAuthorities;
 use types::SecretToken;
@@ -38,7 +38,7 @@ impl Settings {
         flag: &dyn Fn(&str) -> Option<&'a str>,
         env: &dyn Fn(&str) -> Option<&'a str>,
         mut warn: impl FnMut(String),
-    ) -> Result<Self, String> {
+    ) -> Result<Self, SetupError> {
         let either = |name: &str, var: &str| flag(name).or_else(|| env(var)).filter(|v| !v.is_empty());
         let path = |flag: &str, var: &str| either(flag, var).map(PathBuf::from);
         let mut boolean = |var: &str| {
@@ -90,10 +90,10 @@ impl Settings {
 fn token<'a>(
     flag: &dyn Fn(&str) -> Option<&'a str>,
     env: &dyn Fn(&str) -> Option<&'a str>,
-) -> Result<SecretToken, String> {
+) -> Result<SecretToken, SetupError> {
     let given = |v: Option<&str>| v.filter(|t| !t.is_empty()).map(str::to_owned);
     let from_file = |path: String| {
-        let text = text_file(&path).map_err(|e| format!("Error loading token file {path} : {e}"))?;
+        let text = text_file(&path).map_err(|error| SetupError::TokenFile { path, error })?;
         Ok(SecretToken::new(text.trim()))
     };
     if let Some(path) = given(flag("token-file")) {

@@ -1,6 +1,28 @@
 //! Texts of files, and errors of the system in the words that scripts know.
 
 use std::{borrow::Cow, io};
+use types::text::NotText;
+
+/// Why text cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum TextError {
+    /// A file or directory cannot be read.
+    #[error("open {path}: {}", os_words(.error))]
+    Open {
+        /// The file or directory.
+        path: String,
+        /// Why.
+        error: io::Error,
+    },
+    /// The encoding is not supported.
+    #[error("{origin}: {error}")]
+    Encoding {
+        /// The file, or another name for the input.
+        origin: String,
+        /// Where and why.
+        error: NotText,
+    },
+}
 
 /// An operating system error in the words that scripts know: `open x: no such file or directory`.
 pub fn os_error(action: &str, error: &io::Error) -> String {
@@ -19,8 +41,8 @@ pub fn os_words(error: &io::Error) -> String {
 ///
 /// # Errors
 /// The file, and why it cannot be read.
-pub fn text_file(path: &str) -> Result<String, String> {
-    let bytes = std::fs::read(path).map_err(|e| os_error(&format!("open {path}"), &e))?;
+pub fn text_file(path: &str) -> Result<String, TextError> {
+    let bytes = std::fs::read(path).map_err(|error| TextError::Open { path: path.to_owned(), error })?;
     as_text(path, &bytes)
 }
 
@@ -28,6 +50,8 @@ pub fn text_file(path: &str) -> Result<String, String> {
 ///
 /// # Errors
 /// It is in none of them.
-pub fn as_text(shown: &str, bytes: &[u8]) -> Result<String, String> {
-    types::text::decode(bytes).map(Cow::into_owned).map_err(|e| format!("{shown}: {e}"))
+pub fn as_text(shown: &str, bytes: &[u8]) -> Result<String, TextError> {
+    types::text::decode(bytes)
+        .map(Cow::into_owned)
+        .map_err(|error| TextError::Encoding { origin: shown.to_owned(), error })
 }

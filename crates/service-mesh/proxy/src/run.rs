@@ -38,7 +38,7 @@ pub fn run(options: Options, settings: Settings) -> Result<(), String> {
 
 async fn serve(options: Options, settings: Settings) -> Result<(), String> {
     let tasks = Tasks::new(Shutdown::new());
-    let client = Arc::new(Client::new(settings, tasks.clone())?);
+    let client = Arc::new(Client::new(settings, tasks.clone()).map_err(|e| e.to_string())?);
     telemetry::logs::init(&options.log, Arc::new(SystemClock))
         .map_err(|e| format!("cannot write logs: {e}"))?;
     let on = |kind| signal(kind).map_err(|e| format!("cannot listen to signals: {e}"));

@@ -3,6 +3,7 @@
 use crate::{
     BACKUP_TIMEOUT, Config,
     destination::{Destination, Failing, Snapshot},
+    error::{BackupError, DestinationError, StartError},
     plan,
     scratch::{STALL_TIMEOUT, Scratch},
     storage::Storage,
@@ -62,17 +63,18 @@ impl<'a> Backups<'a> {
     ///
     /// # Errors
     /// The settings of a destination, or the scratch directory, cannot be used.
-    pub fn new(config: &'a Config, clock: &'a dyn WallClock) -> Result<Self, String> {
+    pub fn new(config: &'a Config, clock: &'a dyn WallClock) -> Result<Self, StartError> {
         tempfile::tempfile_in(&config.scratch)
-            .map_err(|e| format!("cannot use {} as local_scratch_path: {e}", config.scratch.display()))?;
+            .map_err(|error| StartError::Scratch { path: config.scratch.clone(), error })?;
         let destinations = config.targets.iter().map(|target| {
-            let storage = Storage::new(&target.place).map_err(|e| format!("{}: {e}", target.label))?;
+            let storage = Storage::new(&target.place)
+                .map_err(|reason| StartError::Destination { label: target.label.clone(), reason })?;
             Ok(Destination::new(target.label.clone(), storage))
         });
         Ok(Self {
             config,
             clock,
-            destinations: destinations.collect::<Result<_, String>>()?,
+            destinations: destinations.collect::<Result<_, StartError>>()?,
             role: Cell::new(Role::Standby),
             changed: Notify::new(),
             current: Mutex::default(),
@@ -83,12 +85,12 @@ impl<'a> Backups<'a> {
     ///
     /// # Errors
     /// A line for each destination whose backup or retention failed.
-    pub async fn once(&self, client: &Client) -> Result<(), String> {
+    pub async fn once(&self, client: &Client) -> Result<(), BackupError> {
         let now = Instant::now();
         let is_leader = async || true;
         join_all(self.destinations.iter().map(|d| self.attempt(d, client, now, &is_leader))).await;
-        let errors: Vec<String> = self.destinations.iter().filter_map(problem).collect();
-        if errors.is_empty() { Ok(()) } else { Err(errors.join("\n")) }
+        let failures: Vec<_> = self.destinations.iter().filter_map(problem).collect();
+        if failures.is_empty() { Ok(()) } else { Err(BackupError { failures }) }
     }
 
     /// Makes backups on schedule until a destination has failed `max_failures` times and no backup is in progress.
@@ -231,10 +233,11 @@ impl<'a> Backups<'a> {
 }
 
 /// What went wrong in the destination's last attempt.
-pub(crate) fn problem(destination: &Destination) -> Option<String> {
+pub(crate) fn problem(destination: &Destination) -> Option<DestinationError> {
     let status = destination.status.lock();
-    let label = &destination.label;
-    let failed = status.failing.as_ref().map(|failing| format!("{label}: {}", failing.error));
-    failed
-        .or_else(|| Some(format!("{label}: cannot delete old backups: {}", status.retention_error.as_ref()?)))
+    let label = destination.label.clone();
+    Some(match &status.failing {
+        Some(failing) => DestinationError::Backup { label, reason: failing.error.clone() },
+        None => DestinationError::Retention { label, reason: status.retention_error.clone()? },
+    })
 }

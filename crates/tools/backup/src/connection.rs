@@ -1,7 +1,7 @@
 //! The API client, and logging in with an auth method.
 
-use crate::{API_TIMEOUT, Config, Lookup};
-use api_client::{Answer, Client, Settings, text::text_file};
+use crate::{API_TIMEOUT, Config, ConnectError, Lookup};
+use api_client::{Answer, Client, Settings, SetupError, text::text_file};
 use http::Method;
 use runtime::Tasks;
 use serde_json::{Value, json};
@@ -10,27 +10,27 @@ use serde_json::{Value, json};
 ///
 /// # Errors
 /// The settings cannot be used, or the login failed.
-pub async fn connect(config: &Config, env: Lookup<'_>, tasks: &Tasks) -> Result<Client, String> {
-    let Some(method) = config.get("login-auth-method") else { return client(config, None, env, tasks) };
+pub async fn connect(config: &Config, env: Lookup<'_>, tasks: &Tasks) -> Result<Client, ConnectError> {
+    let Some(method) = config.get("login-auth-method") else { return Ok(client(config, None, env, tasks)?) };
     let bearer = match config.get("login-bearer-token-file") {
-        Some(file) => text_file(file)?,
+        Some(file) => text_file(file).map_err(ConnectError::BearerToken)?,
         None => config.get("login-bearer-token").unwrap_or_default().to_owned(),
     };
     let body = json!({ "AuthMethod": method, "BearerToken": bearer.trim(), "Meta": config.login_meta });
     let anonymous = client(config, Some(""), env, tasks)?;
     let query = scope(&anonymous);
     let answer = anonymous.call(Method::POST, "/v1/acl/login", &query, body.to_string(), API_TIMEOUT).await;
-    let answer = answer.and_then(Answer::ok).map_err(|e| format!("cannot log in: {e}"))?;
+    let answer = answer.and_then(Answer::ok).map_err(ConnectError::Login)?;
     let token: Value = serde_json::from_slice(&answer).unwrap_or_default();
-    let secret = token["SecretID"].as_str().ok_or("cannot log in: the response has no token")?;
-    client(config, Some(secret), env, tasks)
+    let secret = token["SecretID"].as_str().ok_or(ConnectError::NoToken)?;
+    Ok(client(config, Some(secret), env, tasks)?)
 }
 
 /// Checks the address, token file and certificates without making a request.
 ///
 /// # Errors
 /// The setting that cannot be used.
-pub fn check_settings(config: &Config, env: Lookup<'_>, tasks: &Tasks) -> Result<(), String> {
+pub fn check_settings(config: &Config, env: Lookup<'_>, tasks: &Tasks) -> Result<(), SetupError> {
     client(config, config.get("login-auth-method").and(Some("")), env, tasks).map(drop)
 }
 
@@ -49,7 +49,12 @@ fn scope(client: &Client) -> Vec<(&'static str, String)> {
 }
 
 /// `token` replaces all other sources of a token.
-fn client(config: &Config, token: Option<&str>, env: Lookup<'_>, tasks: &Tasks) -> Result<Client, String> {
+fn client(
+    config: &Config,
+    token: Option<&str>,
+    env: Lookup<'_>,
+    tasks: &Tasks,
+) -> Result<Client, SetupError> {
     let flag = |name: &str| match name {
         "token" | "token-file" if token.is_some() => token.filter(|_| name == "token"),
         _ => config.get(name),

@@ -8,6 +8,7 @@ mod backups;
 pub mod config;
 mod connection;
 mod destination;
+mod error;
 mod metrics;
 mod plan;
 mod registration;
@@ -15,8 +16,9 @@ mod scratch;
 mod storage;
 
 pub use backups::Backups;
-pub use config::Config;
+pub use config::{Config, ConfigError};
 pub use connection::{check_settings, connect, disconnect};
+pub use error::{BackupError, ConnectError, DestinationError, StartError};
 pub use metrics::serve_metrics;
 pub use registration::Registration;
 

@@ -113,7 +113,7 @@ fn health(backups: &Backups<'_>) -> (&'static str, String) {
         let recent =
             age_ms.is_some_and(|age| Duration::from_millis(age) <= backups.config.interval * 2 + TTL);
         let (severity, line) = match problem(destination) {
-            Some(problem) => (if status.failing.is_some() { 2 } else { 1 }, problem),
+            Some(problem) => (if status.failing.is_some() { 2 } else { 1 }, problem.to_string()),
             None if recent => (0, format!("{label}: the last backup is verified")),
             None => (1, format!("{label}: no recent backup")),
         };

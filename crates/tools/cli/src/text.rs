@@ -39,5 +39,5 @@ pub(crate) fn text_argument(arg: &str, io: &mut Io<'_>) -> Result<String, String
         None if arg == "-" => "stdin",
         None => "the argument",
     };
-    as_text(shown, &bytes)
+    as_text(shown, &bytes).map_err(|e| e.to_string())
 }

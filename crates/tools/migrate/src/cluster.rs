@@ -4,7 +4,7 @@ use crate::{
     carry::Profile,
     object::{items, short_hash, text},
 };
-use api_client::{Answer, Client, Path, Settings};
+use api_client::{Answer, Client, Path, Settings, SetupError};
 use http::Method;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -45,7 +45,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Settings that cannot be used.
-    pub fn new(role: &'static str, settings: Settings, tasks: runtime::Tasks) -> Result<Self, String> {
+    pub fn new(role: &'static str, settings: Settings, tasks: runtime::Tasks) -> Result<Self, SetupError> {
         let has_token = !settings.token().is_empty();
         Ok(Self { client: Client::new(settings, tasks)?, role, has_token, details: RefCell::default() })
     }

@@ -1,16 +1,18 @@
 //! The configuration files and flags of Consul Enterprise's snapshot agent.
 
+mod error;
 mod keys;
 mod targets;
 #[cfg(test)]
 mod tests;
 mod values;
 
+pub use error::ConfigError;
 pub use keys::{KEYS, Key};
 pub(crate) use targets::{Bucket, Place, Provider, Target};
 
 use crate::Lookup;
-use api_client::text::{os_error, text_file};
+use api_client::text::{TextError, text_file};
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
 use telemetry::{Level, LogConfig, logs::Facility};
 use values::{Collected, Values};
@@ -45,12 +47,13 @@ pub struct Config {
 ///
 /// # Errors
 /// A file or directory cannot be read.
-pub fn read_files(directories: &[String], files: &[String]) -> Result<Vec<(String, String)>, String> {
+pub fn read_files(directories: &[String], files: &[String]) -> Result<Vec<(String, String)>, ConfigError> {
     let mut paths = Vec::new();
     for directory in directories {
         let entries =
             std::fs::read_dir(directory).and_then(|all| all.map(|entry| Ok(entry?.path())).collect());
-        let mut entries: Vec<PathBuf> = entries.map_err(|e| os_error(&format!("open {directory}"), &e))?;
+        let mut entries: Vec<PathBuf> =
+            entries.map_err(|error| TextError::Open { path: directory.clone(), error })?;
         entries.retain(|path| {
             let known = |e: &std::ffi::OsStr| e.eq_ignore_ascii_case("hcl") || e.eq_ignore_ascii_case("json");
             path.extension().is_some_and(known) && !path.is_dir()
@@ -59,7 +62,7 @@ pub fn read_files(directories: &[String], files: &[String]) -> Result<Vec<(Strin
         paths.extend(entries.iter().map(|path| path.display().to_string()));
     }
     if paths.is_empty() && files.is_empty() && !directories.is_empty() {
-        return Err(format!("no .hcl or .json file in {}", directories.join(", ")));
+        return Err(ConfigError::NoFiles(directories.to_vec()));
     }
     paths.iter().chain(files).map(|path| Ok((path.clone(), text_file(path)?))).collect()
 }
@@ -74,11 +77,11 @@ impl Config {
         flag: Lookup<'_>,
         login_meta: &BTreeMap<&str, &str>,
         env: Lookup<'_>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ConfigError> {
         let mut all = Collected::default();
         files.iter().try_for_each(|(name, text)| all.add_file(name, text))?;
         if !files.is_empty() && !all.found {
-            return Err("no configuration file has a snapshot_agent block".to_owned());
+            return Err(ConfigError::NoAgentBlock);
         }
         all.add_flags(flag)?;
         all.login_meta.extend(login_meta.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
@@ -88,11 +91,11 @@ impl Config {
 
         let interval = values.parse("interval", duration)?.unwrap_or(Duration::from_secs(3600));
         if !interval.is_zero() && interval < Duration::from_secs(1) {
-            return Err(values.about("interval", "must be 0 or at least 1s"));
+            return Err(values.invalid("interval", "must be 0 or at least 1s"));
         }
         let logs_in = values.get("login-auth-method").is_some();
         if logs_in && values.get("login-bearer-token").or(values.get("login-bearer-token-file")).is_none() {
-            return Err(values.about("login-auth-method", "needs a bearer token or a bearer token file"));
+            return Err(values.invalid("login-auth-method", "needs a bearer token or a bearer token file"));
         }
         for (flag, ignored, why) in [
             ("license_path", true, "no license is needed"),
@@ -110,7 +113,7 @@ impl Config {
             warnings.push("login.meta: ignored, because no auth method is set".to_owned());
         }
         let facility = values.get("syslog-facility").unwrap_or("LOCAL0").parse::<Facility>();
-        let facility = facility.map_err(|e| values.about("syslog-facility", e))?;
+        let facility = facility.map_err(|e| values.invalid("syslog-facility", e))?;
         let log = LogConfig {
             level: values.parse("log-level", str::parse)?.unwrap_or(Level::Info),
             json: values.is_true("log-json"),
@@ -119,7 +122,7 @@ impl Config {
         };
         let lock_key = values.get("lock-key").unwrap_or("consul-snapshot/lock").trim_start_matches('/');
         if lock_key.is_empty() {
-            return Err(values.about("lock-key", "must name a key"));
+            return Err(values.invalid("lock-key", "must name a key"));
         }
         Ok(Self {
             interval,

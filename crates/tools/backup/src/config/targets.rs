@@ -2,6 +2,7 @@
 
 use super::{
     S3_PREFIX,
+    error::ConfigError,
     keys::{AWS, AZURE, GOOGLE, LOCAL, STORAGE},
     values::{Collected, Values},
 };
@@ -67,7 +68,7 @@ pub(super) fn resolve(
     all: &Collected,
     env: Lookup<'_>,
     warnings: &mut Vec<String>,
-) -> Result<Vec<Target>, String> {
+) -> Result<Vec<Target>, ConfigError> {
     let mut targets = Vec::new();
     if all.destinations.is_empty() {
         for block in [AWS, AZURE, GOOGLE] {
@@ -83,7 +84,7 @@ pub(super) fn resolve(
         return Ok(targets);
     }
     if let Some(flag) = STORAGE.into_iter().find_map(|block| all.values.any_in(block)) {
-        return Err(all.values.about(flag, "cannot be combined with backup_destinations"));
+        return Err(all.values.invalid(flag, "cannot be combined with backup_destinations"));
     }
     for (block, values) in &all.destinations {
         let Some(mut target) = target(block, values, env, warnings)? else { continue };
@@ -95,12 +96,12 @@ pub(super) fn resolve(
             target.label = format!("{} at {}", target.label, bucket.endpoint);
         }
         if targets.iter().any(|other| other.label == target.label) {
-            return Err(format!("backup_destinations lists {} twice", target.label));
+            return Err(ConfigError::DuplicateDestination(target.label));
         }
         targets.push(target);
     }
     if targets.is_empty() {
-        return Err("backup_destinations has no entry with a bucket, container or path".to_owned());
+        return Err(ConfigError::NoDestination);
     }
     Ok(targets)
 }
@@ -110,7 +111,7 @@ fn target(
     values: &Values,
     env: Lookup<'_>,
     warnings: &mut Vec<String>,
-) -> Result<Option<Target>, String> {
+) -> Result<Option<Target>, ConfigError> {
     let (scheme, name_flag) = match block {
         AWS => ("s3", "aws-s3-bucket"),
         AZURE => ("azure", "azure-blob-container-name"),
@@ -144,29 +145,38 @@ fn target(
     Ok(Some(Target { label, place: Place::Bucket(Box::new(bucket)) }))
 }
 
-fn directory(path: &str) -> Result<Target, String> {
-    let path = std::path::absolute(path).map_err(|e| format!("cannot resolve {path}: {e}"))?;
+fn directory(path: &str) -> Result<Target, ConfigError> {
+    let path =
+        std::path::absolute(path).map_err(|error| ConfigError::Directory { path: path.to_owned(), error })?;
     let path: PathBuf = path.components().collect();
     Ok(Target { label: path.display().to_string(), place: Place::Directory(path) })
 }
 
-fn s3(name: String, values: &Values, env: Lookup<'_>, warnings: &mut Vec<String>) -> Result<Bucket, String> {
+fn s3(
+    name: String,
+    values: &Values,
+    env: Lookup<'_>,
+    warnings: &mut Vec<String>,
+) -> Result<Bucket, ConfigError> {
     let region = values.parse("aws-s3-region", host_label)?;
     let region =
         region.or_else(|| env("AWS_REGION").or_else(|| env("AWS_DEFAULT_REGION")).map(str::to_owned));
-    let region = region.ok_or_else(|| values.about("aws-s3-bucket", "needs s3_region or -aws-s3-region"))?;
+    let region =
+        region.ok_or_else(|| values.invalid("aws-s3-bucket", "needs s3_region or -aws-s3-region"))?;
     let mut url = match (values.parse("aws-s3-endpoint", endpoint)?, env("AWS_S3_ENDPOINT")) {
         (Some(url), _) => url,
-        (None, Some(text)) => endpoint(text).map_err(|e| format!("AWS_S3_ENDPOINT: {e}"))?,
-        (None, None) if region.starts_with("cn-") => endpoint(&format!("s3.{region}.amazonaws.com.cn"))?,
-        (None, None) => endpoint(&format!("s3.{region}.amazonaws.com"))?,
+        (None, Some(text)) => endpoint(text).map_err(|e| ConfigError::invalid("AWS_S3_ENDPOINT", e))?,
+        (None, None) => {
+            let domain = if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" };
+            endpoint(&format!("s3.{region}.{domain}")).map_err(ConfigError::RegionEndpoint)?
+        }
     };
     // As in the AWS SDKs: an IP address has no subdomains, and a wildcard certificate covers one label.
     let is_label = name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-');
     let host = url.domain().filter(|_| is_label && !values.is_true("aws-s3-force-path-style"));
     let host = host.map(|domain| format!("{name}.{domain}"));
     if let Some(host) = &host {
-        url.set_host(Some(host)).map_err(|e| values.about("aws-s3-bucket", e))?;
+        url.set_host(Some(host)).map_err(|e| values.invalid("aws-s3-bucket", e))?;
     }
     let mut options = vec![("aws_virtual_hosted_style_request", host.is_some().to_string())];
     // A bucket with Object Lock refuses an upload without a checksum.
@@ -185,7 +195,7 @@ fn s3(name: String, values: &Values, env: Lookup<'_>, warnings: &mut Vec<String>
         ("aws-session-token", "aws-access-key-id", "access_key_id"),
     ] {
         if values.get(flag).is_some() && values.get(needed).is_none() {
-            return Err(values.about(flag, format!("needs {key} or -{needed}")));
+            return Err(values.invalid(flag, format!("needs {key} or -{needed}")));
         }
     }
     let token_file = values.get("aws-web-identity-token-file");
@@ -225,9 +235,9 @@ fn s3(name: String, values: &Values, env: Lookup<'_>, warnings: &mut Vec<String>
     })
 }
 
-fn azure(name: String, values: &Values, env: Lookup<'_>) -> Result<Bucket, String> {
+fn azure(name: String, values: &Values, env: Lookup<'_>) -> Result<Bucket, ConfigError> {
     let account = values.parse("azure-blob-account-name", host_label)?.ok_or_else(|| {
-        values.about("azure-blob-container-name", "needs account_name or -azure-blob-account-name")
+        values.invalid("azure-blob-container-name", "needs account_name or -azure-blob-account-name")
     })?;
     let cloud = values.parse("azure-blob-environment", |text| {
         let cloud = AZURE_CLOUDS.into_iter().find(|(name, ..)| name.eq_ignore_ascii_case(text));
@@ -247,7 +257,7 @@ fn azure(name: String, values: &Values, env: Lookup<'_>) -> Result<Bucket, Strin
     let secret = values.get("azure-blob-service-principal-secret");
     if secret.is_some() && (client.is_none() || tenant.is_none()) {
         return Err(
-            values.about("azure-blob-service-principal-secret", "needs service_principal_id and tenant_id")
+            values.invalid("azure-blob-service-principal-secret", "needs service_principal_id and tenant_id")
         );
     }
     let credentials = [

@@ -3,7 +3,7 @@ use super::*;
 fn load(files: &[(&str, &str)], flags: &[(&'static str, &'static str)]) -> Result<Config, String> {
     let files: Vec<_> = files.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned())).collect();
     let flag = |name: &str| flags.iter().find(|(flag, _)| *flag == name).map(|(_, value)| *value);
-    Config::new(&files, &flag, &BTreeMap::new(), &|_| None)
+    Config::new(&files, &flag, &BTreeMap::new(), &|_| None).map_err(|e| e.to_string())
 }
 
 fn hcl(body: &str) -> Result<Config, String> {

@@ -1,6 +1,9 @@
 //! Settings as text, collected from files and flags, each with the place that set it.
 
-use super::keys::{self, Key, STORAGE};
+use super::{
+    error::ConfigError,
+    keys::{self, Key, STORAGE},
+};
 use crate::Lookup;
 use api_client::parse_bool;
 use std::{collections::BTreeMap, fmt::Display};
@@ -18,13 +21,13 @@ struct Value {
 }
 
 impl Values {
-    fn set(&mut self, key: &'static Key, text: &str, origin: String) -> Result<(), String> {
+    fn set(&mut self, key: &'static Key, text: &str, origin: String) -> Result<(), ConfigError> {
         let text = text.trim().to_owned();
         if text.is_empty() {
             return Ok(());
         }
         if key.boolean && parse_bool(&text).is_none() {
-            return Err(format!("{origin}: must be true or false"));
+            return Err(ConfigError::invalid(&origin, "must be true or false"));
         }
         self.0.insert(if key.flag.is_empty() { key.name } else { key.flag }, Value { key, text, origin });
         Ok(())
@@ -44,15 +47,20 @@ impl Values {
 
     /// A message that says where the setting was made.
     pub(super) fn about(&self, flag: &str, message: impl Display) -> String {
-        format!("{}: {message}", self.0.get(flag).map_or(flag, |value| &value.origin))
+        self.invalid(flag, message).to_string()
+    }
+
+    /// An error that says where the setting was made.
+    pub(super) fn invalid(&self, flag: &str, reason: impl Display) -> ConfigError {
+        ConfigError::invalid(self.0.get(flag).map_or(flag, |value| &value.origin), reason)
     }
 
     pub(super) fn parse<T, E: Display>(
         &self,
         flag: &str,
         parse: impl FnOnce(&str) -> Result<T, E>,
-    ) -> Result<Option<T>, String> {
-        self.get(flag).map(parse).transpose().map_err(|e| self.about(flag, e))
+    ) -> Result<Option<T>, ConfigError> {
+        self.get(flag).map(parse).transpose().map_err(|e| self.invalid(flag, e))
     }
 
     /// The flag of any setting in `block` that differs from its default.
@@ -78,7 +86,7 @@ pub(super) struct Collected {
 }
 
 impl Collected {
-    pub(super) fn add_flags(&mut self, flag: Lookup<'_>) -> Result<(), String> {
+    pub(super) fn add_flags(&mut self, flag: Lookup<'_>) -> Result<(), ConfigError> {
         if flag("token").is_some_and(|token| !token.is_empty()) {
             self.values.0.remove("token-file");
         }
@@ -89,9 +97,10 @@ impl Collected {
     }
 
     /// Top-level keys other than `snapshot_agent` belong to the agent, which may share the file.
-    pub(super) fn add_file(&mut self, file: &str, text: &str) -> Result<(), String> {
+    pub(super) fn add_file(&mut self, file: &str, text: &str) -> Result<(), ConfigError> {
         let format = if file.to_ascii_lowercase().ends_with(".json") { Format::Json } else { Format::Hcl };
-        let root = syntax::read(text, format).map_err(|e| format!("{file}: {e}"))?;
+        let root = syntax::read(text, format)
+            .map_err(|error| ConfigError::Syntax { file: file.to_owned(), error })?;
         for top in members(file, "the file", &root)? {
             if top.key.eq_ignore_ascii_case("snapshot_agent") {
                 self.found = true;
@@ -103,7 +112,7 @@ impl Collected {
         Ok(())
     }
 
-    fn add_member(&mut self, file: &str, member: &Member) -> Result<(), String> {
+    fn add_member(&mut self, file: &str, member: &Member) -> Result<(), ConfigError> {
         let block = member.key.to_ascii_lowercase();
         if block == "backup_destinations" {
             return self.add_destinations(file, member);
@@ -124,10 +133,11 @@ impl Collected {
         Ok(())
     }
 
-    fn add_destinations(&mut self, file: &str, destinations: &Member) -> Result<(), String> {
+    fn add_destinations(&mut self, file: &str, destinations: &Member) -> Result<(), ConfigError> {
         for kind in members(file, &destinations.key, &destinations.value)? {
             let Some(block) = STORAGE.into_iter().find(|block| block.eq_ignore_ascii_case(&kind.key)) else {
-                return Err(format!("{file}:{}: backup_destinations.{}: unknown key", kind.line, kind.key));
+                let origin = format!("{file}:{}: backup_destinations.{}", kind.line, kind.key);
+                return Err(ConfigError::UnknownKey { origin });
             };
             for entry in blocks(file, block, &kind.value)? {
                 let mut values = Values::default();
@@ -139,30 +149,30 @@ impl Collected {
     }
 }
 
-fn set(values: &mut Values, file: &str, block: &str, member: &Member) -> Result<(), String> {
+fn set(values: &mut Values, file: &str, block: &str, member: &Member) -> Result<(), ConfigError> {
     let dot = if block.is_empty() { "" } else { "." };
     let origin = format!("{file}:{}: {block}{dot}{}", member.line, member.key);
     let key = keys::all().find(|key| key.block == block && key.name.eq_ignore_ascii_case(&member.key));
-    let key = key.ok_or_else(|| format!("{origin}: unknown key"))?;
+    let Some(key) = key else { return Err(ConfigError::UnknownKey { origin }) };
     values.set(key, &scalar(&member.value, &origin)?, origin)
 }
 
-fn scalar(node: &Node, origin: &str) -> Result<String, String> {
+fn scalar(node: &Node, origin: &str) -> Result<String, ConfigError> {
     match &node.data {
         Data::Null => Ok(String::new()),
         Data::Bool(value) => Ok(value.to_string()),
         Data::Int(value) => Ok(value.to_string()),
         Data::Float(value) => Ok(value.to_string()),
         Data::Text(value) => Ok(value.clone()),
-        _ => Err(format!("{origin}: must be a string, a number or a boolean")),
+        _ => Err(ConfigError::invalid(origin, "must be a string, a number or a boolean")),
     }
 }
 
 /// The blocks of one name. JSON has an object or a list; HCL always has a list.
-fn blocks<'a>(file: &str, name: &str, node: &'a Node) -> Result<Vec<&'a [Member]>, String> {
+fn blocks<'a>(file: &str, name: &str, node: &'a Node) -> Result<Vec<&'a [Member]>, ConfigError> {
     let block = |node: &'a Node| match &node.data {
         Data::Object(members) => Ok(members.as_slice()),
-        _ => Err(format!("{file}:{}: {name} must be a block", node.line)),
+        _ => Err(ConfigError::NotABlock { file: file.to_owned(), line: node.line, name: name.to_owned() }),
     };
     match &node.data {
         Data::Null => Ok(Vec::new()),
@@ -171,6 +181,6 @@ fn blocks<'a>(file: &str, name: &str, node: &'a Node) -> Result<Vec<&'a [Member]
     }
 }
 
-fn members<'a>(file: &str, name: &str, node: &'a Node) -> Result<Vec<&'a Member>, String> {
+fn members<'a>(file: &str, name: &str, node: &'a Node) -> Result<Vec<&'a Member>, ConfigError> {
     Ok(blocks(file, name, node)?.into_iter().flatten().collect())
 }

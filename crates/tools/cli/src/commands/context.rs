@@ -1,7 +1,7 @@
 //! What a running command has at hand, and how it fails.
 
 use crate::{Env, Local, flags::Parsed, io::Io};
-use api_client::{Client, ClientError, Settings, blocking};
+use api_client::{Client, ClientError, Settings, SetupError, blocking};
 use std::fmt::Display;
 
 /// One invocation.
@@ -59,7 +59,7 @@ impl Context<'_, '_> {
 
     /// Connects as flags and environment say. Only bad settings fail here; an agent that does not answer fails the first request.
     pub(crate) fn client(&mut self) -> Result<blocking::Client, Failure> {
-        let wrap = |e: String| Failure::new(format!("Error connecting to Consul agent: {e}"));
+        let wrap = |e: SetupError| Failure::new(format!("Error connecting to Consul agent: {e}"));
         let settings = self.settings()?;
         blocking::Client::new(settings).map_err(wrap)
     }
@@ -69,7 +69,7 @@ impl Context<'_, '_> {
         &mut self,
         work: impl AsyncFnOnce(&mut Self, &Client) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let wrap = |e: String| Failure::new(format!("Error connecting to Consul agent: {e}"));
+        let wrap = |e: SetupError| Failure::new(format!("Error connecting to Consul agent: {e}"));
         let settings = self.settings()?;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()

@@ -32,7 +32,7 @@ pub(super) fn variables_of(given: &[String]) -> Result<Value, Failure> {
 /// The templated policies of a file.
 pub(super) fn of_file(path: &str) -> Result<Vec<Value>, Failure> {
     let refuse = |why: String| Failure::new(format!("Error reading templated policies of {path}: {why}"));
-    let text = text_file(path).map_err(refuse)?;
+    let text = text_file(path).map_err(|e| refuse(e.to_string()))?;
     let value = ::config::free_value(&text, Format::Hcl).map_err(|e| refuse(e.to_string()))?;
     from_value(&value).map_err(refuse)
 }

@@ -163,7 +163,8 @@ async fn moving(
         // Written as it comes: a capture that is interrupted has what was logged until then.
         directory.write("consul.log", b"")?;
         let keep = |bytes: &[u8]| directory.append("consul.log", bytes);
-        let problem = link.stream("/v1/agent/monitor", &query, wanted.duration, LOG_BYTES_MAX, keep).await;
+        let problem =
+            link.stream("/v1/agent/monitor", &query, wanted.duration, LOG_BYTES_MAX, keep).await.err();
         Ok::<_, String>(problem.map(|p| format!("the log could not be captured: {p}")).into_iter().collect())
     };
     let (problems, long, log) = tokio::join!(intervals(session, link, wanted, directory), long, log);

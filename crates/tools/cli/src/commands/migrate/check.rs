@@ -69,7 +69,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     {
         let settings = session.settings()?;
         findings.extend(in_runtime(async |tasks| {
-            let cluster = Cluster::new("agent", settings, tasks).map_err(Failure::new)?;
+            let cluster = Cluster::new("agent", settings, tasks).map_err(|e| Failure::new(e.to_string()))?;
             let found = check::cluster(&cluster, &machine, SystemClock.unix_ms()).await;
             found.map_err(|e| Failure::new(format!("Error checking the cluster: {e}")))
         })?);

@@ -289,8 +289,8 @@ fn admit(session: &mut Context<'_, '_>, dir: &Path, plan: &Plan, agent: &Agent) 
         (flags.given("token").is_some(), |name: &str| env.get(name).filter(|_| name.starts_with("SSL_")));
     let flag =
         |name: &str| flags.given(name).or_else(|| own(name).filter(|_| !(has_token && name == "token-file")));
-    let settings = Settings::read(&flag, &system, |_warning| {}).map_err(Failure::new)?;
-    let client = blocking::Client::new(settings).map_err(Failure::new)?;
+    let settings = Settings::read(&flag, &system, |_warning| {}).map_err(|e| Failure::new(e.to_string()))?;
+    let client = blocking::Client::new(settings).map_err(|e| Failure::new(e.to_string()))?;
     let body = json!({
         "SecretID": agent.token.expose(),
         "Description": format!("Agent of {}", agent.name),

@@ -78,7 +78,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         .map_err(|e| Failure::new(format!("Error in the configuration: {e}")))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|e| Failure::new(format!("cannot start: {e}")))?;
-    let backups = Backups::new(&config, &SystemClock).map_err(Failure::new)?;
+    let backups = Backups::new(&config, &SystemClock).map_err(|e| Failure::new(e.to_string()))?;
     let logs = telemetry::logs::init(&config.log, Arc::new(SystemClock));
     let logs = logs.map_err(|e| Failure::new(format!("cannot write logs: {e}")))?;
     config.warnings.iter().for_each(|warning| tracing::warn!(target: "backup", "{warning}"));
@@ -102,9 +102,9 @@ struct Agent<'a> {
 
 impl Agent<'_> {
     async fn once(&mut self) -> Result<(), String> {
-        let client = backup::connect(self.config, self.env, &self.tasks).await?;
+        let client = backup::connect(self.config, self.env, &self.tasks).await.map_err(|e| e.to_string())?;
         let outcome = tokio::select! {
-            outcome = self.backups.once(&client) => outcome,
+            outcome = self.backups.once(&client) => outcome.map_err(|e| e.to_string()),
             _ = self.signals.next() => Err("interrupted".to_owned()),
         };
         self.backups.step_down().await;
@@ -124,7 +124,7 @@ impl Agent<'_> {
                 None => pending().await,
             }
         };
-        backup::check_settings(self.config, self.env, &self.tasks)?;
+        backup::check_settings(self.config, self.env, &self.tasks).map_err(|e| e.to_string())?;
         tracing::info!(target: "backup", "Snapshot agent running");
         let mut registration = Registration::new(backups);
         tokio::select! {
@@ -140,7 +140,9 @@ impl Agent<'_> {
             loop {
                 match backup::connect(config, *env, tasks).await {
                     Ok(client) => return client,
-                    Err(error) => tracing::error!(target: "backup", error, "cannot connect to the agent"),
+                    Err(error) => {
+                        tracing::error!(target: "backup", error = error.to_string(), "cannot connect to the agent");
+                    }
                 }
                 sleep(PAUSE).await;
             }

@@ -56,7 +56,7 @@ fn open(path: &Path) -> Result<(Meta, File), Failure> {
     let bad = |e: String| Failure::new(format!("Error reading snapshot: {e}"));
     if path.file_name().is_some_and(|n| n == "state.bin") {
         let beside = path.with_file_name("meta.json");
-        let json = text_file(&beside.display().to_string()).map_err(bad)?;
+        let json = text_file(&beside.display().to_string()).map_err(|e| bad(e.to_string()))?;
         return Ok((Meta::from_json(json.as_bytes()).map_err(|e| bad(e.to_string()))?, file));
     }
     let mut state = scratch(path).map_err(|e| bad(format!("no room to unpack it: {}", os_words(&e))))?;

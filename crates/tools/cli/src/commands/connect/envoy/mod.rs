@@ -502,14 +502,14 @@ fn resolve(text: &str) -> Result<SocketAddr, String> {
 /// PEM of all certificates in a file, or in the files of a directory.
 fn certificates(file: &str, directory: &str) -> Result<String, String> {
     if !file.is_empty() {
-        return crate::text::text_file(file);
+        return crate::text::text_file(file).map_err(|e| e.to_string());
     }
     let fail = |e: std::io::Error| format!("{directory}: {e}");
     let mut paths: Vec<_> =
         std::fs::read_dir(directory).map_err(fail)?.filter_map(|e| Some(e.ok()?.path())).collect();
     paths.sort();
     let files = paths.iter().filter(|path| path.is_file());
-    files.map(|path| crate::text::text_file(&path.to_string_lossy())).collect()
+    files.map(|path| crate::text::text_file(&path.to_string_lossy()).map_err(|e| e.to_string())).collect()
 }
 
 fn authorities(session: &Context<'_, '_>) -> Result<String, Failure> {

@@ -1,0 +1,74 @@
+//! Why a configuration is invalid.
+
+use api_client::text::TextError;
+use std::io;
+use syntax::SyntaxError;
+
+/// The first problem of a configuration. The message holds no secret.
+#[derive(Debug, thiserror::Error)]
+pub enum ConfigError {
+    /// A file or directory cannot be read.
+    #[error(transparent)]
+    Read(#[from] TextError),
+    /// These directories contain no configuration file, and no other was given.
+    #[error("no .hcl or .json file in {}", .0.join(", "))]
+    NoFiles(Vec<String>),
+    /// A file is neither HCL nor JSON.
+    #[error("{file}: {error}")]
+    Syntax {
+        /// The file.
+        file: String,
+        /// Where and why.
+        error: SyntaxError,
+    },
+    /// Files were given, but none configures the snapshot agent.
+    #[error("no configuration file has a snapshot_agent block")]
+    NoAgentBlock,
+    /// A key has a plain value in place of a block.
+    #[error("{file}:{line}: {name} must be a block")]
+    NotABlock {
+        /// The file.
+        file: String,
+        /// Line, from 1.
+        line: u32,
+        /// The key.
+        name: String,
+    },
+    /// A key does not exist.
+    #[error("{origin}: unknown key")]
+    UnknownKey {
+        /// `file:line: key`.
+        origin: String,
+    },
+    /// A value is invalid, alone or together with another.
+    #[error("{origin}: {reason}")]
+    Invalid {
+        /// `file:line: key`, a flag or an environment variable.
+        origin: String,
+        /// What is wrong.
+        reason: String,
+    },
+    /// `backup_destinations` lists this destination twice.
+    #[error("backup_destinations lists {0} twice")]
+    DuplicateDestination(String),
+    /// All entries of `backup_destinations` are empty.
+    #[error("backup_destinations has no entry with a bucket, container or path")]
+    NoDestination,
+    /// A local destination cannot be made an absolute path.
+    #[error("cannot resolve {path}: {error}")]
+    Directory {
+        /// The path as it was given.
+        path: String,
+        /// Why.
+        error: io::Error,
+    },
+    /// The AWS region does not give a valid S3 endpoint, for this reason.
+    #[error("{0}")]
+    RegionEndpoint(String),
+}
+
+impl ConfigError {
+    pub(super) fn invalid(origin: &str, reason: impl ToString) -> Self {
+        Self::Invalid { origin: origin.to_owned(), reason: reason.to_string() }
+    }
+}
