@@ -2,6 +2,7 @@
 
 use crate::{
     carry::Profile,
+    cause::Cause,
     object::{items, short_hash, text},
 };
 use api_client::{Answer, Client, Path, Settings, SetupError};
@@ -28,6 +29,13 @@ pub enum Error {
     /// Going on would be unsafe.
     #[error("{0}")]
     Fatal(String),
+}
+
+impl Error {
+    pub(crate) fn is(&self, cause: Cause<'_>) -> bool {
+        let (Self::Request(message) | Self::Fatal(message)) = self;
+        cause.matches(message)
+    }
 }
 
 /// A cluster, reached through one of its agents.
@@ -117,7 +125,7 @@ impl Cluster {
     /// The trust domain or, without a mesh, the lowest server ID.
     async fn identity(&self) -> Result<String, Error> {
         let roots = self.get("/v1/connect/ca/roots", Vec::new()).await?;
-        let identity = if roots.status == 500 && refusal(&roots).contains("Connect must be enabled") {
+        let identity = if roots.status == 500 && Cause::MeshDisabled.matches(&refusal(&roots)) {
             self.servers().await?.pop_first().unwrap_or_default()
         } else {
             text(&self.decode("/v1/connect/ca/roots", &roots)?, "TrustDomain").to_owned()

@@ -7,6 +7,7 @@
 //! and the record of earlier copies.
 
 mod carry;
+mod cause;
 pub mod check;
 mod cluster;
 pub mod copy;

@@ -5,6 +5,7 @@ pub(crate) mod changes;
 use crate::{
     Cluster, Error, Selection,
     carry::Profile,
+    cause::Cause,
     cluster::{Params, is_filtered},
     object::{Group, Kind, Listing, Scope, items, text},
     shape::{self, KvRow},
@@ -127,8 +128,7 @@ impl<'a> Reader<'a> {
     async fn consul_entries(&mut self, scope: &Scope) -> Result<(), Error> {
         for kind in EntryKind::ALL.iter().map(|kind| kind.as_str()) {
             match self.objects(Kind::Config, &format!("/v1/config/{kind}"), scope).await {
-                // This version or edition does not have the kind.
-                Err(e) if e.to_string().contains(&format!("invalid config entry kind: {kind}")) => {}
+                Err(e) if e.is(Cause::UnknownEntryKind(kind)) => {}
                 listed => listed?,
             }
         }
@@ -190,10 +190,7 @@ impl<'a> Reader<'a> {
         let path = Path::of("/v1/kv/", prefix);
         let with = |name| [scope.params(), vec![(name, String::new())]].concat();
         let (answer, whole) = match self.cluster.get(path.clone(), with("recurse")).await {
-            // More than the client takes in one response.
-            Err(e) if e.to_string().contains("length limit exceeded") => {
-                (self.cluster.get(path, with("keys")).await?, false)
-            }
+            Err(e) if e.is(Cause::ResponseTooLarge) => (self.cluster.get(path, with("keys")).await?, false),
             answer => (answer?, true),
         };
         self.watch_prefix(scope, prefix, &answer);

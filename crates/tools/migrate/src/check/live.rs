@@ -4,6 +4,7 @@ use super::{Finding, Machine, Severity, files, objects};
 use crate::{
     Cluster, Error, Selection,
     carry::{Profile, Route},
+    cause::Cause,
     copy::report::plural,
     object::{Group, items, text},
     read::read,
@@ -62,8 +63,7 @@ pub async fn cluster(cluster: &Cluster, machine: &Machine<'_>, now_ms: u64) -> R
     for (subject, path, check) in parts {
         match cluster.json(path).await {
             Ok(value) => findings.extend(check(&value)),
-            // The feature is off.
-            Err(e) if e.to_string().contains("must be enabled") => {}
+            Err(e) if e.is(Cause::FeatureDisabled) => {}
             Err(e) => findings.push(unreadable(subject, e)),
         }
     }

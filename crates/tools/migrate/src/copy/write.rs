@@ -4,6 +4,7 @@ use super::plan::{Action, Step};
 use crate::{
     Cluster, Error,
     carry::Profile,
+    cause::Cause,
     cluster::{Params, one_line, refusal},
     object::{Id, Kind, Listing, Object, items, text},
     read::{kv_op, routes},
@@ -17,15 +18,6 @@ use types::{acl::ANONYMOUS, txn::TXN_OPS_MAX};
 
 /// The default limit of a transaction's body in both products.
 const TXN_BYTES_MAX: usize = 512 << 10;
-/// Messages that concern the cluster or the token, so that every further write would fail too.
-const OUTAGES: [&str; 6] = [
-    "No cluster leader",
-    "No known Consul servers",
-    "leadership lost",
-    "rpc error getting client",
-    "rate limit exceeded",
-    "(ACL not found)",
-];
 
 /// Success, or why the destination refused a step.
 pub(crate) type Outcome = Result<(), String>;
@@ -69,10 +61,11 @@ impl Writer<'_> {
         body: Vec<u8>,
     ) -> Result<Answer, Error> {
         let answer = self.cluster.call(method, path, params, body).await?;
-        let is_outage = |message: String| OUTAGES.iter().any(|outage| message.contains(outage));
         match answer.status {
             429 | 502..=504 => Err(self.cluster.error(refusal(&answer))),
-            403 | 500 if is_outage(refusal(&answer)) => Err(self.cluster.error(refusal(&answer))),
+            403 | 500 if Cause::Outage.matches(&refusal(&answer)) => {
+                Err(self.cluster.error(refusal(&answer)))
+            }
             _ => Ok(answer),
         }
     }
