@@ -9,8 +9,10 @@
 use crate::{Key, Keyring, counters::Counters, replay::ReplayFilter};
 use chacha20poly1305::{XNonce, aead::AeadInPlace as _};
 use faults::Fault;
+use fnv::FnvHasher;
 use rand::RngCore as _;
 use rand_chacha::ChaCha8Rng;
+use std::hash::Hasher as _;
 use types::Str;
 
 /// Bytes that sealing adds to a packet.
@@ -52,14 +54,12 @@ pub enum OpenError {
 
 /// FNV-1a over several parts.
 pub(crate) fn fnv64(parts: &[&[u8]]) -> u64 {
-    let mut h = 0xcbf2_9ce4_8422_2325_u64;
+    let mut hasher = FnvHasher::default();
     for part in parts {
-        for b in *part {
-            h = (h ^ u64::from(*b)).wrapping_mul(0x0100_0000_01b3);
-        }
-        h = (h ^ 0xff).wrapping_mul(0x0100_0000_01b3);
+        hasher.write(part);
+        hasher.write_u8(0xff);
     }
-    h
+    hasher.finish()
 }
 
 /// What a message is bound to beside its key.
@@ -315,6 +315,11 @@ impl Seal {
 mod tests {
     use super::*;
     use rand::SeedableRng;
+
+    #[test]
+    fn the_hash_is_that_of_released_agents() {
+        assert_eq!(fnv64(&[b"web", b"", b"dc1"]), 0x3e2b_8dea_194c_52ee);
+    }
 
     fn seal(key: Option<u8>, label: &str, seed: u64) -> Seal {
         let ring = key.map(|k| Keyring::new(Key::from_bytes(&[k; 32]).unwrap()));

@@ -10,25 +10,30 @@ metadata:
   labels:
     {{- include "consul.labels" (dict "root" $ "component" "crd") | nindent 4 }}
 spec:
-  group: "consul.hashicorp.com"
-  names: {"kind":"ProxyDefaults","plural":"proxydefaults","shortNames":["proxy-defaults"],"singular":"proxydefaults"}
-  scope: "Namespaced"
+  group: consul.hashicorp.com
+  names:
+    kind: ProxyDefaults
+    plural: proxydefaults
+    shortNames:
+    - proxy-defaults
+    singular: proxydefaults
+  scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].status"
-      name: "Synced"
-      type: "string"
-    - jsonPath: ".status.lastSyncedTime"
-      name: "Last Synced"
-      type: "date"
-    - jsonPath: ".metadata.creationTimestamp"
-      name: "Age"
-      type: "date"
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].reason"
-      name: "Reason"
+    - jsonPath: .status.conditions[?(@.type=="Synced")].status
+      name: Synced
+      type: string
+    - jsonPath: .status.lastSyncedTime
+      name: Last Synced
+      type: date
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    - jsonPath: .status.conditions[?(@.type=="Synced")].reason
+      name: Reason
       priority: 1
-      type: "string"
-    name: "v1alpha1"
+      type: string
+    name: v1alpha1
     schema:
       openAPIV3Schema:
         properties:
@@ -36,30 +41,48 @@ spec:
             properties:
               accessLogs:
                 properties:
-                  disableListenerLogs: {"type":"boolean"}
-                  enabled: {"type":"boolean"}
-                  jsonFormat: {"type":"string"}
-                  path: {"type":"string"}
-                  textFormat: {"type":"string"}
-                  type: {"type":"string"}
-                type: "object"
+                  disableListenerLogs:
+                    type: boolean
+                  enabled:
+                    type: boolean
+                  jsonFormat:
+                    type: string
+                  path:
+                    type: string
+                  textFormat:
+                    type: string
+                  type:
+                    type: string
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
-              config: {"type":"object","x-kubernetes-preserve-unknown-fields":true}
+              config:
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
               destinationDefaults:
                 properties:
-                  connectTimeout: {"type":"string"}
+                  connectTimeout:
+                    type: string
                   limits:
                     properties:
-                      idleTimeout: {"type":"string"}
-                      maxConcurrentRequests: {"type":"integer"}
-                      maxConcurrentStreams: {"type":"integer"}
-                      maxConnectionDuration: {"type":"string"}
-                      maxConnections: {"type":"integer"}
-                      maxPendingRequests: {"type":"integer"}
-                      maxRequestsPerConnection: {"type":"integer"}
-                      maxRetries: {"type":"integer"}
-                      unlimited: {"type":"boolean"}
-                    type: "object"
+                      idleTimeout:
+                        type: string
+                      maxConcurrentRequests:
+                        type: integer
+                      maxConcurrentStreams:
+                        type: integer
+                      maxConnectionDuration:
+                        type: string
+                      maxConnections:
+                        type: integer
+                      maxPendingRequests:
+                        type: integer
+                      maxRequestsPerConnection:
+                        type: integer
+                      maxRetries:
+                        type: integer
+                      unlimited:
+                        type: boolean
+                    type: object
                     x-kubernetes-preserve-unknown-fields: true
                   loadBalancer:
                     properties:
@@ -68,188 +91,259 @@ spec:
                           properties:
                             cookieConfig:
                               properties:
-                                path: {"type":"string"}
-                                session: {"type":"boolean"}
-                                ttl: {"type":"string"}
-                              type: "object"
+                                path:
+                                  type: string
+                                session:
+                                  type: boolean
+                                ttl:
+                                  type: string
+                              type: object
                               x-kubernetes-preserve-unknown-fields: true
-                            field: {"type":"string"}
-                            fieldValue: {"type":"string"}
-                            sourceIP: {"type":"boolean"}
-                            terminal: {"type":"boolean"}
-                          type: "object"
+                            field:
+                              type: string
+                            fieldValue:
+                              type: string
+                            sourceIP:
+                              type: boolean
+                            terminal:
+                              type: boolean
+                          type: object
                           x-kubernetes-preserve-unknown-fields: true
-                        type: "array"
+                        type: array
                       leastRequestConfig:
                         properties:
-                          choiceCount: {"type":"integer"}
-                        type: "object"
+                          choiceCount:
+                            type: integer
+                        type: object
                         x-kubernetes-preserve-unknown-fields: true
-                      policy: {"type":"string"}
+                      policy:
+                        type: string
                       ringHashConfig:
                         properties:
-                          maximumRingSize: {"type":"integer"}
-                          minimumRingSize: {"type":"integer"}
-                        type: "object"
+                          maximumRingSize:
+                            type: integer
+                          minimumRingSize:
+                            type: integer
+                        type: object
                         x-kubernetes-preserve-unknown-fields: true
-                    type: "object"
+                    type: object
                     x-kubernetes-preserve-unknown-fields: true
                   outlierDetection:
                     properties:
-                      baseEjectionTime: {"type":"string"}
-                      consecutiveGatewayErrors: {"type":"integer"}
-                      consecutiveLocalFailures: {"type":"integer"}
-                      disabled: {"type":"boolean"}
-                      interval: {"type":"string"}
-                      maxEjectionPercent: {"type":"integer"}
-                      maxFailures: {"type":"integer"}
-                      minHealthPercent: {"type":"integer"}
-                    type: "object"
+                      baseEjectionTime:
+                        type: string
+                      consecutiveGatewayErrors:
+                        type: integer
+                      consecutiveLocalFailures:
+                        type: integer
+                      disabled:
+                        type: boolean
+                      interval:
+                        type: string
+                      maxEjectionPercent:
+                        type: integer
+                      maxFailures:
+                        type: integer
+                      minHealthPercent:
+                        type: integer
+                    type: object
                     x-kubernetes-preserve-unknown-fields: true
                   retryBudget:
                     properties:
-                      minConcurrency: {"type":"integer"}
-                      percent: {"type":"number"}
-                    type: "object"
+                      minConcurrency:
+                        type: integer
+                      percent:
+                        type: number
+                    type: object
                     x-kubernetes-preserve-unknown-fields: true
                   tcpKeepalive:
                     properties:
-                      interval: {"type":"string"}
-                      probes: {"type":"integer"}
-                      time: {"type":"string"}
-                    type: "object"
+                      interval:
+                        type: string
+                      probes:
+                        type: integer
+                      time:
+                        type: string
+                    type: object
                     x-kubernetes-preserve-unknown-fields: true
                   warmUp:
                     properties:
-                      aggression: {"type":"number"}
-                      duration: {"type":"string"}
-                      minPercent: {"type":"number"}
-                    type: "object"
+                      aggression:
+                        type: number
+                      duration:
+                        type: string
+                      minPercent:
+                        type: number
+                    type: object
                     x-kubernetes-preserve-unknown-fields: true
-                type: "object"
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               envoyExtensions:
                 items:
                   properties:
-                    arguments: {"type":"object","x-kubernetes-preserve-unknown-fields":true}
-                    consulVersion: {"type":"string"}
-                    envoyVersion: {"type":"string"}
-                    name: {"type":"string"}
-                    required: {"type":"boolean"}
-                  type: "object"
+                    arguments:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    consulVersion:
+                      type: string
+                    envoyVersion:
+                      type: string
+                    name:
+                      type: string
+                    required:
+                      type: boolean
+                  type: object
                   x-kubernetes-preserve-unknown-fields: true
-                type: "array"
+                type: array
               expose:
                 properties:
-                  checks: {"type":"boolean"}
+                  checks:
+                    type: boolean
                   paths:
                     items:
                       properties:
-                        listenerPort: {"type":"integer"}
-                        localPathPort: {"type":"integer"}
-                        path: {"type":"string"}
-                        protocol: {"type":"string"}
-                      type: "object"
+                        listenerPort:
+                          type: integer
+                        localPathPort:
+                          type: integer
+                        path:
+                          type: string
+                        protocol:
+                          type: string
+                      type: object
                       x-kubernetes-preserve-unknown-fields: true
-                    type: "array"
-                type: "object"
+                    type: array
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               failoverPolicy:
                 properties:
-                  mode: {"type":"string"}
+                  mode:
+                    type: string
                   regions:
-                    items: {"type":"string"}
-                    type: "array"
-                type: "object"
+                    items:
+                      type: string
+                    type: array
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               meshGateway:
                 properties:
-                  mode: {"type":"string"}
-                type: "object"
+                  mode:
+                    type: string
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
-              mode: {"type":"string"}
-              mutualTLSMode: {"type":"string"}
+              mode:
+                type: string
+              mutualTLSMode:
+                type: string
               prioritizeByLocality:
                 properties:
                   distribute:
                     items:
                       properties:
-                        from: {"type":"string"}
+                        from:
+                          type: string
                         to:
-                          additionalProperties: {"type":"integer"}
-                          type: "object"
-                      type: "object"
+                          additionalProperties:
+                            type: integer
+                          type: object
+                      type: object
                       x-kubernetes-preserve-unknown-fields: true
-                    type: "array"
-                  mode: {"type":"string"}
+                    type: array
+                  mode:
+                    type: string
                   regionFailover:
                     items:
                       properties:
-                        from: {"type":"string"}
-                        to: {"type":"string"}
-                      type: "object"
+                        from:
+                          type: string
+                        to:
+                          type: string
+                      type: object
                       x-kubernetes-preserve-unknown-fields: true
-                    type: "array"
-                type: "object"
+                    type: array
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               routeDefaults:
                 properties:
-                  idleTimeout: {"type":"string"}
-                  numRetries: {"type":"integer"}
-                  perTryTimeout: {"type":"string"}
-                  requestTimeout: {"type":"string"}
+                  idleTimeout:
+                    type: string
+                  numRetries:
+                    type: integer
+                  perTryTimeout:
+                    type: string
+                  requestTimeout:
+                    type: string
                   retryBackOff:
                     properties:
-                      baseInterval: {"type":"string"}
-                      maxInterval: {"type":"string"}
-                    type: "object"
+                      baseInterval:
+                        type: string
+                      maxInterval:
+                        type: string
+                    type: object
                     x-kubernetes-preserve-unknown-fields: true
                   retryOn:
-                    items: {"type":"string"}
-                    type: "array"
+                    items:
+                      type: string
+                    type: array
                   retryOnStatusCodes:
-                    items: {"type":"integer"}
-                    type: "array"
-                  retryOtherHosts: {"type":"boolean"}
-                type: "object"
+                    items:
+                      type: integer
+                    type: array
+                  retryOtherHosts:
+                    type: boolean
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               tracing:
                 properties:
-                  address: {"type":"string"}
-                  sampling: {"type":"number"}
+                  address:
+                    type: string
+                  sampling:
+                    type: number
                   tags:
-                    additionalProperties: {"type":"string"}
-                    type: "object"
-                type: "object"
+                    additionalProperties:
+                      type: string
+                    type: object
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               transparentProxy:
                 properties:
-                  dialedDirectly: {"type":"boolean"}
-                  outboundListenerPort: {"type":"integer"}
-                type: "object"
+                  dialedDirectly:
+                    type: boolean
+                  outboundListenerPort:
+                    type: integer
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
-            type: "object"
+            type: object
             x-kubernetes-preserve-unknown-fields: true
           status:
             properties:
               conditions:
                 items:
                   properties:
-                    lastTransitionTime: {"format":"date-time","type":"string"}
-                    message: {"type":"string"}
-                    observedGeneration: {"type":"integer"}
-                    reason: {"type":"string"}
-                    status: {"type":"string"}
-                    type: {"type":"string"}
-                  type: "object"
-                type: "array"
-              lastSyncedTime: {"format":"date-time","type":"string"}
-            type: "object"
-        type: "object"
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      type: integer
+                    reason:
+                      type: string
+                    status:
+                      type: string
+                    type:
+                      type: string
+                  type: object
+                type: array
+              lastSyncedTime:
+                format: date-time
+                type: string
+            type: object
+        type: object
         x-kubernetes-preserve-unknown-fields: true
         x-kubernetes-validations:
-        - message: "the name must be global"
-          rule: "self.metadata.name == 'global'"
+        - message: the name must be global
+          rule: self.metadata.name == 'global'
     served: true
     storage: true
     subresources:
@@ -262,103 +356,130 @@ metadata:
   labels:
     {{- include "consul.labels" (dict "root" $ "component" "crd") | nindent 4 }}
 spec:
-  group: "consul.hashicorp.com"
-  names: {"kind":"Mesh","plural":"meshes","singular":"mesh"}
-  scope: "Namespaced"
+  group: consul.hashicorp.com
+  names:
+    kind: Mesh
+    plural: meshes
+    singular: mesh
+  scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].status"
-      name: "Synced"
-      type: "string"
-    - jsonPath: ".status.lastSyncedTime"
-      name: "Last Synced"
-      type: "date"
-    - jsonPath: ".metadata.creationTimestamp"
-      name: "Age"
-      type: "date"
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].reason"
-      name: "Reason"
+    - jsonPath: .status.conditions[?(@.type=="Synced")].status
+      name: Synced
+      type: string
+    - jsonPath: .status.lastSyncedTime
+      name: Last Synced
+      type: date
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    - jsonPath: .status.conditions[?(@.type=="Synced")].reason
+      name: Reason
       priority: 1
-      type: "string"
-    name: "v1alpha1"
+      type: string
+    name: v1alpha1
     schema:
       openAPIV3Schema:
         properties:
           spec:
             properties:
-              allowEnablingPermissiveMutualTLS: {"type":"boolean"}
+              allowEnablingPermissiveMutualTLS:
+                type: boolean
               http:
                 properties:
                   incoming:
                     properties:
                       requestNormalization:
                         properties:
-                          headersWithUnderscoresAction: {"type":"string"}
-                          insecureDisablePathNormalization: {"type":"boolean"}
-                          mergeSlashes: {"type":"boolean"}
-                          pathWithEscapedSlashesAction: {"type":"string"}
-                        type: "object"
+                          headersWithUnderscoresAction:
+                            type: string
+                          insecureDisablePathNormalization:
+                            type: boolean
+                          mergeSlashes:
+                            type: boolean
+                          pathWithEscapedSlashesAction:
+                            type: string
+                        type: object
                         x-kubernetes-preserve-unknown-fields: true
-                    type: "object"
+                    type: object
                     x-kubernetes-preserve-unknown-fields: true
-                  sanitizeXForwardedClientCert: {"type":"boolean"}
-                type: "object"
+                  sanitizeXForwardedClientCert:
+                    type: boolean
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               peering:
                 properties:
-                  peerThroughMeshGateways: {"type":"boolean"}
-                type: "object"
+                  peerThroughMeshGateways:
+                    type: boolean
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               tls:
                 properties:
                   incoming:
                     properties:
                       cipherSuites:
-                        items: {"type":"string"}
-                        type: "array"
-                      tlsMaxVersion: {"type":"string"}
-                      tlsMinVersion: {"type":"string"}
-                    type: "object"
+                        items:
+                          type: string
+                        type: array
+                      tlsMaxVersion:
+                        type: string
+                      tlsMinVersion:
+                        type: string
+                    type: object
                     x-kubernetes-preserve-unknown-fields: true
                   outgoing:
                     properties:
                       cipherSuites:
-                        items: {"type":"string"}
-                        type: "array"
-                      tlsMaxVersion: {"type":"string"}
-                      tlsMinVersion: {"type":"string"}
-                    type: "object"
+                        items:
+                          type: string
+                        type: array
+                      tlsMaxVersion:
+                        type: string
+                      tlsMinVersion:
+                        type: string
+                    type: object
                     x-kubernetes-preserve-unknown-fields: true
-                type: "object"
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               transparentProxy:
                 properties:
-                  meshDestinationsOnly: {"type":"boolean"}
-                type: "object"
+                  meshDestinationsOnly:
+                    type: boolean
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
-              validateClusters: {"type":"boolean"}
-            type: "object"
+              validateClusters:
+                type: boolean
+            type: object
             x-kubernetes-preserve-unknown-fields: true
           status:
             properties:
               conditions:
                 items:
                   properties:
-                    lastTransitionTime: {"format":"date-time","type":"string"}
-                    message: {"type":"string"}
-                    observedGeneration: {"type":"integer"}
-                    reason: {"type":"string"}
-                    status: {"type":"string"}
-                    type: {"type":"string"}
-                  type: "object"
-                type: "array"
-              lastSyncedTime: {"format":"date-time","type":"string"}
-            type: "object"
-        type: "object"
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      type: integer
+                    reason:
+                      type: string
+                    status:
+                      type: string
+                    type:
+                      type: string
+                  type: object
+                type: array
+              lastSyncedTime:
+                format: date-time
+                type: string
+            type: object
+        type: object
         x-kubernetes-preserve-unknown-fields: true
         x-kubernetes-validations:
-        - message: "the name must be mesh"
-          rule: "self.metadata.name == 'mesh'"
+        - message: the name must be mesh
+          rule: self.metadata.name == 'mesh'
     served: true
     storage: true
     subresources:
@@ -371,151 +492,198 @@ metadata:
   labels:
     {{- include "consul.labels" (dict "root" $ "component" "crd") | nindent 4 }}
 spec:
-  group: "consul.hashicorp.com"
-  names: {"kind":"JWTProvider","plural":"jwtproviders","shortNames":["jwt-provider"],"singular":"jwtprovider"}
-  scope: "Namespaced"
+  group: consul.hashicorp.com
+  names:
+    kind: JWTProvider
+    plural: jwtproviders
+    shortNames:
+    - jwt-provider
+    singular: jwtprovider
+  scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].status"
-      name: "Synced"
-      type: "string"
-    - jsonPath: ".status.lastSyncedTime"
-      name: "Last Synced"
-      type: "date"
-    - jsonPath: ".metadata.creationTimestamp"
-      name: "Age"
-      type: "date"
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].reason"
-      name: "Reason"
+    - jsonPath: .status.conditions[?(@.type=="Synced")].status
+      name: Synced
+      type: string
+    - jsonPath: .status.lastSyncedTime
+      name: Last Synced
+      type: date
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    - jsonPath: .status.conditions[?(@.type=="Synced")].reason
+      name: Reason
       priority: 1
-      type: "string"
-    name: "v1alpha1"
+      type: string
+    name: v1alpha1
     schema:
       openAPIV3Schema:
         properties:
           spec:
             properties:
               audiences:
-                items: {"type":"string"}
-                type: "array"
+                items:
+                  type: string
+                type: array
               cacheConfig:
                 properties:
-                  size: {"type":"integer"}
-                type: "object"
+                  size:
+                    type: integer
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               claimsToHeaders:
                 items:
                   properties:
-                    claim: {"type":"string"}
-                    header: {"type":"string"}
-                  type: "object"
+                    claim:
+                      type: string
+                    header:
+                      type: string
+                  type: object
                   x-kubernetes-preserve-unknown-fields: true
-                type: "array"
-              clockSkewSeconds: {"type":"integer"}
+                type: array
+              clockSkewSeconds:
+                type: integer
               forwarding:
                 properties:
-                  headerName: {"type":"string"}
-                  padForwardPayloadHeader: {"type":"boolean"}
-                type: "object"
+                  headerName:
+                    type: string
+                  padForwardPayloadHeader:
+                    type: boolean
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
-              issuer: {"type":"string"}
+              issuer:
+                type: string
               jsonWebKeySet:
                 properties:
                   local:
                     properties:
-                      filename: {"type":"string"}
-                      jwks: {"type":"string"}
-                    type: "object"
+                      filename:
+                        type: string
+                      jwks:
+                        type: string
+                    type: object
                     x-kubernetes-preserve-unknown-fields: true
                   remote:
                     properties:
-                      UseSNI: {"type":"boolean"}
-                      cacheDuration: {"type":"string"}
-                      fetchAsynchronously: {"type":"boolean"}
+                      UseSNI:
+                        type: boolean
+                      cacheDuration:
+                        type: string
+                      fetchAsynchronously:
+                        type: boolean
                       jwksCluster:
                         properties:
-                          connectTimeout: {"type":"string"}
-                          discoveryType: {"type":"string"}
+                          connectTimeout:
+                            type: string
+                          discoveryType:
+                            type: string
                           tlsCertificates:
                             properties:
                               caCertificateProviderInstance:
                                 properties:
-                                  certificateName: {"type":"string"}
-                                  instanceName: {"type":"string"}
-                                type: "object"
+                                  certificateName:
+                                    type: string
+                                  instanceName:
+                                    type: string
+                                type: object
                                 x-kubernetes-preserve-unknown-fields: true
                               trustedCA:
                                 properties:
-                                  environmentVariable: {"type":"string"}
-                                  filename: {"type":"string"}
-                                  inlineBytes: {"type":"string"}
-                                  inlineString: {"type":"string"}
-                                type: "object"
+                                  environmentVariable:
+                                    type: string
+                                  filename:
+                                    type: string
+                                  inlineBytes:
+                                    type: string
+                                  inlineString:
+                                    type: string
+                                type: object
                                 x-kubernetes-preserve-unknown-fields: true
-                            type: "object"
+                            type: object
                             x-kubernetes-preserve-unknown-fields: true
-                        type: "object"
+                        type: object
                         x-kubernetes-preserve-unknown-fields: true
-                      requestTimeoutMs: {"type":"integer"}
+                      requestTimeoutMs:
+                        type: integer
                       retryPolicy:
                         properties:
-                          numRetries: {"type":"integer"}
+                          numRetries:
+                            type: integer
                           retryPolicyBackOff:
                             properties:
-                              baseInterval: {"type":"string"}
-                              maxInterval: {"type":"string"}
-                            type: "object"
+                              baseInterval:
+                                type: string
+                              maxInterval:
+                                type: string
+                            type: object
                             x-kubernetes-preserve-unknown-fields: true
-                        type: "object"
+                        type: object
                         x-kubernetes-preserve-unknown-fields: true
-                      uri: {"type":"string"}
-                      useSNI: {"type":"boolean"}
-                    type: "object"
+                      uri:
+                        type: string
+                      useSNI:
+                        type: boolean
+                    type: object
                     x-kubernetes-preserve-unknown-fields: true
-                type: "object"
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               locations:
                 items:
                   properties:
                     cookie:
                       properties:
-                        name: {"type":"string"}
-                      type: "object"
+                        name:
+                          type: string
+                      type: object
                       x-kubernetes-preserve-unknown-fields: true
                     header:
                       properties:
-                        forward: {"type":"boolean"}
-                        name: {"type":"string"}
-                        valuePrefix: {"type":"string"}
-                      type: "object"
+                        forward:
+                          type: boolean
+                        name:
+                          type: string
+                        valuePrefix:
+                          type: string
+                      type: object
                       x-kubernetes-preserve-unknown-fields: true
                     queryParam:
                       properties:
-                        name: {"type":"string"}
-                      type: "object"
+                        name:
+                          type: string
+                      type: object
                       x-kubernetes-preserve-unknown-fields: true
-                  type: "object"
+                  type: object
                   x-kubernetes-preserve-unknown-fields: true
-                type: "array"
-              reject: {"type":"boolean"}
-            type: "object"
+                type: array
+              reject:
+                type: boolean
+            type: object
             x-kubernetes-preserve-unknown-fields: true
           status:
             properties:
               conditions:
                 items:
                   properties:
-                    lastTransitionTime: {"format":"date-time","type":"string"}
-                    message: {"type":"string"}
-                    observedGeneration: {"type":"integer"}
-                    reason: {"type":"string"}
-                    status: {"type":"string"}
-                    type: {"type":"string"}
-                  type: "object"
-                type: "array"
-              lastSyncedTime: {"format":"date-time","type":"string"}
-            type: "object"
-        type: "object"
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      type: integer
+                    reason:
+                      type: string
+                    status:
+                      type: string
+                    type:
+                      type: string
+                  type: object
+                type: array
+              lastSyncedTime:
+                format: date-time
+                type: string
+            type: object
+        type: object
         x-kubernetes-preserve-unknown-fields: true
     served: true
     storage: true
@@ -529,58 +697,76 @@ metadata:
   labels:
     {{- include "consul.labels" (dict "root" $ "component" "crd") | nindent 4 }}
 spec:
-  group: "consul.hashicorp.com"
-  names: {"kind":"SamenessGroup","plural":"samenessgroups","shortNames":["sameness-group"],"singular":"samenessgroup"}
-  scope: "Namespaced"
+  group: consul.hashicorp.com
+  names:
+    kind: SamenessGroup
+    plural: samenessgroups
+    shortNames:
+    - sameness-group
+    singular: samenessgroup
+  scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].status"
-      name: "Synced"
-      type: "string"
-    - jsonPath: ".status.lastSyncedTime"
-      name: "Last Synced"
-      type: "date"
-    - jsonPath: ".metadata.creationTimestamp"
-      name: "Age"
-      type: "date"
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].reason"
-      name: "Reason"
+    - jsonPath: .status.conditions[?(@.type=="Synced")].status
+      name: Synced
+      type: string
+    - jsonPath: .status.lastSyncedTime
+      name: Last Synced
+      type: date
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    - jsonPath: .status.conditions[?(@.type=="Synced")].reason
+      name: Reason
       priority: 1
-      type: "string"
-    name: "v1alpha1"
+      type: string
+    name: v1alpha1
     schema:
       openAPIV3Schema:
         properties:
           spec:
             properties:
-              defaultForFailover: {"type":"boolean"}
-              includeLocal: {"type":"boolean"}
+              defaultForFailover:
+                type: boolean
+              includeLocal:
+                type: boolean
               members:
                 items:
                   properties:
-                    partition: {"type":"string"}
-                    peer: {"type":"string"}
-                  type: "object"
+                    partition:
+                      type: string
+                    peer:
+                      type: string
+                  type: object
                   x-kubernetes-preserve-unknown-fields: true
-                type: "array"
-            type: "object"
+                type: array
+            type: object
             x-kubernetes-preserve-unknown-fields: true
           status:
             properties:
               conditions:
                 items:
                   properties:
-                    lastTransitionTime: {"format":"date-time","type":"string"}
-                    message: {"type":"string"}
-                    observedGeneration: {"type":"integer"}
-                    reason: {"type":"string"}
-                    status: {"type":"string"}
-                    type: {"type":"string"}
-                  type: "object"
-                type: "array"
-              lastSyncedTime: {"format":"date-time","type":"string"}
-            type: "object"
-        type: "object"
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      type: integer
+                    reason:
+                      type: string
+                    status:
+                      type: string
+                    type:
+                      type: string
+                  type: object
+                type: array
+              lastSyncedTime:
+                format: date-time
+                type: string
+            type: object
+        type: object
         x-kubernetes-preserve-unknown-fields: true
     served: true
     storage: true
@@ -594,25 +780,30 @@ metadata:
   labels:
     {{- include "consul.labels" (dict "root" $ "component" "crd") | nindent 4 }}
 spec:
-  group: "consul.hashicorp.com"
-  names: {"kind":"ControlPlaneRequestLimit","plural":"controlplanerequestlimits","shortNames":["control-plane-request-limit"],"singular":"controlplanerequestlimit"}
-  scope: "Namespaced"
+  group: consul.hashicorp.com
+  names:
+    kind: ControlPlaneRequestLimit
+    plural: controlplanerequestlimits
+    shortNames:
+    - control-plane-request-limit
+    singular: controlplanerequestlimit
+  scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].status"
-      name: "Synced"
-      type: "string"
-    - jsonPath: ".status.lastSyncedTime"
-      name: "Last Synced"
-      type: "date"
-    - jsonPath: ".metadata.creationTimestamp"
-      name: "Age"
-      type: "date"
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].reason"
-      name: "Reason"
+    - jsonPath: .status.conditions[?(@.type=="Synced")].status
+      name: Synced
+      type: string
+    - jsonPath: .status.lastSyncedTime
+      name: Last Synced
+      type: date
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    - jsonPath: .status.conditions[?(@.type=="Synced")].reason
+      name: Reason
       priority: 1
-      type: "string"
-    name: "v1alpha1"
+      type: string
+    name: v1alpha1
     schema:
       openAPIV3Schema:
         properties:
@@ -620,178 +811,241 @@ spec:
             properties:
               acl:
                 properties:
-                  readRate: {"type":"number"}
-                  writeRate: {"type":"number"}
-                type: "object"
+                  readRate:
+                    type: number
+                  writeRate:
+                    type: number
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               autoConfig:
                 properties:
-                  readRate: {"type":"number"}
-                  writeRate: {"type":"number"}
-                type: "object"
+                  readRate:
+                    type: number
+                  writeRate:
+                    type: number
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               catalog:
                 properties:
-                  readRate: {"type":"number"}
-                  writeRate: {"type":"number"}
-                type: "object"
+                  readRate:
+                    type: number
+                  writeRate:
+                    type: number
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               configEntry:
                 properties:
-                  readRate: {"type":"number"}
-                  writeRate: {"type":"number"}
-                type: "object"
+                  readRate:
+                    type: number
+                  writeRate:
+                    type: number
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               connectCA:
                 properties:
-                  readRate: {"type":"number"}
-                  writeRate: {"type":"number"}
-                type: "object"
+                  readRate:
+                    type: number
+                  writeRate:
+                    type: number
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               coordinate:
                 properties:
-                  readRate: {"type":"number"}
-                  writeRate: {"type":"number"}
-                type: "object"
+                  readRate:
+                    type: number
+                  writeRate:
+                    type: number
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               dataPlane:
                 properties:
-                  readRate: {"type":"number"}
-                  writeRate: {"type":"number"}
-                type: "object"
+                  readRate:
+                    type: number
+                  writeRate:
+                    type: number
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               discoveryChain:
                 properties:
-                  readRate: {"type":"number"}
-                  writeRate: {"type":"number"}
-                type: "object"
+                  readRate:
+                    type: number
+                  writeRate:
+                    type: number
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               dns:
                 properties:
-                  readRate: {"type":"number"}
-                  writeRate: {"type":"number"}
-                type: "object"
+                  readRate:
+                    type: number
+                  writeRate:
+                    type: number
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               federationState:
                 properties:
-                  readRate: {"type":"number"}
-                  writeRate: {"type":"number"}
-                type: "object"
+                  readRate:
+                    type: number
+                  writeRate:
+                    type: number
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               health:
                 properties:
-                  readRate: {"type":"number"}
-                  writeRate: {"type":"number"}
-                type: "object"
+                  readRate:
+                    type: number
+                  writeRate:
+                    type: number
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               intention:
                 properties:
-                  readRate: {"type":"number"}
-                  writeRate: {"type":"number"}
-                type: "object"
+                  readRate:
+                    type: number
+                  writeRate:
+                    type: number
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               internal:
                 properties:
-                  readRate: {"type":"number"}
-                  writeRate: {"type":"number"}
-                type: "object"
+                  readRate:
+                    type: number
+                  writeRate:
+                    type: number
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               kv:
                 properties:
-                  readRate: {"type":"number"}
-                  writeRate: {"type":"number"}
-                type: "object"
+                  readRate:
+                    type: number
+                  writeRate:
+                    type: number
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
-              mode: {"type":"string"}
+              mode:
+                type: string
               peerStream:
                 properties:
-                  readRate: {"type":"number"}
-                  writeRate: {"type":"number"}
-                type: "object"
+                  readRate:
+                    type: number
+                  writeRate:
+                    type: number
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               peering:
                 properties:
-                  readRate: {"type":"number"}
-                  writeRate: {"type":"number"}
-                type: "object"
+                  readRate:
+                    type: number
+                  writeRate:
+                    type: number
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               preparedQuery:
                 properties:
-                  readRate: {"type":"number"}
-                  writeRate: {"type":"number"}
-                type: "object"
+                  readRate:
+                    type: number
+                  writeRate:
+                    type: number
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
-              readRate: {"type":"number"}
+              readRate:
+                type: number
               resource:
                 properties:
-                  readRate: {"type":"number"}
-                  writeRate: {"type":"number"}
-                type: "object"
+                  readRate:
+                    type: number
+                  writeRate:
+                    type: number
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               serverDiscovery:
                 properties:
-                  readRate: {"type":"number"}
-                  writeRate: {"type":"number"}
-                type: "object"
+                  readRate:
+                    type: number
+                  writeRate:
+                    type: number
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               session:
                 properties:
-                  readRate: {"type":"number"}
-                  writeRate: {"type":"number"}
-                type: "object"
+                  readRate:
+                    type: number
+                  writeRate:
+                    type: number
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               subscribe:
                 properties:
-                  readRate: {"type":"number"}
-                  writeRate: {"type":"number"}
-                type: "object"
+                  readRate:
+                    type: number
+                  writeRate:
+                    type: number
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               tenancy:
                 properties:
-                  readRate: {"type":"number"}
-                  writeRate: {"type":"number"}
-                type: "object"
+                  readRate:
+                    type: number
+                  writeRate:
+                    type: number
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               tokens:
                 properties:
                   overrides:
                     items:
                       properties:
-                        accessorID: {"type":"string"}
-                        readRate: {"type":"number"}
-                        writeRate: {"type":"number"}
-                      type: "object"
+                        accessorID:
+                          type: string
+                        readRate:
+                          type: number
+                        writeRate:
+                          type: number
+                      type: object
                       x-kubernetes-preserve-unknown-fields: true
-                    type: "array"
-                  readRate: {"type":"number"}
-                  writeRate: {"type":"number"}
-                type: "object"
+                    type: array
+                  readRate:
+                    type: number
+                  writeRate:
+                    type: number
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               txn:
                 properties:
-                  readRate: {"type":"number"}
-                  writeRate: {"type":"number"}
-                type: "object"
+                  readRate:
+                    type: number
+                  writeRate:
+                    type: number
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
-              writeRate: {"type":"number"}
-            type: "object"
+              writeRate:
+                type: number
+            type: object
             x-kubernetes-preserve-unknown-fields: true
           status:
             properties:
               conditions:
                 items:
                   properties:
-                    lastTransitionTime: {"format":"date-time","type":"string"}
-                    message: {"type":"string"}
-                    observedGeneration: {"type":"integer"}
-                    reason: {"type":"string"}
-                    status: {"type":"string"}
-                    type: {"type":"string"}
-                  type: "object"
-                type: "array"
-              lastSyncedTime: {"format":"date-time","type":"string"}
-            type: "object"
-        type: "object"
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      type: integer
+                    reason:
+                      type: string
+                    status:
+                      type: string
+                    type:
+                      type: string
+                  type: object
+                type: array
+              lastSyncedTime:
+                format: date-time
+                type: string
+            type: object
+        type: object
         x-kubernetes-preserve-unknown-fields: true
     served: true
     storage: true
@@ -805,209 +1059,297 @@ metadata:
   labels:
     {{- include "consul.labels" (dict "root" $ "component" "crd") | nindent 4 }}
 spec:
-  group: "consul.hashicorp.com"
-  names: {"kind":"ServiceDefaults","plural":"servicedefaults","shortNames":["service-defaults"],"singular":"servicedefaults"}
-  scope: "Namespaced"
+  group: consul.hashicorp.com
+  names:
+    kind: ServiceDefaults
+    plural: servicedefaults
+    shortNames:
+    - service-defaults
+    singular: servicedefaults
+  scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].status"
-      name: "Synced"
-      type: "string"
-    - jsonPath: ".status.lastSyncedTime"
-      name: "Last Synced"
-      type: "date"
-    - jsonPath: ".metadata.creationTimestamp"
-      name: "Age"
-      type: "date"
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].reason"
-      name: "Reason"
+    - jsonPath: .status.conditions[?(@.type=="Synced")].status
+      name: Synced
+      type: string
+    - jsonPath: .status.lastSyncedTime
+      name: Last Synced
+      type: date
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    - jsonPath: .status.conditions[?(@.type=="Synced")].reason
+      name: Reason
       priority: 1
-      type: "string"
-    name: "v1alpha1"
+      type: string
+    name: v1alpha1
     schema:
       openAPIV3Schema:
         properties:
           spec:
             properties:
-              balanceInboundConnections: {"type":"string"}
+              balanceInboundConnections:
+                type: string
               destination:
                 properties:
                   addresses:
-                    items: {"type":"string"}
-                    type: "array"
-                  direct: {"type":"boolean"}
-                  port: {"type":"integer"}
-                type: "object"
+                    items:
+                      type: string
+                    type: array
+                  direct:
+                    type: boolean
+                  port:
+                    type: integer
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               envoyExtensions:
                 items:
                   properties:
-                    arguments: {"type":"object","x-kubernetes-preserve-unknown-fields":true}
-                    consulVersion: {"type":"string"}
-                    envoyVersion: {"type":"string"}
-                    name: {"type":"string"}
-                    required: {"type":"boolean"}
-                  type: "object"
+                    arguments:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    consulVersion:
+                      type: string
+                    envoyVersion:
+                      type: string
+                    name:
+                      type: string
+                    required:
+                      type: boolean
+                  type: object
                   x-kubernetes-preserve-unknown-fields: true
-                type: "array"
+                type: array
               expose:
                 properties:
-                  checks: {"type":"boolean"}
+                  checks:
+                    type: boolean
                   paths:
                     items:
                       properties:
-                        listenerPort: {"type":"integer"}
-                        localPathPort: {"type":"integer"}
-                        path: {"type":"string"}
-                        protocol: {"type":"string"}
-                      type: "object"
+                        listenerPort:
+                          type: integer
+                        localPathPort:
+                          type: integer
+                        path:
+                          type: string
+                        protocol:
+                          type: string
+                      type: object
                       x-kubernetes-preserve-unknown-fields: true
-                    type: "array"
-                type: "object"
+                    type: array
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
-              externalSNI: {"type":"string"}
-              localConnectTimeoutMs: {"type":"integer"}
-              localRequestTimeoutMs: {"type":"integer"}
-              maxInboundConnections: {"type":"integer"}
-              meshDestinationsOnly: {"type":"boolean"}
+              externalSNI:
+                type: string
+              localConnectTimeoutMs:
+                type: integer
+              localRequestTimeoutMs:
+                type: integer
+              maxInboundConnections:
+                type: integer
+              meshDestinationsOnly:
+                type: boolean
               meshGateway:
                 properties:
-                  mode: {"type":"string"}
-                type: "object"
+                  mode:
+                    type: string
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
-              mode: {"type":"string"}
-              mutualTLSMode: {"type":"string"}
-              plaintextIntentions: {"type":"boolean"}
+              mode:
+                type: string
+              mutualTLSMode:
+                type: string
+              plaintextIntentions:
+                type: boolean
               ports:
                 items:
                   properties:
-                    mutualTLSMode: {"type":"string"}
-                    port: {"type":"integer"}
-                  type: "object"
+                    mutualTLSMode:
+                      type: string
+                    port:
+                      type: integer
+                  type: object
                   x-kubernetes-preserve-unknown-fields: true
-                type: "array"
-              protocol: {"type":"string"}
+                type: array
+              protocol:
+                type: string
               rateLimits:
                 properties:
                   instanceLevel:
                     properties:
-                      perCaller: {"type":"boolean"}
-                      requestsMaxBurst: {"type":"integer"}
-                      requestsPerSecond: {"type":"integer"}
+                      perCaller:
+                        type: boolean
+                      requestsMaxBurst:
+                        type: integer
+                      requestsPerSecond:
+                        type: integer
                       routes:
                         items:
                           properties:
-                            pathExact: {"type":"string"}
-                            pathPrefix: {"type":"string"}
-                            pathRegex: {"type":"string"}
-                            requestsMaxBurst: {"type":"integer"}
-                            requestsPerSecond: {"type":"integer"}
-                          type: "object"
+                            pathExact:
+                              type: string
+                            pathPrefix:
+                              type: string
+                            pathRegex:
+                              type: string
+                            requestsMaxBurst:
+                              type: integer
+                            requestsPerSecond:
+                              type: integer
+                          type: object
                           x-kubernetes-preserve-unknown-fields: true
-                        type: "array"
-                    type: "object"
+                        type: array
+                    type: object
                     x-kubernetes-preserve-unknown-fields: true
-                type: "object"
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               transparentProxy:
                 properties:
-                  dialedDirectly: {"type":"boolean"}
-                  outboundListenerPort: {"type":"integer"}
-                type: "object"
+                  dialedDirectly:
+                    type: boolean
+                  outboundListenerPort:
+                    type: integer
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
-              trustedHops: {"type":"integer"}
+              trustedHops:
+                type: integer
               upstreamConfig:
                 properties:
                   defaults:
                     properties:
-                      balanceOutboundConnections: {"type":"string"}
-                      connectTimeoutMs: {"type":"integer"}
-                      envoyClusterJSON: {"type":"string"}
-                      envoyListenerJSON: {"type":"string"}
+                      balanceOutboundConnections:
+                        type: string
+                      connectTimeoutMs:
+                        type: integer
+                      envoyClusterJSON:
+                        type: string
+                      envoyListenerJSON:
+                        type: string
                       limits:
                         properties:
-                          maxConcurrentRequests: {"type":"integer"}
-                          maxConnections: {"type":"integer"}
-                          maxPendingRequests: {"type":"integer"}
-                        type: "object"
+                          maxConcurrentRequests:
+                            type: integer
+                          maxConnections:
+                            type: integer
+                          maxPendingRequests:
+                            type: integer
+                        type: object
                         x-kubernetes-preserve-unknown-fields: true
                       meshGateway:
                         properties:
-                          mode: {"type":"string"}
-                        type: "object"
+                          mode:
+                            type: string
+                        type: object
                         x-kubernetes-preserve-unknown-fields: true
-                      name: {"type":"string"}
-                      namespace: {"type":"string"}
-                      partition: {"type":"string"}
+                      name:
+                        type: string
+                      namespace:
+                        type: string
+                      partition:
+                        type: string
                       passiveHealthCheck:
                         properties:
-                          baseEjectionTime: {"type":"string"}
-                          enforcingConsecutive5xx: {"type":"integer"}
-                          interval: {"type":"string"}
-                          maxEjectionPercent: {"type":"integer"}
-                          maxFailures: {"type":"integer"}
-                        type: "object"
+                          baseEjectionTime:
+                            type: string
+                          enforcingConsecutive5xx:
+                            type: integer
+                          interval:
+                            type: string
+                          maxEjectionPercent:
+                            type: integer
+                          maxFailures:
+                            type: integer
+                        type: object
                         x-kubernetes-preserve-unknown-fields: true
-                      peer: {"type":"string"}
-                      protocol: {"type":"string"}
-                    type: "object"
+                      peer:
+                        type: string
+                      protocol:
+                        type: string
+                    type: object
                     x-kubernetes-preserve-unknown-fields: true
                   overrides:
                     items:
                       properties:
-                        balanceOutboundConnections: {"type":"string"}
-                        connectTimeoutMs: {"type":"integer"}
-                        envoyClusterJSON: {"type":"string"}
-                        envoyListenerJSON: {"type":"string"}
+                        balanceOutboundConnections:
+                          type: string
+                        connectTimeoutMs:
+                          type: integer
+                        envoyClusterJSON:
+                          type: string
+                        envoyListenerJSON:
+                          type: string
                         limits:
                           properties:
-                            maxConcurrentRequests: {"type":"integer"}
-                            maxConnections: {"type":"integer"}
-                            maxPendingRequests: {"type":"integer"}
-                          type: "object"
+                            maxConcurrentRequests:
+                              type: integer
+                            maxConnections:
+                              type: integer
+                            maxPendingRequests:
+                              type: integer
+                          type: object
                           x-kubernetes-preserve-unknown-fields: true
                         meshGateway:
                           properties:
-                            mode: {"type":"string"}
-                          type: "object"
+                            mode:
+                              type: string
+                          type: object
                           x-kubernetes-preserve-unknown-fields: true
-                        name: {"type":"string"}
-                        namespace: {"type":"string"}
-                        partition: {"type":"string"}
+                        name:
+                          type: string
+                        namespace:
+                          type: string
+                        partition:
+                          type: string
                         passiveHealthCheck:
                           properties:
-                            baseEjectionTime: {"type":"string"}
-                            enforcingConsecutive5xx: {"type":"integer"}
-                            interval: {"type":"string"}
-                            maxEjectionPercent: {"type":"integer"}
-                            maxFailures: {"type":"integer"}
-                          type: "object"
+                            baseEjectionTime:
+                              type: string
+                            enforcingConsecutive5xx:
+                              type: integer
+                            interval:
+                              type: string
+                            maxEjectionPercent:
+                              type: integer
+                            maxFailures:
+                              type: integer
+                          type: object
                           x-kubernetes-preserve-unknown-fields: true
-                        peer: {"type":"string"}
-                        protocol: {"type":"string"}
-                      type: "object"
+                        peer:
+                          type: string
+                        protocol:
+                          type: string
+                      type: object
                       x-kubernetes-preserve-unknown-fields: true
-                    type: "array"
-                type: "object"
+                    type: array
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
-            type: "object"
+            type: object
             x-kubernetes-preserve-unknown-fields: true
           status:
             properties:
               conditions:
                 items:
                   properties:
-                    lastTransitionTime: {"format":"date-time","type":"string"}
-                    message: {"type":"string"}
-                    observedGeneration: {"type":"integer"}
-                    reason: {"type":"string"}
-                    status: {"type":"string"}
-                    type: {"type":"string"}
-                  type: "object"
-                type: "array"
-              lastSyncedTime: {"format":"date-time","type":"string"}
-            type: "object"
-        type: "object"
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      type: integer
+                    reason:
+                      type: string
+                    status:
+                      type: string
+                    type:
+                      type: string
+                  type: object
+                type: array
+              lastSyncedTime:
+                format: date-time
+                type: string
+            type: object
+        type: object
         x-kubernetes-preserve-unknown-fields: true
     served: true
     storage: true
@@ -1021,65 +1363,85 @@ metadata:
   labels:
     {{- include "consul.labels" (dict "root" $ "component" "crd") | nindent 4 }}
 spec:
-  group: "consul.hashicorp.com"
-  names: {"kind":"ServiceResolver","plural":"serviceresolvers","shortNames":["service-resolver"],"singular":"serviceresolver"}
-  scope: "Namespaced"
+  group: consul.hashicorp.com
+  names:
+    kind: ServiceResolver
+    plural: serviceresolvers
+    shortNames:
+    - service-resolver
+    singular: serviceresolver
+  scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].status"
-      name: "Synced"
-      type: "string"
-    - jsonPath: ".status.lastSyncedTime"
-      name: "Last Synced"
-      type: "date"
-    - jsonPath: ".metadata.creationTimestamp"
-      name: "Age"
-      type: "date"
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].reason"
-      name: "Reason"
+    - jsonPath: .status.conditions[?(@.type=="Synced")].status
+      name: Synced
+      type: string
+    - jsonPath: .status.lastSyncedTime
+      name: Last Synced
+      type: date
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    - jsonPath: .status.conditions[?(@.type=="Synced")].reason
+      name: Reason
       priority: 1
-      type: "string"
-    name: "v1alpha1"
+      type: string
+    name: v1alpha1
     schema:
       openAPIV3Schema:
         properties:
           spec:
             properties:
-              connectTimeout: {"type":"string"}
-              defaultSubset: {"type":"string"}
+              connectTimeout:
+                type: string
+              defaultSubset:
+                type: string
               failover:
                 additionalProperties:
                   properties:
                     datacenters:
-                      items: {"type":"string"}
-                      type: "array"
-                    namespace: {"type":"string"}
+                      items:
+                        type: string
+                      type: array
+                    namespace:
+                      type: string
                     policy:
                       properties:
-                        mode: {"type":"string"}
+                        mode:
+                          type: string
                         regions:
-                          items: {"type":"string"}
-                          type: "array"
-                      type: "object"
+                          items:
+                            type: string
+                          type: array
+                      type: object
                       x-kubernetes-preserve-unknown-fields: true
-                    samenessGroup: {"type":"string"}
-                    service: {"type":"string"}
-                    serviceSubset: {"type":"string"}
+                    samenessGroup:
+                      type: string
+                    service:
+                      type: string
+                    serviceSubset:
+                      type: string
                     targets:
                       items:
                         properties:
-                          datacenter: {"type":"string"}
-                          namespace: {"type":"string"}
-                          partition: {"type":"string"}
-                          peer: {"type":"string"}
-                          service: {"type":"string"}
-                          serviceSubset: {"type":"string"}
-                        type: "object"
+                          datacenter:
+                            type: string
+                          namespace:
+                            type: string
+                          partition:
+                            type: string
+                          peer:
+                            type: string
+                          service:
+                            type: string
+                          serviceSubset:
+                            type: string
+                        type: object
                         x-kubernetes-preserve-unknown-fields: true
-                      type: "array"
-                  type: "object"
+                      type: array
+                  type: object
                   x-kubernetes-preserve-unknown-fields: true
-                type: "object"
+                type: object
               loadBalancer:
                 properties:
                   hashPolicies:
@@ -1087,47 +1449,68 @@ spec:
                       properties:
                         cookieConfig:
                           properties:
-                            path: {"type":"string"}
-                            session: {"type":"boolean"}
-                            ttl: {"type":"string"}
-                          type: "object"
+                            path:
+                              type: string
+                            session:
+                              type: boolean
+                            ttl:
+                              type: string
+                          type: object
                           x-kubernetes-preserve-unknown-fields: true
-                        field: {"type":"string"}
-                        fieldValue: {"type":"string"}
-                        sourceIP: {"type":"boolean"}
-                        terminal: {"type":"boolean"}
-                      type: "object"
+                        field:
+                          type: string
+                        fieldValue:
+                          type: string
+                        sourceIP:
+                          type: boolean
+                        terminal:
+                          type: boolean
+                      type: object
                       x-kubernetes-preserve-unknown-fields: true
-                    type: "array"
+                    type: array
                   leastRequestConfig:
                     properties:
-                      choiceCount: {"type":"integer"}
-                    type: "object"
+                      choiceCount:
+                        type: integer
+                    type: object
                     x-kubernetes-preserve-unknown-fields: true
-                  policy: {"type":"string"}
+                  policy:
+                    type: string
                   ringHashConfig:
                     properties:
-                      maximumRingSize: {"type":"integer"}
-                      minimumRingSize: {"type":"integer"}
-                    type: "object"
+                      maximumRingSize:
+                        type: integer
+                      minimumRingSize:
+                        type: integer
+                    type: object
                     x-kubernetes-preserve-unknown-fields: true
-                type: "object"
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               policy:
                 properties:
-                  connectTimeout: {"type":"string"}
+                  connectTimeout:
+                    type: string
                   limits:
                     properties:
-                      idleTimeout: {"type":"string"}
-                      maxConcurrentRequests: {"type":"integer"}
-                      maxConcurrentStreams: {"type":"integer"}
-                      maxConnectionDuration: {"type":"string"}
-                      maxConnections: {"type":"integer"}
-                      maxPendingRequests: {"type":"integer"}
-                      maxRequestsPerConnection: {"type":"integer"}
-                      maxRetries: {"type":"integer"}
-                      unlimited: {"type":"boolean"}
-                    type: "object"
+                      idleTimeout:
+                        type: string
+                      maxConcurrentRequests:
+                        type: integer
+                      maxConcurrentStreams:
+                        type: integer
+                      maxConnectionDuration:
+                        type: string
+                      maxConnections:
+                        type: integer
+                      maxPendingRequests:
+                        type: integer
+                      maxRequestsPerConnection:
+                        type: integer
+                      maxRetries:
+                        type: integer
+                      unlimited:
+                        type: boolean
+                    type: object
                     x-kubernetes-preserve-unknown-fields: true
                   loadBalancer:
                     properties:
@@ -1136,121 +1519,173 @@ spec:
                           properties:
                             cookieConfig:
                               properties:
-                                path: {"type":"string"}
-                                session: {"type":"boolean"}
-                                ttl: {"type":"string"}
-                              type: "object"
+                                path:
+                                  type: string
+                                session:
+                                  type: boolean
+                                ttl:
+                                  type: string
+                              type: object
                               x-kubernetes-preserve-unknown-fields: true
-                            field: {"type":"string"}
-                            fieldValue: {"type":"string"}
-                            sourceIP: {"type":"boolean"}
-                            terminal: {"type":"boolean"}
-                          type: "object"
+                            field:
+                              type: string
+                            fieldValue:
+                              type: string
+                            sourceIP:
+                              type: boolean
+                            terminal:
+                              type: boolean
+                          type: object
                           x-kubernetes-preserve-unknown-fields: true
-                        type: "array"
+                        type: array
                       leastRequestConfig:
                         properties:
-                          choiceCount: {"type":"integer"}
-                        type: "object"
+                          choiceCount:
+                            type: integer
+                        type: object
                         x-kubernetes-preserve-unknown-fields: true
-                      policy: {"type":"string"}
+                      policy:
+                        type: string
                       ringHashConfig:
                         properties:
-                          maximumRingSize: {"type":"integer"}
-                          minimumRingSize: {"type":"integer"}
-                        type: "object"
+                          maximumRingSize:
+                            type: integer
+                          minimumRingSize:
+                            type: integer
+                        type: object
                         x-kubernetes-preserve-unknown-fields: true
-                    type: "object"
+                    type: object
                     x-kubernetes-preserve-unknown-fields: true
                   outlierDetection:
                     properties:
-                      baseEjectionTime: {"type":"string"}
-                      consecutiveGatewayErrors: {"type":"integer"}
-                      consecutiveLocalFailures: {"type":"integer"}
-                      disabled: {"type":"boolean"}
-                      interval: {"type":"string"}
-                      maxEjectionPercent: {"type":"integer"}
-                      maxFailures: {"type":"integer"}
-                      minHealthPercent: {"type":"integer"}
-                    type: "object"
+                      baseEjectionTime:
+                        type: string
+                      consecutiveGatewayErrors:
+                        type: integer
+                      consecutiveLocalFailures:
+                        type: integer
+                      disabled:
+                        type: boolean
+                      interval:
+                        type: string
+                      maxEjectionPercent:
+                        type: integer
+                      maxFailures:
+                        type: integer
+                      minHealthPercent:
+                        type: integer
+                    type: object
                     x-kubernetes-preserve-unknown-fields: true
                   retryBudget:
                     properties:
-                      minConcurrency: {"type":"integer"}
-                      percent: {"type":"number"}
-                    type: "object"
+                      minConcurrency:
+                        type: integer
+                      percent:
+                        type: number
+                    type: object
                     x-kubernetes-preserve-unknown-fields: true
                   tcpKeepalive:
                     properties:
-                      interval: {"type":"string"}
-                      probes: {"type":"integer"}
-                      time: {"type":"string"}
-                    type: "object"
+                      interval:
+                        type: string
+                      probes:
+                        type: integer
+                      time:
+                        type: string
+                    type: object
                     x-kubernetes-preserve-unknown-fields: true
                   warmUp:
                     properties:
-                      aggression: {"type":"number"}
-                      duration: {"type":"string"}
-                      minPercent: {"type":"number"}
-                    type: "object"
+                      aggression:
+                        type: number
+                      duration:
+                        type: string
+                      minPercent:
+                        type: number
+                    type: object
                     x-kubernetes-preserve-unknown-fields: true
-                type: "object"
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               prioritizeByLocality:
                 properties:
                   distribute:
                     items:
                       properties:
-                        from: {"type":"string"}
+                        from:
+                          type: string
                         to:
-                          additionalProperties: {"type":"integer"}
-                          type: "object"
-                      type: "object"
+                          additionalProperties:
+                            type: integer
+                          type: object
+                      type: object
                       x-kubernetes-preserve-unknown-fields: true
-                    type: "array"
-                  mode: {"type":"string"}
+                    type: array
+                  mode:
+                    type: string
                   regionFailover:
                     items:
                       properties:
-                        from: {"type":"string"}
-                        to: {"type":"string"}
-                      type: "object"
+                        from:
+                          type: string
+                        to:
+                          type: string
+                      type: object
                       x-kubernetes-preserve-unknown-fields: true
-                    type: "array"
-                type: "object"
+                    type: array
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               redirect:
                 properties:
-                  datacenter: {"type":"string"}
-                  namespace: {"type":"string"}
-                  partition: {"type":"string"}
-                  peer: {"type":"string"}
-                  samenessGroup: {"type":"string"}
-                  service: {"type":"string"}
-                  serviceSubset: {"type":"string"}
-                type: "object"
+                  datacenter:
+                    type: string
+                  namespace:
+                    type: string
+                  partition:
+                    type: string
+                  peer:
+                    type: string
+                  samenessGroup:
+                    type: string
+                  service:
+                    type: string
+                  serviceSubset:
+                    type: string
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
-              requestTimeout: {"type":"string"}
+              requestTimeout:
+                type: string
               subsets:
                 additionalProperties:
                   properties:
-                    filter: {"type":"string"}
-                    onlyPassing: {"type":"boolean"}
+                    filter:
+                      type: string
+                    onlyPassing:
+                      type: boolean
                     policy:
                       properties:
-                        connectTimeout: {"type":"string"}
+                        connectTimeout:
+                          type: string
                         limits:
                           properties:
-                            idleTimeout: {"type":"string"}
-                            maxConcurrentRequests: {"type":"integer"}
-                            maxConcurrentStreams: {"type":"integer"}
-                            maxConnectionDuration: {"type":"string"}
-                            maxConnections: {"type":"integer"}
-                            maxPendingRequests: {"type":"integer"}
-                            maxRequestsPerConnection: {"type":"integer"}
-                            maxRetries: {"type":"integer"}
-                            unlimited: {"type":"boolean"}
-                          type: "object"
+                            idleTimeout:
+                              type: string
+                            maxConcurrentRequests:
+                              type: integer
+                            maxConcurrentStreams:
+                              type: integer
+                            maxConnectionDuration:
+                              type: string
+                            maxConnections:
+                              type: integer
+                            maxPendingRequests:
+                              type: integer
+                            maxRequestsPerConnection:
+                              type: integer
+                            maxRetries:
+                              type: integer
+                            unlimited:
+                              type: boolean
+                          type: object
                           x-kubernetes-preserve-unknown-fields: true
                         loadBalancer:
                           properties:
@@ -1259,87 +1694,123 @@ spec:
                                 properties:
                                   cookieConfig:
                                     properties:
-                                      path: {"type":"string"}
-                                      session: {"type":"boolean"}
-                                      ttl: {"type":"string"}
-                                    type: "object"
+                                      path:
+                                        type: string
+                                      session:
+                                        type: boolean
+                                      ttl:
+                                        type: string
+                                    type: object
                                     x-kubernetes-preserve-unknown-fields: true
-                                  field: {"type":"string"}
-                                  fieldValue: {"type":"string"}
-                                  sourceIP: {"type":"boolean"}
-                                  terminal: {"type":"boolean"}
-                                type: "object"
+                                  field:
+                                    type: string
+                                  fieldValue:
+                                    type: string
+                                  sourceIP:
+                                    type: boolean
+                                  terminal:
+                                    type: boolean
+                                type: object
                                 x-kubernetes-preserve-unknown-fields: true
-                              type: "array"
+                              type: array
                             leastRequestConfig:
                               properties:
-                                choiceCount: {"type":"integer"}
-                              type: "object"
+                                choiceCount:
+                                  type: integer
+                              type: object
                               x-kubernetes-preserve-unknown-fields: true
-                            policy: {"type":"string"}
+                            policy:
+                              type: string
                             ringHashConfig:
                               properties:
-                                maximumRingSize: {"type":"integer"}
-                                minimumRingSize: {"type":"integer"}
-                              type: "object"
+                                maximumRingSize:
+                                  type: integer
+                                minimumRingSize:
+                                  type: integer
+                              type: object
                               x-kubernetes-preserve-unknown-fields: true
-                          type: "object"
+                          type: object
                           x-kubernetes-preserve-unknown-fields: true
                         outlierDetection:
                           properties:
-                            baseEjectionTime: {"type":"string"}
-                            consecutiveGatewayErrors: {"type":"integer"}
-                            consecutiveLocalFailures: {"type":"integer"}
-                            disabled: {"type":"boolean"}
-                            interval: {"type":"string"}
-                            maxEjectionPercent: {"type":"integer"}
-                            maxFailures: {"type":"integer"}
-                            minHealthPercent: {"type":"integer"}
-                          type: "object"
+                            baseEjectionTime:
+                              type: string
+                            consecutiveGatewayErrors:
+                              type: integer
+                            consecutiveLocalFailures:
+                              type: integer
+                            disabled:
+                              type: boolean
+                            interval:
+                              type: string
+                            maxEjectionPercent:
+                              type: integer
+                            maxFailures:
+                              type: integer
+                            minHealthPercent:
+                              type: integer
+                          type: object
                           x-kubernetes-preserve-unknown-fields: true
                         retryBudget:
                           properties:
-                            minConcurrency: {"type":"integer"}
-                            percent: {"type":"number"}
-                          type: "object"
+                            minConcurrency:
+                              type: integer
+                            percent:
+                              type: number
+                          type: object
                           x-kubernetes-preserve-unknown-fields: true
                         tcpKeepalive:
                           properties:
-                            interval: {"type":"string"}
-                            probes: {"type":"integer"}
-                            time: {"type":"string"}
-                          type: "object"
+                            interval:
+                              type: string
+                            probes:
+                              type: integer
+                            time:
+                              type: string
+                          type: object
                           x-kubernetes-preserve-unknown-fields: true
                         warmUp:
                           properties:
-                            aggression: {"type":"number"}
-                            duration: {"type":"string"}
-                            minPercent: {"type":"number"}
-                          type: "object"
+                            aggression:
+                              type: number
+                            duration:
+                              type: string
+                            minPercent:
+                              type: number
+                          type: object
                           x-kubernetes-preserve-unknown-fields: true
-                      type: "object"
+                      type: object
                       x-kubernetes-preserve-unknown-fields: true
-                  type: "object"
+                  type: object
                   x-kubernetes-preserve-unknown-fields: true
-                type: "object"
-            type: "object"
+                type: object
+            type: object
             x-kubernetes-preserve-unknown-fields: true
           status:
             properties:
               conditions:
                 items:
                   properties:
-                    lastTransitionTime: {"format":"date-time","type":"string"}
-                    message: {"type":"string"}
-                    observedGeneration: {"type":"integer"}
-                    reason: {"type":"string"}
-                    status: {"type":"string"}
-                    type: {"type":"string"}
-                  type: "object"
-                type: "array"
-              lastSyncedTime: {"format":"date-time","type":"string"}
-            type: "object"
-        type: "object"
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      type: integer
+                    reason:
+                      type: string
+                    status:
+                      type: string
+                    type:
+                      type: string
+                  type: object
+                type: array
+              lastSyncedTime:
+                format: date-time
+                type: string
+            type: object
+        type: object
         x-kubernetes-preserve-unknown-fields: true
     served: true
     storage: true
@@ -1353,25 +1824,30 @@ metadata:
   labels:
     {{- include "consul.labels" (dict "root" $ "component" "crd") | nindent 4 }}
 spec:
-  group: "consul.hashicorp.com"
-  names: {"kind":"ServiceSplitter","plural":"servicesplitters","shortNames":["service-splitter"],"singular":"servicesplitter"}
-  scope: "Namespaced"
+  group: consul.hashicorp.com
+  names:
+    kind: ServiceSplitter
+    plural: servicesplitters
+    shortNames:
+    - service-splitter
+    singular: servicesplitter
+  scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].status"
-      name: "Synced"
-      type: "string"
-    - jsonPath: ".status.lastSyncedTime"
-      name: "Last Synced"
-      type: "date"
-    - jsonPath: ".metadata.creationTimestamp"
-      name: "Age"
-      type: "date"
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].reason"
-      name: "Reason"
+    - jsonPath: .status.conditions[?(@.type=="Synced")].status
+      name: Synced
+      type: string
+    - jsonPath: .status.lastSyncedTime
+      name: Last Synced
+      type: date
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    - jsonPath: .status.conditions[?(@.type=="Synced")].reason
+      name: Reason
       priority: 1
-      type: "string"
-    name: "v1alpha1"
+      type: string
+    name: v1alpha1
     schema:
       openAPIV3Schema:
         properties:
@@ -1380,58 +1856,78 @@ spec:
               splits:
                 items:
                   properties:
-                    namespace: {"type":"string"}
-                    partition: {"type":"string"}
+                    namespace:
+                      type: string
+                    partition:
+                      type: string
                     requestHeaders:
                       properties:
                         add:
-                          additionalProperties: {"type":"string"}
-                          type: "object"
+                          additionalProperties:
+                            type: string
+                          type: object
                         remove:
-                          items: {"type":"string"}
-                          type: "array"
+                          items:
+                            type: string
+                          type: array
                         set:
-                          additionalProperties: {"type":"string"}
-                          type: "object"
-                      type: "object"
+                          additionalProperties:
+                            type: string
+                          type: object
+                      type: object
                       x-kubernetes-preserve-unknown-fields: true
                     responseHeaders:
                       properties:
                         add:
-                          additionalProperties: {"type":"string"}
-                          type: "object"
+                          additionalProperties:
+                            type: string
+                          type: object
                         remove:
-                          items: {"type":"string"}
-                          type: "array"
+                          items:
+                            type: string
+                          type: array
                         set:
-                          additionalProperties: {"type":"string"}
-                          type: "object"
-                      type: "object"
+                          additionalProperties:
+                            type: string
+                          type: object
+                      type: object
                       x-kubernetes-preserve-unknown-fields: true
-                    service: {"type":"string"}
-                    serviceSubset: {"type":"string"}
-                    weight: {"type":"number"}
-                  type: "object"
+                    service:
+                      type: string
+                    serviceSubset:
+                      type: string
+                    weight:
+                      type: number
+                  type: object
                   x-kubernetes-preserve-unknown-fields: true
-                type: "array"
-            type: "object"
+                type: array
+            type: object
             x-kubernetes-preserve-unknown-fields: true
           status:
             properties:
               conditions:
                 items:
                   properties:
-                    lastTransitionTime: {"format":"date-time","type":"string"}
-                    message: {"type":"string"}
-                    observedGeneration: {"type":"integer"}
-                    reason: {"type":"string"}
-                    status: {"type":"string"}
-                    type: {"type":"string"}
-                  type: "object"
-                type: "array"
-              lastSyncedTime: {"format":"date-time","type":"string"}
-            type: "object"
-        type: "object"
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      type: integer
+                    reason:
+                      type: string
+                    status:
+                      type: string
+                    type:
+                      type: string
+                  type: object
+                type: array
+              lastSyncedTime:
+                format: date-time
+                type: string
+            type: object
+        type: object
         x-kubernetes-preserve-unknown-fields: true
     served: true
     storage: true
@@ -1445,25 +1941,30 @@ metadata:
   labels:
     {{- include "consul.labels" (dict "root" $ "component" "crd") | nindent 4 }}
 spec:
-  group: "consul.hashicorp.com"
-  names: {"kind":"ServiceRouter","plural":"servicerouters","shortNames":["service-router"],"singular":"servicerouter"}
-  scope: "Namespaced"
+  group: consul.hashicorp.com
+  names:
+    kind: ServiceRouter
+    plural: servicerouters
+    shortNames:
+    - service-router
+    singular: servicerouter
+  scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].status"
-      name: "Synced"
-      type: "string"
-    - jsonPath: ".status.lastSyncedTime"
-      name: "Last Synced"
-      type: "date"
-    - jsonPath: ".metadata.creationTimestamp"
-      name: "Age"
-      type: "date"
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].reason"
-      name: "Reason"
+    - jsonPath: .status.conditions[?(@.type=="Synced")].status
+      name: Synced
+      type: string
+    - jsonPath: .status.lastSyncedTime
+      name: Last Synced
+      type: date
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    - jsonPath: .status.conditions[?(@.type=="Synced")].reason
+      name: Reason
       priority: 1
-      type: "string"
-    name: "v1alpha1"
+      type: string
+    name: v1alpha1
     schema:
       openAPIV3Schema:
         properties:
@@ -1476,169 +1977,233 @@ spec:
                       properties:
                         cors:
                           properties:
-                            allowCredentials: {"type":"boolean"}
+                            allowCredentials:
+                              type: boolean
                             allowHeaders:
-                              items: {"type":"string"}
-                              type: "array"
+                              items:
+                                type: string
+                              type: array
                             allowMethods:
-                              items: {"type":"string"}
-                              type: "array"
+                              items:
+                                type: string
+                              type: array
                             allowOrigins:
                               items:
                                 properties:
-                                  exact: {"type":"string"}
-                                  prefix: {"type":"string"}
-                                  regex: {"type":"string"}
-                                type: "object"
+                                  exact:
+                                    type: string
+                                  prefix:
+                                    type: string
+                                  regex:
+                                    type: string
+                                type: object
                                 x-kubernetes-preserve-unknown-fields: true
-                              type: "array"
+                              type: array
                             exposeHeaders:
-                              items: {"type":"string"}
-                              type: "array"
-                            ignoreUnmatchedPreflights: {"type":"boolean"}
-                            maxAge: {"type":"string"}
-                          type: "object"
+                              items:
+                                type: string
+                              type: array
+                            ignoreUnmatchedPreflights:
+                              type: boolean
+                            maxAge:
+                              type: string
+                          type: object
                           x-kubernetes-preserve-unknown-fields: true
                         directResponse:
                           properties:
-                            body: {"type":"string"}
-                            status: {"type":"integer"}
-                          type: "object"
+                            body:
+                              type: string
+                            status:
+                              type: integer
+                          type: object
                           x-kubernetes-preserve-unknown-fields: true
                         fault:
                           properties:
                             abort:
                               properties:
-                                grpcStatus: {"type":"string"}
-                                percent: {"type":"number"}
-                                status: {"type":"integer"}
-                              type: "object"
+                                grpcStatus:
+                                  type: string
+                                percent:
+                                  type: number
+                                status:
+                                  type: integer
+                              type: object
                               x-kubernetes-preserve-unknown-fields: true
-                            at: {"type":"string"}
+                            at:
+                              type: string
                             delay:
                               properties:
-                                fixed: {"type":"string"}
-                                percent: {"type":"number"}
-                              type: "object"
+                                fixed:
+                                  type: string
+                                percent:
+                                  type: number
+                              type: object
                               x-kubernetes-preserve-unknown-fields: true
-                          type: "object"
+                          type: object
                           x-kubernetes-preserve-unknown-fields: true
-                        hostRewrite: {"type":"string"}
-                        idleTimeout: {"type":"string"}
+                        hostRewrite:
+                          type: string
+                        idleTimeout:
+                          type: string
                         mirrors:
                           items:
                             properties:
-                              namespace: {"type":"string"}
-                              partition: {"type":"string"}
-                              percent: {"type":"number"}
-                              service: {"type":"string"}
-                              serviceSubset: {"type":"string"}
-                            type: "object"
+                              namespace:
+                                type: string
+                              partition:
+                                type: string
+                              percent:
+                                type: number
+                              service:
+                                type: string
+                              serviceSubset:
+                                type: string
+                            type: object
                             x-kubernetes-preserve-unknown-fields: true
-                          type: "array"
-                        namespace: {"type":"string"}
-                        numRetries: {"type":"integer"}
-                        partition: {"type":"string"}
+                          type: array
+                        namespace:
+                          type: string
+                        numRetries:
+                          type: integer
+                        partition:
+                          type: string
                         pathRegexRewrite:
                           properties:
-                            pattern: {"type":"string"}
-                            substitution: {"type":"string"}
-                          type: "object"
+                            pattern:
+                              type: string
+                            substitution:
+                              type: string
+                          type: object
                           x-kubernetes-preserve-unknown-fields: true
-                        perTryTimeout: {"type":"string"}
-                        prefixRewrite: {"type":"string"}
+                        perTryTimeout:
+                          type: string
+                        prefixRewrite:
+                          type: string
                         redirect:
                           properties:
-                            host: {"type":"string"}
-                            path: {"type":"string"}
-                            port: {"type":"integer"}
-                            prefixRewrite: {"type":"string"}
-                            scheme: {"type":"string"}
-                            status: {"type":"integer"}
-                            stripQuery: {"type":"boolean"}
-                          type: "object"
+                            host:
+                              type: string
+                            path:
+                              type: string
+                            port:
+                              type: integer
+                            prefixRewrite:
+                              type: string
+                            scheme:
+                              type: string
+                            status:
+                              type: integer
+                            stripQuery:
+                              type: boolean
+                          type: object
                           x-kubernetes-preserve-unknown-fields: true
                         requestHeaders:
                           properties:
                             add:
-                              additionalProperties: {"type":"string"}
-                              type: "object"
+                              additionalProperties:
+                                type: string
+                              type: object
                             remove:
-                              items: {"type":"string"}
-                              type: "array"
+                              items:
+                                type: string
+                              type: array
                             set:
-                              additionalProperties: {"type":"string"}
-                              type: "object"
-                          type: "object"
+                              additionalProperties:
+                                type: string
+                              type: object
+                          type: object
                           x-kubernetes-preserve-unknown-fields: true
-                        requestTimeout: {"type":"string"}
+                        requestTimeout:
+                          type: string
                         responseHeaders:
                           properties:
                             add:
-                              additionalProperties: {"type":"string"}
-                              type: "object"
+                              additionalProperties:
+                                type: string
+                              type: object
                             remove:
-                              items: {"type":"string"}
-                              type: "array"
+                              items:
+                                type: string
+                              type: array
                             set:
-                              additionalProperties: {"type":"string"}
-                              type: "object"
-                          type: "object"
+                              additionalProperties:
+                                type: string
+                              type: object
+                          type: object
                           x-kubernetes-preserve-unknown-fields: true
                         retryBackOff:
                           properties:
-                            baseInterval: {"type":"string"}
-                            maxInterval: {"type":"string"}
-                          type: "object"
+                            baseInterval:
+                              type: string
+                            maxInterval:
+                              type: string
+                          type: object
                           x-kubernetes-preserve-unknown-fields: true
                         retryOn:
-                          items: {"type":"string"}
-                          type: "array"
-                        retryOnConnectFailure: {"type":"boolean"}
+                          items:
+                            type: string
+                          type: array
+                        retryOnConnectFailure:
+                          type: boolean
                         retryOnStatusCodes:
-                          items: {"type":"integer"}
-                          type: "array"
-                        retryOtherHosts: {"type":"boolean"}
-                        service: {"type":"string"}
-                        serviceSubset: {"type":"string"}
+                          items:
+                            type: integer
+                          type: array
+                        retryOtherHosts:
+                          type: boolean
+                        service:
+                          type: string
+                        serviceSubset:
+                          type: string
                         splits:
                           items:
                             properties:
-                              namespace: {"type":"string"}
-                              partition: {"type":"string"}
+                              namespace:
+                                type: string
+                              partition:
+                                type: string
                               requestHeaders:
                                 properties:
                                   add:
-                                    additionalProperties: {"type":"string"}
-                                    type: "object"
+                                    additionalProperties:
+                                      type: string
+                                    type: object
                                   remove:
-                                    items: {"type":"string"}
-                                    type: "array"
+                                    items:
+                                      type: string
+                                    type: array
                                   set:
-                                    additionalProperties: {"type":"string"}
-                                    type: "object"
-                                type: "object"
+                                    additionalProperties:
+                                      type: string
+                                    type: object
+                                type: object
                                 x-kubernetes-preserve-unknown-fields: true
                               responseHeaders:
                                 properties:
                                   add:
-                                    additionalProperties: {"type":"string"}
-                                    type: "object"
+                                    additionalProperties:
+                                      type: string
+                                    type: object
                                   remove:
-                                    items: {"type":"string"}
-                                    type: "array"
+                                    items:
+                                      type: string
+                                    type: array
                                   set:
-                                    additionalProperties: {"type":"string"}
-                                    type: "object"
-                                type: "object"
+                                    additionalProperties:
+                                      type: string
+                                    type: object
+                                type: object
                                 x-kubernetes-preserve-unknown-fields: true
-                              service: {"type":"string"}
-                              serviceSubset: {"type":"string"}
-                              weight: {"type":"number"}
-                            type: "object"
+                              service:
+                                type: string
+                              serviceSubset:
+                                type: string
+                              weight:
+                                type: number
+                            type: object
                             x-kubernetes-preserve-unknown-fields: true
-                          type: "array"
-                      type: "object"
+                          type: array
+                      type: object
                       x-kubernetes-preserve-unknown-fields: true
                     match:
                       properties:
@@ -1646,72 +2211,102 @@ spec:
                           items:
                             properties:
                               meta:
-                                additionalProperties: {"type":"string"}
-                                type: "object"
-                              name: {"type":"string"}
-                              namespace: {"type":"string"}
-                              subset: {"type":"string"}
-                            type: "object"
+                                additionalProperties:
+                                  type: string
+                                type: object
+                              name:
+                                type: string
+                              namespace:
+                                type: string
+                              subset:
+                                type: string
+                            type: object
                             x-kubernetes-preserve-unknown-fields: true
-                          type: "array"
+                          type: array
                         http:
                           properties:
-                            caseInsensitive: {"type":"boolean"}
+                            caseInsensitive:
+                              type: boolean
                             header:
                               items:
                                 properties:
-                                  exact: {"type":"string"}
-                                  invert: {"type":"boolean"}
-                                  name: {"type":"string"}
-                                  prefix: {"type":"string"}
-                                  present: {"type":"boolean"}
-                                  regex: {"type":"string"}
-                                  suffix: {"type":"string"}
-                                type: "object"
+                                  exact:
+                                    type: string
+                                  invert:
+                                    type: boolean
+                                  name:
+                                    type: string
+                                  prefix:
+                                    type: string
+                                  present:
+                                    type: boolean
+                                  regex:
+                                    type: string
+                                  suffix:
+                                    type: string
+                                type: object
                                 x-kubernetes-preserve-unknown-fields: true
-                              type: "array"
+                              type: array
                             methods:
-                              items: {"type":"string"}
-                              type: "array"
-                            pathExact: {"type":"string"}
-                            pathPrefix: {"type":"string"}
-                            pathRegex: {"type":"string"}
+                              items:
+                                type: string
+                              type: array
+                            pathExact:
+                              type: string
+                            pathPrefix:
+                              type: string
+                            pathRegex:
+                              type: string
                             queryParam:
                               items:
                                 properties:
-                                  exact: {"type":"string"}
-                                  name: {"type":"string"}
-                                  present: {"type":"boolean"}
-                                  regex: {"type":"string"}
-                                type: "object"
+                                  exact:
+                                    type: string
+                                  name:
+                                    type: string
+                                  present:
+                                    type: boolean
+                                  regex:
+                                    type: string
+                                type: object
                                 x-kubernetes-preserve-unknown-fields: true
-                              type: "array"
-                          type: "object"
+                              type: array
+                          type: object
                           x-kubernetes-preserve-unknown-fields: true
-                      type: "object"
+                      type: object
                       x-kubernetes-preserve-unknown-fields: true
-                  type: "object"
+                  type: object
                   x-kubernetes-preserve-unknown-fields: true
-                type: "array"
-              unmatched: {"type":"integer"}
-            type: "object"
+                type: array
+              unmatched:
+                type: integer
+            type: object
             x-kubernetes-preserve-unknown-fields: true
           status:
             properties:
               conditions:
                 items:
                   properties:
-                    lastTransitionTime: {"format":"date-time","type":"string"}
-                    message: {"type":"string"}
-                    observedGeneration: {"type":"integer"}
-                    reason: {"type":"string"}
-                    status: {"type":"string"}
-                    type: {"type":"string"}
-                  type: "object"
-                type: "array"
-              lastSyncedTime: {"format":"date-time","type":"string"}
-            type: "object"
-        type: "object"
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      type: integer
+                    reason:
+                      type: string
+                    status:
+                      type: string
+                    type:
+                      type: string
+                  type: object
+                type: array
+              lastSyncedTime:
+                format: date-time
+                type: string
+            type: object
+        type: object
         x-kubernetes-preserve-unknown-fields: true
     served: true
     storage: true
@@ -1725,25 +2320,30 @@ metadata:
   labels:
     {{- include "consul.labels" (dict "root" $ "component" "crd") | nindent 4 }}
 spec:
-  group: "consul.hashicorp.com"
-  names: {"kind":"ServiceIntentions","plural":"serviceintentions","shortNames":["service-intentions"],"singular":"serviceintentions"}
-  scope: "Namespaced"
+  group: consul.hashicorp.com
+  names:
+    kind: ServiceIntentions
+    plural: serviceintentions
+    shortNames:
+    - service-intentions
+    singular: serviceintentions
+  scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].status"
-      name: "Synced"
-      type: "string"
-    - jsonPath: ".status.lastSyncedTime"
-      name: "Last Synced"
-      type: "date"
-    - jsonPath: ".metadata.creationTimestamp"
-      name: "Age"
-      type: "date"
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].reason"
-      name: "Reason"
+    - jsonPath: .status.conditions[?(@.type=="Synced")].status
+      name: Synced
+      type: string
+    - jsonPath: .status.lastSyncedTime
+      name: Last Synced
+      type: date
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    - jsonPath: .status.conditions[?(@.type=="Synced")].reason
+      name: Reason
       priority: 1
-      type: "string"
-    name: "v1alpha1"
+      type: string
+    name: v1alpha1
     schema:
       openAPIV3Schema:
         properties:
@@ -1751,349 +2351,472 @@ spec:
             properties:
               destination:
                 properties:
-                  name: {"type":"string"}
-                  namespace: {"type":"string"}
-                required: ["name"]
-                type: "object"
+                  name:
+                    type: string
+                  namespace:
+                    type: string
+                required:
+                - name
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
                 x-kubernetes-validations:
-                - message: "the destination is immutable"
-                  rule: "self == oldSelf"
-              dryRun: {"type":"boolean"}
+                - message: the destination is immutable
+                  rule: self == oldSelf
+              dryRun:
+                type: boolean
               dryRunSources:
                 items:
                   properties:
-                    action: {"type":"string"}
-                    description: {"type":"string"}
-                    name: {"type":"string"}
-                    namespace: {"type":"string"}
-                    partition: {"type":"string"}
-                    peer: {"type":"string"}
+                    action:
+                      type: string
+                    description:
+                      type: string
+                    name:
+                      type: string
+                    namespace:
+                      type: string
+                    partition:
+                      type: string
+                    peer:
+                      type: string
                     permissions:
                       items:
                         properties:
-                          action: {"type":"string"}
+                          action:
+                            type: string
                           hosts:
-                            items: {"type":"string"}
-                            type: "array"
+                            items:
+                              type: string
+                            type: array
                           http:
                             properties:
                               header:
                                 items:
                                   properties:
-                                    contains: {"type":"string"}
-                                    exact: {"type":"string"}
-                                    ignoreCase: {"type":"boolean"}
-                                    invert: {"type":"boolean"}
-                                    name: {"type":"string"}
-                                    prefix: {"type":"string"}
-                                    present: {"type":"boolean"}
-                                    regex: {"type":"string"}
-                                    suffix: {"type":"string"}
-                                  type: "object"
+                                    contains:
+                                      type: string
+                                    exact:
+                                      type: string
+                                    ignoreCase:
+                                      type: boolean
+                                    invert:
+                                      type: boolean
+                                    name:
+                                      type: string
+                                    prefix:
+                                      type: string
+                                    present:
+                                      type: boolean
+                                    regex:
+                                      type: string
+                                    suffix:
+                                      type: string
+                                  type: object
                                   x-kubernetes-preserve-unknown-fields: true
-                                type: "array"
+                                type: array
                               methods:
-                                items: {"type":"string"}
-                                type: "array"
-                              pathExact: {"type":"string"}
-                              pathPrefix: {"type":"string"}
-                              pathRegex: {"type":"string"}
-                            type: "object"
+                                items:
+                                  type: string
+                                type: array
+                              pathExact:
+                                type: string
+                              pathPrefix:
+                                type: string
+                              pathRegex:
+                                type: string
+                            type: object
                             x-kubernetes-preserve-unknown-fields: true
                           ips:
-                            items: {"type":"string"}
-                            type: "array"
+                            items:
+                              type: string
+                            type: array
                           jwt:
                             properties:
                               providers:
                                 items:
                                   properties:
-                                    name: {"type":"string"}
+                                    name:
+                                      type: string
                                     verifyClaims:
                                       items:
                                         properties:
-                                          contains: {"type":"string"}
+                                          contains:
+                                            type: string
                                           path:
-                                            items: {"type":"string"}
-                                            type: "array"
-                                          value: {"type":"string"}
-                                        type: "object"
+                                            items:
+                                              type: string
+                                            type: array
+                                          value:
+                                            type: string
+                                        type: object
                                         x-kubernetes-preserve-unknown-fields: true
-                                      type: "array"
-                                  type: "object"
+                                      type: array
+                                  type: object
                                   x-kubernetes-preserve-unknown-fields: true
-                                type: "array"
-                            type: "object"
+                                type: array
+                            type: object
                             x-kubernetes-preserve-unknown-fields: true
-                          mutualTLS: {"type":"boolean"}
+                          mutualTLS:
+                            type: boolean
                           not:
                             items:
                               properties:
                                 hosts:
-                                  items: {"type":"string"}
-                                  type: "array"
+                                  items:
+                                    type: string
+                                  type: array
                                 http:
                                   properties:
                                     header:
                                       items:
                                         properties:
-                                          contains: {"type":"string"}
-                                          exact: {"type":"string"}
-                                          ignoreCase: {"type":"boolean"}
-                                          invert: {"type":"boolean"}
-                                          name: {"type":"string"}
-                                          prefix: {"type":"string"}
-                                          present: {"type":"boolean"}
-                                          regex: {"type":"string"}
-                                          suffix: {"type":"string"}
-                                        type: "object"
+                                          contains:
+                                            type: string
+                                          exact:
+                                            type: string
+                                          ignoreCase:
+                                            type: boolean
+                                          invert:
+                                            type: boolean
+                                          name:
+                                            type: string
+                                          prefix:
+                                            type: string
+                                          present:
+                                            type: boolean
+                                          regex:
+                                            type: string
+                                          suffix:
+                                            type: string
+                                        type: object
                                         x-kubernetes-preserve-unknown-fields: true
-                                      type: "array"
+                                      type: array
                                     methods:
-                                      items: {"type":"string"}
-                                      type: "array"
-                                    pathExact: {"type":"string"}
-                                    pathPrefix: {"type":"string"}
-                                    pathRegex: {"type":"string"}
-                                  type: "object"
+                                      items:
+                                        type: string
+                                      type: array
+                                    pathExact:
+                                      type: string
+                                    pathPrefix:
+                                      type: string
+                                    pathRegex:
+                                      type: string
+                                  type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                 ips:
-                                  items: {"type":"string"}
-                                  type: "array"
+                                  items:
+                                    type: string
+                                  type: array
                                 jwt:
                                   properties:
                                     providers:
                                       items:
                                         properties:
-                                          name: {"type":"string"}
+                                          name:
+                                            type: string
                                           verifyClaims:
                                             items:
                                               properties:
-                                                contains: {"type":"string"}
+                                                contains:
+                                                  type: string
                                                 path:
-                                                  items: {"type":"string"}
-                                                  type: "array"
-                                                value: {"type":"string"}
-                                              type: "object"
+                                                  items:
+                                                    type: string
+                                                  type: array
+                                                value:
+                                                  type: string
+                                              type: object
                                               x-kubernetes-preserve-unknown-fields: true
-                                            type: "array"
-                                        type: "object"
+                                            type: array
+                                        type: object
                                         x-kubernetes-preserve-unknown-fields: true
-                                      type: "array"
-                                  type: "object"
+                                      type: array
+                                  type: object
                                   x-kubernetes-preserve-unknown-fields: true
-                                mutualTLS: {"type":"boolean"}
+                                mutualTLS:
+                                  type: boolean
                                 ports:
-                                  items: {"type":"integer"}
-                                  type: "array"
+                                  items:
+                                    type: integer
+                                  type: array
                                 remoteIPs:
-                                  items: {"type":"string"}
-                                  type: "array"
-                              type: "object"
+                                  items:
+                                    type: string
+                                  type: array
+                              type: object
                               x-kubernetes-preserve-unknown-fields: true
-                            type: "array"
+                            type: array
                           ports:
-                            items: {"type":"integer"}
-                            type: "array"
+                            items:
+                              type: integer
+                            type: array
                           remoteIPs:
-                            items: {"type":"string"}
-                            type: "array"
-                        type: "object"
+                            items:
+                              type: string
+                            type: array
+                        type: object
                         x-kubernetes-preserve-unknown-fields: true
-                      type: "array"
-                    samenessGroup: {"type":"string"}
-                  type: "object"
+                      type: array
+                    samenessGroup:
+                      type: string
+                  type: object
                   x-kubernetes-preserve-unknown-fields: true
-                type: "array"
+                type: array
               jwt:
                 properties:
                   providers:
                     items:
                       properties:
-                        name: {"type":"string"}
+                        name:
+                          type: string
                         verifyClaims:
                           items:
                             properties:
-                              contains: {"type":"string"}
+                              contains:
+                                type: string
                               path:
-                                items: {"type":"string"}
-                                type: "array"
-                              value: {"type":"string"}
-                            type: "object"
+                                items:
+                                  type: string
+                                type: array
+                              value:
+                                type: string
+                            type: object
                             x-kubernetes-preserve-unknown-fields: true
-                          type: "array"
-                      type: "object"
+                          type: array
+                      type: object
                       x-kubernetes-preserve-unknown-fields: true
-                    type: "array"
-                type: "object"
+                    type: array
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               sources:
                 items:
                   properties:
-                    action: {"type":"string"}
-                    description: {"type":"string"}
-                    name: {"type":"string"}
-                    namespace: {"type":"string"}
-                    partition: {"type":"string"}
-                    peer: {"type":"string"}
+                    action:
+                      type: string
+                    description:
+                      type: string
+                    name:
+                      type: string
+                    namespace:
+                      type: string
+                    partition:
+                      type: string
+                    peer:
+                      type: string
                     permissions:
                       items:
                         properties:
-                          action: {"type":"string"}
+                          action:
+                            type: string
                           hosts:
-                            items: {"type":"string"}
-                            type: "array"
+                            items:
+                              type: string
+                            type: array
                           http:
                             properties:
                               header:
                                 items:
                                   properties:
-                                    contains: {"type":"string"}
-                                    exact: {"type":"string"}
-                                    ignoreCase: {"type":"boolean"}
-                                    invert: {"type":"boolean"}
-                                    name: {"type":"string"}
-                                    prefix: {"type":"string"}
-                                    present: {"type":"boolean"}
-                                    regex: {"type":"string"}
-                                    suffix: {"type":"string"}
-                                  type: "object"
+                                    contains:
+                                      type: string
+                                    exact:
+                                      type: string
+                                    ignoreCase:
+                                      type: boolean
+                                    invert:
+                                      type: boolean
+                                    name:
+                                      type: string
+                                    prefix:
+                                      type: string
+                                    present:
+                                      type: boolean
+                                    regex:
+                                      type: string
+                                    suffix:
+                                      type: string
+                                  type: object
                                   x-kubernetes-preserve-unknown-fields: true
-                                type: "array"
+                                type: array
                               methods:
-                                items: {"type":"string"}
-                                type: "array"
-                              pathExact: {"type":"string"}
-                              pathPrefix: {"type":"string"}
-                              pathRegex: {"type":"string"}
-                            type: "object"
+                                items:
+                                  type: string
+                                type: array
+                              pathExact:
+                                type: string
+                              pathPrefix:
+                                type: string
+                              pathRegex:
+                                type: string
+                            type: object
                             x-kubernetes-preserve-unknown-fields: true
                           ips:
-                            items: {"type":"string"}
-                            type: "array"
+                            items:
+                              type: string
+                            type: array
                           jwt:
                             properties:
                               providers:
                                 items:
                                   properties:
-                                    name: {"type":"string"}
+                                    name:
+                                      type: string
                                     verifyClaims:
                                       items:
                                         properties:
-                                          contains: {"type":"string"}
+                                          contains:
+                                            type: string
                                           path:
-                                            items: {"type":"string"}
-                                            type: "array"
-                                          value: {"type":"string"}
-                                        type: "object"
+                                            items:
+                                              type: string
+                                            type: array
+                                          value:
+                                            type: string
+                                        type: object
                                         x-kubernetes-preserve-unknown-fields: true
-                                      type: "array"
-                                  type: "object"
+                                      type: array
+                                  type: object
                                   x-kubernetes-preserve-unknown-fields: true
-                                type: "array"
-                            type: "object"
+                                type: array
+                            type: object
                             x-kubernetes-preserve-unknown-fields: true
-                          mutualTLS: {"type":"boolean"}
+                          mutualTLS:
+                            type: boolean
                           not:
                             items:
                               properties:
                                 hosts:
-                                  items: {"type":"string"}
-                                  type: "array"
+                                  items:
+                                    type: string
+                                  type: array
                                 http:
                                   properties:
                                     header:
                                       items:
                                         properties:
-                                          contains: {"type":"string"}
-                                          exact: {"type":"string"}
-                                          ignoreCase: {"type":"boolean"}
-                                          invert: {"type":"boolean"}
-                                          name: {"type":"string"}
-                                          prefix: {"type":"string"}
-                                          present: {"type":"boolean"}
-                                          regex: {"type":"string"}
-                                          suffix: {"type":"string"}
-                                        type: "object"
+                                          contains:
+                                            type: string
+                                          exact:
+                                            type: string
+                                          ignoreCase:
+                                            type: boolean
+                                          invert:
+                                            type: boolean
+                                          name:
+                                            type: string
+                                          prefix:
+                                            type: string
+                                          present:
+                                            type: boolean
+                                          regex:
+                                            type: string
+                                          suffix:
+                                            type: string
+                                        type: object
                                         x-kubernetes-preserve-unknown-fields: true
-                                      type: "array"
+                                      type: array
                                     methods:
-                                      items: {"type":"string"}
-                                      type: "array"
-                                    pathExact: {"type":"string"}
-                                    pathPrefix: {"type":"string"}
-                                    pathRegex: {"type":"string"}
-                                  type: "object"
+                                      items:
+                                        type: string
+                                      type: array
+                                    pathExact:
+                                      type: string
+                                    pathPrefix:
+                                      type: string
+                                    pathRegex:
+                                      type: string
+                                  type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                 ips:
-                                  items: {"type":"string"}
-                                  type: "array"
+                                  items:
+                                    type: string
+                                  type: array
                                 jwt:
                                   properties:
                                     providers:
                                       items:
                                         properties:
-                                          name: {"type":"string"}
+                                          name:
+                                            type: string
                                           verifyClaims:
                                             items:
                                               properties:
-                                                contains: {"type":"string"}
+                                                contains:
+                                                  type: string
                                                 path:
-                                                  items: {"type":"string"}
-                                                  type: "array"
-                                                value: {"type":"string"}
-                                              type: "object"
+                                                  items:
+                                                    type: string
+                                                  type: array
+                                                value:
+                                                  type: string
+                                              type: object
                                               x-kubernetes-preserve-unknown-fields: true
-                                            type: "array"
-                                        type: "object"
+                                            type: array
+                                        type: object
                                         x-kubernetes-preserve-unknown-fields: true
-                                      type: "array"
-                                  type: "object"
+                                      type: array
+                                  type: object
                                   x-kubernetes-preserve-unknown-fields: true
-                                mutualTLS: {"type":"boolean"}
+                                mutualTLS:
+                                  type: boolean
                                 ports:
-                                  items: {"type":"integer"}
-                                  type: "array"
+                                  items:
+                                    type: integer
+                                  type: array
                                 remoteIPs:
-                                  items: {"type":"string"}
-                                  type: "array"
-                              type: "object"
+                                  items:
+                                    type: string
+                                  type: array
+                              type: object
                               x-kubernetes-preserve-unknown-fields: true
-                            type: "array"
+                            type: array
                           ports:
-                            items: {"type":"integer"}
-                            type: "array"
+                            items:
+                              type: integer
+                            type: array
                           remoteIPs:
-                            items: {"type":"string"}
-                            type: "array"
-                        type: "object"
+                            items:
+                              type: string
+                            type: array
+                        type: object
                         x-kubernetes-preserve-unknown-fields: true
-                      type: "array"
-                    samenessGroup: {"type":"string"}
-                  type: "object"
+                      type: array
+                    samenessGroup:
+                      type: string
+                  type: object
                   x-kubernetes-preserve-unknown-fields: true
-                type: "array"
-            required: ["destination"]
-            type: "object"
+                type: array
+            required:
+            - destination
+            type: object
             x-kubernetes-preserve-unknown-fields: true
           status:
             properties:
               conditions:
                 items:
                   properties:
-                    lastTransitionTime: {"format":"date-time","type":"string"}
-                    message: {"type":"string"}
-                    observedGeneration: {"type":"integer"}
-                    reason: {"type":"string"}
-                    status: {"type":"string"}
-                    type: {"type":"string"}
-                  type: "object"
-                type: "array"
-              lastSyncedTime: {"format":"date-time","type":"string"}
-            type: "object"
-        required: ["spec"]
-        type: "object"
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      type: integer
+                    reason:
+                      type: string
+                    status:
+                      type: string
+                    type:
+                      type: string
+                  type: object
+                type: array
+              lastSyncedTime:
+                format: date-time
+                type: string
+            type: object
+        required:
+        - spec
+        type: object
         x-kubernetes-preserve-unknown-fields: true
     served: true
     storage: true
@@ -2107,25 +2830,30 @@ metadata:
   labels:
     {{- include "consul.labels" (dict "root" $ "component" "crd") | nindent 4 }}
 spec:
-  group: "consul.hashicorp.com"
-  names: {"kind":"IngressGateway","plural":"ingressgateways","shortNames":["ingress-gateway"],"singular":"ingressgateway"}
-  scope: "Namespaced"
+  group: consul.hashicorp.com
+  names:
+    kind: IngressGateway
+    plural: ingressgateways
+    shortNames:
+    - ingress-gateway
+    singular: ingressgateway
+  scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].status"
-      name: "Synced"
-      type: "string"
-    - jsonPath: ".status.lastSyncedTime"
-      name: "Last Synced"
-      type: "date"
-    - jsonPath: ".metadata.creationTimestamp"
-      name: "Age"
-      type: "date"
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].reason"
-      name: "Reason"
+    - jsonPath: .status.conditions[?(@.type=="Synced")].status
+      name: Synced
+      type: string
+    - jsonPath: .status.lastSyncedTime
+      name: Last Synced
+      type: date
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    - jsonPath: .status.conditions[?(@.type=="Synced")].reason
+      name: Reason
       priority: 1
-      type: "string"
-    name: "v1alpha1"
+      type: string
+    name: v1alpha1
     schema:
       openAPIV3Schema:
         properties:
@@ -2133,141 +2861,193 @@ spec:
             properties:
               defaults:
                 properties:
-                  maxConcurrentRequests: {"type":"integer"}
-                  maxConnections: {"type":"integer"}
-                  maxPendingRequests: {"type":"integer"}
+                  maxConcurrentRequests:
+                    type: integer
+                  maxConnections:
+                    type: integer
+                  maxPendingRequests:
+                    type: integer
                   passiveHealthCheck:
                     properties:
-                      baseEjectionTime: {"type":"string"}
-                      enforcingConsecutive5xx: {"type":"integer"}
-                      interval: {"type":"string"}
-                      maxEjectionPercent: {"type":"integer"}
-                      maxFailures: {"type":"integer"}
-                    type: "object"
+                      baseEjectionTime:
+                        type: string
+                      enforcingConsecutive5xx:
+                        type: integer
+                      interval:
+                        type: string
+                      maxEjectionPercent:
+                        type: integer
+                      maxFailures:
+                        type: integer
+                    type: object
                     x-kubernetes-preserve-unknown-fields: true
-                type: "object"
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               listeners:
                 items:
                   properties:
-                    port: {"type":"integer"}
-                    protocol: {"type":"string"}
+                    port:
+                      type: integer
+                    protocol:
+                      type: string
                     services:
                       items:
                         properties:
                           hosts:
-                            items: {"type":"string"}
-                            type: "array"
-                          maxConcurrentRequests: {"type":"integer"}
-                          maxConnections: {"type":"integer"}
-                          maxPendingRequests: {"type":"integer"}
+                            items:
+                              type: string
+                            type: array
+                          maxConcurrentRequests:
+                            type: integer
+                          maxConnections:
+                            type: integer
+                          maxPendingRequests:
+                            type: integer
                           meta:
-                            additionalProperties: {"type":"string"}
-                            type: "object"
-                          name: {"type":"string"}
-                          namespace: {"type":"string"}
-                          partition: {"type":"string"}
+                            additionalProperties:
+                              type: string
+                            type: object
+                          name:
+                            type: string
+                          namespace:
+                            type: string
+                          partition:
+                            type: string
                           passiveHealthCheck:
                             properties:
-                              baseEjectionTime: {"type":"string"}
-                              enforcingConsecutive5xx: {"type":"integer"}
-                              interval: {"type":"string"}
-                              maxEjectionPercent: {"type":"integer"}
-                              maxFailures: {"type":"integer"}
-                            type: "object"
+                              baseEjectionTime:
+                                type: string
+                              enforcingConsecutive5xx:
+                                type: integer
+                              interval:
+                                type: string
+                              maxEjectionPercent:
+                                type: integer
+                              maxFailures:
+                                type: integer
+                            type: object
                             x-kubernetes-preserve-unknown-fields: true
                           requestHeaders:
                             properties:
                               add:
-                                additionalProperties: {"type":"string"}
-                                type: "object"
+                                additionalProperties:
+                                  type: string
+                                type: object
                               remove:
-                                items: {"type":"string"}
-                                type: "array"
+                                items:
+                                  type: string
+                                type: array
                               set:
-                                additionalProperties: {"type":"string"}
-                                type: "object"
-                            type: "object"
+                                additionalProperties:
+                                  type: string
+                                type: object
+                            type: object
                             x-kubernetes-preserve-unknown-fields: true
                           responseHeaders:
                             properties:
                               add:
-                                additionalProperties: {"type":"string"}
-                                type: "object"
+                                additionalProperties:
+                                  type: string
+                                type: object
                               remove:
-                                items: {"type":"string"}
-                                type: "array"
+                                items:
+                                  type: string
+                                type: array
                               set:
-                                additionalProperties: {"type":"string"}
-                                type: "object"
-                            type: "object"
+                                additionalProperties:
+                                  type: string
+                                type: object
+                            type: object
                             x-kubernetes-preserve-unknown-fields: true
                           tls:
                             properties:
                               sds:
                                 properties:
-                                  certResource: {"type":"string"}
-                                  clusterName: {"type":"string"}
-                                type: "object"
+                                  certResource:
+                                    type: string
+                                  clusterName:
+                                    type: string
+                                type: object
                                 x-kubernetes-preserve-unknown-fields: true
-                            type: "object"
+                            type: object
                             x-kubernetes-preserve-unknown-fields: true
-                        type: "object"
+                        type: object
                         x-kubernetes-preserve-unknown-fields: true
-                      type: "array"
+                      type: array
                     tls:
                       properties:
                         cipherSuites:
-                          items: {"type":"string"}
-                          type: "array"
-                        enabled: {"type":"boolean"}
+                          items:
+                            type: string
+                          type: array
+                        enabled:
+                          type: boolean
                         sds:
                           properties:
-                            certResource: {"type":"string"}
-                            clusterName: {"type":"string"}
-                          type: "object"
+                            certResource:
+                              type: string
+                            clusterName:
+                              type: string
+                          type: object
                           x-kubernetes-preserve-unknown-fields: true
-                        tlsMaxVersion: {"type":"string"}
-                        tlsMinVersion: {"type":"string"}
-                      type: "object"
+                        tlsMaxVersion:
+                          type: string
+                        tlsMinVersion:
+                          type: string
+                      type: object
                       x-kubernetes-preserve-unknown-fields: true
-                  type: "object"
+                  type: object
                   x-kubernetes-preserve-unknown-fields: true
-                type: "array"
+                type: array
               tls:
                 properties:
                   cipherSuites:
-                    items: {"type":"string"}
-                    type: "array"
-                  enabled: {"type":"boolean"}
+                    items:
+                      type: string
+                    type: array
+                  enabled:
+                    type: boolean
                   sds:
                     properties:
-                      certResource: {"type":"string"}
-                      clusterName: {"type":"string"}
-                    type: "object"
+                      certResource:
+                        type: string
+                      clusterName:
+                        type: string
+                    type: object
                     x-kubernetes-preserve-unknown-fields: true
-                  tlsMaxVersion: {"type":"string"}
-                  tlsMinVersion: {"type":"string"}
-                type: "object"
+                  tlsMaxVersion:
+                    type: string
+                  tlsMinVersion:
+                    type: string
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
-            type: "object"
+            type: object
             x-kubernetes-preserve-unknown-fields: true
           status:
             properties:
               conditions:
                 items:
                   properties:
-                    lastTransitionTime: {"format":"date-time","type":"string"}
-                    message: {"type":"string"}
-                    observedGeneration: {"type":"integer"}
-                    reason: {"type":"string"}
-                    status: {"type":"string"}
-                    type: {"type":"string"}
-                  type: "object"
-                type: "array"
-              lastSyncedTime: {"format":"date-time","type":"string"}
-            type: "object"
-        type: "object"
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      type: integer
+                    reason:
+                      type: string
+                    status:
+                      type: string
+                    type:
+                      type: string
+                  type: object
+                type: array
+              lastSyncedTime:
+                format: date-time
+                type: string
+            type: object
+        type: object
         x-kubernetes-preserve-unknown-fields: true
     served: true
     storage: true
@@ -2281,25 +3061,30 @@ metadata:
   labels:
     {{- include "consul.labels" (dict "root" $ "component" "crd") | nindent 4 }}
 spec:
-  group: "consul.hashicorp.com"
-  names: {"kind":"TerminatingGateway","plural":"terminatinggateways","shortNames":["terminating-gateway"],"singular":"terminatinggateway"}
-  scope: "Namespaced"
+  group: consul.hashicorp.com
+  names:
+    kind: TerminatingGateway
+    plural: terminatinggateways
+    shortNames:
+    - terminating-gateway
+    singular: terminatinggateway
+  scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].status"
-      name: "Synced"
-      type: "string"
-    - jsonPath: ".status.lastSyncedTime"
-      name: "Last Synced"
-      type: "date"
-    - jsonPath: ".metadata.creationTimestamp"
-      name: "Age"
-      type: "date"
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].reason"
-      name: "Reason"
+    - jsonPath: .status.conditions[?(@.type=="Synced")].status
+      name: Synced
+      type: string
+    - jsonPath: .status.lastSyncedTime
+      name: Last Synced
+      type: date
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    - jsonPath: .status.conditions[?(@.type=="Synced")].reason
+      name: Reason
       priority: 1
-      type: "string"
-    name: "v1alpha1"
+      type: string
+    name: v1alpha1
     schema:
       openAPIV3Schema:
         properties:
@@ -2308,35 +3093,52 @@ spec:
               services:
                 items:
                   properties:
-                    caFile: {"type":"string"}
-                    certFile: {"type":"string"}
-                    disableAutoHostRewrite: {"type":"boolean"}
-                    keyFile: {"type":"string"}
-                    name: {"type":"string"}
-                    namespace: {"type":"string"}
-                    partition: {"type":"string"}
-                    sni: {"type":"string"}
-                  type: "object"
+                    caFile:
+                      type: string
+                    certFile:
+                      type: string
+                    disableAutoHostRewrite:
+                      type: boolean
+                    keyFile:
+                      type: string
+                    name:
+                      type: string
+                    namespace:
+                      type: string
+                    partition:
+                      type: string
+                    sni:
+                      type: string
+                  type: object
                   x-kubernetes-preserve-unknown-fields: true
-                type: "array"
-            type: "object"
+                type: array
+            type: object
             x-kubernetes-preserve-unknown-fields: true
           status:
             properties:
               conditions:
                 items:
                   properties:
-                    lastTransitionTime: {"format":"date-time","type":"string"}
-                    message: {"type":"string"}
-                    observedGeneration: {"type":"integer"}
-                    reason: {"type":"string"}
-                    status: {"type":"string"}
-                    type: {"type":"string"}
-                  type: "object"
-                type: "array"
-              lastSyncedTime: {"format":"date-time","type":"string"}
-            type: "object"
-        type: "object"
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      type: integer
+                    reason:
+                      type: string
+                    status:
+                      type: string
+                    type:
+                      type: string
+                  type: object
+                type: array
+              lastSyncedTime:
+                format: date-time
+                type: string
+            type: object
+        type: object
         x-kubernetes-preserve-unknown-fields: true
     served: true
     storage: true
@@ -2350,25 +3152,30 @@ metadata:
   labels:
     {{- include "consul.labels" (dict "root" $ "component" "crd") | nindent 4 }}
 spec:
-  group: "consul.hashicorp.com"
-  names: {"kind":"ExportedServices","plural":"exportedservices","shortNames":["exported-services"],"singular":"exportedservices"}
-  scope: "Namespaced"
+  group: consul.hashicorp.com
+  names:
+    kind: ExportedServices
+    plural: exportedservices
+    shortNames:
+    - exported-services
+    singular: exportedservices
+  scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].status"
-      name: "Synced"
-      type: "string"
-    - jsonPath: ".status.lastSyncedTime"
-      name: "Last Synced"
-      type: "date"
-    - jsonPath: ".metadata.creationTimestamp"
-      name: "Age"
-      type: "date"
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].reason"
-      name: "Reason"
+    - jsonPath: .status.conditions[?(@.type=="Synced")].status
+      name: Synced
+      type: string
+    - jsonPath: .status.lastSyncedTime
+      name: Last Synced
+      type: date
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    - jsonPath: .status.conditions[?(@.type=="Synced")].reason
+      name: Reason
       priority: 1
-      type: "string"
-    name: "v1alpha1"
+      type: string
+    name: v1alpha1
     schema:
       openAPIV3Schema:
         properties:
@@ -2380,39 +3187,53 @@ spec:
                     consumers:
                       items:
                         properties:
-                          partition: {"type":"string"}
-                          peer: {"type":"string"}
-                          samenessGroup: {"type":"string"}
-                        type: "object"
+                          partition:
+                            type: string
+                          peer:
+                            type: string
+                          samenessGroup:
+                            type: string
+                        type: object
                         x-kubernetes-preserve-unknown-fields: true
-                      type: "array"
-                    name: {"type":"string"}
-                    namespace: {"type":"string"}
-                  type: "object"
+                      type: array
+                    name:
+                      type: string
+                    namespace:
+                      type: string
+                  type: object
                   x-kubernetes-preserve-unknown-fields: true
-                type: "array"
-            type: "object"
+                type: array
+            type: object
             x-kubernetes-preserve-unknown-fields: true
           status:
             properties:
               conditions:
                 items:
                   properties:
-                    lastTransitionTime: {"format":"date-time","type":"string"}
-                    message: {"type":"string"}
-                    observedGeneration: {"type":"integer"}
-                    reason: {"type":"string"}
-                    status: {"type":"string"}
-                    type: {"type":"string"}
-                  type: "object"
-                type: "array"
-              lastSyncedTime: {"format":"date-time","type":"string"}
-            type: "object"
-        type: "object"
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      type: integer
+                    reason:
+                      type: string
+                    status:
+                      type: string
+                    type:
+                      type: string
+                  type: object
+                type: array
+              lastSyncedTime:
+                format: date-time
+                type: string
+            type: object
+        type: object
         x-kubernetes-preserve-unknown-fields: true
         x-kubernetes-validations:
-        - message: "the name must be {{ $partition }}"
-          rule: "self.metadata.name == '{{ $partition }}'"
+        - message: the name must be {{ $partition }}
+          rule: self.metadata.name == '{{ $partition }}'
     served: true
     storage: true
     subresources:
@@ -2425,152 +3246,223 @@ metadata:
   labels:
     {{- include "consul.labels" (dict "root" $ "component" "crd") | nindent 4 }}
 spec:
-  group: "consul.hashicorp.com"
-  names: {"kind":"Registration","plural":"registrations","singular":"registration"}
-  scope: "Cluster"
+  group: consul.hashicorp.com
+  names:
+    kind: Registration
+    plural: registrations
+    singular: registration
+  scope: Cluster
   versions:
   - additionalPrinterColumns:
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].status"
-      name: "Synced"
-      type: "string"
-    - jsonPath: ".status.lastSyncedTime"
-      name: "Last Synced"
-      type: "date"
-    - jsonPath: ".metadata.creationTimestamp"
-      name: "Age"
-      type: "date"
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].reason"
-      name: "Reason"
+    - jsonPath: .status.conditions[?(@.type=="Synced")].status
+      name: Synced
+      type: string
+    - jsonPath: .status.lastSyncedTime
+      name: Last Synced
+      type: date
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    - jsonPath: .status.conditions[?(@.type=="Synced")].reason
+      name: Reason
       priority: 1
-      type: "string"
-    name: "v1alpha1"
+      type: string
+    name: v1alpha1
     schema:
       openAPIV3Schema:
         properties:
           spec:
             properties:
-              address: {"type":"string"}
+              address:
+                type: string
               check:
                 properties:
-                  checkId: {"type":"string"}
+                  checkId:
+                    type: string
                   definition:
                     properties:
-                      body: {"type":"string"}
-                      deregisterCriticalServiceAfterDuration: {"type":"string"}
-                      grpc: {"type":"string"}
-                      grpcUseTLS: {"type":"boolean"}
+                      body:
+                        type: string
+                      deregisterCriticalServiceAfterDuration:
+                        type: string
+                      grpc:
+                        type: string
+                      grpcUseTLS:
+                        type: boolean
                       header:
                         additionalProperties:
-                          items: {"type":"string"}
-                          type: "array"
-                        type: "object"
-                      http: {"type":"string"}
-                      intervalDuration: {"type":"string"}
-                      method: {"type":"string"}
-                      osService: {"type":"string"}
-                      tcp: {"type":"string"}
-                      tcpUseTLS: {"type":"boolean"}
-                      timeoutDuration: {"type":"string"}
-                      tlsServerName: {"type":"string"}
-                      tlsSkipVerify: {"type":"boolean"}
-                      udp: {"type":"string"}
-                    type: "object"
+                          items:
+                            type: string
+                          type: array
+                        type: object
+                      http:
+                        type: string
+                      intervalDuration:
+                        type: string
+                      method:
+                        type: string
+                      osService:
+                        type: string
+                      tcp:
+                        type: string
+                      tcpUseTLS:
+                        type: boolean
+                      timeoutDuration:
+                        type: string
+                      tlsServerName:
+                        type: string
+                      tlsSkipVerify:
+                        type: boolean
+                      udp:
+                        type: string
+                    type: object
                     x-kubernetes-preserve-unknown-fields: true
-                  exposedPort: {"type":"integer"}
-                  name: {"type":"string"}
-                  namespace: {"type":"string"}
-                  node: {"type":"string"}
-                  notes: {"type":"string"}
-                  output: {"type":"string"}
-                  partition: {"type":"string"}
-                  serviceId: {"type":"string"}
-                  serviceName: {"type":"string"}
-                  status: {"type":"string"}
-                  type: {"type":"string"}
-                type: "object"
+                  exposedPort:
+                    type: integer
+                  name:
+                    type: string
+                  namespace:
+                    type: string
+                  node:
+                    type: string
+                  notes:
+                    type: string
+                  output:
+                    type: string
+                  partition:
+                    type: string
+                  serviceId:
+                    type: string
+                  serviceName:
+                    type: string
+                  status:
+                    type: string
+                  type:
+                    type: string
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
-              datacenter: {"type":"string"}
-              id: {"type":"string"}
+              datacenter:
+                type: string
+              id:
+                type: string
               locality:
                 properties:
-                  region: {"type":"string"}
-                  zone: {"type":"string"}
-                type: "object"
+                  region:
+                    type: string
+                  zone:
+                    type: string
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
-              node: {"type":"string"}
+              node:
+                type: string
               nodeMeta:
-                additionalProperties: {"type":"string"}
-                type: "object"
-              partition: {"type":"string"}
+                additionalProperties:
+                  type: string
+                type: object
+              partition:
+                type: string
               service:
                 properties:
-                  address: {"type":"string"}
-                  enableTagOverride: {"type":"boolean"}
-                  id: {"type":"string"}
+                  address:
+                    type: string
+                  enableTagOverride:
+                    type: boolean
+                  id:
+                    type: string
                   locality:
                     properties:
-                      region: {"type":"string"}
-                      zone: {"type":"string"}
-                    type: "object"
+                      region:
+                        type: string
+                      zone:
+                        type: string
+                    type: object
                     x-kubernetes-preserve-unknown-fields: true
                   meta:
-                    additionalProperties: {"type":"string"}
-                    type: "object"
-                  name: {"type":"string"}
-                  namespace: {"type":"string"}
-                  partition: {"type":"string"}
-                  port: {"type":"integer"}
-                  socketPath: {"type":"string"}
+                    additionalProperties:
+                      type: string
+                    type: object
+                  name:
+                    type: string
+                  namespace:
+                    type: string
+                  partition:
+                    type: string
+                  port:
+                    type: integer
+                  socketPath:
+                    type: string
                   taggedAddresses:
                     additionalProperties:
                       properties:
-                        address: {"type":"string"}
-                        port: {"type":"integer"}
-                      type: "object"
+                        address:
+                          type: string
+                        port:
+                          type: integer
+                      type: object
                       x-kubernetes-preserve-unknown-fields: true
-                    type: "object"
+                    type: object
                   tags:
-                    items: {"type":"string"}
-                    type: "array"
+                    items:
+                      type: string
+                    type: array
                   weights:
                     properties:
-                      passing: {"type":"integer"}
-                      warning: {"type":"integer"}
-                    type: "object"
+                      passing:
+                        type: integer
+                      warning:
+                        type: integer
+                    type: object
                     x-kubernetes-preserve-unknown-fields: true
-                type: "object"
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
-              skipNodeUpdate: {"type":"boolean"}
+              skipNodeUpdate:
+                type: boolean
               taggedAddresses:
-                additionalProperties: {"type":"string"}
-                type: "object"
-            type: "object"
+                additionalProperties:
+                  type: string
+                type: object
+            type: object
             x-kubernetes-preserve-unknown-fields: true
           status:
             properties:
               conditions:
                 items:
                   properties:
-                    lastTransitionTime: {"format":"date-time","type":"string"}
-                    message: {"type":"string"}
-                    observedGeneration: {"type":"integer"}
-                    reason: {"type":"string"}
-                    status: {"type":"string"}
-                    type: {"type":"string"}
-                  type: "object"
-                type: "array"
-              lastSyncedTime: {"format":"date-time","type":"string"}
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      type: integer
+                    reason:
+                      type: string
+                    status:
+                      type: string
+                    type:
+                      type: string
+                  type: object
+                type: array
+              lastSyncedTime:
+                format: date-time
+                type: string
               registered:
                 properties:
-                  checkId: {"type":"string"}
-                  datacenter: {"type":"string"}
-                  namespace: {"type":"string"}
-                  node: {"type":"string"}
-                  partition: {"type":"string"}
-                  serviceId: {"type":"string"}
-                type: "object"
-            type: "object"
-        type: "object"
+                  checkId:
+                    type: string
+                  datacenter:
+                    type: string
+                  namespace:
+                    type: string
+                  node:
+                    type: string
+                  partition:
+                    type: string
+                  serviceId:
+                    type: string
+                type: object
+            type: object
+        type: object
         x-kubernetes-preserve-unknown-fields: true
     served: true
     storage: true
@@ -2584,116 +3476,160 @@ metadata:
   labels:
     {{- include "consul.labels" (dict "root" $ "component" "crd") | nindent 4 }}
 spec:
-  group: "consul.hashicorp.com"
-  names: {"kind":"RoutePolicyFilter","plural":"routepolicyfilters","singular":"routepolicyfilter"}
-  scope: "Namespaced"
+  group: consul.hashicorp.com
+  names:
+    kind: RoutePolicyFilter
+    plural: routepolicyfilters
+    singular: routepolicyfilter
+  scope: Namespaced
   versions:
-  - name: "v1alpha1"
+  - name: v1alpha1
     schema:
       openAPIV3Schema:
         properties:
           spec:
             properties:
-              caseInsensitive: {"type":"boolean"}
+              caseInsensitive:
+                type: boolean
               cors:
                 properties:
-                  allowCredentials: {"type":"boolean"}
+                  allowCredentials:
+                    type: boolean
                   allowHeaders:
-                    items: {"type":"string"}
-                    type: "array"
+                    items:
+                      type: string
+                    type: array
                   allowMethods:
-                    items: {"type":"string"}
-                    type: "array"
+                    items:
+                      type: string
+                    type: array
                   allowOrigins:
                     items:
                       properties:
-                        exact: {"type":"string"}
-                        prefix: {"type":"string"}
-                        regex: {"type":"string"}
-                      type: "object"
+                        exact:
+                          type: string
+                        prefix:
+                          type: string
+                        regex:
+                          type: string
+                      type: object
                       x-kubernetes-preserve-unknown-fields: true
-                    type: "array"
+                    type: array
                   exposeHeaders:
-                    items: {"type":"string"}
-                    type: "array"
-                  ignoreUnmatchedPreflights: {"type":"boolean"}
-                  maxAge: {"type":"string"}
-                type: "object"
+                    items:
+                      type: string
+                    type: array
+                  ignoreUnmatchedPreflights:
+                    type: boolean
+                  maxAge:
+                    type: string
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               directResponse:
                 properties:
-                  body: {"type":"string"}
-                  status: {"type":"integer"}
-                type: "object"
+                  body:
+                    type: string
+                  status:
+                    type: integer
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               fault:
                 properties:
                   abort:
                     properties:
-                      grpcStatus: {"type":"string"}
-                      percent: {"type":"number"}
-                      status: {"type":"integer"}
-                    type: "object"
+                      grpcStatus:
+                        type: string
+                      percent:
+                        type: number
+                      status:
+                        type: integer
+                    type: object
                     x-kubernetes-preserve-unknown-fields: true
-                  at: {"type":"string"}
+                  at:
+                    type: string
                   delay:
                     properties:
-                      fixed: {"type":"string"}
-                      percent: {"type":"number"}
-                    type: "object"
+                      fixed:
+                        type: string
+                      percent:
+                        type: number
+                    type: object
                     x-kubernetes-preserve-unknown-fields: true
-                type: "object"
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
-              hostRewrite: {"type":"string"}
+              hostRewrite:
+                type: string
               mirrors:
                 items:
                   properties:
-                    namespace: {"type":"string"}
-                    partition: {"type":"string"}
-                    percent: {"type":"number"}
-                    service: {"type":"string"}
-                    serviceSubset: {"type":"string"}
-                  type: "object"
+                    namespace:
+                      type: string
+                    partition:
+                      type: string
+                    percent:
+                      type: number
+                    service:
+                      type: string
+                    serviceSubset:
+                      type: string
+                  type: object
                   x-kubernetes-preserve-unknown-fields: true
-                type: "array"
+                type: array
               pathRegexRewrite:
                 properties:
-                  pattern: {"type":"string"}
-                  substitution: {"type":"string"}
-                type: "object"
+                  pattern:
+                    type: string
+                  substitution:
+                    type: string
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
-              perTryTimeout: {"type":"string"}
+              perTryTimeout:
+                type: string
               redirect:
                 properties:
-                  host: {"type":"string"}
-                  path: {"type":"string"}
-                  port: {"type":"integer"}
-                  prefixRewrite: {"type":"string"}
-                  scheme: {"type":"string"}
-                  status: {"type":"integer"}
-                  stripQuery: {"type":"boolean"}
-                type: "object"
+                  host:
+                    type: string
+                  path:
+                    type: string
+                  port:
+                    type: integer
+                  prefixRewrite:
+                    type: string
+                  scheme:
+                    type: string
+                  status:
+                    type: integer
+                  stripQuery:
+                    type: boolean
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
               retryBackOff:
                 properties:
-                  baseInterval: {"type":"string"}
-                  maxInterval: {"type":"string"}
-                type: "object"
+                  baseInterval:
+                    type: string
+                  maxInterval:
+                    type: string
+                type: object
                 x-kubernetes-preserve-unknown-fields: true
-              retryOtherHosts: {"type":"boolean"}
+              retryOtherHosts:
+                type: boolean
               withoutHeaders:
                 items:
                   properties:
-                    match: {"type":"string"}
-                    name: {"type":"string"}
-                    value: {"type":"string"}
-                  type: "object"
+                    match:
+                      type: string
+                    name:
+                      type: string
+                    value:
+                      type: string
+                  type: object
                   x-kubernetes-preserve-unknown-fields: true
-                type: "array"
-            type: "object"
+                type: array
+            type: object
             x-kubernetes-preserve-unknown-fields: true
-        required: ["spec"]
-        type: "object"
+        required:
+        - spec
+        type: object
     served: true
     storage: true
 {{- if $values.global.peering.enabled }}
@@ -2705,28 +3641,31 @@ metadata:
   labels:
     {{- include "consul.labels" (dict "root" $ "component" "crd") | nindent 4 }}
 spec:
-  group: "consul.hashicorp.com"
-  names: {"kind":"PeeringAcceptor","plural":"peeringacceptors","singular":"peeringacceptor"}
-  scope: "Namespaced"
+  group: consul.hashicorp.com
+  names:
+    kind: PeeringAcceptor
+    plural: peeringacceptors
+    singular: peeringacceptor
+  scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].status"
-      name: "Synced"
-      type: "string"
-    - jsonPath: ".status.state"
-      name: "State"
-      type: "string"
-    - jsonPath: ".status.lastSyncedTime"
-      name: "Last Synced"
-      type: "date"
-    - jsonPath: ".metadata.creationTimestamp"
-      name: "Age"
-      type: "date"
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].reason"
-      name: "Reason"
+    - jsonPath: .status.conditions[?(@.type=="Synced")].status
+      name: Synced
+      type: string
+    - jsonPath: .status.state
+      name: State
+      type: string
+    - jsonPath: .status.lastSyncedTime
+      name: Last Synced
+      type: date
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    - jsonPath: .status.conditions[?(@.type=="Synced")].reason
+      name: Reason
       priority: 1
-      type: "string"
-    name: "v1alpha1"
+      type: string
+    name: v1alpha1
     schema:
       openAPIV3Schema:
         properties:
@@ -2736,39 +3675,59 @@ spec:
                 properties:
                   secret:
                     properties:
-                      backend: {"type":"string"}
-                      key: {"type":"string"}
-                      name: {"type":"string"}
-                    type: "object"
-                required: ["secret"]
-                type: "object"
-            required: ["peer"]
-            type: "object"
+                      backend:
+                        type: string
+                      key:
+                        type: string
+                      name:
+                        type: string
+                    type: object
+                required:
+                - secret
+                type: object
+            required:
+            - peer
+            type: object
           status:
             properties:
               conditions:
                 items:
                   properties:
-                    lastTransitionTime: {"format":"date-time","type":"string"}
-                    message: {"type":"string"}
-                    observedGeneration: {"type":"integer"}
-                    reason: {"type":"string"}
-                    status: {"type":"string"}
-                    type: {"type":"string"}
-                  type: "object"
-                type: "array"
-              lastSyncedTime: {"format":"date-time","type":"string"}
-              latestPeeringVersion: {"type":"integer"}
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      type: integer
+                    reason:
+                      type: string
+                    status:
+                      type: string
+                    type:
+                      type: string
+                  type: object
+                type: array
+              lastSyncedTime:
+                format: date-time
+                type: string
+              latestPeeringVersion:
+                type: integer
               secret:
                 properties:
-                  backend: {"type":"string"}
-                  key: {"type":"string"}
-                  name: {"type":"string"}
-                type: "object"
-              state: {"type":"string"}
-              tokenDigest: {"type":"string"}
-            type: "object"
-        type: "object"
+                  backend:
+                    type: string
+                  key:
+                    type: string
+                  name:
+                    type: string
+                type: object
+              state:
+                type: string
+              tokenDigest:
+                type: string
+            type: object
+        type: object
         x-kubernetes-preserve-unknown-fields: true
     served: true
     storage: true
@@ -2782,28 +3741,31 @@ metadata:
   labels:
     {{- include "consul.labels" (dict "root" $ "component" "crd") | nindent 4 }}
 spec:
-  group: "consul.hashicorp.com"
-  names: {"kind":"PeeringDialer","plural":"peeringdialers","singular":"peeringdialer"}
-  scope: "Namespaced"
+  group: consul.hashicorp.com
+  names:
+    kind: PeeringDialer
+    plural: peeringdialers
+    singular: peeringdialer
+  scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].status"
-      name: "Synced"
-      type: "string"
-    - jsonPath: ".status.state"
-      name: "State"
-      type: "string"
-    - jsonPath: ".status.lastSyncedTime"
-      name: "Last Synced"
-      type: "date"
-    - jsonPath: ".metadata.creationTimestamp"
-      name: "Age"
-      type: "date"
-    - jsonPath: ".status.conditions[?(@.type==\"Synced\")].reason"
-      name: "Reason"
+    - jsonPath: .status.conditions[?(@.type=="Synced")].status
+      name: Synced
+      type: string
+    - jsonPath: .status.state
+      name: State
+      type: string
+    - jsonPath: .status.lastSyncedTime
+      name: Last Synced
+      type: date
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    - jsonPath: .status.conditions[?(@.type=="Synced")].reason
+      name: Reason
       priority: 1
-      type: "string"
-    name: "v1alpha1"
+      type: string
+    name: v1alpha1
     schema:
       openAPIV3Schema:
         properties:
@@ -2813,39 +3775,59 @@ spec:
                 properties:
                   secret:
                     properties:
-                      backend: {"type":"string"}
-                      key: {"type":"string"}
-                      name: {"type":"string"}
-                    type: "object"
-                required: ["secret"]
-                type: "object"
-            required: ["peer"]
-            type: "object"
+                      backend:
+                        type: string
+                      key:
+                        type: string
+                      name:
+                        type: string
+                    type: object
+                required:
+                - secret
+                type: object
+            required:
+            - peer
+            type: object
           status:
             properties:
               conditions:
                 items:
                   properties:
-                    lastTransitionTime: {"format":"date-time","type":"string"}
-                    message: {"type":"string"}
-                    observedGeneration: {"type":"integer"}
-                    reason: {"type":"string"}
-                    status: {"type":"string"}
-                    type: {"type":"string"}
-                  type: "object"
-                type: "array"
-              lastSyncedTime: {"format":"date-time","type":"string"}
-              latestPeeringVersion: {"type":"integer"}
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      type: integer
+                    reason:
+                      type: string
+                    status:
+                      type: string
+                    type:
+                      type: string
+                  type: object
+                type: array
+              lastSyncedTime:
+                format: date-time
+                type: string
+              latestPeeringVersion:
+                type: integer
               secret:
                 properties:
-                  backend: {"type":"string"}
-                  key: {"type":"string"}
-                  name: {"type":"string"}
-                type: "object"
-              state: {"type":"string"}
-              tokenDigest: {"type":"string"}
-            type: "object"
-        type: "object"
+                  backend:
+                    type: string
+                  key:
+                    type: string
+                  name:
+                    type: string
+                type: object
+              state:
+                type: string
+              tokenDigest:
+                type: string
+            type: object
+        type: object
         x-kubernetes-preserve-unknown-fields: true
     served: true
     storage: true

@@ -9,6 +9,7 @@ use crate::registry::ServiceEntry;
 use sha2::{Digest, Sha256};
 use types::{
     Str, codec,
+    hash::fnv1,
     record::{NodeService, ServiceKind},
 };
 
@@ -71,27 +72,20 @@ fn proxy(s: &NodeService) -> u64 {
     digest.iter().take(8).fold(0, |h, b| (h << 8) | u64::from(*b))
 }
 
-/// FNV-1: multiply, then mix in (not FNV-1a, which does it the other way round).
-fn fnv(bytes: impl IntoIterator<Item = u8>) -> u64 {
-    const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
-    const PRIME: u64 = 0x0100_0000_01b3;
-    bytes.into_iter().fold(OFFSET, |h, b| h.wrapping_mul(PRIME) ^ u64::from(b))
-}
-
 fn text(s: &str) -> u64 {
-    fnv(s.bytes())
+    fnv1(s.bytes())
 }
 
 fn number(n: i64) -> u64 {
-    fnv(n.to_le_bytes())
+    fnv1(n.to_le_bytes())
 }
 
 fn flag(b: bool) -> u64 {
-    fnv([u8::from(b)])
+    fnv1([u8::from(b)])
 }
 
 fn pair(a: u64, b: u64) -> u64 {
-    fnv(a.to_le_bytes().into_iter().chain(b.to_le_bytes()))
+    fnv1(a.to_le_bytes().into_iter().chain(b.to_le_bytes()))
 }
 
 fn list(items: impl Iterator<Item = u64>) -> u64 {

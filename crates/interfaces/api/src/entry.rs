@@ -222,8 +222,7 @@ pub fn content_hash(entry: &ConfigEntry) -> u64 {
     json.begin_object();
     content(&mut json, entry);
     json.end_object();
-    text.iter()
-        .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
+    types::hash::fnv1a(&text)
 }
 
 /// Writes compact JSON.

@@ -1,14 +1,15 @@
 //! Points in time as the API writes them.
 
+use time::{Date, Duration, Month, OffsetDateTime};
+
 /// RFC 3339 in UTC, with as many decimals as needed; `unix_ms` may be negative.
 pub fn rfc3339(unix_ms: i64) -> String {
-    let days = unix_ms.div_euclid(86_400_000);
-    let ms = unix_ms.rem_euclid(86_400_000);
-    let (y, m, d) = civil(days);
-    let (s, frac) = (ms / 1000, ms % 1000);
-    let mut out = format!("{y:04}-{m:02}-{d:02}T{:02}:{:02}:{:02}", s / 3600, s / 60 % 60, s % 60);
-    if frac != 0 {
-        out.push_str(format!(".{frac:03}").trim_end_matches('0'));
+    let (year, at) = utc(unix_ms);
+    let (_, month, day) = at.to_calendar_date();
+    let (hour, minute, second, ms) = at.to_hms_milli();
+    let mut out = format!("{year:04}-{:02}-{day:02}T{hour:02}:{minute:02}:{second:02}", u8::from(month));
+    if ms != 0 {
+        out.push_str(format!(".{ms:03}").trim_end_matches('0'));
     }
     out.push('Z');
     out
@@ -16,16 +17,10 @@ pub fn rfc3339(unix_ms: i64) -> String {
 
 /// RFC 850 in UTC, as commands show times to people: `Monday, 02-Jan-06 15:04:05 UTC`.
 pub fn rfc850(unix_ms: i64) -> String {
-    const DAYS: [&str; 7] = ["Thursday", "Friday", "Saturday", "Sunday", "Monday", "Tuesday", "Wednesday"];
-    const MONTHS: [&str; 12] =
-        ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-    let days = unix_ms.div_euclid(86_400_000);
-    let (y, m, d) = civil(days);
-    let day = DAYS[usize::try_from(days.rem_euclid(7)).unwrap_or_default()];
-    let month = MONTHS[usize::try_from(m - 1).unwrap_or_default() % 12];
-    let s = unix_ms.rem_euclid(86_400_000) / 1000;
-    let (hour, minute, second) = (s / 3600, s / 60 % 60, s % 60);
-    format!("{day}, {d:02}-{month}-{:02} {hour:02}:{minute:02}:{second:02} UTC", y.rem_euclid(100))
+    let (year, at) = utc(unix_ms);
+    let (weekday, day, month, year) = (at.weekday(), at.day(), at.month().to_string(), year.rem_euclid(100));
+    let (hour, minute, second) = at.to_hms();
+    format!("{weekday}, {day:02}-{month:.3}-{year:02} {hour:02}:{minute:02}:{second:02} UTC")
 }
 
 /// Milliseconds since 1970 of a time in RFC 3339; smaller parts are cut off. `None` for anything else.
@@ -40,17 +35,12 @@ pub fn parse_rfc3339(text: &str) -> Option<i64> {
     }
     let (y, m, d) = (number(0, 4)?, number(5, 7)?, number(8, 10)?);
     let (hour, minute, second) = (number(11, 13)?, number(14, 16)?, number(17, 19)?);
-    if !((1..=12).contains(&m) && hour < 24 && minute < 60 && second <= 60) {
+    if !(hour < 24 && minute < 60 && second <= 60) {
         return None;
     }
-    // Counted from March, as in `civil`.
-    let (y, m) = if m <= 2 { (y - 1, m + 9) } else { (y, m - 3) };
-    let days = y * 365 + y.div_euclid(4) - y.div_euclid(100) + y.div_euclid(400) + (153 * m + 2) / 5 + d
-        - 1
-        - 719_468;
-    if d == 0 || civil(days).2 != d {
-        return None;
-    }
+    let month = Month::try_from(u8::try_from(m).ok()?).ok()?;
+    let date = Date::from_calendar_date(y.try_into().ok()?, month, d.try_into().ok()?).ok()?;
+    let days = (date - OffsetDateTime::UNIX_EPOCH.date()).whole_days();
     let mut rest = text.get(19..)?;
     let mut ms = 0;
     if let Some(fraction) = rest.strip_prefix('.') {
@@ -71,18 +61,12 @@ pub fn parse_rfc3339(text: &str) -> Option<i64> {
     Some(((days * 24 + hour) * 60 + minute - offset) * 60_000 + second * 1_000 + ms)
 }
 
-/// Year, month, day of a number of days since 1970-01-01 in the proleptic Gregorian calendar.
-fn civil(days: i64) -> (i64, i64, i64) {
-    // Years are counted from March, so that the leap day is the last of its year; 146,097 days are 400 years.
-    let z = days + 719_468;
-    let era = z.div_euclid(146_097);
-    let doe = z.rem_euclid(146_097);
-    let yoe = (doe - doe / 1_460 + doe / 36_524 - doe / 146_096) / 365;
-    let doy = doe - (365 * yoe + yoe / 4 - yoe / 100);
-    let mp = (5 * doy + 2) / 153;
-    let day = doy - (153 * mp + 2) / 5 + 1;
-    let month = if mp < 10 { mp + 3 } else { mp - 9 };
-    (yoe + era * 400 + i64::from(month <= 2), month, day)
+/// The year, and a time with the same date, weekday and time of day. The library ends at the year 9999, and the calendar repeats
+/// every 400 years.
+fn utc(unix_ms: i64) -> (i64, OffsetDateTime) {
+    const CYCLE_MS: i64 = 146_097 * 86_400_000;
+    let at = OffsetDateTime::UNIX_EPOCH + Duration::milliseconds(unix_ms.rem_euclid(CYCLE_MS));
+    (i64::from(at.year()) + 400 * unix_ms.div_euclid(CYCLE_MS), at)
 }
 
 #[cfg(test)]
@@ -115,13 +99,29 @@ mod tests {
     }
 
     #[test]
+    fn every_time_can_be_printed() {
+        for (ms, new, old) in [
+            (-62_135_596_800_000, "0001-01-01T00:00:00Z", "Monday, 01-Jan-01 00:00:00 UTC"),
+            (253_402_300_800_000, "10000-01-01T00:00:00Z", "Saturday, 01-Jan-00 00:00:00 UTC"),
+            (i64::MIN, "-292275055-05-16T16:47:04.192Z", "Sunday, 16-May-45 16:47:04 UTC"),
+            (i64::MAX, "292278994-08-17T07:12:55.807Z", "Sunday, 17-Aug-94 07:12:55 UTC"),
+        ] {
+            assert_eq!((rfc3339(ms).as_str(), rfc850(ms).as_str()), (new, old));
+        }
+    }
+
+    #[test]
     fn other_forms() {
+        assert_eq!(parse_rfc3339("0001-01-01T00:00:00Z"), Some(-62_135_596_800_000));
+        assert_eq!(parse_rfc3339("9999-12-31T23:59:60Z"), Some(253_402_300_800_000));
         assert_eq!(parse_rfc3339("2023-11-14t23:13:20.1234567+01:00"), Some(1_700_000_000_123));
         assert_eq!(parse_rfc3339("2023-11-14 20:43:20-01:30"), Some(1_700_000_000_000));
         for bad in [
             "",
             "2023",
             "2023-02-30T00:00:00Z",
+            "2100-02-29T00:00:00Z",
+            "2023-00-01T00:00:00Z",
             "2023-13-01T00:00:00Z",
             "2023-01-01T00:00:00",
             "2023-01-01T00:00:00+1",

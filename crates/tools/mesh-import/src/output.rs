@@ -62,8 +62,7 @@ impl Import {
 
 /// A hash that is the same in every run and release (FNV-1a).
 pub(crate) fn fingerprint(text: &str) -> u64 {
-    text.bytes()
-        .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3))
+    types::hash::fnv1a(text.as_bytes())
 }
 
 /// A name with everything but letters, digits, `-` and `_` percent-encoded.

@@ -13,7 +13,7 @@ pub(super) fn key(written: &str, fields: &[Field]) -> Option<&'static str> {
         .iter()
         .map(|f| {
             let name = plain(f.name);
-            (distance(&wanted, &name), name.len(), f.name)
+            (strsim::generic_levenshtein(&wanted, &name), name.len(), f.name)
         })
         .filter(|(d, len, _)| *d <= (len / 3).clamp(1, 4))
         .min()
@@ -23,19 +23,4 @@ pub(super) fn key(written: &str, fields: &[Field]) -> Option<&'static str> {
 /// Lower case without separators: `LogLevel` and `log-level` are near to `log_level`.
 fn plain(s: &str) -> Vec<char> {
     s.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
-}
-
-/// Number of single-character edits between two words.
-fn distance(a: &[char], b: &[char]) -> usize {
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.iter().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, y) in b.iter().enumerate() {
-            let replaced = diagonal + usize::from(x != y);
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[b.len()]
 }

@@ -144,3 +144,8 @@ fn entries_say_whose_they_are() {
         assert_eq!(again.tenancy, entry.tenancy, "what is shown can be written back");
     }
 }
+
+#[test]
+fn the_content_hash_is_that_of_released_servers() {
+    assert_eq!(content_hash(&ConfigEntry::new(EntryKind::ServiceResolver, "web")), 0x2ade_3cdf_369b_644a);
+}

@@ -1,7 +1,7 @@
 //! Generates the chart's `CustomResourceDefinition`s. `PRAETOR_UPDATE=1 cargo test -p k8s-core --lib crds` writes them.
 
 use super::{GROUP, KINDS, Kind, PEERING_KINDS, REGISTRATION, VERSION, external::Instance, shape::Shape};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use std::fmt::Write;
 
 /// Without it, the API server drops an unknown field, which may have been a restriction. With it, the sync fails.
@@ -123,28 +123,6 @@ fn definition(kind: &Kind) -> Value {
     })
 }
 
-/// Appends block YAML. Values that contain no object stay on one line, as JSON.
-fn yaml(out: &mut String, fields: &Map<String, Value>, indent: usize) {
-    for (key, value) in fields {
-        write!(out, "{:indent$}{key}:", "").unwrap();
-        match value {
-            Value::Object(inner) if inner.values().any(Value::is_object) => {
-                out.push('\n');
-                yaml(out, inner, indent + 2);
-            }
-            Value::Array(items) if items.iter().all(Value::is_object) => {
-                out.push('\n');
-                for item in items {
-                    let start = out.len() + indent;
-                    yaml(out, item.as_object().unwrap(), indent + 2);
-                    out.replace_range(start..=start, "-");
-                }
-            }
-            _ => writeln!(out, " {value}").unwrap(),
-        }
-    }
-}
-
 fn route_policy_filter() -> Value {
     let object = json!({
         "type": "object",
@@ -162,8 +140,10 @@ fn route_policy_filter() -> Value {
 fn append(text: &mut String, definition: &Value) {
     let plural = definition["names"]["plural"].as_str().unwrap();
     text.push_str("---\napiVersion: apiextensions.k8s.io/v1\nkind: CustomResourceDefinition\n");
-    writeln!(text, "metadata:\n  name: {plural}.{GROUP}\n  labels:\n    {LABELS}\nspec:").unwrap();
-    yaml(text, definition.as_object().unwrap(), 2);
+    writeln!(text, "metadata:\n  name: {plural}.{GROUP}\n  labels:\n    {LABELS}").unwrap();
+    // Folding could break a line inside a template action.
+    let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
+    text.push_str(&serde_saphyr::to_string_with_options(&json!({ "spec": definition }), options).unwrap());
 }
 
 #[test]

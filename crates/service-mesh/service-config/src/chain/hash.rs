@@ -4,11 +4,10 @@
 //! `mitchellh/hashstructure` does for a record of the three overrides: FNV-1 over names and values, combined by XOR.
 
 use super::Overrides;
-use types::Str;
+use types::{Str, hash::fnv1};
 
 fn fnv(bytes: &[u8]) -> u64 {
-    let step = |hash: u64, byte: &u8| hash.wrapping_mul(0x100_0000_01b3) ^ u64::from(*byte);
-    bytes.iter().fold(0xcbf2_9ce4_8422_2325, step)
+    fnv1(bytes.iter().copied())
 }
 
 fn field(name: &str, value: u64) -> u64 {

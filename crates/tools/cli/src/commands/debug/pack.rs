@@ -16,30 +16,18 @@ pub(super) fn now_seconds() -> u64 {
     SystemClock.unix_ms() / 1000
 }
 
-/// Year, month, day, hour, minute, second of a time in UTC.
-fn civil(seconds: u64) -> [u64; 6] {
-    let (days, rest) = (seconds / 86_400, seconds % 86_400);
-    // Days since 0000-03-01 in eras of 400 years: the leap day is the last of a year then.
-    let shifted = days + 719_468;
-    let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);
-    let year = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year + year / 4 - year / 100);
-    let shifted_month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * shifted_month + 2) / 5 + 1;
-    let month = if shifted_month < 10 { shifted_month + 3 } else { shifted_month - 9 };
-    [era * 400 + year + u64::from(month <= 2), month, day, rest / 3600, rest / 60 % 60, rest % 60]
+fn rfc3339(seconds: u64) -> String {
+    api::time::rfc3339(seconds.cast_signed().saturating_mul(1000))
 }
 
 /// A time as the name of a file: `2006-01-02T15-04-05Z`.
 pub(super) fn stamp(seconds: u64) -> String {
-    let [year, month, day, hour, minute, second] = civil(seconds);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}-{minute:02}-{second:02}Z")
+    rfc3339(seconds).replace(':', "-")
 }
 
 /// A time for people.
 pub(super) fn spoken(seconds: u64) -> String {
-    let [year, month, day, hour, minute, second] = civil(seconds);
-    format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02} +0000 UTC")
+    rfc3339(seconds).replace('T', " ").replace('Z', " +0000 UTC")
 }
 
 /// Where files are collected. Only its owner may read them.
