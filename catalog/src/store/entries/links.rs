@@ -3,7 +3,7 @@
 use imbl::OrdSet;
 use types::{
     Str,
-    entry::{ConfigEntry, EntryBody, EntryKey},
+    entry::{ConfigEntry, EntryKey, LinkField, ServiceLink},
     names::fold,
 };
 
@@ -42,56 +42,31 @@ impl Links {
 
 fn links(entry: &ConfigEntry) -> Vec<(Str, Option<Link>)> {
     let from = entry.key();
-    let link = |name: &str, namespace: &str, partition: &str| {
-        (
-            fold(name),
-            Some(Link { from: from.clone(), namespace: namespace.into(), partition: partition.into() }),
-        )
+    let indexed = |to: ServiceLink<'_>| {
+        let name = match to.field {
+            // The routes of API gateways are not checked against the entries of their services.
+            LinkField::RuleService { .. } | LinkField::RuleMirror { .. } | LinkField::TcpService { .. } => {
+                return None;
+            }
+            LinkField::Route { destination: None, .. } => return None,
+            LinkField::ListenerService { .. } | LinkField::LinkedService { .. } => to.service,
+            LinkField::Route { .. }
+            | LinkField::RouteSplit { .. }
+            | LinkField::RouteMirror { .. }
+            | LinkField::Split { .. }
+            | LinkField::Redirect(_)
+            | LinkField::Failover { .. }
+            | LinkField::FailoverTarget { .. } => {
+                if to.service.is_empty() {
+                    entry.name.as_str()
+                } else {
+                    to.service
+                }
+            }
+        };
+        let link =
+            Link { from: from.clone(), namespace: to.namespace.into(), partition: to.partition.into() };
+        Some((fold(name), Some(link)))
     };
-    let to = |name: &str, namespace: &str, partition: &str| {
-        link(if name.is_empty() { &entry.name } else { name }, namespace, partition)
-    };
-    match &entry.body {
-        EntryBody::ServiceRouter(b) => {
-            let destinations = b.routes.iter().filter_map(|r| r.destination.as_ref());
-            let splits = destinations.clone().flat_map(|d| &d.splits);
-            let mirrors = destinations.clone().flat_map(|d| &d.policy.mirrors);
-            (destinations.map(|d| to(&d.service, &d.namespace, &d.partition)))
-                .chain(splits.map(|s| to(&s.service, &s.namespace, &s.partition)))
-                .chain(mirrors.map(|m| to(&m.service, &m.namespace, &m.partition)))
-                .collect()
-        }
-        EntryBody::ServiceSplitter(b) => {
-            b.splits.iter().map(|s| to(&s.service, &s.namespace, &s.partition)).collect()
-        }
-        EntryBody::ServiceResolver(b) => {
-            let failovers = b.failover.values();
-            let targets = failovers.clone().flat_map(|f| &f.targets);
-            let targets = targets.map(|t| to(&t.service, &t.namespace, &t.partition));
-            let plain = failovers.map(|f| to(&f.service, &f.namespace, ""));
-            let redirect = b.redirect.iter().map(|r| to(&r.service, &r.namespace, &r.partition));
-            redirect.chain(targets).chain(plain).collect()
-        }
-        EntryBody::IngressGateway(b) => {
-            let services = b.listeners.iter().flat_map(|l| &l.services);
-            services.map(|s| link(&s.name, &s.name.namespace, &s.name.partition)).collect()
-        }
-        EntryBody::TerminatingGateway(b) => {
-            b.services.iter().map(|s| link(&s.name, &s.name.namespace, &s.name.partition)).collect()
-        }
-        EntryBody::ServiceDefaults(_)
-        | EntryBody::ProxyDefaults(_)
-        | EntryBody::Mesh(_)
-        | EntryBody::ServiceIntentions(_)
-        | EntryBody::ExportedServices(_)
-        | EntryBody::SamenessGroup(_)
-        | EntryBody::JwtProvider(_)
-        | EntryBody::ApiGateway(_)
-        | EntryBody::BoundApiGateway(_)
-        | EntryBody::HttpRoute(_)
-        | EntryBody::TcpRoute(_)
-        | EntryBody::InlineCertificate(_)
-        | EntryBody::RequestLimit(_)
-        | EntryBody::FileSystemCertificate(_) => Vec::new(),
-    }
+    entry.service_links().into_iter().filter_map(indexed).collect()
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use types::{
     PeerName, RequestError, Str, Tenancy,
     acl::{AclAnswer, AclQuery, HIDDEN},
-    entry::{ConfigEntry, EntryBody, EntryKind, IntentionSource},
+    entry::{ConfigEntry, EntryBody, EntryKind, IntentionSource, LinkField, ServiceLink},
     names::SecretToken,
     prepared::{Execute, PreparedQuery},
     query::{Query, QueryResult},
@@ -279,44 +279,23 @@ pub(crate) fn hide_tokens(caller: &Caller, rows: &mut [Arc<PreparedQuery>]) {
 
 /// Services that an entry sends requests to: whoever writes it has to see them.
 pub(crate) fn references(entry: &ConfigEntry) -> Vec<(Tenancy, Str)> {
-    let of = |service: &Str, namespace: &str, partition: &str| {
-        (entry.tenancy.named(partition, namespace), service.clone())
+    let needs_read = |to: &ServiceLink<'_>| match to.field {
+        LinkField::Route { .. }
+        | LinkField::RouteSplit { .. }
+        | LinkField::RouteMirror { .. }
+        | LinkField::Split { .. }
+        | LinkField::Redirect(_)
+        | LinkField::Failover { .. } => true,
+        LinkField::FailoverTarget { .. }
+        | LinkField::ListenerService { .. }
+        | LinkField::LinkedService { .. }
+        | LinkField::RuleService { .. }
+        | LinkField::RuleMirror { .. }
+        | LinkField::TcpService { .. } => false,
     };
-    let mut found: Vec<(Tenancy, Str)> = match &entry.body {
-        EntryBody::ServiceRouter(router) => {
-            let routes = router.routes.iter().filter_map(|r| r.destination.as_ref());
-            let splits = routes.clone().flat_map(|d| &d.splits);
-            let mirrors = routes.clone().flat_map(|d| &d.policy.mirrors);
-            (routes.map(|d| of(&d.service, &d.namespace, &d.partition)))
-                .chain(splits.map(|s| of(&s.service, &s.namespace, &s.partition)))
-                .chain(mirrors.map(|m| of(&m.service, &m.namespace, &m.partition)))
-                .collect()
-        }
-        EntryBody::ServiceSplitter(splitter) => {
-            splitter.splits.iter().map(|s| of(&s.service, &s.namespace, &s.partition)).collect()
-        }
-        EntryBody::ServiceResolver(resolver) => {
-            let redirect = resolver.redirect.as_ref().map(|r| of(&r.service, &r.namespace, &r.partition));
-            let failover = resolver.failover.values().map(|f| of(&f.service, &f.namespace, ""));
-            redirect.into_iter().chain(failover).collect()
-        }
-        EntryBody::ServiceDefaults(_)
-        | EntryBody::ProxyDefaults(_)
-        | EntryBody::Mesh(_)
-        | EntryBody::ServiceIntentions(_)
-        | EntryBody::IngressGateway(_)
-        | EntryBody::TerminatingGateway(_)
-        | EntryBody::ExportedServices(_)
-        | EntryBody::SamenessGroup(_)
-        | EntryBody::JwtProvider(_)
-        | EntryBody::ApiGateway(_)
-        | EntryBody::BoundApiGateway(_)
-        | EntryBody::HttpRoute(_)
-        | EntryBody::TcpRoute(_)
-        | EntryBody::InlineCertificate(_)
-        | EntryBody::RequestLimit(_)
-        | EntryBody::FileSystemCertificate(_) => Vec::new(),
-    };
+    let links = entry.service_links().into_iter().filter(needs_read);
+    let mut found: Vec<(Tenancy, Str)> =
+        links.map(|to| (entry.tenancy.named(to.partition, to.namespace), Str::new(to.service))).collect();
     let is_itself = |(owner, name): &(Tenancy, Str)| *name == entry.name && *owner == entry.tenancy;
     found.retain(|one| !one.1.is_empty() && !is_itself(one));
     found.sort();

@@ -14,7 +14,7 @@ use types::{
     PeerName, RequestError, Str, Tenancy,
     acl::{AclCommand, TokenPurpose},
     command::{CommandResponse, Deregister, KvOp, Register},
-    entry::{ConfigEntry, EntryBody, EntryKind, ServiceRef},
+    entry::{ConfigEntry, EntryKind, LinkField},
     error::text::{CONTROLLER_ONLY, NO_TOKEN_TO_DELETE},
     prepared::PreparedQuery,
     record::{HealthCheck, Node, NodeService},
@@ -317,30 +317,10 @@ pub(crate) fn entry_write(
 /// Partitions, but for its own, of the services that a gateway stands for or exposes.
 fn other_partitions(entry: &ConfigEntry) -> BTreeSet<Tenancy> {
     let own = entry.tenancy.node_scope();
-    let of = |service: &ServiceRef| service.owner(&entry.tenancy).node_scope();
-    let mut out: BTreeSet<Tenancy> = match &entry.body {
-        EntryBody::IngressGateway(b) => {
-            b.listeners.iter().flat_map(|l| &l.services).map(|s| of(&s.name)).collect()
-        }
-        EntryBody::TerminatingGateway(b) => b.services.iter().map(|s| of(&s.name)).collect(),
-        EntryBody::ServiceDefaults(_)
-        | EntryBody::ProxyDefaults(_)
-        | EntryBody::Mesh(_)
-        | EntryBody::ServiceResolver(_)
-        | EntryBody::ServiceSplitter(_)
-        | EntryBody::ServiceRouter(_)
-        | EntryBody::ServiceIntentions(_)
-        | EntryBody::ExportedServices(_)
-        | EntryBody::SamenessGroup(_)
-        | EntryBody::JwtProvider(_)
-        | EntryBody::ApiGateway(_)
-        | EntryBody::BoundApiGateway(_)
-        | EntryBody::HttpRoute(_)
-        | EntryBody::TcpRoute(_)
-        | EntryBody::InlineCertificate(_)
-        | EntryBody::RequestLimit(_)
-        | EntryBody::FileSystemCertificate(_) => BTreeSet::new(),
-    };
+    let mut out: BTreeSet<Tenancy> = (entry.service_links().into_iter())
+        .filter(|to| matches!(to.field, LinkField::ListenerService { .. } | LinkField::LinkedService { .. }))
+        .map(|to| entry.tenancy.named(to.partition, to.namespace).node_scope())
+        .collect();
     out.remove(&own);
     out
 }
