@@ -42,3 +42,5 @@ pub use settings::{LoadError, Part, Settings, server_name};
 pub use state::{Fingerprint, Tls};
 pub use stream::Prefixed;
 pub use suites::install_default_provider;
+#[doc(hidden)]
+pub use verify::{signed_tls12, signed_tls13};

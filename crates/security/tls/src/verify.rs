@@ -19,6 +19,33 @@ use rustls::{
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use std::sync::Arc;
 
+/// The methods of a rustls certificate verifier that check handshake signatures, for a type with a field
+/// `algorithms: WebPkiSupportedAlgorithms`. They prove that the peer holds the key, and say nothing about its certificate.
+#[macro_export]
+macro_rules! signature_methods {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            cert: &::rustls::pki_types::CertificateDer<'_>,
+            signed: &::rustls::DigitallySignedStruct,
+        ) -> Result<::rustls::client::danger::HandshakeSignatureValid, ::rustls::Error> {
+            $crate::signed_tls12(message, cert, signed, &self.algorithms)
+        }
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            cert: &::rustls::pki_types::CertificateDer<'_>,
+            signed: &::rustls::DigitallySignedStruct,
+        ) -> Result<::rustls::client::danger::HandshakeSignatureValid, ::rustls::Error> {
+            $crate::signed_tls13(message, cert, signed, &self.algorithms)
+        }
+        fn supported_verify_schemes(&self) -> Vec<::rustls::SignatureScheme> {
+            self.algorithms.supported_schemes()
+        }
+    };
+}
+
 /// Demands a certificate of one of the authorities, and the name that was asked for when told so.
 #[derive(Debug)]
 pub(crate) struct ServerVerifier {
@@ -59,25 +86,7 @@ impl ServerCertVerifier for ServerVerifier {
         }
         Ok(ServerCertVerified::assertion())
     }
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        signed_tls12(message, cert, signed, &self.algorithms)
-    }
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        signed_tls13(message, cert, signed, &self.algorithms)
-    }
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
+    crate::signature_methods!();
 }
 
 /// Demands a certificate of a client.
@@ -114,28 +123,11 @@ impl ClientCertVerifier for ClientVerifier {
             None => self.strict.verify_client_cert(end_entity, intermediates, now),
         }
     }
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        signed_tls12(message, cert, signed, &self.algorithms)
-    }
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        signed_tls13(message, cert, signed, &self.algorithms)
-    }
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
+    crate::signature_methods!();
 }
 
-fn signed_tls12(
+/// Verifies a TLS 1.2 handshake signature, also with the key of a version 1 certificate.
+pub fn signed_tls12(
     message: &[u8],
     cert: &CertificateDer<'_>,
     signed: &DigitallySignedStruct,
@@ -149,7 +141,8 @@ fn signed_tls12(
     Ok(HandshakeSignatureValid::assertion())
 }
 
-fn signed_tls13(
+/// Verifies a TLS 1.3 handshake signature, also with the key of a version 1 certificate.
+pub fn signed_tls13(
     message: &[u8],
     cert: &CertificateDer<'_>,
     signed: &DigitallySignedStruct,

@@ -7,13 +7,12 @@ use crate::{
 use connect_ca::CertFacts;
 use parking_lot::Mutex;
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, ServerConfig,
-    SignatureScheme,
+    CertificateError, ClientConfig, Error, RootCertStore, ServerConfig,
     client::{
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+        danger::{ServerCertVerified, ServerCertVerifier},
         verify_server_cert_signed_by_trust_anchor,
     },
-    crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature},
+    crypto::WebPkiSupportedAlgorithms,
     server::{ParsedCertificate, WebPkiClientVerifier},
 };
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject as _};
@@ -94,7 +93,7 @@ impl Identity {
         let provider = Arc::new(wanted.params.provider());
         let verifier = ByIdentity {
             roots: self.store(&wanted.roots)?,
-            provider: provider.clone(),
+            algorithms: provider.signature_verification_algorithms,
             identities: wanted.identities.clone(),
         };
         let made = ClientConfig::builder_with_provider(provider)
@@ -123,7 +122,7 @@ pub(crate) fn uri(certificates: Option<&[CertificateDer<'_>]>) -> Option<String>
 #[derive(Debug)]
 struct ByIdentity {
     roots: Arc<RootCertStore>,
-    provider: Arc<CryptoProvider>,
+    algorithms: WebPkiSupportedAlgorithms,
     identities: Vec<String>,
 }
 
@@ -137,7 +136,7 @@ impl ServerCertVerifier for ByIdentity {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let certificate = ParsedCertificate::try_from(end_entity)?;
-        let algorithms = self.provider.signature_verification_algorithms.all;
+        let algorithms = self.algorithms.all;
         verify_server_cert_signed_by_trust_anchor(&certificate, &self.roots, intermediates, now, algorithms)?;
         let found = uri(Some(std::slice::from_ref(end_entity)));
         match found.is_some_and(|uri| self.identities.iter().any(|id| id.eq_ignore_ascii_case(&uri))) {
@@ -145,23 +144,5 @@ impl ServerCertVerifier for ByIdentity {
             false => Err(CertificateError::NotValidForName.into()),
         }
     }
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, cert, signed, &self.provider.signature_verification_algorithms)
-    }
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, cert, signed, &self.provider.signature_verification_algorithms)
-    }
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
-    }
+    tls::signature_methods!();
 }
