@@ -8,7 +8,7 @@ mod imports;
 mod tests;
 
 use anyhow::{Context, Result, ensure};
-use imports::Graph;
+pub(crate) use imports::{Graph, is_test};
 use serde_json::Value;
 use std::{
     collections::BTreeSet,
@@ -22,14 +22,6 @@ const MODULES_MAX: usize = 8;
 /// Modules that import each other, as indexes into [`Graph::files`].
 type Cycle = BTreeSet<usize>;
 
-/// Checks every crate of the workspace.
-///
-/// # Errors
-/// A cycle is too large, or a source file cannot be parsed.
-pub(crate) fn check(root: &Path) -> Result<()> {
-    enforce(&workspace(root)?)
-}
-
 /// Prints all cycles, the largest of each crate first.
 ///
 /// # Errors
@@ -41,7 +33,8 @@ pub(crate) fn list(root: &Path) -> Result<()> {
     Ok(())
 }
 
-fn enforce(graphs: &[Graph]) -> Result<()> {
+/// Fails if a cycle is too large.
+pub(crate) fn enforce(graphs: &[Graph]) -> Result<()> {
     let reports = reports(graphs, MODULES_MAX);
     ensure!(
         reports.is_empty(),
@@ -52,7 +45,7 @@ fn enforce(graphs: &[Graph]) -> Result<()> {
 }
 
 /// The import graph of each library and binary.
-fn workspace(root: &Path) -> Result<Vec<Graph>> {
+pub(crate) fn workspace(root: &Path) -> Result<Vec<Graph>> {
     let out = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
         .args(["metadata", "--format-version=1", "--no-deps", "--offline"])
         .current_dir(root)

@@ -7,6 +7,7 @@ mod limits;
 mod package;
 mod proto;
 mod rules;
+mod string_errors;
 
 use anyhow::{Context, Result, bail};
 use std::path::Path;
@@ -19,7 +20,9 @@ fn main() -> Result<()> {
             rules::check(root)?;
             proto::check(root)?;
             limits::check(root)?;
-            cycles::check(root)
+            let crates = cycles::workspace(root)?;
+            cycles::enforce(&crates)?;
+            string_errors::check(root, &crates)
         }
         Some("cycles") => cycles::list(root),
         Some("image") => package::image::image(root, package::image::Options::parse(args)?),

@@ -201,7 +201,7 @@ const WRAPPED: &[(&str, &[&str])] = &[
     ("regex-automata", &["pattern", "workspace-hack"]),
     ("google-cloud-auth", &["google-credentials", "workspace-hack"]),
     ("kube", &["praetor-k8s", "auto-join", "workspace-hack"]),
-    ("k8s-openapi", &["k8s-core", "praetor-k8s", "auto-join"]),
+    ("k8s-openapi", &["k8s-core", "praetor-k8s", "auto-join", "workspace-hack"]),
 ];
 
 /// Looks at everything and prints what is wrong.

@@ -20,9 +20,9 @@ type ReadFile<'a> = &'a dyn Fn(&Path) -> Option<String>;
 type Segments = Vec<String>;
 
 /// The imports between the files of one crate.
-pub(super) struct Graph {
+pub(crate) struct Graph {
     /// Source files, the crate root first.
-    pub(super) files: Vec<PathBuf>,
+    pub(crate) files: Vec<PathBuf>,
     /// Item names, by the indexes of the importing and the defining file.
     pub(super) imports: BTreeMap<(usize, usize), BTreeSet<String>>,
 }
@@ -297,7 +297,7 @@ fn header(item: &Item) -> (&[Attribute], Option<&Ident>) {
 }
 
 /// Whether an item has `#[test]` or `#[cfg(test)]`.
-fn is_test(attributes: &[Attribute]) -> bool {
+pub(crate) fn is_test(attributes: &[Attribute]) -> bool {
     attributes.iter().any(|attribute| {
         let path = attribute.path();
         path.is_ident("test")
