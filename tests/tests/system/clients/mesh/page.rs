@@ -16,6 +16,8 @@ fn browser() -> Result<Option<(PathBuf, PathBuf)>> {
         skipped("there is no chromium");
         return Ok(None);
     };
+    // As root, Chromium raises its own priority and starves the tests beside it. Other users lack the capability anyway.
+    let _ = rustix::thread::remove_capability_from_bounding_set(rustix::thread::CapabilitySet::SYS_NICE);
     Ok(client("node").map(|dir| (browser, dir)))
 }
 
