@@ -286,8 +286,8 @@ pub(crate) fn references(entry: &ConfigEntry) -> Vec<(Tenancy, Str)> {
         | LinkField::Split { .. }
         | LinkField::Redirect(_)
         | LinkField::Failover { .. } => true,
-        LinkField::FailoverTarget { .. }
-        | LinkField::ListenerService { .. }
+        LinkField::FailoverTarget { target, .. } => target.peer.is_empty(),
+        LinkField::ListenerService { .. }
         | LinkField::LinkedService { .. }
         | LinkField::RuleService { .. }
         | LinkField::RuleMirror { .. }

@@ -7,6 +7,7 @@ use acl::{
     Resource, needs, objects, reads, resolve,
 };
 use catalog::{ApplyCtx, ChangeSet, Store};
+use serde_json::json;
 use std::sync::Arc;
 use types::{
     PeerName, Tenancy,
@@ -168,4 +169,22 @@ fn a_peer_name_does_not_bypass_the_permissions_of_a_registration() {
     let mut takeover = registration("", "db-1", "web");
     takeover.service.as_mut().unwrap().peer = PeerName::new("east");
     assert!(!allowed(takeover));
+}
+
+#[test]
+fn a_resolver_needs_read_access_to_its_failover_targets_except_at_peers() {
+    let rules = r#"service "web" { policy = "write" } service "cache" { policy = "read" }"#;
+    let web = caller("", "", rules);
+    for (target, allowed) in [
+        (json!({ "Service": "db" }), false),
+        (json!({ "Service": "db", "Datacenter": "dc2" }), false),
+        (json!({ "Service": "db", "Peer": "west" }), true),
+        (json!({ "Service": "cache" }), true),
+        (json!({ "Datacenter": "dc2" }), true),
+    ] {
+        let entry = json!({ "Kind": "service-resolver", "Name": "web", "Failover": { "*": { "Targets": [target] } } });
+        let write =
+            Command::ConfigEntrySet { entry: Box::new(api::entry::decode(&entry).unwrap()), cas: None };
+        assert_eq!(needs::check(&Store::new(), &web, &write).is_ok(), allowed, "{entry}");
+    }
 }
