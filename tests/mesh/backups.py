@@ -109,7 +109,7 @@ def federation(d: Deployment, storage: Storage) -> None:
         "credential_source": {"file": "jwt"},
     }
     (d.dir / "jwt").write_text("external-jwt")
-    (d.dir / "account.json").write_text(json.dumps(account))
+    (d.dir / "account.json").write_text(json.dumps(account), encoding="utf-8-sig")
     old = f"dc1/consul-{1:019}-praetor.snap"
     storage.objects |= {"federated/dc1//old.snap": b"odd", f"federated/{old}": b"old"}
     env = {"GOOGLE_APPLICATION_CREDENTIALS": "account.json", "GCE_METADATA_HOST": "127.0.0.1:1", "GCE_METADATA_IP": "127.0.0.1:1"}

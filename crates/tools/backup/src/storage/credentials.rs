@@ -33,7 +33,7 @@ pub(super) fn aws(source: AwsSource) -> AwsCredentialProvider {
 
 /// `None` leaves the file to `object_store`, which also reports one that is unusable.
 pub(super) fn google(file: &Path) -> Option<GcpCredentialProvider> {
-    let json: Value = serde_json::from_slice(&std::fs::read(file).ok()?).ok()?;
+    let json: Value = serde_json::from_str(&api_client::text::text_file(file.to_str()?).ok()?).ok()?;
     let file = EXCHANGED_TYPES.contains(&json["type"].as_str()?).then(|| file.to_owned())?;
     Some(cached("GCS", move || {
         let file = file.clone();
