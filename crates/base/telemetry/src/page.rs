@@ -67,6 +67,7 @@ fn what_is_listed_is_emitted_somewhere() {
     sources(&root.join("src/metrics"), &mut all);
     sources(&root.join("../../../agent/src"), &mut all);
     sources(&root.join("../../discovery/checks/src"), &mut all);
+    sources(&root.join("../../cluster/membership/src"), &mut all);
     sources(&root.join("../../cluster/peering-driver/src"), &mut all);
     sources(&root.join("../../cluster/rpc/src/limits"), &mut all);
     // Their names are put together.
