@@ -167,7 +167,13 @@ impl Net {
         mut write: WriteHalf<DuplexStream>,
     ) {
         let (Some(a), Some(b)) = (self.life(from), self.life(to)) else { return };
-        let (ends, silence) = ([a.clone(), b.clone()], std::future::pending::<()>);
+        let ends = [a.clone(), b.clone()];
+        // Nothing passes to or from a silent host, not even the end of the stream.
+        let while_silent = async || {
+            if ends.iter().any(|end| *end.borrow() != Life::Up) {
+                std::future::pending::<()>().await;
+            }
+        };
         let copy = async {
             let mut buf = vec![0; 16 << 10];
             loop {
@@ -178,13 +184,12 @@ impl Net {
                 let (delay, lost) = self.travel();
                 sleep(if lost { delay + RETRANSMIT } else { delay }).await;
                 self.until_open(from, to).await;
-                if ends.iter().any(|end| *end.borrow() != Life::Up) {
-                    silence().await;
-                }
+                while_silent().await;
                 if write.write_all(&buf[..n]).await.is_err() {
                     break;
                 }
             }
+            while_silent().await;
             // The other side sees the end; that it is gone already is no matter.
             let _ = write.shutdown().await;
         };
