@@ -5,6 +5,7 @@ use super::{
     normal::Normal,
     process::Output,
 };
+use crate::tools::skipped;
 use regex::Regex;
 use serde_json::Value;
 use std::{os::unix::fs::PermissionsExt, path::Path, process::Command};
@@ -144,8 +145,9 @@ fn file(path: &Path, name: &str, want: Option<&FileExpect>, normal: &Normal) -> 
     }
     if !want.x509.is_empty() || !want.x509_not.is_empty() {
         let shown = Command::new("openssl").args(["x509", "-noout", "-text", "-in"]).arg(path).output();
-        // Without openssl there is nothing to look with.
-        if let Ok(shown) = shown {
+        if let Ok(shown) =
+            shown.inspect_err(|_| skipped("openssl is not installed, so certificates are not inspected"))
+        {
             let text =
                 String::from_utf8_lossy(&shown.stdout).split_whitespace().collect::<Vec<_>>().join(" ");
             diff.extend(
