@@ -84,6 +84,8 @@ pub enum Topic {
     Coordinate(Scope, Str),
     /// Virtual IP of a service.
     VirtualIp(Scope, Str),
+    /// The row of one namespace, which holds its default policies and roles.
+    Namespace(Tenancy),
     /// Access control.
     Acl(AclTopic),
     /// A whole table.

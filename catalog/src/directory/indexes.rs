@@ -58,6 +58,7 @@ impl Store {
             Topic::ConfigEntry(tenancy, key) => self.entry_table(tenancy).map_or(0, |t| t.entry_index(key)),
             Topic::ConfigKind(tenancy, kind) => self.entry_table(tenancy).map_or(0, |t| t.kind_index(*kind)),
             Topic::ConfigEntries(tenancy) => self.entry_table(tenancy).map_or(0, |t| t.index()),
+            Topic::Namespace(_) => self.tenancies.index,
             Topic::Acl(topic) => self.acl.index(topic),
             Topic::Session(tenancy, id) => self.session_table(tenancy).map_or(0, |t| t.session_index(id)),
             Topic::Sessions(tenancy) => self.session_table(tenancy).map_or(0, |t| t.index),

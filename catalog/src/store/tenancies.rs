@@ -5,12 +5,12 @@
 use crate::{
     changes::ChangeSet,
     snapshot::{Parts, Record},
-    topic::TableTopic,
+    topic::{TableTopic, Topic},
 };
 use imbl::{OrdMap, OrdSet};
 use std::sync::Arc;
 use types::{
-    Str,
+    Str, Tenancy,
     command::TenancyChanges,
     names::DEFAULT,
     query::{PartitionDetails, QueryResult},
@@ -179,6 +179,7 @@ impl TenancyTable {
         let mut row = row.clone();
         let old = self.namespace(&row.partition, &row.name);
         row.index = RaftIndex { create: old.map_or(index, |o| o.index.create), modify: index };
+        touch_namespace(&row.partition, &row.name, changes);
         self.restore_namespace(Arc::new(row));
         self.touch_tenancies(index, changes);
         Ok(())
@@ -253,6 +254,7 @@ impl TenancyTable {
         }
         if !(diff.partitions.is_empty() && diff.namespaces.is_empty()) {
             *self = next;
+            diff.namespaces.iter().for_each(|row| touch_namespace(&row.partition, &row.name, changes));
             self.touch_tenancies(index, changes);
         }
         Ok(())
@@ -279,6 +281,8 @@ impl TenancyTable {
         if name.is_empty() {
             self.without_gossip.remove(partition);
             self.remove(index, &(partition.clone(), Str::new_static(DEFAULT)), changes);
+        } else {
+            touch_namespace(partition, name, changes);
         }
         self.touch_tenancies(index, changes);
     }
@@ -287,6 +291,10 @@ impl TenancyTable {
         self.index = index;
         changes.touch(TableTopic::Tenancies);
     }
+}
+
+fn touch_namespace(partition: &str, name: &str, changes: &mut ChangeSet) {
+    changes.touch(Topic::Namespace(Tenancy::new(partition, name)));
 }
 
 /// Checks that a namespace may be removed.

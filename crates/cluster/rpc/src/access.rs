@@ -97,7 +97,7 @@ struct Known {
 /// A token that the primary datacenter resolved for this server.
 #[derive(Clone)]
 pub(crate) struct PrimaryToken {
-    pub token: Arc<AclToken>,
+    pub resolved: Arc<Resolved>,
     pub caller: Caller,
     pub resolved_at: tokio::time::Instant,
 }
@@ -208,7 +208,7 @@ impl Access {
         let Some(row) = store.acl_token_by_secret(secret).filter(|row| !row.is_expired(now_ms)) else {
             if self.needs_primary(store, token)
                 && let Some(known) = self.primary_tokens.lock().get(secret)
-                && !known.token.is_expired(now_ms)
+                && !known.resolved.token.is_expired(now_ms)
             {
                 return Ok(known.caller.clone());
             }

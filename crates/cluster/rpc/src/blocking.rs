@@ -103,7 +103,7 @@ impl Progress {
     ) -> Result<Arc<Result<Found, RequestError>>, RequestError> {
         loop {
             *subscription = None;
-            let store = hub.load().clone();
+            let (store, invalidations) = (hub.load().clone(), hub.invalidations());
             let caller = rights(&store)?;
             let shared = hub.shared().run(&store, query, options, &caller);
             let found = Result::as_ref(&shared).map_err(RequestError::clone)?;
@@ -133,28 +133,29 @@ impl Progress {
             let mut topics =
                 wake_topics(&store, query, is_narrowed(options) || !caller.rights.allows_everything());
             if !caller.rights.allows_everything() {
-                topics.push(Topic::Acl(AclTopic::token(&caller.accessor)));
-                topics.extend(linked_topics(&store, &caller.accessor).into_iter().map(Topic::Acl));
+                topics.extend(permission_topics(&caller));
                 topics.extend(exports::topics(&caller, query).iter().cloned());
             }
             *subscription = Some(hub.subscribe(topics.clone()).ok_or(RequestError::Overloaded)?);
-            if version(&hub.load(), &topics) == version(&store, &topics) {
+            if version(&hub.load(), &topics) == version(&store, &topics)
+                && hub.invalidations() == invalidations
+            {
                 return Ok(shared);
             }
         }
     }
 }
 
-/// The topics of the policies and roles that a token has.
-fn linked_topics(store: &Store, accessor: &str) -> Vec<AclTopic> {
-    let Some(resolved) = store.acl_token(accessor).map(|token| store.resolve_token(token)) else {
-        return Vec::new();
+/// The topics that decide what a token permits: the token itself, its namespace, its policies and its roles.
+fn permission_topics(caller: &Caller) -> impl Iterator<Item = Topic> {
+    let (links, tables): (&[Str], &[AclTopic]) = match caller.rights.links() {
+        links if links.len() <= LINKED_TOPICS_MAX => (links, &[]),
+        _ => (&[], &[AclTopic::Policies, AclTopic::Roles]),
     };
-    if resolved.policies.len() + resolved.roles.len() > LINKED_TOPICS_MAX {
-        return vec![AclTopic::Policies, AclTopic::Roles];
-    }
-    let ids = resolved.policies.iter().map(|p| &p.id).chain(resolved.roles.iter().map(|r| &r.id));
-    ids.cloned().map(AclTopic::Linked).collect()
+    let linked = links.iter().cloned().map(AclTopic::Linked).chain(tables.iter().cloned());
+    [Topic::Acl(AclTopic::token(&caller.accessor)), Topic::Namespace(caller.tenancy.clone())]
+        .into_iter()
+        .chain(linked.map(Topic::Acl))
 }
 
 /// Runs a query for a caller, with its filter, and sorts the rows by distance if that is asked for.

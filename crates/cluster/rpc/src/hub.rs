@@ -27,6 +27,7 @@ pub struct ViewHub {
     watchers: Arc<Mutex<Watchers>>,
     applied: watch::Sender<u64>,
     restores: AtomicU64,
+    invalidations: AtomicU64,
     replaced: watch::Sender<()>,
     shared: SharedRuns,
 }
@@ -63,6 +64,7 @@ impl ViewHub {
             watchers: Arc::default(),
             applied,
             restores: AtomicU64::new(0),
+            invalidations: AtomicU64::new(0),
             replaced: watch::Sender::default(),
             shared: SharedRuns::default(),
         }
@@ -117,6 +119,17 @@ impl ViewHub {
         self.replaced.send_replace(());
         self.applied.send_replace(index);
         self.watchers.lock().by_topic.values().flat_map(|list| list.values()).for_each(|n| n.notify_one());
+    }
+
+    /// Wakes the watchers of a topic for a change that is not in the state.
+    pub(crate) fn invalidate(&self, topic: &Topic) {
+        self.invalidations.fetch_add(1, Ordering::Release);
+        self.watchers.lock().wake(topic);
+    }
+
+    /// How often [`Self::invalidate`] was called. A reader compares it before reading and after subscribing.
+    pub(crate) fn invalidations(&self) -> u64 {
+        self.invalidations.load(Ordering::Acquire)
     }
 
     /// Notifies each time the state is replaced as a whole.

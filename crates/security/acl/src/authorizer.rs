@@ -23,6 +23,7 @@ pub struct Authorizer {
     defaults: Defaults,
     /// The partition of the token, if it is a stored one.
     partition: Option<Str>,
+    links: Vec<Str>,
     /// Everything is allowed, always.
     all: bool,
 }
@@ -136,13 +137,24 @@ impl Authorizer {
         // The narrowest first.
         let width = |label: &Label| (matches!(label, Label::Prefix(_)), Reverse(label.text().len()));
         zones.sort_by_key(|(zone, _)| (width(&zone.partition), width(&zone.namespace)));
-        Self { id: fresh_id(), zones, defaults, partition: None, all: false }
+        Self { id: fresh_id(), zones, defaults, partition: None, links: Vec::new(), all: false }
     }
 
     /// The same for a token of this partition. Unless that is the default one, rules can only restrict it in other partitions.
     #[must_use]
     pub fn in_partition(self, partition: &str) -> Self {
         Self { partition: Some(Str::new(partition)), ..self }
+    }
+
+    /// Records the IDs of the policies and roles that the rules came from.
+    #[must_use]
+    pub(crate) fn linked_to(self, links: Vec<Str>) -> Self {
+        Self { links, ..self }
+    }
+
+    /// IDs of the policies and roles that the rules came from.
+    pub fn links(&self) -> &[Str] {
+        &self.links
     }
 
     /// The partition of the token, if it is a stored one.
@@ -167,6 +179,7 @@ impl Authorizer {
             zones: Vec::new(),
             defaults: Defaults { allow: true, lists_keys: false },
             partition: None,
+            links: Vec::new(),
             all: true,
         }
     }

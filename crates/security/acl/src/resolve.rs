@@ -124,6 +124,8 @@ pub fn authorizer(
     broken: impl FnMut(&str, &str),
 ) -> Authorizer {
     let sources = sources(resolved, datacenter, broken);
+    let links = resolved.policies.iter().map(|p| &p.id).chain(resolved.roles.iter().map(|r| &r.id));
     Authorizer::new(sources.iter().flat_map(|s| &s.rules), defaults)
         .in_partition(resolved.token.tenancy.partition())
+        .linked_to(links.cloned().collect())
 }

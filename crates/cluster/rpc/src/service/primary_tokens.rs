@@ -9,13 +9,21 @@ use crate::{
     message::Response,
 };
 use acl::{Caller, not_found};
-use std::sync::{Arc, atomic::Ordering};
+use catalog::{AclTopic, Topic};
+use std::{
+    convert::Infallible,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 use tokio::time::Instant;
 use types::{
     RequestError, SecretToken, Str,
     acl::{AclAnswer, AclQuery},
     query::{Query, QueryOptions, QueryResponse, QueryResult},
 };
+
+/// Bounds the requests to the primary for a waiting query when the TTL is zero.
+const REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 impl Service {
     /// Whether [`Self::resolve_in_primary`] has to run before a request with this token is authorized.
@@ -33,19 +41,44 @@ impl Service {
         let answer = self.ask_primary(Query::Acl(AclQuery::Resolve), token).await;
         let answered = matches!(answer, Ok(_) | Err(RequestError::PermissionDenied(_)));
         self.access.primary_unreachable.store(!answered, Ordering::Relaxed);
-        match answer.map(|answer| answer.result) {
+        let resolved = match answer.map(|answer| answer.result) {
             Ok(QueryResult::Acl(AclAnswer::Resolved(Some(resolved)))) if !resolved.token.local => {
-                let caller = Caller::of(&resolved.token, Arc::new(self.access.authorizer(&resolved)));
-                cache
-                    .lock()
-                    .put(Str::new(secret), PrimaryToken { token: resolved.token, caller, resolved_at });
+                Some(resolved)
             }
-            Ok(_) | Err(RequestError::PermissionDenied(_)) => drop(cache.lock().pop(secret)),
+            Ok(_) | Err(RequestError::PermissionDenied(_)) => None,
             Err(error) => {
                 tracing::debug!(%error, "failed to resolve a token in the primary datacenter");
-                if config.down_policy == DownPolicy::Deny {
-                    cache.lock().pop(secret);
+                if config.down_policy != DownPolicy::Deny {
+                    return;
                 }
+                None
+            }
+        };
+        if let Some(known) = cache.lock().get_mut(secret)
+            && Some(&*known.resolved) == resolved.as_deref()
+        {
+            known.resolved_at = resolved_at;
+            return;
+        }
+        let outdated = match resolved {
+            Some(resolved) => {
+                let caller = Caller::of(&resolved.token, Arc::new(self.access.authorizer(&resolved)));
+                let known = PrimaryToken { resolved: resolved.into(), caller, resolved_at };
+                cache.lock().put(Str::new(secret), known)
+            }
+            None => cache.lock().pop(secret),
+        };
+        if let (Some(outdated), Some(server)) = (outdated, &self.server) {
+            server.hub.invalidate(&Topic::Acl(AclTopic::token(&outdated.caller.accessor)));
+        }
+    }
+
+    /// Keeps the cached permissions of a token current while one of its queries waits.
+    async fn keep_resolved(&self, server: &ServerSide, token: &SecretToken) -> Infallible {
+        loop {
+            tokio::time::sleep(self.access.config().ttl.max(REFRESH_INTERVAL_MIN)).await;
+            if self.needs_primary(server, token) {
+                self.resolve_in_primary(token).await;
             }
         }
     }
@@ -75,7 +108,11 @@ impl Service {
             check()?;
             return self.ask_primary(query, &token).await;
         }
-        let response = self.read_with_retry(server, query, options).await?;
+        let response = tokio::select! {
+            biased;
+            response = self.read_with_retry(server, query, options) => response?,
+            never = self.keep_resolved(server, &token) => match never {},
+        };
         // The token may have been deleted during the wait.
         if blocks && self.needs_primary(server, &token) {
             self.resolve_in_primary(&token).await;

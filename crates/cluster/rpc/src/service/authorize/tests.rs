@@ -12,10 +12,11 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use types::{
     Denial, RequestError, SecretToken, Str, Tenancy,
-    acl::{AclCommand, AclGrants, AclLink, AclPolicy, AclToken, TokenWrite},
+    acl::{AclCommand, AclGrants, AclLink, AclPolicy, AclToken, NamespaceDefaults, TokenWrite},
     command::{Command, KvOp, Writer},
     login::LoginRequest,
     query::{Query, QueryOptions, QueryResult},
+    record::Namespace,
 };
 
 fn uuid(n: u8) -> Str {
@@ -120,31 +121,86 @@ async fn a_blocking_query_is_refused_only_when_its_own_token_lost_access() {
 
 #[tokio::test(start_paused = true)]
 async fn a_blocking_query_returns_when_a_policy_change_changes_its_result() {
-    let all_keys = "key_prefix \"\" { policy = \"read\" }";
     let same_keys = "key \"other\" { policy = \"read\" }";
-    for (rules, rows, early) in [(all_keys, Some(2), true), ("", None, true), (same_keys, Some(1), false)] {
+    for (rules, rows, early) in [(ALL_KEYS, Some(2), true), ("", None, true), (same_keys, Some(1), false)] {
         let (world, [all, other]) = secured().await;
-        let service = &world.dc1(0).service;
-        service.submit(None, &all, put("hidden", 0)).await.unwrap();
-        let (min_index, _) = service.submit(None, &all, put("other", 0)).await.unwrap();
-        let list = Query::KvList { tenancy: Tenancy::default(), prefix: Str::default() };
-        let waiting =
-            service.query(list, QueryOptions { token: other, min_index, ..QueryOptions::default() });
-        let policy =
-            AclPolicy { id: uuid(4), name: "other".into(), rules: rules.into(), ..AclPolicy::default() };
-        let change =
-            Command::Acl(Box::new(AclCommand::PolicySet { policy: Box::new(policy), create: false }));
-        let begun = Instant::now();
-        let (answer, done) = tokio::join!(waiting, async {
-            sleep(Duration::from_secs(1)).await;
-            service.submit(None, &all, change).await
-        });
-        done.unwrap();
-        let found = answer.ok().map(|answer| match answer.result {
-            QueryResult::KvList(rows) => rows.len(),
-            other => panic!("{other:?}"),
-        });
-        assert_eq!((found, begun.elapsed() < Duration::from_secs(2)), (rows, early), "{rules}");
+        let change = policy(4, rules, false);
+        let (found, seconds) = keys_after(&world, &world.dc1(0).service, [&all, &other], change).await;
+        assert_eq!((found, seconds < 2), (rows, early), "{rules}");
+    }
+}
+
+fn policy(n: u8, rules: &str, create: bool) -> Command {
+    let name = if n == 4 { "other".into() } else { format!("p{n}").into() };
+    let policy = AclPolicy { id: uuid(n), name, rules: rules.into(), ..AclPolicy::default() };
+    Command::Acl(Box::new(AclCommand::PolicySet { policy: Box::new(policy), create }))
+}
+
+/// How many keys a blocking list returns, and after how many seconds, if the primary applies `change` after one.
+async fn keys_after(
+    world: &World,
+    reader: &crate::Service,
+    [all, token]: [&SecretToken; 2],
+    change: Command,
+) -> (Option<usize>, u64) {
+    reader.submit(None, all, put("hidden", 0)).await.unwrap();
+    let (min_index, _) = reader.submit(None, all, put("other", 0)).await.unwrap();
+    let list = Query::KvList { tenancy: Tenancy::default(), prefix: Str::default() };
+    let waiting =
+        reader.query(list, QueryOptions { token: token.clone(), min_index, ..QueryOptions::default() });
+    let begun = Instant::now();
+    let (answer, done) = tokio::join!(waiting, async {
+        sleep(Duration::from_millis(1100)).await;
+        world.dc1(0).service.submit(None, all, change).await
+    });
+    done.unwrap();
+    let keys = answer.ok().map(|answer| match answer.result {
+        QueryResult::KvList(rows) => rows.len(),
+        other => panic!("{other:?}"),
+    });
+    (keys, begun.elapsed().as_secs())
+}
+
+const ALL_KEYS: &str = "key_prefix \"\" { policy = \"read\" }";
+
+#[tokio::test(start_paused = true)]
+async fn a_blocking_query_follows_the_defaults_of_its_namespace() {
+    let (world, [all, other]) = secured().await;
+    let service = &world.dc1(0).service;
+    service.submit(None, &all, policy(20, ALL_KEYS, true)).await.unwrap();
+    let link = AclLink { id: uuid(20), name: Str::default() };
+    for (policies, keys) in [(vec![link], 2), (vec![], 1)] {
+        let acls = Some(NamespaceDefaults { policies, roles: vec![] }.to_opaque());
+        let row =
+            Namespace { partition: "default".into(), name: "default".into(), acls, ..Namespace::default() };
+        let change = Command::NamespaceSet(Box::new(row));
+        assert_eq!(keys_after(&world, service, [&all, &other], change).await, (Some(keys), 1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_blocking_query_follows_any_of_many_policies() {
+    let (world, [all, _]) = secured().await;
+    let service = &world.dc1(0).service;
+    for n in 20..40 {
+        service.submit(None, &all, policy(n, "", true)).await.unwrap();
+    }
+    let policies = (20..40).map(|n| AclLink { id: uuid(n), name: Str::default() }).collect();
+    let (grants, secret) = (AclGrants { policies, ..AclGrants::default() }, SecretToken::new(uuid(11)));
+    let token = AclToken { accessor: uuid(10), secret: secret.clone(), grants, ..AclToken::default() };
+    let create = AclCommand::TokenSet(Box::new(TokenWrite { token, ..TokenWrite::default() }));
+    service.submit(None, &all, Command::Acl(Box::new(create))).await.unwrap();
+    assert_eq!(keys_after(&world, service, [&all, &secret], policy(39, ALL_KEYS, false)).await, (Some(2), 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_blocking_query_follows_a_token_that_only_the_primary_has() {
+    let delete = Command::Acl(Box::new(AclCommand::TokenDelete { accessor: uuid(5) }));
+    for (change, keys) in
+        [(policy(4, ALL_KEYS, false), Some(2)), (policy(4, "", false), None), (delete, None)]
+    {
+        let (world, [all, other]) = secured().await;
+        assert_eq!(keys_after(&world, &world.dc2(1).service, [&all, &other], change).await, (keys, 2));
     }
 }
 
