@@ -3,9 +3,9 @@
 mod cluster;
 mod reconcile;
 
-use crate::{component::Context, registration::cluster_id};
+use crate::{component::Context, registration::cluster_id, watch_cache::Update};
 use anyhow::{Context as _, Result, anyhow};
-use cluster::{Cache, Cluster};
+use cluster::Cluster;
 use futures_util::StreamExt as _;
 use k8s_core::gateway_api::{Kind, Release};
 use serde::de::IgnoredAny;
@@ -56,21 +56,20 @@ async fn serve(context: &Context) -> Result<()> {
 
 async fn reconcile_changes(context: &Context, cluster: &Cluster, entries_changed: &Notify) -> Result<()> {
     let cluster_id = cluster_id(context).await;
-    let mut cache = Cache::new(cluster);
-    let mut events = cluster.watch();
+    let (cache, mut updates) = cluster.watch();
     let mut discovery = interval_at(Instant::now() + DISCOVERY_INTERVAL, DISCOVERY_INTERVAL);
     discovery.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // Without the Gateway API, the first reconciliation removes the entries that an earlier installation of it left.
     let (mut due, mut retry, mut watch_failed) = (Instant::now(), RETRY_MIN, false);
     loop {
         let changed = tokio::select! {
-            Some((kind, event)) = events.next() => match event {
-                Ok(event) => cache.update(kind, event),
-                Err(error) => {
+            Some((kind, update)) = updates.next() => match update {
+                Update::Failed(error) => {
                     tracing::warn!("watching {}: {error}", kind.plural());
                     watch_failed = true;
                     false
                 }
+                update => update.is_change(),
             },
             () = entries_changed.notified() => true,
             _ = discovery.tick() => {
@@ -83,7 +82,7 @@ async fn reconcile_changes(context: &Context, cluster: &Cluster, entries_changed
             }
             () = sleep_until(due), if cache.is_complete() => {
                 let release = release(context, &cluster_id).await?;
-                let outcome = reconcile::run(context, cluster, &release, &mut cache.snapshot).await;
+                let outcome = reconcile::run(context, cluster, &release, cache.snapshot()).await;
                 if let Err(error) = &outcome {
                     tracing::warn!("reconciling gateways: {error:#}");
                 }

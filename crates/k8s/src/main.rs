@@ -13,6 +13,7 @@ mod resources;
 mod setup;
 mod sidecar;
 mod sync;
+mod watch_cache;
 mod webhook;
 
 use anyhow::Result;

@@ -1,14 +1,21 @@
 //! Catalog sync: registers Kubernetes Services in the catalog, and creates ExternalName Services for the catalog's.
 
-mod mirror;
 mod to_consul;
 mod to_kubernetes;
 
-use crate::{component::Context, lease};
+use crate::{
+    component::Context,
+    lease,
+    watch_cache::{self, Backoff, Cache, Update},
+};
 use anyhow::{Result, anyhow};
+use futures_util::StreamExt as _;
 use k8s_core::sync::Config;
+use kube::{Api, Resource};
 use poll::{Pace, Poller};
-use std::time::Duration;
+use serde::de::DeserializeOwned;
+use std::{fmt::Debug, sync::Arc, time::Duration};
+use tokio::sync::Notify;
 
 /// How long changes are collected before they are written together.
 const DEBOUNCE: Duration = Duration::from_millis(200);
@@ -31,6 +38,26 @@ pub(crate) async fn run(context: &Context) -> Result<()> {
         }
     })
     .await
+}
+
+/// Keeps `cache` current. `trim` drops fields whose changes are of no interest; others wake `changed`.
+async fn follow<K>(cache: &Cache<Arc<K>>, api: Api<K>, trim: fn(&mut K), changed: &Notify)
+where
+    K: Resource<DynamicType = ()> + Clone + PartialEq + DeserializeOwned + Debug + Send + Sync + 'static,
+{
+    let reduce = move |mut object: K| {
+        object.meta_mut().managed_fields = None;
+        trim(&mut object);
+        Arc::new(object)
+    };
+    let mut updates = cache.watch(api, watch_cache::Config::default(), Backoff::Default, reduce);
+    while let Some(update) = updates.next().await {
+        match update {
+            Update::Failed(error) => tracing::warn!("watching {} failed: {error}", K::plural(&())),
+            update if update.is_change() => changed.notify_one(),
+            _ => {}
+        }
+    }
 }
 
 /// Runs `work` if it is enabled, and otherwise never completes.

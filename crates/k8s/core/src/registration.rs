@@ -16,7 +16,7 @@ mod workload;
 #[cfg(test)]
 mod tests;
 
-pub use cluster::{Cluster, KubeService, Settings};
+pub use cluster::{Cluster, KubeNode, KubePod, KubeService, Settings};
 pub use ledger::{CatalogCheck, CatalogInstance, Change, Ledger, Snapshot, batches, transaction};
 pub use rows::{CHECK_TYPE, CLUSTER_META, Notice, Registration, virtual_node};
 pub use tokens::{LoginToken, TokenOwner};

@@ -1,6 +1,9 @@
 //! Finds out which kinds and versions the cluster serves, and keeps a copy of their objects.
 
-use crate::consul::TIMEOUT;
+use crate::{
+    consul::TIMEOUT,
+    watch_cache::{self, Backoff, Config, Update},
+};
 use anyhow::{Context as _, Result, bail};
 use futures_util::{
     StreamExt as _,
@@ -10,16 +13,14 @@ use k8s_core::gateway_api::{Key, Kind, MANAGED_LABEL, Snapshot};
 use kube::{
     Api, Client,
     api::{ApiResource, DynamicObject, GroupVersionKind},
-    runtime::{
-        WatchStreamExt as _,
-        watcher::{self, Event},
-    },
 };
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use std::{collections::BTreeMap, sync::Arc};
 use tokio::time::timeout;
 
-type Events = SelectAll<BoxStream<'static, (Kind, watcher::Result<Event<DynamicObject>>)>>;
+/// A trimmed object and its key.
+type Object = Arc<(Key, Value)>;
+type Updates = SelectAll<BoxStream<'static, (Kind, Update<Object>)>>;
 
 /// The cluster's API, as it was at discovery.
 pub(super) struct Cluster {
@@ -104,75 +105,47 @@ impl Cluster {
         }
     }
 
-    pub(super) fn watch(&self) -> Events {
-        stream::select_all(self.versions.keys().map(|&kind| {
+    /// Watches every served kind. The cache changes only while the stream is polled.
+    pub(super) fn watch(&self) -> (Cache, Updates) {
+        let cache = Cache(self.versions.keys().map(|kind| (*kind, watch_cache::Cache::default())).collect());
+        let updates = stream::select_all(cache.0.iter().map(|(&kind, objects)| {
             let config = match kind {
-                Kind::Secret => watcher::Config::default().fields("type=kubernetes.io/tls"),
-                Kind::Deployment | Kind::ServiceAccount => watcher::Config::default().labels(MANAGED_LABEL),
-                _ => watcher::Config::default(),
+                Kind::Secret => Config::default().fields("type=kubernetes.io/tls"),
+                Kind::Deployment | Kind::ServiceAccount => Config::default().labels(MANAGED_LABEL),
+                _ => Config::default(),
             };
-            let events = watcher::watcher(self.api(kind, ""), config).default_backoff();
-            events.map(move |event| (kind, event)).boxed()
-        }))
+            let api_version = self.resource(kind).api_version;
+            let reduce = move |object| read(kind, &api_version, object);
+            let updates = objects.watch(self.api(kind, ""), config, Backoff::Default, reduce);
+            updates.map(move |update| (kind, update)).boxed()
+        }));
+        (cache, updates)
     }
 }
 
-/// The watched objects.
-pub(super) struct Cache {
-    pub(super) snapshot: Snapshot,
-    api_versions: BTreeMap<Kind, String>,
-    /// The kinds whose first list is not complete.
-    unlisted: BTreeSet<Kind>,
-    /// Lists in progress. Each replaces the objects of its kind when it is complete.
-    lists: BTreeMap<Kind, Vec<(Key, Value)>>,
+fn read(kind: Kind, api_version: &str, object: DynamicObject) -> Object {
+    let mut object = json!(object);
+    // The items of a list may lack their type, which owner references need.
+    object["apiVersion"] = json!(api_version);
+    Arc::new((Key::of(kind, &object), Snapshot::trim(kind, object)))
 }
+
+/// The watched objects of each served kind.
+pub(super) struct Cache(BTreeMap<Kind, watch_cache::Cache<Object>>);
 
 impl Cache {
-    pub(super) fn new(cluster: &Cluster) -> Self {
-        let served: BTreeSet<_> = cluster.versions.keys().copied().collect();
-        Self {
-            api_versions: served.iter().map(|kind| (*kind, cluster.resource(*kind).api_version)).collect(),
-            unlisted: served.clone(),
-            lists: BTreeMap::new(),
-            snapshot: Snapshot { served, ..Snapshot::default() },
-        }
-    }
-
+    /// Whether every kind has been listed. No reconciliation may start before.
     pub(super) fn is_complete(&self) -> bool {
-        self.unlisted.is_empty()
+        self.0.values().all(watch_cache::Cache::is_listed)
     }
 
-    /// Returns whether the snapshot has changed.
-    pub(super) fn update(&mut self, kind: Kind, event: Event<DynamicObject>) -> bool {
-        let read = |object: DynamicObject| {
-            let mut object = json!(object);
-            // The items of a list may lack their type, which owner references need.
-            object["apiVersion"] = json!(self.api_versions.get(&kind));
-            (Key::of(kind, &object), Snapshot::trim(kind, object))
-        };
-        let objects = &mut self.snapshot.objects;
-        match event {
-            Event::Apply(object) => {
-                let (key, object) = read(object);
-                let changed = objects.get(&key) != Some(&object);
-                objects.insert(key, object);
-                changed
-            }
-            Event::Delete(object) => objects.remove(&read(object).0).is_some(),
-            Event::Init => {
-                self.lists.remove(&kind);
-                false
-            }
-            Event::InitApply(object) => {
-                self.lists.entry(kind).or_default().push(read(object));
-                false
-            }
-            Event::InitDone => {
-                objects.retain(|key, _| key.kind != kind);
-                objects.extend(self.lists.remove(&kind).unwrap_or_default());
-                self.unlisted.remove(&kind);
-                true
-            }
+    /// A copy of the objects for one reconciliation.
+    pub(super) fn snapshot(&self) -> Snapshot {
+        let objects = self.0.values().filter_map(watch_cache::Cache::all).flatten();
+        Snapshot {
+            served: self.0.keys().copied().collect(),
+            objects: objects.map(Arc::unwrap_or_clone).collect(),
+            ..Snapshot::default()
         }
     }
 }
@@ -180,26 +153,27 @@ impl Cache {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kube::runtime::watcher::Event;
 
     #[test]
     fn objects_are_replaced_only_by_a_complete_list() {
-        let mut cache = Cache {
-            snapshot: Snapshot::default(),
-            api_versions: BTreeMap::new(),
-            unlisted: [Kind::Gateway].into(),
-            lists: BTreeMap::new(),
+        let cache = Cache([(Kind::Gateway, watch_cache::Cache::default())].into());
+        let mut writer = cache.0[&Kind::Gateway].writer();
+        let mut update = |event| {
+            writer
+                .apply(event, |object| read(Kind::Gateway, "v1", object))
+                .is_some_and(|update| update.is_change())
         };
         let gateway = |name| DynamicObject::new(name, &resource(Kind::Gateway, "v1"));
-        let names =
-            |cache: &Cache| cache.snapshot.objects.keys().map(|key| key.name.clone()).collect::<Vec<_>>();
+        let names = || cache.snapshot().objects.into_keys().map(|key| key.name).collect::<Vec<_>>();
         for (name, before) in [("old", vec![]), ("new", vec!["old"])] {
-            cache.update(Kind::Gateway, Event::Init);
-            cache.update(Kind::Gateway, Event::InitApply(gateway(name)));
-            assert_eq!(names(&cache), before);
+            update(Event::Init);
+            update(Event::InitApply(gateway(name)));
+            assert_eq!(names(), before);
             assert_eq!(cache.is_complete(), !before.is_empty());
-            cache.update(Kind::Gateway, Event::InitDone);
-            assert_eq!(names(&cache), [name]);
+            update(Event::InitDone);
+            assert_eq!(names(), [name]);
         }
-        assert!(!cache.update(Kind::Gateway, Event::Apply(gateway("new"))));
+        assert!(!update(Event::Apply(gateway("new"))));
     }
 }

@@ -18,9 +18,9 @@ struct Pass<'a> {
     context: &'a Context,
     cluster: &'a Cluster,
     release: &'a Release,
-    snapshot: &'a mut Snapshot,
-    /// Objects that no watch covers. They are in the snapshot for this pass only.
-    unwatched: Vec<Key>,
+    snapshot: Snapshot,
+    /// Whether the snapshot has gained objects that no watch covers.
+    found_unwatched: bool,
 }
 
 /// Returns whether everything is settled. If not, another pass is needed even if no watch reports a change.
@@ -28,25 +28,18 @@ pub(super) async fn run(
     context: &Context,
     cluster: &Cluster,
     release: &Release,
-    snapshot: &mut Snapshot,
+    snapshot: Snapshot,
 ) -> Result<bool> {
-    let mut pass = Pass { context, cluster, release, snapshot, unwatched: Vec::new() };
-    let outcome = pass.run().await;
-    for key in &pass.unwatched {
-        pass.snapshot.objects.remove(key);
-    }
-    pass.snapshot.entries.clear();
-    pass.snapshot.failures.clear();
-    outcome
+    Pass { context, cluster, release, snapshot, found_unwatched: false }.run().await
 }
 
 impl Pass<'_> {
     async fn run(&mut self) -> Result<bool> {
         let now = api::time::rfc3339(i64::try_from(SystemClock.unix_ms() / 1000 * 1000)?);
         self.read_entries().await?;
-        let mut planned = plan(self.release, self.snapshot, &now);
+        let mut planned = plan(self.release, &self.snapshot, &now);
         if self.find_unwatched(&planned.changes).await? {
-            planned = plan(self.release, self.snapshot, &now);
+            planned = plan(self.release, &self.snapshot, &now);
         }
         // The second round closes the listeners and routes whose guards the servers have refused in the first.
         let mut tried = Vec::new();
@@ -71,9 +64,9 @@ impl Pass<'_> {
                 }
             }
             self.read_entries().await?;
-            planned = plan(self.release, self.snapshot, &now);
+            planned = plan(self.release, &self.snapshot, &now);
         }
-        let mut is_settled = self.snapshot.failures.is_empty() && self.unwatched.is_empty();
+        let mut is_settled = self.snapshot.failures.is_empty() && !self.found_unwatched;
         for (key, patch) in planned.statuses {
             let (api, params) = (self.cluster.api(key.kind, &key.namespace), PatchParams::default());
             match timeout(TIMEOUT, api.patch_status(&key.name, &params, &Patch::Merge(patch))).await? {
@@ -111,10 +104,10 @@ impl Pass<'_> {
                 timeout(TIMEOUT, self.cluster.api(key.kind, &key.namespace).get_opt(&key.name)).await?;
             if let Some(found) = found.map_err(brief).with_context(|| format!("reading {key}"))? {
                 self.snapshot.objects.insert(key.clone(), json!(found));
-                self.unwatched.push(key.clone());
+                self.found_unwatched = true;
             }
         }
-        Ok(!self.unwatched.is_empty())
+        Ok(self.found_unwatched)
     }
 
     async fn apply(&self, change: Change) -> Result<()> {

@@ -1,21 +1,17 @@
 //! Feeds the cluster's pods, Services, nodes and namespaces into [`Cluster`].
 
 use super::State;
-use crate::component::Context;
+use crate::{
+    component::Context,
+    watch_cache::{Backoff, Cache, Config, Update},
+};
 use futures_util::StreamExt as _;
 use k8s_core::{
     annotations::{self, MANAGED_BY, MANAGER},
-    registration::Cluster,
+    registration::{Cluster, KubeNode, KubePod, KubeService},
 };
 use k8s_openapi::api::core::v1::Namespace;
-use kube::{
-    Api, Resource,
-    api::ObjectMeta,
-    runtime::{
-        WatchStreamExt as _,
-        watcher::{Config, Event, watcher},
-    },
-};
+use kube::{Api, Resource, api::ObjectMeta};
 use serde::de::DeserializeOwned;
 use std::{collections::HashSet, fmt::Debug};
 use types::Str;
@@ -29,60 +25,80 @@ pub(super) async fn run(context: &Context, state: &State) {
     let all = || Config::default().page_size(PAGE_SIZE);
     let managed = all().labels(&format!("{}={MANAGER}", annotations::key(MANAGED_BY)));
     tokio::join!(
-        follow(context, state, managed, |meta| &meta.uid, Cluster::set_pod),
-        follow(context, state, all(), |meta| &meta.uid, Cluster::set_service),
-        follow(context, state, all(), |meta| &meta.name, Cluster::set_node),
-        follow::<Namespace>(
+        follow(context, state, managed, |meta| &meta.uid, |pod| Some(KubePod::of(pod)), Cluster::set_pod),
+        follow(context, state, all(), |meta| &meta.uid, KubeService::of, Cluster::set_service),
+        follow(context, state, all(), |meta| &meta.name, |node| Some(KubeNode::of(node)), Cluster::set_node),
+        follow(
             context,
             state,
             all(),
             |meta| &meta.name,
-            |cluster, name, namespace| {
-                cluster.set_namespace(name, namespace.is_some());
-            }
+            |_: &Namespace| Some(()),
+            |cluster, name, namespace| cluster.set_namespace(name, namespace.is_some())
         ),
     );
 }
 
+/// An object's key in the [`Cluster`], and what `read` has kept of it.
+type Keyed<T> = (Str, Option<T>);
+
 /// Calls `set` for each change, also for objects that were deleted while the watch was interrupted.
-async fn follow<K>(
+async fn follow<K, T>(
     context: &Context,
     state: &State,
     config: Config,
     key: fn(&ObjectMeta) -> &Option<String>,
-    set: fn(&mut Cluster, &str, Option<&K>),
+    read: fn(&K) -> Option<T>,
+    set: fn(&mut Cluster, &str, Option<T>),
 ) where
     K: Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug + Send + 'static,
+    T: Clone + Send + Sync + 'static,
 {
-    let key = |object: &K| Str::new(key(object.meta()).as_deref().unwrap_or_default());
-    let mut events = watcher(Api::<K>::all(context.kube.clone()), config).default_backoff().boxed();
-    let (mut known, mut unconfirmed, mut listed) = (HashSet::new(), HashSet::new(), false);
-    while let Some(event) = events.next().await {
+    let reduce =
+        move |object: K| (Str::new(key(object.meta()).as_deref().unwrap_or_default()), read(&object));
+    let cache = Cache::<Keyed<T>>::default();
+    let mut updates = cache.watch(Api::all(context.kube.clone()), config, Backoff::Default, reduce);
+    let mut listed = false;
+    while let Some(update) = updates.next().await {
+        let (old, new) = match update {
+            Update::Listed { previous } => (previous, cache.all().unwrap_or_default()),
+            Update::Changed { old, new } => (Vec::from_iter(old), Vec::from_iter(new)),
+            Update::Failed(error) => {
+                tracing::warn!(kind = %K::kind(&()), %error, "watch failed; retrying");
+                continue;
+            }
+        };
         let mut cluster = state.cluster.lock();
-        match event {
-            Ok(Event::Init) => unconfirmed.clone_from(&known),
-            Ok(Event::Apply(object) | Event::InitApply(object)) => {
-                let key = key(&object);
-                set(&mut cluster, &key, Some(&object));
-                unconfirmed.remove(&key);
-                known.insert(key);
-            }
-            Ok(Event::Delete(object)) => {
-                let key = key(&object);
-                set(&mut cluster, &key, None);
-                known.remove(&key);
-            }
-            Ok(Event::InitDone) => {
-                for key in std::mem::take(&mut unconfirmed) {
-                    set(&mut cluster, &key, None);
-                    known.remove(&key);
-                }
-                if !std::mem::replace(&mut listed, true) {
-                    state.listing.send_modify(|pending| *pending -= 1);
-                }
-            }
-            Err(error) => tracing::warn!(kind = %K::kind(&()), %error, "watch failed; retrying"),
+        replace(old, new, |key, value| set(&mut cluster, key, value));
+        if cache.is_listed() && !std::mem::replace(&mut listed, true) {
+            state.listing.send_modify(|pending| *pending -= 1);
         }
         state.changed.notify_one();
+    }
+}
+
+/// Removes the objects that only `old` has, and stores those of `new`.
+fn replace<T>(old: Vec<Keyed<T>>, new: Vec<Keyed<T>>, mut set: impl FnMut(&str, Option<T>)) {
+    let kept: HashSet<&Str> = new.iter().map(|(key, _)| key).collect();
+    for (key, _) in old.iter().filter(|(key, _)| !kept.contains(key)) {
+        set(key, None);
+    }
+    for (key, value) in new {
+        set(&key, value);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_relist_removes_only_the_objects_that_are_gone() {
+        let objects = |keys: [&str; 2], value| Vec::from(keys.map(|key| (Str::new(key), Some(value))));
+        let mut calls = Vec::new();
+        replace(objects(["gone", "kept"], 1), objects(["kept", "new"], 2), |key, value| {
+            calls.push(format!("{key} {value:?}"));
+        });
+        assert_eq!(calls, ["gone None", "kept Some(2)", "new Some(2)"]);
     }
 }

@@ -1,13 +1,13 @@
 //! The translated resources, kept current by watches, and the scopes that are due for a comparison.
 
 use super::{backoff, objects};
-use crate::component::Context;
+use crate::{
+    component::Context,
+    watch_cache::{self, Backoff, Config, Update, is_not_installed},
+};
 use futures_util::StreamExt;
 use k8s_core::resources::{Kind, REGISTRATION, Resource, TERMINATING_GATEWAY};
-use kube::{
-    api::DynamicObject,
-    runtime::watcher::{self, Event, watcher},
-};
+use kube::api::DynamicObject;
 use parking_lot::Mutex;
 use serde_json::json;
 use std::{
@@ -27,8 +27,8 @@ pub(super) enum Scope {
     Registrations,
 }
 
-/// The resources of one kind by UID.
-type Resources = BTreeMap<String, Arc<Resource>>;
+/// The resources of one kind.
+type Resources = watch_cache::Cache<Arc<Resource>>;
 
 #[derive(Default)]
 struct State {
@@ -55,10 +55,13 @@ impl State {
         }
     }
 
+    fn resources(&self) -> impl Iterator<Item = Arc<Resource>> {
+        self.kinds.values().filter_map(Resources::all).flatten()
+    }
+
     fn used_namespaces(&self) -> BTreeSet<String> {
-        let all =
-            self.kinds.values().flat_map(Resources::values).filter(|resource| resource.kind != REGISTRATION);
-        all.map(|resource| &resource.target.namespace).collect::<BTreeSet<_>>().into_iter().cloned().collect()
+        let entries = self.resources().filter(|resource| resource.kind != REGISTRATION);
+        entries.map(|resource| resource.target.namespace.clone()).collect()
     }
 
     fn mark_all(&mut self) {
@@ -76,11 +79,13 @@ pub(super) struct Cache {
 }
 
 impl Cache {
-    /// The resources of a kind in a Consul namespace, or in all. `None` until the kind has been listed.
+    /// The resources of a kind in a Consul namespace, or in all, sorted by UID. `None` until the kind has been listed.
     pub(super) fn resources(&self, kind: &Kind, namespace: Option<&str>) -> Option<Vec<Arc<Resource>>> {
         let wanted =
-            |resource: &&Arc<Resource>| namespace.is_none_or(|name| resource.target.namespace == name);
-        Some(self.state.lock().kinds.get(kind.kind)?.values().filter(wanted).cloned().collect())
+            |resource: &Arc<Resource>| namespace.is_none_or(|name| resource.target.namespace == name);
+        let mut resources = self.state.lock().kinds.get(kind.kind)?.select(wanted)?;
+        resources.sort_unstable_by(|a, b| a.uid.cmp(&b.uid));
+        Some(resources)
     }
 
     /// The Consul namespaces for which there are resources.
@@ -105,7 +110,8 @@ impl Cache {
     pub(super) fn mark_all(&self, namespaces: impl Iterator<Item = String>) {
         let state = &mut *self.state.lock();
         state.namespaces = namespaces.collect();
-        state.owners.retain(|uid| state.kinds.values().any(|resources| resources.contains_key(uid)));
+        let uids: BTreeSet<String> = state.resources().map(|resource| resource.uid.clone()).collect();
+        state.owners.retain(|uid| uids.contains(uid));
         state.mark_all();
     }
 
@@ -127,78 +133,46 @@ impl Cache {
 
     /// Watches one kind forever. Its definition may be installed and removed at any time.
     pub(super) async fn follow(&self, context: &Context, kind: &'static Kind) {
-        let start = || watcher(objects::custom(context, kind, ""), watcher::Config::default()).boxed();
-        let (mut events, mut retry, mut listing) = (start(), backoff(), Resources::new());
-        let mut last_error = String::new();
-        while let Some(event) = events.next().await {
-            match event {
-                // The watcher announces every attempt to list, so this is no sign of success.
-                Ok(Event::Init) => listing.clear(),
-                Ok(event) => {
-                    (retry, last_error) = (backoff(), String::new());
-                    self.apply(context, kind, event, &mut listing);
+        let start = || {
+            let (resources, install) = (Resources::default(), context.install.clone());
+            let read = move |object: DynamicObject| Arc::new(Resource::read(kind, &json!(object), &install));
+            let api = objects::custom(context, kind, "");
+            let updates = resources.watch(api, Config::default(), Backoff::ByCaller, read);
+            (resources, updates)
+        };
+        let (mut resources, mut updates) = start();
+        let (mut retry, mut last_error) = (backoff(), String::new());
+        while let Some(update) = updates.next().await {
+            match update {
+                Update::Listed { .. } => {
+                    let mut state = self.state.lock();
+                    state.kinds.insert(kind.kind, resources.clone());
+                    state.mark_all();
                 }
-                Err(error) => {
+                Update::Changed { old, new: Some(new) } => {
+                    let changed = old.is_none_or(|old| old.uid != new.uid || !new.same_request(&old));
+                    self.state.lock().note(&new, changed);
+                }
+                Update::Changed { old: Some(old), new: None } => self.state.lock().note(&old, true),
+                Update::Changed { old: None, new: None } => {}
+                Update::Failed(error) => {
                     let mut message = error.to_string();
                     if is_not_installed(&error) {
                         message = "the CustomResourceDefinition is not installed".to_owned();
                         self.state.lock().kinds.remove(kind.kind);
-                        events = start();
+                        (resources, updates) = start();
                     }
                     if message != last_error {
                         tracing::warn!("watching {}: {message}", kind.plural);
                         last_error = message;
                     }
                     sleep(retry.failed()).await;
+                    continue;
                 }
             }
+            (retry, last_error) = (backoff(), String::new());
+            self.due.notify_one();
+            self.changed.notify_one();
         }
     }
-
-    fn apply(
-        &self,
-        context: &Context,
-        kind: &'static Kind,
-        event: Event<DynamicObject>,
-        listing: &mut Resources,
-    ) {
-        let read = |object| Arc::new(Resource::read(kind, &json!(object), &context.install));
-        match event {
-            Event::Init => return,
-            Event::InitApply(object) => {
-                let resource = read(object);
-                listing.insert(resource.uid.clone(), resource);
-                return;
-            }
-            Event::InitDone => {
-                let mut state = self.state.lock();
-                state.kinds.insert(kind.kind, take(listing));
-                state.mark_all();
-            }
-            Event::Apply(object) => {
-                let resource = read(object);
-                let mut state = self.state.lock();
-                let all = state.kinds.get_mut(kind.kind);
-                let earlier = all.and_then(|all| all.insert(resource.uid.clone(), resource.clone()));
-                state.note(&resource, earlier.is_none_or(|earlier| !resource.same_request(&earlier)));
-            }
-            Event::Delete(object) => {
-                let (uid, mut state) = (object.metadata.uid.unwrap_or_default(), self.state.lock());
-                if let Some(resource) = state.kinds.get_mut(kind.kind).and_then(|all| all.remove(&uid)) {
-                    state.note(&resource, true);
-                }
-            }
-        }
-        self.due.notify_one();
-        self.changed.notify_one();
-    }
-}
-
-fn is_not_installed(error: &watcher::Error) -> bool {
-    use watcher::Error::{InitialListFailed, WatchError, WatchStartFailed};
-    matches!(
-        error,
-        InitialListFailed(kube::Error::Api(status)) | WatchStartFailed(kube::Error::Api(status)) | WatchError(status)
-            if status.code == 404
-    )
 }

@@ -4,6 +4,7 @@ use super::{CONCURRENCY, backoff, objects};
 use crate::{
     component::Context,
     consul::{TIMEOUT, decode},
+    watch_cache::{Backoff, Cache, Config, Update},
 };
 use anyhow::{Context as _, Result};
 use api_client::Path;
@@ -18,7 +19,6 @@ use k8s_openapi::{ByteString, api::core::v1::Secret};
 use kube::{
     Api, ResourceExt as _,
     api::{DeleteParams, ListParams, PostParams},
-    runtime::watcher::{self, Event, watcher},
 };
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -52,16 +52,15 @@ pub(super) async fn run(context: &Context, release: &str) {
 
 /// Signals every change to a resource of this kind. Failures are left to the periodic pass to report.
 async fn follow(context: &Context, kind: &Kind, changed: &Notify) {
-    let mut events = watcher(objects::custom(context, kind, ""), watcher::Config::default()).boxed();
+    let api = objects::custom(context, kind, "");
+    let mut updates = Cache::default().watch(api, Config::default(), Backoff::ByCaller, drop);
     let mut retry = backoff();
-    while let Some(event) = events.next().await {
-        match event {
-            Ok(Event::Init) => {}
-            Ok(_) => {
-                retry = backoff();
-                changed.notify_one();
-            }
-            Err(_reported_by_the_pass) => sleep(retry.failed()).await,
+    while let Some(update) = updates.next().await {
+        if let Update::Failed(_reported_by_the_pass) = update {
+            sleep(retry.failed()).await;
+        } else {
+            retry = backoff();
+            changed.notify_one();
         }
     }
 }

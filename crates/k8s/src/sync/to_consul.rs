@@ -3,11 +3,12 @@
 //! A change in the cluster is compared with a cached copy of the node. The copy is read again at every interval and after
 //! every failure, which repairs what others have changed.
 
-use super::{DEBOUNCE, mirror::Mirror, poller, when};
+use super::{DEBOUNCE, follow, poller, when};
 use crate::{
     component::Context,
     consul::{Consul, TIMEOUT},
     registration::cluster_id,
+    watch_cache::Cache,
 };
 use anyhow::{Context as _, Result};
 use api_client::{ClientError, Path};
@@ -29,7 +30,10 @@ use k8s_openapi::{
 use kube::{Api, Resource as _, api::PostParams};
 use runtime::{SystemClock, WallClock as _};
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 use tokio::{
     sync::Notify,
     time::{Instant, sleep, timeout_at},
@@ -37,17 +41,17 @@ use tokio::{
 use types::names::ANY;
 
 #[derive(Default)]
-struct Mirrors {
-    services: Mirror<Service>,
-    slices: Mirror<EndpointSlice>,
-    nodes: Mirror<Node>,
-    ingresses: Mirror<Ingress>,
+struct Caches {
+    services: Cache<Arc<Service>>,
+    slices: Cache<Arc<EndpointSlice>>,
+    nodes: Cache<Arc<Node>>,
+    ingresses: Cache<Arc<Ingress>>,
 }
 
 struct Reconciler<'a> {
     context: &'a Context,
     config: &'a Config,
-    mirrors: &'a Mirrors,
+    caches: &'a Caches,
     /// The identity of this cluster.
     owner: String,
     /// The cached copy of the sync node.
@@ -59,12 +63,12 @@ struct Reconciler<'a> {
 }
 
 pub(super) async fn run(context: &Context, config: &Config) {
-    let (mirrors, changed, kube) = (Mirrors::default(), Notify::new(), || context.kube.clone());
+    let (caches, changed, kube) = (Caches::default(), Notify::new(), || context.kube.clone());
     let reconcile = async {
         let reconciler = Reconciler {
             context,
             config,
-            mirrors: &mirrors,
+            caches: &caches,
             owner: cluster_id(context).await,
             registered: Instances::new(),
             refused: BTreeMap::new(),
@@ -73,10 +77,10 @@ pub(super) async fn run(context: &Context, config: &Config) {
         reconciler.run(&changed).await;
     };
     tokio::select! {
-        () = mirrors.services.follow(Api::all(kube()), |_| {}, &changed) => {}
-        () = mirrors.slices.follow(Api::all(kube()), |_| {}, &changed) => {}
-        () = mirrors.nodes.follow(Api::all(kube()), keep_addresses, &changed) => {}
-        () = when(config.ingress.enabled, mirrors.ingresses.follow(Api::all(kube()), |_| {}, &changed)) => {}
+        () = follow(&caches.services, Api::all(kube()), |_| {}, &changed) => {}
+        () = follow(&caches.slices, Api::all(kube()), |_| {}, &changed) => {}
+        () = follow(&caches.nodes, Api::all(kube()), keep_addresses, &changed) => {}
+        () = when(config.ingress.enabled, follow(&caches.ingresses, Api::all(kube()), |_| {}, &changed)) => {}
         () = reconcile => {}
     }
 }
@@ -137,18 +141,18 @@ impl Reconciler<'_> {
 
     /// `None` until every kind has been listed completely, so that nothing is deregistered for being unknown.
     fn desired(&self) -> Option<Desired> {
-        let Mirrors { services, slices, nodes, ingresses } = self.mirrors;
-        let (services, slices, nodes, ingresses) =
-            (services.lock(), slices.lock(), nodes.lock(), ingresses.lock());
-        if self.config.ingress.enabled && ingresses.is_none() {
-            return None;
-        }
-        let ingresses = ingresses.iter().flat_map(BTreeMap::values);
-        let cluster = Cluster::new(slices.as_ref()?.values(), nodes.as_ref()?.values(), ingresses);
+        let Caches { services, slices, nodes, ingresses } = self.caches;
+        let (services, slices, nodes) = (services.all()?, slices.all()?, nodes.all()?);
+        let ingresses = if self.config.ingress.enabled { ingresses.all()? } else { Vec::new() };
+        let cluster = Cluster::new(
+            slices.iter().map(Arc::as_ref),
+            nodes.iter().map(Arc::as_ref),
+            ingresses.iter().map(Arc::as_ref),
+        );
         Some(services::desired(
             self.config,
             &self.owner,
-            services.as_ref()?.values(),
+            services.iter().map(Arc::as_ref),
             &cluster,
             &self.registered,
         ))
@@ -237,8 +241,7 @@ impl Reconciler<'_> {
     }
 
     fn event(&self, origin: &Origin, problem: &str) -> Option<Event> {
-        let services = self.mirrors.services.lock();
-        let service = services.as_ref()?.get(&(origin.namespace.clone(), origin.name.clone()))?;
+        let service = self.caches.services.get(Some(&origin.namespace), &origin.name)?;
         let now = Timestamp::from_millisecond(SystemClock.unix_ms().cast_signed()).ok().map(Time);
         Some(Event {
             metadata: ObjectMeta {

@@ -1,7 +1,7 @@
 //! Keeps an ExternalName Service for each catalog service.
 
-use super::{DEBOUNCE, mirror::Mirror, poller};
-use crate::component::Context;
+use super::{DEBOUNCE, follow, poller};
+use crate::{component::Context, watch_cache::Cache};
 use futures_util::{StreamExt as _, stream};
 use k8s_core::sync::{
     Config,
@@ -14,7 +14,7 @@ use kube::{
 };
 use parking_lot::Mutex;
 use serde_json::json;
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 use tokio::{
     sync::Notify,
     time::{Instant, sleep, timeout},
@@ -24,16 +24,16 @@ const CONCURRENT_WRITES: usize = 8;
 
 pub(super) async fn run(context: &Context, config: &Config) {
     let api = Api::<Service>::namespaced(context.kube.clone(), &context.install.namespace);
-    let (services, catalog, changed) = (Mirror::default(), Mutex::new(None), Notify::new());
+    let (services, catalog, changed) = (Cache::<Arc<Service>>::default(), Mutex::new(None), Notify::new());
     let reconcile = async {
         let (mut skipped, mut backoff, mut pause) = (BTreeSet::new(), poller(), config.interval);
         loop {
             if timeout(pause, changed.notified()).await.is_ok() {
                 sleep(DEBOUNCE).await;
             }
-            let mut plan = match (&*catalog.lock(), &*services.lock()) {
+            let mut plan = match (&*catalog.lock(), services.all()) {
                 (Some(catalog), Some(services)) => {
-                    external_names::plan(config, &context.install, catalog, services.values())
+                    external_names::plan(config, &context.install, catalog, services.iter().map(Arc::as_ref))
                 }
                 _ => continue,
             };
@@ -50,7 +50,7 @@ pub(super) async fn run(context: &Context, config: &Config) {
         }
     };
     tokio::select! {
-        () = services.follow(api.clone(), |_| {}, &changed) => {}
+        () = follow(&services, api.clone(), |_| {}, &changed) => {}
         () = follow_catalog(context, &catalog, &changed) => {}
         () = reconcile => {}
     }
@@ -115,7 +115,7 @@ async fn write(api: &Api<Service>, write: Write) -> bool {
     };
     match &result {
         Ok(()) => tracing::info!("{verb}d ExternalName Service {name}"),
-        // The mirror is behind, and its next event leads to a new plan.
+        // The cache is behind, and its next event leads to a new plan.
         Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => {
             tracing::debug!("cannot {verb} Service {name}: {}", status.message);
         }

@@ -4,7 +4,10 @@
 //! before the Secret, so a replica cannot replace a newer bundle with an older one.
 
 use super::{RETRY, issue::Issued, resource};
-use crate::component::Context;
+use crate::{
+    component::Context,
+    watch_cache::{Backoff, Cache, Config, Update},
+};
 use anyhow::{Context as _, Result, bail};
 use arc_swap::ArcSwapOption;
 use base64::{Engine as _, prelude::BASE64_STANDARD};
@@ -12,10 +15,6 @@ use futures_util::{StreamExt as _, stream};
 use kube::{
     Api, Resource as _,
     api::{DynamicObject, Patch, PatchParams, PostParams},
-    runtime::{
-        WatchStreamExt as _,
-        watcher::{self, Event, watcher},
-    },
 };
 use runtime::{SystemClock, WallClock as _};
 use rustls::ServerConfig;
@@ -60,20 +59,21 @@ pub(super) async fn maintain(
     };
 
     let watch = |api: &Api<DynamicObject>, name: &str| {
-        let config = watcher::Config::default().fields(&format!("metadata.name={name}"));
-        watcher(api.clone(), config).default_backoff().boxed()
+        let config = Config::default().fields(&format!("metadata.name={name}"));
+        Cache::default().watch(api.clone(), config, Backoff::Default, drop)
     };
-    let mut events = stream::select(
+    let mut updates = stream::select(
         watch(&keeper.configurations, &keeper.configuration),
         watch(&keeper.secrets, &keeper.secret),
     );
     let changed = Notify::new();
     let watching = async {
-        while let Some(event) = events.next().await {
-            match event {
-                Ok(Event::Init | Event::InitApply(_)) => {}
-                Ok(_) => changed.notify_one(),
-                Err(error) => tracing::warn!(%error, "cannot watch the webhook's configuration or Secret"),
+        while let Some(update) = updates.next().await {
+            match update {
+                Update::Listed { .. } | Update::Changed { .. } => changed.notify_one(),
+                Update::Failed(error) => {
+                    tracing::warn!(%error, "cannot watch the webhook's configuration or Secret");
+                }
             }
         }
         bail!("the watch of the webhook configuration ended")

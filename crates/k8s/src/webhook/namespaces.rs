@@ -1,41 +1,32 @@
 //! A cache of the namespace labels that injection reads.
 
 use super::resource;
+use crate::watch_cache::{Backoff, Cache, Config, Update};
 use anyhow::{Result, bail};
 use futures_util::StreamExt as _;
 use k8s_core::inject::NAMESPACE_LABELS;
-use kube::{
-    Api, ResourceExt as _,
-    api::DynamicObject,
-    runtime::{
-        WatchStreamExt as _,
-        watcher::{self, Event, watcher},
-    },
-};
-use parking_lot::RwLock;
-use std::collections::{BTreeMap, HashMap};
+use kube::{Api, api::DynamicObject};
+use std::collections::BTreeMap;
 
 type Labels = BTreeMap<String, String>;
 
 pub(super) struct Namespaces {
     api: Api<DynamicObject>,
-    /// `None` until the first list is complete.
-    labels: RwLock<Option<HashMap<String, Labels>>>,
+    labels: Cache<Labels>,
 }
 
 impl Namespaces {
     pub(super) fn new(kube: kube::Client) -> Self {
-        Self { api: Api::all_with(kube, &resource("", "Namespace")), labels: RwLock::new(None) }
+        Self { api: Api::all_with(kube, &resource("", "Namespace")), labels: Cache::default() }
     }
 
     pub(super) fn is_loaded(&self) -> bool {
-        self.labels.read().is_some()
+        self.labels.is_listed()
     }
 
     /// The labels of a namespace. One that is too new for the cache is fetched.
     pub(super) async fn labels(&self, name: &str) -> Result<Labels> {
-        let cached = self.labels.read().as_ref().and_then(|all| all.get(name).cloned());
-        match cached {
+        match self.labels.get(None, name) {
             Some(labels) => Ok(labels),
             None => Ok(relevant(self.api.get(name).await?)),
         }
@@ -43,25 +34,10 @@ impl Namespaces {
 
     /// Keeps the cache current.
     pub(super) async fn watch(&self) -> Result<()> {
-        let mut events = watcher(self.api.clone(), watcher::Config::default()).default_backoff().boxed();
-        let mut listed = HashMap::new();
-        while let Some(event) = events.next().await {
-            match event {
-                Ok(Event::Init) => listed.clear(),
-                Ok(Event::InitApply(namespace)) => {
-                    listed.insert(namespace.name_any(), relevant(namespace));
-                }
-                Ok(Event::InitDone) => *self.labels.write() = Some(std::mem::take(&mut listed)),
-                Ok(Event::Apply(namespace)) => {
-                    self.labels
-                        .write()
-                        .get_or_insert_default()
-                        .insert(namespace.name_any(), relevant(namespace));
-                }
-                Ok(Event::Delete(namespace)) => {
-                    self.labels.write().get_or_insert_default().remove(&namespace.name_any());
-                }
-                Err(error) => tracing::warn!(%error, "cannot watch namespaces"),
+        let mut updates = self.labels.watch(self.api.clone(), Config::default(), Backoff::Default, relevant);
+        while let Some(update) = updates.next().await {
+            if let Update::Failed(error) = update {
+                tracing::warn!(%error, "cannot watch namespaces");
             }
         }
         bail!("the watch of namespaces ended")

@@ -87,7 +87,8 @@ pub fn check(install: &Install, objects: &[Value]) -> Result<Vec<Verdict>, Strin
                 checker.accounts.entry(text(&meta["namespace"])).or_default().insert(name, meta);
             }
             "Service" => {
-                checker.registry.set_service(&describe("", meta), decode::<Service>(object).ok().as_ref());
+                let service = decode::<Service>(object).ok().as_ref().and_then(registration::KubeService::of);
+                checker.registry.set_service(&describe("", meta), service);
             }
             _ => {}
         }
@@ -198,7 +199,7 @@ impl Checker<'_> {
         pod.metadata.namespace = Some(text(&meta["namespace"]).to_owned());
         pod.spec.get_or_insert_default().node_name = Some("node".to_owned());
         pod.status = Some(PodStatus { pod_ip: address(), host_ip: address(), ..PodStatus::default() });
-        self.registry.set_pod("", Some(&pod));
+        self.registry.set_pod("", Some(registration::KubePod::of(&pod)));
         let registration = self.registry.registration("", None).map_err(|notice| notice.message)?;
         let registration = registration.ok_or("the pod would not be registered")?;
         warnings.extend(registration.notice.filter(|notice| notice.warning).map(|notice| notice.message));

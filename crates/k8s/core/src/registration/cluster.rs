@@ -9,7 +9,10 @@ use k8s_openapi::{
     api::core::v1::{Node, Pod, Service},
     apimachinery::pkg::util::intstr::IntOrString,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 use types::Str;
 
 /// What registrations depend on besides the cluster's objects.
@@ -136,10 +139,34 @@ impl KubeService {
 }
 
 /// A pod, or the annotation that makes it unusable.
-type StoredPod = Result<Box<Workload>, Box<(PodRef, Invalid)>>;
+type StoredPod = Result<Arc<Workload>, Arc<(PodRef, Invalid)>>;
+
+/// The part of a pod that registrations depend on. Clones share it.
+#[derive(Clone, Debug)]
+pub struct KubePod(StoredPod);
+
+impl KubePod {
+    /// Reads a pod. An invalid annotation is reported when the pod is registered.
+    pub fn of(pod: &Pod) -> Self {
+        Self(Workload::from_pod(pod).map(Arc::new).map_err(|e| Arc::new((PodRef::of(pod), e))))
+    }
+}
 
 /// A node's region and zone.
 pub(super) type Locality = Option<(Str, Str)>;
+
+/// The part of a node that registrations depend on.
+#[derive(Clone, Debug)]
+pub struct KubeNode(Locality);
+
+impl KubeNode {
+    /// Reads a node's topology labels.
+    pub fn of(node: &Node) -> Self {
+        let label = |key: &str| node.metadata.labels.as_ref()?.get(key).map(Str::new);
+        let region = label("topology.kubernetes.io/region").filter(|region| !region.is_empty());
+        Self(region.map(|region| (region, label("topology.kubernetes.io/zone").unwrap_or_default())))
+    }
+}
 
 /// The state of the cluster. Objects are keyed by UID, except nodes and namespaces, which are keyed by name.
 #[derive(Debug, Default)]
@@ -160,21 +187,20 @@ impl Cluster {
     }
 
     /// Stores a pod, or removes it if it is `None`.
-    pub fn set_pod(&mut self, uid: &str, pod: Option<&Pod>) {
-        let read = |pod| Workload::from_pod(pod).map(Box::new).map_err(|e| Box::new((PodRef::of(pod), e)));
-        let new = pod.map(read);
+    pub fn set_pod(&mut self, uid: &str, pod: Option<KubePod>) {
+        let new = pod.map(|pod| pod.0);
         if self.pods.get(uid) != new.as_ref() {
-            match new {
-                Some(new) => self.pods.insert(Str::new(uid), new),
-                None => self.pods.remove(uid),
-            };
             self.changed.insert(Str::new(uid));
         }
+        // An equal pod is replaced too, so that it keeps sharing its memory with the watch cache.
+        match new {
+            Some(new) => self.pods.insert(Str::new(uid), new),
+            None => self.pods.remove(uid),
+        };
     }
 
     /// Stores a Service, or removes it if it is `None`.
-    pub fn set_service(&mut self, uid: &str, service: Option<&Service>) {
-        let new = service.and_then(KubeService::of);
+    pub fn set_service(&mut self, uid: &str, new: Option<KubeService>) {
         if self.services.get(uid) == new.as_ref() {
             return;
         }
@@ -194,12 +220,8 @@ impl Cluster {
     }
 
     /// Stores a node, or removes it if it is `None`.
-    pub fn set_node(&mut self, name: &str, node: Option<&Node>) {
-        let new = node.map(|node| {
-            let label = |key: &str| node.metadata.labels.as_ref()?.get(key).map(Str::new);
-            let region = label("topology.kubernetes.io/region").filter(|region| !region.is_empty())?;
-            Some((region, label("topology.kubernetes.io/zone").unwrap_or_default()))
-        });
+    pub fn set_node(&mut self, name: &str, node: Option<KubeNode>) {
+        let new = node.map(|node| node.0);
         if self.nodes.get(name) != new.as_ref() {
             match new {
                 Some(new) => self.nodes.insert(Str::new(name), new),

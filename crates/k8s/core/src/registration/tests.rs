@@ -11,7 +11,7 @@ fn install() -> Install {
 
 fn cluster(install: &Install) -> Cluster {
     let mut cluster = Cluster::new(Settings::new(install, "cluster-1").unwrap());
-    cluster.set_node("n1", Some(&Default::default()));
+    cluster.set_node("n1", Some(KubeNode::of(&Default::default())));
     cluster
 }
 
@@ -42,12 +42,15 @@ fn service(name: &str, kind: &str, ip: &str) -> Value {
 }
 
 fn set_pod(cluster: &mut Cluster, pod: &Value) {
-    cluster.set_pod(pod["metadata"]["uid"].as_str().unwrap(), Some(&from_value(pod.clone()).unwrap()));
+    cluster.set_pod(
+        pod["metadata"]["uid"].as_str().unwrap(),
+        Some(KubePod::of(&from_value(pod.clone()).unwrap())),
+    );
 }
 
 fn set_service(cluster: &mut Cluster, service: &Value) {
     let typed: Service = from_value(service.clone()).unwrap();
-    cluster.set_service(service["metadata"]["name"].as_str().unwrap(), Some(&typed));
+    cluster.set_service(service["metadata"]["name"].as_str().unwrap(), KubeService::of(&typed));
 }
 
 fn register(install: &Install, pod: &Value, services: &[Value]) -> Result<Registration, String> {
@@ -442,7 +445,10 @@ fn sample_transactions() -> Value {
 
     cluster.set_pod("bare", None);
     let labels = json!({ "topology.kubernetes.io/region": "r", "topology.kubernetes.io/zone": "z" });
-    cluster.set_node("n1", Some(&from_value(json!({ "metadata": { "labels": labels } })).unwrap()));
+    cluster.set_node(
+        "n1",
+        Some(KubeNode::of(&from_value(json!({ "metadata": { "labels": labels } })).unwrap())),
+    );
     set_service(&mut cluster, &service("web", "NodePort", "10.2.0.1"));
     let full = json!({
         "connect-service-port": "grpc,http", "transparent-proxy-status": "enabled", "service-tags": "a,b",
