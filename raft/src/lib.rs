@@ -43,6 +43,7 @@ mod runtime;
 mod serve;
 mod shared;
 mod snapshot;
+mod stale_stream;
 mod start;
 mod status;
 pub mod storage;

@@ -295,7 +295,7 @@ impl RaftLogReader<C> for LogStore {
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         // Replication reads here. Entries that were purged meanwhile are answered by none at all: what comes behind them would be
-        // sent as if it followed the point that the receiver has. Its answer to an empty request leads to a snapshot.
+        // sent as if it followed the point that the receiver has. The empty request ends the stream (`stale_stream.rs`).
         if start < self.index.read().first {
             return Ok(Vec::new());
         }

@@ -7,6 +7,7 @@ use crate::{
     piggyback,
     round_trips::RoundTrips,
     snapshot::SnapshotFile,
+    stale_stream::end_when_stale,
     type_config::{C, LogId, Raft, Vote},
     wire::{Chunk, Request, Response, has_gap},
 };
@@ -237,6 +238,7 @@ impl RaftNetworkV2<C> for Client {
     where
         S: Stream<Item = AppendEntriesRequest<C>> + Send + Unpin + 'static,
     {
+        let requests = Box::pin(end_when_stale(requests));
         stream_append_sequential(self, Box::pin(piggyback::coalesce(requests)), option)
     }
 

@@ -12,14 +12,18 @@ fn env(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// Answers how many disks were lost.
-fn run(seed: u64) -> usize {
-    let runtime = tokio::runtime::Builder::new_current_thread()
+fn runtime(seed: u64) -> tokio::runtime::Runtime {
+    tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
+        .rng_seed(tokio::runtime::RngSeed::from_bytes(&seed.to_le_bytes()))
         .build()
-        .expect("a runtime");
-    let (failures, disks_lost) = runtime.block_on(world::history(seed));
+        .expect("a runtime")
+}
+
+/// Answers how many disks were lost.
+fn run(seed: u64) -> usize {
+    let (failures, disks_lost) = runtime(seed).block_on(world::history(seed));
     assert!(
         failures.is_empty(),
         "seed {seed}:\n  {}\nreplay with: PRAETOR_SIM_SEED={seed} cargo test -p raft --test it sim::",
@@ -45,4 +49,9 @@ fn histories_keep_every_promise() {
             assert!(lost > 0, "no history lost a disk");
         }
     }
+}
+
+#[test]
+fn a_follower_catches_up_after_entries_that_a_snapshot_overtook() {
+    assert_eq!(runtime(1).block_on(world::late_entries_after_a_snapshot()), [""; 0]);
 }

@@ -20,6 +20,8 @@ struct State {
     cut: BTreeSet<(ServerId, ServerId)>,
     loss: f64,
     delay_max_ms: u64,
+    /// The receiver, least size and delay of one request that is to arrive late.
+    late: Option<(ServerId, usize, Duration)>,
 }
 
 impl Net {
@@ -30,6 +32,7 @@ impl Net {
             cut: BTreeSet::new(),
             loss: 0.0,
             delay_max_ms: 3,
+            late: None,
         };
         Arc::new(Self(Mutex::new(state)))
     }
@@ -46,6 +49,10 @@ impl Net {
     }
     pub fn cut(&self, a: ServerId, b: ServerId) {
         self.0.lock().cut.insert((a, b));
+    }
+    /// Delays the next request to `to` that has at least `bytes`.
+    pub fn delay_next(&self, to: ServerId, bytes: usize, delay: Duration) {
+        self.0.lock().late = Some((to, bytes, delay));
     }
     pub fn heal(&self) {
         let mut s = self.0.lock();
@@ -90,7 +97,8 @@ impl Transport for Card {
                 Err(TransportError::Timeout)
             };
             let Some(there) = self.net.travel() else { return lost().await };
-            sleep(there).await;
+            let late = self.net.0.lock().late.take_if(|(id, bytes, _)| *id == to && request.len() >= *bytes);
+            sleep(late.map_or(there, |(.., delay)| delay)).await;
             if !self.net.is_up(self.me, self.epoch) {
                 return lost().await;
             }

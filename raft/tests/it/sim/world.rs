@@ -45,6 +45,37 @@ fn set(key: &str, value: &str) -> Command {
 }
 
 impl World {
+    /// `n` servers that are ready to bootstrap.
+    async fn started(seed: u64, n: u128) -> Arc<Self> {
+        let servers = (1..=n)
+            .map(|i| Server {
+                id: ServerId(i),
+                files: MemFiles::new(),
+                handle: None,
+                tasks: Tasks::new(Shutdown::new()),
+            })
+            .collect();
+        let world = Arc::new(Self {
+            seed,
+            net: Net::new(RngSeed::fixed(seed).fork("net")),
+            journal: Arc::default(),
+            clock: Arc::new(TestClock::at(1_700_000_000_000)),
+            servers: Mutex::new(servers),
+            epochs: Mutex::new(0),
+        });
+        for at in 0..n as usize {
+            world.start(at).await;
+        }
+        for h in world.up() {
+            assert!(h.agree_to_bootstrap(), "nobody has bootstrapped yet");
+        }
+        world
+    }
+
+    fn everyone(&self) -> BTreeMap<ServerId, Peer> {
+        self.ids().into_iter().map(|id| (id, peer(id))).collect()
+    }
+
     async fn start(&self, at: usize) {
         let (id, files) = {
             let servers = self.servers.lock();
@@ -284,29 +315,8 @@ pub async fn history(seed: u64) -> (Vec<String>, usize) {
     let root = RngSeed::fixed(seed);
     let mut rng = root.fork("events");
     let n = if rng.random_bool(0.25) { 5 } else { 3 };
-    let servers = (1..=n)
-        .map(|i| Server {
-            id: ServerId(i),
-            files: MemFiles::new(),
-            handle: None,
-            tasks: Tasks::new(Shutdown::new()),
-        })
-        .collect();
-    let world = Arc::new(World {
-        seed,
-        net: Net::new(root.fork("net")),
-        journal: Arc::default(),
-        clock: Arc::new(TestClock::at(1_700_000_000_000)),
-        servers: Mutex::new(servers),
-        epochs: Mutex::new(0),
-    });
-    let everyone: BTreeMap<ServerId, Peer> = world.ids().into_iter().map(|id| (id, peer(id))).collect();
-    for at in 0..n as usize {
-        world.start(at).await;
-    }
-    for h in world.up() {
-        assert!(h.agree_to_bootstrap(), "nobody has bootstrapped yet");
-    }
+    let world = World::started(seed, n).await;
+    let everyone = world.everyone();
     // Each may bootstrap with the same set; one that has heard of the cluster refuses.
     for at in 0..rng.random_range(1..=n as usize) {
         if let Some(h) = world.handle(at) {
@@ -340,4 +350,29 @@ pub async fn history(seed: u64) -> (Vec<String>, usize) {
         h.shutdown().await;
     }
     (world.journal.failures(), world.journal.disks_lost())
+}
+
+/// Entries reach a follower only after it has lost its disk and installed a snapshot, and the leader has purged their successors.
+pub async fn late_entries_after_a_snapshot() -> Vec<String> {
+    let world = World::started(1, 3).await;
+    world.up()[0].bootstrap(world.everyone()).await.unwrap();
+    recover(&world).await;
+    let leader = world.leader().unwrap();
+    let at = world.ids().iter().position(|id| *id != leader.id()).unwrap();
+    let (delay, begun) = (Duration::from_millis(1900), Instant::now());
+    world.net.delay_next(world.ids()[at], 1000, delay);
+    leader.propose(set("late", &"x".repeat(1000))).await.unwrap();
+    for n in 0..30 {
+        leader.propose(set("filler", &n.to_string())).await.unwrap();
+    }
+    leader.trigger_snapshot().await.unwrap();
+    world.lose_disk(at, &mut RngSeed::fixed(1).fork("disk"));
+    world.start(at).await;
+    let follower = world.handle(at).unwrap();
+    let installed =
+        tokio::time::timeout_at(begun + delay, follower.wait_applied(leader.status_now().snapshot));
+    installed.await.expect("the snapshot overtakes the entries");
+    recover(&world).await;
+    assert_eq!(world.journal.disks_lost(), 1);
+    world.journal.failures()
 }
