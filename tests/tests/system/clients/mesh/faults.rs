@@ -110,3 +110,35 @@ fn certificates_end_soon_and_no_connection_fails() -> Result<()> {
     }
     mesh.reaches(to_db, "/", "x", "db")
 }
+
+#[test]
+fn a_proxy_follows_the_policy_of_its_token() -> Result<()> {
+    const ROOT: &str = "e0000000-0000-4000-8000-00000000000e";
+    const WEB: &str = "e0000000-0000-4000-8000-00000000000f";
+    let Some(envoy) = envoy() else { return Ok(()) };
+    let acl = format!(
+        "acl {{ enabled = true default_policy = \"deny\" tokens {{ initial_management = \"{ROOT}\" }} }}\ndefault_intention_policy = \"allow\""
+    );
+    let mut mesh = Mesh::start(envoy, &acl, ROOT)?;
+    let policy = |sidecars: &str| {
+        let rules = format!(
+            r#"service_prefix "web" {{ policy = "write" }} service "db" {{ policy = "read" }}
+               node_prefix "" {{ policy = "read" }} service "db-sidecar-proxy" {{ policy = "{sidecars}" }}"#
+        );
+        json!({ "Name": "web", "Rules": rules })
+    };
+    let created = call(mesh.http, "PUT", "/v1/acl/policy", &policy("deny").to_string(), ROOT).body;
+    let id = serde_json::from_str::<Value>(&created)?["ID"].as_str().context("no policy")?.to_owned();
+    mesh.put("/v1/acl/token", &json!({ "SecretID": WEB, "Policies": [{ "ID": id }] }))?;
+    let to_db = free_ports(1)?[0];
+    mesh.register("db", "db", application("db")?, &no_meta(), &json!([]))?;
+    mesh.register("web", "web", application("web")?, &no_meta(), &json!([upstream("db", to_db)]))?;
+    for (service, token) in [("db", ROOT), ("web", WEB)] {
+        mesh.proxy(service, &["-sidecar-for", service], token)?;
+    }
+    // The sidecars of db are filtered out. Only the change of the policy reveals them.
+    mesh.settled(2)?;
+    mesh.refuses(to_db, "/", 0)?;
+    mesh.put(&format!("/v1/acl/policy/{id}"), &policy("read"))?;
+    mesh.reaches(to_db, "/", "x", "db")
+}
