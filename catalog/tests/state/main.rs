@@ -14,4 +14,5 @@ mod sessions;
 mod snapshot;
 mod support;
 mod usage;
+mod verify;
 mod wakes;

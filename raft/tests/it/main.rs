@@ -1,4 +1,6 @@
-//! Several servers with simulated time, network and disks.
+//! Servers with simulated time, network and disks.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod proposals;
 mod sim;
 mod upgrade;

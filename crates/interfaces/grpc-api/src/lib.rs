@@ -14,6 +14,7 @@ mod status;
 pub use context::{Context, ServerInfo};
 use dns_server::DnsServer;
 use grpc::Router;
+pub use status::status;
 use std::sync::Arc;
 
 /// Adds the DNS service, which every agent has.

@@ -4,7 +4,7 @@ use tonic::{Code, Status};
 use types::{Denial, RequestError};
 
 /// The status for an error, with the same message as over HTTP.
-pub(crate) fn status(error: RequestError) -> Status {
+pub fn status(error: RequestError) -> Status {
     let code = match Denial::of(&error) {
         Some(Denial::UnknownToken | Denial::NotBootstrapped | Denial::NotReplicated) => Code::Unauthenticated,
         Some(Denial::MissingPermission | Denial::RightsChanged | Denial::BootstrapClosed) => {
@@ -30,24 +30,4 @@ pub(crate) fn status(error: RequestError) -> Status {
 /// A server answered with another type of result than the request has.
 pub(crate) fn unexpected() -> Status {
     Status::internal("unexpected type of result")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use types::ca::CSR_RATE_LIMITED;
-
-    #[test]
-    fn outages_and_limits_are_not_blamed_on_the_request() {
-        for (error, code) in [
-            (RequestError::NoLeader, Code::Unavailable),
-            (RequestError::DatacenterUnreachable, Code::Unavailable),
-            (RequestError::Unknown, Code::Unknown),
-            (RequestError::Overloaded, Code::ResourceExhausted),
-            (RequestError::Refused(CSR_RATE_LIMITED.into()), Code::ResourceExhausted),
-            (RequestError::Refused("invalid CSR".into()), Code::InvalidArgument),
-        ] {
-            assert_eq!(status(error.clone()).code(), code, "{error}");
-        }
-    }
 }

@@ -3,6 +3,7 @@
 mod consul_snapshot;
 mod formats;
 mod golden_config;
+mod grpc_status;
 mod mesh_resources;
 mod partition_gossip;
 mod peering;
