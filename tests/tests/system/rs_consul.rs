@@ -5,11 +5,11 @@
 
 use anyhow::{Result, bail, ensure};
 use harness::{
-    process::{Child, binary, call, cargo, clean_command, free_ports},
+    process::{Child, binary, call, clean_command, free_ports},
     tools::client,
 };
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs::{self, File},
     io::{self, Write as _},
     net::SocketAddr,
@@ -27,23 +27,18 @@ fn rust_client_suite() -> Result<()> {
     let gaps = gaps(&fs::read_to_string(list)?)?;
     let Some(package) = client("rust") else { return Ok(()) };
     let agent = Agent::start(&package)?;
-    let mut command = cargo();
-    command.args([
-        "test",
-        "--offline",
-        "--target-dir",
-        "target",
-        "--lib",
-        "--test",
-        "test_runner",
-        "--no-fail-fast",
-    ]);
-    command.current_dir(&package).stdin(Stdio::null()).env("CARGO_TERM_COLOR", "never");
-    command.env("CONSUL_HTTP_ADDR", format!("http://{}", agent.http));
-    let out = command.output()?;
-    let text = String::from_utf8_lossy(&out.stdout);
+    let mut text = String::new();
+    // The unit tests first, as cargo runs them.
+    let suites = fs::read_dir(package.join("suites"))?.map(|entry| Ok(entry?.path()));
+    for suite in suites.collect::<Result<BTreeSet<_>>>()? {
+        let mut command = clean_command(&suite);
+        command.current_dir(&package).stdin(Stdio::null()).stderr(Stdio::inherit());
+        let out = command.env("CONSUL_HTTP_ADDR", format!("http://{}", agent.http)).output()?;
+        let printed = String::from_utf8_lossy(&out.stdout);
+        ensure!(!ended(&printed).is_empty(), "{} ran no test:\n{printed}", suite.display());
+        text += &printed;
+    }
     let ended = ended(&text);
-    ensure!(!ended.is_empty(), "no test ran:\n{text}\n{}", String::from_utf8_lossy(&out.stderr));
 
     let mut problems = Vec::new();
     let mut counts = BTreeMap::<&str, usize>::new();

@@ -54,7 +54,7 @@ pub fn cargo_free_command(program: &Path) -> Command {
 }
 
 /// A command that runs cargo.
-pub fn cargo() -> Command {
+fn cargo() -> Command {
     cargo_free_command(&std::env::var_os("CARGO").map_or_else(|| "cargo".into(), PathBuf::from))
 }
 

@@ -16,6 +16,8 @@ for device in null zero random urandom; do touch "$root/dev/$device"; mount --bi
 mount -t proc none "$root/proc"
 ip link set lo up
 cp "$package" "$root/tmp/praetor.deb"
+# Indexing the host's man pages would take most of the time.
+rm -f "$root/var/lib/man-db/auto-update"
 enter=(env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin DEBIAN_FRONTEND=noninteractive LC_ALL=C chroot "$root")
 in_root() { "${enter[@]}" "$@"; }
 
