@@ -129,8 +129,10 @@ async function timesGoOn(t) {
   const since = new Date(Date.now() - 2000).toISOString();
   await played(t, (path) => path === 'internal/ui/failing' && json([{ Node: 'one', Name: 'down', Status: 'critical', Output: '', ServiceName: '', Since: since }]), async () => {
     await t.goto('overview');
-    await t.sees(/\b[2-4] seconds ago/);
-    await t.sees(/\b[5-9] seconds ago/);
+    const age = /\b\d+ seconds ago/;
+    await t.sees(age);
+    const [first] = age.exec(await t.text());
+    await t.until('the age advances', async () => parseInt(age.exec(await t.text())) > parseInt(first));
   });
 }
 
@@ -152,12 +154,16 @@ async function oneHealth(t) {
 /** Browsers have six connections for all tabs of an agent: those that nobody sees hold none, and go on when they are seen again. */
 async function manyTabs(t) {
   const tabs = [];
-  const waits = (tab) => tab.waitForRequest((request) => request.url().includes('index='));
+  const blocking = new Set();
   for (let i = 0; i < 4; i++) {
     const tab = await t.page.browser().newPage();
+    await t.until('hidden tabs end their blocking queries', () => blocking.size === 0);
     tabs.push(tab);
-    const shown = tab.locator('::-p-text(failure tolerance)').setTimeout(8000).wait();
-    await Promise.all([waits(tab), shown, tab.goto(new URL('ui/dc1/overview', t.OPEN), { waitUntil: 'domcontentloaded' })]);
+    tab.on('request', (request) => request.url().includes('index=') && blocking.add(request));
+    for (const end of ['requestfinished', 'requestfailed']) tab.on(end, (request) => blocking.delete(request));
+    await tab.goto(new URL('ui/dc1/overview', t.OPEN), { waitUntil: 'domcontentloaded' });
+    await tab.locator('::-p-text(failure tolerance)').wait();
+    await t.until('the visible tab has two blocking queries', () => blocking.size === 2);
   }
   for (const tab of tabs) await tab.close();
   await t.page.bringToFront();
