@@ -88,6 +88,17 @@ def prometheus(dc: Datacenter, port: int, servers: list[int], proxies: list[int]
     dc.run("prometheus", [shutil.which("prometheus") or "prometheus", f"--web.listen-address=127.0.0.1:{port}"])
 
 
+def scrapes(port: int) -> str:
+    """Reports how many scrapes of each target succeeded. A rate needs two in its window, or the graph loses the edge."""
+
+    def by_target(query: str) -> dict[str, str]:
+        answer = ask(port, f"/api/v1/query?{urllib.parse.urlencode({'query': query})}")
+        return {row["metric"]["instance"]: row["value"][1] for row in json.loads(answer.text)["data"]["result"]}
+
+    succeeded, attempted = by_target("sum_over_time(up[1h])"), by_target("count_over_time(up[1h])")
+    return "successful scrapes: " + ", ".join(f"{target} {succeeded[target]} of {count}" for target, count in attempted.items())
+
+
 def check_queries(dc: Datacenter, port: int) -> None:
     """Every dashboard query, and every alert's expression without its threshold, returns a number."""
 
@@ -143,7 +154,7 @@ def main() -> None:
         dc.says(entrance, "/", "Served by reviews")
         settings = {"agent": dc.http, "gateway": entrance, "browser": args.browser, "modules": args.modules.resolve(), "picture": args.picture}
         node = subprocess.run(["node", str(Path(__file__).with_name("graph.mjs")), json.dumps(settings, default=str)], check=False)
-        assert node.returncode == 0, dc.logs()
+        assert node.returncode == 0, f"{dc.logs()}\n{scrapes(store)}"
         if not args.picture:
             check_queries(dc, store)
 
