@@ -64,10 +64,11 @@ fn a_datacenter_keeps_its_promises() {
         None => {
             let first = env("PRAETOR_SIM_FIRST_SEED").unwrap_or(1);
             let end = first + env("PRAETOR_SIM_SEEDS").unwrap_or(10);
-            let threads = std::thread::available_parallelism().map_or(1, |n| n.get() as u64);
+            // Histories differ in length, so each thread takes the next seed when it is free.
+            let seeds = parking_lot::Mutex::new(first..end);
             std::thread::scope(|scope| {
-                for first in first..first + threads {
-                    scope.spawn(move || (first..end).step_by(threads as usize).for_each(run));
+                for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
+                    scope.spawn(|| std::iter::from_fn(|| seeds.lock().next()).for_each(run));
                 }
             });
         }
