@@ -7,7 +7,7 @@
 
 use anyhow::{Context, Result, bail};
 use harness::{
-    process::{binary, clean_command},
+    process::{binary, downloading_command},
     tools::client,
 };
 use serde::Deserialize;
@@ -72,7 +72,7 @@ fn go_client_suite() -> Result<()> {
     let (mut problems, mut counts) = (Vec::new(), BTreeMap::new());
     let mut seen = BTreeSet::new();
     for (name, package, flags) in PACKAGES {
-        let mut command = clean_command(Path::new("go"));
+        let mut command = downloading_command(Path::new("go"));
         command.args(["test", "-count=1", "-json", LIMIT, PARALLEL]).args(flags);
         let endless: Vec<&str> = gaps
             .iter()

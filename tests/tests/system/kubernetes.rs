@@ -1,7 +1,7 @@
 //! The chart, the image and the control plane on a real Kubernetes node, which `tests/kubernetes/run.py` starts.
 
 use anyhow::{Context, Result, ensure};
-use harness::process::{binary, clean_command, k8s_binary, xtask_binary};
+use harness::process::{binary, downloading_command, k8s_binary, xtask_binary};
 use harness::tools::{envoy, installed, python, skipped};
 use std::{
     path::{Path, PathBuf},
@@ -13,7 +13,7 @@ fn file(name: &str) -> PathBuf {
 }
 
 fn script(name: &str) -> Command {
-    let mut command = clean_command(&python());
+    let mut command = downloading_command(&python());
     command.arg("-B").arg(file(name)).stdin(Stdio::null());
     command
 }

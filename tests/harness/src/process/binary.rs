@@ -44,7 +44,7 @@ pub(crate) fn target_directory() -> PathBuf {
 /// A command without the variables that cargo sets for the running package. A build script that reads them, as that of `ring` does,
 /// would count them as a change, and most crates would be compiled again.
 pub fn cargo_free_command(program: &Path) -> Command {
-    let mut command = super::clean_command(program);
+    let mut command = super::downloading_command(program);
     for (name, _) in std::env::vars_os() {
         if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|own| name.to_string_lossy().starts_with(own)) {
             command.env_remove(name);

@@ -14,8 +14,17 @@ const FOREIGN: [&str; 5] = ["CONSUL_", "HCP_", "CONNECT_", "ENVOY_", "UPSTREAM_"
 /// Steps in which a process is looked at.
 const STEP: Duration = Duration::from_millis(20);
 
-/// A command that inherits nothing it could listen to.
+/// A command that inherits nothing it could listen to, and no HTTP proxy, which could not reach the servers of a test.
 pub fn clean_command(binary: &Path) -> Command {
+    let mut command = downloading_command(binary);
+    for name in ["http_proxy", "https_proxy", "all_proxy", "grpc_proxy"] {
+        command.env_remove(name).env_remove(name.to_uppercase());
+    }
+    command
+}
+
+/// Like [`clean_command`], but keeps the user's HTTP proxy.
+pub fn downloading_command(binary: &Path) -> Command {
     let mut command = Command::new(binary);
     for (name, _) in std::env::vars_os() {
         if FOREIGN.iter().any(|p| name.to_string_lossy().starts_with(p)) {
