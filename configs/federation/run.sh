@@ -3,7 +3,7 @@
 # dc1 has three servers and two gateways; dc2 and dc3 have one of each. Every datacenter has a client.
 # Certificates, data, logs and PID files go to ./federation. PRAETOR overrides the binary.
 set -eu
-here=$(cd "$(dirname "$0")" && pwd)
+here=$(CDPATH='' cd "$(dirname "$0")" && pwd)
 praetor=${PRAETOR:-praetor}
 work=$PWD/federation
 

@@ -30,7 +30,7 @@ healthy() {
 
 case "${1:-}" in
 up)
-  here=$(cd "$(dirname "$0")" && pwd)
+  here=$(CDPATH='' cd "$(dirname "$0")" && pwd)
   mkdir -p "$dir"
   start agent "$praetor" agent -dev
   until_it_works "$praetor" connect ca get-config

@@ -46,7 +46,7 @@ up)
     start "gateway-$ip" "$praetor" connect gateway -mesh -register -http-addr="$ip:8500" \
       -address "$ip:9443" -wan-address "$ip:9443"
   done
-  here=$(cd "$(dirname "$0")" && pwd)
+  here=$(CDPATH='' cd "$(dirname "$0")" && pwd)
   "$praetor" services register -http-addr=127.0.0.21:8500 "$here/counting.hcl"
   "$praetor" services register -http-addr=127.0.0.22:8500 "$here/dashboard.hcl"
   start envoy-counting "$praetor" connect envoy -http-addr=127.0.0.21:8500 -grpc-addr=127.0.0.21:8502 \

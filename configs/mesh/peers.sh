@@ -56,7 +56,7 @@ up)
     token=$("$praetor" peering generate-token -http-addr=$east:8500 -name west)
     "$praetor" peering establish -http-addr=$west:8500 -name east -peering-token "$token"
   fi
-  here=$(cd "$(dirname "$0")" && pwd)
+  here=$(CDPATH='' cd "$(dirname "$0")" && pwd)
   "$praetor" services register -http-addr=$east:8500 "$here/counting.hcl"
   "$praetor" services export -http-addr=$east:8500 -name counting -consumer-peers west
   "$praetor" services register -http-addr=$west:8500 "$here/dashboard-peer.hcl"

@@ -2,7 +2,7 @@
 # Runs three local datacenters, federated through WAN gossip. Usage: run.sh up|down
 # Data, logs and PID files go to the current directory. PRAETOR overrides the binary.
 set -eu
-here=$(cd "$(dirname "$0")" && pwd)
+here=$(CDPATH='' cd "$(dirname "$0")" && pwd)
 praetor=${PRAETOR:-praetor}
 agents="dc1 dc2 dc3 dc2-client"
 
