@@ -38,7 +38,11 @@ fn profile_directory() -> PathBuf {
 
 /// Cargo's target directory.
 pub(crate) fn target_directory() -> PathBuf {
-    profile_directory().with_file_name("")
+    let directory = profile_directory().with_file_name("");
+    match std::env::var_os("CARGO_BUILD_TARGET") {
+        Some(triple) if directory.ends_with(&triple) => directory.with_file_name(""),
+        _ => directory,
+    }
 }
 
 /// A command without the variables that cargo sets for the running package. A build script that reads them, as that of `ring` does,
