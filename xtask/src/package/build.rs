@@ -22,15 +22,14 @@ pub(super) fn binaries(root: &Path, profile: &str, names: &[&str]) -> Result<Pat
         output(Command::new(&cargo).args(["metadata", "--format-version=1", "--no-deps"]).current_dir(root))?;
     let metadata: Value = serde_json::from_str(&metadata)?;
     let target = metadata["target_directory"].as_str().context("no target directory")?;
-    // Joined to the flags of .cargo/config.toml, which those of the environment would replace.
-    let flags: Vec<String> = prefixes(root)?.iter().map(|p| format!("--remap-path-prefix={p}=")).collect();
+    // The variable overrides every other source of flags, so the user's settings do not change the package. It repeats the flag of
+    // .cargo/config.toml, with which the product is tested.
+    let mut flags = vec!["--cfg=tokio_unstable".to_owned()];
+    flags.extend(prefixes(root)?.iter().map(|p| format!("--remap-path-prefix={p}=")));
     let status = Command::new(&cargo)
         .args(["build", "--locked", "--profile", profile])
         .args(names.iter().flat_map(|name| ["--package", name, "--bin", name]))
-        .arg("--config")
-        .arg(format!("build.rustflags={}", serde_json::to_string(&flags)?))
-        .env_remove("RUSTFLAGS")
-        .env_remove("CARGO_ENCODED_RUSTFLAGS")
+        .env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"))
         .current_dir(root)
         .status()?;
     ensure!(status.success(), "the program cannot be built");
