@@ -1,7 +1,7 @@
 //! The chart, the image and the control plane on a real Kubernetes node, which `tests/kubernetes/run.py` starts.
 
 use anyhow::{Context, Result, ensure};
-use harness::process::{binary, downloading_command, k8s_binary, xtask_binary};
+use harness::process::{binary, downloading_command, k8s_binary, packaging_environment, xtask_binary};
 use harness::tools::{envoy, installed, python, skipped};
 use std::{
     path::{Path, PathBuf},
@@ -42,6 +42,7 @@ fn annotated_pods_join_the_mesh_after_helm_install() -> Result<()> {
     passes(
         script("run.py")
             .env("PRAETOR_TEST_XTASK", xtask_binary()?)
+            .envs(packaging_environment())
             .arg("--quick")
             .arg("--envoy")
             .arg(envoy)

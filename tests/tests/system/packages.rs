@@ -1,7 +1,7 @@
 //! What users install: the packages are the same bytes each time, and do their job from installation to purge.
 
 use anyhow::{Context, Result, ensure};
-use harness::process::{binary, xtask_binary};
+use harness::process::{binary, packaging_environment, xtask_binary};
 use harness::tools::{installed, skipped};
 use std::{
     fs,
@@ -13,6 +13,7 @@ use std::{
 /// Makes packages of a program, and answers the tarball and the Debian package.
 fn package(program: &Path, out: &Path) -> Result<(PathBuf, PathBuf)> {
     let made = Command::new(xtask_binary()?)
+        .envs(packaging_environment())
         .args(["package", "--program"])
         .arg(program)
         .arg("--out")

@@ -29,6 +29,16 @@ pub fn xtask_binary() -> Result<PathBuf> {
     std::env::var_os("PRAETOR_TEST_XTASK").map_or_else(|| build("xtask", &[]), |path| Ok(path.into()))
 }
 
+/// What `xtask` needs in its environment to build packages from a source archive, which has no commit for their time and maintainer.
+/// Cargo must not see it: `SOURCE_DATE_EPOCH` rebuilds every crate that has C code, and all that depend on them.
+pub fn packaging_environment() -> Vec<(&'static str, &'static str)> {
+    let log = Command::new("git").args(["log", "-1"]).current_dir(env!("CARGO_MANIFEST_DIR")).output();
+    if log.is_ok_and(|log| log.status.success()) {
+        return Vec::new();
+    }
+    vec![("SOURCE_DATE_EPOCH", "1700000000"), ("DEBFULLNAME", "Test"), ("DEBEMAIL", "test@example.com")]
+}
+
 /// The directory of the profile that this process was built in, such as `target/debug`.
 fn profile_directory() -> PathBuf {
     let own = std::env::current_exe().expect("a process knows its executable");

@@ -6,7 +6,7 @@ mod http;
 mod ports;
 
 pub(crate) use binary::target_directory;
-pub use binary::{binary, build, cargo_free_command, k8s_binary, xtask_binary};
+pub use binary::{binary, build, cargo_free_command, k8s_binary, packaging_environment, xtask_binary};
 pub use child::{Child, clean_command, downloading_command, now};
 pub use http::{Answer, call, call_with};
 pub(crate) use ports::claim;
