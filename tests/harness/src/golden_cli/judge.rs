@@ -146,7 +146,7 @@ fn file(path: &Path, name: &str, want: Option<&FileExpect>, normal: &Normal) -> 
     if !want.x509.is_empty() || !want.x509_not.is_empty() {
         let shown = Command::new("openssl").args(["x509", "-noout", "-text", "-in"]).arg(path).output();
         if let Ok(shown) =
-            shown.inspect_err(|_| skipped("openssl is not installed, so certificates are not inspected"))
+            shown.inspect_err(|_| skipped("openssl is not installed, so golden_cli inspects no certificate"))
         {
             let text =
                 String::from_utf8_lossy(&shown.stdout).split_whitespace().collect::<Vec<_>>().join(" ");

@@ -1,17 +1,25 @@
 //! Ports that nothing else uses.
 
 use anyhow::Result;
-use rustix::net::{
-    AddressFamily, SocketFlags, SocketType, bind, getsockname, ipproto::TCP, socket_with, sockopt,
+use rustix::{
+    net::{AddressFamily, SocketFlags, SocketType, bind, getsockname, ipproto::TCP, socket_with, sockopt},
+    process::{Resource, Rlimit, getrlimit, setrlimit},
 };
 use std::{
     net::{Ipv4Addr, SocketAddr, SocketAddrV4, UdpSocket},
     os::{fd::OwnedFd, linux::net::SocketAddrExt as _, unix::net as unix},
-    sync::Mutex,
+    sync::{LazyLock, Mutex},
 };
 
 /// The sockets that keep this process's ports from other tests.
-static RESERVED: Mutex<Vec<OwnedFd>> = Mutex::new(Vec::new());
+///
+/// Under `cargo test` one process collects thousands, so it raises its limit of open files from the usual 1,024.
+static RESERVED: LazyLock<Mutex<Vec<OwnedFd>>> = LazyLock::new(|| {
+    let limit = getrlimit(Resource::Nofile);
+    // If this fails, a later test reports "Too many open files".
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+    Mutex::default()
+});
 
 /// Whether no running test has `port`, in this process or another. From now on this process has it.
 pub(crate) fn claim(port: u16) -> bool {
