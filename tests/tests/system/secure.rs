@@ -38,9 +38,9 @@ fn start(dir: &Path) -> Result<Child> {
 
 /// A command as somebody runs it who has read the file `env`.
 fn operate(dir: &Path, line: &str) -> Result<Output> {
-    let script = format!(". {}/env && exec {} {line}", dir.display(), binary()?.display());
+    let script = format!(r#". "$1/env" && exec "$0" {line}"#);
     let mut command: Command = clean_command(Path::new("/bin/sh"));
-    Ok(command.args(["-c", &script]).output()?)
+    Ok(command.args(["-c", &script]).arg(binary()?).arg(dir).output()?)
 }
 
 fn nodes(dir: &Path) -> Option<usize> {
