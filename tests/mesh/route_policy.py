@@ -197,6 +197,23 @@ def changes_keep_connections(dc: Datacenter, port: int) -> None:
     assert dc.stats("web", "listener_manager.listener_modified") == modified
 
 
+def delete_router(dc: Datacenter) -> None:
+    """Deletes the router, and waits until the callees have drained the filter chains with its faults, which ends requests in flight."""
+
+    def listeners(proxy: str) -> dict[str, int]:
+        return {name.removeprefix("listener_manager."): value for name, value in dc.stats(proxy, "listener_manager").items()}
+
+    before = {proxy: listeners(proxy).get("listener_modified", 0) for proxy in ("api-v1", "api-v2")}
+    dc.call("DELETE", "/v1/config/service-router/api")
+
+    def is_drained(proxy: str) -> bool:
+        now = listeners(proxy)
+        pending = now.get("total_listeners_warming") or now.get("total_filter_chains_draining")
+        return now.get("listener_modified", 0) > before[proxy] and not pending
+
+    dc.until("the callees drain", lambda: [proxy for proxy in before if not is_drained(proxy)], lambda draining: not draining)
+
+
 def defaults(dc: Datacenter, port: int, v1: Backend) -> None:
     """`RouteDefaults` with a router and without, and the extension."""
     given = {"NumRetries": 3, "RetryOnStatusCodes": [409]}
@@ -205,7 +222,7 @@ def defaults(dc: Datacenter, port: int, v1: Backend) -> None:
     before = v1.count("/plain/flaky")
     assert ask(port, "/plain/flaky").status == 409
     assert v1.count("/plain/flaky") - before == 4
-    dc.call("DELETE", "/v1/config/service-router/api")
+    delete_router(dc)
     dc.ends(port, 200, "/abort")
     dc.entry("proxy-defaults", "global", Config={"protocol": "http"}, RouteDefaults={"RequestTimeout": "0.3s"})
     dc.shows("web", '"timeout": "0.300s"')
