@@ -126,14 +126,17 @@ async function whereOneIs(t) {
 
 /** Times go on although nothing changes. */
 async function timesGoOn(t) {
-  const since = new Date(Date.now() - 2000).toISOString();
+  const now = Date.now();
+  const since = new Date(now - 2000).toISOString();
+  const setClock = (time) => void (Date.now = () => time);
+  const { identifier } = await t.page.evaluateOnNewDocument(setClock, now);
   await played(t, (path) => path === 'internal/ui/failing' && json([{ Node: 'one', Name: 'down', Status: 'critical', Output: '', ServiceName: '', Since: since }]), async () => {
     await t.goto('overview');
-    const age = /\b\d+ seconds ago/;
-    await t.sees(age);
-    const [first] = age.exec(await t.text());
-    await t.until('the age advances', async () => parseInt(age.exec(await t.text())) > parseInt(first));
+    await t.sees(/\b2 seconds ago\s*down/);
+    await t.page.evaluate(setClock, now + 5000);
+    await t.sees(/\b7 seconds ago\s*down/);
   });
+  await t.page.removeScriptToEvaluateOnNewDocument(identifier);
 }
 
 /** A sidecar that fails makes its service fail on each page alike, and what is on a node counts for the node. */
