@@ -93,10 +93,12 @@ def scrapes(port: int) -> str:
 
     def by_target(query: str) -> dict[str, str]:
         answer = ask(port, f"/api/v1/query?{urllib.parse.urlencode({'query': query})}")
-        return {row["metric"]["instance"]: row["value"][1] for row in json.loads(answer.text)["data"]["result"]}
+        rows = json.loads(answer.text)["data"]["result"] if answer.status == 200 else []
+        return {row["metric"]["instance"]: row["value"][1] for row in rows}
 
     succeeded, attempted = by_target("sum_over_time(up[1h])"), by_target("count_over_time(up[1h])")
-    return "successful scrapes: " + ", ".join(f"{target} {succeeded[target]} of {count}" for target, count in attempted.items())
+    counts = [f"{target} {succeeded.get(target, '?')} of {count}" for target, count in attempted.items()]
+    return "successful scrapes: " + (", ".join(counts) or "unknown; Prometheus reports none")
 
 
 def check_queries(dc: Datacenter, port: int) -> None:
