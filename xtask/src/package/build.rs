@@ -1,14 +1,16 @@
 //! The program, built so that nothing in it tells where.
 
-use super::output;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use std::{
     ffi::OsString,
     fs,
     path::{Path, PathBuf},
-    process::Command,
+    process::{Command, Stdio},
 };
+
+/// `build.rustflags` of `.cargo/config.toml`, with which the product is tested.
+const TESTED_FLAGS: [&str; 2] = ["--cfg", "tokio_unstable"];
 
 /// Builds the program and answers where it is.
 pub(super) fn build(root: &Path, profile: &str) -> Result<PathBuf> {
@@ -17,24 +19,25 @@ pub(super) fn build(root: &Path, profile: &str) -> Result<PathBuf> {
 
 /// Builds the binaries of the packages with these names and returns their directory.
 pub(super) fn binaries(root: &Path, profile: &str, names: &[&str]) -> Result<PathBuf> {
-    let cargo = cargo();
-    let metadata =
-        output(Command::new(&cargo).args(["metadata", "--format-version=1", "--no-deps"]).current_dir(root))?;
-    let metadata: Value = serde_json::from_str(&metadata)?;
-    let target = metadata["target_directory"].as_str().context("no target directory")?;
-    // The variable overrides every other source of flags, so the user's settings do not change the package. It repeats the flag of
-    // .cargo/config.toml, with which the product is tested.
-    let mut flags = vec!["--cfg=tokio_unstable".to_owned()];
+    build_with(Command::new(cargo()), root, profile, names)
+}
+
+fn build_with(mut cargo: Command, root: &Path, profile: &str, names: &[&str]) -> Result<PathBuf> {
+    // The variable overrides every other source of flags, so the user's settings do not change the package.
+    let mut flags = TESTED_FLAGS.map(str::to_owned).to_vec();
     flags.extend(prefixes(root)?.iter().map(|p| format!("--remap-path-prefix={p}=")));
-    let status = Command::new(&cargo)
-        .args(["build", "--locked", "--profile", profile])
+    let out = cargo
+        .args(["build", "--locked", "--message-format=json-render-diagnostics", "--profile", profile])
         .args(names.iter().flat_map(|name| ["--package", name, "--bin", name]))
         .env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"))
         .current_dir(root)
-        .status()?;
-    ensure!(status.success(), "the program cannot be built");
-    let dir = if profile == "dev" { "debug" } else { profile };
-    Ok(Path::new(target).join(dir))
+        .stderr(Stdio::inherit())
+        .output()?;
+    ensure!(out.status.success(), "the program cannot be built");
+    let messages = String::from_utf8_lossy(&out.stdout);
+    let mut messages = messages.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    let directory = |message: Value| Some(Path::new(message["executable"].as_str()?).parent()?.to_owned());
+    messages.find_map(directory).context("cargo reports no executable")
 }
 
 pub(super) fn cargo() -> OsString {
@@ -56,4 +59,45 @@ fn prefixes(root: &Path) -> Result<Vec<String>> {
     }
     prefixes.sort();
     Ok(prefixes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::package::output;
+
+    #[test]
+    fn packages_are_built_with_the_tested_flags() {
+        let setting = format!("rustflags = {TESTED_FLAGS:?}");
+        assert!(include_str!("../../../.cargo/config.toml").lines().any(|line| line == setting));
+    }
+
+    #[test]
+    fn cargo_settings_move_the_binary_and_do_not_change_it() -> Result<()> {
+        let dir = tempfile::Builder::new().prefix("with space").tempdir()?;
+        let root = dir.path().canonicalize()?;
+        let host = output(Command::new("rustc").args(["--print", "host-tuple"]))?;
+        let main = format!("include!({:?});", root.join("included.rs"));
+        for (name, text) in [
+            (
+                ".cargo/config.toml",
+                &*format!("[build]\ntarget = {:?}\nrustflags = ['--cfg=own']", host.trim()),
+            ),
+            (
+                "Cargo.toml",
+                "[package]\nname = 'one'\nedition = '2024'\n[lints.rust]\nunexpected_cfgs = 'allow'",
+            ),
+            ("Cargo.lock", "version = 4\n[[package]]\nname = 'one'\nversion = '0.0.0'"),
+            ("src/main.rs", &main),
+            ("included.rs", r#"fn main() { print!("{} {} {}", cfg!(tokio_unstable), cfg!(own), file!()) }"#),
+        ] {
+            fs::create_dir_all(root.join(name).with_file_name(""))?;
+            fs::write(root.join(name), text)?;
+        }
+        let mut cargo = Command::new(cargo());
+        cargo.env("CARGO_TARGET_DIR", root.join("out")).env("RUSTC_WORKSPACE_WRAPPER", "");
+        let built = build_with(cargo, &root, "release", &["one"])?;
+        assert_eq!(output(&mut Command::new(built.join("one")))?, "true false included.rs");
+        Ok(())
+    }
 }
