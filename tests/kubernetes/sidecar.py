@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import signal
 import socket
 import sys
@@ -215,7 +216,7 @@ def set_up(d: Deployment) -> None:
         target = link.resolve()
         link.unlink()
         link.touch()
-        d.run(f"mount --bind {target} {link}")
+        d.run(f"mount --bind {shlex.quote(str(target))} {link}")
     (d.dir / "resolv.conf").write_text(f"nameserver 127.0.0.1\nnameserver {NODE_IP}\n")
     (d.dir / "server.hcl").write_text(SERVER_CONFIG)
     (d.dir / "www").mkdir()

@@ -37,6 +37,15 @@ pub fn installed(program: &str, argument: &str) -> bool {
     found
 }
 
+/// Whether the host has IPv6. Reports a skip if not.
+pub fn has_ipv6() -> bool {
+    let found = std::net::TcpListener::bind("[::1]:0").is_ok();
+    if !found {
+        skipped("the host has no IPv6");
+    }
+    found
+}
+
 fn clients() -> PathBuf {
     target_directory().join("clients")
 }

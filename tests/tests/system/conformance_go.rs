@@ -5,9 +5,9 @@
 //! `waits forever:` are left out: such a test has no time limit of its own. `PRAETOR_GO_RUN` (a regular expression
 //! of Go's `-run`) runs some tests only. Needs Go and its module registry: without them the test says so and is skipped.
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use harness::{
-    process::{binary, downloading_command},
+    process::{binary, clean_command, downloading_command},
     tools::client,
 };
 use serde::Deserialize;
@@ -64,6 +64,14 @@ fn go_client_suite() -> Result<()> {
     if client("go").is_none() {
         return Ok(());
     }
+    // Go's cache may have been emptied since the installation, and the tests themselves run without an HTTP proxy.
+    let mut download = downloading_command(Path::new("go"));
+    let out = download
+        .args(["list", "-deps", "-test"])
+        .args(PACKAGES.map(|p| p.1))
+        .current_dir(&module)
+        .output()?;
+    ensure!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
     let gaps = gaps(&fs::read_to_string(module.join("known_gaps.tsv"))?)?;
     let scratch = tempfile::tempdir()?;
     let path = search_path(scratch.path())?;
@@ -72,7 +80,7 @@ fn go_client_suite() -> Result<()> {
     let (mut problems, mut counts) = (Vec::new(), BTreeMap::new());
     let mut seen = BTreeSet::new();
     for (name, package, flags) in PACKAGES {
-        let mut command = downloading_command(Path::new("go"));
+        let mut command = clean_command(Path::new("go"));
         command.args(["test", "-count=1", "-json", LIMIT, PARALLEL]).args(flags);
         let endless: Vec<&str> = gaps
             .iter()

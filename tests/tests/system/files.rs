@@ -215,6 +215,7 @@ impl Alone {
     pub(crate) fn start(binary: &Path, args: &[&str], setup: &str) -> Result<Option<Self>> {
         let allowed = Command::new("unshare").args(["-n", "true"]).output();
         if !allowed.is_ok_and(|out| out.status.success()) {
+            harness::tools::skipped("network namespaces need root");
             return Ok(None);
         }
         let mut command = clean_command(Path::new("unshare"));
@@ -244,6 +245,9 @@ impl Alone {
 
 #[test]
 fn wildcard_addresses_are_those_of_both_families() -> Result<()> {
+    if !harness::tools::has_ipv6() {
+        return Ok(());
+    }
     let (binary, dir) = (binary()?, tempfile::tempdir()?);
     let data = dir.path().display().to_string();
     for client in ["0.0.0.0", "::"] {

@@ -6,6 +6,7 @@ use anyhow::{Context, Result, ensure};
 use harness::{
     cluster::wait_for,
     process::{Answer, Child, binary, call, clean_command, free_ports, now},
+    tools::has_ipv6,
 };
 use rustix::process::Signal;
 use rustls::{
@@ -385,8 +386,9 @@ fn all_addresses(agent: &Agent) -> Result<()> {
     };
     let first = hears()?;
     ensure!(first.starts_with("READY=1\n"), "{first}");
-    for at in [local(port), SocketAddr::from((Ipv6Addr::LOCALHOST, port))] {
-        TcpStream::connect(at).with_context(|| at.to_string())?;
+    TcpStream::connect(local(port)).context("IPv4")?;
+    if has_ipv6() {
+        TcpStream::connect((Ipv6Addr::LOCALHOST, port)).context("IPv6")?;
     }
     gateway.signal(Signal::TERM)?;
     let last = hears()?;

@@ -1,8 +1,10 @@
 //! The chart, the image and the control plane on a real Kubernetes node, which `tests/kubernetes/run.py` starts.
 
 use anyhow::{Context, Result, ensure};
-use harness::process::{binary, downloading_command, k8s_binary, packaging_environment, xtask_binary};
-use harness::tools::{envoy, installed, python, skipped};
+use harness::process::{
+    binary, clean_command, downloading_command, k8s_binary, packaging_environment, xtask_binary,
+};
+use harness::tools::{envoy, has_ipv6, installed, python, skipped};
 use std::{
     path::{Path, PathBuf},
     process::{Command, Stdio},
@@ -13,7 +15,7 @@ fn file(name: &str) -> PathBuf {
 }
 
 fn script(name: &str) -> Command {
-    let mut command = downloading_command(&python());
+    let mut command = clean_command(&python());
     command.arg("-B").arg(file(name)).stdin(Stdio::null());
     command
 }
@@ -35,6 +37,7 @@ fn annotated_pods_join_the_mesh_after_helm_install() -> Result<()> {
         return Ok(());
     }
     let Some(envoy) = envoy() else { return Ok(()) };
+    passes(downloading_command(&file("lab")).arg("fetch"))?;
     // The image takes both binaries from one directory.
     binary()?;
     let k8s = k8s_binary()?;
@@ -60,7 +63,7 @@ fn the_sidecar_works_in_a_network_namespace() -> Result<()> {
         return Ok(());
     }
     let tools = [("curl", "--version"), ("dig", "-v"), ("iptables", "--version"), ("openssl", "version")];
-    if !tools.iter().all(|(tool, argument)| installed(tool, argument)) {
+    if !has_ipv6() || !tools.iter().all(|(tool, argument)| installed(tool, argument)) {
         return Ok(());
     }
     let Some(envoy) = envoy() else { return Ok(()) };

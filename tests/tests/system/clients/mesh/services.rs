@@ -397,7 +397,6 @@ fn redirected_connections_find_their_way() -> Result<()> {
         "ip route add 240.0.0.0/4 dev lo src 127.0.0.1 && ip addr add {OUTSIDE}/32 dev lo && ip addr add {CHOSEN}/32 dev lo"
     );
     let Some(alone) = Alone::start(Path::new("sleep"), &["600"], &route)? else {
-        skipped("networks of its own are not allowed here");
         return Ok(());
     };
     alone.within(|| Some(redirected(envoy))).context("the network cannot be entered")?
