@@ -46,13 +46,15 @@ fn profile_directory() -> PathBuf {
     directories.find(|dir| !dir.ends_with("deps") && !dir.ends_with("examples")).unwrap_or(&own).to_owned()
 }
 
+/// Whether cargo was given a target triple, which adds a level to the path of its output.
+fn has_explicit_target() -> bool {
+    profile_directory().with_file_name("").ends_with(env!("TARGET"))
+}
+
 /// Cargo's target directory.
 pub(crate) fn target_directory() -> PathBuf {
     let directory = profile_directory().with_file_name("");
-    match std::env::var_os("CARGO_BUILD_TARGET") {
-        Some(triple) if directory.ends_with(&triple) => directory.with_file_name(""),
-        _ => directory,
-    }
+    if has_explicit_target() { directory.with_file_name("") } else { directory }
 }
 
 /// A command without the variables that cargo sets for the running package. A build script that reads them, as that of `ring` does,
@@ -79,6 +81,9 @@ pub fn build(program: &str, arguments: &[&str]) -> Result<PathBuf> {
     build.args(["build", "--quiet", "--workspace", "--bin", program, "--test", "program"]).args(arguments);
     build.args(["--profile", if profile.ends_with("release") { "release" } else { "test" }]);
     build.arg("--target-dir").arg(target_directory());
+    if has_explicit_target() {
+        build.args(["--target", env!("TARGET")]);
+    }
     let path = profile.join(program);
     let built = build.status().context("cargo cannot be run")?.success() && path.exists();
     ensure!(built, "the program {} cannot be built", path.display());
