@@ -97,6 +97,18 @@ fn a_secondary_decides_by_what_the_primary_knows() -> Result<()> {
     answers(client, &local, 200)?;
     ensure!(ask(primary, "GET", "/v1/kv/shared", "", &local).status == 403, "a local token counts elsewhere");
 
+    // In another datacenter it is anonymous, which lets a proxy find its upstreams there.
+    let remote =
+        |node: &Node, key: &str| ask(node, "GET", &format!("/v1/kv/{key}?dc=dc1"), "", &local).status;
+    manage(primary, "PUT", "/v1/kv/public", &json!(1))?;
+    let rules = json!({"Name": "public", "Rules": "key \"public\" { policy = \"read\" }"});
+    manage(primary, "PUT", "/v1/acl/policy", &rules)?;
+    let anonymous = "/v1/acl/token/00000000-0000-0000-0000-000000000002";
+    manage(primary, "PUT", anonymous, &json!({"Policies": [{"Name": "public"}]}))?;
+    for node in [server, client] {
+        assert_eq!([remote(node, "public"), remote(node, "shared")], [200, 403]);
+    }
+
     // One that is removed in the primary ends in the secondary, too.
     let (_, other) =
         secret(&manage(primary, "PUT", "/v1/acl/token", &json!({"Policies": [{"Name": "reader"}]}))?)?;

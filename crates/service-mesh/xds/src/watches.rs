@@ -388,9 +388,14 @@ fn set_leaf_error(entry: &Weak<Entry>, service: &str, error: Option<Str>) {
     }
 }
 
-/// Logs the first failure of a series, and records a permission error.
+/// Logs the first failure of a series, and records the first permission error.
 fn report_failure(is_failing: &mut bool, input: &Input, error: &RequestError, entry: &Weak<Entry>) {
-    if std::mem::replace(is_failing, true) {
+    let is_denial = matches!(error, RequestError::PermissionDenied(_));
+    let newly_denied = entry.upgrade().filter(|entry| is_denial && !entry.denied.swap(true, Relaxed));
+    if let Some(entry) = &newly_denied {
+        wake(entry, |_| true);
+    }
+    if std::mem::replace(is_failing, true) && newly_denied.is_none() {
         return;
     }
     let what = match input {
@@ -398,14 +403,34 @@ fn report_failure(is_failing: &mut bool, input: &Input, error: &RequestError, en
         Input::Leaf { service, .. } => format!("certificate of {service}"),
         Input::Checks { service, .. } => format!("checks of {service}"),
     };
-    if matches!(error, RequestError::PermissionDenied(_)) {
-        if let Some(entry) = entry.upgrade()
-            && !entry.denied.swap(true, Relaxed)
-        {
-            wake(&entry, |_| true);
-        }
+    if is_denial {
         tracing::warn!(%error, what, "the token of a proxy may not read what the proxy needs");
     } else {
         tracing::debug!(%error, what, "what a proxy needs cannot be read now");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_denial_after_another_failure_is_recorded() {
+        let input = Input::Read { datacenter: None, query: Query::CaRoots, filter: Str::default() };
+        let entry = Arc::new(Entry {
+            input: Arc::new(input.clone()),
+            answer: Mutex::default(),
+            denied: AtomicBool::new(false),
+            leaf_error: Mutex::default(),
+            waiting: Mutex::default(),
+            stop: Shutdown::new(),
+        });
+        let mut is_failing = false;
+        for (error, denied) in
+            [(RequestError::NoPathToDatacenter, false), (RequestError::PermissionDenied("no".into()), true)]
+        {
+            report_failure(&mut is_failing, &input, &error, &Arc::downgrade(&entry));
+            assert_eq!(entry.denied.load(Relaxed), denied);
+        }
     }
 }

@@ -9,7 +9,7 @@ use crate::{
 use runtime::{BoxFuture, Shutdown};
 use std::{sync::Arc, time::Duration};
 use tokio::{task::JoinSet, time::Instant};
-use types::{Outcome, RequestError, Str};
+use types::{Outcome, RequestError, SecretToken, Str};
 
 /// Servers of another datacenter that are asked before it counts as out of reach.
 const REMOTE_TRIES: usize = 3;
@@ -33,11 +33,22 @@ impl Service {
         }
     }
 
+    /// A request as it leaves this datacenter. Others do not know its local tokens, so a request with one becomes anonymous.
+    pub(super) fn without_local_token(&self, mut envelope: Envelope) -> Envelope {
+        if let Some(server) = &self.server
+            && server.hub.load().acl_token_by_secret(envelope.token.expose()).is_some_and(|token| token.local)
+        {
+            envelope.token = SecretToken::default();
+        }
+        envelope
+    }
+
     /// Asks a server of another datacenter, and others there if it does not answer.
     pub(super) async fn ask_remote(&self, remote: &Remote, envelope: Envelope) -> Answer {
         if !remote.is_open() {
             return Err(RequestError::DatacenterUnreachable);
         }
+        let envelope = self.without_local_token(envelope);
         let facts = envelope.body.facts();
         let mut request =
             Forwarded::new(self, envelope, &facts, facts.patience_with_datacenter(&self.config));

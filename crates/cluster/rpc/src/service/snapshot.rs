@@ -97,7 +97,8 @@ impl Service {
                 return self.open_at(&self.servers, None, &self.wire(opening), hold).await;
             };
             if let Some(remote) = self.place(opening.datacenter.as_deref())? {
-                return self.open_at(&remote.servers, Some(&remote.name), &self.wire(opening), hold).await;
+                let request = self.wire(self.without_local_token(opening));
+                return self.open_at(&remote.servers, Some(&remote.name), &request, hold).await;
             }
             if stale && self.lacks_state_for(server, &opening.token) {
                 return self.open_at(&self.servers, None, &self.wire(opening), hold).await;
