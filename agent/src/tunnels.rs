@@ -41,6 +41,10 @@ pub(crate) fn federate(
     }
     let configured = fixed_gateways(&Targets::new(&config.join.primary_gateways))?;
     let node = &config.node;
+    let name = format!("{}.{}", node.name.as_str(), tls::server_name(&node.datacenter, &config.dns.domain));
+    if let Some(why) = tls.missing_tunnel_name(&name) {
+        tracing::warn!("other datacenters cannot reach this server through mesh gateways: {why}");
+    }
     if config.join.primary_gateways.is_empty() && node.datacenter != node.primary_datacenter {
         tracing::warn!(primary = %node.primary_datacenter, "this secondary datacenter has no primary_gateways: it cannot find its primary until it knows a gateway there");
     }

@@ -236,6 +236,14 @@ impl Tls {
         self.material().tunnel_clients.as_ref().map(|_both_sides| ()).ok_or(NO_TUNNELS)
     }
 
+    /// What to do if servers of other datacenters would refuse this server's certificate when they dial `name` through a gateway.
+    pub fn missing_tunnel_name(&self, name: &str) -> Option<String> {
+        let wildcard = name.split_once('.').map(|(_, parent)| format!("*.{parent}")).unwrap_or_default();
+        let covers = |own: &str| own.eq_ignore_ascii_case(name) || own.eq_ignore_ascii_case(&wildcard);
+        let covered = self.own().iter().any(|own| own.names.split(", ").any(covers));
+        (!covered).then(|| format!("the certificate is not valid for {name}; {}", node_name_hint(name)))
+    }
+
     /// Makes a session with a server called `name` over a connection to a mesh gateway, which reads that name and passes everything
     /// else on. The caller sets the deadline.
     ///
@@ -258,6 +266,9 @@ impl Tls {
             match no_way_on(&e) {
                 // The gateway says so, not the server; another gateway may know the way.
                 Some(why) => Refused::Io(io::Error::new(io::ErrorKind::NotFound, why)),
+                None if crate::reason::is_wrong_name(&e) => {
+                    Refused::Tls(format!("{}; {}", Refused::from_handshake(e), node_name_hint(name)))
+                }
                 None => Refused::from_handshake(e),
             }
         })?;
@@ -268,6 +279,13 @@ impl Tls {
         }
         Ok(Box::new(Secure { session, peer }))
     }
+}
+
+/// How to create a certificate for `name`, which is `<node>.server.<datacenter>.<domain>`.
+fn node_name_hint(name: &str) -> String {
+    let mut labels = name.split('.');
+    let (node, datacenter) = (labels.next().unwrap_or_default(), labels.nth(1).unwrap_or_default());
+    format!("add the node name with `praetor tls cert create -server -dc {datacenter} -node {node}`")
 }
 
 /// Whether a certificate carries `server.<some datacenter>.<domain>`.

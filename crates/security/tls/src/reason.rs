@@ -27,6 +27,16 @@ pub(crate) fn no_way_on(e: &io::Error) -> Option<&'static str> {
     }
 }
 
+/// Whether the certificate is for other names than the one that was dialed.
+pub(crate) fn is_wrong_name(e: &io::Error) -> bool {
+    matches!(
+        of_tls(e),
+        Some(Error::InvalidCertificate(
+            CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. }
+        ))
+    )
+}
+
 fn text(e: &Error) -> String {
     match e {
         Error::InvalidCertificate(e) => format!("its certificate is refused: {}", certificate(e)),

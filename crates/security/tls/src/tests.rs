@@ -289,6 +289,26 @@ async fn tunnels_verify_both_sides_whatever_the_settings_say() {
 }
 
 #[tokio::test]
+async fn a_certificate_without_the_node_name_names_the_flag() {
+    let files = Files::new();
+    let server = tls(Settings { federates: true, ..files.strict("a", "a-server") });
+    let (a, b) = tokio::io::duplex(64 << 10);
+    let name = "vm1.server.dc1.consul";
+    let accept = async {
+        let (mut stream, mut head) = (Pipe(a), vec![0; 4]);
+        stream.read_exact(&mut head).await.unwrap();
+        server.accept_rpc(Box::new(stream), head).await.is_ok()
+    };
+    let (accepted, dialed) =
+        tokio::join!(accept, server.connect_tunnel(Box::new(Pipe(b)), name, Lane::Requests));
+    assert!(!accepted);
+    for error in [dialed.err().unwrap().to_string(), server.missing_tunnel_name(name).unwrap()] {
+        assert!(error.ends_with("`praetor tls cert create -server -dc dc1 -node vm1`"), "{error}");
+    }
+    assert_eq!(server.missing_tunnel_name("SERVER.dc1.consul"), None);
+}
+
+#[tokio::test]
 async fn certificates_end_by_the_agents_clock() {
     let files = Files::new();
     let time = clock();
