@@ -13,6 +13,7 @@ use types::{
     Str, Tenancy,
     acl::AclCommand,
     command::{Command, EntryChange, TenancyChanges},
+    entry::ConfigEntry,
     names::DEFAULT,
 };
 
@@ -26,6 +27,18 @@ impl Store {
             return Ok(());
         }
         Err(owner.missing(self.tenancies.partition(owner.partition()).is_some()))
+    }
+
+    fn entry_owner_exists(&self, entry: &ConfigEntry) -> Result<(), Str> {
+        match entry.is_for_all_namespaces() {
+            true => self.owner_exists(&entry.tenancy.node_scope()),
+            false => self.owner_exists(&entry.tenancy),
+        }
+    }
+
+    /// The namespaces of a partition, with the default one.
+    pub fn namespaces_of(&self, partition: &str) -> Vec<Tenancy> {
+        self.tenancies.namespaces(partition).iter().map(|row| Tenancy::new(partition, &row.name)).collect()
     }
 
     /// That whatever a command would bring into being gets an owner that exists. What is removed, replicated or restored is
@@ -43,9 +56,9 @@ impl Store {
                 rows.try_for_each(|owner| self.owner_exists(&owner))
             }
             Command::Kv { tenancy, op } if op.written_key().is_some() => self.owner_exists(tenancy),
-            Command::ConfigEntrySet { entry, .. } => self.owner_exists(&entry.tenancy),
+            Command::ConfigEntrySet { entry, .. } => self.entry_owner_exists(entry),
             Command::EntryChange(change) => match &**change {
-                EntryChange::Set { entry, .. } => self.owner_exists(&entry.tenancy),
+                EntryChange::Set { entry, .. } => self.entry_owner_exists(entry),
                 EntryChange::Delete { .. } => Ok(()),
             },
             Command::Export(command) => self.owner_exists(&command.tenancy()),

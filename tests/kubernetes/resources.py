@@ -203,7 +203,7 @@ def only_a_deleted_resource_deletes_an_entry(release: Release) -> None:
 
 @slow_scenario
 def an_invalid_namespace_affects_no_other_entry(release: Release) -> None:
-    """A destination in the namespace `*`, or in one that cannot exist, only gets a status."""
+    """A named destination in the namespace `*`, or in one that cannot exist, only gets a status."""
     name = PREFIX + "bystander"
     with space(release, "invalid") as here:
         here.apply(resource("ServiceDefaults", name, {"protocol": "http"}))
@@ -219,6 +219,29 @@ def an_invalid_namespace_affects_no_other_entry(release: Release) -> None:
         here.delete(f"servicedefaults/{name}")
         strays = [line for line in controller.log(release).splitlines() if " */" in line or "namespace no/name" in line]
         expect(not strays, f"the controller has used the namespace: {strays}")
+
+
+@slow_scenario
+def intentions_cover_all_namespaces(release: Release) -> None:
+    """The destination `*/*` applies in every namespace, and touches no entry of those."""
+    name = PREFIX + "auditor"
+    with space(release, "wildcard") as here:
+
+        def allowed() -> Json:
+            return release.api.get(f"/v1/connect/intentions/check?source={name}&destination={here.name}/any")["Allowed"]
+
+        here.apply(resource("ServiceDefaults", name, {"protocol": "http"}))
+        here.reaches("servicedefaults", name)
+        before = here.entry("service-defaults", name)
+        expect(not allowed(), "the call is allowed without an intention")
+        sources = [{"name": name, "namespace": "default", "action": "allow"}, {"name": "*", "namespace": "*", "action": "deny"}]
+        here.apply(resource("ServiceIntentions", "all", {"destination": {"name": "*", "namespace": "*"}, "sources": sources}))
+        here.reaches("serviceintentions", "all")
+        expect(allowed(), "the intention does not apply")
+        here.delete("serviceintentions/all")
+        expect(not allowed(), "the intention outlived its resource")
+        expect(here.entry("service-defaults", name) == before, "another entry has changed")
+        here.delete(f"servicedefaults/{name}")
 
 
 @slow_scenario

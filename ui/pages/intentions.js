@@ -5,7 +5,7 @@ import { encode, go, link } from '../address.js';
 import { Failure, ask, live, may, read, scope, settings } from '../api.js';
 import { confirmed, field, h, input, list, overtaken, quantity, replace, select, trouble } from '../dom.js';
 
-/** @typedef {{ SourceName: string, SourceNS: string, SourcePartition?: string, SourcePeer?: string, SourceSamenessGroup?: string, DestinationName: string, Action: string, Permissions?: any[], Precedence: number, Description?: string }} Intention */
+/** @typedef {{ SourceName: string, SourceNS: string, SourcePartition?: string, SourcePeer?: string, SourceSamenessGroup?: string, DestinationNS?: string, DestinationName: string, Action: string, Permissions?: any[], Precedence: number, Description?: string }} Intention */
 /** @typedef {{ Name: string, Namespace?: string, Partition?: string, Peer?: string, SamenessGroup?: string }} Service */
 /** @typedef {Service & { Action?: string, Permissions?: any[], Description?: string, LegacyID?: string, LegacyMeta?: object }} Source as it stands in the entry of the destination */
 /** @typedef {Service & { Kind: string, Sources: Source[], DryRunSources?: Source[], ModifyIndex: number }} Entry */
@@ -39,6 +39,9 @@ function pair(id) {
 
 /** @param {Intention} i */
 export const from = (i) => called({ Name: i.SourceName, Namespace: i.SourceNS, Partition: i.SourcePartition, Peer: i.SourcePeer, SamenessGroup: i.SourceSamenessGroup });
+
+/** @param {Intention} i */
+export const destinationOf = (i) => (i.DestinationNS === '*' ? '*/*' : i.DestinationName);
 
 /** Entries are written in the primary datacenter, so they are compared with what is there. @param {Required<Service>} to */
 const owner = (to) => ({ dc: settings.PrimaryDatacenter || undefined, ns: to.Namespace, partition: to.Partition });
@@ -79,7 +82,7 @@ async function change(caller, to, seen, next) {
     const { entry, old } = await stored(caller, to);
     if (!same(old, seen)) return { now: old };
     const { Name, Namespace, Partition, Peer, SamenessGroup } = source;
-    const fresh = { Name, Namespace: Namespace === destination.Namespace ? undefined : Namespace, Partition: Peer || SamenessGroup || Partition === destination.Partition ? undefined : Partition, Peer: Peer || undefined, SamenessGroup: SamenessGroup || undefined };
+    const fresh = { Name, Namespace: Namespace === destination.Namespace && Namespace !== '*' ? undefined : Namespace, Partition: Peer || SamenessGroup || Partition === destination.Partition ? undefined : Partition, Peer: Peer || undefined, SamenessGroup: SamenessGroup || undefined };
     const others = entry.Sources.filter((s) => s !== old);
     const Sources = !next ? others : old ? entry.Sources.map((s) => (s === old ? { ...old, ...next } : s)) : [...others, { ...fresh, ...next }];
     const params = { ...owner(destination), cas: String(entry.ModifyIndex) };
@@ -99,7 +102,7 @@ export async function setAction(caller, to, Action) {
   const body = { Action, Description: old?.Description };
   // Only the endpoint by ID keeps the ID and metadata of a legacy intention.
   await (old?.LegacyID
-    ? ask(`connect/intentions/${old.LegacyID}`, { method: 'PUT', body: { ...body, SourceName: caller, DestinationName: to, Meta: old.LegacyMeta } })
+    ? ask(`connect/intentions/${old.LegacyID}`, { method: 'PUT', body: { ...body, SourceName: caller, ...(to === '*/*' ? { DestinationNS: '*', DestinationName: '*', SourceNS: old.Namespace, SourceName: old.Name } : { DestinationName: to }), Meta: old.LegacyMeta } })
     : ask('connect/intentions/exact', { method: 'PUT', params: { source: caller, destination: to }, body }));
 }
 
@@ -113,10 +116,10 @@ async function all({ signal, again }) {
   /** @type {ReturnType<typeof list<Intention>>} */
   const rows = list({
     name: 'intentions',
-    key: (i) => `${from(i)}:${i.DestinationName}`,
-    text: (i) => `${from(i)} ${i.DestinationName} ${i.Description || ''}`,
+    key: (i) => `${from(i)}:${destinationOf(i)}`,
+    text: (i) => `${from(i)} ${destinationOf(i)} ${i.Description || ''}`,
     row: (i) => [h(`span.mark.${i.Permissions ? 'warning' : i.Action === 'allow' ? 'passing' : 'critical'}`, null, i.Permissions ? quantity(i.Permissions.length, 'L7 permissions') : i.Action),
-      h('strong', null, link(`intentions/${encode(`${from(i)}:${i.DestinationName}`)}`, `${from(i)} → ${i.DestinationName}`)), h('span.dim', null, `precedence ${i.Precedence}`), h('span.dim', null, i.Description)],
+      h('strong', null, link(`intentions/${encode(`${from(i)}:${destinationOf(i)}`)}`, `${from(i)} → ${destinationOf(i)}`)), h('span.dim', null, `precedence ${i.Precedence}`), h('span.dim', null, i.Description)],
     words: { access: (i, value) => word(i) === value },
     filters: { access: [['allow', 'allow'], ['deny', 'deny'], ['app-aware', 'app aware']] },
     orders: { precedence: (a, b) => b.Precedence - a.Precedence || (a.SourceName < b.SourceName ? -1 : 1), source: (a, b) => (a.SourceName < b.SourceName ? -1 : 1), destination: (a, b) => (a.DestinationName < b.DestinationName ? -1 : 1) },

@@ -5,7 +5,7 @@ import { encode, go, href, link, node, service } from '../address.js';
 import { live, may, read, scope, settings } from '../api.js';
 import { around, elsewhere, known } from '../metrics.js';
 import { confirmed, copy, facts, h, mark, quantity, replace, svg, table, time, trouble, worse } from '../dom.js';
-import { from, setAction } from './intentions.js';
+import { destinationOf, from, setAction } from './intentions.js';
 import { inactivePeers } from './services.js';
 
 /** @typedef {{ CheckID: string, Name: string, Status: string, Output: string, Notes: string, Type: string, ServiceID: string }} Check */
@@ -161,8 +161,8 @@ function topology(found, failing, name, again) {
 function intentions(rows, name) {
   const own = rows.filter((i) => [i.SourceName, i.DestinationName].some((n) => n === name || n === '*'));
   return h('div', null, h('p', null, link(`intentions/create?destination=${encode(name)}`, 'Create intention')),
-    table(['Source', 'Destination', 'Action', 'Precedence'], own.map((i) => [from(i), i.DestinationName,
-      link(`intentions/${encode(`${from(i)}:${i.DestinationName}`)}`, i.Permissions ? quantity(i.Permissions.length, 'L7 permissions') : i.Action), i.Precedence]), `Intentions for ${name}`));
+    table(['Source', 'Destination', 'Action', 'Precedence'], own.map((i) => [from(i), destinationOf(i),
+      link(`intentions/${encode(`${from(i)}:${destinationOf(i)}`)}`, i.Permissions ? quantity(i.Permissions.length, 'L7 permissions') : i.Action), i.Precedence]), `Intentions for ${name}`));
 }
 
 /** @param {any} chain */

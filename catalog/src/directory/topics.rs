@@ -48,6 +48,11 @@ fn groups_of(tenancy: &Tenancy) -> Topic {
     Topic::ConfigKind(tenancy.node_scope(), EntryKind::SamenessGroup)
 }
 
+/// The topic of the `*/*` intentions of a tenancy's partition.
+fn wildcard_intentions(tenancy: &Tenancy) -> Topic {
+    Topic::ConfigKind(tenancy.all_namespaces(), EntryKind::ServiceIntentions)
+}
+
 /// Topics of results that span several services.
 pub(crate) fn any_instance(scope: Scope) -> [Topic; 3] {
     [Topic::Checks(scope.of_nodes()), Topic::Checks(scope.clone()), Topic::ServiceRows(scope)]
@@ -99,7 +104,7 @@ pub fn wake_topics(store: &Store, query: &Query, narrowed: bool) -> SmallVec<[To
         Query::Intentions { tenancy, about: IntentionsAbout::Destination, names } => intention_keys(names)
             .into_iter()
             .map(|key| Topic::ConfigEntry(tenancy.clone(), key))
-            .chain([groups_of(tenancy)])
+            .chain([groups_of(tenancy), wildcard_intentions(tenancy)])
             .collect(),
         Query::Peering(query) => store.peering_topics(query),
         Query::GroupHealth(lookup) => store.group_topics(lookup),
@@ -193,10 +198,17 @@ pub fn topics_of(query: &Query, narrowed: bool) -> SmallVec<[Topic; 2]> {
             ]
         }
         Query::Intentions { tenancy, about: IntentionsAbout::Any, .. } => {
-            smallvec![Topic::ConfigKind(tenancy.clone(), EntryKind::ServiceIntentions)]
+            smallvec![
+                Topic::ConfigKind(tenancy.clone(), EntryKind::ServiceIntentions),
+                wildcard_intentions(tenancy)
+            ]
         }
         Query::Intentions { tenancy, .. } => {
-            smallvec![Topic::ConfigKind(tenancy.clone(), EntryKind::ServiceIntentions), groups_of(tenancy)]
+            smallvec![
+                Topic::ConfigKind(tenancy.clone(), EntryKind::ServiceIntentions),
+                groups_of(tenancy),
+                wildcard_intentions(tenancy)
+            ]
         }
         Query::Chain { tenancy, service } => {
             let mut topics = SmallVec::from_vec(vec![

@@ -346,7 +346,8 @@ impl<W: Write> Builder<W> {
             self.vips.hold(entry.index.create, &scope, &key.name, Reason::Entries, &mut ChangeSet::new());
         }
         self.vips.for_gateways |= key.kind == EntryKind::TerminatingGateway;
-        self.tenancies.insert(entry.tenancy.clone());
+        let is_wildcard = entry.is_for_all_namespaces();
+        self.tenancies.insert(if is_wildcard { entry.tenancy.node_scope() } else { entry.tenancy.clone() });
         self.entry_kinds.entry(entry.tenancy.clone()).or_default().insert(key.kind);
         Record::Entry(Arc::new(entry))
     }

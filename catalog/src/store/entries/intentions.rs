@@ -6,13 +6,14 @@ use service_config::{View, permissions::with_dry_run, sameness::expand_sources};
 use std::sync::Arc;
 use types::{
     Str, Tenancy,
-    entry::{ConfigEntry, EntryBody, EntryKind, IntentionSource},
+    entry::{ConfigEntry, EntryBody, EntryKey, EntryKind, IntentionSource},
+    names::ANY,
     query::{IntentionsAbout, QueryResult},
 };
 
 impl Scoped<EntryTable> {
-    /// The intentions about `owner`'s services, without sources that were not asked for. Except in a listing, sameness groups are
-    /// expanded, so that no proxy or older agent takes a group's source for a local one.
+    /// The intentions about `owner`'s services, including `*/*`, without sources that were not asked for. Except in a listing,
+    /// sameness groups are expanded, so that no proxy or older agent takes a group's source for a local one.
     pub fn read_intentions(
         &self,
         owner: &Tenancy,
@@ -23,16 +24,21 @@ impl Scoped<EntryTable> {
         let among = |names: &[Str], s: &IntentionSource| {
             s.name == "*" || names.iter().any(|name| name.eq_ignore_ascii_case(&s.name))
         };
+        let all = owner.all_namespaces();
+        let wildcard = self.of(&all).and_then(|table| table.get(&EntryKey::new(intentions, ANY)));
+        let wildcard = wildcard.filter(|entry| *owner != all && entry.is_for_all_namespaces());
+        let index =
+            self.read(owner, |t| t.kind_index(intentions)).max(self.read(&all, |t| t.kind_index(intentions)));
         let to = |names: &[Str], keep: &dyn Fn(&IntentionSource) -> bool| {
             let keys = intention_keys(names);
-            let stored = keys.iter().filter_map(|key| self.of(owner)?.get(key));
-            let index = self.read(owner, |t| t.kind_index(intentions));
+            let stored = keys.iter().filter_map(|key| self.of(owner)?.get(key)).chain(wildcard);
             let index = index.max(self.read(&owner.node_scope(), |t| t.kind_index(groups)));
             (stored.filter_map(|entry| self.expanded(entry, keep)).collect(), index)
         };
         let (found, index) = match about {
             IntentionsAbout::Any => {
-                self.read(owner, |t| (t.list(Some(intentions)).cloned().collect(), t.kind_index(intentions)))
+                let own = self.of(owner).into_iter().flat_map(|table| table.list(Some(intentions)));
+                (own.chain(wildcard).cloned().collect(), index)
             }
             IntentionsAbout::Destination => to(names, &|_| true),
             IntentionsAbout::Decision => {

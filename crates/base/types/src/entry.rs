@@ -6,6 +6,7 @@
 //! others is for the state machine.
 
 mod added;
+mod all_namespaces;
 mod api_gateway;
 mod chain;
 mod fields;
@@ -21,6 +22,7 @@ mod service_ref;
 mod traffic;
 mod value;
 
+pub use all_namespaces::{ALL_NAMESPACES_PRECEDENCE, inline_all_namespaces};
 pub use api_gateway::*;
 pub use chain::*;
 pub use gateway::*;
@@ -210,6 +212,9 @@ impl ConfigEntry {
     }
     /// Lowest format that a server must understand to have it.
     pub fn format(&self) -> u8 {
+        if self.is_for_all_namespaces() {
+            return 4;
+        }
         if self.body.has_added_fields()
             || self.uses_traffic_policy()
             || self.uses_sameness_groups()

@@ -110,6 +110,10 @@ impl Tenancy {
     pub fn covers(&self, other: &Self) -> bool {
         self.partition == other.partition && (self.namespace() == "*" || self.namespace == other.namespace)
     }
+    /// The same partition with the namespace `*`.
+    pub fn all_namespaces(&self) -> Self {
+        Self { partition: self.partition.clone(), namespace: Some(Str::new_static(ANY)) }
+    }
     /// The same partition with the default namespace: the owner of nodes.
     pub fn node_scope(&self) -> Self {
         Self { partition: self.partition.clone(), namespace: None }

@@ -3,9 +3,10 @@
 use serde::Serialize;
 use std::{collections::BTreeMap, sync::Arc};
 use types::{
+    Tenancy,
     acl::AclQuery,
     command::Command,
-    entry::{ConfigEntry, EntryKind},
+    entry::{ConfigEntry, EntryKey, EntryKind},
     query::{Query, QueryResult},
     record::{CheckServiceNode, FederationState, RaftIndex},
 };
@@ -82,12 +83,22 @@ fn entries(local: &[Arc<ConfigEntry>], remote: &[Arc<ConfigEntry>]) -> Vec<Comma
         .filter(|(place, e)| ours.get(*place).is_none_or(|o| !o.says_the_same(e)))
         .map(|(_, e)| ConfigEntry::clone(e))
         .collect();
-    let delete: Vec<_> = ours.into_keys().filter(|place| !theirs.contains_key(place)).collect();
+    let delete: Vec<_> = ours.keys().filter(|place| !theirs.contains_key(*place)).cloned().collect();
+    // While an older server makes the leader refuse `*/*`, the entries that stand in for it must stay.
+    let (wildcards, set): (Vec<_>, Vec<_>) = set.into_iter().partition(ConfigEntry::is_for_all_namespaces);
+    let stands_in = |place: &(Tenancy, EntryKey)| {
+        wildcards.iter().any(|wildcard| wildcard.tenancy.covers(&place.0) && wildcard.key() == place.1)
+            && ours.get(place).is_some_and(|entry| entry.is_restricted())
+    };
+    let (set_last, set): (Vec<_>, Vec<_>) =
+        set.into_iter().partition(|e| stands_in(&(e.tenancy.clone(), e.key())));
+    let (delete_last, delete) = delete.into_iter().partition(stands_in);
     // Request limits go last and alone: while an older server makes the leader refuse them, the others still replicate.
     let (limits, set) = set.into_iter().partition(|e| e.kind() == EntryKind::RequestLimit);
     let command = |set, delete| Command::ReplicateConfigEntries { set, delete };
     let mut commands = batches(set, delete, command);
     commands.extend(batches(limits, Vec::new(), command));
+    commands.extend(batches([wildcards, set_last].concat(), delete_last, command));
     commands
 }
 
@@ -209,6 +220,23 @@ mod tests {
         let entries = [entry(EntryKind::RequestLimit, "global"), entry(EntryKind::ServiceDefaults, "web")];
         let plan = super::entries(&[], &entries.map(Arc::new));
         assert_eq!(plan.iter().map(|command| command.facts().format).collect::<Vec<_>>(), [1, 3]);
+    }
+
+    #[test]
+    fn inlined_intentions_stay_until_the_wildcard_entry_is_accepted() {
+        let wildcard =
+            ConfigEntry { tenancy: Tenancy::new("", "*"), ..entry(EntryKind::ServiceIntentions, "*") };
+        let remote = [wildcard, entry(EntryKind::ServiceDefaults, "web")].map(Arc::new);
+        let mut local = remote[..1].to_vec();
+        types::entry::inline_all_namespaces(&mut local, |_| vec![Tenancy::default()]);
+        let shown = |command: &Command| {
+            let Command::ReplicateConfigEntries { set, delete } = command else { panic!("{command:?}") };
+            (command.facts().format, set.len(), delete.len())
+        };
+        assert_eq!(
+            super::entries(&local, &remote).iter().map(shown).collect::<Vec<_>>(),
+            [(1, 1, 0), (4, 1, 1)]
+        );
     }
 
     #[test]

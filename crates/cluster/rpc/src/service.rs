@@ -11,6 +11,7 @@ mod format_report;
 mod formats;
 mod freshness;
 mod login;
+mod older_intentions;
 mod operator;
 mod peering;
 mod primary_tokens;

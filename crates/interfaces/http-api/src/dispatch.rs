@@ -328,7 +328,9 @@ async fn respond(
     }
     if route.rules.owner != Owner::Any && !ctx.is_default_tenancy() {
         let reads = *ctx.method == Method::GET;
-        let all = route.rules.owner == Owner::ExistsOrAll && reads && ctx.all_namespaces();
+        let owner = route.rules.owner;
+        let all = (owner == Owner::ExistsOrWildcard || owner == Owner::ExistsOrAll && reads)
+            && ctx.all_namespaces();
         let tenancy = if all { ctx.tenancy().node_scope() } else { ctx.tenancy() };
         // A read finds nothing in a namespace that is yet to be created, and imported rows are in the peer's namespaces.
         let may_exist =

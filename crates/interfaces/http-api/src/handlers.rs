@@ -73,6 +73,8 @@ const SERVERS: Rules = Rules {
 };
 /// The same for a listing that accepts `ns=*`.
 const LISTING: Rules = Rules { owner: Owner::ExistsOrAll, ..SERVERS };
+/// Asks the servers about config entries.
+const ENTRIES: Rules = Rules { owner: Owner::ExistsOrWildcard, ..SERVERS };
 /// Asks the servers about partitions, namespaces, or what stands above them.
 const OWNERS: Rules = Rules { owner: Owner::Any, ..SERVERS };
 /// The agent's own affair.
@@ -199,8 +201,8 @@ pub(crate) const TABLE: &[Route] = routes! {
     LISTING   "/v1/catalog/node-services/" => Get THERE Read(catalog::node_services, catalog::show, Meta::ConsistencyAlways);
     SERVERS   "/v1/catalog/gateway-services/" => Get THERE Read(catalog::gateway_services, catalog::show, Meta::ConsistencyAlways);
 
-    SERVERS   "/v1/config" => Put THERE wait(config::put);
-    LISTING   "/v1/config/" => Get THERE Read(config::get, config::show, Meta::Index), Delete THERE wait(config::delete);
+    ENTRIES   "/v1/config" => Put THERE wait(config::put);
+    ENTRIES   "/v1/config/" => Get THERE Read(config::get, config::show, Meta::Index), Delete THERE wait(config::delete);
     SERVERS   "/v1/exported-services" => Get THERE wait(exports::list);
     SERVERS   "/v1/imported-services" => Get THERE wait(exports::imported);
     SERVERS   "/api/multicluster/v2/" =>
@@ -212,7 +214,7 @@ pub(crate) const TABLE: &[Route] = routes! {
         Get THERE Read(connect::configuration, connect::show, Meta::None),
         Put THERE wait(connect::configure);
     SERVERS   "/v1/connect/ca/roots" => Get THERE Read(connect::roots, connect::show, Meta::Index);
-    SERVERS   "/v1/connect/intentions" =>
+    LISTING   "/v1/connect/intentions" =>
         Get THERE Read(intentions::list, intentions::show, Meta::IndexAlways),
         Post THERE wait(intentions::create);
     SERVERS   "/v1/connect/intentions/" =>

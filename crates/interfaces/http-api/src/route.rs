@@ -96,6 +96,8 @@ pub(crate) enum Owner {
     Exists,
     /// The same, but a GET may name all namespaces of a partition with `*`.
     ExistsOrAll,
+    /// The same for every method, because intentions can be stored for all namespaces.
+    ExistsOrWildcard,
     /// Nothing: the request is about them, or they mean nothing to it.
     Any,
 }

@@ -33,7 +33,7 @@ impl Controller<'_> {
         if kinds.is_empty() {
             return true;
         }
-        // Invalid resources only get a status: their namespace may be a mistake, such as `*`.
+        // Invalid resources only get a status: their namespace may be a mistake.
         let is_listed = self.cache.has_namespace(namespace)
             || kinds.iter().flat_map(|(_, resources)| resources).any(|resource| resource.needs_listing());
         let shared = if is_listed { self.list(namespace, true).await } else { Ok(Vec::new()) };

@@ -301,6 +301,13 @@ impl Authorizer {
             || self.zones.iter().any(|(zone, _)| test(&of_zone(zone)))
     }
 
+    /// Whether every name has this level in every namespace of a partition, including those that do not exist yet.
+    pub(crate) fn allows_in_all_namespaces(&self, resource: Resource, level: Level, partition: &str) -> bool {
+        let allows = |tenancy: &Tenancy| self.allows_prefix(resource, level, tenancy, "");
+        // Only the empty prefix matches this name.
+        allows(&Tenancy::new(partition, "\0")) && !self.anywhere(Some(partition), |tenancy| !allows(tenancy))
+    }
+
     /// Whether the token has this level of an unlabelled resource in any namespace of any partition.
     pub(crate) fn allows_anywhere(&self, resource: Resource, level: Level) -> bool {
         self.anywhere(None, |tenancy| self.allows(resource, level, tenancy, None))

@@ -12,7 +12,10 @@ use crate::{
         sees_namespace, sees_node, sees_partition, sees_query, sees_result, sees_service,
     },
     scope,
-    writes::{Refused, acl, deregister, entry_write, kv, namespace, prepared, register, set_entry, txn},
+    writes::{
+        Refused, acl, change_entry, deregister, entry_write, kv, namespace, prepared, register, set_entry,
+        txn,
+    },
 };
 use catalog::{Store, spans_namespaces};
 use std::sync::Arc;
@@ -423,12 +426,12 @@ pub fn check(store: &Store, caller: &Caller, command: &Command) -> Result<(), Re
         }
         Command::ConfigEntrySet { entry, .. } => set_entry(store, caller, entry)?,
         Command::ConfigEntryDelete { tenancy, kind, name, .. } => {
-            caller.require(&entry_write(*kind, tenancy, name)?)?;
+            change_entry(caller, *kind, tenancy, name)?;
         }
         Command::EntryChange(change) => match &**change {
             EntryChange::Set { entry, .. } => set_entry(store, caller, entry)?,
             EntryChange::Delete { tenancy, kind, name, .. } => {
-                caller.require(&entry_write(*kind, tenancy, name)?)?;
+                change_entry(caller, *kind, tenancy, name)?;
             }
         },
         Command::Export(command) => {

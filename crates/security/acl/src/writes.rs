@@ -325,13 +325,24 @@ fn other_partitions(entry: &ConfigEntry) -> BTreeSet<Tenancy> {
     out
 }
 
-pub(crate) fn set_entry(store: &Store, caller: &Caller, entry: &ConfigEntry) -> Checked {
-    let permission = entry_write(entry.kind(), &entry.tenancy, &entry.name)?;
-    if permission.resource == Resource::Intention && entry.name == "*" {
-        let all = caller.rights.allows_prefix(Resource::Intention, Level::Write, &entry.tenancy, "");
-        return if all { Ok(()) } else { Err(caller.denied(&permission)) };
+/// Authorizes writing or deleting an entry. Wildcard intentions need the permission for every service that they cover.
+pub(crate) fn change_entry(caller: &Caller, kind: EntryKind, tenancy: &Tenancy, name: &str) -> Checked {
+    let permission = entry_write(kind, tenancy, name)?;
+    if kind != EntryKind::ServiceIntentions || name != "*" {
+        return caller.require(&permission);
     }
-    caller.require(&permission)?;
+    let all = match tenancy.namespace() {
+        "*" => caller.rights.allows_in_all_namespaces(Resource::Intention, Level::Write, tenancy.partition()),
+        _ => caller.rights.allows_prefix(Resource::Intention, Level::Write, tenancy, ""),
+    };
+    if all { Ok(()) } else { Err(caller.denied(&permission)) }
+}
+
+pub(crate) fn set_entry(store: &Store, caller: &Caller, entry: &ConfigEntry) -> Checked {
+    change_entry(caller, entry.kind(), &entry.tenancy, &entry.name)?;
+    if entry.kind() == EntryKind::ServiceIntentions && entry.name == "*" {
+        return Ok(());
+    }
     // A gateway answers for the services that it names, in whichever partition they are.
     for partition in other_partitions(entry) {
         caller.require(&Permission { tenancy: partition, ..Permission::of(Resource::Mesh, Level::Write) })?;

@@ -143,6 +143,33 @@ mod tests {
     }
 
     #[test]
+    fn intentions_for_all_namespaces_decide_last() {
+        let written = serde_json::json!({ "Kind": "service-intentions", "Name": "*", "Namespace": "*", "Sources": [
+            { "Name": "*", "Namespace": "*", "Action": "deny" },
+            { "Name": "*", "Action": "allow" },
+            { "Name": "web", "Namespace": "shop", "Action": "allow" },
+        ] });
+        let wildcard = crate::read(&written).unwrap();
+        let own = entry("*", serde_json::json!([{ "Name": "db", "Action": "deny" }]));
+        for (namespace, name, wanted) in [
+            ("", "db", "default/db => default/* (Precedence: 6, Action: DENY)"),
+            ("shop", "web", "shop/web => */* (Precedence: 3, Action: ALLOW)"),
+            ("", "web", "default/* => */* (Precedence: 2, Action: ALLOW)"),
+            ("shop", "cart", "*/* => */* (Precedence: 1, Action: DENY)"),
+        ] {
+            let text = decide([&wildcard, &own], (&Tenancy::new("", namespace), name)).unwrap().text;
+            assert!(text.ends_with(wanted), "{text}");
+        }
+        let jwt = serde_json::json!({ "Providers": [{ "Name": "okta" }] });
+        for (key, value) in [("Name", "db".into()), ("JWT", jwt)] {
+            let mut wrong = written.clone();
+            wrong[key] = value;
+            let error = crate::read(&wrong).unwrap_err().to_string();
+            assert!(error.starts_with(key) && error.contains("wildcard namespace"), "{error}");
+        }
+    }
+
+    #[test]
     fn sources_have_owners() {
         let db = entry(
             "db",

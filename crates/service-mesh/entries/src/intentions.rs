@@ -96,7 +96,7 @@ impl<'a> Intention<'a> {
     /// Whether it may decide about connections to a service.
     pub fn is_to(&self, owner: &Tenancy, name: &str) -> bool {
         let own = &self.entry.name;
-        self.entry.tenancy == *owner && (own == "*" || own.eq_ignore_ascii_case(name))
+        self.entry.tenancy.covers(owner) && (own == "*" || own.eq_ignore_ascii_case(name))
     }
 }
 
@@ -138,7 +138,7 @@ impl Pair {
 
     /// What an intention says of the two, from what somebody wants of it.
     fn says(&self, wanted: &IntentionSource) -> IntentionSource {
-        let own = |part: &str, of_destination: &str| match part == of_destination {
+        let own = |part: &str, of_destination: &str| match part == of_destination && part != "*" {
             true => Str::default(),
             false => Str::new(part),
         };

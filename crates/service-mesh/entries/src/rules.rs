@@ -51,7 +51,7 @@ pub(crate) fn normalize(entry: &mut ConfigEntry) {
         }
         EntryBody::Mesh(_) => entry.name = Str::new_static(MESH_NAME),
         EntryBody::ServiceRouter(b) => chain::normalize_router(b),
-        EntryBody::ServiceIntentions(b) => intention::normalize(&entry.name, b),
+        EntryBody::ServiceIntentions(b) => intention::normalize(&entry.name, &entry.tenancy, b),
         EntryBody::IngressGateway(b) => gateway::normalize_ingress(b),
         EntryBody::JwtProvider(b) => jwt::normalize(b),
         EntryBody::RequestLimit(b) => request_limit::normalize(b),

@@ -64,7 +64,11 @@ impl Upstreams<'_> {
             let Some(destination) = &body.destination else { continue };
             let allowed = match destination.direct {
                 true => self.may_dial(own, &entry.name),
-                false => intentions.allow((tenancy, own), &entry.name, self.clusters.around.default_allow),
+                false => intentions.allow(
+                    (tenancy, own),
+                    (tenancy, &entry.name),
+                    self.clusters.around.default_allow,
+                ),
             };
             // No gateway is there to refuse the caller of a direct one, so its own proxy must.
             if allowed || destination.direct {

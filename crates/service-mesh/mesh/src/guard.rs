@@ -74,8 +74,7 @@ impl Guard {
         let mut providers = Providers::load(around, inputs, tenancy, jwts(found), out)?;
         providers.extend(around, inputs, tenancy, jwts(dry_run.as_deref().unwrap_or_default()), true, out)?;
         let plan = |entries: &[Arc<ConfigEntry>]| {
-            let (partition, all) = (tenancy.partition(), intentions::all(entries));
-            Access::new(chain, partition, around.default_allow, &providers.issuers, &all)
+            Access::new(chain, tenancy, around.default_allow, &providers.issuers, &intentions::all(entries))
         };
         let (plan, shadow) = (plan(found), dry_run.as_deref().map(plan));
         let mut rbac = some(json!({ "shadow_rules": shadow.map(|shadow| providers.writer.rules(&shadow)) }));

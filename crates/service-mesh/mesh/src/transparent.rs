@@ -1,6 +1,9 @@
 //! Connections of the application that the machine sends to the proxy, wherever they were meant to go.
 
+mod allowed;
 mod matcher;
+
+pub(crate) use allowed::Intentions;
 
 use crate::{
     access_log,
@@ -14,17 +17,11 @@ use crate::{
     sidecar::named_ports::Called,
     upstream::{Upstreams, named, owner},
 };
-use entries::intentions;
 use serde_json::{Value as Json, json};
 use service_config::chain::{Chain, Overrides};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
-    sync::Arc,
-};
+use std::{collections::BTreeSet, net::IpAddr};
 use types::{
     ServiceName, Str, Tenancy,
-    entry::ConfigEntry,
     names::{SERVER_SERVICE, fold},
     query::{IntentionsAbout, Query, QueryResult, VirtualAddresses},
     record::ServiceProxy,
@@ -34,37 +31,6 @@ use types::{
 const PORT: i64 = 15_001;
 /// Connections go where they were meant to.
 pub(crate) const ORIGINAL: &str = "original-destination";
-
-/// Intentions by destination.
-#[derive(Default)]
-pub(crate) struct Intentions<'a>(BTreeMap<Str, &'a Arc<ConfigEntry>>);
-
-impl Intentions<'_> {
-    /// Whether a service may call another one, or could with some requests.
-    pub(crate) fn allow(&self, source: (&Tenancy, &str), destination: &Str, default: bool) -> bool {
-        let names = [fold(destination), Str::new_static("*")];
-        let about: Vec<_> = names.iter().filter_map(|name| self.0.get(name)).map(|e| Arc::clone(e)).collect();
-        let all = intentions::all(&about);
-        let first = all.iter().find(|intention| intention.is_from(source.0, source.1));
-        first.map_or(default, |i| !i.source.permissions.is_empty() || i.source.action == "allow")
-    }
-}
-
-/// Services of other owners that intentions name and let a service call. What is open to all is not followed that far.
-fn allowed_elsewhere<'a>(
-    source: (&'a Tenancy, &'a str),
-    entries: &'a [Arc<ConfigEntry>],
-) -> impl Iterator<Item = (&'a Tenancy, &'a Str)> {
-    let far = entries.iter().filter(move |entry| entry.tenancy != *source.0 && entry.name != "*");
-    let mut by_owner = BTreeMap::<&Tenancy, Intentions<'a>>::new();
-    for entry in entries {
-        by_owner.entry(&entry.tenancy).or_default().0.insert(fold(&entry.name), entry);
-    }
-    far.filter(move |entry| {
-        by_owner.get(&entry.tenancy).is_some_and(|own| own.allow(source, &entry.name, false))
-    })
-    .map(|entry| (&entry.tenancy, &entry.name))
-}
 
 /// Tells a listener where a connection was meant to go before it was redirected.
 pub(crate) fn original_destination() -> Json {
@@ -103,8 +69,7 @@ impl Upstreams<'_> {
         else {
             return;
         };
-        let here = found.iter().filter(|entry| entry.tenancy == *tenancy);
-        let intentions = Intentions(here.map(|entry| (fold(&entry.name), entry)).collect());
+        let intentions = Intentions::new(found);
         let explicit = |of: &Tenancy, name: &Str| {
             proxy
                 .upstreams
@@ -122,13 +87,19 @@ impl Upstreams<'_> {
         let mut by_port = Vec::new();
         let (source, default) = ((tenancy, own.as_str()), self.clusters.around.default_allow);
         let services = names.keys().filter(|name| *name != SERVER_SERVICE);
-        let near =
-            services.filter(|name| intentions.allow(source, name, default)).map(|name| (tenancy, name));
-        let far = allowed_elsewhere(source, found);
-        for (of, name) in near.chain(far) {
-            // The own service and explicit upstreams have no virtual address here, but their instances can be dialed by IP.
+        let near = services
+            .filter(|name| intentions.allow(source, (tenancy, name), default))
+            .map(|name| (tenancy, name));
+        let far = intentions.allowed_elsewhere(inputs, source);
+        for (of, name) in near.chain(far.iter().map(|(of, name)| (of, name))) {
+            let query = Query::Chain { tenancy: of.clone(), service: ServiceName::from(name.clone()) };
+            let has_cluster_ip = |answer: &QueryResult| matches!(answer, QueryResult::Chain(parts) if parts.addresses.as_ref().is_some_and(|a| !a.manual.is_empty()));
+            // Explicit upstreams have no virtual address here, nor has the own service outside Kubernetes, but their instances can be
+            // dialed by IP.
             let is_own = of == tenancy && fold(name) == fold(own);
-            if is_own || explicit(of, name) {
+            if explicit(of, name)
+                || is_own && !inputs.read(query.clone()).as_deref().is_some_and(has_cluster_ip)
+            {
                 // Most services never dial their own instances, and are spared that watch.
                 if let Some(Ok(chain)) = self.clusters.chain(of, name, &Str::default(), &overrides)
                     && (!is_own
@@ -139,7 +110,6 @@ impl Upstreams<'_> {
                 }
                 continue;
             }
-            let query = Query::Chain { tenancy: of.clone(), service: ServiceName::from(name.clone()) };
             let Some(answer) = inputs.read(query) else { continue };
             let QueryResult::Chain(parts) = &*answer else { continue };
             let Some(addresses) = &parts.addresses else { continue };

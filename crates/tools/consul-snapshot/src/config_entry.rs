@@ -78,10 +78,8 @@ fn text(json: &Json, key: &str) -> Str {
 
 fn add(json: &Json, tenancy: &Tenancy, index: RaftIndex, out: &mut Output<'_>) -> Result<()> {
     let read = api::entry::decode(json).map_err(|e| e.to_string()).and_then(|mut entry| {
-        if tenancy.namespace() == ANY {
-            return Err(
-                "a wildcard namespace is not supported; default_intention_policy applies instead".to_owned()
-            );
+        if tenancy.namespace() == ANY && entry.kind() != EntryKind::ServiceIntentions {
+            return Err("only intentions can have a wildcard namespace".to_owned());
         }
         entries::prepare_stored(&mut entry).map_err(|e| e.to_string())?;
         Ok(entry)
@@ -91,7 +89,7 @@ fn add(json: &Json, tenancy: &Tenancy, index: RaftIndex, out: &mut Output<'_>) -
         Err(reason) => reason,
     };
     let (kind, name) = (text(json, "Kind"), text(json, "Name"));
-    if kind == EntryKind::ServiceIntentions.as_str() && tenancy.namespace() != ANY {
+    if kind == EntryKind::ServiceIntentions.as_str() && (tenancy.namespace() != ANY || name == ANY) {
         reason.insert_str(0, "replaced by intentions that deny every source: ");
         let mut entry = ConfigEntry {
             tenancy: tenancy.clone(),

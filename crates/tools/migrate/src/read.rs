@@ -15,7 +15,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use types::{entry::EntryKind, txn::TXN_OPS_MAX};
+use types::{entry::EntryKind, names::ANY, txn::TXN_OPS_MAX};
 
 /// Policies or auth methods that are read at once.
 const DETAILS_AT_ONCE: usize = 8;
@@ -67,6 +67,11 @@ pub(crate) async fn read(
                     reader.keys(scope, prefix).await?;
                 }
             }
+        }
+    }
+    if profile.tenancy && group == Group::Config {
+        for partition in scopes.iter().filter(|scope| scope.namespace.is_empty()) {
+            reader.wildcard_intentions(profile, &Scope::new(&partition.partition, ANY)).await?;
         }
     }
     Ok((reader.listing, reader.watches))
@@ -121,6 +126,24 @@ impl<'a> Reader<'a> {
     async fn objects(&mut self, kind: Kind, path: &str, scope: &Scope) -> Result<(), Error> {
         let rows = self.rows(path, scope).await?;
         self.add(kind, scope, rows);
+        Ok(())
+    }
+
+    /// The `*/*` intentions of a partition, which only a listing of all namespaces has.
+    async fn wildcard_intentions(&mut self, profile: &Profile, scope: &Scope) -> Result<(), Error> {
+        let path = "/v1/config/service-intentions";
+        let answer = self.cluster.get(path, scope.params()).await?;
+        // Releases without such listings cannot store the entry either.
+        if profile.praetor && answer.status == 400 {
+            return Ok(());
+        }
+        let rows: Option<Vec<Value>> = self.cluster.decode(path, &answer)?;
+        self.watch(path.into(), scope.params(), &answer);
+        self.add(
+            Kind::Config,
+            scope,
+            rows.into_iter().flatten().filter(|row| row["Namespace"] == ANY).collect(),
+        );
         Ok(())
     }
 

@@ -195,3 +195,41 @@ fn an_api_gateway_lists_its_own_routes_and_no_keys() -> Result<()> {
     ensure!(get(server, "/v1/config/inline-certificate", &edge)? == json!([]));
     Ok(())
 }
+
+#[test]
+fn intentions_for_all_namespaces_need_the_permission_in_each() -> Result<()> {
+    let cluster = datacenter()?;
+    let (server, client) = (&cluster.nodes[0], &cluster.nodes[3]);
+    manage(server, "PUT", "/v1/namespace", &json!({ "Name": "shop" }))?;
+    let within = |block: &str, level: &str| {
+        format!(r#"{block} {{ service_prefix "" {{ policy = "read" intentions = "{level}" }} }}"#)
+    };
+    let everywhere = within(r#"namespace_prefix """#, "write");
+    let (_, admin) = token(server, "admin", &everywhere)?;
+    let entry = json!({ "Kind": "service-intentions", "Name": "*", "Namespace": "*",
+        "Sources": [{ "Name": "*", "Namespace": "*", "Action": "allow" }] })
+    .to_string();
+    let path = "/v1/config/service-intentions/*?ns=*";
+    let allowed = || get(client, "/v1/connect/intentions/check?source=web&destination=shop/cart", &admin);
+    ensure!(allowed()?["Allowed"] == false);
+    ensure!(ask(client, "PUT", "/v1/config?ns=*", &entry, &admin).status == 200);
+    ensure!(allowed()?["Allowed"] == true);
+    ensure!(get(client, path, &admin)?["Sources"][0]["Precedence"] == 1);
+    for listing in ["/v1/connect/intentions?ns=shop", "/v1/connect/intentions?ns=*"] {
+        ensure!(get(client, listing, &admin)?[0]["DestinationNS"] == "*", "{listing}");
+    }
+
+    let partial = [
+        within(r#"namespace "default""#, "write"),
+        format!("{everywhere}\n{}", within(r#"namespace "shop""#, "read")),
+        format!("{everywhere}\n{}", within(r#"namespace_prefix "future-""#, "read")),
+    ];
+    for (i, rules) in partial.iter().enumerate() {
+        let (_, token) = token(server, &format!("partial-{i}"), rules)?;
+        ensure!(ask(client, "PUT", "/v1/config", &entry, &token).status == 403, "{rules}");
+        ensure!(ask(client, "DELETE", path, "", &token).status == 403, "{rules}");
+    }
+    ensure!(ask(client, "DELETE", path, "", &admin).status == 200);
+    ensure!(allowed()?["Allowed"] == false);
+    Ok(())
+}

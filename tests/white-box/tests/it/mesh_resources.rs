@@ -17,7 +17,7 @@ use types::{
     Str, Tenancy,
     ca::{CaConfig, CaProviderState, CaRoot, ServiceLeaf, SignedLeaf},
     command::{Command, CommandResponse},
-    record::ExposePath,
+    record::{ExposePath, Namespace},
 };
 
 const CLUSTER: &str = "11111111-2222-3333-4444-555555555555";
@@ -511,5 +511,36 @@ fn a_config_entry_lets_instances_be_dialed_by_ip() -> Result<()> {
     let deny = json!([{ "Name": "web", "Action": "deny" }]);
     ensure!(world.write(&json!({ "Kind": "service-intentions", "Name": "*", "Sources": deny }))?);
     assert!(dialed(&world)?.is_empty());
+    Ok(())
+}
+
+#[test]
+fn wildcard_intentions_lead_a_transparent_proxy_to_other_namespaces() -> Result<()> {
+    let mut world = World::new();
+    for name in ["shop", "bank"] {
+        let row = Namespace { partition: "default".into(), name: name.into(), ..Default::default() };
+        world.apply(false, &Command::NamespaceSet(Box::new(row)));
+        let service =
+            json!({ "ID": "api", "Service": "api", "Namespace": name, "Connect": { "Native": true } });
+        let body = json!({ "Node": name, "Address": "10.0.0.2", "Service": service });
+        let register = api::request::register(body.to_string().as_bytes())?;
+        ensure!(world.apply(false, &Command::Register(Box::new(register))) == CommandResponse::Ok);
+    }
+    let proxy = json!({ "DestinationServiceName": "web", "Mode": "transparent" });
+    let sidecar =
+        json!({ "ID": "p", "Service": "p", "Kind": "connect-proxy", "Port": 21000, "Proxy": proxy });
+    world.register(false, "web", "10.0.0.1", sidecar)?;
+    for (namespace, action, reached) in
+        [("shop", "allow", &["shop"][..]), ("*", "allow", &["bank", "shop"]), ("shop", "deny", &["bank"])]
+    {
+        let sources = json!([{ "Name": "web", "Namespace": "default", "Action": action }]);
+        let entry =
+            json!({ "Kind": "service-intentions", "Name": "*", "Namespace": namespace, "Sources": sources });
+        ensure!(world.write(&entry)?);
+        let clusters = shown(&world.configured("p")?)["Cluster"].take();
+        let names = clusters.as_object().into_iter().flat_map(Map::keys);
+        let found: Vec<_> = names.filter_map(|name| name.strip_prefix("api.")?.split('.').next()).collect();
+        assert_eq!(found, reached, "{entry}");
+    }
     Ok(())
 }

@@ -18,6 +18,11 @@ impl ConfigEntry {
         self.meta.contains_key(RESTRICTED_KEY)
     }
 
+    /// Marks it as standing in for data of this format.
+    pub(super) fn mark_restricted(&mut self, format: u8) {
+        self.meta.insert(Str::new_static(RESTRICTED_KEY), format!("format {format}").into());
+    }
+
     /// The form for an agent of format `reader`: without the fields that it cannot hold, and admitting nobody if one of them is
     /// critical. `None` if the agent can have the entry as it is, or if the kind has no such form.
     pub fn restricted_for(&self, reader: u8) -> Option<Self> {
@@ -27,12 +32,17 @@ impl ConfigEntry {
             return None;
         }
         let mut restricted = codec::without_newer(reader, self).ok()?;
-        restricted.meta.insert(Str::new_static(RESTRICTED_KEY), format!("format {}", needs.format).into());
+        restricted.mark_restricted(needs.format);
         (!is_critical || restricted.close()).then_some(restricted)
     }
 
     /// Makes the entry admit nobody, if its kind can express that.
     fn close(&mut self) -> bool {
+        let lowest = match self.name.as_str() {
+            _ if self.is_for_all_namespaces() => 1,
+            ANY => 4,
+            _ => 7,
+        };
         match &mut self.body {
             EntryBody::ServiceIntentions(body) => {
                 let deny =
@@ -51,7 +61,7 @@ impl ConfigEntry {
                         partition,
                         peer,
                         sameness_group,
-                        precedence: if self.name == ANY { 4 } else { 7 },
+                        precedence: lowest,
                         source_type: "consul".into(),
                         ..Default::default()
                     })

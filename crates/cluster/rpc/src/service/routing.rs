@@ -1,6 +1,6 @@
 //! Who answers a request, and the ways there.
 
-use super::{ServerSide, Service, export_resources, failover::Forwarded};
+use super::{ServerSide, Service, export_resources, failover::Forwarded, older_intentions::Inlining};
 use crate::{
     Reader as _,
     envelope::{Body, Envelope, lists_all_kinds},
@@ -222,12 +222,17 @@ impl Service {
                     return Box::pin(self.entry_with_resources(partition, options));
                 }
                 let all_kinds = lists_all_kinds(&query);
+                let inlining = Inlining::of(&query, format);
                 let found = self.query(query, options);
                 Box::pin(async move {
                     let mut found = found.await?;
                     // One entry of an unknown kind would make the whole list undecodable.
                     if all_kinds && let QueryResult::ConfigEntries(rows) = &mut found.result {
                         rows.retain(|entry| entry.kind().format() <= format);
+                    }
+                    if let (Some(inlining), QueryResult::ConfigEntries(rows)) = (inlining, &mut found.result)
+                    {
+                        inlining.apply(&server.hub.load(), rows);
                     }
                     Ok(Response::Query(found))
                 })

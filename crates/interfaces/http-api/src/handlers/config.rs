@@ -39,11 +39,7 @@ pub(crate) fn get(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
     let tenancy = if is_of_partition { ctx.tenancy().node_scope() } else { ctx.tenancy() };
     let query = match kind {
         Some(kind) if !name.is_empty() => {
-            if ctx.all_namespaces() {
-                return Err(HttpError::bad_request(
-                    "The wildcard namespace is only valid for listing config entries",
-                ));
-            }
+            check_wildcard(ctx, kind)?;
             options.filter = None;
             let query = Query::ConfigEntry { tenancy, kind, name: Str::new(name) };
             let shape = Shape::Entry { partition: ctx.names_partition(), namespace: ctx.names_namespace() };
@@ -61,6 +57,16 @@ pub(crate) fn get(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
     Ok(Read::plain(query, options))
 }
 
+/// Refuses `ns=*` for a single entry, except for intentions.
+fn check_wildcard(ctx: &Ctx<'_>, kind: EntryKind) -> Result<(), HttpError> {
+    if ctx.all_namespaces() && kind != EntryKind::ServiceIntentions {
+        return Err(HttpError::bad_request(
+            "The wildcard namespace is only valid for listing config entries, and for service-intentions",
+        ));
+    }
+    Ok(())
+}
+
 /// The kind of a word, or what clients are told.
 fn known(word: &str) -> Result<EntryKind, String> {
     EntryKind::parse(word).ok_or_else(|| EntryError::UnknownKind(word.to_owned()).to_string())
@@ -72,6 +78,7 @@ pub(crate) fn put<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<Rep
         let body = api::decode::first_value(&body).map_err(|e| refuse(e.to_string()))?;
         let mut entry =
             api::entry::decode_for(&body.to_value(), &ctx.tenancy()).map_err(|e| refuse(e.to_string()))?;
+        check_wildcard(ctx, entry.kind())?;
         let cas = cas(ctx)?;
         let done = match older_clients::take_key(&mut entry) {
             true => set_with_stored_fields(ctx, &entry, cas).await?,
@@ -130,6 +137,7 @@ pub(crate) fn delete<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result
         if kind == EntryKind::BoundApiGateway {
             return Err(HttpError::forbidden(CONTROLLER_ONLY));
         }
+        check_wildcard(ctx, kind)?;
         let cas = cas(ctx)?;
         let command = Command::ConfigEntryDelete { tenancy: ctx.tenancy(), kind, name: Str::new(name), cas };
         let done = write(ctx, command).await?;

@@ -13,7 +13,7 @@ use super::acl::uuid;
 use crate::{
     context::Ctx,
     error::HttpError,
-    options::{Family, query_options},
+    options::{Family, query_options, spanning},
     read::Read,
     reply::Reply,
 };
@@ -133,7 +133,12 @@ fn one(intention: Intention<'_>) -> Reply {
 pub(crate) fn list(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
     let mut options = query_options(ctx, Family::Other)?;
     let expression = options.filter.take().unwrap_or_default();
-    Ok(Read { expression, ..Read::plain(any(&ctx.tenancy()), options) })
+    let (tenancy, kind) = (ctx.tenancy(), Some(EntryKind::ServiceIntentions));
+    let query = match ctx.all_namespaces() {
+        true => spanning(ctx, Query::ConfigEntries { tenancy, kind }),
+        false => any(&tenancy),
+    };
+    Ok(Read { expression, ..Read::plain(query, options) })
 }
 
 pub(crate) fn matching(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
@@ -269,7 +274,9 @@ pub(crate) fn exact<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
             Err(refused) if refused.status == StatusCode::FORBIDDEN => {
                 // Who may know of the source may know of this one, and is told nothing if there is none.
                 let all = all_entries(ctx, ctx.datacenter(), &pair.tenancy).await.map_err(bare)?;
-                let own = |entry: &Arc<ConfigEntry>| entry.name.eq_ignore_ascii_case(&pair.destination);
+                let own = |entry: &Arc<ConfigEntry>| {
+                    entry.tenancy == pair.tenancy && entry.name.eq_ignore_ascii_case(&pair.destination)
+                };
                 let found = all.into_iter().find(|entry| own(entry) && pair.find(entry).is_some());
                 Some(found.ok_or_else(|| bare(refused))?)
             }

@@ -268,13 +268,15 @@ pub(crate) fn gateway_intentions<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'
             by_owner.entry(row.service.owner(&ctx.tenancy())).or_default().push(row.service.name);
         }
         let now = QueryOptions { min_index: 0, ..options.clone() };
-        let mut entries = Vec::new();
+        let mut entries = BTreeMap::new();
         for (tenancy, names) in by_owner {
             let about = types::query::IntentionsAbout::Destination;
             let found = ask(ctx, Query::Intentions { tenancy, about, names }, &now).await?;
             let QueryResult::ConfigEntries(found) = found.result else { return Err(unexpected()) };
-            entries.extend(found);
+            // `*/*` comes with each namespace.
+            entries.extend(found.into_iter().map(|entry| ((entry.tenancy.clone(), entry.key()), entry)));
         }
+        let entries: Vec<_> = entries.into_values().collect();
         Ok(with_meta(intentions::encoded(&entries), answer.meta, &options))
     })
 }
@@ -299,8 +301,10 @@ async fn mesh_of(ctx: &Ctx<'_>, with_graph: bool) -> Result<MeshRead, HttpError>
             for_graph.push(Query::ConfigEntries { tenancy: partition, kind: Some(EntryKind::ProxyDefaults) });
         }
     }
-    let watched =
-        [&[EntryKind::ServiceIntentions, EntryKind::IngressGateway].map(entries), &for_graph[..]].concat();
+    let wildcard =
+        Query::ConfigEntries { tenancy: tenancy.all_namespaces(), kind: Some(EntryKind::ServiceIntentions) };
+    let own = [entries(EntryKind::ServiceIntentions), entries(EntryKind::IngressGateway), wildcard.clone()];
+    let watched = [&own, &for_graph[..]].concat();
     if options.min_index > 0 {
         let queries = watched.iter().cloned().chain([Query::Instances { tenancy: ctx.tenancy() }]);
         let changes = queries.map(|query| Box::pin(ask(ctx, query, &options)));
@@ -321,8 +325,9 @@ async fn mesh_of(ctx: &Ctx<'_>, with_graph: bool) -> Result<MeshRead, HttpError>
         }
         _ => Err(unexpected()),
     };
-    let intentions =
-        with_groups_expanded(ctx, read(entries(EntryKind::ServiceIntentions)).await?, &now).await?;
+    let mut intentions = read(entries(EntryKind::ServiceIntentions)).await?;
+    intentions.extend(read(wildcard).await?);
+    let intentions = with_groups_expanded(ctx, intentions, &now).await?;
     let mut exposed = Vec::new();
     for entry in read(entries(EntryKind::IngressGateway)).await? {
         let query =
@@ -339,7 +344,8 @@ async fn mesh_of(ctx: &Ctx<'_>, with_graph: bool) -> Result<MeshRead, HttpError>
         routing.extend(read(query).await?);
     }
     let implied_max = if with_graph { graph::IMPLIED_PAIRS_MAX } else { usize::MAX };
-    let mesh = Mesh::new(&rows, intentions, &exposed, intentions::allowed_by_default(ctx), implied_max);
+    let mesh =
+        Mesh::new(&tenancy, &rows, intentions, &exposed, intentions::allowed_by_default(ctx), implied_max);
     let datacenter = ctx.datacenter().unwrap_or_else(|| ctx.config.datacenter.clone());
     let graph =
         Graph { mesh: &mesh, rows: &rows, entries: &routing, tenancy: &tenancy, datacenter: &datacenter };

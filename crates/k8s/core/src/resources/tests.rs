@@ -278,6 +278,11 @@ fn an_invalid_namespace_is_not_listed_and_the_wildcard_covers_only_itself() {
         object["spec"]["destination"]["namespace"] = json!(namespace);
         read(&object, &mirrored())
     };
+    assert!(deny("*").content.unwrap_err().starts_with("spec.destination.name: must be"));
+    let mut all = intentions(json!([{ "name": "*", "namespace": "*", "action": "deny" }]));
+    all["spec"]["destination"] = json!({ "name": "*", "namespace": "*" });
+    let entry = read(&all, &mirrored()).content.unwrap();
+    assert_eq!((&entry["Namespace"], &entry["Sources"][0]["Precedence"]), (&json!("*"), &json!(1)));
     assert!(deny("shop").needs_listing());
     assert!(!deny("a/b").needs_listing() && !leaving(deny("a/b")).needs_listing());
     assert!(!Resource { content: Err("typo".into()), ..deny("*") }.needs_listing());

@@ -43,10 +43,11 @@ pub(super) fn entry(
         if intentions && name.is_empty() {
             return Err("spec.destination.name: required".to_owned());
         }
-        if namespace == ANY {
-            return Err("spec.destination.namespace: must name one namespace".to_owned());
+        if !(intentions && namespace == ANY) {
+            types::validate::owner_name("Consul namespace", &fold(&namespace)).map_err(|e| e.to_string())?;
+        } else if name != ANY {
+            return Err(r#"spec.destination.name: must be "*" if the namespace is "*""#.to_owned());
         }
-        types::validate::owner_name("Consul namespace", &fold(&namespace)).map_err(|e| e.to_string())?;
         // The decoder of entries ignores the case of keys, so it reads a spec as it is.
         let mut fields = object["spec"].as_object().cloned().unwrap_or_default();
         if intentions {

@@ -10,9 +10,10 @@ use std::collections::BTreeSet;
 use types::{
     Str, Tenancy,
     entry::{
-        IntentionExclusion, IntentionHttp, IntentionJwt, IntentionPermission, IntentionSource,
-        ServiceIntentions,
+        ALL_NAMESPACES_PRECEDENCE, IntentionExclusion, IntentionHttp, IntentionJwt, IntentionPermission,
+        IntentionSource, ServiceIntentions,
     },
+    names::{ANY, DEFAULT},
     record::Map,
 };
 
@@ -21,8 +22,12 @@ const DESCRIPTION_MAX: usize = 512;
 const EXCLUSIONS_MAX: usize = 64;
 
 /// How much a pair counts against others: an exact destination before an exact source, and one namespace before any.
-fn precedence(source: &IntentionSource, destination: &str) -> i64 {
-    let of_destination = if destination == "*" { 6 } else { 9 };
+fn precedence(source: &IntentionSource, owner: &Tenancy, destination: &str) -> i64 {
+    let of_destination = match (owner.namespace(), destination) {
+        (ANY, _) => ALL_NAMESPACES_PRECEDENCE,
+        (_, ANY) => 6,
+        _ => 9,
+    };
     of_destination - i64::from(source.name == "*") - i64::from(source.namespace == "*")
 }
 
@@ -35,12 +40,16 @@ pub(super) fn forget_legacy(b: &mut ServiceIntentions) {
     }
 }
 
-pub(super) fn normalize(name: &str, b: &mut ServiceIntentions) {
+pub(super) fn normalize(name: &str, owner: &Tenancy, b: &mut ServiceIntentions) {
     if b.dry_run && b.dry_run_sources.is_empty() {
         b.dry_run_sources = std::mem::take(&mut b.sources);
     }
     for s in b.sources.iter_mut().chain(&mut b.dry_run_sources) {
-        s.precedence = precedence(s, name);
+        // A source does not inherit the wildcard, which would widen an `allow`.
+        if owner.namespace() == ANY && s.namespace.is_empty() {
+            s.namespace = Str::new_static(DEFAULT);
+        }
+        s.precedence = precedence(s, owner, name);
         if s.source_type.is_empty() {
             s.source_type = Str::new_static("consul");
         }
@@ -62,6 +71,10 @@ fn wildcard(place: &str, name: &str) -> Checked {
 pub(super) fn check(name: &str, owner: &Tenancy, b: &ServiceIntentions) -> Checked {
     named(name)?;
     wildcard("Name", name)?;
+    if owner.namespace() == ANY {
+        ensure(name == ANY, || "Name: exact value cannot follow wildcard namespace".to_owned())?;
+        ensure(b.jwt.is_none(), || "JWT cannot be specified with a wildcard namespace".to_owned())?;
+    }
     if let Some(jwt) = &b.jwt {
         check_jwt(jwt)?;
     }

@@ -71,9 +71,14 @@ fn an_unknown_field_loses_an_entry_and_lost_intentions_deny() {
         (22, json!({"Kind": "service-intentions", "Name": "*", "Namespace": "*", "Sources": [{"Name": "*", "Action": "deny"}]})),
     ]))
     .unwrap();
-    assert_eq!(losses.len(), 4);
+    assert_eq!(losses.len(), 3);
+    let (tenancy, about) = (Tenancy::default(), types::query::IntentionsAbout::Destination);
+    let query = Query::Intentions { tenancy, about, names: vec!["other".into()] };
+    let QueryResult::ConfigEntries(found) = catalog::run_query(&store, &query, &[]).0 else { panic!() };
+    assert!(matches!(&found[..], [wildcard] if wildcard.is_for_all_namespaces()), "{found:?}");
+    assert_eq!(store.namespaces_of("default").len(), 1);
     assert!(entry(&store, "control-plane-request-limit", "global").is_some());
-    for named in ["Sources[0].OnlyOnWeekdays", "\"Future\"", "future-kind/global", "wildcard namespace"] {
+    for named in ["Sources[0].OnlyOnWeekdays", "\"Future\"", "future-kind/global"] {
         assert!(losses.concat().contains(named), "{named}: {losses:?}");
     }
     assert!(

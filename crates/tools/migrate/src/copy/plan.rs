@@ -226,7 +226,8 @@ impl<'a> Planner<'a> {
     }
 
     fn write(&self, id: &Id, source: &Object, dest: Option<&Object>, context: &Context<'a>) -> Verdict {
-        if !id.scope.is_default() && !self.dest.scopes.contains(&id.scope) {
+        let scope = if id.scope.namespace == types::names::ANY { id.scope.top() } else { id.scope.clone() };
+        if !scope.is_default() && !self.dest.scopes.contains(&scope) {
             return Err((Level::Error, "its namespace does not exist in the destination".into()));
         }
         // A link that the copy already has gives it nothing new, and must not keep it from losing others.

@@ -35,6 +35,16 @@ fn namespaces_call_each_other_as_intended() -> Result<()> {
     mesh.reaches(to_cart, "/", "x", "cart")?;
     mesh.reaches(from_shop, "/", "x", "cart")?;
 
+    // The intentions for all namespaces decide where no other does.
+    mesh.put("/v1/connect/intentions/exact?source=*/*&destination=*/*", &json!({ "Action": "deny" }))?;
+    mesh.refuses(to_cart, "/", 0)?;
+    mesh.refuses(from_shop, "/", 0)?;
+    mesh.put("/v1/connect/intentions/exact?source=shop/*&destination=*/*", &json!({ "Action": "allow" }))?;
+    mesh.reaches(from_shop, "/", "x", "cart")?;
+    mesh.refuses(to_cart, "/", 0)?;
+    ensure!(call(mesh.http, "DELETE", "/v1/config/service-intentions/*?ns=*", "", "").status == 200);
+    mesh.reaches(to_cart, "/", "x", "cart")?;
+
     let between = |from: &str| format!("/v1/connect/intentions/exact?source={from}&destination=shop/cart");
     mesh.put(&between("default/web"), &json!({ "Action": "deny" }))?;
     mesh.refuses(to_cart, "/", 0)?;

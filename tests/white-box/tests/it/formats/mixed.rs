@@ -7,7 +7,7 @@ use ::types::{
     command::Command,
     entry::{ConfigEntry, EntryKind},
     format::FORMAT,
-    query::{Query, QueryOptions, QueryResult},
+    query::{IntentionsAbout, Query, QueryOptions, QueryResult},
 };
 use anyhow::{Context, Result, bail, ensure};
 use bytes::BytesMut;
@@ -201,5 +201,33 @@ fn a_rewrite_keeps_the_resources_that_format_3_stored() -> Result<()> {
         assert_eq!(client.call("GET", RESOURCE, "").status, 200);
         assert_eq!(formats(client)?["Written"] == 4, is_converted);
     }
+    Ok(())
+}
+
+#[test]
+fn an_older_agent_gets_the_intentions_for_all_namespaces_in_its_own() -> Result<()> {
+    let cluster = started()?;
+    let server = &cluster.nodes[0];
+    for (path, body) in [
+        ("/v1/namespace", json!({ "Name": "shop" })),
+        ("/v1/connect/intentions/exact?source=*/*&destination=*/*", json!({ "Action": "deny" })),
+    ] {
+        let answer = server.call("PUT", path, &body.to_string());
+        ensure!(answer.status == 200, "{answer:?}");
+    }
+    let namespaces = |format, asked: &Query| -> Result<Vec<String>> {
+        let (_, QueryResult::ConfigEntries(found)) = query(server, format, asked.clone())? else {
+            bail!("no entries")
+        };
+        Ok(found.iter().map(|entry| entry.tenancy.namespace().to_owned()).collect())
+    };
+    for about in [IntentionsAbout::Destination, IntentionsAbout::Source] {
+        let asked = Query::Intentions { tenancy: Tenancy::new("", "shop"), about, names: vec!["web".into()] };
+        assert_eq!(namespaces(None, &asked)?, ["shop"]);
+        assert_eq!(namespaces(Some(FORMAT), &asked)?, ["*"]);
+    }
+    assert_eq!(namespaces(None, &Query::AllConfigEntries)?, ["default", "shop"]);
+    assert_eq!(namespaces(Some(FORMAT), &Query::AllConfigEntries)?, ["*"]);
+    assert_eq!(formats(server)?["Required"], 4);
     Ok(())
 }

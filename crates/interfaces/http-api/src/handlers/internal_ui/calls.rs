@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
 };
 use types::{
-    Str,
+    Str, Tenancy,
     entry::{ConfigEntry, EntryBody, IntentionSource},
     names::{ANY, fold},
     record::{CheckServiceNode, ServiceKind},
@@ -27,6 +27,9 @@ pub(super) struct Mesh {
     calls: BTreeMap<(Str, Str), &'static str>,
     /// Entries with intentions by their folded destination.
     intentions: BTreeMap<Str, Arc<ConfigEntry>>,
+    /// The `*/*` entry of the partition.
+    wildcard: Option<Arc<ConfigEntry>>,
+    tenancy: Tenancy,
     default_allow: bool,
     /// Whether the calls that transparent proxies may make were too many to list.
     pub(super) implied_omitted: bool,
@@ -44,6 +47,7 @@ impl Mesh {
     /// `exposed` are pairs of an ingress gateway and a service that it leads to. `implied_max` bounds the pairs of a transparent
     /// service and a destination that are examined.
     pub(super) fn new(
+        tenancy: &Tenancy,
         rows: &[CheckServiceNode],
         found: Vec<Arc<ConfigEntry>>,
         exposed: &[(Str, Str)],
@@ -74,13 +78,18 @@ impl Mesh {
         for (gateway, service) in exposed {
             calls.insert((fold(gateway), fold(service)), REGISTERED);
         }
-        let intentions = found.into_iter().map(|entry| (fold(&entry.name), entry)).collect();
+        let (mut wildcards, own): (Vec<_>, Vec<_>) =
+            found.into_iter().partition(|entry| entry.tenancy != *tenancy);
+        // The last one has its sameness groups expanded.
+        let (wildcard, tenancy) = (wildcards.pop(), tenancy.clone());
+        let intentions = own.into_iter().map(|entry| (fold(&entry.name), entry)).collect();
         let destinations = services.values().filter(|s| s.in_mesh()).count();
         let implied_omitted = transparent.len().saturating_mul(destinations) > implied_max;
         if implied_omitted {
             transparent.clear();
         }
-        let mut mesh = Self { services, calls, intentions, default_allow, implied_omitted };
+        let mut mesh =
+            Self { services, calls, intentions, wildcard, tenancy, default_allow, implied_omitted };
         mesh.add_intended(&transparent);
         mesh
     }
@@ -123,10 +132,9 @@ impl Mesh {
 
     pub(super) fn verdict(&self, source: &str, destination: &str) -> Verdict {
         let entries = [destination, ANY].into_iter().filter_map(|name| self.intentions.get(name).cloned());
-        let entries: Vec<_> = entries.collect();
+        let entries: Vec<_> = entries.chain(self.wildcard.clone()).collect();
         let all = intentions::all(&entries);
-        let owner = entries.first().map(|entry| entry.tenancy.clone()).unwrap_or_default();
-        match all.iter().find(|intention| intention.is_from(&owner, source)) {
+        match all.iter().find(|intention| intention.is_from(&self.tenancy, source)) {
             None => Verdict {
                 allowed: self.default_allow,
                 by_requests: false,

@@ -6,7 +6,7 @@ use entries::intentions::{Intention, conditions::network};
 use ipnet::IpNet;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{
-    Str,
+    Str, Tenancy,
     entry::{IntentionConditions, IntentionHeaderMatch, IntentionHttp, IntentionJwt, IntentionPermission},
     names::{ANY, fold},
 };
@@ -42,15 +42,15 @@ pub(crate) struct Chain<'a> {
 pub(crate) type Issuers = BTreeMap<Str, (Str, Str)>;
 
 impl Access {
-    /// Plans a filter chain of a service in `partition`. Its intentions are in order of precedence.
+    /// Plans a filter chain of a service in `tenancy`. Its intentions are in order of precedence.
     pub(crate) fn new(
         chain: Chain<'_>,
-        partition: &str,
+        tenancy: &Tenancy,
         default: bool,
         issuers: &Issuers,
         intentions: &[Intention<'_>],
     ) -> Self {
-        let planner = Planner { chain, partition, default, issuers };
+        let planner = Planner { chain, tenancy, default, issuers };
         let (mut seen, mut rules) = (BTreeSet::new(), Vec::new());
         // The servers replace sameness groups by their members.
         for intention in intentions.iter().filter(|i| i.source.sameness_group.is_empty()) {
@@ -94,7 +94,7 @@ impl Services {
 
 struct Planner<'a> {
     chain: Chain<'a>,
-    partition: &'a str,
+    tenancy: &'a Tenancy,
     default: bool,
     issuers: &'a Issuers,
 }
@@ -106,7 +106,7 @@ impl Planner<'_> {
         // Other letters are percent-encoded in certificates, where their case matters.
         let (namespace, name) = (Str::new(owner.namespace()), Str::from(source.name.to_ascii_lowercase()));
         match self.chain.callers {
-            Callers::Plaintext => (source.peer.is_empty() && name == ANY && owner.covers(&entry.tenancy))
+            Callers::Plaintext => (source.peer.is_empty() && name == ANY && owner.covers(self.tenancy))
                 .then_some(Source::Plaintext),
             Callers::Peer(peer) => (source.peer.eq_ignore_ascii_case(peer.name()))
                 .then(|| Source::Services(Services::of_peer(peer, namespace, name))),
@@ -128,7 +128,7 @@ impl Planner<'_> {
     }
 
     fn gateways(&self, trust_domain: &str) -> Gateways {
-        Gateways { trust_domain: trust_domain.into(), partition: self.partition.into() }
+        Gateways { trust_domain: trust_domain.into(), partition: self.tenancy.partition().into() }
     }
 
     /// What must be denied although the default allows: a mesh gateway's calls for anyone who is not known to be a consumer.

@@ -111,8 +111,14 @@ fn judge(client: &Client, protocol: &str, call: &Call<'_>) -> Result<Vec<Step>, 
     let default_allow = read(client, "/v1/connect/intentions/check", about)?["Allowed"] == true;
     let found = intentions.as_object().and_then(|o| o.values().next()).unwrap_or(&Json::Null);
     // A listing, because the agent logs a warning for each entry that is missing or hidden.
-    let entries = read(client, "/v1/config/service-intentions", owner(destination)).ok();
-    let dry_run = entries.and_then(|entries| dry_run::judge(&entries, found, default_allow, protocol, call));
+    let listing = |namespace| {
+        let listed =
+            read(client, "/v1/config/service-intentions", owner(Service { namespace, ..destination }));
+        list(&listed.unwrap_or_default()).to_vec()
+    };
+    let mut entries = listing(destination.namespace);
+    entries.extend(listing("*").into_iter().filter(|entry| entry["Namespace"] == "*"));
+    let dry_run = dry_run::judge(&entries.into(), found, default_allow, protocol, call);
     Ok([intention(found, default_allow, protocol, call)].into_iter().chain(dry_run).collect())
 }
 

@@ -11,7 +11,8 @@ use std::cmp::Reverse;
 
 pub(crate) const ABOUT: &str = "dry run";
 
-/// Never stops a request. `entries` are the `service-intentions` of the destination's namespace, and `enforced` the destination's intentions.
+/// Never stops a request. `entries` are the `service-intentions` of the destination's namespace and `*/*`, and `enforced` the
+/// destination's intentions.
 pub(crate) fn judge(
     entries: &Json,
     enforced: &Json,
@@ -36,7 +37,8 @@ pub(crate) fn judge(
                 Some(text(source, "Namespace")).filter(|own| !own.is_empty()).unwrap_or(to.namespace);
             all.push(json!({
                 "SourceName": source["Name"], "SourceNS": namespace, "SourcePartition": source["Partition"],
-                "SourcePeer": source["Peer"], "DestinationName": name, "DestinationNS": to.namespace,
+                "SourcePeer": source["Peer"], "DestinationName": name,
+                "DestinationNS": entry["Namespace"].as_str().unwrap_or(to.namespace),
                 "Precedence": source["Precedence"], "Action": source["Action"], "Permissions": source["Permissions"],
                 "JWT": entry["JWT"],
             }));
