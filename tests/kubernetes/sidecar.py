@@ -369,8 +369,12 @@ def replace_server(d: Deployment, web: Pod) -> None:
     allow(d, "/")
 
 
+def state(pod: Pod) -> Json:
+    return json.loads(pod.get("127.0.0.1:20600/praetor/state"))
+
+
 def outage(pod: Pod) -> Json:
-    return json.loads(pod.get("127.0.0.1:20600/praetor/state"))["outage"]
+    return state(pod)["outage"]
 
 
 def check_gateways(d: Deployment) -> None:
@@ -407,6 +411,10 @@ def check_replaced_ca(d: Deployment) -> None:
     d.run("cp consul-agent-ca.pem next-ca.pem")
     d.run("mv next-ca.pem old-agent-ca.pem")
     wait_for("the gateway has its configuration", lambda: pod.status() == "200")
+    assert len(state(pod)["caFingerprints"]) == 1
+    for damage in ["truncate -s 0", "rm"]:
+        d.run(f"{damage} old-agent-ca.pem")
+        assert state(pod)["caFingerprints"] is None, damage
     pod.terminate()
     assert pod.exit_status() == 0
 

@@ -2,7 +2,7 @@
 
 mod ca_bundle;
 
-use crate::{component::Context, exchange, registration::events};
+use crate::{ca_file, component::Context, exchange, registration::events};
 use anyhow::{Context as _, Result, anyhow};
 use arc_swap::ArcSwapOption;
 use futures_util::{StreamExt as _, stream};
@@ -76,10 +76,7 @@ async fn pass(context: &Context) -> Result<Audit> {
     let install = &*context.install;
     let webhook = Api::<MutatingWebhookConfiguration>::all(context.kube.clone());
     let webhook = webhook.get(&format!("{}-connect-injector", install.full_name)).await?;
-    let ca_pem = match install.servers.ca_file.as_ref().filter(|_| install.servers.tls) {
-        Some(path) => Some(tokio::fs::read_to_string(path).await.with_context(|| path.clone())?),
-        None => None,
-    };
+    let ca_pem = ca_file::current(&install.servers)?;
     let (mut namespaces, mut services) = (Vec::new(), Vec::new());
     let mut pages = Pages::<Namespace>::new(context);
     while let Some(page) = pages.next().await? {

@@ -3,8 +3,8 @@
 mod cluster;
 mod reconcile;
 
-use crate::{component::Context, registration::cluster_id, watch_cache::Update};
-use anyhow::{Context as _, Result, anyhow};
+use crate::{ca_file, component::Context, registration::cluster_id, watch_cache::Update};
+use anyhow::{Result, anyhow};
 use cluster::Cluster;
 use futures_util::StreamExt as _;
 use k8s_core::gateway_api::{Kind, Release};
@@ -82,7 +82,7 @@ async fn reconcile_changes(context: &Context, cluster: &Cluster, entries_changed
                 false
             }
             () = sleep_until(due), if cache.is_complete() => {
-                let release = release(context, &cluster_id).await?;
+                let release = release(context, &cluster_id)?;
                 let outcome = reconcile::run(context, cluster, &release, cache.snapshot(), &mut kept).await;
                 if let Err(error) = &outcome {
                     tracing::warn!("reconciling gateways: {error:#}");
@@ -100,11 +100,8 @@ async fn reconcile_changes(context: &Context, cluster: &Cluster, entries_changed
 }
 
 /// Reads the CA file anew, because the kubelet updates it.
-async fn release(context: &Context, cluster_id: &str) -> Result<Release> {
-    let ca_pem = match &context.install.servers.ca_file {
-        Some(path) => Some(tokio::fs::read_to_string(path).await.with_context(|| format!("reading {path}"))?),
-        None => None,
-    };
+fn release(context: &Context, cluster_id: &str) -> Result<Release> {
+    let ca_pem = ca_file::current(&context.install.servers)?;
     let parse_yaml = |text: &str| serde_saphyr::from_str(text).map_err(|e| e.to_string());
     Release::new(&context.install, cluster_id, ca_pem, &parse_yaml).map_err(|e| anyhow!(e))
 }

@@ -3,6 +3,7 @@
 //! Does the I/O. The decisions are in `k8s-core`.
 
 mod audit;
+mod ca_file;
 mod cli;
 mod cni;
 mod component;

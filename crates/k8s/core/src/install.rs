@@ -92,6 +92,13 @@ pub struct Servers {
     pub ca_file: Option<String>,
 }
 
+impl Servers {
+    /// The CA certificate file, if it is in use.
+    pub fn ca_path(&self) -> Option<&str> {
+        self.ca_file.as_deref().filter(|_| self.tls)
+    }
+}
+
 /// An ACL login with the pod's service account token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

@@ -1,7 +1,8 @@
 //! Follows the CA bundle that the controller publishes in the pod's namespace.
 
-use super::pod::{read, share};
-use k8s_core::sidecar::{CA_BUNDLE_DIR, CA_BUNDLE_KEY, report::fingerprints};
+use super::pod::share;
+use crate::ca_file;
+use k8s_core::sidecar::{CA_BUNDLE_DIR, CA_BUNDLE_KEY};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -9,7 +10,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The published bundle. The first pod of a namespace starts before there is one.
 pub(super) fn published() -> Option<String> {
-    read(&format!("{CA_BUNDLE_DIR}/{CA_BUNDLE_KEY}")).ok().filter(|pem| !fingerprints(pem).is_empty())
+    ca_file::read(&format!("{CA_BUNDLE_DIR}/{CA_BUNDLE_KEY}")).ok()
 }
 
 /// The name of the file that new connections read. Each user has its own, because only its owner may replace it.

@@ -123,7 +123,8 @@ async fn reply(sidecar: &Sidecar, endpoint: Endpoint, uri: &Uri) -> Reply {
                 // Anyone in the cluster can ask this port.
                 outage.error = None;
             }
-            let state = State { outage, ca_fingerprints: sidecar.pod.ca_fingerprints() };
+            let trusted = sidecar.pod.ca_fingerprints().inspect_err(|error| tracing::warn!("{error:#}"));
+            let state = State { outage, ca_fingerprints: trusted.ok() };
             text(StatusCode::OK, &serde_json::json!(state).to_string())
         }
         (Endpoint::Metrics, "/stats/prometheus", Some(merge)) => metrics(sidecar, merge, uri.query()).await,

@@ -1,6 +1,7 @@
 //! One HTTP/2 connection to a server's gRPC port, shared by xDS and DNS and replaced when it fails.
 
-use super::pod::{self, Pod, variable};
+use super::pod::{Pod, variable};
+use crate::ca_file;
 use anyhow::{Context as _, Error, Result, anyhow};
 use http::{HeaderValue, Request, Response, Uri};
 use hyper::{body::Incoming, client::conn::http2, rt};
@@ -145,8 +146,8 @@ impl Channel {
 /// Reads the CA file anew, because the kubelet updates a mounted Secret when the CA is replaced.
 fn dialer(servers: &Servers) -> Result<Dialer> {
     let mut environment = Environment::read(variable);
-    if let Some(file) = servers.ca_file.as_ref().filter(|_| servers.tls) {
-        environment = environment.trusting(&pod::read(file)?).map_err(|e| anyhow!("{file}: {e}"))?;
+    if let Some(file) = servers.ca_path() {
+        environment = environment.trusting(&ca_file::read(file)?).map_err(|e| anyhow!("{file}: {e}"))?;
     }
     Ok(Dialer::new(&environment, None))
 }

@@ -2,6 +2,7 @@
 
 use super::ca;
 use crate::{
+    ca_file,
     component::start_logs,
     consul::{Consul, Credentials, SERVICE_ACCOUNT_TOKEN},
 };
@@ -66,8 +67,8 @@ impl Pod {
         if let Some(pem) = &ca_pem {
             share(&directory, CA_FILE, pem)?;
             settings.servers.ca_file = Some(share(&directory, &ca::own_file(), pem)?);
-        } else if let Some(file) = settings.servers.ca_file.as_ref().filter(|_| settings.servers.tls) {
-            share(&directory, CA_FILE, &read(file)?)?;
+        } else if let Some(pem) = ca_file::current(&settings.servers)? {
+            share(&directory, CA_FILE, &pem)?;
         }
         let credentials = match settings.login.clone() {
             Some(login) => {
@@ -86,9 +87,8 @@ impl Pod {
     }
 
     /// The CA certificates that the next connection to the servers trusts. None without TLS, or with the system's.
-    pub(super) fn ca_fingerprints(&self) -> BTreeSet<String> {
-        let file = self.settings.servers.ca_file.as_deref().filter(|_| self.settings.servers.tls);
-        file.and_then(|file| read(file).ok()).map(|pem| fingerprints(&pem)).unwrap_or_default()
+    pub(super) fn ca_fingerprints(&self) -> Result<BTreeSet<String>> {
+        Ok(ca_file::current(&self.settings.servers)?.map(|pem| fingerprints(&pem)).unwrap_or_default())
     }
 
     /// Writes `proxyid`, or `proxyid-<service>` in a multi-port pod.

@@ -1,7 +1,7 @@
 //! Learns what injection needs to know about the cluster.
 
 use super::RETRY;
-use crate::component::Context;
+use crate::{ca_file, component::Context};
 use anyhow::{Context as _, Result};
 use arc_swap::ArcSwapOption;
 use k8s_core::inject::{Cluster, Resolver};
@@ -28,16 +28,11 @@ async fn read(context: &Context) -> Result<Cluster> {
     let version = version.context("Kubernetes version")?.context("Kubernetes version")?;
     // Managed clusters report versions such as "29+".
     let minor = version.minor.trim_end_matches(|c: char| !c.is_ascii_digit());
-    let servers = &context.install.servers;
-    let ca_pem = match servers.ca_file.as_ref().filter(|_| servers.tls) {
-        Some(path) => Some(tokio::fs::read_to_string(path).await.with_context(|| path.clone())?),
-        None => None,
-    };
     Ok(Cluster {
         minor_version: minor
             .parse()
             .with_context(|| format!("Kubernetes minor version {:?}", version.minor))?,
         resolver: Resolver::parse(&tokio::fs::read_to_string(RESOLV_CONF).await.context(RESOLV_CONF)?),
-        ca_pem,
+        ca_pem: ca_file::current(&context.install.servers)?,
     })
 }

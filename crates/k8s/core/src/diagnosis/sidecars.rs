@@ -46,7 +46,7 @@ pub fn problems(pod: &Pod, state: Option<&State>, current_ca: Option<&str>) -> V
     let problems = [
         (Reason::SidecarOutdated, state.is_none().then(|| too_old(pod))),
         (Reason::Disconnected, lost.map(|lost| outage(pod, lost))),
-        (Reason::CaOutdated, current_ca.and_then(|pem| stale_ca(pod, state, &fingerprints(pem)))),
+        (Reason::CaOutdated, stale_ca(pod, state, current_ca.map(fingerprints).as_ref())),
     ];
     problems.into_iter().filter_map(|(reason, finding)| Some((reason, finding?))).collect()
 }
@@ -82,15 +82,21 @@ pub fn unreachable(pods: &[(&Pod, String)]) -> Option<Finding> {
     Some(Finding::warning(&object(pod), problem, "Asking a proxy needs access to pods/portforward."))
 }
 
-/// A finding if the proxy trusts other CA certificates than the release has now.
-fn stale_ca(pod: &Pod, state: Option<&State>, current: &BTreeSet<String>) -> Option<Finding> {
-    let (own, remedy) = match state {
-        Some(state) => (
-            state.ca_fingerprints.clone(),
+/// A finding if the proxy trusts other CA certificates than the release has now, or cannot read its own.
+fn stale_ca(pod: &Pod, state: Option<&State>, current: Option<&BTreeSet<String>>) -> Option<Finding> {
+    let (own, remedy) = match state.map(|state| &state.ca_fingerprints) {
+        Some(None) => {
+            let problem = "The proxy cannot read a certificate from its CA file, so it cannot reconnect to the servers.";
+            let remedy = "See its log for the file. Restore the Secret or ConfigMap that it mounts, or recreate the pod.";
+            return Some(Finding::error(&object(pod), problem, remedy));
+        }
+        Some(Some(own)) => (
+            own.clone(),
             "A change of the CA takes up to five minutes to reach a pod. After that, see the connect-injector's log.",
         ),
         None => (fingerprints(&settings(pod).find_map(|settings| settings.ca_pem)?), RECREATE),
     };
+    let current = current?;
     // A proxy without certificates uses the system's.
     if own == *current || own.is_empty() {
         None

@@ -238,13 +238,16 @@ fn a_pod_with_another_ca_or_a_lasting_outage_is_an_error() {
             .map(|(_, finding)| finding)
             .collect()
     };
-    let trusting = |body| State { outage: None, ca_fingerprints: fingerprints(&pem(body)) };
+    let trusting = |body| State { outage: None, ca_fingerprints: Some(fingerprints(&pem(body))) };
     let of =
         |current: String| findings(Some(trusting("bmV3")), &current).first().map(|finding| finding.severity);
     assert_eq!(of(pem("bm\r\nV3\r")), None);
     assert_eq!(of(pem("b2xk")), Some(Severity::Error));
     assert_eq!(of(pem("bmV3") + &pem("b2xk")), Some(Severity::Warning));
-    assert!(findings(Some(State::default()), &pem("bmV3")).is_empty());
+    let system = || State { outage: None, ca_fingerprints: Some([].into()) };
+    assert!(findings(Some(system()), &pem("bmV3")).is_empty());
+    let unreadable = State { ca_fingerprints: None, ..system() };
+    assert_says(&findings(Some(unreadable), &pem("bmV3")), &["Error", "cannot read"]);
 
     // An old sidecar keeps the CA that it was created with.
     assert_eq!(findings(None, &pem("b2xk")).len(), 1);
@@ -252,7 +255,7 @@ fn a_pod_with_another_ca_or_a_lasting_outage_is_an_error() {
 
     let after = |seconds| {
         let outage = Some(Outage { seconds, error: Some("refused".to_owned()) });
-        findings(Some(State { outage, ..State::default() }), "")
+        findings(Some(State { outage, ..system() }), "")
     };
     assert_says(&after(2), &["Warning", "for 2 s", "refused"]);
     assert_says(&after(60), &["Error", "Pod shop/web"]);

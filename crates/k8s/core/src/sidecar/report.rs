@@ -14,8 +14,9 @@ pub const STATE_PATH: &str = "/praetor/state";
 pub struct State {
     /// `None` while it reaches them.
     pub outage: Option<Outage>,
-    /// The [`fingerprints`] of the CA certificates that it trusts.
-    pub ca_fingerprints: BTreeSet<String>,
+    /// The [`fingerprints`] of the CA certificates that it trusts: none without TLS or with the system's, and `None` if it
+    /// cannot read its CA file.
+    pub ca_fingerprints: Option<BTreeSet<String>>,
 }
 
 /// The SHA-256 fingerprint of each certificate in a PEM file.
