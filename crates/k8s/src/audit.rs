@@ -2,7 +2,7 @@
 
 mod ca_bundle;
 
-use crate::{ca_file, component::Context, exchange, registration::events};
+use crate::{ca_file, component::Context, exchange, pages::Pages, registration::events};
 use anyhow::{Context as _, Result, anyhow};
 use arc_swap::ArcSwapOption;
 use futures_util::{StreamExt as _, stream};
@@ -23,8 +23,7 @@ use k8s_openapi::api::{
 };
 use kube::{Api, ResourceExt as _, api::ListParams};
 use runtime::{SystemClock, WallClock as _};
-use serde::de::DeserializeOwned;
-use std::{collections::BTreeSet, fmt::Debug, net::IpAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
 use tokio::{
     net::TcpStream,
     sync::mpsc,
@@ -78,12 +77,14 @@ async fn pass(context: &Context) -> Result<Audit> {
     let webhook = webhook.get(&format!("{}-connect-injector", install.full_name)).await?;
     let ca_pem = ca_file::current(&install.servers)?;
     let (mut namespaces, mut services) = (Vec::new(), Vec::new());
-    let mut pages = Pages::<Namespace>::new(context);
-    while let Some(page) = pages.next().await? {
+    let (api, mut pages) =
+        (Api::<Namespace>::all(context.kube.clone()), Pages::new(ListParams::default(), PAGE_SIZE));
+    while let Some(page) = pages.next(&api).await? {
         namespaces.extend(page.iter().map(|namespace| serde_json::json!({ "metadata": namespace.metadata })));
     }
-    let mut pages = Pages::<Service>::new(context);
-    while let Some(page) = pages.next().await? {
+    let (api, mut pages) =
+        (Api::<Service>::all(context.kube.clone()), Pages::new(ListParams::default(), PAGE_SIZE));
+    while let Some(page) = pages.next(&api).await? {
         services.extend(page.into_iter().map(|mut service| {
             service.metadata.managed_fields = None;
             service
@@ -94,8 +95,9 @@ async fn pass(context: &Context) -> Result<Audit> {
     let services = Services::new(install, services);
 
     let (mut audit, mut with_bundle) = (Audit::default(), BTreeSet::new());
-    let mut pages = Pages::<Pod>::new(context);
-    while let Some(mut page) = pages.next().await? {
+    let (api, mut pages) =
+        (Api::<Pod>::all(context.kube.clone()), Pages::new(ListParams::default(), PAGE_SIZE));
+    while let Some(mut page) = pages.next(&api).await? {
         page.retain(pods::is_active);
         for pod in &page {
             if let Some(finding) = diagnoser.missing_sidecar(pod, false) {
@@ -145,25 +147,4 @@ async fn state(pod: &Pod, port: u16) -> Result<Option<State>> {
     let ip = pod.status.as_ref().and_then(|status| status.pod_ip.as_ref()).context("the pod has no IP")?;
     let stream = TcpStream::connect((ip.parse::<IpAddr>()?, port)).await?;
     exchange::sidecar_state(exchange::send(stream, Method::GET, STATE_PATH, STATE_BYTES_MAX).await?)
-}
-
-/// A list of all objects of a kind, of which one page is in memory.
-struct Pages<K> {
-    api: Api<K>,
-    /// `None` after the last page.
-    params: Option<ListParams>,
-}
-
-impl<K: kube::Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug> Pages<K> {
-    fn new(context: &Context) -> Self {
-        Self { api: Api::all(context.kube.clone()), params: Some(ListParams::default().limit(PAGE_SIZE)) }
-    }
-
-    async fn next(&mut self) -> Result<Option<Vec<K>>> {
-        let Some(params) = self.params.take() else { return Ok(None) };
-        let page = self.api.list(&params).await.with_context(|| format!("listing {}", K::plural(&())))?;
-        let token = page.metadata.continue_.filter(|token| !token.is_empty());
-        self.params = token.map(|token| params.continue_token(&token));
-        Ok(Some(page.items))
-    }
 }

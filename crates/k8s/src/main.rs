@@ -15,6 +15,7 @@ mod gateway_api;
 mod iptables;
 mod kubernetes;
 mod lease;
+mod pages;
 mod registration;
 mod resources;
 mod setup;

@@ -1,5 +1,6 @@
 //! Reads from the Kubernetes API with the user's kubeconfig, and finds the release.
 
+use crate::pages::Pages;
 use anyhow::{Context as _, Result, bail, ensure};
 use k8s_core::install::Install;
 use kube::{
@@ -113,16 +114,15 @@ impl Cluster {
         namespace: Option<&str>,
         params: ListParams,
     ) -> Result<Vec<T>> {
-        let (mut params, mut objects) = (params.limit(PAGE_SIZE), Vec::new());
-        while let Some(mut page) = self.send(kind.request(namespace)?.list(&params)?).await? {
+        let (mut pages, mut objects) = (Pages::new(params, PAGE_SIZE), Vec::new());
+        while let Some(params) = pages.params()
+            && let Some(mut page) = self.send(kind.request(namespace)?.list(params)?).await?
+        {
             let items: Option<Vec<T>> =
                 serde_json::from_value(page.get_mut("items").map(Value::take).unwrap_or_default())
                     .with_context(|| format!("decoding {}", kind.1))?;
             objects.extend(items.into_iter().flatten());
-            match page["metadata"]["continue"].as_str() {
-                Some(token) if !token.is_empty() => params = params.continue_token(token),
-                _ => break,
-            }
+            pages.advance(page["metadata"]["continue"].as_str());
         }
         Ok(objects)
     }

@@ -3,6 +3,7 @@
 //! It does nothing while the controller's Deployment exists, so a tool that applies the hook with the release does no harm.
 
 use super::{Cluster, retry};
+use crate::pages::Pages;
 use anyhow::{Context as _, Result, ensure};
 use k8s_core::setup::Uninstall;
 use k8s_openapi::api::{apps::v1::Deployment, core::v1::Pod};
@@ -59,10 +60,9 @@ async fn ensure_stopped(cluster: &Cluster, plan: &Uninstall) -> Result<()> {
 /// Removes the finalizer from all objects of a kind.
 async fn release(kube: &kube::Client, resource: &ApiResource) -> Result<()> {
     let all = Api::<DynamicObject>::all_with(kube.clone(), resource);
-    let mut params = ListParams::default().limit(PAGE);
-    loop {
-        let page = all.list(&params).await?;
-        for object in page.items.iter().filter(|object| object.finalizers().iter().any(|f| f == FINALIZER)) {
+    let mut pages = Pages::new(ListParams::default(), PAGE);
+    while let Some(page) = pages.next(&all).await? {
+        for object in page.iter().filter(|object| object.finalizers().iter().any(|f| f == FINALIZER)) {
             let others: Vec<_> = object.finalizers().iter().filter(|f| *f != FINALIZER).collect();
             let patch =
                 json!({ "metadata": { "finalizers": others, "resourceVersion": object.resource_version() } });
@@ -73,10 +73,6 @@ async fn release(kube: &kube::Client, resource: &ApiResource) -> Result<()> {
                 api.patch(&object.name_any(), &PatchParams::default(), &Patch::Merge(patch)).await,
             )?;
             tracing::info!("removed the finalizer of {} {}", resource.kind, object.name_any());
-        }
-        params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
-        if params.continue_token.is_none() {
-            break;
         }
     }
     if resource.kind == "GatewayClass" {
