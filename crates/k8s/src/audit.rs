@@ -92,7 +92,7 @@ async fn pass(context: &Context) -> Result<Audit> {
     }
     let created = webhook.creation_timestamp().map(|time| time.0);
     let diagnoser = Diagnoser::new(install, created, &namespaces, &[]).map_err(|e| anyhow!(e))?;
-    let services = Services::new(install, services);
+    let services = Services::new(install, services).map_err(|e| anyhow!(e))?;
 
     let (mut audit, mut with_bundle) = (Audit::default(), BTreeSet::new());
     let (api, mut pages) =

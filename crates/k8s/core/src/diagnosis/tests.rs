@@ -7,6 +7,7 @@ use super::{
     sidecars,
 };
 use crate::{
+    annotations::key,
     install::Install,
     sidecar::report::{Outage, State, fingerprints},
 };
@@ -174,8 +175,11 @@ fn mesh_pod(settings: &Value, message: Option<&str>) -> Pod {
     let ports =
         json!([{ "name": "admin", "containerPort": 9000 }, { "name": "http", "containerPort": 8080 }]);
     let init = json!({ "name": "consul-connect-inject-init", "state": { "terminated": { "exitCode": 0, "message": message } } });
+    let transparent = if settings["redirect"].is_null() { "disabled" } else { "enabled" };
+    let annotations =
+        json!({ key("connect-service-port"): "admin", key("transparent-proxy-status"): transparent });
     pod(&json!({
-        "metadata": { "labels": { "app": "web" }, "annotations": { "consul.hashicorp.com/connect-service-port": "admin" } },
+        "metadata": { "labels": { "app": "web" }, "annotations": annotations },
         "spec": { "initContainers": [{ "name": "consul-dataplane", "env": env }], "containers": [{ "name": "web", "ports": ports }] },
         "status": { "initContainerStatuses": [init] },
     }))
@@ -191,7 +195,7 @@ fn service(kind: &str, app: &str, target: Value) -> Service {
 fn the_bypassed_ports_are_compared_with_the_services_in_both_directions() {
     let (open, closed) = (Some(r#"{"exposedPorts":[8080]}"#), Some(r#"{"exposedPorts":[]}"#));
     let of = |kind, app, message| {
-        let services = Services::new(&install(), [service(kind, app, json!("http"))]);
+        let services = Services::new(&install(), [service(kind, app, json!("http"))]).unwrap();
         services.bypassed_ports(&mesh_pod(&json!({ "redirect": {} }), message))
     };
     assert!(of("NodePort", "web", open).is_empty() && of("ClusterIP", "web", closed).is_empty());
@@ -201,7 +205,8 @@ fn the_bypassed_ports_are_compared_with_the_services_in_both_directions() {
     assert_says(&of("ClusterIP", "web", None), &["Warning", "older version"]);
 
     let values = json!({ "connectInject": { "transparentProxy": { "excludeExposedPorts": false } } });
-    let strict = Services::new(&Install { values, ..install() }, [service("NodePort", "web", json!(8080))]);
+    let strict =
+        Services::new(&Install { values, ..install() }, [service("NodePort", "web", json!(8080))]).unwrap();
     let of = |redirect, message| strict.bypassed_ports(&mesh_pod(&json!({ "redirect": redirect }), message));
     assert_says(&of(json!({}), open), &["excludeExposedPorts is false"]);
     assert!(
@@ -214,6 +219,7 @@ fn the_bypassed_ports_are_compared_with_the_services_in_both_directions() {
 fn a_service_that_targets_no_mesh_port_is_a_warning() {
     let of = |target, settings| {
         Services::new(&install(), [service("ClusterIP", "web", target)])
+            .unwrap()
             .unserved_ports(&mesh_pod(&settings, None))
     };
     let redirected = || json!({ "redirect": {}, "metrics": { "port": 20200 } });
@@ -225,6 +231,8 @@ fn a_service_that_targets_no_mesh_port_is_a_warning() {
         assert!(of(target, redirected()).is_empty());
     }
     assert!(of(json!(8080), json!({})).is_empty());
+    let exposed = Services::new(&install(), [service("NodePort", "web", json!(8080))]).unwrap();
+    assert!(exposed.unserved_ports(&mesh_pod(&redirected(), None)).is_empty());
     assert!(of(json!(8080), json!({ "redirect": { "excludeInboundPorts": ["8080"] } })).is_empty());
 }
 

@@ -28,7 +28,7 @@ pub struct Settings {
     pub(super) acls: bool,
     pub(super) checks_accounts: bool,
     pub(super) excludes_default_account: bool,
-    pub(super) exclude_exposed_ports: bool,
+    pub(crate) exclude_exposed_ports: bool,
     pub(super) node_meta: BTreeMap<String, String>,
     pub(super) mesh_namespaces: MeshNamespaces,
 }
@@ -121,7 +121,9 @@ impl KubeService {
             Some(ServicePort {
                 port: port.port.try_into().ok()?,
                 node_port: port.node_port.and_then(|number| number.try_into().ok()),
-                target: port.target_port.clone().unwrap_or(IntOrString::Int(port.port)),
+                // In a manifest, 0 stands for the default.
+                target: (port.target_port.clone().filter(|target| *target != IntOrString::Int(0)))
+                    .unwrap_or(IntOrString::Int(port.port)),
             })
         });
         Some(Self {
@@ -196,7 +198,7 @@ impl KubeNode {
 /// The state of the cluster. Objects are keyed by UID, except ServiceAccounts, nodes and namespaces, which are keyed by name.
 #[derive(Debug, Default)]
 pub struct Cluster {
-    pub(super) settings: Settings,
+    pub(crate) settings: Settings,
     pub(super) pods: BTreeMap<Str, StoredPod>,
     services: BTreeMap<Str, KubeService>,
     services_by_label: BTreeMap<(Str, Str, Str), BTreeSet<Str>>,

@@ -1,7 +1,7 @@
 //! The catalog rows of one pod.
 
 use super::{
-    cluster::{Cluster, KubeService, ServiceType},
+    cluster::{Cluster, KubeService},
     gateway::{Gateway, Kind},
     naming,
     services::Services,
@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{annotations::MANAGER, install::NamespaceMapping, sidecar::INBOUND_PORT, upstreams::Upstream};
 use serde_json::Value;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use types::{Str, names::DEFAULT, record::ServiceProxy, service_ports::ServicePort, validate};
 
 /// The type of the checks that mirror pod readiness.
@@ -142,7 +142,7 @@ impl Cluster {
             let mut registration = self.empty(pod, pod.names[0].clone(), namespace);
             for (position, name) in (0..).zip(&pod.names) {
                 let service = selecting.iter().copied().find(|service| service.name == *name);
-                self.add_service(&mut registration, pod, name, position, service, &[]);
+                self.add_service(&mut registration, pod, name, position, service);
             }
             return Ok(registration);
         }
@@ -150,7 +150,7 @@ impl Cluster {
         let name = registered_as.filter(|_| !settings.acls).unwrap_or(&preferred).clone();
         let service = naming::primary(pod, Some(&name), &selecting);
         let mut registration = self.empty(pod, name.clone(), namespace);
-        self.add_service(&mut registration, pod, &name, 0, service, &selecting);
+        self.add_service(&mut registration, pod, &name, 0, service);
         let notice = |warning, message| {
             Some(Notice { pod: pod.pod.clone(), warning, reason: "MeshServiceName", message })
         };
@@ -185,7 +185,7 @@ impl Cluster {
             _ => None,
         };
         if let Some(primary) = service.filter(|_| pod.transparent) {
-            let exposed = self.exposed_ports(pod, &selecting);
+            let exposed = self.exposed_ports(pod).into_keys().collect();
             (registration.virtual_ips, registration.service_notices) =
                 Services { pod, name: &name, primary, selecting: &selecting, exposed }.resolve();
         }
@@ -200,7 +200,6 @@ impl Cluster {
         name: &str,
         position: u16,
         service: Option<&KubeService>,
-        selecting: &[&KubeService],
     ) {
         let port = pod.ports.get(usize::from(position)).map_or(0, |port| port.number);
         let id = format!("{}-{name}", pod.pod.name);
@@ -267,19 +266,12 @@ impl Cluster {
         let application = self.row(pod, registration, &id, name, service, application);
         let (id, name) = (format!("{id}-sidecar-proxy"), format!("{name}-sidecar-proxy"));
         let mut sidecar = self.row(pod, registration, &id, &name, service, sidecar);
-        let exposed = self.exposed_ports(pod, selecting);
-        if !exposed.is_empty() {
-            let list = exposed.iter().map(u16::to_string).collect::<Vec<_>>().join(",");
+        let exposed = self.exposed_ports(pod);
+        if pod.names.len() <= 1 && !exposed.is_empty() {
+            let list = exposed.keys().map(u16::to_string).collect::<Vec<_>>().join(",");
             sidecar.service.meta.insert(EXPOSED_PORTS_META.into(), list.into());
         }
         registration.instances.extend([application, sidecar]);
-    }
-
-    /// The ports that bypass the proxy, because NodePort and LoadBalancer Services target them.
-    fn exposed_ports(&self, pod: &Workload, selecting: &[&KubeService]) -> BTreeSet<u16> {
-        let bypass = pod.transparent && self.settings.exclude_exposed_ports;
-        let exposing = selecting.iter().filter(|service| bypass && service.kind != ServiceType::ClusterIp);
-        exposing.flat_map(|service| &service.ports).filter_map(|port| port.target(pod)).collect()
     }
 
     fn upstream(&self, upstream: &Upstream) -> UpstreamRow {

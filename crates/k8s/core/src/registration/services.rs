@@ -1,14 +1,70 @@
 //! Which of the Services that select a pod lead into the mesh, and what is wrong with the others.
 
 use super::{
-    cluster::{KubeService, ServiceType},
+    cluster::{Cluster, KubeService, ServiceType},
     rows::Notice,
     virtual_ips::{Claim, Rank},
     workload::{Health, Workload},
 };
 use crate::annotations::PREFIX;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use types::Str;
+
+/// A port that a Service targets and the proxy does not forward to.
+#[derive(Debug)]
+pub(crate) struct UnservedPort {
+    pub(crate) service: Str,
+    pub(crate) problem: String,
+    pub(crate) remedy: String,
+}
+
+impl Cluster {
+    /// The ports that bypass the proxy, each with a NodePort or LoadBalancer Service that targets it.
+    pub(crate) fn exposed_ports(&self, pod: &Workload) -> BTreeMap<u16, &Str> {
+        if !(pod.transparent && self.settings.exclude_exposed_ports) {
+            return BTreeMap::new();
+        }
+        let mut exposed = BTreeMap::new();
+        for service in
+            self.selecting(pod).into_iter().filter(|service| service.kind != ServiceType::ClusterIp)
+        {
+            exposed.extend(service.ports.iter().filter_map(|port| Some((port.target(pod)?, &service.name))));
+        }
+        exposed
+    }
+
+    /// The unserved ports of all Services that select the pod.
+    pub(crate) fn unserved_ports(&self, pod: &Workload) -> Vec<UnservedPort> {
+        let exposed = self.exposed_ports(pod).into_keys().collect();
+        let services = self.selecting(pod).into_iter().filter(|_| pod.transparent);
+        services.flat_map(|service| unserved(pod, service, &exposed)).collect()
+    }
+}
+
+/// The target ports of a Service that lead to the proxy.
+fn redirected(pod: &Workload, service: &KubeService, exposed: &BTreeSet<u16>) -> impl Iterator<Item = u16> {
+    let targets = service.ports.iter().filter_map(|port| port.target(pod));
+    targets.filter(|port| pod.redirects(*port) && !exposed.contains(port))
+}
+
+fn unserved(
+    pod: &Workload,
+    service: &KubeService,
+    exposed: &BTreeSet<u16>,
+) -> impl Iterator<Item = UnservedPort> {
+    let targets: BTreeSet<_> = redirected(pod, service, exposed).collect();
+    targets.into_iter().filter(|target| pod.ports.iter().all(|port| port.number != *target)).map(|port| {
+        let outcome = pod.ports.first().map_or("no port".to_owned(), |port| format!("port {} instead", port.number));
+        UnservedPort {
+            service: service.name.clone(),
+            problem: format!(
+                "Service {} targets port {port}, which is not a mesh port of the pod, so calls through the mesh reach {outcome}.",
+                service.name
+            ),
+            remedy: format!("List port {port} in the pod annotation {PREFIX}connect-service-port."),
+        }
+    })
+}
 
 /// The Services of a pod with transparent proxy and one service.
 pub(super) struct Services<'a> {
@@ -29,8 +85,8 @@ impl Services<'_> {
         let mut notices = Vec::from_iter(self.check_primary());
         for service in self.selecting.iter().filter(|service| service.name != self.primary.name) {
             // The others reach the pod without its proxy, or are addressed by pod IP.
-            let is_redirected =
-                service.kind == ServiceType::ClusterIp && self.redirected(service).next().is_some();
+            let is_redirected = service.kind == ServiceType::ClusterIp
+                && redirected(self.pod, service, &self.exposed).next().is_some();
             let Some(ip) = service.ipv4().filter(|_| is_redirected) else { continue };
             match self.check_further(service) {
                 Ok(()) => claims.push(Claim { ip: ip.clone(), rank: Rank::Further }),
@@ -47,32 +103,16 @@ impl Services<'_> {
         (claims, notices)
     }
 
-    /// The target ports of a Service that lead to the proxy.
-    fn redirected<'s>(&'s self, service: &'s KubeService) -> impl Iterator<Item = u16> + 's {
-        let is_direct = |port: &u16| {
-            self.exposed.contains(port)
-                || self.pod.direct_ports.iter().any(|(first, last)| (first..=last).contains(&port))
-        };
-        service.ports.iter().filter_map(|port| port.target(self.pod)).filter(move |port| !is_direct(port))
-    }
-
     fn check_primary(&self) -> Option<Notice> {
-        let (service, ports) = (&self.primary.name, &self.pod.ports);
+        let service = &self.primary.name;
         if self.primary.ipv4().is_none() && !self.primary.cluster_ips.is_empty() {
             let message = format!(
                 "Service {service} does not lead into the mesh, because it has no IPv4 cluster IP. Add IPv4 to its ipFamilies."
             );
             return Some(self.notice("MeshServiceUnreachable", message));
         }
-        let port =
-            self.redirected(self.primary).find(|target| ports.iter().all(|port| port.number != *target))?;
-        let outcome =
-            ports.first().map_or("no port".to_owned(), |port| format!("port {} instead", port.number));
-        let message = format!(
-            "Service {service} targets port {port}, which is not a mesh port of the pod, so calls through the mesh reach \
-             {outcome}. List port {port} in the pod annotation {PREFIX}connect-service-port."
-        );
-        Some(self.notice("MeshServicePort", message))
+        let UnservedPort { problem, remedy, .. } = unserved(self.pod, self.primary, &self.exposed).next()?;
+        Some(self.notice("MeshServicePort", format!("{problem} {remedy}")))
     }
 
     /// A call to a virtual IP reaches the default port of any instance, so that must be all that the Service asks for.

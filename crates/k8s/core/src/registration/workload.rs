@@ -91,7 +91,7 @@ pub struct Workload {
     pub(super) exposed_paths: Option<Box<str>>,
     pub(super) transparent: bool,
     /// The inbound ports that the sidecar's own settings leave out of the redirection.
-    pub(super) direct_ports: Vec<(u16, u16)>,
+    direct_ports: Vec<(u16, u16)>,
     pub(super) gateway: Option<Box<Gateway>>,
 }
 
@@ -162,6 +162,11 @@ impl Workload {
             }
         }
         meta
+    }
+
+    /// Whether the pod's own settings send an inbound port to the proxy.
+    pub(crate) fn redirects(&self, port: u16) -> bool {
+        self.transparent && !self.direct_ports.iter().any(|(first, last)| (*first..=*last).contains(&port))
     }
 
     pub(super) fn has_label(&self, key: &str, value: &str) -> bool {

@@ -60,11 +60,6 @@ impl Exclusions {
     pub fn into_inbound(self) -> BTreeSet<(u16, u16)> {
         self.inbound
     }
-
-    /// Whether an inbound port is excluded.
-    pub fn has_inbound(&self, port: u16) -> bool {
-        self.inbound.iter().any(|(first, last)| (*first..=*last).contains(&port))
-    }
 }
 
 impl TryFrom<Redirect> for Exclusions {
