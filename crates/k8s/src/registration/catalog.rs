@@ -128,6 +128,7 @@ impl Writer<'_> {
             snapshot
                 .add_checks(namespace, consul.get("/v1/health/state/any", &query).await?.unwrap_or_default());
         }
+        self.virtual_ips.adopt(&snapshot);
         let differing = self.ledger.compare(snapshot);
         cluster.lock().mark_changed(differing);
         for node in empty {

@@ -4,7 +4,7 @@ use super::{
     cluster::Cluster,
     rows::{CLUSTER_META, Notice, Registration},
     txn::{Instance, Operation, ServiceId, Verb},
-    virtual_ips::Claim,
+    virtual_ips::{Claim, Rank, Service},
     workload::Health,
 };
 use crate::annotations::MANAGER;
@@ -44,6 +44,11 @@ pub(super) struct Entry {
 }
 
 impl Entry {
+    /// Whether the pod may be in the catalog.
+    pub(super) fn has_rows(&self) -> bool {
+        !self.rows.is_empty()
+    }
+
     /// Whether the event is new. It is then remembered.
     fn is_news(&mut self, notice: &Notice) -> bool {
         let is_new = !self.notices.contains(&notice.message);
@@ -95,7 +100,28 @@ pub struct CatalogInstance {
     kind: Str,
     service: Str,
     meta: Option<OwnerMeta>,
+    proxy: Option<CatalogProxy>,
+    tagged_addresses: Option<CatalogAddresses>,
     modify_index: u64,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct CatalogProxy {
+    destination_service_name: Str,
+    mode: Str,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct CatalogAddresses {
+    r#virtual: Option<CatalogAddress>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct CatalogAddress {
+    address: Str,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -104,6 +130,7 @@ struct OwnerMeta {
     managed_by: Str,
     pod_uid: Str,
     k8s_cluster_id: Str,
+    k8s_service_name: Str,
 }
 
 /// A check row, as `/v1/health/state` returns it.
@@ -128,6 +155,8 @@ struct FoundPod {
     name: Option<Str>,
     rows: Vec<RowKey>,
     index: u64,
+    /// With transparent proxy and a primary Service: the mesh service, and the Service's cluster IP if it has one.
+    primary: Option<(Service, Option<Claim>)>,
 }
 
 impl Snapshot {
@@ -145,6 +174,15 @@ impl Snapshot {
                 let pod = self.pods.entry(meta.pod_uid).or_default();
                 let namespace =
                     if instance.namespace.is_empty() { Str::new(DEFAULT) } else { instance.namespace };
+                if let Some(CatalogProxy { destination_service_name: name, mode }) = instance.proxy
+                    && mode == "transparent"
+                    && !meta.k8s_service_name.is_empty()
+                {
+                    let rank = if meta.k8s_service_name == name { Rank::Namesake } else { Rank::Primary };
+                    let ip = instance.tagged_addresses.and_then(|addresses| addresses.r#virtual);
+                    pod.primary =
+                        Some(((namespace.clone(), name), ip.map(|ip| Claim { ip: ip.address, rank })));
+                }
                 pod.rows.push(RowKey { node: Str::new(node), namespace, id: instance.id });
                 pod.index = pod.index.max(instance.modify_index);
                 if instance.kind != "connect-proxy" {
@@ -152,6 +190,10 @@ impl Snapshot {
                 }
             }
         }
+    }
+
+    pub(super) fn primary_services(&self) -> impl Iterator<Item = &(Service, Option<Claim>)> {
+        self.pods.values().filter_map(|pod| pod.primary.as_ref())
     }
 
     /// The namespaces of the instances added so far.

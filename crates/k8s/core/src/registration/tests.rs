@@ -122,6 +122,10 @@ impl Catalog {
     }
 
     fn mark_differences(&self, cluster: &mut Cluster, ledger: &mut Ledger) {
+        cluster.mark_changed(ledger.compare(self.snapshot(cluster)));
+    }
+
+    fn snapshot(&self, cluster: &Cluster) -> Snapshot {
         let mut snapshot = Snapshot::default();
         snapshot.add_node(
             cluster,
@@ -129,7 +133,7 @@ impl Catalog {
             from_value(self.services.values().cloned().collect()).unwrap(),
         );
         snapshot.add_checks(&"default".into(), from_value(self.checks.values().cloned().collect()).unwrap());
-        cluster.mark_changed(ledger.compare(snapshot));
+        snapshot
     }
 
     fn ids(&self) -> Vec<&str> {
@@ -551,6 +555,49 @@ fn a_further_service_leads_into_the_mesh_only_if_it_means_the_same() {
     assert_eq!(with(&[service("public", "NodePort", "10.2.0.2")]), (1, vec![]));
     let many: Vec<_> = (10..20).map(|n| targeting(&format!("a{n}"), &format!("10.2.0.{n}"), 8080)).collect();
     assert_eq!(with(&many).0, 8);
+}
+
+/// The addresses of `web` on the servers, after the cluster has had each of `states`: a pod or none, and its Services.
+fn assigned_after(restarts: bool, states: &[(bool, &[&Value])]) -> Vec<Str> {
+    let (mut catalog, mut stored) = (Catalog::default(), Vec::new());
+    let start = || (cluster(&install()), Ledger::default(), VirtualIps::default());
+    let mut controller = start();
+    for (has_pod, services) in states {
+        if restarts {
+            controller = start();
+        }
+        let (cluster, ledger, virtual_ips) = &mut controller;
+        let pod = from_value(pod("p", json!({ "transparent-proxy-status": "enabled" }))).unwrap();
+        cluster.set_pod("p", has_pod.then(|| KubePod::of(&pod)));
+        ["web", "alias"].iter().for_each(|name| cluster.set_service(name, None));
+        services.iter().for_each(|service| set_service(cluster, service));
+        virtual_ips.adopt(&catalog.snapshot(cluster));
+        catalog.compare(cluster, ledger);
+        for (service, ips) in virtual_ips.plan(cluster, ledger) {
+            stored = ips.iter().cloned().collect();
+            virtual_ips.confirm(service, ips);
+        }
+        virtual_ips.adopt(&catalog.snapshot(cluster));
+        assert_eq!(virtual_ips.plan(cluster, ledger), []);
+    }
+    stored
+}
+
+#[test]
+fn a_service_that_stops_qualifying_loses_its_address_also_while_the_controller_is_down() {
+    let (web, headless) = (targeting("web", "10.2.0.1", 8080), targeting("web", "None", 8080));
+    let (alias, admin) = (targeting("alias", "10.2.0.2", 8080), targeting("alias", "10.2.0.2", 9090));
+    for restarts in [false, true] {
+        let after = |before: &[&Value], has_pod, now: &[&Value]| {
+            assigned_after(restarts, &[(true, before), (has_pod, now)])
+        };
+        assert_eq!(after(&[&headless, &alias], true, &[&headless, &alias]), ["10.2.0.2"]);
+        assert_eq!(after(&[&headless, &alias], true, &[&headless, &admin]), [""; 0]);
+        assert_eq!(after(&[&web, &alias], true, &[&web, &admin]), ["10.2.0.1"]);
+        assert_eq!(after(&[&web, &alias], true, &[]), [""; 0]);
+        // Failover needs the address of a Service without pods.
+        assert_eq!(after(&[&web, &alias], false, &[&web]), ["10.2.0.1"]);
+    }
 }
 
 #[test]

@@ -1,11 +1,17 @@
 //! Assigns the cluster IPs of Services to mesh services, so that transparent proxies recognise them.
 
-use super::{cluster::Cluster, ledger::Ledger};
+use super::{
+    cluster::Cluster,
+    ledger::{Ledger, Snapshot},
+};
 use std::collections::{BTreeMap, BTreeSet};
 use types::Str;
 
 /// A Consul namespace and a service name.
-type Service = (Str, Str);
+pub(super) type Service = (Str, Str);
+/// The services that ask for an address, the closest first.
+type Claimants<'a> = BTreeSet<(Rank, &'a Str, &'a Str)>;
+type Claims<'a> = BTreeMap<&'a Str, Claimants<'a>>;
 
 /// The most addresses that the servers accept for a service.
 const ADDRESSES_MAX: usize = 8;
@@ -34,9 +40,34 @@ pub struct VirtualIps {
     unconfirmed: BTreeSet<Service>,
     /// The addresses that were last claimed with [`Rank::Further`].
     further: BTreeSet<Str>,
+    /// Whether the assignments of the previous controller have been taken over.
+    adopted: bool,
 }
 
 impl VirtualIps {
+    /// Takes over from the previous controller, given the first snapshot of the catalog. Later ones are ignored.
+    ///
+    /// The rows name only the address of each pod's primary Service. Writing that list again removes every other address that no
+    /// pod claims any more.
+    pub fn adopt(&mut self, snapshot: &Snapshot) {
+        if std::mem::replace(&mut self.adopted, true) {
+            return;
+        }
+        let mut claims = Claims::new();
+        for (service, claim) in snapshot.primary_services() {
+            self.assigned.entry(service.clone()).or_default();
+            self.unconfirmed.insert(service.clone());
+            if let Some(Claim { ip, rank }) = claim {
+                claims.entry(ip).or_default().insert((*rank, &service.0, &service.1));
+            }
+        }
+        for (ip, claimants) in claims {
+            if let Some((_, service)) = winner(&claimants) {
+                self.assigned.entry(service).or_default().insert(ip.clone());
+            }
+        }
+    }
+
     /// Notes that an instance of the service was written.
     pub fn registered(&mut self, namespace: &Str, name: &Str) {
         let service = (namespace.clone(), name.clone());
@@ -51,16 +82,15 @@ impl VirtualIps {
     /// assigned while the Service exists, even without pods, because failover depends on it. Of too many
     /// addresses, those of the closest Services are assigned.
     pub fn plan(&mut self, cluster: &Cluster, ledger: &Ledger) -> Vec<(Service, BTreeSet<Str>)> {
-        let mut claims: BTreeMap<&Str, BTreeSet<(Rank, &Str, &Str)>> = BTreeMap::new();
+        let (mut claims, mut has_pods) = (Claims::new(), BTreeSet::new());
         for entry in ledger.entries.values() {
             let Some(name) = &entry.name else { continue };
+            has_pods.extend(entry.has_rows().then_some((&entry.namespace, name)));
             for Claim { ip, rank } in &entry.virtual_ips {
                 claims.entry(ip).or_default().insert((*rank, &entry.namespace, name));
             }
         }
         let existing = cluster.cluster_ips();
-        let has_pods: BTreeSet<_> =
-            claims.values().flatten().map(|(_, namespace, name)| (*namespace, *name)).collect();
         let mut ranked: BTreeMap<Service, Vec<(Rank, &Str)>> = BTreeMap::new();
         for (service, ips) in &self.assigned {
             // A Service that has stopped being an alias of a service with pods must not lead there any more.
@@ -73,11 +103,8 @@ impl VirtualIps {
                 .insert(service.clone(), ips.iter().filter(is_kept).map(|ip| (Rank::Further, ip)).collect());
         }
         for (ip, claimants) in &claims {
-            if let Some((rank, namespace, name)) = claimants.first()
-                && (*rank == Rank::Namesake
-                    || claimants.iter().filter(|(other, ..)| other == rank).count() == 1)
-            {
-                ranked.entry(((*namespace).clone(), (*name).clone())).or_default().push((*rank, ip));
+            if let Some((rank, service)) = winner(claimants) {
+                ranked.entry(service).or_default().push((rank, ip));
             }
         }
         let closest = |(service, mut ips): (Service, Vec<(Rank, &Str)>)| {
@@ -107,4 +134,12 @@ impl VirtualIps {
             self.assigned.insert(service, ips);
         }
     }
+}
+
+/// The namesake among the claimants, or else the closest one unless there are several.
+fn winner(claimants: &Claimants<'_>) -> Option<(Rank, Service)> {
+    let (rank, namespace, name) = claimants.first()?;
+    let is_clear =
+        *rank == Rank::Namesake || claimants.iter().filter(|(other, ..)| other == rank).count() == 1;
+    is_clear.then(|| (*rank, ((*namespace).clone(), (*name).clone())))
 }
