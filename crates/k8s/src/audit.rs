@@ -1,6 +1,4 @@
-//! Checks all pods periodically, reports those that are outside the mesh or out of date, and gives sidecars the current CA.
-
-mod ca_bundle;
+//! Checks all pods periodically, and reports those that are outside the mesh or out of date.
 
 use crate::{ca_file, component::Context, exchange, pages::Pages, registration::events};
 use anyhow::{Context as _, Result, anyhow};
@@ -13,17 +11,20 @@ use k8s_core::{
         audit::{Audit, EVENTS_MAX, Posted, Reason},
         pods::{self, Diagnoser},
         services::Services,
-        sidecars,
+        sidecars::{self, Sidecar},
     },
-    sidecar::report::{STATE_PATH, State},
+    registration::PodRef,
+    sidecar::report::{STATE_PATH, State, fingerprints},
 };
 use k8s_openapi::api::{
     admissionregistration::v1::MutatingWebhookConfiguration,
     core::v1::{Namespace, Pod, Service},
 };
 use kube::{Api, ResourceExt as _, api::ListParams};
+use rand::seq::SliceRandom as _;
 use runtime::{SystemClock, WallClock as _};
-use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
+use serde_json::json;
+use std::{collections::BTreeSet, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 use tokio::{
     net::TcpStream,
     sync::mpsc,
@@ -32,10 +33,15 @@ use tokio::{
 
 /// The pause between two audits.
 const INTERVAL: Duration = Duration::from_secs(60);
-const PAGE_SIZE: u32 = 500;
+/// Objects per list request. A decoded page is the audit's largest allocation.
+const PAGE_SIZE: u32 = 100;
+/// The limit of all lists of one audit.
+const LISTS_TIMEOUT: Duration = Duration::from_secs(120);
 /// How many sidecars are asked at once, and for how long.
-const REQUESTS_MAX: usize = 128;
+const REQUESTS_MAX: usize = 256;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// The limit of all requests of one audit. It suffices for 10,000 silent sidecars.
+const SIDECARS_TIMEOUT: Duration = Duration::from_secs(90);
 const STATE_BYTES_MAX: usize = 64 << 10;
 
 /// The metrics of the last audit. Only the leader has any.
@@ -56,11 +62,11 @@ pub(crate) async fn run(context: &Context, metrics: &Metrics) -> Result<()> {
     let audits = async {
         let mut posted = Posted::default();
         loop {
-            match pass(context).await {
+            match pass(context, SIDECARS_TIMEOUT).await {
                 Ok(audit) => {
                     metrics.store(Some(Arc::new(audit.metrics(SystemClock.unix_ms() / 1000))));
-                    for notice in posted.due(&audit, started.elapsed()) {
-                        let _closed = notices.send(notice).await;
+                    for notice in posted.due(&audit, started.elapsed(), notices.capacity()) {
+                        let _closed = notices.try_send(notice);
                     }
                 }
                 Err(error) => tracing::warn!(error = format!("{error:#}"), "cannot check the pods"),
@@ -71,80 +77,126 @@ pub(crate) async fn run(context: &Context, metrics: &Metrics) -> Result<()> {
     tokio::join!(audits, events::run(context, queued)).0
 }
 
-async fn pass(context: &Context) -> Result<Audit> {
-    let install = &*context.install;
-    let webhook = Api::<MutatingWebhookConfiguration>::all(context.kube.clone());
-    let webhook = webhook.get(&format!("{}-connect-injector", install.full_name)).await?;
-    let ca_pem = ca_file::current(&install.servers)?;
-    let (mut namespaces, mut services) = (Vec::new(), Vec::new());
-    let (api, mut pages) =
-        (Api::<Namespace>::all(context.kube.clone()), Pages::new(ListParams::default(), PAGE_SIZE));
-    while let Some(page) = pages.next(&api).await? {
-        namespaces.extend(page.iter().map(|namespace| serde_json::json!({ "metadata": namespace.metadata })));
-    }
-    let (api, mut pages) =
-        (Api::<Service>::all(context.kube.clone()), Pages::new(ListParams::default(), PAGE_SIZE));
-    while let Some(page) = pages.next(&api).await? {
-        services.extend(page.into_iter().map(|mut service| {
-            service.metadata.managed_fields = None;
-            service
-        }));
-    }
-    let created = webhook.creation_timestamp().map(|time| time.0);
-    let diagnoser = Diagnoser::new(install, created, &namespaces, &[]).map_err(|e| anyhow!(e))?;
-    let services = Services::new(install, services).map_err(|e| anyhow!(e))?;
-
-    let (mut audit, mut with_bundle) = (Audit::default(), BTreeSet::new());
-    let (api, mut pages) =
-        (Api::<Pod>::all(context.kube.clone()), Pages::new(ListParams::default(), PAGE_SIZE));
-    while let Some(mut page) = pages.next(&api).await? {
-        page.retain(pods::is_active);
-        for pod in &page {
-            if let Some(finding) = diagnoser.missing_sidecar(pod, false) {
-                audit.add(pod, Reason::SidecarMissing, &finding);
-            }
-        }
-        page.retain(|pod| pods::proxy_kind(pod).is_some() && diagnoser.is_in_scope(pod));
-        for pod in &page {
-            // A warning says that the sidecar is old, which `ask_sidecars` reports.
-            for finding in services.bypassed_ports(pod).iter().filter(|f| f.severity == Severity::Error) {
-                audit.add(pod, Reason::PortsOutdated, finding);
-            }
-        }
-        ask_sidecars(&page, ca_pem.as_deref(), &mut audit).await;
-        let mounting = page.iter().filter(|pod| sidecars::ca_bundle(pod) == Some(&install.ca_bundle_name()));
-        with_bundle.extend(mounting.filter_map(|pod| pod.namespace()));
-    }
-    if let Some(pem) = &ca_pem {
-        ca_bundle::publish(context, pem, with_bundle, &webhook).await;
-    }
+async fn pass(context: &Context, sidecars_timeout: Duration) -> Result<Audit> {
+    let ca = ca_file::current(&context.install.servers)?.as_deref().map(fingerprints);
+    let mut audit = Audit::default();
+    // The sidecars come after the lists, whose continue tokens would otherwise expire.
+    let listed = timeout(LISTS_TIMEOUT, check_pods(context, &mut audit)).await;
+    let sidecars = listed.context("the API server is too slow to list the pods")??;
+    ask_sidecars(sidecars, ca.as_ref(), sidecars_timeout, &mut audit).await;
     Ok(audit)
 }
 
-async fn ask_sidecars(page: &[Pod], ca_pem: Option<&str>, audit: &mut Audit) {
-    let mut requests = Vec::new();
-    for pod in page.iter().filter(|pod| pods::is_ready(pod)) {
-        for port in sidecars::settings(pod).filter_map(|settings| settings.ready_port) {
-            requests.push(async move { (pod, timeout(REQUEST_TIMEOUT, state(pod, port)).await) });
+/// Adds the problems that the objects show. Returns the ready sidecars with their addresses.
+async fn check_pods(context: &Context, audit: &mut Audit) -> Result<Vec<(Sidecar, SocketAddr)>> {
+    let (install, all) = (&*context.install, || Pages::new(ListParams::default(), PAGE_SIZE));
+    let webhook = Api::<MutatingWebhookConfiguration>::all(context.kube.clone());
+    let webhook = webhook.get(&format!("{}-connect-injector", install.full_name)).await?;
+    let (api, mut pages, mut namespaces) = (Api::<Namespace>::all(context.kube.clone()), all(), Vec::new());
+    while let Some(page) = pages.next(&api).await? {
+        namespaces.extend(
+            page.iter().map(|one| json!({ "metadata": { "name": one.name_any(), "labels": one.labels() } })),
+        );
+    }
+    let created = webhook.creation_timestamp().map(|time| time.0);
+    let diagnoser = Diagnoser::new(install, created, &namespaces, &[]).map_err(|e| anyhow!(e))?;
+    let mut services = Services::new(install, []).map_err(|e| anyhow!(e))?;
+    let (api, mut pages) = (Api::<Service>::all(context.kube.clone()), all());
+    while let Some(page) = pages.next(&api).await? {
+        services.extend(page);
+    }
+
+    let (api, mut pages, mut ready) = (Api::<Pod>::all(context.kube.clone()), all(), Vec::new());
+    while let Some(page) = pages.next(&api).await? {
+        for pod in page.iter().filter(|pod| pods::is_active(pod)) {
+            let id = PodRef::of(pod);
+            if let Some(finding) = diagnoser.missing_sidecar(pod, false) {
+                audit.add(&id, Reason::SidecarMissing, &finding);
+            }
+            if pods::proxy_kind(pod).is_none() || !diagnoser.is_in_scope(pod) {
+                continue;
+            }
+            // A warning says that the sidecar is old, which `ask_sidecars` reports.
+            for finding in services.bypassed_ports(pod).iter().filter(|f| f.severity == Severity::Error) {
+                audit.add(&id, Reason::PortsOutdated, finding);
+            }
+            let ip = pod.status.as_ref().and_then(|status| status.pod_ip.as_ref()?.parse().ok());
+            let Some(ip) = ip.filter(|_| pods::is_ready(pod)) else { continue };
+            ready.extend(sidecars::settings(pod).filter_map(|settings| {
+                Some((Sidecar::new(pod, &settings), SocketAddr::new(ip, settings.ready_port?)))
+            }));
         }
     }
-    let mut responses = stream::iter(requests).buffer_unordered(REQUESTS_MAX);
-    while let Some((pod, response)) = responses.next().await {
-        let Ok(Ok(state)) = response else {
-            audit.unreachable += 1;
-            continue;
-        };
-        for (reason, finding) in sidecars::problems(pod, state.as_ref(), ca_pem) {
+    Ok(ready)
+}
+
+/// Those that have not answered within `limit` count as unreachable.
+async fn ask_sidecars(
+    mut sidecars: Vec<(Sidecar, SocketAddr)>,
+    ca: Option<&BTreeSet<String>>,
+    limit: Duration,
+    audit: &mut Audit,
+) {
+    // Otherwise the limit would always cut off the same ones.
+    sidecars.shuffle(&mut rand::rng());
+    audit.unreachable = sidecars.len();
+    let requests = stream::iter(sidecars)
+        .map(|(sidecar, address)| async move { (sidecar, timeout(REQUEST_TIMEOUT, state(address)).await) });
+    let mut responses = pin!(requests.buffer_unordered(REQUESTS_MAX).take_until(sleep(limit)));
+    while let Some((sidecar, response)) = responses.next().await {
+        let Ok(Ok(state)) = response else { continue };
+        audit.unreachable -= 1;
+        for (reason, finding) in sidecar.problems(state.as_ref(), ca) {
             // A brief outage is usual while a server restarts.
             if reason != Reason::Disconnected || finding.severity == Severity::Error {
-                audit.add(pod, reason, &finding);
+                audit.add(&sidecar.pod, reason, &finding);
             }
         }
     }
 }
 
-async fn state(pod: &Pod, port: u16) -> Result<Option<State>> {
-    let ip = pod.status.as_ref().and_then(|status| status.pod_ip.as_ref()).context("the pod has no IP")?;
-    let stream = TcpStream::connect((ip.parse::<IpAddr>()?, port)).await?;
+async fn state(address: SocketAddr) -> Result<Option<State>> {
+    let stream = TcpStream::connect(address).await?;
     exchange::sidecar_state(exchange::send(stream, Method::GET, STATE_PATH, STATE_BYTES_MAX).await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fake_api;
+    use k8s_core::{
+        annotations::{MANAGED_BY, MANAGER, key},
+        install::Install,
+    };
+
+    const PODS: u32 = 10_000;
+
+    #[tokio::test]
+    async fn silent_sidecars_do_not_prolong_a_pass_beyond_its_limit() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let settings = json!({ "readyPort": silent.local_addr().unwrap().port() }).to_string();
+        let pod = move |number: u32| {
+            json!({
+                "metadata": { "namespace": "shop", "uid": number.to_string(), "labels": { key(MANAGED_BY): MANAGER } },
+                "spec": { "containers": [{ "name": "consul-dataplane", "env": [{ "name": "PRAETOR_SIDECAR", "value": settings }] }] },
+                "status": { "podIP": "127.0.0.1", "conditions": [{ "type": "Ready", "status": "True" }] },
+            })
+        };
+        let context = fake_api::context(Install::default(), move |uri| {
+            if !uri.path().ends_with("/pods") {
+                return Some(json!({ "metadata": {}, "items": [] }));
+            }
+            let number =
+                |name| uri.query()?.split('&').find_map(|pair| pair.strip_prefix(name)?.parse::<u32>().ok());
+            let start = number("continue=").unwrap_or(0);
+            let end = PODS.min(start + number("limit=")?);
+            let token = if end < PODS { end.to_string() } else { String::new() };
+            Some(
+                json!({ "metadata": { "continue": token }, "items": Vec::from_iter((start..end).map(&pod)) }),
+            )
+        });
+        // Asking all of them would take 80 s.
+        let audit = timeout(Duration::from_secs(60), pass(&context, Duration::from_millis(100))).await;
+        assert_eq!(audit.unwrap().unwrap().unreachable, PODS as usize);
+    }
 }

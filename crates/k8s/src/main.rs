@@ -11,6 +11,8 @@ mod consul;
 mod controller;
 mod crd;
 mod exchange;
+#[cfg(test)]
+mod fake_api;
 mod gateway_api;
 mod iptables;
 mod kubernetes;

@@ -1,5 +1,7 @@
-//! The registration controller: keeps the catalog equal to the cluster's mesh pods, and deletes the tokens of pods that have ended.
+//! The registration controller: keeps the catalog equal to the cluster's mesh pods, gives them the CA bundle, and deletes the tokens
+//! of pods that have ended.
 
+mod ca_bundle;
 mod catalog;
 pub(crate) mod events;
 mod tokens;
@@ -54,6 +56,7 @@ pub(crate) async fn run(context: &Context) -> Result<()> {
         watches::run(context, &state, checks_accounts),
         catalog::run(context, &state, notices),
         tokens::run(context, &state),
+        ca_bundle::run(context, &state.cluster),
         events::run(context, queued),
     );
     Ok(())

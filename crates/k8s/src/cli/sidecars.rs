@@ -10,8 +10,11 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use futures_util::{StreamExt as _, stream};
 use http::Method;
 use k8s_core::{
-    diagnosis::{Finding, pods, sidecars},
-    sidecar::report::{STATE_PATH, State},
+    diagnosis::{
+        Finding, pods,
+        sidecars::{self, Sidecar},
+    },
+    sidecar::report::{STATE_PATH, State, fingerprints},
 };
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::Value;
@@ -28,20 +31,22 @@ pub(super) async fn problems(cluster: &Cluster, injector: Option<&Value>, found:
         }
         None => None,
     };
+    let ca = ca_pem.as_deref().map(fingerprints);
     let mut requests = Vec::new();
     for pod in found.iter().filter(|pod| pods::is_ready(pod)) {
-        for port in sidecars::settings(pod).map(|settings| settings.lifecycle.port) {
-            requests.push(async move { (pod, state(Admin { cluster, pod, port }).await) });
+        for settings in sidecars::settings(pod) {
+            let (sidecar, port) = (Sidecar::new(pod, &settings), settings.lifecycle.port);
+            requests.push(async move { (sidecar, state(Admin { cluster, pod, port }).await) });
         }
     }
     let mut responses = stream::iter(requests).buffer_unordered(FORWARDS_MAX);
-    while let Some((pod, response)) = responses.next().await {
+    while let Some((sidecar, response)) = responses.next().await {
         match response {
             Ok(state) => {
-                let problems = sidecars::problems(pod, state.as_ref(), ca_pem.as_deref());
+                let problems = sidecar.problems(state.as_ref(), ca.as_ref());
                 findings.extend(problems.into_iter().map(|(_, finding)| finding));
             }
-            Err(error) => unreachable.push((pod, format!("{error:#}"))),
+            Err(error) => unreachable.push((sidecar.pod, format!("{error:#}"))),
         }
     }
     findings.sort_by(|a, b| a.object.cmp(&b.object));

@@ -1,8 +1,7 @@
 //! Turns the problems of pods that are outside the mesh or out of date into events and metrics.
 
-use super::{Finding, pods};
+use super::Finding;
 use crate::registration::{Notice, PodRef};
-use k8s_openapi::api::core::v1::Pod;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Write as _,
@@ -64,11 +63,9 @@ pub struct Audit {
 
 impl Audit {
     /// Of several findings with one reason, the first is kept.
-    pub fn add(&mut self, pod: &Pod, reason: Reason, finding: &Finding) {
-        let (namespace, name) = pods::names(pod);
-        let uid = Str::new(pod.metadata.uid.as_deref().unwrap_or_default());
-        self.problems.entry((uid.clone(), reason)).or_insert_with(|| Notice {
-            pod: PodRef { namespace: Str::new(namespace), name: Str::new(name), uid },
+    pub fn add(&mut self, pod: &PodRef, reason: Reason, finding: &Finding) {
+        self.problems.entry((pod.uid.clone(), reason)).or_insert_with(|| Notice {
+            pod: pod.clone(),
             warning: true,
             reason: reason.name(),
             message: format!("{} {}", finding.problem, finding.remedy),
@@ -120,14 +117,14 @@ impl Audit {
 pub struct Posted(BTreeMap<(Str, Reason), Duration>);
 
 impl Posted {
-    /// The events to post at the monotonic time `now`: those of new problems, then repetitions.
-    pub fn due(&mut self, audit: &Audit, now: Duration) -> Vec<Notice> {
+    /// The events to post at the monotonic time `now`: those of new problems, then repetitions, up to `room`.
+    pub fn due(&mut self, audit: &Audit, now: Duration, room: usize) -> Vec<Notice> {
         self.0.retain(|key, _| audit.problems.contains_key(key));
         let mut due: Vec<_> =
             audit.problems.iter().map(|problem| (self.0.get(problem.0).copied(), problem)).collect();
         due.retain(|(posted, _)| posted.is_none_or(|posted| now.saturating_sub(posted) >= REPEAT));
         due.sort_by_key(|(posted, _)| *posted);
-        due.truncate(EVENTS_MAX);
+        due.truncate(room);
         self.0.extend(due.iter().map(|(_, (key, _))| ((*key).clone(), now)));
         due.into_iter().map(|(_, (_, notice))| notice.clone()).collect()
     }
@@ -136,13 +133,15 @@ impl Posted {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     fn audit(pods: usize) -> Audit {
         let mut audit = Audit::default();
         for n in 0..pods {
-            let metadata = json!({ "namespace": "shop", "name": format!("web-{n}"), "uid": n.to_string() });
-            let pod = serde_json::from_value(json!({ "metadata": metadata })).unwrap();
+            let pod = PodRef {
+                namespace: "shop".into(),
+                name: format!("web-{n}").into(),
+                uid: n.to_string().into(),
+            };
             audit.add(&pod, Reason::SidecarMissing, &Finding::error("", "No sidecar.", "Recreate it."));
         }
         audit
@@ -151,7 +150,8 @@ mod tests {
     #[test]
     fn a_problem_has_one_event_until_that_expires_or_the_problem_returns() {
         let mut posted = Posted::default();
-        let mut due = |pods, seconds| posted.due(&audit(pods), Duration::from_secs(seconds)).len();
+        let mut due =
+            |pods, seconds| posted.due(&audit(pods), Duration::from_secs(seconds), EVENTS_MAX).len();
         let many = EVENTS_MAX + 3;
         assert_eq!([due(many, 0), due(many, 60), due(many, 120)], [EVENTS_MAX, 3, 0]);
         assert_eq!([due(1, 180), due(2, 240), due(2, 1800), due(2, 1860)], [0, 1, 1, 0]);

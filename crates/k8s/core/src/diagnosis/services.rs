@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     install::Install,
-    registration::{Cluster, KubeService, Settings, Workload},
+    registration::{Cluster, KubeService, PodRef, Settings, Workload},
 };
 use k8s_openapi::api::core::v1::{Pod, Service};
 
@@ -62,7 +62,7 @@ impl Services {
         });
         stale
             .chain(missing)
-            .map(|problem| Finding::error(&sidecars::object(pod), problem, RECREATE))
+            .map(|problem| Finding::error(&sidecars::object(&PodRef::of(pod)), problem, RECREATE))
             .collect()
     }
 

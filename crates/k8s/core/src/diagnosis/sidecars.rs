@@ -3,8 +3,9 @@
 use super::{Finding, audit::Reason, pods};
 use crate::{
     inject::INIT,
+    registration::PodRef,
     sidecar::{
-        CA_BUNDLE_VOLUME, Settings, VARIABLE,
+        Settings, VARIABLE,
         report::{Installed, Outage, State, fingerprints},
     },
 };
@@ -30,36 +31,49 @@ pub(super) fn installed(pod: &Pod) -> Option<Result<Installed, Box<Finding>>> {
     let init = pod.status.as_ref()?.init_container_statuses.iter().flatten().find(|c| c.name == INIT)?;
     let end = init.state.as_ref()?.terminated.as_ref().filter(|end| end.exit_code == 0)?;
     let report = end.message.as_deref().and_then(|message| serde_json::from_str(message).ok());
-    Some(report.ok_or_else(|| Box::new(too_old(pod))))
+    Some(report.ok_or_else(|| Box::new(too_old(&PodRef::of(pod)))))
 }
 
-/// The name of the ConfigMap from which the pod's sidecars take the CA bundle.
-pub fn ca_bundle(pod: &Pod) -> Option<&String> {
-    let volume =
-        pod.spec.as_ref()?.volumes.iter().flatten().find(|volume| volume.name == CA_BUNDLE_VOLUME)?;
-    Some(&volume.config_map.as_ref()?.name)
+/// What is kept of a pod to judge the state that its sidecars or its gateway report.
+#[derive(Clone, Debug)]
+pub struct Sidecar {
+    /// The pod.
+    pub pod: PodRef,
+    /// The fingerprints of the CA certificates that it was created with.
+    injected_ca: Option<BTreeSet<String>>,
 }
 
-/// What is wrong with a running sidecar or gateway. `state` is `None` if it is too old to report one.
-pub fn problems(pod: &Pod, state: Option<&State>, current_ca: Option<&str>) -> Vec<(Reason, Finding)> {
-    let lost = state.and_then(|state| state.outage.as_ref());
-    let problems = [
-        (Reason::SidecarOutdated, state.is_none().then(|| too_old(pod))),
-        (Reason::Disconnected, lost.map(|lost| outage(pod, lost))),
-        (Reason::CaOutdated, stale_ca(pod, state, current_ca.map(fingerprints).as_ref())),
-    ];
-    problems.into_iter().filter_map(|(reason, finding)| Some((reason, finding?))).collect()
+impl Sidecar {
+    /// `settings` are those of one of the pod's proxies.
+    pub fn new(pod: &Pod, settings: &Settings) -> Self {
+        Self { pod: PodRef::of(pod), injected_ca: settings.ca_pem.as_deref().map(fingerprints) }
+    }
+
+    /// What is wrong with it. `state` is `None` if it is too old to report one. `current_ca` has the release's fingerprints.
+    pub fn problems(
+        &self,
+        state: Option<&State>,
+        current_ca: Option<&BTreeSet<String>>,
+    ) -> Vec<(Reason, Finding)> {
+        let lost = state.and_then(|state| state.outage.as_ref());
+        let problems = [
+            (Reason::SidecarOutdated, state.is_none().then(|| too_old(&self.pod))),
+            (Reason::Disconnected, lost.map(|lost| outage(&self.pod, lost))),
+            (Reason::CaOutdated, stale_ca(self, state, current_ca)),
+        ];
+        problems.into_iter().filter_map(|(reason, finding)| Some((reason, finding?))).collect()
+    }
 }
 
 /// A warning that the pod's containers are of a version that reports nothing.
-fn too_old(pod: &Pod) -> Finding {
+fn too_old(pod: &PodRef) -> Finding {
     let problem = "The sidecar is of an older version, which does not report its state. With transparent proxy, outbound \
                    IPv6 and the ports of former NodePort or LoadBalancer Services may bypass it.";
     Finding::warning(&object(pod), problem, RECREATE)
 }
 
 /// The finding for a sidecar or gateway that cannot reach the servers.
-fn outage(pod: &Pod, outage: &Outage) -> Finding {
+fn outage(pod: &PodRef, outage: &Outage) -> Finding {
     let Outage { seconds, error } = outage;
     let cause = error.as_ref().map_or(".".to_owned(), |error| format!(": {error}"));
     let problem = format!(
@@ -75,7 +89,7 @@ fn outage(pod: &Pod, outage: &Outage) -> Finding {
 }
 
 /// A warning that these pods could not be asked for an outage. The error is that of the first one.
-pub fn unreachable(pods: &[(&Pod, String)]) -> Option<Finding> {
+pub fn unreachable(pods: &[(PodRef, String)]) -> Option<Finding> {
     let ((pod, error), others) = pods.split_first()?;
     let others = if others.is_empty() { String::new() } else { format!(", and {} more,", others.len()) };
     let problem = format!("It is unknown whether this proxy{others} can reach the servers: {error}");
@@ -83,7 +97,8 @@ pub fn unreachable(pods: &[(&Pod, String)]) -> Option<Finding> {
 }
 
 /// A finding if the proxy trusts other CA certificates than the release has now, or cannot read its own.
-fn stale_ca(pod: &Pod, state: Option<&State>, current: Option<&BTreeSet<String>>) -> Option<Finding> {
+fn stale_ca(sidecar: &Sidecar, state: Option<&State>, current: Option<&BTreeSet<String>>) -> Option<Finding> {
+    let pod = &sidecar.pod;
     let (own, remedy) = match state.map(|state| &state.ca_fingerprints) {
         Some(None) => {
             let problem = "The proxy cannot read a certificate from its CA file, so it cannot reconnect to the servers.";
@@ -91,14 +106,14 @@ fn stale_ca(pod: &Pod, state: Option<&State>, current: Option<&BTreeSet<String>>
             return Some(Finding::error(&object(pod), problem, remedy));
         }
         Some(Some(own)) => (
-            own.clone(),
+            own,
             "A change of the CA takes up to five minutes to reach a pod. After that, see the connect-injector's log.",
         ),
-        None => (fingerprints(&settings(pod).find_map(|settings| settings.ca_pem)?), RECREATE),
+        None => (sidecar.injected_ca.as_ref()?, RECREATE),
     };
     let current = current?;
     // A proxy without certificates uses the system's.
-    if own == *current || own.is_empty() {
+    if own == current || own.is_empty() {
         None
     } else if own.is_disjoint(current) {
         let problem = "The pod's CA certificate is out of date, so its proxy cannot connect to servers that use the current one.";
@@ -119,7 +134,6 @@ pub fn unknown_ca(namespace: &str, secret: &str, error: &str) -> Finding {
     )
 }
 
-pub(super) fn object(pod: &Pod) -> String {
-    let (namespace, name) = pods::names(pod);
-    format!("Pod {namespace}/{name}")
+pub(super) fn object(pod: &PodRef) -> String {
+    format!("Pod {}/{}", pod.namespace, pod.name)
 }

@@ -241,7 +241,8 @@ fn a_pod_with_another_ca_or_a_lasting_outage_is_an_error() {
     let pem = |body: &str| format!("-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n");
     let pod = mesh_pod(&json!({ "caPem": pem("b2\nxk") }), None);
     let findings = |state: Option<State>, current: &str| -> Vec<Finding> {
-        sidecars::problems(&pod, state.as_ref(), Some(current))
+        sidecars::Sidecar::new(&pod, &sidecars::settings(&pod).next().unwrap())
+            .problems(state.as_ref(), Some(&fingerprints(current)))
             .into_iter()
             .map(|(_, finding)| finding)
             .collect()

@@ -305,6 +305,19 @@ impl Cluster {
         self.nodes.contains_key(name)
     }
 
+    /// The namespaces of the mesh in which an unfinished pod takes its CA bundle from the ConfigMap `name`.
+    pub fn namespaces_with_ca_bundle(&self, name: &str) -> BTreeSet<Str> {
+        let pods = self
+            .pods
+            .values()
+            .flatten()
+            .filter(|pod| pod.ca_bundle == name && pod.health != Health::Finished);
+        let mut namespaces = BTreeSet::new();
+        namespaces.extend(pods.map(|pod| pod.pod.namespace.clone()));
+        namespaces.retain(|namespace: &Str| self.settings.mesh_namespaces.admits(namespace));
+        namespaces
+    }
+
     /// Marks pods for another look.
     pub fn mark_changed(&mut self, uids: impl IntoIterator<Item = Str>) {
         self.changed.extend(uids);

@@ -304,6 +304,20 @@ fn excluded_namespaces_cannot_register_by_labelling_a_pod() {
     assert!(register(&install(), &gateway, &[]).unwrap_err().contains("must run in namespace consul"));
 }
 
+#[test]
+fn the_ca_bundle_goes_to_the_namespaces_of_the_mesh_that_mount_it() {
+    let values = json!({ "connectInject": { "k8sDenyNamespaces": ["denied"] } });
+    let mut cluster = cluster(&Install { values, ..install() });
+    for (namespace, bundle) in [("shop", "own"), ("denied", "own"), ("team", "other")] {
+        let mut pod = pod(namespace, json!({}));
+        (pod["metadata"]["namespace"], pod["status"]) = (json!(namespace), json!({ "phase": "Pending" }));
+        pod["spec"]["volumes"] =
+            json!([{ "name": crate::sidecar::CA_BUNDLE_VOLUME, "configMap": { "name": bundle } }]);
+        set_pod(&mut cluster, &pod);
+    }
+    assert_eq!(Vec::from_iter(cluster.namespaces_with_ca_bundle("own")), ["shop"]);
+}
+
 fn set_account(cluster: &mut Cluster, name: &str, service: Option<&str>) {
     let annotations = service.map(|service| json!({ crate::annotations::key("service-name"): service }));
     let account = from_value(json!({ "metadata": { "name": name, "annotations": annotations } })).unwrap();

@@ -92,6 +92,8 @@ pub struct Workload {
     pub(super) transparent: bool,
     /// The inbound ports that the sidecar's own settings leave out of the redirection.
     direct_ports: Vec<(u16, u16)>,
+    /// The ConfigMap from which its proxies take the CA bundle; empty if there is none.
+    pub(super) ca_bundle: Str,
     pub(super) gateway: Option<Box<Gateway>>,
 }
 
@@ -143,6 +145,7 @@ impl Workload {
             .and(annotations.text("exposed-paths").map(Box::from)),
             transparent: annotations.text("transparent-proxy-status") == Some("enabled"),
             direct_ports: direct_ports(pod),
+            ca_bundle: ca_bundle(pod).unwrap_or_default(),
             gateway: gateway.map(Box::new),
             pod: id,
             container_ports,
@@ -191,6 +194,13 @@ fn direct_ports(pod: &Pod) -> Vec<(u16, u16)> {
     };
     let excluded = settings.redirect.iter().flat_map(Exclusions::parse).flat_map(Exclusions::into_inbound);
     excluded.chain(settings.open_ports().map(|port| (port, port))).collect()
+}
+
+fn ca_bundle(pod: &Pod) -> Option<Str> {
+    let mut volumes = pod.spec.as_ref()?.volumes.iter().flatten();
+    Some(Str::new(
+        &volumes.find(|volume| volume.name == sidecar::CA_BUNDLE_VOLUME)?.config_map.as_ref()?.name,
+    ))
 }
 
 fn declared_ports(container: &Container) -> impl Iterator<Item = Port> {
