@@ -129,12 +129,12 @@ class Pod:
             f"{self.name}-app", self.inside("python3 -m http.server -b :: -d www 8080")
         )
 
-    def register(self, kind: str = "connect-proxy", **proxy: Json) -> None:
+    def register(self, kind: str = "connect-proxy", exposed: str = "", **proxy: Json) -> None:
         node = {"Node": "node-virtual", "Address": NODE_IP}
         service: Json = {
             "Service": self.name,
             "Address": self.ip,
-            "Meta": {"pod-uid": f"uid-{self.name}"},
+            "Meta": {"pod-uid": f"uid-{self.name}", "k8s-exposed-ports": exposed},
         }
         service["Namespace"] = self.settings.get("namespace", "default")
         if kind == "connect-proxy":
@@ -267,6 +267,43 @@ def check_init(d: Deployment, web: Pod, api: Pod) -> None:
         d, "internal/service-virtual-ip", {"Service": "api", "ManualVIPs": [CLUSTER_IP]}
     )
     api.run("praetor-k8s connect-init", 0)
+
+
+def wrap(d: Deployment, program: str, script: str) -> str:
+    """A command prefix under which `script` replaces a program."""
+    directory = d.dir / f"wrapper-{uuid.uuid4()}"
+    directory.mkdir()
+    (directory / program).write_text(f"#!/bin/sh\nPATH={d.env['PATH']}\n{script}\n")
+    (directory / program).chmod(0o755)
+    return f"env PATH={directory}:{d.env['PATH']}"
+
+
+def check_interrupted_init(d: Deployment, pod: Pod, uid: int, launcher: str = "") -> None:
+    """The first run fails with the rules in place. The second reports their ports, not those of the new registration."""
+    pod.register(exposed="8080", Mode="transparent")
+    assert "interrupted" in pod.run(f"{launcher} praetor-k8s connect-init", uid, fails=True)
+    pod.register(Mode="transparent")
+    pod.run("praetor-k8s connect-init", uid)
+    assert "--dport 8080 -j RETURN" in pod.run("iptables -t nat -S", 0)
+    assert json.loads((pod.shared / "redirection.json").read_text()) == {"exposedPorts": [8080]}
+
+
+def check_redirection_after_failures(d: Deployment) -> None:
+    """The CNI agent repeats a failed copy of its plugin, and both ways of redirecting survive an interruption."""
+    interrupted = wrap(d, "iptables-restore", 'iptables-restore "$@"; echo interrupted >&2; exit 1')
+    check_interrupted_init(d, Pod(d, "own", 60, redirect={}), 0, interrupted)
+
+    pod, network = Pod(d, "chained", 61, redirect={}, cni=True), d.dir / "net.d/10-test.conflist"
+    d.run("mkdir net.d plugins")
+    d.run("touch plugins/bridge")
+    network.write_text(json.dumps({"cniVersion": "1.0.0", "name": "test", "plugins": [{"type": "bridge"}]}))
+    directories = f"--netns-dir /run/netns --net-dir net.d --bin-dir {d.dir}/plugins --root-dir node-root"
+    d.start("cni", f"{interrupted} praetor-k8s cni {directories}")
+    wait_for("the plugin does not run", lambda: "not chained" in (d.dir / "cni.log").read_text())
+    (d.dir / "node-root").symlink_to("/")
+    check_interrupted_init(d, pod, 5996)
+    wait_for("the plugin is chained", lambda: "praetor-cni" in network.read_text())
+    d.kill("cni")
 
 
 def check_reasons_for_waiting(d: Deployment) -> None:
@@ -534,6 +571,7 @@ def main(d: Deployment) -> None:
     check_new_token(d, web, api)
     replace_server(d, web)
     # These run while web and api find out that their server is gone.
+    check_redirection_after_failures(d)
     check_gateways(d)
     check_replaced_ca(d)
     check_built_in_proxy(d)

@@ -81,7 +81,7 @@ async fn serve(sandboxes: &mut Sandboxes, mut installer: Option<&mut Installer>)
         sandboxes.scan()?;
         drop(plugin);
         if let Some(installer) = &mut installer {
-            installer.repair();
+            installer.repair().await;
         }
         sleep(SCAN_GAP).await;
     }

@@ -18,6 +18,7 @@ mod iptables;
 mod kubernetes;
 mod lease;
 mod pages;
+mod program;
 mod registration;
 mod resources;
 mod setup;

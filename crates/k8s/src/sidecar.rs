@@ -13,7 +13,7 @@ mod redirect;
 mod registration;
 mod xds;
 
-use crate::{component::terminated, iptables};
+use crate::component::terminated;
 use anyhow::{Result, anyhow, bail};
 use child::{Child, Monitor};
 use grpc::Channel;
@@ -56,7 +56,11 @@ pub(crate) async fn init() -> Result<()> {
     let pod = Pod::from_environment()?;
     let redirection = Redirection::new(&pod)?;
     // A second run as root could not reach the servers: its own traffic would go to a proxy that is not running yet.
-    if redirection.is_some() && !pod.settings.cni && iptables::is_applied()? {
+    let is_applied = tokio::select! {
+        applied = async { anyhow::Ok(redirection.is_some() && Redirection::is_applied(&pod).await?) } => applied,
+        signalled = terminated() => signalled.and(Err(anyhow!("stopped before traffic was redirected"))),
+    };
+    if is_applied? {
         tracing::info!("traffic is already redirected");
         pod.report_redirection();
         return Ok(());

@@ -1,7 +1,7 @@
 //! Traffic redirection without a privileged init container.
 //!
 //! The node agent listens in the network namespace of each pod. The pod's init container sends it [`Rules`], and exits once
-//! the agent has installed them. The chained plugin tells the agent about a new pod before its containers start.
+//! the agent has installed them. `null` instead of rules only asks whether the pod has some. The chained plugin tells the agent about a new pod before its containers start.
 //!
 //! [`Rules`]: crate::sidecar::redirect::Rules
 
@@ -30,4 +30,6 @@ pub enum Outcome {
     },
     /// The pod already had rules, which never change.
     Unchanged,
+    /// The pod has no rules, and the request had none.
+    Absent,
 }

@@ -19,6 +19,15 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
 /// # Errors
 /// The agent could not install them.
 pub(crate) async fn install(rules: &Rules) -> Result<Outcome> {
+    ask(Some(rules)).await
+}
+
+/// Whether the pod has its rules. Waits for the agent like [`install`].
+pub(crate) async fn is_applied() -> Result<bool> {
+    Ok(ask(None).await? != Outcome::Absent)
+}
+
+async fn ask(rules: Option<&Rules>) -> Result<Outcome> {
     let mut remind_at = Instant::now();
     loop {
         let reply = timeout(REQUEST_TIMEOUT, request(rules)).await;
@@ -38,10 +47,10 @@ pub(crate) async fn install(rules: &Rules) -> Result<Outcome> {
     }
 }
 
-async fn request(rules: &Rules) -> Result<Result<Outcome, String>> {
+async fn request(rules: Option<&Rules>) -> Result<Result<Outcome, String>> {
     let mut stream = connect(POD_SOCKET).await?;
     let user = stream.peer_cred()?.uid();
     ensure!(user == 0, "its socket belongs to a process of user {user}");
-    send(&mut stream, rules).await?;
+    send(&mut stream, &rules).await?;
     receive(&mut stream).await
 }

@@ -2,6 +2,7 @@
 //!
 //! A chain with a plugin that does not run fails every pod of the node, so the plugin is added only once it has run there.
 
+use crate::program;
 use anyhow::{Context as _, Result, ensure};
 use k8s_core::cni::{
     PLUGIN,
@@ -11,11 +12,16 @@ use std::{
     fs::{self, File},
     io::{self, Read},
     path::{Path, PathBuf},
-    process::{Command, Stdio},
+    time::Duration,
 };
+use tokio::{process::Command, time::Instant};
 
 /// This binary, which is also the plugin.
 const OWN_BINARY: &str = "/proc/self/exe";
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause before a failed copy is repeated. It doubles up to [`RETRY_MAX`], because each attempt writes the whole binary.
+const RETRY_MIN: Duration = Duration::from_secs(2);
+const RETRY_MAX: Duration = Duration::from_secs(300);
 
 /// Where the node's directories are mounted. Without them, the agent leaves the network configuration alone.
 #[derive(Debug, clap::Args)]
@@ -35,8 +41,10 @@ pub(super) struct Directories {
 /// The plugin's state on this node.
 pub(super) struct Installer {
     directories: Directories,
-    /// Whether the copy of this binary runs on the node. It is tried again only after the copy is lost.
-    runs: Option<Result<(), String>>,
+    /// Whether the copy of this binary runs on the node.
+    runs: Result<(), String>,
+    /// When a failed copy is repeated, and the pause after that.
+    retry: (Instant, Duration),
     /// The last problem, which is logged once.
     problem: Option<String>,
 }
@@ -44,12 +52,12 @@ pub(super) struct Installer {
 impl Installer {
     /// Changes nothing yet.
     pub(super) fn new(directories: Directories) -> Self {
-        Self { directories, runs: None, problem: None }
+        Self { directories, runs: Err(String::new()), retry: (Instant::now(), RETRY_MIN), problem: None }
     }
 
     /// Adds the plugin to the configuration in use, which the network's own agent may replace at any time.
-    pub(super) fn repair(&mut self) {
-        let problem = self.chain().err().map(|error| format!("{error:#}"));
+    pub(super) async fn repair(&mut self) {
+        let problem = self.chain().await.err().map(|error| format!("{error:#}"));
         if let Some(problem) = problem.as_ref().filter(|_| problem != self.problem) {
             tracing::warn!("the plugin is not chained, so mesh pods can start up to 2 s later: {problem}");
         }
@@ -68,7 +76,7 @@ impl Installer {
         Ok(())
     }
 
-    fn chain(&mut self) -> Result<()> {
+    async fn chain(&mut self) -> Result<()> {
         let path = self.configurations()?.into_iter().next();
         let path = path.context("there is no network configuration; check connectInject.cni.cniNetDir")?;
         let shown = || path.display().to_string();
@@ -82,7 +90,7 @@ impl Installer {
             bin_dir.display(),
             shown()
         );
-        if let Err(error) = self.binary() {
+        if let Err(error) = self.binary().await {
             return self.unchain().and(Err(error));
         }
         if let Some(after) = chain.with_plugin().with_context(shown)? {
@@ -93,15 +101,19 @@ impl Installer {
     }
 
     /// Makes sure that the node has a plugin that runs.
-    fn binary(&mut self) -> Result<()> {
+    async fn binary(&mut self) -> Result<()> {
         let plugin = self.directories.bin_dir.join(PLUGIN);
-        if self.runs == Some(Ok(())) && !plugin.exists() {
-            self.runs = None;
+        let (due, pause) = self.retry;
+        let is_due = if self.runs.is_ok() { !plugin.exists() } else { Instant::now() >= due };
+        if is_due {
+            self.runs =
+                copy_binary(&plugin, &self.directories.root_dir).await.map_err(|error| format!("{error:#}"));
+            self.retry = (
+                Instant::now() + pause,
+                if self.runs.is_ok() { RETRY_MIN } else { (pause * 2).min(RETRY_MAX) },
+            );
         }
-        let runs = self.runs.get_or_insert_with(|| {
-            copy_binary(&plugin, &self.directories.root_dir).map_err(|error| format!("{error:#}"))
-        });
-        runs.clone().map_err(anyhow::Error::msg)
+        self.runs.clone().map_err(anyhow::Error::msg)
     }
 
     /// In the order in which a runtime tries them.
@@ -116,20 +128,19 @@ impl Installer {
 }
 
 /// Replaces `plugin` with this binary, unless that cannot run with the node's libraries.
-fn copy_binary(plugin: &Path, root: &Path) -> Result<()> {
+async fn copy_binary(plugin: &Path, root: &Path) -> Result<()> {
     // The plugin is told by its file name, so the candidate gets a directory of its own.
     let staging = plugin.with_file_name(format!(".{PLUGIN}"));
     let candidate = staging.join(PLUGIN);
-    let attempt = || {
+    let attempt = async {
         fs::create_dir_all(&staging)?;
         write(&candidate, File::open(OWN_BINARY)?, Path::new(OWN_BINARY))?;
         let mut probe = Command::new(OWN_BINARY);
-        let probe = probe.arg("cni-probe").arg(root).arg(&candidate).stdin(Stdio::null()).output()?;
-        let errors = String::from_utf8_lossy(&probe.stderr);
-        ensure!(probe.status.success(), "it does not run on this node: {}", errors.trim());
-        Ok(fs::rename(&candidate, plugin)?)
+        probe.arg("cni-probe").arg(root).arg(&candidate);
+        program::run(&mut probe, "", PROBE_TIMEOUT).await.context("it does not run on this node")?;
+        anyhow::Ok(fs::rename(&candidate, plugin)?)
     };
-    let outcome = attempt().with_context(|| format!("installing {}", plugin.display()));
+    let outcome = attempt.await.with_context(|| format!("installing {}", plugin.display()));
     let _absent = fs::remove_dir_all(&staging);
     outcome
 }

@@ -18,6 +18,7 @@ use std::{
 };
 use tokio::{
     net::{UnixListener, UnixStream},
+    runtime::Builder,
     task::{AbortHandle, JoinSet, spawn_blocking},
     time::{sleep, timeout},
 };
@@ -124,6 +125,7 @@ impl Sandbox {
                 match &reply {
                     Ok(Outcome::Installed { .. }) => tracing::info!(%netns, "traffic is redirected"),
                     Ok(Outcome::Unchanged) => tracing::debug!(%netns, "traffic is already redirected"),
+                    Ok(Outcome::Absent) => {}
                     Err(error) => tracing::warn!(%netns, "cannot redirect traffic: {error}"),
                 }
                 // A client without a reply asks again.
@@ -134,8 +136,17 @@ impl Sandbox {
     }
 
     async fn install(&self, stream: &mut UnixStream) -> Result<Outcome> {
-        let rules: Rules = timeout(IO_TIMEOUT, receive(stream)).await?.context("invalid request")?;
+        let rules: Option<Rules> = timeout(IO_TIMEOUT, receive(stream)).await?.context("invalid request")?;
         let sandbox = self.clone();
-        spawn_blocking(move || sandbox.enter(|| iptables::install(&rules))).await?
+        let work = async move {
+            match rules {
+                Some(rules) => iptables::install(&rules).await,
+                None if iptables::is_applied().await? => Ok(Outcome::Unchanged),
+                None => Ok(Outcome::Absent),
+            }
+        };
+        // The commands must start on the thread that has entered the namespace.
+        let inside = || Builder::new_current_thread().enable_all().build()?.block_on(work);
+        spawn_blocking(move || sandbox.enter(inside)).await?
     }
 }

@@ -103,6 +103,10 @@ impl Pod {
         share(&self.directory, REDIRECTION_FILE, &serde_json::to_string(installed)?).map(drop)
     }
 
+    pub(super) fn has_recorded_redirection(&self) -> bool {
+        fs::exists(format!("{}/{REDIRECTION_FILE}", self.directory)).unwrap_or(true)
+    }
+
     /// Makes the recorded redirection the termination message. Outside a pod, there is no file for that.
     pub(super) fn report_redirection(&self) {
         let Ok(mut log) = fs::File::options().write(true).truncate(true).open(TERMINATION_LOG) else {

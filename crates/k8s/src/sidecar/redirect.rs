@@ -26,17 +26,26 @@ impl Redirection {
         Ok(Some(Self(Exclusions::parse(settings).map_err(Error::msg)?)))
     }
 
+    /// Whether an earlier run of the init container has installed the rules.
+    pub(super) async fn is_applied(pod: &Pod) -> Result<bool> {
+        match pod.settings.cni {
+            true => Ok(pod.has_recorded_redirection() && cni::client::is_applied().await?),
+            false => iptables::is_applied().await,
+        }
+    }
+
     /// Returns once the rules are in place.
     pub(super) async fn apply(self, pod: &Pod, proxy: &Proxy) -> Result<()> {
         let api_server = variable("KUBERNETES_SERVICE_HOST").and_then(|host| host.parse().ok());
         let rules = Rules::new(self.0, &pod.settings, proxy, api_server).map_err(Error::msg)?;
+        // The record comes first: a run that finds rules cannot tell which registration they were made from.
+        pod.record_redirection(&rules.report())?;
         let outcome = match pod.settings.cni {
             true => cni::client::install(&rules).await?,
-            false => iptables::install(&rules)?,
+            false => iptables::install(&rules).await?,
         };
-        if let Outcome::Installed { warning } = outcome {
-            warning.inspect(|warning| tracing::warn!("{warning}"));
-            pod.record_redirection(&rules.report())?;
+        if let Outcome::Installed { warning: Some(warning) } = outcome {
+            tracing::warn!("{warning}");
         }
         pod.report_redirection();
         tracing::info!("traffic is redirected to the proxy");
