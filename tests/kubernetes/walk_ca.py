@@ -8,6 +8,7 @@ import json
 import re
 import ssl
 
+import commands
 import walk_restart
 from harness import APP_IMAGE, Json, Release, execute, expect, request, step, until
 
@@ -90,7 +91,7 @@ def metrics(release: Release) -> set[tuple[str, str]]:
 
 
 def report_problems(release: Release) -> None:
-    """Makes three kinds of problem at once, because each check is a minute apart."""
+    """Makes four kinds of problem at once, because each check is a minute apart."""
     cluster = release.cluster
     [web] = (pod["metadata"]["name"] for pod in cluster.items("default", "pods", "app=web"))
     container = {"name": "app", "image": APP_IMAGE, "command": ["sleep", "3600"]}
@@ -98,8 +99,11 @@ def report_problems(release: Release) -> None:
     cluster.apply("default", {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "early"}, "spec": spec})
     cluster.kubectl("annotate", "pod", "early", "consul.hashicorp.com/connect-inject=true")
     cluster.kubectl("patch", "service", "web", "-p", '{"spec": {"type": "NodePort"}}')
+    [client, *_] = (pod["metadata"]["name"] for pod in cluster.items("default", "pods", "app=client"))
+    cluster.kubectl("annotate", "pod", client, "--overwrite", "consul.hashicorp.com/connect-service=other")
+    commands.wait_for_finding(release, [client, "-n", "default"], f"Pod default/{client}", "Cannot register the pod")
     cluster.kubectl("scale", "-n", release.namespace, "statefulset/consul-server", "--replicas=0")
-    expected = {("early", "MeshSidecarMissing"), (web, "MeshPortsOutdated"), (web, "MeshDisconnected")}
+    expected = {("early", "MeshSidecarMissing"), (web, "MeshPortsOutdated"), (web, "MeshDisconnected"), (client, "MeshRegistrationFailed")}
 
     def events() -> set[tuple[str, str]]:
         return {(event["involvedObject"]["name"], event["reason"]) for event in cluster.items("default", "events")}
@@ -108,6 +112,7 @@ def report_problems(release: Release) -> None:
     until("events name the pods", lambda: expected <= events())
     cluster.kubectl("scale", "-n", release.namespace, "statefulset/consul-server", "--replicas=3")
     cluster.kubectl("delete", "pod", "early")
+    cluster.kubectl("annotate", "pod", client, "consul.hashicorp.com/connect-service-")
     cluster.kubectl("patch", "service", "web", "-p", '{"spec": {"type": "ClusterIP"}}')
     cluster.rollout(release.namespace, "statefulset/consul-server")
 
@@ -134,6 +139,7 @@ def run(release: Release) -> None:
         web = walk_restart.Caller(cluster, "web", "http://localhost:9091")
         until("web reaches the new pods", lambda: web.run("wget -qO- $url").strip() in walk_restart.greetings(cluster))
         until("the metrics name no pod", lambda: not metrics(release))
+        until("status finds no problem", lambda: not commands.problems(release, "default"))
 
     cluster.kubectl("delete", "-n", "default", *(f"--filename={file}" for file in walk_restart.APPS))
     expect(cluster.get("default", "configmap", "consul-ca-bundle"), "there is no ConfigMap")

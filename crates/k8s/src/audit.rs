@@ -1,6 +1,12 @@
 //! Checks all pods periodically, and reports those that are outside the mesh or out of date.
 
-use crate::{ca_file, component::Context, exchange, pages::Pages, registration::events};
+use crate::{
+    ca_file,
+    component::Context,
+    exchange,
+    pages::Pages,
+    registration::{Refused, events},
+};
 use anyhow::{Context as _, Result, anyhow};
 use arc_swap::ArcSwapOption;
 use futures_util::{StreamExt as _, stream};
@@ -43,6 +49,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The limit of all requests of one audit. It suffices for 10,000 silent sidecars.
 const SIDECARS_TIMEOUT: Duration = Duration::from_secs(90);
 const STATE_BYTES_MAX: usize = 64 << 10;
+/// How long the first audit waits to learn which pods are refused.
+const REGISTRATION_WAIT: Duration = Duration::from_secs(10);
 
 /// The metrics of the last audit. Only the leader has any.
 pub(crate) type Metrics = Arc<ArcSwapOption<String>>;
@@ -56,13 +64,15 @@ impl Drop for ClearOnDrop<'_> {
 }
 
 /// Runs until it is dropped. After a failed audit, the metrics of the last one stay, with its timestamp.
-pub(crate) async fn run(context: &Context, metrics: &Metrics) -> Result<()> {
+pub(crate) async fn run(context: &Context, metrics: &Metrics, refused: &Refused) -> Result<()> {
     let (_clear, started) = (ClearOnDrop(metrics), Instant::now());
     let (notices, queued) = mpsc::channel(EVENTS_MAX);
     let audits = async {
         let mut posted = Posted::default();
+        let _unknown =
+            timeout(REGISTRATION_WAIT, refused.subscribe().wait_for(Option::is_some)).await.is_err();
         loop {
-            match pass(context, SIDECARS_TIMEOUT).await {
+            match pass(context, refused, SIDECARS_TIMEOUT).await {
                 Ok(audit) => {
                     metrics.store(Some(Arc::new(audit.metrics(SystemClock.unix_ms() / 1000))));
                     for notice in posted.due(&audit, started.elapsed(), notices.capacity()) {
@@ -77,18 +87,22 @@ pub(crate) async fn run(context: &Context, metrics: &Metrics) -> Result<()> {
     tokio::join!(audits, events::run(context, queued)).0
 }
 
-async fn pass(context: &Context, sidecars_timeout: Duration) -> Result<Audit> {
+async fn pass(context: &Context, refused: &Refused, sidecars_timeout: Duration) -> Result<Audit> {
     let ca = ca_file::current(&context.install.servers)?.as_deref().map(fingerprints);
     let mut audit = Audit::default();
     // The sidecars come after the lists, whose continue tokens would otherwise expire.
-    let listed = timeout(LISTS_TIMEOUT, check_pods(context, &mut audit)).await;
+    let listed = timeout(LISTS_TIMEOUT, check_pods(context, refused, &mut audit)).await;
     let sidecars = listed.context("the API server is too slow to list the pods")??;
     ask_sidecars(sidecars, ca.as_ref(), sidecars_timeout, &mut audit).await;
     Ok(audit)
 }
 
 /// Adds the problems that the objects show. Returns the ready sidecars with their addresses.
-async fn check_pods(context: &Context, audit: &mut Audit) -> Result<Vec<(Sidecar, SocketAddr)>> {
+async fn check_pods(
+    context: &Context,
+    refused: &Refused,
+    audit: &mut Audit,
+) -> Result<Vec<(Sidecar, SocketAddr)>> {
     let (install, all) = (&*context.install, || Pages::new(ListParams::default(), PAGE_SIZE));
     let webhook = Api::<MutatingWebhookConfiguration>::all(context.kube.clone());
     let webhook = webhook.get(&format!("{}-connect-injector", install.full_name)).await?;
@@ -106,6 +120,8 @@ async fn check_pods(context: &Context, audit: &mut Audit) -> Result<Vec<(Sidecar
         services.extend(page);
     }
 
+    let refused = refused.borrow().clone();
+    audit.knows_refusals = refused.is_some();
     let (api, mut pages, mut ready) = (Api::<Pod>::all(context.kube.clone()), all(), Vec::new());
     while let Some(page) = pages.next(&api).await? {
         for pod in page.iter().filter(|pod| pods::is_active(pod)) {
@@ -115,6 +131,9 @@ async fn check_pods(context: &Context, audit: &mut Audit) -> Result<Vec<(Sidecar
             }
             if pods::proxy_kind(pod).is_none() || !diagnoser.is_in_scope(pod) {
                 continue;
+            }
+            if let Some(notice) = refused.as_ref().and_then(|refused| refused.get(&id.uid)) {
+                audit.add_refusal(notice);
             }
             // A warning says that the sidecar is old, which `ask_sidecars` reports.
             for finding in services.bypassed_ports(pod).iter().filter(|f| f.severity == Severity::Error) {
@@ -167,12 +186,13 @@ mod tests {
     use k8s_core::{
         annotations::{MANAGED_BY, MANAGER, key},
         install::Install,
+        registration::Notice,
     };
 
     const PODS: u32 = 10_000;
 
     #[tokio::test]
-    async fn silent_sidecars_do_not_prolong_a_pass_beyond_its_limit() {
+    async fn a_pass_over_many_silent_sidecars_keeps_its_limit_and_names_refused_pods() {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let settings = json!({ "readyPort": silent.local_addr().unwrap().port() }).to_string();
         let pod = move |number: u32| {
@@ -195,8 +215,14 @@ mod tests {
                 json!({ "metadata": { "continue": token }, "items": Vec::from_iter((start..end).map(&pod)) }),
             )
         });
+        let refusal =
+            |uid: &str| (uid.into(), Notice::failure(&PodRef { uid: uid.into(), ..PodRef::default() }, ""));
+        let refused = Refused::new(Some(Arc::new([refusal("9999"), refusal("deleted")].into())));
         // Asking all of them would take 80 s.
-        let audit = timeout(Duration::from_secs(60), pass(&context, Duration::from_millis(100))).await;
-        assert_eq!(audit.unwrap().unwrap().unreachable, PODS as usize);
+        let audit =
+            timeout(Duration::from_secs(60), pass(&context, &refused, Duration::from_millis(100))).await;
+        let audit = audit.unwrap().unwrap();
+        assert_eq!(audit.unreachable, PODS as usize);
+        assert!(audit.metrics(0).contains("problem_pods{reason=\"MeshRegistrationFailed\"} 1\n"));
     }
 }

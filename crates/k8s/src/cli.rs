@@ -3,6 +3,7 @@
 mod admin;
 mod check;
 mod cluster;
+mod controller;
 mod flags;
 mod output;
 mod proxy;

@@ -9,17 +9,18 @@ pub(crate) async fn run(context: &Context) -> Result<()> {
         context.install.section("connectInject.apiGateway.enabled").map_err(|e| anyhow!(e))?;
     let gateways = || async { if enabled == Some(false) { Ok(()) } else { gateway_api::run(context).await } };
     let metrics = audit::Metrics::default();
+    let refused = registration::Refused::default();
     let controllers = || async {
         tokio::try_join!(
-            registration::run(context),
+            registration::run(context, &refused),
             resources::run(context),
             gateways(),
-            audit::run(context, &metrics)
+            audit::run(context, &metrics, &refused)
         )
         .map(drop)
     };
     tokio::try_join!(
-        webhook::run(context, metrics.clone()),
+        webhook::run(context, metrics.clone(), refused.clone()),
         lease::while_leader(context, "connect-injector", controllers)
     )
     .map(drop)

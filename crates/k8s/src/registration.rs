@@ -9,11 +9,11 @@ mod watches;
 
 use crate::component::Context;
 use anyhow::{Result, anyhow};
-use k8s_core::registration::{Cluster, Settings};
+use k8s_core::registration::{Cluster, Refusals, Settings};
 use k8s_openapi::api::core::v1::Namespace;
 use kube::Api;
 use parking_lot::Mutex;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 use tokio::sync::{Notify, mpsc, watch};
 
 /// The pause before a failed step is repeated. It doubles up to [`RETRY_MAX`].
@@ -21,6 +21,17 @@ const RETRY_MIN: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(2);
 /// Events that wait to be posted. More are only logged.
 const EVENTS_MAX: usize = 256;
+
+/// The pods that the catalog lacks. `None` unless this replica leads and has tried to register all pods.
+pub(crate) type Refused = watch::Sender<Option<Arc<Refusals>>>;
+
+struct ClearOnDrop<'a>(&'a Refused);
+
+impl Drop for ClearOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.send_replace(None);
+    }
+}
 
 /// What the parts of the controller share.
 struct State {
@@ -42,7 +53,8 @@ impl State {
 }
 
 /// Runs until it is dropped. Fails only on invalid settings.
-pub(crate) async fn run(context: &Context) -> Result<()> {
+pub(crate) async fn run(context: &Context, refused: &Refused) -> Result<()> {
+    let _clear = ClearOnDrop(refused);
     let settings = Settings::new(&context.install, &cluster_id(context).await).map_err(|e| anyhow!(e))?;
     let checks_accounts = settings.checks_accounts();
     let state = State {
@@ -54,7 +66,7 @@ pub(crate) async fn run(context: &Context) -> Result<()> {
     let (notices, queued) = mpsc::channel(EVENTS_MAX);
     tokio::join!(
         watches::run(context, &state, checks_accounts),
-        catalog::run(context, &state, notices),
+        catalog::run(context, &state, notices, refused),
         tokens::run(context, &state),
         ca_bundle::run(context, &state.cluster),
         events::run(context, queued),

@@ -7,7 +7,7 @@ mod lookup;
 mod review;
 mod server;
 
-use crate::{audit::Metrics, component::Context};
+use crate::{audit::Metrics, component::Context, registration::Refused};
 use anyhow::{Result, anyhow};
 use arc_swap::ArcSwapOption;
 use k8s_core::inject::{Cluster, Injector};
@@ -25,6 +25,7 @@ struct State {
     /// Set once the webhook configuration trusts the certificate.
     tls: ArcSwapOption<rustls::ServerConfig>,
     metrics: Metrics,
+    refused: Refused,
 }
 
 impl State {
@@ -40,14 +41,15 @@ impl State {
     }
 }
 
-/// Serves the webhook, the probes and `metrics`. The listeners are tasks of `context`, so they outlive SIGTERM briefly.
-pub(crate) async fn run(context: &Context, metrics: Metrics) -> Result<()> {
+/// Serves the webhook, the probes, `metrics` and `refused`. The listeners are tasks of `context`, so they outlive SIGTERM briefly.
+pub(crate) async fn run(context: &Context, metrics: Metrics, refused: Refused) -> Result<()> {
     let state = Arc::new(State {
         injector: Injector::new(&context.install).map_err(|e| anyhow!(e))?,
         kube: context.kube.clone(),
         cluster: ArcSwapOption::empty(),
         tls: ArcSwapOption::empty(),
         metrics,
+        refused,
     });
     let address = server::start(&state, &context.tasks).await?;
     tokio::try_join!(

@@ -21,7 +21,7 @@ mod tests;
 pub use accounts::KubeAccount;
 pub(crate) use accounts::excludes_default_account;
 pub use cluster::{Cluster, KubeNode, KubePod, KubeService, Settings};
-pub use ledger::{CatalogCheck, CatalogInstance, Change, Ledger, Snapshot, batches, transaction};
+pub use ledger::{CatalogCheck, CatalogInstance, Change, Ledger, Refusals, Snapshot, batches, transaction};
 pub use rows::{CHECK_TYPE, CLUSTER_META, Notice, Registration, virtual_node};
 pub use tokens::{LoginToken, TokenOwner};
 pub use virtual_ips::VirtualIps;

@@ -3,6 +3,7 @@
 use super::{
     admin::Admin,
     cluster::{self, APPS, CORE, Cluster, Kind, PODS, TIMEOUT},
+    controller,
     output::{Format, print, print_json, table},
     sidecars,
 };
@@ -135,8 +136,11 @@ impl Inspection<'_> {
         let injector =
             workloads.iter().find(|(_, w)| w["metadata"]["labels"]["component"] == "connect-injector");
         let created = injector.and_then(|(_, w)| w["metadata"]["creationTimestamp"].as_str()?.parse().ok());
-        let diagnoser =
+        let mut diagnoser =
             Diagnoser::new(self.install, created, &namespaces, &warnings).map_err(|e| anyhow!(e))?;
+        if let Some(uids) = controller::refused_pods(cluster, self.install).await {
+            diagnoser.set_refused(uids);
+        }
         let exact = found.iter().any(|pod| pod.metadata.name.as_deref() == self.name);
         found.retain(|pod| match self.name {
             Some(name) if exact => pod.name_any() == name,

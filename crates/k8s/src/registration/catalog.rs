@@ -1,6 +1,6 @@
 //! Writes the changed pods to the catalog, and compares the whole catalog with the cluster at intervals.
 
-use super::{RETRY_MAX, RETRY_MIN, State};
+use super::{RETRY_MAX, RETRY_MIN, Refused, State};
 use crate::{
     component::Context,
     consul::{TIMEOUT, decode},
@@ -17,7 +17,7 @@ use k8s_core::{
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::{
     sync::mpsc,
     time::{Instant, sleep, timeout_at},
@@ -34,7 +34,7 @@ const FAILURES_MAX: u32 = 3;
 /// Concurrent reads of nodes, and concurrent assignments of virtual IPs.
 const CONCURRENCY: usize = 8;
 
-pub(super) async fn run(context: &Context, state: &State, notices: mpsc::Sender<Notice>) {
+pub(super) async fn run(context: &Context, state: &State, notices: mpsc::Sender<Notice>, refused: &Refused) {
     let mut writer = Writer {
         context,
         state,
@@ -54,6 +54,9 @@ pub(super) async fn run(context: &Context, state: &State, notices: mpsc::Sender<
             }
             let written = writer.write_changed().await;
             writer.failures = if written.is_ok() { 0 } else { writer.failures.saturating_add(1) };
+            if written.is_ok() || refused.borrow().is_some() {
+                refused.send_replace(Some(Arc::new(writer.ledger.refusals().clone())));
+            }
             written
         };
         match outcome.await {

@@ -11,7 +11,9 @@ use hyper::{
     service::service_fn,
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
+use k8s_core::diagnosis::audit::REFUSED_PATH;
 use runtime::Tasks;
+use serde_json::json;
 use std::{
     convert::Infallible,
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
@@ -158,6 +160,18 @@ impl Server {
                 let metrics = self.state.metrics.load().as_deref().cloned().unwrap_or_default();
                 reply(StatusCode::OK, PROMETHEUS_CONTENT_TYPE, metrics)
             }
+            // Anyone in the cluster can ask this port, so the reasons are only in the pods' events.
+            (Role::Probes, REFUSED_PATH) => match self.state.refused.borrow().as_deref() {
+                Some(refused) => reply(
+                    StatusCode::OK,
+                    "application/json",
+                    json!(Vec::from_iter(refused.keys())).to_string(),
+                ),
+                None => text(
+                    StatusCode::SERVICE_UNAVAILABLE,
+                    "not the leader, or the catalog has not been written yet",
+                ),
+            },
             (Role::Probes, "/readyz") => match self.state.missing() {
                 _ if self.tasks.shutdown().is_triggered() => {
                     text(StatusCode::SERVICE_UNAVAILABLE, "shutting down")

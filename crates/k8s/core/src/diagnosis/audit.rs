@@ -9,6 +9,8 @@ use std::{
 };
 use types::Str;
 
+/// The controller's path whose response is a JSON array with the UIDs of the pods that it cannot register.
+pub const REFUSED_PATH: &str = "/praetor/refused";
 /// When an event is posted again. Kubernetes keeps one for an hour by default.
 const REPEAT: Duration = Duration::from_secs(30 * 60);
 /// The most events of one audit. The others follow in later ones.
@@ -21,6 +23,8 @@ const SERIES_MAX: usize = 10_000;
 pub enum Reason {
     /// The pod should have a sidecar, and has none.
     SidecarMissing,
+    /// The controller or the servers refuse to register the pod.
+    RegistrationFailed,
     /// The ports that bypass the proxy are not those that Services expose now.
     PortsOutdated,
     /// The sidecar is too old to report its state.
@@ -32,8 +36,9 @@ pub enum Reason {
 }
 
 impl Reason {
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 6] = [
         Self::SidecarMissing,
+        Self::RegistrationFailed,
         Self::PortsOutdated,
         Self::SidecarOutdated,
         Self::Disconnected,
@@ -44,6 +49,7 @@ impl Reason {
     fn name(self) -> &'static str {
         match self {
             Self::SidecarMissing => "MeshSidecarMissing",
+            Self::RegistrationFailed => "MeshRegistrationFailed",
             Self::PortsOutdated => "MeshPortsOutdated",
             Self::SidecarOutdated => "MeshSidecarOutdated",
             Self::Disconnected => "MeshDisconnected",
@@ -59,6 +65,8 @@ pub struct Audit {
     problems: BTreeMap<(Str, Reason), Notice>,
     /// How many sidecars did not answer, so that their state is unknown.
     pub unreachable: usize,
+    /// Whether it is known which pods are refused. If not, they are not counted as none.
+    pub knows_refusals: bool,
 }
 
 impl Audit {
@@ -70,6 +78,11 @@ impl Audit {
             reason: reason.name(),
             message: format!("{} {}", finding.problem, finding.remedy),
         });
+    }
+
+    /// Adds the registration controller's event about a pod that it refuses.
+    pub fn add_refusal(&mut self, notice: &Notice) {
+        self.problems.insert((notice.pod.uid.clone(), Reason::RegistrationFailed), notice.clone());
     }
 
     /// The result in the Prometheus text format. Names in Kubernetes need no escaping.
@@ -99,7 +112,10 @@ impl Audit {
         gauge(
             "problem_pods",
             "Pods that are outside the mesh or out of date.",
-            &mut Reason::ALL.into_iter().map(count),
+            &mut Reason::ALL
+                .into_iter()
+                .filter(|reason| self.knows_refusals || *reason != Reason::RegistrationFailed)
+                .map(count),
         );
         let plain = |value| std::iter::once((String::new(), value));
         gauge(
@@ -161,6 +177,7 @@ mod tests {
     fn the_metrics_name_a_bounded_number_of_pods_and_count_all() {
         let text = audit(SERIES_MAX + 1).metrics(7);
         assert_eq!(text.matches("praetor_k8s_pod_problem{").count(), SERIES_MAX);
+        assert!(!text.contains("MeshRegistrationFailed"));
         for line in [
             "praetor_k8s_pod_problem{namespace=\"shop\",pod=\"web-0\",reason=\"MeshSidecarMissing\"} 1",
             "praetor_k8s_problem_pods{reason=\"MeshSidecarMissing\"} 10001",

@@ -13,7 +13,7 @@ use k8s_openapi::{
     jiff::Timestamp,
 };
 use serde_json::Value;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 const RECREATE: &str =
     "Recreate the pod, for example with `kubectl rollout restart`: sidecars are added at creation.";
@@ -56,6 +56,8 @@ pub struct Diagnoser<'a> {
     namespace_labels: HashMap<&'a str, BTreeMap<String, String>>,
     /// The latest Warning Event of each reason, by the UID of its object.
     warnings: BTreeMap<&'a str, BTreeMap<&'a str, &'a Value>>,
+    /// The UIDs of the pods that the controller refuses, if it has told them.
+    refused: Option<BTreeSet<String>>,
 }
 
 impl<'a> Diagnoser<'a> {
@@ -86,7 +88,19 @@ impl<'a> Diagnoser<'a> {
             (text(&meta["name"]), serde_json::from_value(meta["labels"].clone()).unwrap_or_default())
         });
         let injector = Injector::new(install)?;
-        Ok(Self { install, injector, injector_created, namespace_labels: labels.collect(), warnings: latest })
+        Ok(Self {
+            install,
+            injector,
+            injector_created,
+            namespace_labels: labels.collect(),
+            warnings: latest,
+            refused: None,
+        })
+    }
+
+    /// Takes the UIDs of the pods that the controller refuses at present. An Event may be older than its remedy.
+    pub fn set_refused(&mut self, uids: BTreeSet<String>) {
+        self.refused = Some(uids);
     }
 
     /// What keeps a pod out of the mesh. That it did not ask to join is a finding only if `expected` is set.
@@ -112,12 +126,8 @@ impl<'a> Diagnoser<'a> {
                 format!("The pod cannot be registered: {invalid}"),
                 "Correct the annotation.",
             ));
-        } else if let Some(message) = self.warning(pod, "MeshRegistrationFailed").filter(|_| !is_ready(pod)) {
-            findings.push(Finding::error(
-                &object,
-                message,
-                "Correct the cause; the controller retries by itself.",
-            ));
+        } else {
+            findings.extend(self.refusal(pod, &object));
         }
         findings.extend(self.startup(pod, &object));
         if let Some(message) = self.warning(pod, "MeshServiceName") {
@@ -132,6 +142,22 @@ impl<'a> Diagnoser<'a> {
             unknown.map(|warning| Finding::warning(&object, warning, "Correct or remove the annotation.")),
         );
         findings
+    }
+
+    fn refusal(&self, pod: &Pod, object: &str) -> Option<Finding> {
+        const REMEDY: &str = "Correct the cause; the controller retries by itself.";
+        let message = self.warning(pod, "MeshRegistrationFailed");
+        match &self.refused {
+            Some(refused) => (refused.contains(pod.metadata.uid.as_ref()?) && self.is_in_scope(pod)).then(|| {
+                let unknown = "Cannot register the pod in the service mesh. The connect-injector's log has the cause.";
+                Finding::error(object, message.unwrap_or(unknown), REMEDY)
+            }),
+            None if is_ready(pod) => {
+                let problem = format!("The controller could not be asked whether this still holds: {}", message?);
+                Some(Finding::warning(object, problem, "Asking it needs access to pods/portforward in its namespace."))
+            }
+            None => Some(Finding::error(object, message?, REMEDY)),
+        }
     }
 
     /// Why an active pod is outside the mesh. That it did not ask to join is a finding only if `expected` is set.

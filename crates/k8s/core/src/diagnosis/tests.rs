@@ -29,9 +29,9 @@ fn pod(patch: &Value) -> Pod {
     from_value(pod).unwrap()
 }
 
-fn diagnose<T>(events: &[Value], with: impl FnOnce(&Diagnoser<'_>) -> T) -> T {
+fn diagnose<T>(events: &[Value], with: impl FnOnce(&mut Diagnoser<'_>) -> T) -> T {
     let namespaces = [json!({ "metadata": { "name": "meshed", "labels": { "connect-inject": "enabled" } } })];
-    with(&Diagnoser::new(&install(), "2025-01-02T00:00:00Z".parse().ok(), &namespaces, events).unwrap())
+    with(&mut Diagnoser::new(&install(), "2025-01-02T00:00:00Z".parse().ok(), &namespaces, events).unwrap())
 }
 
 fn assert_says(findings: &[Finding], words: &[&str]) {
@@ -67,11 +67,11 @@ fn a_copy_without_labels_gets_the_flags_that_it_needs() {
 }
 
 #[test]
-fn an_unready_mesh_pod_gets_the_controllers_warning_and_the_log_to_read() {
+fn a_refused_pod_gets_the_controllers_warning_and_the_log_to_read() {
     let event = |message: &str, time: &str| json!({ "involvedObject": { "uid": "u" }, "reason": "MeshRegistrationFailed", "message": message, "eventTime": time });
     let events = [event("newer", "2025-01-03T00:00:09Z"), event("older", "2025-01-03T00:00:01Z")];
     let container = |name: &str, state: Value| json!({ "name": name, "ready": false, "state": state });
-    let of = |ready: &str| {
+    let of = |ready: &str, refused: Option<&str>| {
         let pod = pod(&json!({
             "metadata": { "labels": { "consul.hashicorp.com/connect-inject-managed-by": crate::annotations::MANAGER } },
             "spec": { "initContainers": [{ "name": "consul-dataplane" }] },
@@ -80,12 +80,19 @@ fn an_unready_mesh_pod_gets_the_controllers_warning_and_the_log_to_read() {
                 "containerStatuses": [container("web", json!({ "running": {} })), container("consul-dataplane", json!({ "running": {} }))],
             },
         }));
-        diagnose(&events, |d| d.pod(&pod, true))
+        diagnose(&events, |d| {
+            if let Some(uid) = refused {
+                d.set_refused([uid.to_owned()].into());
+            }
+            d.pod(&pod, true)
+        })
     };
-    let findings = of("False");
+    let findings = of("False", None);
     assert_eq!(findings[0].problem, "newer");
     assert_eq!(findings[1].log.as_ref().unwrap().container, "consul-dataplane");
-    assert!(of("True").is_empty());
+    assert_says(&of("True", Some("u")), &["Error", "newer"]);
+    assert_says(&of("True", None), &["Warning", "could not be asked", "newer"]);
+    assert!(of("True", Some("another")).is_empty());
 }
 
 #[test]

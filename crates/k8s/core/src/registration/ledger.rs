@@ -222,9 +222,25 @@ pub struct Ledger {
     pub(super) entries: BTreeMap<Str, Entry>,
     /// A pod of a StatefulSet reuses the IDs of its predecessor, whose removal must then leave the rows alone.
     owners: BTreeMap<RowKey, Str>,
+    refused: Refusals,
 }
 
+/// Why each pod, by UID, is not in the catalog or has outdated rows there.
+pub type Refusals = BTreeMap<Str, Notice>;
+
 impl Ledger {
+    /// The pods that the controller or the servers refuse at present.
+    pub fn refusals(&self) -> &Refusals {
+        &self.refused
+    }
+
+    /// Ends a pod's refusal. If it returns, it gets a new event.
+    fn accept(&mut self, uid: &Str) {
+        if let Some((notice, entry)) = self.refused.remove(uid).zip(self.entries.get_mut(uid)) {
+            entry.notices.retain(|message| *message != notice.message);
+        }
+    }
+
     /// The writes that a pod needs, and events if there is something new to report. A pod that cannot be registered loses its rows.
     pub fn plan(&mut self, cluster: &Cluster, uid: &Str) -> (Option<Change>, Vec<Notice>) {
         let name = self.entries.get(uid).and_then(|entry| entry.name.as_ref());
@@ -232,6 +248,12 @@ impl Ledger {
             .registration(uid, name)
             .and_then(|wanted| wanted.map(|wanted| self.unless_refused(cluster, wanted)).transpose())
             .and_then(|wanted| wanted.map(|wanted| self.unless_taken(cluster, wanted)).transpose());
+        match &wanted {
+            Err(notice) => drop(self.refused.insert(uid.clone(), (**notice).clone())),
+            Ok(None) => self.accept(uid),
+            // The refusal lasts until the rows are written.
+            Ok(Some(_)) => {}
+        }
         let entry = self.entries.entry(uid.clone()).or_default();
         let (registration, mut notices) = match wanted {
             Ok(registration) => {
@@ -337,6 +359,9 @@ impl Ledger {
         for change in changes {
             let rows = change.registration.as_ref().map(row_keys).unwrap_or_default();
             let index = indexes.by_ref().take(2 * rows.len()).max();
+            if change.registration.is_some() {
+                self.accept(&change.uid);
+            }
             let Some(entry) = self.entries.get_mut(&change.uid) else { continue };
             for old in std::mem::replace(&mut entry.rows, rows) {
                 if !entry.rows.contains(&old) && self.owners.get(&old) == Some(&change.uid) {
@@ -358,6 +383,7 @@ impl Ledger {
     /// An event for a change that the servers rejected, unless the same one was reported.
     pub fn reject(&mut self, change: &Change, reason: &str) -> Option<Notice> {
         let notice = Notice::failure(&change.registration.as_ref()?.pod, reason);
+        self.refused.insert(change.uid.clone(), notice.clone());
         self.entries.get_mut(&change.uid)?.is_news(&notice).then_some(notice)
     }
 

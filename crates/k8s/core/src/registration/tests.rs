@@ -403,6 +403,21 @@ fn a_registered_pod_stays_while_its_service_account_is_unknown() {
 }
 
 #[test]
+fn a_rejected_pod_is_refused_until_its_rows_are_written_and_has_an_event_each_time() {
+    let (mut cluster, mut ledger, mut catalog) = (cluster(&install()), Ledger::default(), Catalog::default());
+    for tag in ["a", "b"] {
+        set_pod(&mut cluster, &pod("p", json!({ "service-tags": tag })));
+        for is_first in [true, false] {
+            let change = ledger.plan(&cluster, &"p".into()).0.unwrap();
+            assert_eq!(ledger.refusals().is_empty(), is_first);
+            assert_eq!(ledger.reject(&change, "too large").is_some(), is_first);
+        }
+        catalog.sync(&mut cluster, &mut ledger);
+        assert!(ledger.refusals().is_empty());
+    }
+}
+
+#[test]
 fn a_mesh_gateway_waits_for_its_wan_address() {
     let install = Install { namespace: "shop".into(), ..install() };
     let annotations = json!({ "gateway-kind": "mesh-gateway", "gateway-consul-service-name": "gw", "gateway-wan-address-source": "Service" });

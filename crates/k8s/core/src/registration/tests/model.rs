@@ -196,6 +196,16 @@ impl World {
         });
         assert_eq!(found.collect::<BTreeMap<_, _>>(), expected);
 
+        let refused =
+            self.pods.objects.values().filter(|pod| !is_valid(pod) && pod["status"]["phase"] != "Failed");
+        let refused: BTreeSet<_> = refused.map(|pod| text(pod, "/metadata/uid")).collect();
+        let running = self.pods.objects.values().filter(|pod| pod["status"]["phase"] != "Failed");
+        let reported = running
+            .map(|pod| text(pod, "/metadata/uid"))
+            .filter(|uid| self.ledger.refusals().contains_key(*uid));
+        assert_eq!(reported.collect::<BTreeSet<_>>(), refused);
+        assert!(self.ledger.refusals().keys().all(|uid| self.cluster.pods.contains_key(uid)));
+
         let index = self.catalog.index;
         self.catalog.compare(&mut self.cluster, &mut self.ledger);
         assert_eq!(self.catalog.index, index, "the controller does not come to rest");
