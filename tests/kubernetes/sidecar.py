@@ -102,10 +102,12 @@ class Pod:
             "concurrency": 1,
             "envoyArgs": ["-l", "warn"],
         } | settings
+        self.probes: list[Json] = []
 
     def env(self) -> dict[str, str]:
         return {
             "PRAETOR_SIDECAR": json.dumps(self.settings),
+            "PRAETOR_SIDECAR_PROBES": json.dumps(self.probes),
             "PRAETOR_SIDECAR_DIR": str(self.shared),
             "POD_NAME": self.name,
             "POD_UID": f"uid-{self.name}",
@@ -353,8 +355,8 @@ def check_traffic(d: Deployment, web: Pod, api: Pod) -> None:
 
 def check_probes(d: Deployment, web: Pod, api: Pod) -> None:
     """The sidecar reports the outcome of a probe, and nothing else, to callers without mTLS."""
-    assert api.status("", 20300) == "200", "an open port"
-    assert api.status("", 20301) == "503", "a closed port"
+    assert api.status("ready", 20300) == "200", "an open port"
+    assert api.status("ready", 20301) == "503", "a closed port"
     assert d.run(f"curl -fsS {api.ip}:20302/private") == "OK", "a redirect"
     assert api.status("private/", 20302) == "404", "another path"
     assert api.status("metrics", 20303) == "503", "HTTPS to a plain port"
@@ -547,13 +549,13 @@ def main(d: Deployment) -> None:
     tls["keyFile"] = "dc1-server-consul-0-key.pem"
     merge = {"port": 8080, "path": "/metrics", "localPort": 20100}
     web = Pod(
-        d, "web", 11, redirect={}, dnsDomain="consul", metrics=scrape | {"tls": tls}
+        d, "web", 11, redirect={"excludeInboundPorts": ["20300"]}, dnsDomain="consul", metrics=scrape | {"tls": tls}
     )
     web.settings["lifecycle"] = {"startupGraceSeconds": 60}
-    redirect = {"excludeOutboundCidrs": ["fd00::11"]}
+    redirect = {"excludeOutboundCidrs": ["fd00::11"], "excludeInboundPorts": ["20300:20303"]}
     api = Pod(d, "api", 12, redirect=redirect, metrics=scrape | {"merge": merge})
-    web.settings["probes"] = [probe_settings(20300, 20200, path="/metrics", tls=True)]
-    api.settings["probes"] = [
+    web.probes = [probe_settings(20300, 20200, path="/metrics", tls=True)]
+    api.probes = [
         probe_settings(20300, 8080),
         probe_settings(20301, 8081),
         probe_settings(20302, 8080, path="/private"),

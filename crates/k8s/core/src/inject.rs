@@ -17,6 +17,7 @@ mod selection;
 mod tests;
 mod values;
 
+pub use crate::sidecar::INIT;
 pub use admission::{Refusal, Target};
 pub use copies::{COPY_REMEDY, admit_copy, has_sidecar, is_copy};
 pub use dns::Resolver;
@@ -42,8 +43,6 @@ use values::Values;
 
 /// The name of the sidecar container. In a multi-port pod, `-` and the service name follow.
 pub const SIDECAR: &str = "consul-dataplane";
-/// The name of the init container that redirects traffic.
-pub const INIT: &str = "consul-connect-inject-init";
 /// The annotation and label of an injected pod.
 const STATUS: &str = "connect-inject-status";
 /// The port of the sidecar's `/ready`. The proxy at position `i` of a multi-port pod adds `i`.
@@ -150,7 +149,7 @@ impl Injector {
         }
         let upstreams = upstreams::parse(reader.annotations, |name| reader.named_port(name))?;
         let metrics = metrics::read(&reader, &self.values, services.len())?;
-        let redirect = redirect::read(&reader, &self.values, services.len())?;
+        let mut redirect = redirect::read(&reader, &self.values, services.len())?;
         let lifecycle = Lifecycle::read(&reader, &self.values, cluster)?;
         let tokens = identity::tokens(self, &reader, &services)?;
 
@@ -160,6 +159,9 @@ impl Injector {
             Some(redirect) => probes::rewrite(&reader, &self.values, redirect, version, first, &mut spec)?,
             None => probes::Listeners::default(),
         };
+        if let Some(redirect) = &mut redirect {
+            redirect.exclude_inbound_ports.extend(probes.iter().map(|probe| probe.listener_port.to_string()));
+        }
         let dns = dns::configure(self, &reader, cluster, redirect.is_some(), &mut spec)?;
         add_upstream_variables(&upstreams, &mut spec);
         lifecycle.delay_shutdown(&mut spec.containers);

@@ -16,6 +16,10 @@ use serde::{Deserialize, Serialize};
 
 /// The environment variable that holds the [`Settings`].
 pub const VARIABLE: &str = "PRAETOR_SIDECAR";
+/// The environment variable that holds [`Settings::probes`].
+pub const PROBES_VARIABLE: &str = "PRAETOR_SIDECAR_PROBES";
+/// The name of the init container that redirects traffic.
+pub const INIT: &str = "consul-connect-inject-init";
 /// Where the shared in-memory volume is mounted.
 pub const SHARED_DIR: &str = "/consul/connect-inject";
 /// The volume of the ConfigMap with the servers' current CA bundle, which takes the place of [`Settings::ca_pem`].
@@ -34,6 +38,9 @@ pub const ADMIN_PORT: u16 = 19000;
 pub const INBOUND_PORT: u16 = 20000;
 
 /// What the init container and the sidecar need to know.
+///
+/// The chart may pin an earlier image, which refuses fields that it does not know. A new field is therefore serialized only if
+/// the pod must not start without it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Settings {
@@ -70,18 +77,18 @@ pub struct Settings {
     pub metrics: Option<Metrics>,
     /// The port of `GET /ready` on all addresses.
     pub ready_port: Option<u16>,
-    /// The application's probes that the sidecar runs.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    /// The application's probes that the sidecar runs. Their listener ports are among the excluded inbound ports.
+    #[serde(skip)]
     pub probes: Vec<probe::Probe>,
     /// Graceful startup and shutdown.
     pub lifecycle: Lifecycle,
 }
 
 impl Settings {
-    /// The sidecar's own ports that callers reach without mTLS.
+    /// The ports of readiness and metrics, which callers reach without mTLS.
     pub fn open_ports(&self) -> impl Iterator<Item = u16> {
         let metrics = self.metrics.as_ref().map(|metrics| metrics.port);
-        self.ready_port.into_iter().chain(metrics).chain(self.probes.iter().map(|probe| probe.listener_port))
+        self.ready_port.into_iter().chain(metrics)
     }
 }
 

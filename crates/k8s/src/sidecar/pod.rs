@@ -8,7 +8,7 @@ use crate::{
 };
 use anyhow::{Context as _, Result};
 use k8s_core::sidecar::{
-    SHARED_DIR, Settings, VARIABLE,
+    PROBES_VARIABLE, SHARED_DIR, Settings, VARIABLE,
     report::{Installed, fingerprints},
 };
 use runtime::{Shutdown, Tasks};
@@ -55,6 +55,9 @@ impl Pod {
         let required =
             |name| variable(name).with_context(|| format!("the environment variable {name} is not set"));
         let mut settings: Settings = serde_json::from_str(&required(VARIABLE)?).context(VARIABLE)?;
+        if let Some(probes) = variable(PROBES_VARIABLE) {
+            settings.probes = serde_json::from_str(&probes).context(PROBES_VARIABLE)?;
+        }
         let (uid, node) = (required("POD_UID")?, format!("{}-virtual", required("NODE_NAME")?));
         start_logs(&settings.log)?;
         for name in [&mut settings.namespace, &mut settings.partition] {

@@ -6,7 +6,7 @@ use crate::{
     registration::PodRef,
     sidecar::{
         Settings, VARIABLE,
-        report::{Installed, Outage, State, fingerprints},
+        report::{Installed, Outage, State, fingerprints, init_message},
     },
 };
 use k8s_openapi::api::core::v1::Pod;
@@ -28,9 +28,7 @@ pub fn settings(pod: &Pod) -> impl Iterator<Item = Settings> {
 /// # Errors
 /// It is of a version that makes no report.
 pub(super) fn installed(pod: &Pod) -> Option<Result<Installed, Box<Finding>>> {
-    let init = pod.status.as_ref()?.init_container_statuses.iter().flatten().find(|c| c.name == INIT)?;
-    let end = init.state.as_ref()?.terminated.as_ref().filter(|end| end.exit_code == 0)?;
-    let report = end.message.as_deref().and_then(|message| serde_json::from_str(message).ok());
+    let report = serde_json::from_str(init_message(pod)?).ok();
     Some(report.ok_or_else(|| Box::new(too_old(&PodRef::of(pod)))))
 }
 

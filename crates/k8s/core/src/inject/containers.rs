@@ -10,8 +10,8 @@ use super::{
 use crate::{
     annotations::Invalid,
     sidecar::{
-        ADMIN_PORT, CA_BUNDLE_DIR, CA_BUNDLE_VOLUME, INBOUND_PORT, INIT_UID, SHARED_DIR, Settings, UID,
-        VARIABLE,
+        ADMIN_PORT, CA_BUNDLE_DIR, CA_BUNDLE_VOLUME, INBOUND_PORT, INIT_UID, PROBES_VARIABLE, SHARED_DIR,
+        Settings, UID, VARIABLE,
     },
     upstreams::{self, Upstream},
 };
@@ -103,6 +103,10 @@ impl Proxy {
         let resources = sidecar_resources(reader, &injector.values.sidecar_proxy.resources)?;
         let mut container = self.container(injector, reader, name, "sidecar", resources);
         container.security_context = Some(security_context(UID, &[]));
+        if !self.settings.probes.is_empty() {
+            let probes = variable(PROBES_VARIABLE, json!(self.settings.probes).to_string());
+            container.env.get_or_insert_default().push(probes);
+        }
         container
             .volume_mounts
             .get_or_insert_default()

@@ -136,6 +136,9 @@ impl Listeners {
         };
         probe.tcp_socket = None;
         let request = probe.http_get.get_or_insert_default();
+        if http.is_none() {
+            request.path = Some(probe::TCP_PATH.to_owned());
+        }
         request.port = IntOrString::Int(listener_port.into());
         request.scheme = request.scheme.take().map(|_| "HTTP".to_owned());
         let timeout_seconds = probe.timeout_seconds.unwrap_or(1).max(1).unsigned_abs();
@@ -158,7 +161,7 @@ fn check(container: &Container, probe: &Probe, minor_version: u32) -> Result<Opt
 
 /// The request with the kubelet's default headers, which an empty value removes.
 fn request(http: &HTTPGetAction, minor_version: u32) -> Http {
-    // The kubelet expands `$(NAME)` in the variable that holds the sidecar's settings, and reduces `$$` to `$`.
+    // The kubelet expands `$(NAME)` in the variable that holds the probes, and reduces `$$` to `$`.
     let literal = |text: &str| text.replace('$', "$$");
     let given = http.http_headers.iter().flatten();
     let mut headers: Vec<_> = given.map(|header| (header.name.clone(), literal(&header.value))).collect();

@@ -1,5 +1,8 @@
 use super::*;
-use crate::{install::Login, sidecar::VARIABLE};
+use crate::{
+    install::Login,
+    sidecar::{PROBES_VARIABLE, VARIABLE},
+};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -137,7 +140,9 @@ impl Outcome {
     }
 
     fn settings(&self, container: &str) -> Settings {
-        serde_json::from_str(self.env(container)[VARIABLE]).unwrap()
+        let env = self.env(container);
+        let probes = serde_json::from_str(env.get(PROBES_VARIABLE).unwrap_or(&"[]")).unwrap();
+        Settings { probes, ..serde_json::from_str(env[VARIABLE]).unwrap() }
     }
 
     fn annotation(&self, name: &str) -> &Value {
@@ -295,7 +300,7 @@ fn probes_go_through_the_sidecar() {
     let app = out.container("app");
     assert_eq!(app["livenessProbe"]["httpGet"], json!({ "port": 20300, "path": "health?full=1" }));
     assert_eq!(app["readinessProbe"]["grpc"]["port"], 20400);
-    assert_eq!(app["startupProbe"], json!({ "httpGet": { "port": 20500 } }));
+    assert_eq!(app["startupProbe"], json!({ "httpGet": { "port": 20500, "path": "/ready" } }));
     let headers = json!([["User-Agent", "kube-probe/1.34"], ["Accept", "*/*"]]);
     let http = |path| json!({ "tls": false, "path": path, "headers": headers });
     assert_eq!(
@@ -319,6 +324,47 @@ fn probes_go_through_the_sidecar() {
 }
 
 #[test]
+fn the_first_released_image_starts_and_envoy_serves_its_probes() {
+    const KNOWN: &str = "servers caPem partition namespace login bearerTokenFile log service position concurrency envoyArgs \
+        redirect dnsDomain metrics readyPort lifecycle";
+    let probes = json!({
+        "livenessProbe": { "httpGet": { "port": "http", "path": "/$health?full=1" } },
+        "readinessProbe": { "grpc": { "port": 9091 } },
+        "startupProbe": { "tcpSocket": { "port": 9090 } },
+    });
+    let out = Case::new(&[]).app(probes).admitted();
+    for container in [INIT, SIDECAR] {
+        let settings: BTreeMap<String, Value> = serde_json::from_str(out.env(container)[VARIABLE]).unwrap();
+        assert!(settings.keys().all(|field| KNOWN.split(' ').any(|known| known == field)), "{settings:?}");
+        assert_eq!(settings["redirect"]["excludeInboundPorts"], json!(["20300", "20500"]));
+    }
+    let exposed = |init: Value| {
+        let mut pod = out.0.clone();
+        pod["spec"]["nodeName"] = json!("n");
+        let statuses = json!([{ "name": INIT, "state": init }]);
+        pod["status"] =
+            json!({ "hostIP": "10.0.0.1", "podIP": "10.1.0.1", "initContainerStatuses": statuses });
+        let mut cluster = crate::registration::Cluster::default();
+        cluster.set_pod("", Some(crate::registration::KubePod::of(&serde_json::from_value(pod).unwrap())));
+        let proxy = json!(cluster.registration("", None).unwrap().unwrap().instances[1].service);
+        let paths = proxy["Proxy"]["Expose"]["Paths"].as_array().unwrap().iter();
+        Vec::from_iter(
+            paths.map(|path| format!("{} {} {}", path["ListenerPort"], path["LocalPathPort"], path["Path"])),
+        )
+    };
+    let grpc = r#"20400 9091 "/grpc.health.v1.Health/Check""#;
+    assert_eq!(exposed(json!({ "running": {} })), [grpc]);
+    assert_eq!(
+        exposed(json!({ "terminated": { "exitCode": 0, "message": r#"{"exposedPorts":[]}"# } })),
+        [grpc]
+    );
+    assert_eq!(
+        exposed(json!({ "terminated": { "exitCode": 0 } })),
+        [grpc, r#"20300 9090 "/$health""#, r#"20500 21000 "/ready""#]
+    );
+}
+
+#[test]
 fn an_https_probe_keeps_its_request_and_does_not_open_its_port() {
     let headers = json!([{ "name": "accept", "value": "" }, { "name": "User-Agent", "value": "$(A)" }]);
     let request = json!({ "port": 9090, "scheme": "HTTPS", "httpHeaders": headers });
@@ -331,7 +377,7 @@ fn an_https_probe_keeps_its_request_and_does_not_open_its_port() {
         json!(settings.probes[0].http),
         json!({ "tls": true, "path": "/", "headers": [["User-Agent", "$$(A)"]] })
     );
-    assert_eq!(settings.redirect.unwrap().exclude_inbound_ports, [""; 0]);
+    assert_eq!(settings.redirect.unwrap().exclude_inbound_ports, ["20400"]);
 
     let excluded = Case::new(&[("transparent-proxy-exclude-inbound-ports", "9000-9100")]).app(https.clone());
     let out = excluded.admitted();

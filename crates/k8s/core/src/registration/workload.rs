@@ -3,7 +3,7 @@
 use super::gateway::Gateway;
 use crate::{
     annotations::{Annotations, Invalid, PREFIX},
-    sidecar::{self, redirect::Exclusions},
+    sidecar::{self, probe::Probe, redirect::Exclusions, report::init_message},
     upstreams::{self, Upstream},
 };
 use k8s_openapi::api::core::v1::{Container, Pod};
@@ -115,6 +115,8 @@ impl Workload {
         let labels = pod.metadata.labels.iter().flatten();
         let gateway = Gateway::read(annotations)?;
         let service_account = spec.and_then(|spec| spec.service_account_name.as_deref());
+        let settings =
+            sidecar_variable(pod, sidecar::VARIABLE).and_then(|text| serde_json::from_str(text).ok());
         Ok(Self {
             labels: labels.map(|(key, value)| (Str::new(key), Str::new(value))).collect(),
             node: spec.map(|spec| text(&spec.node_name)).unwrap_or_default(),
@@ -137,14 +139,9 @@ impl Workload {
             meta: meta(pod, &id.name, gateway.as_ref().is_some_and(Gateway::is_mesh))?,
             upstreams: upstreams::parse(annotations, named_port)?,
             proxy_config: json(annotations, "proxy-config-map", "a JSON object")?.unwrap_or_default(),
-            exposed_paths: json::<Vec<Map<String, Value>>>(
-                annotations,
-                "exposed-paths",
-                "a JSON array of objects",
-            )?
-            .and(annotations.text("exposed-paths").map(Box::from)),
+            exposed_paths: exposed_paths(pod, settings.as_ref())?,
             transparent: annotations.text("transparent-proxy-status") == Some("enabled"),
-            direct_ports: direct_ports(pod),
+            direct_ports: settings.as_ref().map(direct_ports).unwrap_or_default(),
             ca_bundle: ca_bundle(pod).unwrap_or_default(),
             gateway: gateway.map(Box::new),
             pod: id,
@@ -181,17 +178,32 @@ fn text(value: &Option<String>) -> Str {
     Str::new(value.as_deref().unwrap_or_default())
 }
 
-fn direct_ports(pod: &Pod) -> Vec<(u16, u16)> {
+/// The value of an environment variable of the first sidecar that has it.
+fn sidecar_variable<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
     let containers =
         pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten().chain(&spec.containers));
     let mut variables =
         containers.filter(|c| c.name.starts_with(SIDECAR)).flat_map(|c| c.env.iter().flatten());
-    let value = variables
-        .find(|variable| variable.name == sidecar::VARIABLE)
-        .and_then(|variable| variable.value.as_deref());
-    let Some(settings) = value.and_then(|text| serde_json::from_str::<sidecar::Settings>(text).ok()) else {
-        return Vec::new();
+    variables.find(|variable| variable.name == name)?.value.as_deref()
+}
+
+/// Those of the annotation, and those that stand in for the probes which an old sidecar does not run.
+fn exposed_paths(pod: &Pod, settings: Option<&sidecar::Settings>) -> Result<Option<Box<str>>, Invalid> {
+    const KEY: &str = "exposed-paths";
+    let annotations = Annotations(pod.metadata.annotations.as_ref());
+    let given = json::<Vec<Map<String, Value>>>(annotations, KEY, "a JSON array of objects")?;
+    let probes = sidecar_variable(pod, sidecar::PROBES_VARIABLE).filter(|_| init_message(pod) == Some(""));
+    // The injector has escaped `$` for the kubelet.
+    let probes = probes.and_then(|text| serde_json::from_str::<Vec<Probe>>(&text.replace("$$", "$")).ok());
+    let Some((probes, ready_port)) = probes.zip(settings.and_then(|settings| settings.ready_port)) else {
+        return Ok(given.and(annotations.text(KEY).map(Box::from)));
     };
+    let given = given.into_iter().flatten().map(Value::Object);
+    let all: Value = given.chain(probes.iter().filter_map(|probe| probe.exposed_path(ready_port))).collect();
+    Ok(Some(all.to_string().into()))
+}
+
+fn direct_ports(settings: &sidecar::Settings) -> Vec<(u16, u16)> {
     let excluded = settings.redirect.iter().flat_map(Exclusions::parse).flat_map(Exclusions::into_inbound);
     excluded.chain(settings.open_ports().map(|port| (port, port))).collect()
 }

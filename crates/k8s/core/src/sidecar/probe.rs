@@ -1,9 +1,12 @@
 //! The application's probes that the sidecar runs for the kubelet, and the redirects that they follow.
 
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 /// The most requests of one HTTP probe, as in the kubelet.
 pub const REQUESTS_MAX: usize = 10;
+/// The path that the kubelet requests instead of a TCP probe. It is that of the sidecar's readiness, for [`Probe::exposed_path`].
+pub const TCP_PATH: &str = "/ready";
 
 /// One probe. Its listener needs no authentication, so callers choose nothing about it and learn only its status.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +37,25 @@ pub struct Http {
 impl Probe {
     /// Whether a request for this path, without its query, runs the probe.
     pub fn serves(&self, path: &str) -> bool {
-        decode(path) == decode(self.http.as_ref().map_or("/", |http| without_query(&http.path)))
+        decode(path) == decode(self.path())
+    }
+
+    /// The entry of `Expose.Paths` with which Envoy serves the listener for a sidecar that is too old to run probes.
+    ///
+    /// As with the injector of that version, a TCP probe then tests the proxy, and an HTTPS probe fails.
+    pub fn exposed_path(&self, ready_port: u16) -> Option<Value> {
+        let port = match &self.http {
+            Some(http) if http.tls => return None,
+            Some(_) => self.port,
+            None => ready_port,
+        };
+        Some(
+            json!({ "ListenerPort": self.listener_port, "LocalPathPort": port, "Path": self.path(), "Protocol": "http" }),
+        )
+    }
+
+    fn path(&self) -> &str {
+        self.http.as_ref().map_or(TCP_PATH, |http| without_query(&http.path))
     }
 }
 
@@ -170,6 +191,6 @@ mod tests {
         let http = Http { path: "/a b%?c".to_owned(), ..Http::default() };
         let probe = Probe { http: Some(http), ..Probe::default() };
         assert!(probe.serves("/a%20b%25") && !probe.serves("/"));
-        assert!(Probe::default().serves("/") && !Probe::default().serves("/a"));
+        assert!(Probe::default().serves(TCP_PATH) && !Probe::default().serves("/a"));
     }
 }

@@ -226,13 +226,14 @@ mod tests {
 
     #[test]
     fn exclusions_come_before_the_redirection() {
-        let excluded =
-            exclusions(json!({ "excludeInboundPorts": ["8000-8010"], "excludeOutboundPorts": ["5432"],
-            "excludeOutboundCidrs": ["10.1.0.0/16", "fd00::/8"], "excludeUids": ["7"] }));
+        let excluded = exclusions(
+            json!({ "excludeInboundPorts": ["8000-8010", "20300"], "excludeOutboundPorts": ["5432"],
+            "excludeOutboundCidrs": ["10.1.0.0/16", "fd00::/8"], "excludeUids": ["7"] }),
+        );
         let registration = json!({ "Port": 20000, "Meta": { "k8s-exposed-ports": "80,443" },
             "Proxy": { "Expose": { "Paths": [{ "ListenerPort": 20400 }] } } });
         let proxy = Proxy { node: String::new(), datacenter: String::new(), registration };
-        let settings = json!({ "readyPort": 21000, "probes": [{ "listenerPort": 20300 }] });
+        let settings = json!({ "readyPort": 21000 });
         let settings: Settings = serde_json::from_value(settings).unwrap();
         let rules = Rules::new(excluded.unwrap(), &settings, &proxy, "10.96.0.1".parse().ok()).unwrap();
         assert_eq!(rules.report().exposed_ports, [80, 443].into());

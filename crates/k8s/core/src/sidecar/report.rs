@@ -1,6 +1,8 @@
 //! What the injected containers report about themselves. Readers ignore fields that they do not know.
 
+use super::INIT;
 use base64::{Engine as _, prelude::BASE64_STANDARD};
+use k8s_openapi::api::core::v1::Pod;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
@@ -44,4 +46,11 @@ pub struct Outage {
 pub struct Installed {
     /// The ports that bypass the proxy because a NodePort or LoadBalancer Service targeted them.
     pub exposed_ports: BTreeSet<u16>,
+}
+
+/// The termination message of the init container, once it has succeeded. It is empty if the image is too old to report.
+pub fn init_message(pod: &Pod) -> Option<&str> {
+    let init = pod.status.as_ref()?.init_container_statuses.iter().flatten().find(|c| c.name == INIT)?;
+    let end = init.state.as_ref()?.terminated.as_ref().filter(|end| end.exit_code == 0)?;
+    Some(end.message.as_deref().unwrap_or_default())
 }
