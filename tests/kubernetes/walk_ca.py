@@ -9,10 +9,22 @@ import re
 import ssl
 
 import commands
+import gateway_api
 import walk_restart
-from harness import APP_IMAGE, Json, Release, execute, expect, request, step, until
+from harness import (
+    APP_IMAGE,
+    EXAMPLES,
+    Json,
+    Release,
+    execute,
+    expect,
+    request,
+    step,
+    until,
+)
 
 VALUES = walk_restart.FILES / "values.yaml"
+GATEWAY = EXAMPLES / "gateway-api.yaml"
 NUDGES = itertools.count()
 
 
@@ -121,9 +133,14 @@ def run(release: Release) -> None:
     """The walk."""
     cluster = release.cluster
     with step("helm install with three servers"):
+        gateway_api.install_crds(cluster, "GatewayClass", "Gateway", "HTTPRoute")
         release.install(VALUES)
+        cluster.apply("default", GATEWAY)
         cluster.apply("default", *walk_restart.APPS)
-        cluster.rollout("default", "deployment/api-v1", "deployment/web", "deployment/client")
+        sources = [{"name": name, "action": "allow"} for name in ("web", "client", "api-gateway")]
+        cluster.kubectl("patch", "serviceintentions", "api-v1", "--type=merge", "-p", json.dumps({"spec": {"sources": sources}}))
+        cluster.wait("default", "deployment/api-gateway", "create")
+        cluster.rollout("default", "deployment/api-v1", "deployment/web", "deployment/client", "deployment/api-gateway")
 
     with step("the rotation loses no request and restarts nothing"), walk_restart.load(cluster):
         before = lifetimes(release)
@@ -138,10 +155,11 @@ def run(release: Release) -> None:
         walk_restart.restart_api(cluster)
         web = walk_restart.Caller(cluster, "web", "http://localhost:9091")
         until("web reaches the new pods", lambda: web.run("wget -qO- $url").strip() in walk_restart.greetings(cluster))
+        gateway_api.Edge(release, "default").answers("/api", 200)
         until("the metrics name no pod", lambda: not metrics(release))
         until("status finds no problem", lambda: not commands.problems(release, "default"))
 
-    cluster.kubectl("delete", "-n", "default", *(f"--filename={file}" for file in walk_restart.APPS))
+    cluster.kubectl("delete", "-n", "default", "--ignore-not-found", *(f"--filename={file}" for file in (GATEWAY, *walk_restart.APPS)))
     expect(cluster.get("default", "configmap", "consul-ca-bundle"), "there is no ConfigMap")
     release.uninstall()
     until("the ConfigMap is deleted with the release", lambda: not cluster.get("default", "configmap", "consul-ca-bundle"))

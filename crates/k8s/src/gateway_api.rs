@@ -3,7 +3,7 @@
 mod cluster;
 mod reconcile;
 
-use crate::{ca_file, component::Context, registration::cluster_id, watch_cache::Update};
+use crate::{component::Context, registration::cluster_id, watch_cache::Update};
 use anyhow::{Result, anyhow};
 use cluster::Cluster;
 use futures_util::StreamExt as _;
@@ -55,7 +55,9 @@ async fn serve(context: &Context) -> Result<()> {
 }
 
 async fn reconcile_changes(context: &Context, cluster: &Cluster, entries_changed: &Notify) -> Result<()> {
-    let cluster_id = cluster_id(context).await;
+    let parse_yaml = |text: &str| serde_saphyr::from_str(text).map_err(|e| e.to_string());
+    let release =
+        Release::new(&context.install, &cluster_id(context).await, &parse_yaml).map_err(|e| anyhow!(e))?;
     let (cache, mut updates) = cluster.watch();
     let mut discovery = interval_at(Instant::now() + DISCOVERY_INTERVAL, DISCOVERY_INTERVAL);
     discovery.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -82,7 +84,6 @@ async fn reconcile_changes(context: &Context, cluster: &Cluster, entries_changed
                 false
             }
             () = sleep_until(due), if cache.is_complete() => {
-                let release = release(context, &cluster_id)?;
                 let outcome = reconcile::run(context, cluster, &release, cache.snapshot(), &mut kept).await;
                 if let Err(error) = &outcome {
                     tracing::warn!("reconciling gateways: {error:#}");
@@ -97,13 +98,6 @@ async fn reconcile_changes(context: &Context, cluster: &Cluster, entries_changed
             due = due.min(Instant::now() + DEBOUNCE);
         }
     }
-}
-
-/// Reads the CA file anew, because the kubelet updates it.
-fn release(context: &Context, cluster_id: &str) -> Result<Release> {
-    let ca_pem = ca_file::current(&context.install.servers)?;
-    let parse_yaml = |text: &str| serde_saphyr::from_str(text).map_err(|e| e.to_string());
-    Release::new(&context.install, cluster_id, ca_pem, &parse_yaml).map_err(|e| anyhow!(e))
 }
 
 /// Notifies when gateway entries change. The index of this list also covers routes, certificates and service protocols.

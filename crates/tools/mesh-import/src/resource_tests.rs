@@ -46,10 +46,9 @@ fn install() -> Install {
 
 /// A cluster with these objects, after the gateway controller has settled.
 fn settled(objects: &[Value]) -> Snapshot {
-    let release = Release::new(&install(), "cluster", None, &|text| {
-        serde_json::from_str(text).map_err(|e| e.to_string())
-    })
-    .unwrap();
+    let release =
+        Release::new(&install(), "cluster", &|text| serde_json::from_str(text).map_err(|e| e.to_string()))
+            .unwrap();
     let mut snapshot = Snapshot { served: Kind::ALL.into(), ..Snapshot::default() };
     for object in objects {
         let Some(kind) = Kind::ALL.into_iter().find(|kind| object["kind"] == kind.to_string()) else {

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     install::{Install, Login, MeshNamespaces, NamespaceMapping, Servers},
-    sidecar::Settings,
+    sidecar::{CA_BUNDLE_DIR, CA_BUNDLE_KEY, Settings},
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -32,6 +32,8 @@ pub struct Release {
     pub(super) image_pull_policy: String,
     /// The settings that all gateway pods share.
     pub(super) sidecar: Settings,
+    /// The ConfigMap with the servers' CA bundle. The pod template has no certificate, so a new CA replaces no pod.
+    pub(super) ca_bundle: Option<String>,
     pub(super) mesh_namespaces: MeshNamespaces,
     /// The `spec` of the managed GatewayClassConfig.
     managed_config: Value,
@@ -45,7 +47,6 @@ impl Release {
     pub fn new(
         install: &Install,
         cluster: &str,
-        ca_pem: Option<String>,
         parse_yaml: &dyn Fn(&str) -> Result<Value, String>,
     ) -> Result<Self, String> {
         const SECTION: &str = "connectInject.apiGateway.managedGatewayClass";
@@ -89,6 +90,7 @@ impl Release {
             },
         });
         let name = format!("{}/{}", install.namespace, install.release);
+        let ca_bundle = install.servers.ca_path().map(|_| install.ca_bundle_name());
         Ok(Self {
             owner: format!("{cluster}/{name}"),
             name,
@@ -97,13 +99,16 @@ impl Release {
             image: install.image.clone(),
             image_pull_policy: install.image_pull_policy.clone(),
             sidecar: Settings {
-                servers: Servers { ca_file: None, ..install.servers.clone() },
-                ca_pem,
+                servers: Servers {
+                    ca_file: ca_bundle.as_ref().map(|_| format!("{CA_BUNDLE_DIR}/{CA_BUNDLE_KEY}")),
+                    ..install.servers.clone()
+                },
                 partition: install.partition.clone(),
                 login,
                 log: install.log.clone(),
                 ..Settings::default()
             },
+            ca_bundle,
             mesh_namespaces: install.section("connectInject")?,
             managed_config,
         })

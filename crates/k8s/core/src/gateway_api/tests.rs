@@ -4,7 +4,7 @@ mod policies;
 use super::{snapshot::items, *};
 use crate::{
     crd::Crd,
-    install::{Install, NamespaceMapping},
+    install::{Install, NamespaceMapping, Servers},
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::json;
@@ -19,7 +19,7 @@ struct World {
 fn release(namespaces: NamespaceMapping, values: Value) -> Result<Release, String> {
     let values = json!({ "connectInject": { "apiGateway": { "managedGatewayClass": values } } });
     let install = Install { partition: "default".into(), namespaces, values, ..Install::default() };
-    Release::new(&install, "cluster", None, &|text| serde_json::from_str(text).map_err(|e| e.to_string()))
+    Release::new(&install, "cluster", &|text| serde_json::from_str(text).map_err(|e| e.to_string()))
 }
 
 impl World {
@@ -401,11 +401,31 @@ fn the_oldest_gateway_has_its_name_in_a_shared_consul_namespace() {
 }
 
 #[test]
+fn gateway_pods_read_the_ca_from_the_published_bundle() {
+    let mut world = World::http();
+    let servers = Servers { tls: true, ca_file: Some("/controller/ca.pem".into()), ..Servers::default() };
+    let install = Install { full_name: "consul".into(), servers, ..Install::default() };
+    world.release = Release::new(&install, "cluster", &|text| Err(text.to_owned())).unwrap();
+    world.settle();
+    let pod = &world.object(Kind::Deployment, "edge/gw")["spec"]["template"]["spec"];
+    let (container, volume) = (&pod["containers"][0], &pod["volumes"][1]);
+    let mount =
+        items(&container["volumeMounts"]).iter().find(|mount| mount["name"] == volume["name"]).unwrap();
+    let settings: Value =
+        serde_json::from_str(items(&container["env"]).last().unwrap()["value"].as_str().unwrap()).unwrap();
+    assert_eq!(
+        (&volume["configMap"]["name"], &settings["caPem"]),
+        (&json!("consul-ca-bundle"), &Value::Null)
+    );
+    assert_eq!(settings["servers"]["caFile"], format!("{}/ca.pem", mount["mountPath"].as_str().unwrap()));
+}
+
+#[test]
 fn a_gateway_in_a_denied_namespace_gets_nothing() {
     let mut world = World::http();
     let values = json!({ "connectInject": { "k8sDenyNamespaces": ["edge"] } });
     let install = Install { values, ..Install::default() };
-    world.release = Release::new(&install, "cluster", None, &|text| Err(text.to_owned())).unwrap();
+    world.release = Release::new(&install, "cluster", &|text| Err(text.to_owned())).unwrap();
     assert_eq!(world.of_gateway("", "Accepted"), "False Invalid");
     assert!(world.snapshot.entries.is_empty());
     assert!(!world.snapshot.objects.contains_key(&key(Kind::Deployment, "edge/gw")));

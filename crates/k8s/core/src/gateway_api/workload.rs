@@ -196,6 +196,11 @@ fn pod(gateway: &Gateway<'_>, config: &Config, release: &Release, ports: &BTreeM
     let mut volumes =
         vec![json!({ "name": "consul-connect-inject-data", "emptyDir": { "medium": "Memory" } })];
     let mut mounts = vec![json!({ "name": "consul-connect-inject-data", "mountPath": sidecar::SHARED_DIR })];
+    if let Some(name) = &release.ca_bundle {
+        // The controller creates the ConfigMap when it sees the pod, which waits for it.
+        volumes.push(json!({ "name": sidecar::CA_BUNDLE_VOLUME, "configMap": { "name": name } }));
+        mounts.push(json!({ "name": sidecar::CA_BUNDLE_VOLUME, "mountPath": sidecar::CA_BUNDLE_DIR, "readOnly": true }));
+    }
     for certificate in gateway.certificates() {
         let name = format!("tls-{}", certificate.id);
         let secret = copy_key(gateway, certificate).unwrap_or_else(|| certificate.key.clone());
