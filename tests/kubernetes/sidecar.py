@@ -468,8 +468,22 @@ def without_envoy(d: Deployment) -> str:
     return f"env PATH={directory}"
 
 
-def check_built_in_proxy(d: Deployment) -> None:
-    db, client = Pod(d, "db", 40), Pod(d, "client", 41)
+def rotate_ca(d: Deployment, bundle: str) -> None:
+    """Adds a new CA to a file, and restarts the server with a certificate from it."""
+    d.run("rm consul-agent-ca.pem consul-agent-ca-key.pem dc1-server-consul-0.pem dc1-server-consul-0-key.pem")
+    d.run("praetor tls ca create")
+    d.run("praetor tls cert create -server")
+    with (d.dir / bundle).open("a") as file:
+        file.write((d.dir / "consul-agent-ca.pem").read_text())
+    d.kill("server")
+    d.run(f"ip addr del {ClusterDns.address}/32 dev br0")
+    start_server(d)
+
+
+def start_built_in_proxies(d: Deployment) -> tuple[Pod, Pod]:
+    db, client = Pod(d, "db", 40, caPem=None), Pod(d, "client", 41)
+    d.run("cp consul-agent-ca.pem db-ca.pem")
+    db.settings["servers"]["caFile"] = "db-ca.pem"
     http(d, "config", {"Kind": "service-defaults", "Name": "db", "Protocol": "tcp"})
     http(
         d,
@@ -490,6 +504,15 @@ def check_built_in_proxy(d: Deployment) -> None:
         lambda: client.get("127.0.0.1:5432") == "hello",
     )
     assert db.status() == client.status() == "200"
+    return db, client
+
+
+def check_built_in_proxy(d: Deployment, db: Pod, client: Pod) -> None:
+    """It keeps running while the CA rotates. The other pods lose the server."""
+    rotate_ca(d, "db-ca.pem")
+    d.run(f"curl -fsS -H 'X-Consul-Token: {MANAGEMENT}' -X DELETE 127.0.0.1:8500/v1/config/service-intentions/db")
+    wait_for("db's proxy follows the server with the new CA", lambda: client.run("curl -sS -m 5 127.0.0.1:5432", fails=True))
+    assert db.status() == "200"
     # The hook ends a sidecar whose application still listens.
     db.get("-X POST 127.0.0.1:20600/graceful_shutdown")
     assert db.exit_status() == 0
@@ -576,7 +599,7 @@ def main(d: Deployment) -> None:
     check_redirection_after_failures(d)
     check_gateways(d)
     check_replaced_ca(d)
-    check_built_in_proxy(d)
+    db, client = start_built_in_proxies(d)
     idle = check_namespace(d)
     wait_for(
         "api gets its intentions from the new server",
@@ -588,6 +611,7 @@ def main(d: Deployment) -> None:
     )
     wait_for("web's outage is over", lambda: outage(web) is None)
     check_shutdown(d, web, api, idle)
+    check_built_in_proxy(d, db, client)
 
 
 if __name__ == "__main__":

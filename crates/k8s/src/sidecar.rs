@@ -1,7 +1,9 @@
 //! What runs in mesh pods and gateway pods: `connect-init` and `sidecar`. Neither uses the Kubernetes API.
 
+mod api_relay;
 mod ca;
 mod child;
+mod dial;
 mod dns;
 mod endpoints;
 mod grpc;

@@ -1,8 +1,8 @@
 //! The proxy process: Envoy, or the built-in proxy in an image without Envoy.
 
 use super::{
-    Sidecar,
-    pod::{self, Pod, variable},
+    Sidecar, api_relay,
+    pod::{self, variable},
     xds,
 };
 use anyhow::{Context as _, Error, Result, anyhow, bail};
@@ -44,7 +44,7 @@ impl Child {
         } else {
             let token = pod.consul.token().await?;
             let monitor = Monitor::BuiltIn { ports: proxy.listener_ports() };
-            (built_in_command(pod, proxy, &token).await?, monitor, Some(token))
+            (built_in_command(sidecar, proxy, &token)?, monitor, Some(token))
         };
         let process = command.stdin(Stdio::null()).kill_on_drop(true).spawn();
         let process =
@@ -101,43 +101,27 @@ fn scraper_cas(tls: &MetricsTls) -> Result<String> {
     files.iter().map(|file| Ok(pod::read(file)? + "\n")).collect()
 }
 
-async fn built_in_command(pod: &Pod, proxy: &Proxy, token: &SecretToken) -> Result<Command> {
+fn built_in_command(sidecar: &Arc<Sidecar>, proxy: &Proxy, token: &SecretToken) -> Result<Command> {
     if let Some(feature) = proxy.needs_envoy() {
         bail!("{feature} needs Envoy, but this image has no envoy on its PATH");
     }
     tracing::warn!("this image has no Envoy: running the built-in proxy, which handles only TCP");
-    let (settings, servers) = (&pod.settings, &pod.settings.servers);
+    let settings = &sidecar.pod.settings;
     if settings.metrics.is_some() || !settings.envoy_args.is_empty() {
         tracing::warn!("the built-in proxy serves no metrics and ignores Envoy's arguments");
     }
-    let host =
-        reachable_host(&servers.hosts, servers.http_port).await.context("the servers are unreachable")?;
-    let host = if host.contains(':') { format!("[{host}]") } else { host.clone() };
-    let scheme = if servers.tls { "https" } else { "http" };
+    let socket = format!("{}/api.sock", sidecar.pod.private_directory()?);
+    api_relay::start(sidecar, &socket)?;
     let mut command = Command::new("praetor");
     command.args(["connect", "proxy", "-proxy-id", proxy.id(), "-node-name", &proxy.node]);
     command.args(["-log-level", &settings.log.level]).args(settings.log.json.then_some("-log-json"));
     command.envs([
-        ("CONSUL_HTTP_ADDR", format!("{scheme}://{host}:{}", servers.http_port).as_str()),
+        ("CONSUL_HTTP_ADDR", format!("unix://{socket}").as_str()),
         ("CONSUL_HTTP_TOKEN", token.expose()),
-        ("CONSUL_CACERT", servers.ca_file.as_deref().unwrap_or_default()),
-        ("CONSUL_TLS_SERVER_NAME", servers.server_name.as_deref().unwrap_or_default()),
         ("CONSUL_NAMESPACE", &settings.namespace),
         ("CONSUL_PARTITION", &settings.partition),
     ]);
     Ok(command)
-}
-
-/// The first host that accepts a connection. The built-in proxy takes only one.
-async fn reachable_host(hosts: &[String], port: u16) -> Option<&String> {
-    for host in hosts {
-        if hosts.len() == 1
-            || matches!(timeout(FETCH_TIMEOUT, outbound::dial::tcp(host, port)).await, Ok(Ok(_)))
-        {
-            return Some(host);
-        }
-    }
-    None
 }
 
 /// Observes the running proxy.

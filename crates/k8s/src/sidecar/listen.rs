@@ -1,10 +1,11 @@
-//! The accept loop of the sidecar's TCP listeners.
+//! The accept loops of the sidecar's listeners.
 
 use super::Sidecar;
+use anyhow::{Context as _, Result};
 use futures_util::future::BoxFuture;
 use std::{sync::Arc, time::Duration};
 use tokio::{
-    net::{TcpListener, TcpStream},
+    net::{TcpListener, TcpStream, UnixListener, UnixStream},
     sync::Semaphore,
     time::sleep,
 };
@@ -39,4 +40,26 @@ pub(super) fn spawn(
             }
         }
     });
+}
+
+/// Runs `serve` for each connection of the proxy to `socket`, which must be in the sidecar's private directory.
+pub(super) fn spawn_private(
+    sidecar: &Arc<Sidecar>,
+    name: &'static str,
+    socket: &str,
+    serve: fn(Arc<Sidecar>, UnixStream) -> BoxFuture<'static, ()>,
+) -> Result<()> {
+    // A restarted container finds the previous socket. If it cannot be removed, binding reports that.
+    let _ = std::fs::remove_file(socket);
+    let listener = UnixListener::bind(socket).with_context(|| format!("listening on {socket}"))?;
+    let shared = sidecar.clone();
+    sidecar.pod.spawn(name, async move {
+        loop {
+            match listener.accept().await {
+                Ok((stream, _)) => shared.pod.spawn(name, serve(shared.clone(), stream)),
+                Err(_) => sleep(ACCEPT_PAUSE).await,
+            }
+        }
+    });
+    Ok(())
 }

@@ -1,6 +1,6 @@
 //! Runs the application's probes as the kubelet would, from inside the pod.
 
-use super::pod::variable;
+use super::{dial::HTTP1, pod::variable};
 use anyhow::{Context as _, Error, Result, bail};
 use http::{Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
@@ -17,7 +17,6 @@ use tokio::time::timeout;
 const LOOPBACK: &str = "127.0.0.1";
 /// How much of a response body must arrive in time, as in the kubelet.
 const BODY_BYTES_MAX: usize = 10 << 10;
-const HTTP1: &[&[u8]] = &[b"http/1.1"];
 
 /// 200 if the probe succeeds; otherwise the application's error status, or 503.
 pub(super) async fn run(probe: &Probe) -> StatusCode {

@@ -62,10 +62,10 @@ pub(super) async fn wait(pod: &Pod) -> Result<Proxy> {
 
 /// Keeps the token valid: reading the registration logs in again if the token is gone. Returns a change that needs a new proxy.
 ///
-/// `fixed_token` is the token of a proxy that cannot take another one, or another CA bundle.
+/// `fixed_token` is the token of a proxy that cannot take another one.
 pub(super) async fn watch(sidecar: &Sidecar, proxy: &Proxy, fixed_token: Option<SecretToken>) -> String {
     let pod = &sidecar.pod;
-    let (mut token, ca) = (pod.consul.token().await.ok(), pod.ca_fingerprints().unwrap_or_default());
+    let mut token = pod.consul.token().await.ok();
     loop {
         sleep(CHECK_GAP).await;
         let interval = if sidecar.api_failures.outage().is_some() { RETRY_INTERVAL } else { CHECK_INTERVAL };
@@ -79,9 +79,6 @@ pub(super) async fn watch(sidecar: &Sidecar, proxy: &Proxy, fixed_token: Option<
             Ok((Some(_), _)) => {}
             Ok((None, _)) => tracing::warn!("this pod is no longer registered"),
             Err(error) => tracing::warn!("checking the registration failed: {}", explain(&error)),
-        }
-        if fixed_token.is_some() && pod.ca_fingerprints().is_ok_and(|now| !now.is_subset(&ca)) {
-            return "the servers have a new CA certificate".to_owned();
         }
         let Ok(current) = pod.consul.token().await else { continue };
         if fixed_token.as_ref().is_some_and(|fixed| *fixed != current) {

@@ -3,41 +3,28 @@
 //! Envoy's bootstrap is fixed at startup. With the relay it holds neither a token nor a server address, so both can change
 //! while Envoy keeps its connections, and its admin API has no token to show.
 
-use super::{Sidecar, grpc::Executor, listen::ACCEPT_PAUSE};
-use anyhow::{Context as _, Result};
+use super::{Sidecar, grpc::Executor, listen};
+use anyhow::Result;
 use http::{Request, Response};
 use hyper::{body::Incoming, server::conn::http2, service::service_fn};
 use hyper_util::rt::TokioIo;
 use std::{convert::Infallible, sync::Arc};
-use tokio::{net::UnixListener, time::sleep};
 use tonic::{Status, body::Body};
 
 const METHOD: &str = "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
 
 /// Listens at `socket`, which must be in a directory that only the sidecar's user can enter.
 pub(super) fn start(sidecar: &Arc<Sidecar>, socket: &str) -> Result<()> {
-    // A restarted container finds the previous socket. If it cannot be removed, binding reports that.
-    let _ = std::fs::remove_file(socket);
-    let listener = UnixListener::bind(socket).with_context(|| format!("listening on {socket}"))?;
-    let shared = sidecar.clone();
-    sidecar.pod.spawn("xds", async move {
-        loop {
-            let Ok((stream, _)) = listener.accept().await else {
-                sleep(ACCEPT_PAUSE).await;
-                continue;
-            };
-            let sidecar = shared.clone();
-            let relay = service_fn(move |request| relay(sidecar.clone(), request));
-            let builder = http2::Builder::new(Executor::new(&shared.pod.tasks));
-            let connection = builder.serve_connection(TokioIo::new(stream), relay);
-            shared.pod.spawn("xds", async move {
-                if let Err(error) = connection.await {
-                    tracing::debug!("Envoy's connection failed: {error}");
-                }
-            });
-        }
-    });
-    Ok(())
+    listen::spawn_private(sidecar, "xds", socket, |sidecar, stream| {
+        let builder = http2::Builder::new(Executor::new(&sidecar.pod.tasks));
+        let relay = service_fn(move |request| relay(sidecar.clone(), request));
+        let connection = builder.serve_connection(TokioIo::new(stream), relay);
+        Box::pin(async move {
+            if let Err(error) = connection.await {
+                tracing::debug!("Envoy's connection failed: {error}");
+            }
+        })
+    })
 }
 
 async fn relay(sidecar: Arc<Sidecar>, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
