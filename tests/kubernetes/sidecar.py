@@ -102,6 +102,7 @@ class Pod:
             "concurrency": 1,
             "envoyArgs": ["-l", "warn"],
         } | settings
+        self.primary_ip = self.ip
         self.probes: list[Json] = []
 
     def env(self) -> dict[str, str]:
@@ -111,7 +112,7 @@ class Pod:
             "PRAETOR_SIDECAR_DIR": str(self.shared),
             "POD_NAME": self.name,
             "POD_UID": f"uid-{self.name}",
-            "POD_IP": self.ip,
+            "POD_IP": self.primary_ip,
             "NODE_NAME": "node",
         }
 
@@ -324,6 +325,10 @@ def check_reasons_for_waiting(d: Deployment) -> None:
         assert pod.status() == "503"
         pod.terminate()
         assert pod.exit_status() == 0
+    pod.settings["servers"], pod.settings["redirect"] = servers, {}
+    pod.ip = pod.primary_ip = "fd00::20"
+    pod.register()
+    assert "needs a pod with an IPv4 address" in pod.run("praetor-k8s connect-init", 0, fails=True)
     pod.settings["redirect"] = {"excludeUids": ["root"]}
     assert 'invalid excluded user ID "root"' in pod.run(
         "praetor-k8s connect-init", 0, fails=True
@@ -340,6 +345,7 @@ def check_traffic(d: Deployment, web: Pod, api: Pod) -> None:
         "web reaches api at its cluster IP", lambda: web.get(CLUSTER_IP) == "hello"
     )
     assert api.status("", 20400) == "200", "an exposed path"
+    assert d.run("curl -fsS -m 5 [fd00::12]:20400") == "hello", "an exposed path at the primary address"
     assert api.get("[::1]:8080") == "hello"
     for address in [api.ip, "[fd00::12]"]:
         d.run(f"curl -sS -m 5 {address}:8080", fails=True)
@@ -358,6 +364,7 @@ def check_probes(d: Deployment, web: Pod, api: Pod) -> None:
     assert api.status("ready", 20300) == "200", "an open port"
     assert api.status("ready", 20301) == "503", "a closed port"
     assert d.run(f"curl -fsS {api.ip}:20302/private") == "OK", "a redirect"
+    assert d.run("curl -fsS [fd00::12]:20302/private") == "OK", "at the primary address"
     assert api.status("private/", 20302) == "404", "another path"
     assert api.status("metrics", 20303) == "503", "HTTPS to a plain port"
     assert web.status("metrics", 20300) == "200", "HTTPS"
@@ -375,7 +382,7 @@ def check_dns(web: Pod, api: Pod) -> None:
 
 
 def check_metrics(d: Deployment, web: Pod, api: Pod) -> None:
-    merged = d.run(f"curl -fsS {api.ip}:20200/metrics")
+    merged = d.run("curl -fsS [fd00::12]:20200/metrics")
     assert 'team="central"' in merged
     assert "\napp_requests 7" in merged
     tls = f"--cacert consul-agent-ca.pem --resolve server.dc1.consul:20200:{web.ip}"
@@ -577,6 +584,8 @@ def main(d: Deployment) -> None:
     web.settings["lifecycle"] = {"startupGraceSeconds": 60}
     redirect = {"excludeOutboundCidrs": ["fd00::11"], "excludeInboundPorts": ["20300:20303"]}
     api = Pod(d, "api", 12, redirect=redirect, metrics=scrape | {"merge": merge})
+    # api is a pod of a dual-stack cluster that prefers IPv6.
+    api.primary_ip = "fd00::12"
     web.probes = [probe_settings(20300, 20200, path="/metrics", tls=True)]
     api.probes = [
         probe_settings(20300, 8080),

@@ -5,6 +5,7 @@ mod ca;
 mod child;
 mod dial;
 mod dns;
+mod dual_stack;
 mod endpoints;
 mod grpc;
 mod listen;
@@ -120,6 +121,7 @@ async fn supervise(sidecar: &Arc<Sidecar>) -> Result<()> {
         endpoints::start(sidecar).await?;
         dns::start(sidecar).await?;
         let proxy = registration::wait(&sidecar.pod).await?;
+        dual_stack::start(sidecar, &proxy).await?;
         Child::start(sidecar, &proxy).await.map(|child| (proxy, child))
     };
     let (proxy, mut child) = tokio::select! {

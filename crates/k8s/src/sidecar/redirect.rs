@@ -18,11 +18,6 @@ impl Redirection {
     /// `None` if the pod's traffic is not redirected.
     pub(super) fn new(pod: &Pod) -> Result<Option<Self>> {
         let Some(settings) = &pod.settings.redirect else { return Ok(None) };
-        ensure!(
-            variable("POD_IP").is_none_or(|ip| !ip.contains(':')),
-            "transparent proxy needs a pod whose primary address is IPv4; turn it off with \
-             consul.hashicorp.com/transparent-proxy: \"false\""
-        );
         Ok(Some(Self(Exclusions::parse(settings).map_err(Error::msg)?)))
     }
 
@@ -36,6 +31,11 @@ impl Redirection {
 
     /// Returns once the rules are in place.
     pub(super) async fn apply(self, pod: &Pod, proxy: &Proxy) -> Result<()> {
+        ensure!(
+            proxy.ipv4().is_some(),
+            "transparent proxy needs a pod with an IPv4 address; make the cluster dual-stack, or turn it off with \
+             consul.hashicorp.com/transparent-proxy: \"false\""
+        );
         let api_server = variable("KUBERNETES_SERVICE_HOST").and_then(|host| host.parse().ok());
         let rules = Rules::new(self.0, &pod.settings, proxy, api_server).map_err(Error::msg)?;
         // The record comes first: a run that finds rules cannot tell which registration they were made from.

@@ -568,6 +568,19 @@ fn the_mesh_uses_the_ipv4_address_of_a_dual_stack_service() {
 }
 
 #[test]
+fn a_redirected_pod_is_registered_with_its_ipv4_address() {
+    let address = |transparent: &str, ips: &[&str]| {
+        let mut pod = pod("p", json!({ "transparent-proxy-status": transparent }));
+        pod["status"]["podIP"] = json!(ips[0]);
+        pod["status"]["podIPs"] = ips.iter().map(|ip| json!({ "ip": ip })).collect();
+        register(&install(), &pod, &[]).unwrap().json()[1].0["Address"].clone()
+    };
+    assert_eq!(address("enabled", &["fd00::1", "10.1.0.1"]), "10.1.0.1");
+    assert_eq!(address("enabled", &["fd00::1"]), "fd00::1");
+    assert_eq!(address("", &["fd00::1", "10.1.0.1"]), "fd00::1");
+}
+
+#[test]
 fn a_further_service_leads_into_the_mesh_only_if_it_means_the_same() {
     let (web, alias) = (targeting("web", "10.2.0.9", 8080), targeting("alias", "10.2.0.2", 8080));
     let mut replicas = alias.clone();

@@ -6,7 +6,7 @@ use crate::{
     sidecar::{self, probe::Probe, redirect::Exclusions, report::init_message},
     upstreams::{self, Upstream},
 };
-use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::api::core::v1::{Container, Pod, PodStatus};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use types::{Str, names::DEFAULT, validate};
@@ -115,13 +115,14 @@ impl Workload {
         let labels = pod.metadata.labels.iter().flatten();
         let gateway = Gateway::read(annotations)?;
         let service_account = spec.and_then(|spec| spec.service_account_name.as_deref());
+        let transparent = annotations.text("transparent-proxy-status") == Some("enabled");
         let settings =
             sidecar_variable(pod, sidecar::VARIABLE).and_then(|text| serde_json::from_str(text).ok());
         Ok(Self {
             labels: labels.map(|(key, value)| (Str::new(key), Str::new(value))).collect(),
             node: spec.map(|spec| text(&spec.node_name)).unwrap_or_default(),
             host_ip: status.map(|status| text(&status.host_ip)).unwrap_or_default(),
-            ip: status.map(|status| text(&status.pod_ip)).unwrap_or_default(),
+            ip: status.map(|status| address(status, transparent)).unwrap_or_default(),
             health: health(pod),
             service_account: Str::new(service_account.filter(|name| !name.is_empty()).unwrap_or(DEFAULT)),
             token_secrets: token_secrets(pod, &names),
@@ -140,7 +141,7 @@ impl Workload {
             upstreams: upstreams::parse(annotations, named_port)?,
             proxy_config: json(annotations, "proxy-config-map", "a JSON object")?.unwrap_or_default(),
             exposed_paths: exposed_paths(pod, settings.as_ref())?,
-            transparent: annotations.text("transparent-proxy-status") == Some("enabled"),
+            transparent,
             direct_ports: settings.as_ref().map(direct_ports).unwrap_or_default(),
             ca_bundle: ca_bundle(pod).unwrap_or_default(),
             gateway: gateway.map(Box::new),
@@ -176,6 +177,12 @@ impl Workload {
 
 fn text(value: &Option<String>) -> Str {
     Str::new(value.as_deref().unwrap_or_default())
+}
+
+/// The pod's primary address, except that transparent proxy needs the IPv4 one of a dual-stack pod.
+fn address(status: &PodStatus, transparent: bool) -> Str {
+    let mut all = status.pod_ips.iter().flatten().map(|entry| &entry.ip);
+    all.find(|ip| transparent && !ip.contains(':')).map_or_else(|| text(&status.pod_ip), Str::new)
 }
 
 /// The value of an environment variable of the first sidecar that has it.

@@ -77,7 +77,7 @@ impl Hop {
     pub fn first(http: &Http, pod_ip: &str, port: u16) -> Self {
         let given =
             http.headers.iter().find(|(name, value)| name.eq_ignore_ascii_case("host") && !value.is_empty());
-        let host = given.map_or_else(|| format!("{pod_ip}:{port}"), |(_, value)| value.clone());
+        let host = given.map_or_else(|| format!("{}:{port}", url_host(pod_ip)), |(_, value)| value.clone());
         Self { tls: http.tls, port, path: encode(&http.path), host }
     }
 
@@ -98,10 +98,17 @@ impl Hop {
             return Some(Self { path: resolve(&self.path, rest), ..self.clone() });
         };
         let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-        let (host, port) = authority.split_once(':').unwrap_or((authority, if tls { "443" } else { "80" }));
-        let port = port.parse().ok().filter(|_| host == pod_ip)?;
+        let port = match authority.strip_prefix(&url_host(pod_ip))? {
+            "" if tls => 443,
+            "" => 80,
+            rest => rest.strip_prefix(':')?.parse().ok()?,
+        };
         Some(Self { tls, port, path: resolve("/", path), host: authority.to_owned() })
     }
+}
+
+fn url_host(ip: &str) -> String {
+    if ip.contains(':') { format!("[{ip}]") } else { ip.to_owned() }
 }
 
 /// The path of a path and query.
@@ -184,6 +191,10 @@ mod tests {
             assert_eq!(next(302, location), None, "{location}");
         }
         assert_eq!(next(304, "/d"), None);
+
+        let first = Hop::first(&Http::default(), "fd00::5", 8080);
+        assert_eq!(first.host, "[fd00::5]:8080");
+        assert_eq!(first.follow(302, "http://[fd00::5]:81/", "fd00::5").unwrap().port, 81);
     }
 
     #[test]

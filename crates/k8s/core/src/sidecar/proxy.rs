@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 use service_config::settings::Settings;
+use std::net::Ipv4Addr;
 
 const SIDECAR: &str = "connect-proxy";
 const GATEWAYS: [&str; 4] = ["mesh-gateway", "ingress-gateway", "terminating-gateway", "api-gateway"];
@@ -68,6 +69,24 @@ impl Proxy {
     pub fn inbound_port(&self) -> Option<u16> {
         let config = Settings::of(Some(self.registration["Proxy"]["Config"].clone()));
         port(&config.number("bind_port").into()).or_else(|| port(&self.registration["Port"]))
+    }
+
+    /// The registered address, unless it is an IPv6 one.
+    pub fn ipv4(&self) -> Option<Ipv4Addr> {
+        text(&self.registration["Address"]).parse().ok()
+    }
+
+    /// The listener ports of the exposed paths, unless the registration binds them to an IPv6 address.
+    pub fn exposed_ipv4_ports(&self) -> Vec<u16> {
+        let proxy = &self.registration["Proxy"];
+        let paths = proxy["Expose"]["Paths"]
+            .as_array()
+            .filter(|_| !text(&proxy["Config"]["bind_address"]).contains(':'));
+        let mut ports: Vec<_> =
+            paths.into_iter().flatten().filter_map(|path| port(&path["ListenerPort"])).collect();
+        ports.sort_unstable();
+        ports.dedup();
+        ports
     }
 
     /// The port of the application behind a sidecar.

@@ -1,0 +1,34 @@
+//! Forwards a proxy's exposed paths from the pod's IPv6 address, if that is the primary one and the proxy uses IPv4.
+//!
+//! The kubelet sends its gRPC probes to the primary address.
+
+use super::{Sidecar, listen, pod::variable};
+use anyhow::{Context as _, Result};
+use k8s_core::sidecar::proxy::Proxy;
+use std::{net::Ipv6Addr, sync::Arc};
+use tokio::{
+    io::copy_bidirectional,
+    net::{TcpListener, TcpStream},
+};
+
+/// Does nothing in other pods.
+pub(super) async fn start(sidecar: &Arc<Sidecar>, proxy: &Proxy) -> Result<()> {
+    let primary = variable("POD_IP").and_then(|ip| ip.parse::<Ipv6Addr>().ok());
+    let Some((primary, ipv4)) = primary.zip(proxy.ipv4()) else { return Ok(()) };
+    for port in proxy.exposed_ipv4_ports() {
+        let listener = TcpListener::bind((primary, port))
+            .await
+            .with_context(|| format!("listening on [{primary}]:{port}"))?;
+        listen::spawn(sidecar, "dual stack", listener, move |_, mut client| {
+            Box::pin(async move {
+                let forward = async {
+                    copy_bidirectional(&mut client, &mut TcpStream::connect((ipv4, port)).await?).await
+                };
+                if let Err(error) = forward.await {
+                    tracing::debug!(port, "forwarding an exposed path failed: {error}");
+                }
+            })
+        });
+    }
+    Ok(())
+}
