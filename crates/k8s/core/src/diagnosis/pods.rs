@@ -1,12 +1,12 @@
 //! Explains why a pod is not in the mesh, or why a workload has no pods.
 
-use super::{Finding, Log, describe, text};
+use super::{Finding, Log, describe, sidecars::settings, text};
 use crate::{
     annotations::{Annotations, MANAGED_BY, MANAGER, PREFIX},
     inject::{self, Injector, Target},
     install::Install,
     registration::Workload,
-    sidecar::ADMIN_PORT,
+    sidecar::{ADMIN_PORT, Settings},
 };
 use k8s_openapi::{
     api::core::v1::{Container, ContainerStatus, Pod},
@@ -187,9 +187,12 @@ impl<'a> Diagnoser<'a> {
         }
     }
 
-    /// Whether a mesh pod is in a namespace of this release, and not of another one in the cluster.
+    /// Whether a mesh pod belongs to this release, and not to another one in the cluster.
     pub fn is_in_scope(&self, pod: &Pod) -> bool {
-        names(pod).0 == self.install.namespace || self.may_opt_in(pod)
+        let Install { namespace, servers, partition, .. } = self.install;
+        // Its namespace may have been denied since it was injected.
+        let is_own = |own: Settings| own.servers.hosts == servers.hosts && own.partition == *partition;
+        names(pod).0 == namespace || self.may_opt_in(pod) || settings(pod).any(is_own)
     }
 
     /// The latest `FailedCreate` Event of each workload. Pass each with its workload to [`Self::workload`].

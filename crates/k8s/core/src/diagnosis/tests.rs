@@ -199,6 +199,16 @@ fn service(kind: &str, app: &str, target: Value) -> Service {
 }
 
 #[test]
+fn a_pod_in_a_denied_namespace_belongs_to_the_release_whose_servers_it_uses() {
+    let is_in_scope = |hosts: &[&str]| {
+        let mut pod = mesh_pod(&json!({ "servers": { "hosts": hosts, "httpPort": 1, "grpcPort": 2 } }), None);
+        pod.metadata.namespace = Some("denied".to_owned());
+        diagnose(&[], |d| d.is_in_scope(&pod))
+    };
+    assert!(is_in_scope(&[]) && !is_in_scope(&["other"]));
+}
+
+#[test]
 fn the_bypassed_ports_are_compared_with_the_services_in_both_directions() {
     let (open, closed) = (Some(r#"{"exposedPorts":[8080]}"#), Some(r#"{"exposedPorts":[]}"#));
     let of = |kind, app, message| {
