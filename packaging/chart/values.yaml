@@ -4,6 +4,9 @@
 # - Affinity, tolerations, node selectors, annotations and the like take YAML, or a text block that is rendered as a template.
 # - A Secret is named by the pair secretName and secretKey, and must be in the release's namespace before the install.
 
+# For a parent chart's `condition: consul.enabled`.
+enabled: true
+
 # Overrides global.name.
 fullnameOverride: null
 

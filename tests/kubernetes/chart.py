@@ -338,6 +338,25 @@ def misspelt_keys_and_wrong_types_are_refused() -> None:
 
 
 @test
+def a_parent_chart_may_have_a_condition_and_its_own_globals() -> None:
+    shared = nested({"global.environment": "production", "global.postgresql.password": "hunter2"})
+    with tempfile.TemporaryDirectory() as scratch:
+        parent = Path(scratch)
+        shutil.copytree(CHART, parent / "charts/consul")
+        dependency = {"name": "consul", "version": "*", "condition": "consul.enabled"}
+        (parent / "Chart.yaml").write_text(json.dumps({"apiVersion": "v2", "name": "platform", "version": "1.0.0", "dependencies": [dependency]}))
+        text = template(parent, shared, {"consul": SECURE | {"enabled": True}})
+        expect("name: consul-server-acl-init" in text, "the dependency's values have no effect")
+        expect(text == template(parent, {"consul": SECURE}), "the parent's values change the manifests")
+        equal(template(parent, shared, {"consul": {"enabled": False}}).strip(), "")
+    refused({"global.tsl.enabled": True, "enabled": False}, "global.tsl is not a value", "only as the condition")
+    # The templates cannot read the schema, so they have their own list of its keys.
+    known = json.loads((CHART / "values.schema.json").read_text())["properties"]["global"]["properties"]
+    listed = (CHART / "templates/_values.tpl").read_text().partition("$known := list")[2].partition("-}}")[0].replace('"', "").split()
+    equal(set(listed), {key for key in known if f"global.{key}" not in (CHART / "ignored.txt").read_text().split()})
+
+
+@test
 def unsupported_features_are_refused() -> None:
     paths = ["global.secretsBackend.vault.enabled", "global.cloud.enabled", "client.snapshotAgent.enabled"]
     refused(dict.fromkeys(paths, True), *(f"{path} is not supported" for path in paths))

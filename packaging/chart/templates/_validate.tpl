@@ -7,7 +7,14 @@
 {{- $mesh := $v.meshGateway -}}
 {{- $problems := list -}}
 
+{{- if not (contains "/charts/" .Template.BasePath) -}}
+  {{- range include "consul.foreignGlobals" . | fromJsonArray -}}
+    {{- $problems = append $problems (printf "global.%s is not a value of this chart" .) -}}
+  {{- end -}}
+{{- end -}}
+
 {{- range $path, $advice := dict
+      "global.bootstrapACLs" "use global.acls.manageSystemACLs"
       "global.secretsBackend.vault.enabled" "keep the keys and tokens in Kubernetes Secrets"
       "global.cloud.enabled" "Praetor does not link to HCP"
       "client.snapshotAgent.enabled" "use server.snapshotAgent" -}}
@@ -28,6 +35,7 @@
 {{- $signsServers := and $v.server.enabled (not $v.server.serverCert.secretName) -}}
 {{- $signsClients := and $v.client.enabled (not $g.tls.enableAutoEncrypt) -}}
 {{- $checks := list
+  (list (eq (include "consul.at" (list $ "enabled")) "false") "enabled: false works only as the condition of a parent chart's dependency")
   (list (gt (len $d.full) 40) "the name prefix is longer than 40 characters: set a shorter global.name")
   (list (and $v.server.enabled $external.enabled) "externalServers.enabled requires server.enabled: false")
   (list (and $needsServers (not $v.server.enabled) (not $external.enabled)) "there are no servers: set server.enabled or externalServers.enabled")

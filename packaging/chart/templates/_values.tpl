@@ -1,7 +1,9 @@
 {{/* The values as JSON, with "-" and the mirroring default resolved. */}}
 {{- define "consul.values" -}}
-{{- $v := .Values | toJson | fromJson -}}
+{{- $v := omit (.Values | toJson | fromJson) "enabled" -}}
 {{- $g := $v.global -}}
+{{- /* A parent chart's globals may hold passwords, and must not reach config.json. */ -}}
+{{- range include "consul.foreignGlobals" . | fromJsonArray }}{{ $_ := unset $g . }}{{ end -}}
 {{- range list $v.server $v.client $v.ui $v.connectInject $v.syncCatalog $v.meshGateway -}}
   {{- include "consul.inherit" (list . "enabled" $g.enabled) -}}
 {{- end -}}
@@ -22,6 +24,19 @@
   {{- if not (kindIs "invalid" $value) }}{{ $_ := set $v.connectInject.sidecarProxy.lifecycle $name $value }}{{ end -}}
 {{- end -}}
 {{- toJson $v -}}
+{{- end -}}
+
+{{/* The keys of `global` that this chart does not know, as JSON. Helm passes a parent chart's globals to all its dependencies. */}}
+{{- define "consul.foreignGlobals" -}}
+{{- $known := list "enabled" "name" "datacenter" "domain" "logLevel" "logJSON" "image" "imageK8S" "imageConsulDataplane" "imagePullPolicy"
+      "imagePullSecrets" "extraLabels" "recursors" "enableConsulNamespaces" "adminPartitions" "gossipEncryption" "tls" "acls"
+      "federation" "metrics" "openshift" "peering" -}}
+{{- $ignored := .Files.Lines "ignored.txt" -}}
+{{- $foreign := list -}}
+{{- range keys .Values.global | sortAlpha -}}
+  {{- if not (or (has . $known) (has (printf "global.%s" .) $ignored)) }}{{ $foreign = append $foreign . }}{{ end -}}
+{{- end -}}
+{{- toJson $foreign -}}
 {{- end -}}
 
 {{/* (list MAP KEY FALLBACK): sets the key to the fallback unless it is a boolean. */}}
