@@ -1,0 +1,318 @@
+"""Ordinary workloads in the mesh: StatefulSets, probes, Jobs, shutdown and dual stack."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import shutil
+from collections.abc import Iterator
+
+from harness import APP_IMAGE, LAB, Cluster, Json, Release, expect, slow_scenario, until
+from resources import Space, resource
+
+PREFIX = "consul.hashicorp.com/"
+IDLE = "trap exit TERM; sleep 3600 & wait"
+# Answers with the pod's name.
+SERVE = "hostname >/tmp/index.html; httpd -p 8080 -h /tmp"
+
+
+@contextlib.contextmanager
+def space(release: Release, name: str, *accounts: str) -> Iterator[Space]:
+    """A new namespace with ServiceAccounts."""
+    with release.cluster.namespace(f"workloads-{name}") as namespace:
+        here = Space(release, namespace)
+        here.apply(*({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": account}} for account in accounts))
+        yield here
+
+
+def container(script: str, **fields: Json) -> Json:
+    """A container that runs a script."""
+    return {"name": "app", "image": APP_IMAGE, "command": ["sh", "-c", script], **fields}
+
+
+def server(**fields: Json) -> Json:
+    """A container that answers with the pod's name on port 8080."""
+    return container(f"{SERVE}; {IDLE}", ports=[{"name": "http", "containerPort": 8080}], **fields)
+
+
+def template(app: str, *containers: Json, annotations: dict[str, str] | None = None, **spec: Json) -> Json:
+    """The template of a mesh pod of the service `app`."""
+    prefixed = {PREFIX + name: value for name, value in {"connect-inject": "true", **(annotations or {})}.items()}
+    return {
+        "metadata": {"labels": {"app": app}, "annotations": prefixed},
+        "spec": {"serviceAccountName": app, "terminationGracePeriodSeconds": 2, "containers": containers, **spec},
+    }
+
+
+def pod(name: str, of: Json) -> Json:
+    """A pod from a template."""
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": of["metadata"] | {"name": name}, "spec": of["spec"]}
+
+
+def service(name: str, *ports: int, **spec: Json) -> Json:
+    """A Service that selects the pods with its name as the label `app`."""
+    listed = [{"name": f"port-{port}", "port": port} for port in ports]
+    return {"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": {"selector": {"app": name}, "ports": listed, **spec}}
+
+
+def allow(destination: str, *sources: str) -> Json:
+    """Intentions that allow calls."""
+    allowed = [{"name": source, "action": "allow"} for source in sources]
+    return resource("ServiceIntentions", destination, {"destination": {"name": destination}, "sources": allowed})
+
+
+def store(of: Json, *ports: int, **defaults: Json) -> list[Json]:
+    """The StatefulSet `store`, whose two pods are dialed directly through a headless Service."""
+    spec = {"serviceName": "store", "replicas": 2, "podManagementPolicy": "Parallel", "selector": {"matchLabels": {"app": "store"}}}
+    return [
+        service("store", *ports, clusterIP="None", publishNotReadyAddresses=True),
+        resource("ServiceDefaults", "store", {"transparentProxy": {"dialedDirectly": True}, **defaults}),
+        {"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "store"}, "spec": spec | {"template": of}},
+    ]
+
+
+def ready(here: Space, *pods: str) -> None:
+    """Waits until pods exist and are ready."""
+    for name in pods:
+        here.release.cluster.wait(here.name, f"pod/{name}", "create")
+        here.release.cluster.wait(here.name, f"pod/{name}")
+
+
+def run(here: Space, name: str, script: str) -> str:
+    """The output of a script in a pod."""
+    return here.release.cluster.exec(here.name, name, "app", script).strip()
+
+
+def call(here: Space, caller: str, address: str) -> str:
+    """The body of a response, or the error."""
+    return run(here, caller, f"timeout 10 wget -qO- 'http://{address}' 2>&1 || true")
+
+
+def reaches(here: Space, caller: str, address: str, text: str) -> None:
+    """Waits until a pod gets `text` from an address."""
+
+    def probe() -> bool:
+        got = call(here, caller, address)
+        expect(got == text, got)
+        return True
+
+    until(f"{caller} gets {text!r} from {address}", probe)
+
+
+def stored(here: Space, name: str) -> Json:
+    """A pod as the API server has it."""
+    return here.release.cluster.get(here.name, "pod", name)
+
+
+def events(here: Space, reason: str) -> str:
+    """The messages of the events with a reason."""
+    selector = f"--field-selector=reason={reason}"
+    return here.release.cluster.kubectl("get", "events", "-n", here.name, selector, "-o", "jsonpath={.items[*].message}")
+
+
+@slow_scenario
+def statefulset_pods_call_each_other(release: Release) -> None:
+    """Peers reach each other by name if an intention allows it, also after one is replaced under the same name."""
+    with space(release, "peers", "store") as here:
+        here.apply(allow("store", "store"), *store(template("store", server()), 8080))
+        ready(here, "store-0", "store-1")
+        for caller in ("store-0", "store-1"):
+            for peer in ("store-0", "store-1"):
+                reaches(here, caller, f"{peer}.store:8080", peer)
+        here.delete("pod/store-1")
+        ready(here, "store-1")
+        reaches(here, "store-0", "store-1.store:8080", "store-1")
+        reaches(here, "store-1", "store-0.store:8080", "store-0")
+        here.delete("serviceintentions/store")
+        until("the connection is closed", lambda: "error getting response" in call(here, "store-0", "store-1.store:8080"))
+
+
+@slow_scenario
+def peers_form_a_cluster_before_they_are_ready(release: Release) -> None:
+    """Pods of an HTTP service whose readiness depends on reaching each other become ready."""
+    with space(release, "quorum", "store") as here:
+        quorum = "for peer in store-0 store-1; do timeout 5 wget -qO- $peer.store:8080 | grep -x $peer || exit 1; done"
+        probe = {"exec": {"command": ["sh", "-c", quorum]}, "periodSeconds": 1, "timeoutSeconds": 15}
+        here.apply(allow("store", "store"), *store(template("store", server(readinessProbe=probe)), 8080, protocol="http"))
+        ready(here, "store-0", "store-1")
+
+
+@slow_scenario
+def peers_reach_each_named_port(release: Release) -> None:
+    """A pod that is dialed directly answers on the port that was dialed, as a database with a client and a peer port needs."""
+    with space(release, "ports", "store") as here:
+        script = f"{SERVE}; mkdir /tmp/peer; echo peer port >/tmp/peer/index.html; httpd -p 9300 -h /tmp/peer; {IDLE}"
+        app = container(script, ports=[{"name": "http", "containerPort": 8080}, {"name": "peer", "containerPort": 9300}])
+        here.apply(allow("store", "store"), *store(template("store", app, annotations={"connect-service-port": "http,peer"}), 8080, 9300))
+        ready(here, "store-0", "store-1")
+        reaches(here, "store-0", "store-1.store:8080", "store-1")
+        reaches(here, "store-0", "store-1.store:9300", "peer port")
+
+
+@slow_scenario
+def https_probes_follow_the_application(release: Release) -> None:
+    """An HTTPS probe of a server with a self-signed certificate reports the server's status."""
+    image, openssl = "openssl:test", shutil.which("openssl")
+    expect(openssl, "the scenario needs openssl")
+    release.cluster.run(LAB, "image", image, str(openssl))
+
+    def respond(status: str) -> str:
+        return f"printf 'HTTP/1.0 {status}\\r\\nContent-Length: 0\\r\\n\\r\\n' >/tmp/next; mv /tmp/next /tmp/health"
+
+    script = f"""cd /tmp; {respond("500 Starting")}
+        openssl req -config /dev/null -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=other -keyout key -out cert
+        openssl s_server -quiet -accept 8443 -key key -cert cert -HTTP & {IDLE}"""
+    probe = {"httpGet": {"scheme": "HTTPS", "port": "https", "path": "/health"}, "periodSeconds": 1, "timeoutSeconds": 10}
+    app = container(script, image=image, ports=[{"name": "https", "containerPort": 8443}], readinessProbe=probe)
+    with space(release, "https", "web") as here:
+        here.apply(pod("web", template("web", app)))
+        until("the probe reports the server's status", lambda: "statuscode: 500" in events(here, "Unhealthy"))
+        run(here, "web", respond("200 OK"))
+        ready(here, "web")
+        run(here, "web", "killall openssl")
+        release.cluster.wait(here.name, "pod/web", "condition=Ready=false")
+
+
+@slow_scenario
+def probes_keep_their_headers(release: Release) -> None:
+    """Rewritten probes, also those of the pod's own native sidecar, send the Host and headers that the kubelet would."""
+
+    def recorder(name: str, port: int, headers: dict[str, str], **fields: Json) -> Json:
+        # httpd passes no other headers to a CGI script.
+        cgi = "#!/bin/sh\necho $HTTP_HOST $HTTP_COOKIE $QUERY_STRING >/tmp/next; mv /tmp/next /tmp/seen; printf '\\r\\n'"
+        script = f'mkdir /tmp/cgi-bin; echo "$CGI" >/tmp/cgi-bin/up; chmod +x /tmp/cgi-bin/up; httpd -p {port} -h /tmp; {IDLE}'
+        listed = [{"name": key, "value": value} for key, value in headers.items()]
+        probe = {"httpGet": {"port": port, "path": "/cgi-bin/up?full=1", "httpHeaders": listed}, "periodSeconds": 1, "timeoutSeconds": 10}
+        return container(script, name=name, env=[{"name": "CGI", "value": cgi}], readinessProbe=probe, startupProbe=probe, **fields)
+
+    with space(release, "headers", "web") as here:
+        app = recorder("app", 8080, {"Host": "shop.example", "Cookie": "a=b"})
+        here.apply(pod("web", template("web", app, initContainers=[recorder("agent", 8282, {}, restartPolicy="Always")])))
+        ready(here, "web")
+        for name, wanted in (("app", "shop.example a=b full=1"), ("agent", f"{stored(here, 'web')['status']['podIP']}:8282 full=1")):
+            seen = release.cluster.exec(here.name, "web", name, "cat /tmp/seen").strip()
+            expect(seen == wanted, f"{name} saw {seen!r}, not {wanted!r}")
+
+
+def start_api(here: Space, *callers: str) -> None:
+    """Starts the pod and Service `api`, which `callers` may call."""
+    here.apply(service("api", 8080), allow("api", *callers), pod("api", template("api", server())))
+    ready(here, "api")
+    here.reaches("serviceintentions", "api")
+
+
+@slow_scenario
+def a_job_needs_no_retry(release: Release) -> None:
+    """The first calls of a non-root Job's init container succeed, within the mesh and outside it. A failing Job ends too."""
+    with space(release, "job", "api", "migrate") as here:
+        outside = template("vault", server(), annotations={"connect-inject": "false"}, serviceAccountName="default")
+        here.apply(service("vault", 8080), pod("vault", outside))
+        start_api(here, "migrate")
+        reaches(here, "api", "vault:8080", "vault")
+        first = container("wget -O- api:8080 && wget -O- vault:8080", name="first")
+        user = {"runAsNonRoot": True, "runAsUser": 1000, "runAsGroup": 1000, "fsGroup": 2000}
+        for name, status in (("succeeds", 0), ("fails", 3)):
+            of = template("migrate", container(f"exit {status}"), initContainers=[first], restartPolicy="Never", securityContext=user)
+            here.apply({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": name}, "spec": {"backoffLimit": 0, "template": of}})
+        release.cluster.wait(here.name, "job/succeeds", "condition=Complete")
+        release.cluster.wait(here.name, "job/fails", "condition=Failed")
+        (failed,) = release.cluster.items(here.name, "pods", "job-name=fails")
+        expect(failed["status"]["containerStatuses"][0]["state"].get("terminated", {}).get("exitCode") == 3, str(failed["status"]))
+        until("the finished pods are deregistered", lambda: release.api.get(f"/v1/catalog/service/migrate?{here.query}") == [])
+
+
+@slow_scenario
+def a_terminating_pod_calls_its_upstreams(release: Release) -> None:
+    """An application that has closed its port still opens connections, for longer than an idle sidecar would stay."""
+    with space(release, "shutdown", "api", "worker") as here:
+        start_api(here, "worker")
+        # The pause is the application's work, during which the proxy sees no traffic.
+        flush = "killall httpd; sleep 8; wget -qO- api:8080/cgi-bin/flush; exit"
+        cgi = "#!/bin/sh\ntouch /tmp/flushed; printf '\\r\\n'"
+        run(here, "api", f'mkdir /tmp/cgi-bin; echo "{cgi}" >/tmp/cgi-bin/flush; chmod +x /tmp/cgi-bin/flush')
+        app = server() | {"command": ["sh", "-c", f"{SERVE}; trap '{flush}' TERM; sleep 3600 & wait"]}
+        here.apply(pod("worker", template("worker", app, terminationGracePeriodSeconds=600)))
+        ready(here, "worker")
+        reaches(here, "worker", "api:8080", "api")
+        here.delete("pod/worker")
+        expect("flushed" in run(here, "api", "ls /tmp"), "the last call did not arrive")
+
+
+@slow_scenario
+def a_pod_without_an_automounted_token_joins(release: Release) -> None:
+    """A pod that must not automount its token joins with a projected one."""
+    with space(release, "token", "web") as here:
+        volume = {"name": "token", "projected": {"sources": [{"serviceAccountToken": {"path": "token"}}]}}
+        app = server(volumeMounts=[{"name": "token", "mountPath": "/var/run/secrets/kubernetes.io/serviceaccount"}])
+        here.apply(pod("web", template("web", app, automountServiceAccountToken=False, volumes=[volume])))
+        ready(here, "web")
+
+
+@slow_scenario
+def a_restored_pod_rejoins_the_mesh(release: Release) -> None:
+    """A backup tool creates a pod as it was stored, with its sidecar, in a namespace that it has created again."""
+    with space(release, "restore", "api", "web") as here:
+        here.apply(pod("web", template("web", server())))
+        ready(here, "web")
+        saved = stored(here, "web")
+    with space(release, "restore", "api", "web") as here:
+        start_api(here, "web")
+        del saved["spec"]["nodeName"]
+        here.apply(pod("web", {"metadata": {key: saved["metadata"][key] for key in ("labels", "annotations")}, "spec": saved["spec"]}))
+        ready(here, "web")
+        reaches(here, "web", "api:8080", "api")
+
+
+@slow_scenario
+def a_namespace_with_dependent_entries_can_be_deleted(release: Release) -> None:
+    """Kubernetes deletes all resources at once, although their entries can be deleted only in order."""
+    with space(release, "finalizers", "api") as here:
+        permissions = [{"action": "allow", "http": {"pathPrefix": "/"}}]
+        manifests = [
+            resource("ServiceDefaults", "api", {"protocol": "http"}),
+            resource("ServiceDefaults", "next", {"protocol": "http"}),
+            resource("ServiceResolver", "api", {"subsets": {"v1": {"filter": "Service.Meta.version == v1"}}}),
+            resource("ServiceSplitter", "api", {"splits": [{"weight": 50, "serviceSubset": "v1"}, {"weight": 50, "service": "next"}]}),
+            resource("ServiceRouter", "api", {"routes": [{"match": {"http": {"pathPrefix": "/next"}}, "destination": {"service": "next"}}]}),
+            resource("ServiceIntentions", "api", {"destination": {"name": "api"}, "sources": [{"name": "web", "permissions": permissions}]}),
+        ]
+        here.apply(*manifests)
+        for manifest in manifests:
+            here.reaches(manifest["kind"], manifest["metadata"]["name"])
+    release.cluster.wait("default", f"namespace/{here.name}", "delete")
+    for kind in ("defaults", "resolver", "splitter", "router", "intentions"):
+        expect(not release.api.get(f"/v1/config/service-{kind}?{here.query}"), f"a service-{kind} entry is left")
+
+
+@contextlib.contextmanager
+def dual_stack(cluster: Cluster) -> Iterator[None]:
+    """Makes the node give new pods an IPv6 address too."""
+    file = "/etc/cni/net.d/10-lab.conflist"
+
+    def write(text: str) -> None:
+        cluster.run(LAB, "node", "sh", "-c", f"cat >{file}.next && mv {file}.next {file}", stdin=text)
+
+    before = cluster.run(LAB, "node", "cat", file).stdout
+    config = json.loads(before)
+    config["plugins"][0]["ipam"]["ranges"].append([{"subnet": "fd12:3456:789a::/64"}])
+    write(json.dumps(config))
+    try:
+        yield
+    finally:
+        write(before)
+
+
+@slow_scenario
+def ipv6_does_not_bypass_the_mesh(release: Release) -> None:
+    """In a dual-stack pod, IPv6 is refused in both directions unless it is excluded, and IPv4 works."""
+    with dual_stack(release.cluster), space(release, "ipv6", "web") as here:
+        pods = {"plain": {"connect-inject": "false"}, "web": {}, "excluded": {"transparent-proxy-exclude-outbound-cidrs": "::/0"}}
+        here.apply(*(pod(name, template("web", server(), annotations=annotations)) for name, annotations in pods.items()))
+        ready(here, *pods)
+        ips = {name: [one["ip"] for one in stored(here, name)["status"]["podIPs"]] for name in pods}
+        expect(all(len(own) == 2 for own in ips.values()), f"not every pod has two addresses: {ips}")
+        reaches(here, "excluded", f"[{ips['plain'][1]}]:8080", "plain")
+        reaches(here, "web", f"{ips['plain'][0]}:8080", "plain")
+        for caller, callee in (("web", "plain"), ("plain", "web")):
+            got = call(here, caller, f"[{ips[callee][1]}]:8080")
+            expect("Connection refused" in got, f"{caller} got {got!r} from {callee} over IPv6")
