@@ -316,3 +316,58 @@ def ipv6_does_not_bypass_the_mesh(release: Release) -> None:
         for caller, callee in (("web", "plain"), ("plain", "web")):
             got = call(here, caller, f"[{ips[callee][1]}]:8080")
             expect("Connection refused" in got, f"{caller} got {got!r} from {callee} over IPv6")
+
+
+@slow_scenario
+def a_pod_calls_its_own_service(release: Release) -> None:
+    """The cluster IP of a pod's own Service leads into the mesh."""
+    with space(release, "self", "api", "web") as here:
+        # A pod named like the Service would find itself in /etc/hosts.
+        here.apply(service("api", 8080), allow("api", "api", "web"), pod("api-0", template("api", server())))
+        here.apply(pod("web", template("web", server())))
+        ready(here, "api-0", "web")
+        reaches(here, "web", "api:8080", "api-0")
+        reaches(here, "api-0", "api:8080", "api-0")
+
+
+@slow_scenario
+def a_server_on_the_pod_address_is_reached_or_reported(release: Release) -> None:
+    """A ready pod whose application does not listen on loopback gets its calls, or `status` names it."""
+    with space(release, "bind", "api", "web") as here:
+        script = f'hostname >/tmp/index.html; httpd -p "$(hostname -i):8080" -h /tmp; {IDLE}'
+        app = container(script, ports=[{"containerPort": 8080}], readinessProbe={"tcpSocket": {"port": 8080}, "periodSeconds": 1})
+        here.apply(service("api", 8080), allow("api", "web"), pod("api", template("api", app)), pod("web", template("web", server())))
+        ready(here, "api", "web")
+
+        def is_reported() -> bool:
+            return "127.0.0.1" in release.cli("status", "api", "-n", here.name, check=False).stdout
+
+        until("api is reached or reported", lambda: call(here, "web", "api:8080") == "api" or is_reported())
+
+
+@slow_scenario
+def a_service_that_reaches_other_pods_is_reported(release: Release) -> None:
+    """In a blue-green release, the active Service sends nothing to the pods of the preview, or `status` says that it does."""
+    with space(release, "preview", "api", "web") as here:
+        here.apply(allow("api", "web"), pod("web", template("web", server())))
+        for name, colour in (("api", "blue"), ("api-preview", "green")):
+            of = template("api", server())
+            of["metadata"]["labels"]["colour"] = colour
+            here.apply(service(name, 8080, selector=of["metadata"]["labels"]), pod(colour, of))
+        ready(here, "web", "blue", "green")
+        reaches(here, "web", "api-preview:8080", "green")
+        reaches(here, "web", "api:8080", "blue")
+        if "green" in run(here, "web", "for i in $(seq 20); do wget -qO- api:8080; done"):
+            report = release.cli("status", "-n", here.name, check=False).stdout
+            expect("Service api does not select pod green" in " ".join(report.split()), report)
+
+
+@slow_scenario
+def an_http_prestop_hook_is_reported(release: Release) -> None:
+    """The kubelet's request cannot reach a port that accepts only mTLS."""
+    with space(release, "hook", "web") as here:
+        app = server(lifecycle={"preStop": {"httpGet": {"port": 8080, "path": "/index.html"}}})
+        here.apply(pod("web", template("web", app, terminationGracePeriodSeconds=30)))
+        ready(here, "web")
+        report = release.cli("status", "-n", here.name, check=False).stdout
+        expect("The HTTP hook of container" in report, report)

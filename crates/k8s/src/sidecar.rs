@@ -44,6 +44,8 @@ struct Sidecar {
     channel: Channel,
     /// Set once the proxy has been started.
     monitor: OnceLock<Monitor>,
+    /// Set with the monitor, if the proxy has an application.
+    application_port: OnceLock<Option<u16>>,
     /// Triggered when the graceful shutdown begins.
     stopping: Shutdown,
     /// Asks for an early check of the token and the registration.
@@ -90,6 +92,7 @@ pub(crate) async fn run() -> Result<()> {
         channel: Channel::new(&pod)?,
         pod,
         monitor: OnceLock::new(),
+        application_port: OnceLock::new(),
         stopping: Shutdown::new(),
         recheck: Notify::new(),
         xds_failures: Failures::default(),
@@ -130,6 +133,7 @@ async fn supervise(sidecar: &Arc<Sidecar>) -> Result<()> {
         started = start => started?,
     };
     let monitor = sidecar.monitor.get_or_init(|| child.monitor.clone());
+    sidecar.application_port.get_or_init(|| proxy.application_port());
     let fixed_token = child.fixed_token.clone();
     let stop = tokio::select! {
         stop = stop => stop?,

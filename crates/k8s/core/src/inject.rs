@@ -22,6 +22,7 @@ pub use admission::{Refusal, Target};
 pub use copies::{COPY_REMEDY, admit_copy, has_sidecar, is_copy};
 pub use dns::Resolver;
 pub use keys::unknown_keys;
+pub(crate) use probes::hook_ports;
 pub use quota::Quotas;
 pub use selection::{Decision, is_injected};
 

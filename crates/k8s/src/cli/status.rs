@@ -170,7 +170,9 @@ impl Inspection<'_> {
         for pod in &found {
             report.findings.extend(services.bypassed_ports(pod));
             report.findings.extend(services.unserved_ports(pod));
+            report.findings.extend(services.failing_hooks(pod));
         }
+        report.findings.extend(services.partial_selectors(&found));
         report.findings.extend(sidecars::problems(cluster, injector.map(|(_, w)| w), &found).await);
         if self.name.is_none() {
             self.resources(&mut report).await?;

@@ -124,7 +124,10 @@ async fn reply(sidecar: &Sidecar, endpoint: Endpoint, uri: &Uri) -> Reply {
                 outage.error = None;
             }
             let trusted = sidecar.pod.ca_fingerprints().inspect_err(|error| tracing::warn!("{error:#}"));
-            let state = State { outage, ca_fingerprints: trusted.ok() };
+            let (port, sockets) =
+                (sidecar.application_port.get().copied().flatten(), super::child::sockets().await);
+            let unreachable_port = port.filter(|port| sockets.misses_loopback(*port));
+            let state = State { outage, ca_fingerprints: trusted.ok(), unreachable_port };
             text(StatusCode::OK, &serde_json::json!(state).to_string())
         }
         (Endpoint::Metrics, "/stats/prometheus", Some(merge)) => metrics(sidecar, merge, uri.query()).await,

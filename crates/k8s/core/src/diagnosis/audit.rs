@@ -27,6 +27,8 @@ pub enum Reason {
     RegistrationFailed,
     /// The ports that bypass the proxy are not those that Services expose now.
     PortsOutdated,
+    /// The application does not listen on the address that the proxy connects to.
+    PortUnreachable,
     /// The sidecar is too old to report its state.
     SidecarOutdated,
     /// The proxy has lost the servers.
@@ -36,10 +38,11 @@ pub enum Reason {
 }
 
 impl Reason {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::SidecarMissing,
         Self::RegistrationFailed,
         Self::PortsOutdated,
+        Self::PortUnreachable,
         Self::SidecarOutdated,
         Self::Disconnected,
         Self::CaOutdated,
@@ -51,6 +54,7 @@ impl Reason {
             Self::SidecarMissing => "MeshSidecarMissing",
             Self::RegistrationFailed => "MeshRegistrationFailed",
             Self::PortsOutdated => "MeshPortsOutdated",
+            Self::PortUnreachable => "MeshPortUnreachable",
             Self::SidecarOutdated => "MeshSidecarOutdated",
             Self::Disconnected => "MeshDisconnected",
             Self::CaOutdated => "MeshCaOutdated",

@@ -5,10 +5,12 @@ use super::{
     sidecars::{self, RECREATE},
 };
 use crate::{
+    inject::hook_ports,
     install::Install,
     registration::{Cluster, KubeService, PodRef, Settings, Workload},
 };
 use k8s_openapi::api::core::v1::{Pod, Service};
+use std::collections::BTreeMap;
 
 /// The Services of a cluster, or of a set of manifests.
 #[derive(Debug)]
@@ -64,6 +66,54 @@ impl Services {
             .chain(missing)
             .map(|problem| Finding::error(&sidecars::object(&PodRef::of(pod)), problem, RECREATE))
             .collect()
+    }
+
+    /// A warning for each Service that selects only some of these pods, although its cluster IP leads to all of their mesh service.
+    pub fn partial_selectors(&self, pods: &[Pod]) -> Vec<Finding> {
+        let mut groups = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for pod in pods {
+            let Ok(workload) = Workload::from_pod(pod) else { continue };
+            let Some((name, primary)) = self.0.entry_point(&workload) else { continue };
+            groups.entry((pods::names(pod).0, name)).or_default().entry(primary).or_insert((pod, workload));
+        }
+        let mut findings = Vec::new();
+        for ((namespace, name), by_primary) in groups.iter().filter(|(_, by_primary)| by_primary.len() > 1) {
+            for service in by_primary.keys().flatten() {
+                let unselected = by_primary.values().find(|(_, pod)| !self.0.is_selected_by(pod, service));
+                findings.extend(unselected.map(|(pod, _)| {
+                    Finding::warning(
+                        &format!("Service {namespace}/{service}"),
+                        format!(
+                            "Service {service} does not select pod {}, but calls through the mesh reach every instance of service {name}.",
+                            pods::names(pod).1
+                        ),
+                        "Give those pods another service name, or route with the subsets of a ServiceResolver.",
+                    )
+                }));
+            }
+        }
+        findings
+    }
+
+    /// A warning for each HTTP lifecycle hook that the kubelet sends to the mTLS listener.
+    pub fn failing_hooks(&self, pod: &Pod) -> Vec<Finding> {
+        let Ok(workload) = Workload::from_pod(pod) else { return Vec::new() };
+        let (exposed, mut findings) = (self.0.exposed_ports(&workload), Vec::new());
+        for container in pod.spec.iter().flat_map(|spec| &spec.containers) {
+            let failing =
+                hook_ports(container).filter(|port| workload.redirects(*port) && !exposed.contains_key(port));
+            findings.extend(failing.map(|port| {
+                Finding::warning(
+                    &sidecars::object(&PodRef::of(pod)),
+                    format!(
+                        "The HTTP hook of container {:?} fails, because port {port} accepts only mTLS.",
+                        container.name
+                    ),
+                    "Call the application from an exec hook instead.",
+                )
+            }));
+        }
+        findings
     }
 
     /// A warning for each port that a Service targets and the proxy does not forward to. Replicas get equal findings.

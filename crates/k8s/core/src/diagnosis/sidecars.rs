@@ -57,6 +57,10 @@ impl Sidecar {
         let problems = [
             (Reason::SidecarOutdated, state.is_none().then(|| too_old(&self.pod))),
             (Reason::Disconnected, lost.map(|lost| outage(&self.pod, lost))),
+            (
+                Reason::PortUnreachable,
+                state.and_then(|state| Some(not_on_loopback(&self.pod, state.unreachable_port?))),
+            ),
             (Reason::CaOutdated, stale_ca(self, state, current_ca)),
         ];
         problems.into_iter().filter_map(|(reason, finding)| Some((reason, finding?))).collect()
@@ -68,6 +72,12 @@ fn too_old(pod: &PodRef) -> Finding {
     let problem = "The sidecar is of an older version, which does not report its state. With transparent proxy, outbound \
                    IPv6 and the ports of former NodePort or LoadBalancer Services may bypass it.";
     Finding::warning(&object(pod), problem, RECREATE)
+}
+
+fn not_on_loopback(pod: &PodRef, port: u16) -> Finding {
+    let problem =
+        format!("The application does not listen on 127.0.0.1:{port}, so calls through the mesh fail.");
+    Finding::warning(&object(pod), problem, "Bind it to 127.0.0.1 or 0.0.0.0 instead of the pod's address.")
 }
 
 /// The finding for a sidecar or gateway that cannot reach the servers.

@@ -264,13 +264,13 @@ fn a_pod_with_another_ca_or_a_lasting_outage_is_an_error() {
             .map(|(_, finding)| finding)
             .collect()
     };
-    let trusting = |body| State { outage: None, ca_fingerprints: Some(fingerprints(&pem(body))) };
+    let trusting = |body| State { ca_fingerprints: Some(fingerprints(&pem(body))), ..State::default() };
     let of =
         |current: String| findings(Some(trusting("bmV3")), &current).first().map(|finding| finding.severity);
     assert_eq!(of(pem("bm\r\nV3\r")), None);
     assert_eq!(of(pem("b2xk")), Some(Severity::Error));
     assert_eq!(of(pem("bmV3") + &pem("b2xk")), Some(Severity::Warning));
-    let system = || State { outage: None, ca_fingerprints: Some([].into()) };
+    let system = || State { ca_fingerprints: Some([].into()), ..State::default() };
     assert!(findings(Some(system()), &pem("bmV3")).is_empty());
     let unreadable = State { ca_fingerprints: None, ..system() };
     assert_says(&findings(Some(unreadable), &pem("bmV3")), &["Error", "cannot read"]);

@@ -54,7 +54,8 @@ pub(super) fn tokens(
         let mount = mounts.into_iter().find(|mount| mount.mount_path == TOKEN_DIR).ok_or_else(|| {
             Refusal::Spec(format!(
                 "ACLs are enabled, but the pod does not mount the token of its ServiceAccount {account:?}, \
-                 which the sidecar needs to log in; set automountServiceAccountToken to true"
+                 which the sidecar needs to log in; set automountServiceAccountToken to true, or mount a projected \
+                 serviceAccountToken at {TOKEN_DIR}"
             ))
         })?;
         Ok(Token { mount: mount.clone(), volume: None })

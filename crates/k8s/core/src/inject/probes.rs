@@ -105,16 +105,20 @@ pub(super) fn rewrite(
             }
             *field(container) = Some(probe);
         }
-        let hooks = container.lifecycle.iter().flat_map(|hooks| [&hooks.post_start, &hooks.pre_stop]);
-        for http in hooks.flatten().filter_map(|hook| hook.http_get.as_ref()) {
-            if let Ok(port) = resolve(container, &http.port)
-                && is_pod(http.host.as_deref())
-            {
-                warn_if_redirected(&format!("the HTTP hook of container {:?}", container.name), "fail", port);
-            }
+        for port in hook_ports(container) {
+            warn_if_redirected(&format!("the HTTP hook of container {:?}", container.name), "fail", port);
         }
     }
     Ok(listeners)
+}
+
+/// The pod's ports that a container's HTTP hooks call. Hooks are not rewritten: anyone could call the listener and drain the application.
+pub(crate) fn hook_ports(container: &Container) -> impl Iterator<Item = u16> {
+    let hooks = container.lifecycle.iter().flat_map(|hooks| [&hooks.post_start, &hooks.pre_stop]);
+    let requests = hooks.flatten().filter_map(|hook| hook.http_get.as_ref());
+    requests
+        .filter(|http| is_pod(http.host.as_deref()))
+        .filter_map(|http| resolve(container, &http.port).ok())
 }
 
 impl Listeners {

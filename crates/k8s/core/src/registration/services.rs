@@ -2,6 +2,7 @@
 
 use super::{
     cluster::{Cluster, KubeService, ServiceType},
+    naming,
     rows::Notice,
     virtual_ips::{Claim, Rank},
     workload::{Health, Workload},
@@ -31,6 +32,22 @@ impl Cluster {
             exposed.extend(service.ports.iter().filter_map(|port| Some((port.target(pod)?, &service.name))));
         }
         exposed
+    }
+
+    /// The service name that a new pod like this one gets, and the Service whose cluster IP leads to all its instances.
+    pub(crate) fn entry_point(&self, pod: &Workload) -> Option<(Str, Option<Str>)> {
+        if !pod.transparent || pod.names.len() > 1 || pod.gateway.is_some() {
+            return None;
+        }
+        let selecting = self.selecting(pod);
+        let name = naming::name(pod, &selecting, self.settings.acls);
+        let primary =
+            naming::primary(pod, Some(&name), &selecting).filter(|service| service.ipv4().is_some());
+        Some((name, primary.map(|service| service.name.clone())))
+    }
+
+    pub(crate) fn is_selected_by(&self, pod: &Workload, service: &str) -> bool {
+        self.selecting(pod).iter().any(|selecting| selecting.name == service)
     }
 
     /// The unserved ports of all Services that select the pod.

@@ -19,6 +19,8 @@ pub struct State {
     /// The [`fingerprints`] of the CA certificates that it trusts: none without TLS or with the system's, and `None` if it
     /// cannot read its CA file.
     pub ca_fingerprints: Option<BTreeSet<String>>,
+    /// The application's default port, if it listens there but not on the address that the proxy connects to.
+    pub unreachable_port: Option<u16>,
 }
 
 /// The SHA-256 fingerprint of each certificate in a PEM file.

@@ -13,16 +13,35 @@ impl Sockets {
         self.local_ports(LISTEN).any(|local| local == port)
     }
 
+    /// Whether the port has listeners, none of which accepts a connection to 127.0.0.1.
+    pub fn misses_loopback(&self, port: u16) -> bool {
+        // The kernel prints each 32 bits of an address as a number in host order.
+        let word = |bytes| format!("{:08X}", u32::from_ne_bytes(bytes));
+        let loopback = word([127, 0, 0, 1]);
+        let mapped = format!("{:016}{}{loopback}", 0, word([0, 0, 255, 255]));
+        let accepts = |address: &str| {
+            address.bytes().all(|digit| digit == b'0') || address == loopback || address == mapped
+        };
+        self.is_listening(port)
+            && !self.local(LISTEN).any(|(address, local)| local == port && accepts(address))
+    }
+
     /// The number of open connections that were accepted on these ports.
     pub fn accepted(&self, ports: &[u16]) -> u64 {
         self.local_ports(ESTABLISHED).filter(|local| ports.contains(local)).count() as u64
     }
 
     fn local_ports(&self, state: &str) -> impl Iterator<Item = u16> {
+        self.local(state).map(|(_, port)| port)
+    }
+
+    /// The local address and port of each socket in this state.
+    fn local(&self, state: &str) -> impl Iterator<Item = (&str, u16)> {
         self.0.lines().filter_map(move |line| {
             let mut columns = line.split_whitespace();
-            let (_, port) = columns.nth(1)?.split_once(':')?;
-            u16::from_str_radix(port, 16).ok().filter(|_| columns.nth(1) == Some(state))
+            let (address, port) = columns.nth(1)?.split_once(':')?;
+            let port = u16::from_str_radix(port, 16).ok()?;
+            (columns.nth(1) == Some(state)).then_some((address, port))
         })
     }
 }
@@ -30,6 +49,19 @@ impl Sockets {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    #[cfg(target_endian = "little")]
+    fn a_listener_on_the_pod_address_misses_loopback() {
+        let misses = |addresses: &[&str]| {
+            let lines: Vec<_> = addresses.iter().map(|address| format!("0: {address}:1F90 0:0 0A")).collect();
+            Sockets(lines.join("\n")).misses_loopback(8080)
+        };
+        assert!(misses(&["0500700A"]) && misses(&["00000000000000000000000001000000"]) && !misses(&[]));
+        for address in ["00000000", "0100007F", &"0".repeat(32), "0000000000000000FFFF00000100007F"] {
+            assert!(!misses(&["0500700A", address]), "{address}");
+        }
+    }
 
     #[test]
     fn only_the_local_port_and_state_count() {
