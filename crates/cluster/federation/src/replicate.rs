@@ -233,10 +233,7 @@ mod tests {
             let Command::ReplicateConfigEntries { set, delete } = command else { panic!("{command:?}") };
             (command.facts().format, set.len(), delete.len())
         };
-        assert_eq!(
-            super::entries(&local, &remote).iter().map(shown).collect::<Vec<_>>(),
-            [(1, 1, 0), (4, 1, 1)]
-        );
+        assert_eq!(entries(&local, &remote).iter().map(shown).collect::<Vec<_>>(), [(1, 1, 0), (4, 1, 1)]);
     }
 
     #[test]

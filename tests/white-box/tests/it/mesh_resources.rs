@@ -520,11 +520,10 @@ fn wildcard_intentions_lead_a_transparent_proxy_to_other_namespaces() -> Result<
     for name in ["shop", "bank"] {
         let row = Namespace { partition: "default".into(), name: name.into(), ..Default::default() };
         world.apply(false, &Command::NamespaceSet(Box::new(row)));
-        let service =
-            json!({ "ID": "api", "Service": "api", "Namespace": name, "Connect": { "Native": true } });
+        let service = json!({ "ID": "api", "Service": "api", "Port": 80, "Namespace": name, "Connect": { "Native": true } });
         let body = json!({ "Node": name, "Address": "10.0.0.2", "Service": service });
         let register = api::request::register(body.to_string().as_bytes())?;
-        ensure!(world.apply(false, &Command::Register(Box::new(register))) == CommandResponse::Ok);
+        assert_eq!(world.apply(false, &Command::Register(Box::new(register))), CommandResponse::Ok);
     }
     let proxy = json!({ "DestinationServiceName": "web", "Mode": "transparent" });
     let sidecar =
@@ -542,5 +541,23 @@ fn wildcard_intentions_lead_a_transparent_proxy_to_other_namespaces() -> Result<
         let found: Vec<_> = names.filter_map(|name| name.strip_prefix("api.")?.split('.').next()).collect();
         assert_eq!(found, reached, "{entry}");
     }
+    Ok(())
+}
+
+#[test]
+fn a_transparent_proxy_reaches_its_own_service_at_a_cluster_ip() -> Result<()> {
+    let mut world = World::new();
+    world.register(false, "web", "10.0.0.1", json!({ "ID": "web", "Service": "web", "Port": 8080 }))?;
+    let proxy = json!({ "DestinationServiceName": "web", "Mode": "transparent" });
+    let sidecar =
+        json!({ "ID": "p", "Service": "p", "Kind": "connect-proxy", "Port": 21000, "Proxy": proxy });
+    world.register(false, "web", "10.0.0.1", sidecar)?;
+    let has_cluster = |world: &World| -> Result<bool> {
+        Ok(world.configured("p")?.of_kind(Kind::Cluster).any(|(name, _)| name.starts_with("web.")))
+    };
+    ensure!(!has_cluster(&world)?);
+    let (tenancy, addresses) = (Tenancy::default(), vec![Ipv4Addr::new(10, 96, 0, 7)]);
+    world.apply(false, &Command::ManualVips { tenancy, service: "web".into(), addresses });
+    ensure!(has_cluster(&world)?);
     Ok(())
 }

@@ -92,7 +92,7 @@ const WRITER: Writer = Writer { sourced_metadata: false };
 
 fn plan(entries: &[Arc<ConfigEntry>], default: bool, chain: Chain<'_>) -> Access {
     let issuers = Issuers::from([("okta".into(), ("okta".into(), "issuer".into()))]);
-    Access::new(chain, &types::Tenancy::default(), default, &issuers, &entries::intentions::all(entries))
+    Access::new(chain, &Tenancy::default(), default, &issuers, &entries::intentions::all(entries))
 }
 
 fn rules(entries: &[Arc<ConfigEntry>], default: bool, http: bool) -> Json {
