@@ -1,12 +1,13 @@
 //! Intentions for all namespaces, in the form that agents before format 4 enforce.
 
-use catalog::Store;
+use catalog::{Store, run_query};
 use std::sync::Arc;
 use types::{
-    Tenancy,
-    entry::{ConfigEntry, inline_all_namespaces},
+    Str, Tenancy,
+    entry::{ConfigEntry, EntryBody, EntryKind, inline_all_namespaces},
     format::TAGGED,
-    query::{IntentionsAbout, Query},
+    names::ANY,
+    query::{IntentionsAbout, Query, QueryResult},
 };
 
 /// The namespaces whose `*` entry gets the sources of `*/*`.
@@ -19,22 +20,55 @@ pub(super) enum Inlining {
 
 impl Inlining {
     /// `None` if an agent of this format gets the result as it is.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "no other query decides about a connection")]
     pub(super) fn of(query: &Query, format: u8) -> Option<Self> {
-        if format >= TAGGED {
-            return None;
+        match query {
+            _ if format >= TAGGED => None,
+            Query::Intentions { tenancy, about, .. } if *about != IntentionsAbout::Any => {
+                Some(Self::Into(tenancy.clone()))
+            }
+            // Format 1 authorizes with the single entries.
+            Query::ConfigEntry { tenancy, kind: EntryKind::ServiceIntentions, name }
+                if name == ANY && tenancy.namespace() != ANY =>
+            {
+                Some(Self::Into(tenancy.clone()))
+            }
+            Query::AllConfigEntries => Some(Self::Everywhere),
+            _ => None,
         }
-        if let Query::Intentions { tenancy, about, .. } = query {
-            return (*about != IntentionsAbout::Any).then(|| Self::Into(tenancy.clone()));
-        }
-        matches!(query, Query::AllConfigEntries).then_some(Self::Everywhere)
     }
 
-    pub(super) fn apply(&self, store: &Store, entries: &mut Vec<Arc<ConfigEntry>>) {
-        inline_all_namespaces(entries, |partition| match self {
+    pub(super) fn apply(&self, store: &Store, result: &mut QueryResult) {
+        let namespaces = |partition: &str| match self {
             Self::Into(tenancy) => {
-                (tenancy.partition() == partition).then(|| tenancy.clone()).into_iter().collect()
+                Vec::from_iter((tenancy.partition() == partition).then(|| tenancy.clone()))
             }
             Self::Everywhere => store.namespaces_of(partition),
-        });
+        };
+        if let QueryResult::ConfigEntries(entries) = result {
+            inline_all_namespaces(entries, namespaces);
+        } else if let (QueryResult::ConfigEntry(entry), Self::Into(tenancy)) = (result, self) {
+            let mut entries = entry.take().into_iter().chain(within(store, tenancy)).collect();
+            inline_all_namespaces(&mut entries, namespaces);
+            *entry = entries.pop();
+        }
     }
+}
+
+/// `*/*` with only the sources in `tenancy`, without their namespace, which format 1 cannot read.
+fn within(store: &Store, tenancy: &Tenancy) -> Option<Arc<ConfigEntry>> {
+    let query = Query::Intentions {
+        tenancy: tenancy.clone(),
+        about: IntentionsAbout::Destination,
+        names: Vec::new(),
+    };
+    let QueryResult::ConfigEntries(found) = run_query(store, &query, &[]).0 else { return None };
+    let mut wildcard = Arc::unwrap_or_clone(found.into_iter().find(|entry| entry.is_for_all_namespaces())?);
+    let EntryBody::ServiceIntentions(body) = &mut wildcard.body else { return None };
+    body.dry_run_sources.clear();
+    body.sources.retain(|source| source.peer.is_empty() && source.owner(tenancy).covers(tenancy));
+    for source in &mut body.sources {
+        (source.namespace, source.partition) = (Str::default(), Str::default());
+    }
+    if body.sources.is_empty() { None } else { Some(Arc::new(wildcard)) }
 }

@@ -230,9 +230,8 @@ impl Service {
                     if all_kinds && let QueryResult::ConfigEntries(rows) = &mut found.result {
                         rows.retain(|entry| entry.kind().format() <= format);
                     }
-                    if let (Some(inlining), QueryResult::ConfigEntries(rows)) = (inlining, &mut found.result)
-                    {
-                        inlining.apply(&server.hub.load(), rows);
+                    if let Some(inlining) = inlining {
+                        inlining.apply(&server.hub.load(), &mut found.result);
                     }
                     Ok(Response::Query(found))
                 })

@@ -228,6 +228,16 @@ fn an_older_agent_gets_the_intentions_for_all_namespaces_in_its_own() -> Result<
     }
     assert_eq!(namespaces(None, &Query::AllConfigEntries)?, ["default", "shop"]);
     assert_eq!(namespaces(Some(FORMAT), &Query::AllConfigEntries)?, ["*"]);
+    let single = Query::ConfigEntry {
+        tenancy: Tenancy::default(),
+        kind: EntryKind::ServiceIntentions,
+        name: "*".into(),
+    };
+    let (1, QueryResult::ConfigEntry(Some(entry))) = query(server, None, single.clone())? else {
+        bail!("no entry")
+    };
+    ensure!(entry.format() == 1 && entry.is_restricted(), "{entry:?}");
+    assert_eq!(query(server, Some(FORMAT), single)?.1, QueryResult::ConfigEntry(None));
     assert_eq!(formats(server)?["Required"], 4);
     Ok(())
 }
