@@ -172,6 +172,8 @@ class Cluster:
     def __init__(self, directory: Path, programs: Programs, scratch: Path) -> None:
         self.programs = programs
         self.scratch = scratch
+        # The image archives that this process has imported.
+        self.archives: list[Path] = []
         self.env = clean_environment() | {"K8S_LAB": str(directory), "KUBECACHEDIR": str(scratch / "kubectl")}
         script = 'eval "$("$0" env)"; printf "%s\\n" "$KUBECONFIG" "$PATH" "$LAB_HOST" "$LAB_NODE"'
         # `host` is where pods reach this machine, `node` is where this machine reaches node ports.

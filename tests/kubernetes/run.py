@@ -6,21 +6,20 @@ from __future__ import annotations
 import argparse
 import concurrent.futures
 import contextlib
-import ctypes
 import functools
 import importlib
 import os
 import shutil
 import signal
-import subprocess
 import sys
 import tempfile
 import traceback
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 import walk_backup
 import walk_ca
+import walk_clusters
 import walk_cni
 import walk_federation
 import walk_lifecycle
@@ -31,7 +30,6 @@ import walk_restart
 import walk_secondary
 import walk_upgrade
 from harness import (
-    APP_IMAGE,
     LAB,
     ROOT,
     SCENARIOS,
@@ -45,6 +43,7 @@ from harness import (
     expect,
     step,
 )
+from labs import load_images, own_lab
 
 # Modules with scenarios for an installed release.
 MODULES = ("injection", "registration", "resources", "gateway_api", "catalog_sync", "commands", "guides")
@@ -54,6 +53,7 @@ QUICK = ("chart", "mesh")
 
 WALKS: dict[str, Callable[[Release], None]] = {
     "ca": walk_ca.run,
+    "clusters": walk_clusters.run,
     "cni": walk_cni.run,
     "backup": walk_backup.run,
     "federation": walk_federation.run,
@@ -73,33 +73,7 @@ UPGRADE = "upgrade"
 # The exit status when the host cannot run the lab.
 UNSUPPORTED = 77
 
-CLONE_NEWNET = 0x40000000
-
 Test = tuple[str, Callable[[], None]]
-
-
-def isolate_network() -> None:
-    """Moves this thread, and the threads and processes that it starts, into a new network namespace."""
-    if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNET) != 0:
-        raise Failure(f"cannot create a network namespace: {os.strerror(ctypes.get_errno())}")
-    execute(["ip", "link", "set", "lo", "up"], os.environ)
-
-
-@contextlib.contextmanager
-def own_lab() -> Iterator[Path]:
-    """Starts a lab, and takes it down however this process ends."""
-    cache = execute([LAB, "fetch"], os.environ).stdout.strip()
-    # The lab's addresses and the ports of outside servers stay invisible to the host and to other tests.
-    isolate_network()
-    # In the cache directory, the lab can hard-link its software instead of copying it.
-    directory = tempfile.mkdtemp(prefix="test-", dir=cache)
-    env = os.environ | {"K8S_LAB": directory}
-    # The reaper's input closes even if this process is killed.
-    reaper = ["sh", "-c", 'read -r _; "$0" down && rm -rf "$K8S_LAB"', str(LAB)]
-    with subprocess.Popen(reaper, env=env, stdin=subprocess.PIPE, start_new_session=True):
-        with step("start the cluster"):
-            execute([LAB, "up"], env)
-        yield Path(directory)
 
 
 def build_image(programs: Programs, scratch: Path, *flags: str) -> Path:
@@ -124,13 +98,6 @@ def build_images(args: argparse.Namespace, programs: Programs, scratch: Path) ->
         old = Programs(binaries / "praetor", binaries / "praetor-k8s", programs.envoy)
         archives.append(build_image(old, scratch / "old", "--tag", walk_upgrade.OLD_IMAGE))
     return archives
-
-
-def load_images(cluster: Cluster, *archives: Path) -> None:
-    """Imports our images and the application image."""
-    for archive in archives:
-        cluster.run("sh", "-c", '"$0" node ctr -n k8s.io images import - <"$1"', LAB, archive)
-    cluster.run(LAB, "image", APP_IMAGE)
 
 
 def passes(name: str, test: Callable[[], object]) -> bool:

@@ -1,63 +1,20 @@
-"""configs/kubernetes/secondary: Kubernetes is a secondary datacenter with ACLs, and the primary calls its services."""
+"""configs/kubernetes/secondary: Kubernetes is a secondary datacenter with ACLs, and mesh traffic flows both ways."""
 
 from __future__ import annotations
 
-import collections
-import concurrent.futures
-import contextlib
-import http.client
 import json
-import threading
-import time
 import uuid
-from collections.abc import Iterator
 
-from harness import EXAMPLES, Release, answers, expect, request, step, until
+from harness import EXAMPLES, Cluster, Release, step, until
 from outside import Outside, outside
+from traffic import HostCall, PodCall, load, needs_intention, reach
 from walk_restart import three_voters
 
 FILES = EXAMPLES / "secondary"
 APPS = (EXAMPLES / "mesh/api.yaml", FILES / "client.yaml")
-FROM_API, FROM_BILLING = "hello from api-v1", "hello from billing"
 # On the VM: billing's upstream, and billing itself.
 UPSTREAM_PORT, BILLING_PORT = 19401, 19402
 ANONYMOUS = "00000000-0000-0000-0000-000000000002"
-
-
-def call_api() -> str:
-    """What billing gets from Kubernetes: the body or the error."""
-    try:
-        return request("127.0.0.1", UPSTREAM_PORT).text.strip()
-    except (OSError, http.client.HTTPException) as error:
-        return f"{time.strftime('%T')} {error!r}"
-
-
-def reaches_api() -> None:
-    """Waits until the primary datacenter reaches the service in Kubernetes."""
-    answers("127.0.0.1", UPSTREAM_PORT, FROM_API)
-
-
-@contextlib.contextmanager
-def load() -> Iterator[None]:
-    """Sends requests from the primary throughout the block, and fails if any of them does."""
-    inbound: list[str] = []
-    stop = threading.Event()
-
-    def call_until_stopped() -> None:
-        while not stop.wait(0.05):
-            inbound.append(call_api())
-
-    with concurrent.futures.ThreadPoolExecutor(1) as pool:
-        caller = pool.submit(call_until_stopped)
-        try:
-            until("requests flow", lambda: inbound)
-            yield
-        finally:
-            stop.set()
-        caller.result()
-    failed = collections.Counter(line for line in inbound if line != FROM_API)
-    expect(not failed, f"{failed.total()} of {len(inbound)} requests failed: {failed}")
-    print(f"   {len(inbound)} requests, none failed")
 
 
 def start_primary(vm: Outside) -> None:
@@ -80,7 +37,7 @@ def create_primary(vm: Outside) -> dict[str, str]:
         vm.praetor("acl", "policy", "create", "-name", name, "-rules", f"@{FILES / name}.policy")
     vm.praetor("acl", "token", "update", "-accessor-id", ANONYMOUS, "-policy-name", "anonymous")
     replication = json.loads(vm.praetor("acl", "token", "create", "-policy-name", "replication", "-format", "json"))
-    vm.application(BILLING_PORT, FROM_BILLING)
+    vm.application(BILLING_PORT, "hello from billing")
     vm.envoy("billing", "-sidecar-for", "billing")
     return {
         "caCert": (vm.directory / "consul-agent-ca.pem").read_text(),
@@ -90,16 +47,17 @@ def create_primary(vm: Outside) -> dict[str, str]:
     }
 
 
-def restart(release: Release, workload: str, component: str) -> None:
-    """Replaces all pods of a workload, and waits until the old ones are gone."""
-    cluster = release.cluster
+def restart(cluster: Cluster, namespace: str, *workloads: str) -> None:
+    """Replaces all pods of the workloads (`KIND/NAME`), and waits until the old ones are gone."""
+    labels = [cluster.get(namespace, *workload.split("/"))["spec"]["selector"]["matchLabels"] for workload in workloads]
+    selectors = [",".join(f"{key}={value}" for key, value in one.items()) for one in labels]
 
     def pods() -> set[str]:
-        return {pod["metadata"]["uid"] for pod in cluster.items(release.namespace, "pods", f"component={component}")}
+        return {pod["metadata"]["uid"] for selector in selectors for pod in cluster.items(namespace, "pods", selector)}
 
     old = pods()
-    cluster.kubectl("rollout", "restart", "-n", release.namespace, workload)
-    cluster.rollout(release.namespace, workload)
+    cluster.kubectl("rollout", "restart", "-n", namespace, *workloads)
+    cluster.rollout(namespace, *workloads)
     until("the old pods are gone", lambda: not old & pods())
 
 
@@ -119,6 +77,7 @@ def servers_answer(release: Release, vm: Outside) -> None:
 def run(release: Release) -> None:
     """Federates, then replaces the servers and gateways of both datacenters."""
     cluster = release.cluster
+    calls = HostCall(UPSTREAM_PORT, "billing", "api-v1"), PodCall(cluster, "client", "billing")
     with outside(cluster) as vm:
         with step("the primary datacenter runs outside"):
             secret = create_primary(vm)
@@ -130,20 +89,20 @@ def run(release: Release) -> None:
             federation = {"primaryGateways": [f"{vm.address}:8443"], "k8sAuthMethodHost": f"https://{cluster.node}:6443"}
             release.install(FILES / "values.yaml", {"global": {"federation": federation}})
 
-        with step("the primary calls a service in Kubernetes"):
+        with step("mesh traffic flows both ways"):
             cluster.apply("default", FILES / "entries.yaml")
             cluster.wait("default", "proxydefaults/global", "condition=Synced")
             cluster.apply("default", *APPS)
             cluster.rollout("default", "deployment/api-v1", "deployment/client")
             servers_answer(release, vm)
-            reaches_api()
+            reach(*calls)
 
-        with step("replacing the servers in Kubernetes loses no request"), load():
-            restart(release, "statefulset/consul-server", "server")
+        with step("replacing the servers in Kubernetes loses no request"), load(*calls):
+            restart(cluster, release.namespace, "statefulset/consul-server")
             servers_answer(release, vm)
 
-        with step("replacing the gateways in Kubernetes loses no request"), load():
-            restart(release, "deployment/consul-mesh-gateway", "mesh-gateway")
+        with step("replacing the gateways in Kubernetes loses no request"), load(*calls):
+            restart(cluster, release.namespace, "deployment/consul-mesh-gateway")
             servers_answer(release, vm)
 
         with step("traffic returns after the primary's only server and gateway are killed"):
@@ -151,13 +110,11 @@ def run(release: Release) -> None:
             vm.kill("agent")
             start_primary(vm)
             servers_answer(release, vm)
-            reaches_api()
+            reach(*calls)
 
-        with step("without its intention, the call is denied"):
-            cluster.kubectl("delete", "-n", "default", "serviceintentions", "api-v1", "billing")
-            until("billing is denied", lambda: call_api() != FROM_API)
-            cluster.apply("default", FILES / "entries.yaml")
-            reaches_api()
+        with step("without its intention, each call is denied"):
+            needs_intention(cluster, *calls)
+            needs_intention(cluster, *reversed(calls))
 
         cluster.kubectl("delete", "-n", "default", *(f"--filename={file}" for file in APPS))
         release.uninstall()

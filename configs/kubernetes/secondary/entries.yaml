@@ -1,4 +1,4 @@
-# The controller writes these in the primary datacenter, from where they replicate.
+# Apply these in one cluster only. Its controller writes them in the primary datacenter, from where they replicate.
 apiVersion: consul.hashicorp.com/v1alpha1
 kind: ProxyDefaults
 metadata:

@@ -1,4 +1,4 @@
-# A secondary datacenter with ACLs, whose primary is outside Kubernetes. Set the two addresses.
+# A secondary datacenter with ACLs. It needs the Secret consul-federation. Set the two addresses.
 global:
   name: consul
   datacenter: dc2
