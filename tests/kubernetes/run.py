@@ -9,7 +9,6 @@ import contextlib
 import functools
 import importlib
 import os
-import shutil
 import signal
 import sys
 import tempfile
@@ -31,7 +30,6 @@ import walk_secondary
 import walk_upgrade
 from harness import (
     LAB,
-    ROOT,
     SCENARIOS,
     TIMEOUT,
     Cluster,
@@ -43,6 +41,7 @@ from harness import (
     expect,
     step,
 )
+from images import build_image, build_release_image
 from labs import load_images, own_lab
 
 # Modules with scenarios for an installed release.
@@ -76,23 +75,9 @@ UNSUPPORTED = 77
 Test = tuple[str, Callable[[], None]]
 
 
-def build_image(programs: Programs, scratch: Path, *flags: str) -> Path:
-    """Builds the image from stripped copies of the binaries, which import faster."""
-    binaries = scratch / "binaries"
-    binaries.mkdir(parents=True)
-    for program in (programs.praetor, programs.praetor_k8s):
-        execute(["strip", "-o", binaries / program.name, program], os.environ)
-    cargo = [os.environ.get("CARGO", "cargo"), "run", "--quiet", "--package", "xtask", "--"]
-    xtask = [os.environ["PRAETOR_TEST_XTASK"]] if "PRAETOR_TEST_XTASK" in os.environ else cargo
-    envoy = ["--envoy", str(programs.envoy)] if programs.envoy else []
-    execute([*xtask, "image", "--binaries", binaries, "--out", scratch, *envoy, *flags], os.environ, directory=ROOT)
-    shutil.rmtree(binaries)
-    return scratch / "praetor-image.tar"
-
-
 def build_images(args: argparse.Namespace, programs: Programs, scratch: Path) -> list[Path]:
     """Builds our image, and that of the earlier release if a test needs it."""
-    archives = [build_image(programs, scratch)]
+    archives = [build_image(programs, scratch) if args.binaries else build_release_image(programs, scratch)]
     if UPGRADE in args.names:
         binaries = args.old_binaries.resolve()
         old = Programs(binaries / "praetor", binaries / "praetor-k8s", programs.envoy)
@@ -152,7 +137,7 @@ def on_cluster(cluster: Cluster, name: str, test: Callable[[Release], None]) -> 
 def arguments() -> argparse.Namespace:
     """Parses the command line."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--binaries", type=Path, default=ROOT / "target/debug", help="directory of praetor and praetor-k8s")
+    parser.add_argument("--binaries", type=Path, help="directory of praetor and praetor-k8s; default: a release build")
     parser.add_argument("--envoy", type=Path, help="the Envoy binary for the image and for proxies outside the cluster")
     parser.add_argument("--old-chart", type=Path, help=f"the chart of an earlier release, for the test {UPGRADE}")
     parser.add_argument("--old-binaries", type=Path, help="directory of that release's praetor and praetor-k8s")
@@ -167,6 +152,8 @@ def arguments() -> argparse.Namespace:
     args = parser.parse_args()
     if (args.installed or args.load) and "PRAETOR_TEST_LAB" not in os.environ:
         parser.error("--installed and --load need PRAETOR_TEST_LAB")
+    if args.installed and not args.binaries:
+        parser.error("--installed needs --binaries")
     if args.load:
         return args
     if not (args.envoy or args.installed):
@@ -213,13 +200,17 @@ def main() -> int:
     if host.returncode != 0:
         print(host.stdout.strip())
         return UNSUPPORTED
-    binaries = args.binaries.resolve()
-    programs = Programs(binaries / "praetor", binaries / "praetor-k8s", args.envoy and args.envoy.resolve())
     with contextlib.ExitStack() as stack:
         scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="praetor-k8s-")))
+        binaries = args.binaries.resolve() if args.binaries else scratch / "release"
+        programs = Programs(binaries / "praetor", binaries / "praetor-k8s", args.envoy and args.envoy.resolve())
         pool = stack.enter_context(concurrent.futures.ThreadPoolExecutor(1))
         # This thread starts first, so cargo keeps the host's network.
         image = None if args.installed else pool.submit(build_images, args, programs, scratch)
+        if image and not args.binaries:
+            # An idle cluster would slow the compiler down.
+            with step("cargo xtask image"):
+                image.result()
         given = os.environ.get("PRAETOR_TEST_LAB")
         cluster = Cluster(Path(given) if given else stack.enter_context(own_lab()), programs, scratch)
         if image:
