@@ -124,7 +124,7 @@ async fn supervise(sidecar: &Arc<Sidecar>) -> Result<()> {
         endpoints::start(sidecar).await?;
         dns::start(sidecar).await?;
         let proxy = registration::wait(&sidecar.pod).await?;
-        dual_stack::start(sidecar, &proxy).await?;
+        dual_stack::start(&sidecar.pod, &proxy).await?;
         Child::start(sidecar, &proxy).await.map(|child| (proxy, child))
     };
     let (proxy, mut child) = tokio::select! {

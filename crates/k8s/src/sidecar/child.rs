@@ -2,7 +2,7 @@
 
 use super::{
     Sidecar, api_relay,
-    pod::{self, variable},
+    pod::{self, Pod, variable},
     xds,
 };
 use anyhow::{Context as _, Error, Result, anyhow, bail};
@@ -44,7 +44,7 @@ impl Child {
         } else {
             let token = pod.consul.token().await?;
             let monitor = Monitor::BuiltIn { ports: proxy.listener_ports() };
-            (built_in_command(sidecar, proxy, &token)?, monitor, Some(token))
+            (built_in_command(pod, proxy, &token)?, monitor, Some(token))
         };
         let process = command.stdin(Stdio::null()).kill_on_drop(true).spawn();
         let process =
@@ -101,17 +101,17 @@ fn scraper_cas(tls: &MetricsTls) -> Result<String> {
     files.iter().map(|file| Ok(pod::read(file)? + "\n")).collect()
 }
 
-fn built_in_command(sidecar: &Arc<Sidecar>, proxy: &Proxy, token: &SecretToken) -> Result<Command> {
+fn built_in_command(pod: &Pod, proxy: &Proxy, token: &SecretToken) -> Result<Command> {
     if let Some(feature) = proxy.needs_envoy() {
         bail!("{feature} needs Envoy, but this image has no envoy on its PATH");
     }
     tracing::warn!("this image has no Envoy: running the built-in proxy, which handles only TCP");
-    let settings = &sidecar.pod.settings;
+    let settings = &pod.settings;
     if settings.metrics.is_some() || !settings.envoy_args.is_empty() {
         tracing::warn!("the built-in proxy serves no metrics and ignores Envoy's arguments");
     }
-    let socket = format!("{}/api.sock", sidecar.pod.private_directory()?);
-    api_relay::start(sidecar, &socket)?;
+    let socket = format!("{}/api.sock", pod.private_directory()?);
+    api_relay::start(pod, &socket)?;
     let mut command = Command::new("praetor");
     command.args(["connect", "proxy", "-proxy-id", proxy.id(), "-node-name", &proxy.node]);
     command.args(["-log-level", &settings.log.level]).args(settings.log.json.then_some("-log-json"));

@@ -92,7 +92,7 @@ pub(super) async fn start(sidecar: &Arc<Sidecar>) -> Result<()> {
     let (socket, listener) = tokio::try_join!(UdpSocket::bind(ADDRESS), TcpListener::bind(ADDRESS))
         .with_context(|| format!("listening for DNS on {ADDRESS}"))?;
     sidecar.pod.spawn("dns", resolver.clone().serve_udp(Arc::new(socket)));
-    listen::spawn(sidecar, "dns", listener, move |_, stream| {
+    listen::spawn(&sidecar.pod, "dns", listener, move |stream| {
         let resolver = resolver.clone();
         Box::pin(async move { drop(resolver.serve_tcp(stream).await) })
     });

@@ -2,24 +2,27 @@
 //!
 //! The kubelet sends its gRPC probes to the primary address.
 
-use super::{Sidecar, listen, pod::variable};
+use super::{
+    listen,
+    pod::{Pod, variable},
+};
 use anyhow::{Context as _, Result};
 use k8s_core::sidecar::proxy::Proxy;
-use std::{net::Ipv6Addr, sync::Arc};
+use std::net::Ipv6Addr;
 use tokio::{
     io::copy_bidirectional,
     net::{TcpListener, TcpStream},
 };
 
 /// Does nothing in other pods.
-pub(super) async fn start(sidecar: &Arc<Sidecar>, proxy: &Proxy) -> Result<()> {
+pub(super) async fn start(pod: &Pod, proxy: &Proxy) -> Result<()> {
     let primary = variable("POD_IP").and_then(|ip| ip.parse::<Ipv6Addr>().ok());
     let Some((primary, ipv4)) = primary.zip(proxy.ipv4()) else { return Ok(()) };
     for port in proxy.exposed_ipv4_ports() {
         let listener = TcpListener::bind((primary, port))
             .await
             .with_context(|| format!("listening on [{primary}]:{port}"))?;
-        listen::spawn(sidecar, "dual stack", listener, move |_, mut client| {
+        listen::spawn(pod, "dual stack", listener, move |mut client| {
             Box::pin(async move {
                 let forward = async {
                     copy_bidirectional(&mut client, &mut TcpStream::connect((ipv4, port)).await?).await

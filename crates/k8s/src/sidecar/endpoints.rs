@@ -63,8 +63,9 @@ pub(super) async fn start(sidecar: &Arc<Sidecar>) -> Result<()> {
             Endpoint::Hooks | Endpoint::Metrics => TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await,
         };
         let listener = listener.with_context(|| format!("listening on port {port}"))?;
-        listen::spawn(sidecar, "http", listener, move |sidecar, stream| {
-            Box::pin(serve(sidecar, stream, endpoint))
+        let shared = sidecar.clone();
+        listen::spawn(&sidecar.pod, "http", listener, move |stream| {
+            Box::pin(serve(shared.clone(), stream, endpoint))
         });
     }
     Ok(())

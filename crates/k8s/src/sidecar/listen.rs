@@ -1,6 +1,6 @@
 //! The accept loops of the sidecar's listeners.
 
-use super::Sidecar;
+use super::pod::Pod;
 use anyhow::{Context as _, Result};
 use futures_util::future::BoxFuture;
 use std::{sync::Arc, time::Duration};
@@ -17,18 +17,18 @@ pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Runs `serve` for each connection. When the process ends, open connections get a moment to finish.
 pub(super) fn spawn(
-    sidecar: &Arc<Sidecar>,
+    pod: &Pod,
     name: &'static str,
     listener: TcpListener,
-    serve: impl Fn(Arc<Sidecar>, TcpStream) -> BoxFuture<'static, ()> + Send + 'static,
+    serve: impl Fn(TcpStream) -> BoxFuture<'static, ()> + Send + 'static,
 ) {
-    let (shared, slots) = (sidecar.clone(), Arc::new(Semaphore::new(CONNECTIONS_MAX)));
-    sidecar.pod.spawn(name, async move {
+    let (tasks, slots) = (pod.tasks.clone(), Arc::new(Semaphore::new(CONNECTIONS_MAX)));
+    pod.spawn(name, async move {
         while let Ok(slot) = slots.clone().acquire_owned().await {
             match listener.accept().await {
                 Ok((stream, _)) => {
-                    let connection = serve(shared.clone(), stream);
-                    shared.pod.tasks.spawn(name, async move {
+                    let connection = serve(stream);
+                    tasks.spawn(name, async move {
                         connection.await;
                         drop(slot);
                     });
@@ -44,21 +44,28 @@ pub(super) fn spawn(
 
 /// Runs `serve` for each connection of the proxy to `socket`, which must be in the sidecar's private directory.
 pub(super) fn spawn_private(
-    sidecar: &Arc<Sidecar>,
+    pod: &Pod,
     name: &'static str,
     socket: &str,
-    serve: fn(Arc<Sidecar>, UnixStream) -> BoxFuture<'static, ()>,
+    serve: impl Fn(UnixStream) -> BoxFuture<'static, ()> + Send + 'static,
 ) -> Result<()> {
     // A restarted container finds the previous socket. If it cannot be removed, binding reports that.
     let _ = std::fs::remove_file(socket);
     let listener = UnixListener::bind(socket).with_context(|| format!("listening on {socket}"))?;
-    let shared = sidecar.clone();
-    sidecar.pod.spawn(name, async move {
+    let tasks = pod.tasks.clone();
+    pod.spawn(name, async move {
         loop {
-            match listener.accept().await {
-                Ok((stream, _)) => shared.pod.spawn(name, serve(shared.clone(), stream)),
-                Err(_) => sleep(ACCEPT_PAUSE).await,
-            }
+            let Ok((stream, _)) = listener.accept().await else {
+                sleep(ACCEPT_PAUSE).await;
+                continue;
+            };
+            let (connection, shutdown) = (serve(stream), tasks.shutdown().clone());
+            tasks.spawn(name, async move {
+                tokio::select! {
+                    () = connection => {}
+                    () = shutdown.wait() => {}
+                }
+            });
         }
     });
     Ok(())

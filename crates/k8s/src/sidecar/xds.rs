@@ -15,7 +15,9 @@ const METHOD: &str = "/envoy.service.discovery.v3.AggregatedDiscoveryService/Del
 
 /// Listens at `socket`, which must be in a directory that only the sidecar's user can enter.
 pub(super) fn start(sidecar: &Arc<Sidecar>, socket: &str) -> Result<()> {
-    listen::spawn_private(sidecar, "xds", socket, |sidecar, stream| {
+    let shared = sidecar.clone();
+    listen::spawn_private(&sidecar.pod, "xds", socket, move |stream| {
+        let sidecar = shared.clone();
         let builder = http2::Builder::new(Executor::new(&sidecar.pod.tasks));
         let relay = service_fn(move |request| relay(sidecar.clone(), request));
         let connection = builder.serve_connection(TokioIo::new(stream), relay);
