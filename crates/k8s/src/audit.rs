@@ -114,7 +114,7 @@ async fn check_pods(
     }
     let created = webhook.creation_timestamp().map(|time| time.0);
     let diagnoser = Diagnoser::new(install, created, &namespaces, &[]).map_err(|e| anyhow!(e))?;
-    let mut services = Services::new(install, []).map_err(|e| anyhow!(e))?;
+    let mut services = Services::new(install, []);
     let (api, mut pages) = (Api::<Service>::all(context.kube.clone()), all());
     while let Some(page) = pages.next(&api).await? {
         services.extend(page);

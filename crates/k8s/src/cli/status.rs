@@ -166,7 +166,7 @@ impl Inspection<'_> {
         found.retain(|pod| pods::is_active(pod) && pods::proxy_kind(pod).is_some());
         report.mesh_pods =
             Count { ready: found.iter().filter(|pod| pods::is_ready(pod)).count(), total: found.len() };
-        let services = Services::new(self.install, services).map_err(|e| anyhow!(e))?;
+        let services = Services::new(self.install, services);
         for pod in &found {
             report.findings.extend(services.bypassed_ports(pod));
             report.findings.extend(services.unserved_ports(pod));

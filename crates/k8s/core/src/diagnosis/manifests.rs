@@ -75,7 +75,7 @@ pub fn check(install: &Install, objects: &[Value]) -> Result<Vec<Verdict>, Strin
     let services = objects.iter().filter(|object| core_kind(object) == "Service");
     let mut checker = Checker {
         install,
-        services: Services::new(install, services.filter_map(|service| decode(service).ok()))?,
+        services: Services::new(install, services.filter_map(|service| decode(service).ok())),
         injector: Injector::new(install)?,
         registry: registration::Cluster::new(registration::Settings::new(install, "")?),
         namespaces: HashMap::new(),

@@ -18,13 +18,10 @@ pub struct Services(Cluster);
 
 impl Services {
     /// Keeps only what registrations depend on.
-    ///
-    /// # Errors
-    /// A chart value is invalid.
-    pub fn new(install: &Install, services: impl IntoIterator<Item = Service>) -> Result<Self, String> {
-        let mut all = Self(Cluster::new(Settings::new(install, "")?));
+    pub fn new(install: &Install, services: impl IntoIterator<Item = Service>) -> Self {
+        let mut all = Self(Cluster::new(Settings::for_ports(install)));
         all.extend(services);
-        Ok(all)
+        all
     }
 
     /// Adds Services, or replaces those of the same names.

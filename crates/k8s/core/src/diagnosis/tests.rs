@@ -212,7 +212,7 @@ fn a_pod_in_a_denied_namespace_belongs_to_the_release_whose_servers_it_uses() {
 fn the_bypassed_ports_are_compared_with_the_services_in_both_directions() {
     let (open, closed) = (Some(r#"{"exposedPorts":[8080]}"#), Some(r#"{"exposedPorts":[]}"#));
     let of = |kind, app, message| {
-        let services = Services::new(&install(), [service(kind, app, json!("http"))]).unwrap();
+        let services = Services::new(&install(), [service(kind, app, json!("http"))]);
         services.bypassed_ports(&mesh_pod(&json!({ "redirect": {} }), message))
     };
     assert!(of("NodePort", "web", open).is_empty() && of("ClusterIP", "web", closed).is_empty());
@@ -222,8 +222,7 @@ fn the_bypassed_ports_are_compared_with_the_services_in_both_directions() {
     assert_says(&of("ClusterIP", "web", None), &["Warning", "older version"]);
 
     let values = json!({ "connectInject": { "transparentProxy": { "excludeExposedPorts": false } } });
-    let strict =
-        Services::new(&Install { values, ..install() }, [service("NodePort", "web", json!(8080))]).unwrap();
+    let strict = Services::new(&Install { values, ..install() }, [service("NodePort", "web", json!(8080))]);
     let of = |redirect, message| strict.bypassed_ports(&mesh_pod(&json!({ "redirect": redirect }), message));
     assert_says(&of(json!({}), open), &["excludeExposedPorts is false"]);
     assert!(
@@ -236,7 +235,6 @@ fn the_bypassed_ports_are_compared_with_the_services_in_both_directions() {
 fn a_service_that_targets_no_mesh_port_is_a_warning() {
     let of = |target, settings| {
         Services::new(&install(), [service("ClusterIP", "web", target)])
-            .unwrap()
             .unserved_ports(&mesh_pod(&settings, None))
     };
     let redirected = || json!({ "redirect": {}, "metrics": { "port": 20200 } });
@@ -248,7 +246,7 @@ fn a_service_that_targets_no_mesh_port_is_a_warning() {
         assert!(of(target, redirected()).is_empty());
     }
     assert!(of(json!(8080), json!({})).is_empty());
-    let exposed = Services::new(&install(), [service("NodePort", "web", json!(8080))]).unwrap();
+    let exposed = Services::new(&install(), [service("NodePort", "web", json!(8080))]);
     assert!(exposed.unserved_ports(&mesh_pod(&redirected(), None)).is_empty());
     assert!(of(json!(8080), json!({ "redirect": { "excludeInboundPorts": ["8080"] } })).is_empty());
 }

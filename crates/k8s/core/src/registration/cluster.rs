@@ -18,6 +18,8 @@ use std::{
 };
 use types::Str;
 
+const EXCLUDE_EXPOSED_PORTS: &str = "connectInject.transparentProxy.excludeExposedPorts";
+
 /// What registrations depend on besides the cluster's objects.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
@@ -39,7 +41,7 @@ impl Settings {
     /// # Errors
     /// A chart value has the wrong type.
     pub fn new(install: &Install, cluster_id: &str) -> Result<Self, String> {
-        let exclude: Option<bool> = install.section("connectInject.transparentProxy.excludeExposedPorts")?;
+        let exclude: Option<bool> = install.section(EXCLUDE_EXPOSED_PORTS)?;
         let check: Option<bool> = install.section("connectInject.checkServiceAccount")?;
         let method: String = install.section("connectInject.overrideAuthMethodName")?;
         let selector: Option<String> = install.section("connectInject.aclBindingRuleSelector")?;
@@ -55,6 +57,12 @@ impl Settings {
             node_meta: install.section("connectInject.consulNode.meta")?,
             mesh_namespaces: install.section("connectInject")?,
         })
+    }
+
+    /// Only what the checks of Service ports depend on.
+    pub(crate) fn for_ports(install: &Install) -> Self {
+        let is_strict = install.section(EXCLUDE_EXPOSED_PORTS) == Ok(Some(false));
+        Self { exclude_exposed_ports: !is_strict, ..Self::default() }
     }
 
     /// Whether pods log in by the chart's binding rule, so that the [`Cluster`] needs the ServiceAccounts.
