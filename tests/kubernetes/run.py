@@ -45,7 +45,7 @@ from images import build_image, build_release_image
 from labs import load_images, own_lab
 
 # Modules with scenarios for an installed release.
-MODULES = ("injection", "registration", "resources", "gateway_api", "catalog_sync", "commands", "guides")
+MODULES = ("injection", "registration", "resources", "gateway_api", "catalog_sync", "commands", "workloads", "guides")
 
 # What `cargo test` runs, together with the quick scenarios.
 QUICK = ("chart", "mesh")
