@@ -11,6 +11,7 @@ import threading
 from collections.abc import Iterator
 from pathlib import Path
 
+import walk_cni
 import walk_lifecycle
 from harness import Api, Failure, Json, Release, expect, step, until
 from walk_restart import APPS, FILES, load, restart_api, three_voters
@@ -66,6 +67,24 @@ def images(release: Release, namespace: str) -> set[str]:
     return {container["image"] for container in containers if container["image"].startswith("praetor:")}
 
 
+def pinned_sidecar(release: Release) -> None:
+    """The HTTP probe of a pod with the earlier sidecar follows its application, and its TCP probe passes."""
+    cluster = release.cluster
+    release.install(FILES / "values.yaml", {"global": {"imageConsulDataplane": OLD_IMAGE}})
+    until("one controller is left", lambda: not any(pod["metadata"].get("deletionTimestamp") for pod in cluster.items(release.namespace, "pods")))
+    *others, pod = walk_cni.workload("pinned")
+    pod["spec"]["containers"][0] |= {
+        "startupProbe": {"tcpSocket": {"port": 8080}, "periodSeconds": 1, "failureThreshold": 30},
+        "readinessProbe": {"httpGet": {"port": 8080, "path": "/index.html?a=b"}, "periodSeconds": 1},
+    }
+    with cluster.namespace("pinned") as namespace:
+        cluster.apply(namespace, *others, pod)
+        cluster.wait(namespace, "pod/pinned")
+        expect(images(release, namespace) == {OLD_IMAGE}, "the pod runs another image")
+        cluster.exec(namespace, "pinned", "app", "rm /tmp/index.html")
+        cluster.wait(namespace, "pod/pinned", "condition=Ready=false")
+
+
 def run(release: Release, old_chart: Path) -> None:
     """Upgrades the release, then the sidecars of the callee, then those of the callers."""
     cluster = release.cluster
@@ -103,6 +122,9 @@ def run(release: Release, old_chart: Path) -> None:
     with step("entries, resources and Secrets are unchanged"):
         changed = [name for name in before if before[name] != after.get(name)]
         expect(not changed, f"changed: {changed}")
+
+    with step("a pod with probes runs with the earlier sidecar image"):
+        pinned_sidecar(release)
 
     cluster.kubectl("delete", "-n", "default", *(f"--filename={file}" for file in APPS))
     release.uninstall()
