@@ -19,7 +19,7 @@ pub struct Services(Cluster);
 impl Services {
     /// Keeps only what registrations depend on.
     pub fn new(install: &Install, services: impl IntoIterator<Item = Service>) -> Self {
-        let mut all = Self(Cluster::new(Settings::for_ports(install)));
+        let mut all = Self(Cluster::new(Settings::for_services(install)));
         all.extend(services);
         all
     }

@@ -252,6 +252,27 @@ fn a_service_that_targets_no_mesh_port_is_a_warning() {
 }
 
 #[test]
+fn a_service_that_selects_only_some_instances_is_a_warning() {
+    let pods = ["blue", "green"].map(|colour| {
+        let mut pod = mesh_pod(&json!({ "redirect": {} }), None);
+        pod.metadata.name = Some(colour.to_owned());
+        pod.metadata.labels.get_or_insert_default().insert("colour".to_owned(), colour.to_owned());
+        pod
+    });
+    let findings = |install: &Install, selector: Value| {
+        let spec = json!({ "selector": selector, "clusterIPs": ["10.96.0.7"] });
+        let service =
+            from_value(json!({ "metadata": { "name": "front", "namespace": "shop" }, "spec": spec }));
+        Services::new(install, [service.unwrap()]).partial_selectors(&pods)
+    };
+    let acls = Install { login: Some(Default::default()), ..install() };
+    assert_says(&findings(&acls, json!({ "colour": "blue" })), &["Service front does not select pod green"]);
+    assert!(findings(&acls, json!({ "app": "web" })).is_empty());
+    // Without ACLs, the pods get different service names.
+    assert!(findings(&install(), json!({ "colour": "blue" })).is_empty());
+}
+
+#[test]
 fn a_pod_with_another_ca_or_a_lasting_outage_is_an_error() {
     let pem = |body: &str| format!("-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n");
     let pod = mesh_pod(&json!({ "caPem": pem("b2\nxk") }), None);

@@ -59,10 +59,10 @@ impl Settings {
         })
     }
 
-    /// Only what the checks of Service ports depend on.
-    pub(crate) fn for_ports(install: &Install) -> Self {
+    /// Only what the checks of Services depend on.
+    pub(crate) fn for_services(install: &Install) -> Self {
         let is_strict = install.section(EXCLUDE_EXPOSED_PORTS) == Ok(Some(false));
-        Self { exclude_exposed_ports: !is_strict, ..Self::default() }
+        Self { exclude_exposed_ports: !is_strict, acls: install.login.is_some(), ..Self::default() }
     }
 
     /// Whether pods log in by the chart's binding rule, so that the [`Cluster`] needs the ServiceAccounts.
