@@ -222,7 +222,7 @@ impl Service {
                     return Box::pin(self.entry_with_resources(partition, options));
                 }
                 let all_kinds = lists_all_kinds(&query);
-                let inlining = Inlining::of(&query, format);
+                let inlining = Inlining::of(&query, format).map(Box::new);
                 let found = self.query(query, options);
                 Box::pin(async move {
                     let mut found = found.await?;
