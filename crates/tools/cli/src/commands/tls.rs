@@ -136,13 +136,7 @@ fn create_cert(session: &mut Context<'_, '_>) -> Outcome {
     }
     session.io.say(format!("==> Using {ca} and {ca_key}"));
     let made = agent_cert(&key()?, &ca_pem, &ca_key_pem, &wanted).map_err(|e| Failure::new(e.to_string()))?;
-    let covers_nodes = |name: &String| name.contains(&format!(".server.{datacenter}."));
-    let lacks_node = role == Role::Server && node.is_empty() && !wanted.dns_names.iter().any(covers_nodes);
-    save(session, &made, &cert_file, &key_file)?;
-    if lacks_node {
-        session.io.say("==> For federation through mesh gateways, create it with -node=<node name> instead.");
-    }
-    Ok(())
+    save(session, &made, &cert_file, &key_file)
 }
 
 /// The first numbered pair of names that nothing has.
