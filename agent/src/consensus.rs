@@ -105,7 +105,7 @@ impl RaftConsensus {
         let follow = this.clone();
         let shutdown = tasks.shutdown().clone();
         tasks.spawn("leadership", async move {
-            let mut status = status;
+            let (mut status, mut moves) = (status, follow.addresses.changes());
             loop {
                 let now = read(&status.borrow_and_update(), &follow.addresses);
                 follow.leadership.send_if_modified(|old| {
@@ -118,6 +118,8 @@ impl RaftConsensus {
                 tokio::select! {
                     () = shutdown.wait() => return,
                     changed = status.changed() => if changed.is_err() { return },
+                    // Gossip may learn the leader's new address after Raft has learned of the leader.
+                    Ok(()) = moves.changed() => {}
                 }
             }
         });

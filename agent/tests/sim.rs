@@ -26,22 +26,29 @@ mod situations;
 #[path = "sim/world.rs"]
 mod world;
 
+use futures_util::future::LocalBoxFuture;
+
 fn env(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-fn history(seed: u64) -> world::History {
+type Script = fn(u64) -> LocalBoxFuture<'static, world::History>;
+
+const FAULTS: Script = |seed| Box::pin(world::history(seed));
+const MOVES: Script = |seed| Box::pin(world::history_of_moves(seed));
+
+fn history(script: Script, seed: u64) -> world::History {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
         .rng_seed(tokio::runtime::RngSeed::from_bytes(&seed.to_le_bytes()))
         .build()
         .expect("a runtime");
-    runtime.block_on(world::history(seed))
+    runtime.block_on(script(seed))
 }
 
-fn run(seed: u64) {
-    let world::History { failures, trace, .. } = history(seed);
+fn run(script: Script, seed: u64) {
+    let world::History { failures, trace, .. } = history(script, seed);
     if env("PRAETOR_SIM_LOG").is_some() {
         println!("seed {seed}:\n  {}", trace.join("\n  "));
     }
@@ -53,14 +60,9 @@ fn run(seed: u64) {
     );
 }
 
-#[test]
-fn a_datacenter_keeps_its_promises() {
-    #[cfg(feature = "faults")]
-    if let Ok(name) = std::env::var("PRAETOR_FAULT") {
-        faults::arm(faults::Fault::of(&name).expect("a known fault"));
-    }
+fn run_seeds(script: Script) {
     match env("PRAETOR_SIM_SEED") {
-        Some(seed) => run(seed),
+        Some(seed) => run(script, seed),
         None => {
             let first = env("PRAETOR_SIM_FIRST_SEED").unwrap_or(1);
             let end = first + env("PRAETOR_SIM_SEEDS").unwrap_or(10);
@@ -68,7 +70,9 @@ fn a_datacenter_keeps_its_promises() {
             let seeds = parking_lot::Mutex::new(first..end);
             std::thread::scope(|scope| {
                 for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
-                    scope.spawn(|| std::iter::from_fn(|| seeds.lock().next()).for_each(run));
+                    scope.spawn(|| {
+                        std::iter::from_fn(|| seeds.lock().next()).for_each(|seed| run(script, seed));
+                    });
                 }
             });
         }
@@ -76,8 +80,22 @@ fn a_datacenter_keeps_its_promises() {
 }
 
 #[test]
+fn a_datacenter_keeps_its_promises() {
+    #[cfg(feature = "faults")]
+    if let Ok(name) = std::env::var("PRAETOR_FAULT") {
+        faults::arm(faults::Fault::of(&name).expect("a known fault"));
+    }
+    run_seeds(FAULTS);
+}
+
+#[test]
+fn servers_return_at_new_addresses() {
+    run_seeds(MOVES);
+}
+
+#[test]
 fn a_seed_decides_everything() {
-    let (first, second) = (history(4), history(4));
+    let (first, second) = (history(FAULTS, 4), history(FAULTS, 4));
     assert!(first.operations.len() > 50, "{first:?}");
     assert!(first == second, "{first:#?}\n{second:#?}");
 }

@@ -1,4 +1,4 @@
-//! Situations that need a healthy cluster to start from. Each history ends with one of them.
+//! Situations that need a healthy cluster to start from. Most histories end with one of them.
 
 use crate::{
     net::Life,
@@ -116,6 +116,28 @@ pub async fn empty_restart(world: &Arc<World>, rng: &mut impl Rng) {
         recover(world).await;
     };
     tokio::join!(join_all(readers), others);
+}
+
+/// Each server restarts at a new address, as the pods of a StatefulSet do. Afterwards every server answers reads and writes.
+pub async fn new_addresses(world: &Arc<World>, rng: &mut impl Rng) {
+    let first = rng.random_range(0..SERVERS);
+    for at in (0..SERVERS).map(|n| (first + n) % SERVERS) {
+        world.crash(at, Life::Silent, rng);
+        world.readdress(at);
+        sleep(Duration::from_millis(rng.random_range(0..2500))).await;
+        world.start(at).await;
+        sleep(Duration::from_millis(rng.random_range(0..1000))).await;
+    }
+    recover(world).await;
+    for (at, server) in world.up().iter().enumerate().take(SERVERS) {
+        let value = name(at);
+        if write(world, server, &value).await.is_some() {
+            let got = read(world, server, Consistency::Default, 0).await;
+            if got != Ok(Some(value)) {
+                world.journal.fail(format!("a read on {} got {got:?}", name(at)));
+            }
+        }
+    }
 }
 
 /// Another cluster has the same datacenter name and key. Operators join the two, and one of its agents gets a client's address.

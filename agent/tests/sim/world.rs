@@ -59,6 +59,8 @@ impl WallClock for SimClock {
 }
 
 struct Host {
+    /// The argument of [`ip`] for its current address.
+    place: usize,
     files: MemFiles,
     /// `None` while it has no power.
     agent: Option<Arc<Agent>>,
@@ -101,7 +103,7 @@ pub fn token(seed: u64) -> SecretToken {
 const ROOT_KEY: &str = include_str!("root-key.pem");
 
 /// What an operator would write for this host alone.
-fn own_hcl(at: usize) -> String {
+fn own_hcl(at: usize, servers: &[String]) -> String {
     let server = if at < SERVERS {
         "server = true\nbootstrap_expect = 3\nraft_snapshot_threshold = 60\nraft_snapshot_interval = \"1s\"\nraft_trailing_logs = 20\n"
     } else {
@@ -111,7 +113,7 @@ fn own_hcl(at: usize) -> String {
         r#"
         node_name = "{name}"
         node_id = "00000000-0000-0000-0000-{:012x}"
-        retry_join = ["127.0.0.1", "127.0.0.2", "127.0.0.3"]
+        retry_join = {servers:?}
         service {{ name = "file-{name}"  port = 80 }}
         {server}"#,
         at + 1,
@@ -173,8 +175,12 @@ impl World {
     }
 
     pub async fn start(&self, at: usize) {
-        let files = self.hosts.lock()[at].files.clone();
-        let Some(agent) = self.start_with(at, &own_hcl(at), files).await else { return };
+        let (place, settings, files) = {
+            let hosts = self.hosts.lock();
+            let servers: Vec<_> = hosts[..SERVERS].iter().map(|host| ip(host.place).to_string()).collect();
+            (hosts[at].place, own_hcl(at, &servers), hosts[at].files.clone())
+        };
+        let Some(agent) = self.start_with(place, &settings, files).await else { return };
         let watchers = Tasks::new(Shutdown::new());
         if let Some(raft) = agent.raft() {
             self.watch(at, raft.clone(), &watchers);
@@ -188,6 +194,13 @@ impl World {
     pub fn lose_disk(&self, at: usize) {
         self.note(&format!("{} loses its disk", name(at)));
         self.hosts.lock()[at].files = MemFiles::new();
+    }
+
+    /// Gives a host that is down an address that nobody has had.
+    pub fn readdress(&self, at: usize) {
+        let mut hosts = self.hosts.lock();
+        hosts[at].place += 20;
+        self.note(&format!("{} moves to {}", name(at), ip(hosts[at].place)));
     }
 
     /// Starts any agent at the address of host `at`.
@@ -209,7 +222,7 @@ impl World {
             audit: None,
             raft_storage: Some(RaftStorage { storage, segment_bytes: 64 << 10 }),
         };
-        self.note(&format!("start {} ({start})", name(at)));
+        self.note(&format!("start at {} ({start})", ip(at)));
         let reload = Box::new(|| Err("no files here".to_owned()));
         let started =
             Agent::start(configuration(at, self.seed, settings), outside, Shutdown::new(), reload).await;
@@ -242,7 +255,7 @@ impl World {
         let host = &mut hosts[at];
         if let Some(agent) = host.agent.take() {
             self.note(&format!("crash {}{}", name(at), if how == Life::Silent { " silently" } else { "" }));
-            self.net.unplug(ip(at), how);
+            self.net.unplug(ip(host.place), how);
             host.files = host.files.crash(rng);
             host.watchers.shutdown().trigger();
             // What is left of the process ends; nothing of it can reach disk or network any more.
@@ -258,7 +271,7 @@ impl World {
         agent.stop().await;
         let hosts = self.hosts.lock();
         hosts[at].watchers.shutdown().trigger();
-        self.net.unplug(ip(at), Life::Gone);
+        self.net.unplug(ip(hosts[at].place), Life::Gone);
     }
 
     pub fn agent(&self, at: usize) -> Option<Arc<Agent>> {
@@ -638,26 +651,55 @@ pub struct History {
     pub operations: Vec<String>,
 }
 
-/// Runs the history of `seed`.
-pub async fn history(seed: u64) -> History {
-    let root = RngSeed::fixed(seed);
-    let mut rng = root.fork("events");
+/// A world whose hosts are all down. It logs while the guard lives.
+fn world(seed: u64) -> (Arc<World>, Option<tracing::subscriber::DefaultGuard>) {
     let clock = Arc::new(SimClock(Instant::now()));
     let show = std::env::var_os("PRAETOR_SIM_LOG").is_some();
     let config = LogConfig { level: Level::Info, json: false, stdout: show, file: None, syslog: None };
     let (logs, layer) = Logs::build(&config, clock.clone()).expect("logs");
-    let _logging = show.then(|| tracing::subscriber::set_default(tracing_subscriber::registry().with(layer)));
-    let host = || Host { files: MemFiles::new(), agent: None, watchers: Tasks::new(Shutdown::new()) };
+    let logging = show.then(|| tracing::subscriber::set_default(tracing_subscriber::registry().with(layer)));
+    let host =
+        |place| Host { place, files: MemFiles::new(), agent: None, watchers: Tasks::new(Shutdown::new()) };
     let world = Arc::new(World {
         seed,
-        net: Net::new(root.fork("net")),
+        net: Net::new(RngSeed::fixed(seed).fork("net")),
         journal: Arc::default(),
         clock,
         logs,
-        hosts: Mutex::new((0..HOSTS).map(|_| host()).collect()),
+        hosts: Mutex::new((0..HOSTS).map(host).collect()),
         starts: Mutex::new(0),
         since: Instant::now(),
     });
+    (world, logging)
+}
+
+/// Ends all agents.
+async fn end(world: &World) -> History {
+    for agent in world.up() {
+        agent.stop().await;
+    }
+    world.logs.flush();
+    let journal = &world.journal;
+    History {
+        failures: journal.failures(),
+        trace: journal.trace(),
+        operations: journal.operations(world.since),
+    }
+}
+
+/// Runs a history without applications or faults, in which the servers change their addresses.
+pub async fn history_of_moves(seed: u64) -> History {
+    let (world, _logging) = world(seed);
+    recover(&world).await;
+    situations::new_addresses(&world, &mut RngSeed::fixed(seed).fork("events")).await;
+    end(&world).await
+}
+
+/// Runs the history of `seed`.
+pub async fn history(seed: u64) -> History {
+    let root = RngSeed::fixed(seed);
+    let mut rng = root.fork("events");
+    let (world, _logging) = world(seed);
     let mut order: Vec<usize> = (0..HOSTS).collect();
     for i in (1..HOSTS).rev() {
         order.swap(i, rng.random_range(0..=i));
@@ -702,14 +744,5 @@ pub async fn history(seed: u64) -> History {
     if rng.random_bool(0.3) {
         bury(&world, &mut rng).await;
     }
-    for agent in world.up() {
-        agent.stop().await;
-    }
-    world.logs.flush();
-    let journal = &world.journal;
-    History {
-        failures: journal.failures(),
-        trace: journal.trace(),
-        operations: journal.operations(world.since),
-    }
+    end(&world).await
 }
