@@ -104,7 +104,7 @@ pub(crate) struct PrimaryToken {
 
 /// Decides for one agent.
 pub struct Access {
-    config: AccessConfig,
+    pub(crate) config: AccessConfig,
     datacenter: Str,
     /// Whether this is a secondary datacenter.
     pub(crate) secondary: bool,

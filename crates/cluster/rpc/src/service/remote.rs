@@ -34,13 +34,22 @@ impl Service {
     }
 
     /// A request as it leaves this datacenter. Others do not know its local tokens, so a request with one becomes anonymous.
-    pub(super) fn without_local_token(&self, mut envelope: Envelope) -> Envelope {
-        if let Some(server) = &self.server
-            && server.hub.load().acl_token_by_secret(envelope.token.expose()).is_some_and(|token| token.local)
-        {
+    ///
+    /// # Errors
+    /// This server has no state yet, so it cannot tell whether the token is local.
+    pub(super) async fn without_local_token(&self, mut envelope: Envelope) -> Result<Envelope, RequestError> {
+        let Some(server) =
+            self.server.as_ref().filter(|_| self.access.config.enabled && !envelope.token.is_empty())
+        else {
+            return Ok(envelope);
+        };
+        if envelope.token != *self.server_token() {
+            self.await_state(server).await?;
+        }
+        if server.hub.load().acl_token_by_secret(envelope.token.expose()).is_some_and(|token| token.local) {
             envelope.token = SecretToken::default();
         }
-        envelope
+        Ok(envelope)
     }
 
     /// Asks a server of another datacenter, and others there if it does not answer.
@@ -48,7 +57,7 @@ impl Service {
         if !remote.is_open() {
             return Err(RequestError::DatacenterUnreachable);
         }
-        let envelope = self.without_local_token(envelope);
+        let envelope = self.without_local_token(envelope).await?;
         let facts = envelope.body.facts();
         let mut request =
             Forwarded::new(self, envelope, &facts, facts.patience_with_datacenter(&self.config));

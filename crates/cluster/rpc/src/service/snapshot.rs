@@ -97,7 +97,7 @@ impl Service {
                 return self.open_at(&self.servers, None, &self.wire(opening), hold).await;
             };
             if let Some(remote) = self.place(opening.datacenter.as_deref())? {
-                let request = self.wire(self.without_local_token(opening));
+                let request = self.wire(self.without_local_token(opening).await?);
                 return self.open_at(&remote.servers, Some(&remote.name), &request, hold).await;
             }
             if stale && self.lacks_state_for(server, &opening.token) {

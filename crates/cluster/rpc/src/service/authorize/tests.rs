@@ -100,6 +100,25 @@ async fn a_secondary_without_replicated_tokens_resolves_them_in_the_primary() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_local_token_never_leaves_its_datacenter() {
+    let (world, [all, _]) = secured().await;
+    let (server, local) = (world.dc1(1), SecretToken::new(uuid(6)));
+    let token = AclToken { accessor: uuid(7), secret: local.clone(), local: true, ..AclToken::default() };
+    let create = AclCommand::TokenSet(Box::new(TokenWrite { token, ..TokenWrite::default() }));
+    server.service.submit(None, &all, Command::Acl(Box::new(create))).await.unwrap();
+    let write = async |token| server.service.submit(Some("dc2"), token, put("a", 0)).await;
+    let anonymous = SecretToken::default();
+    let denial = write(&anonymous).await.unwrap_err();
+    assert_ne!(denial, acl::not_found());
+    assert_eq!(write(&local).await, Err(denial.clone()));
+
+    // Without its state, the server cannot tell which tokens are local.
+    world.wipe(server);
+    assert_eq!(write(&local).await, Err(RequestError::NoLeader));
+    assert_eq!(write(&anonymous).await, Err(denial));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_blocking_query_is_refused_only_when_its_own_token_lost_access() {
     let delete = Command::Kv { tenancy: Tenancy::default(), op: KvOp::Delete { key: "other".into() } };
     for (policy, write, refused) in [(8, delete, false), (4, put("hidden", 1), true)] {
