@@ -191,6 +191,7 @@ fn small_pools_of_encrypted_members_leave_rejoin_and_move() {
     sim.join(back, 0);
     sim.run_until(MINUTE, |s| s.all_see(5)).expect("back");
     assert!(sim.cores[back].id().bump() > 1000, "it learned that there was a later run");
+    assert!(sim.failures.is_empty(), "its return is no failure: {:?}", sim.failures);
     // Crashes, and comes back elsewhere under the same name.
     sim.crash(back);
     sim.run_until(MINUTE, |s| s.all_see(4)).expect("failed");

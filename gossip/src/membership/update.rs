@@ -40,9 +40,12 @@ impl Core {
         if !news {
             return;
         }
-        if let Some((old, ..)) = known.filter(|(old, ..)| *old != id) {
+        if let Some((old, was_active, _)) = known.filter(|(old, ..)| *old != id) {
             self.forget_run(&old);
-            self.roster.renamed(id, now);
+            // A member that returns is replaced by `up`. In two steps, it would be reported as failed in between.
+            if was_active || state == State::Down {
+                self.roster.renamed(id, now);
+            }
             self.want(now, id);
         }
         if state != State::Down {
