@@ -19,6 +19,8 @@ pub(crate) enum Cause<'a> {
     MeshDisabled,
     /// This version or edition does not have this kind of config entry.
     UnknownEntryKind(&'a str),
+    /// This release takes the namespace `*` for a name.
+    NoWildcardNamespace,
     /// The response is larger than the client accepts.
     ResponseTooLarge,
     /// Every further write would fail too.
@@ -32,6 +34,7 @@ impl Cause<'_> {
             Self::FeatureDisabled => message.contains("must be enabled"),
             Self::MeshDisabled => message.contains("Connect must be enabled"),
             Self::UnknownEntryKind(kind) => message.contains(&format!("invalid config entry kind: {kind}")),
+            Self::NoWildcardNamespace => message.contains(r#"Namespace "*" does not exist"#),
             Self::ResponseTooLarge => message.contains("length limit exceeded"),
             Self::Outage => OUTAGES.iter().any(|outage| message.contains(outage)),
         }
@@ -44,7 +47,14 @@ mod tests {
 
     #[test]
     fn messages_are_classified() {
-        let all = [FeatureDisabled, MeshDisabled, UnknownEntryKind("jwt-provider"), ResponseTooLarge, Outage];
+        let all = [
+            FeatureDisabled,
+            MeshDisabled,
+            NoWildcardNamespace,
+            UnknownEntryKind("jwt-provider"),
+            ResponseTooLarge,
+            Outage,
+        ];
         for (message, causes) in [
             (
                 "status 500 (Connect must be enabled in order to use this endpoint)",
@@ -54,6 +64,11 @@ mod tests {
             ("status 500 (invalid config entry kind: jwt-provider)", vec![UnknownEntryKind("jwt-provider")]),
             ("status 500 (invalid config entry kind: mesh)", vec![]),
             ("Get \"http://agent/v1/kv/\": length limit exceeded", vec![ResponseTooLarge]),
+            (
+                r#"status 400 (Namespace "*" does not exist in partition "default")"#,
+                vec![NoWildcardNamespace],
+            ),
+            (r#"status 400 (Partition "shop" does not exist)"#, vec![]),
             ("status 500 (No cluster leader)", vec![Outage]),
             ("status 403 (ACL not found)", vec![Outage]),
             ("status 403 (token does not exist: ACL not found)", vec![]),

@@ -133,11 +133,11 @@ impl<'a> Reader<'a> {
     async fn wildcard_intentions(&mut self, profile: &Profile, scope: &Scope) -> Result<(), Error> {
         let path = "/v1/config/service-intentions";
         let answer = self.cluster.get(path, scope.params()).await?;
-        // Releases without such listings cannot store the entry either.
-        if profile.praetor && answer.status == 400 {
-            return Ok(());
-        }
-        let rows: Option<Vec<Value>> = self.cluster.decode(path, &answer)?;
+        let rows: Option<Vec<Value>> = match self.cluster.decode(path, &answer) {
+            // Releases without such listings cannot store the entry either.
+            Err(e) if profile.praetor && e.is(Cause::NoWildcardNamespace) => return Ok(()),
+            rows => rows?,
+        };
         self.watch(path.into(), scope.params(), &answer);
         self.add(
             Kind::Config,

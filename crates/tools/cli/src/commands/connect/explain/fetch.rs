@@ -114,12 +114,18 @@ fn judge(client: &Client, protocol: &str, call: &Call<'_>) -> Result<Vec<Step>, 
     let listing = |namespace| {
         let listed =
             read(client, "/v1/config/service-intentions", owner(Service { namespace, ..destination }));
-        list(&listed.unwrap_or_default()).to_vec()
+        listed.map(|listed| list(&listed).to_vec())
     };
-    let mut entries = listing(destination.namespace);
-    entries.extend(listing("*").into_iter().filter(|entry| entry["Namespace"] == "*"));
-    let dry_run = dry_run::judge(&entries.into(), found, default_allow, protocol, call);
-    Ok([intention(found, default_allow, protocol, call)].into_iter().chain(dry_run).collect())
+    let entries = listing(destination.namespace).and_then(|mut entries| {
+        entries.extend(listing("*")?.into_iter().filter(|entry| entry["Namespace"] == "*"));
+        Ok(entries)
+    });
+    let mut steps = vec![intention(found, default_allow, protocol, call)];
+    match entries {
+        Ok(entries) => steps.extend(dry_run::judge(&entries.into(), found, default_allow, protocol, call)),
+        Err(_) => steps.push(Step::warning(dry_run::ABOUT, "cannot list the service-intentions entries")),
+    }
+    Ok(steps)
 }
 
 /// Whether the source can reach a target, and whether it has healthy instances.
