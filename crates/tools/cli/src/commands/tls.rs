@@ -136,7 +136,16 @@ fn create_cert(session: &mut Context<'_, '_>) -> Outcome {
     }
     session.io.say(format!("==> Using {ca} and {ca_key}"));
     let made = agent_cert(&key()?, &ca_pem, &ca_key_pem, &wanted).map_err(|e| Failure::new(e.to_string()))?;
-    save(session, &made, &cert_file, &key_file)
+    let covers_nodes = |name: &String| name.contains(&format!(".server.{datacenter}."));
+    let lacks_node = role == Role::Server && node.is_empty() && !wanted.dns_names.iter().any(covers_nodes);
+    save(session, &made, &cert_file, &key_file)?;
+    if lacks_node {
+        // Scripts read the file names from the standard output.
+        session
+            .io
+            .warn("==> For federation through mesh gateways, create it with -node=<node name> instead.");
+    }
+    Ok(())
 }
 
 /// The first numbered pair of names that nothing has.
