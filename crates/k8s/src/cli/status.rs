@@ -167,7 +167,13 @@ impl Inspection<'_> {
         report.mesh_pods =
             Count { ready: found.iter().filter(|pod| pods::is_ready(pod)).count(), total: found.len() };
         let services = Services::new(self.install, services);
+        // Both may stand in any namespace. A user who cannot list all of them gets no such warning.
+        let defaults =
+            tokio::try_join!(self.custom("servicedefaults", None), self.custom("proxydefaults", None));
         for pod in &found {
+            if let Ok((of_services, of_proxies)) = &defaults {
+                report.findings.extend(services.undialable(pod, of_services, of_proxies));
+            }
             report.findings.extend(services.bypassed_ports(pod));
             report.findings.extend(services.unserved_ports(pod));
             report.findings.extend(services.failing_hooks(pod));

@@ -10,6 +10,7 @@ use crate::{
     registration::{Cluster, KubeService, PodRef, Settings, Workload},
 };
 use k8s_openapi::api::core::v1::{Pod, Service};
+use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// The Services of a cluster, or of a set of manifests.
@@ -90,6 +91,35 @@ impl Services {
             }
         }
         findings
+    }
+
+    /// A warning for each headless Service of the pod, unless a ServiceDefaults or ProxyDefaults resource lets it be dialed directly.
+    pub fn undialable(
+        &self,
+        pod: &Pod,
+        service_defaults: &[Value],
+        proxy_defaults: &[Value],
+    ) -> Vec<Finding> {
+        let Ok(workload) = Workload::from_pod(pod) else { return Vec::new() };
+        let Some((name, _)) = self.0.entry_point(&workload) else { return Vec::new() };
+        let own = service_defaults.iter().filter(|defaults| defaults["metadata"]["name"] == name.as_str());
+        let mut defaults = own.chain(proxy_defaults);
+        let headless = self.0.headless(&workload);
+        if headless.is_empty()
+            || defaults.any(|one| one["spec"]["transparentProxy"]["dialedDirectly"] == true)
+        {
+            return Vec::new();
+        }
+        let warning = |service| {
+            Finding::warning(
+                &format!("Service {}/{service}", pods::names(pod).0),
+                format!(
+                    "Service {service} is headless, and no resource lets calls to the addresses of its pods use the mesh."
+                ),
+                format!("Set transparentProxy.dialedDirectly in the ServiceDefaults {name}."),
+            )
+        };
+        headless.into_iter().map(warning).collect()
     }
 
     /// A warning for each HTTP lifecycle hook that the kubelet sends to the mTLS listener.

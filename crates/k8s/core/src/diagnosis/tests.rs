@@ -252,6 +252,27 @@ fn a_service_that_targets_no_mesh_port_is_a_warning() {
 }
 
 #[test]
+fn a_headless_service_needs_dialed_directly() {
+    let findings = |ip: &str, of_services: &[Value], of_proxies: &[Value]| {
+        let spec = json!({ "selector": { "app": "web" }, "clusterIPs": [ip], "ports": [{ "port": 9000 }] });
+        let service =
+            from_value(json!({ "metadata": { "name": "front", "namespace": "shop" }, "spec": spec }));
+        let pod = mesh_pod(&json!({ "redirect": {} }), None);
+        Services::new(&install(), [service.unwrap()]).undialable(&pod, of_services, of_proxies)
+    };
+    let direct = |name| {
+        [json!({ "metadata": { "name": name }, "spec": { "transparentProxy": { "dialedDirectly": true } } })]
+    };
+    assert_says(
+        &findings("None", &direct("other"), &[]),
+        &["Warning", "shop/front", "ServiceDefaults front"],
+    );
+    assert!(findings("None", &direct("front"), &[]).is_empty());
+    assert!(findings("None", &[], &direct("global")).is_empty());
+    assert!(findings("10.96.0.7", &[], &[]).is_empty());
+}
+
+#[test]
 fn a_service_that_selects_only_some_instances_is_a_warning() {
     let pods = ["blue", "green"].map(|colour| {
         let mut pod = mesh_pod(&json!({ "redirect": {} }), None);

@@ -46,6 +46,14 @@ impl Cluster {
         Some((name, primary.map(|service| service.name.clone())))
     }
 
+    /// The headless Services whose ports lead to the pod's proxy.
+    pub(crate) fn headless(&self, pod: &Workload) -> Vec<&Str> {
+        let exposed = self.exposed_ports(pod).into_keys().collect();
+        let services = self.selecting(pod).into_iter().filter(|service| service.cluster_ips.is_empty());
+        let services = services.filter(|service| redirected(pod, service, &exposed).next().is_some());
+        services.map(|service| &service.name).collect()
+    }
+
     pub(crate) fn is_selected_by(&self, pod: &Workload, service: &str) -> bool {
         self.selecting(pod).iter().any(|selecting| selecting.name == service)
     }
