@@ -29,7 +29,7 @@ fn remove(w: &mut World, kind: EntryKind, name: &str, cas: Option<u64>) -> Comma
 fn all() -> Query {
     Query::ConfigEntries { tenancy: Tenancy::default(), kind: None }
 }
-fn entry(name: &str, body: EntryBody) -> ConfigEntry {
+pub(crate) fn entry(name: &str, body: EntryBody) -> ConfigEntry {
     let mut e = ConfigEntry::new(body.kind(), name);
     e.body = body;
     e
@@ -404,7 +404,7 @@ fn entries_give_a_service_a_virtual_address() {
 }
 
 /// Makes the namespace `shop`.
-fn make_shop(w: &mut World) {
+pub(crate) fn make_shop(w: &mut World) {
     w.apply(Command::NamespaceSet(Box::new(Namespace {
         partition: "default".into(),
         name: "shop".into(),
@@ -413,7 +413,7 @@ fn make_shop(w: &mut World) {
 }
 
 /// Changes an entry as servers of this release do, who look at the entries of all owners.
-fn change(w: &mut World, owner: &Tenancy, mut entry: ConfigEntry) -> CommandResponse {
+pub(crate) fn change(w: &mut World, owner: &Tenancy, mut entry: ConfigEntry) -> CommandResponse {
     entry.tenancy = owner.clone();
     w.apply(Command::ConfigEntrySet { entry: Box::new(entry), cas: None }.renewed())
 }
@@ -483,36 +483,6 @@ fn what_a_gateway_exposes_of_others_is_no_concern_of_its_own_services() {
     // As the first release writes them, which looked at one owner alone.
     put(&mut w, proxy_defaults("tcp"));
     put(&mut w, defaults("web", "tcp"));
-}
-
-#[test]
-fn intentions_are_found_by_their_source_wherever_they_stand() {
-    let mut w = World::default();
-    let shop = Tenancy::new("", "shop");
-    make_shop(&mut w);
-    let from = |name: &str, namespace: &str| IntentionSource {
-        name: name.into(),
-        namespace: namespace.into(),
-        action: "allow".into(),
-        ..Default::default()
-    };
-    let sources = vec![from("web", "shop"), from("web", ""), from("*", "*")];
-    let body = ServiceIntentions { sources, jwt: None, ..Default::default() };
-    change(&mut w, &Tenancy::default(), entry("db", EntryBody::ServiceIntentions(Box::new(body))));
-    let body = ServiceIntentions { sources: vec![from("web", "")], jwt: None, ..Default::default() };
-    change(&mut w, &shop, entry("cart", EntryBody::ServiceIntentions(Box::new(body))));
-    let about = IntentionsAbout::Source;
-    let query = Query::Intentions { tenancy: shop, about, names: vec!["web".into()] };
-    let QueryResult::ConfigEntries(found) = w.read(&query).0 else { panic!("no entries") };
-    let found: Vec<_> = found
-        .iter()
-        .map(|e| match &e.body {
-            EntryBody::ServiceIntentions(b) => (e.name.as_str(), b.sources.len()),
-            _ => panic!("{e:?}"),
-        })
-        .collect();
-    assert_eq!(found, [("db", 2), ("cart", 1)]);
-    assert_eq!(w.store.format(), 2, "the first release could not read these");
 }
 
 /// A splitter whose `ways` shares all go to `next`, each with its own header.
@@ -664,7 +634,7 @@ fn sameness_group(name: &str, peer: &str, default_for_failover: bool) -> ConfigE
 }
 
 /// Applies a write, which must wake a blocked `query`, and returns the new result.
-fn woken(w: &mut World, query: &Query, write: impl FnOnce(&mut World)) -> QueryResult {
+pub(crate) fn woken(w: &mut World, query: &Query, write: impl FnOnce(&mut World)) -> QueryResult {
     let (topics, (_, before)) = (catalog::wake_topics(&w.store, query, false), w.read(query));
     write(w);
     assert!(topics.iter().any(|topic| w.changes.touches(topic)), "{query:?} sleeps on {topics:?}");
@@ -800,45 +770,4 @@ fn request_limits_are_few_and_need_format_3() {
     let before = w.store.request_limits_index();
     remove(&mut w, EntryKind::RequestLimit, "a", None);
     assert!(w.store.request_limits_index() > before);
-}
-
-#[test]
-fn intentions_for_all_namespaces_reach_each_namespace_of_their_partition() {
-    let (mut w, shop, all) = (World::default(), Tenancy::new("", "shop"), Tenancy::new("", "*"));
-    make_shop(&mut w);
-    let deny = |name: &str, precedence| {
-        let (any, action) = (Str::new("*"), "deny".into());
-        let source =
-            IntentionSource { name: any.clone(), namespace: any, action, precedence, ..Default::default() };
-        let body = ServiceIntentions { sources: vec![source], ..Default::default() };
-        entry(name, EntryBody::ServiceIntentions(Box::new(body)))
-    };
-    // The first is in the logs of earlier releases, which refused it.
-    for (owner, entry) in
-        [(&all, deny("*", 4)), (&all, deny("db", 1)), (&Tenancy::new("far", "*"), deny("*", 1))]
-    {
-        assert!(matches!(change(&mut w, owner, entry), CommandResponse::Refused(_)), "{owner:?}");
-    }
-    let count = |result| if let QueryResult::ConfigEntries(found) = result { found.len() } else { panic!() };
-    for about in [
-        IntentionsAbout::Any,
-        IntentionsAbout::Destination,
-        IntentionsAbout::Decision,
-        IntentionsAbout::Source,
-    ] {
-        let query = |tenancy: &Tenancy| Query::Intentions {
-            tenancy: tenancy.clone(),
-            about,
-            names: vec!["db".into(), "web".into()],
-        };
-        assert_eq!(count(woken(&mut w, &query(&shop), |w| drop(change(w, &all, deny("*", 1))))), 1);
-        assert_eq!(count(w.read(&query(&all)).0), 1);
-        assert_eq!(count(w.read(&query(&Tenancy::new("far", "shop"))).0), 0);
-        assert_eq!(w.store.format(), 4);
-        let (tenancy, kind) = (all.clone(), EntryKind::ServiceIntentions);
-        let delete = Command::ConfigEntryDelete { tenancy, kind, name: "*".into(), cas: None }.renewed();
-        assert_eq!(count(woken(&mut w, &query(&shop), |w| drop(w.apply(delete)))), 0);
-        assert!(w.store.format() < 4, "deleting it opens the rollback again");
-    }
-    assert_eq!(w.store.namespaces_of("default"), [Tenancy::default(), shop]);
 }

@@ -5,6 +5,7 @@ mod coordinates;
 mod entries;
 mod export_resources;
 mod indexes;
+mod intentions;
 mod peering;
 mod peering_properties;
 mod prepared;
