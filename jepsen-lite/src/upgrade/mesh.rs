@@ -124,14 +124,14 @@ impl<'a> Mesh<'a> {
         Ok(())
     }
 
-    /// The last lines of the logs of the allowed caller's proxy, the echo service's proxy and their agent, which say why a call failed.
+    /// The last lines of the logs of the allowed caller's proxy, the echo service's proxy and all agents, which say why a call failed.
     pub(super) fn logs(&self) -> String {
         let of_proxy = |name| {
             let log = self.cluster.setup().dir.join(format!("proxy-{name}.log"));
             (name, std::fs::read_to_string(log).unwrap_or_default())
         };
-        let logs =
-            [of_proxy(Caller::Allowed.name()), of_proxy(SERVICE), ("agent", self.cluster.clients[0].log())];
+        let agents = self.cluster.agents().map(|agent| (agent.name.as_str(), agent.log()));
+        let logs = [of_proxy(Caller::Allowed.name()), of_proxy(SERVICE)].into_iter().chain(agents);
         let mut text = String::from("logs:");
         for (name, log) in logs {
             let lines: Vec<_> = log.lines().filter(|line| !line.contains("/svc/denied")).collect();
