@@ -97,5 +97,7 @@ fn servers_return_at_new_addresses() {
 fn a_seed_decides_everything() {
     let (first, second) = (history(FAULTS, 4), history(FAULTS, 4));
     assert!(first.operations.len() > 50, "{first:?}");
-    assert!(first == second, "{first:#?}\n{second:#?}");
+    let [first, second] = [first, second].map(|h| [h.trace, h.operations, h.failures].concat());
+    assert_eq!(first.iter().zip(&second).find(|(a, b)| a != b), None, "the first lines that differ");
+    assert_eq!(first.len(), second.len());
 }

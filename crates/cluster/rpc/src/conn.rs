@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use runtime::{Net, Shutdown, Stream, Tasks};
 use std::{
-    collections::HashMap,
+    collections::BTreeMap,
     future::poll_fn,
     net::{IpAddr, SocketAddr},
     pin::Pin,
@@ -31,7 +31,8 @@ const WRITE_QUEUE: usize = 1024;
 /// How many bytes the writer gathers before it writes.
 const WRITE_GATHER_BYTES: usize = 256 << 10;
 
-type Pending = Arc<Mutex<HashMap<u64, oneshot::Sender<Bytes>>>>;
+/// Ordered by request ID, so that a lost connection fails its calls in the same order in every run of a simulation.
+type Pending = Arc<Mutex<BTreeMap<u64, oneshot::Sender<Bytes>>>>;
 
 /// How long opening a connection may take, and the handshake after it.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
