@@ -20,9 +20,12 @@ const INPUT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Minimum time between rebuilds, which batches changes.
 const BATCH_DELAY: Duration = Duration::from_millis(50);
 
-/// The inputs of one proxy, each with its subscription time.
+/// The inputs of one proxy, each with its subscription time until it is seen to be settled.
+///
+/// Answers arrive at any moment, so an input is marked as settled only before the configuration is built. One that settles later
+/// still counts as missing, and its notification causes the next build.
 #[derive(Default)]
-struct Answers(HashMap<Arc<Input>, (Subscription, Instant)>);
+struct Answers(HashMap<Arc<Input>, (Subscription, Option<Instant>)>);
 
 impl InputSource for Answers {
     fn get(&self, input: &Input) -> Option<Answer> {
@@ -45,11 +48,21 @@ impl Answers {
         self.0.keys().map(|other| &**other).filter(same_identity).find(|other| self.answer(other).is_some())
     }
 
+    fn mark_settled(&mut self) {
+        for (subscription, since) in self.0.values_mut() {
+            since.take_if(|_| subscription.is_settled());
+        }
+    }
+
+    /// The subscription times of the missing inputs.
+    fn missing(&self) -> impl Iterator<Item = Instant> {
+        self.0.values().filter_map(|(_, since)| *since)
+    }
+
     /// The next deadline for a missing input, if any.
     fn awaited(&self) -> Option<Instant> {
-        let missing = self.0.values().filter(|(subscription, _)| !subscription.is_settled());
         let now = Instant::now();
-        missing.map(|(_, since)| *since + INPUT_TIMEOUT).filter(|end| *end > now).min()
+        self.missing().map(|since| since + INPUT_TIMEOUT).filter(|end| *end > now).min()
     }
 }
 
@@ -117,6 +130,7 @@ impl ProxySnapshot {
         let mut agent_context = self.shared.config.agent_context.clone();
         agent_context.default_allow &= !*self.strict.borrow_and_update();
         loop {
+            self.answers.mark_settled();
             let configured = configure(&agent_context, proxy, &self.answers);
             let previous: Vec<Input> = configured
                 .asked
@@ -132,8 +146,8 @@ impl ProxySnapshot {
                 if !self.answers.0.contains_key(input) {
                     let subscription = self.shared.watches.follow(&self.token, input, &self.subscriber);
                     // Another proxy may have asked already.
-                    more |= subscription.answer().is_some();
-                    self.answers.0.insert(subscription.input(), (subscription, Instant::now()));
+                    more |= subscription.is_settled();
+                    self.answers.0.insert(subscription.input(), (subscription, Some(Instant::now())));
                 }
             }
             if let Some(why) =
@@ -166,7 +180,7 @@ impl ProxySnapshot {
         for (kind, name, why) in built.refused.iter().filter(|refused| !logged.contains(refused)) {
             tracing::warn!(proxy = %self.proxy.id, ?kind, %name, "a part of a proxy's configuration is left out: {why}");
         }
-        let missing = self.answers.0.values().filter(|(subscription, _)| !subscription.is_settled()).count();
+        let missing = self.answers.missing().count();
         if missing > 0 {
             tracing::warn!(proxy = %self.proxy.id, missing, "configuring a proxy although some queries have not been answered");
         }

@@ -9,3 +9,4 @@ mod partition_gossip;
 mod peering;
 mod rate_limits;
 mod snapshot_restore;
+mod xds_timing;

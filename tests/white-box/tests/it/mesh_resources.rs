@@ -30,7 +30,7 @@ fn dir() -> PathBuf {
 
 /// The state of two datacenters, without agents.
 #[derive(Default)]
-struct World {
+pub(crate) struct World {
     own: Store,
     other: Store,
     index: u64,
@@ -183,6 +183,12 @@ fn overlay(base: &mut Value, more: &Value) {
 
 /// The configuration that a case is about.
 fn made(case: &Value) -> Result<Resources> {
+    let (world, id) = world_of(case)?;
+    world.configured(id)
+}
+
+/// The state that a case describes, and the ID of its proxy on the node `web`.
+pub(crate) fn world_of(case: &Value) -> Result<(World, &'static str)> {
     let mut world = World::new();
     world.neighbours()?;
     let (service, id) = match case["kind"].as_str() {
@@ -224,7 +230,7 @@ fn made(case: &Value) -> Result<Resources> {
         );
         ensure!(done == CommandResponse::Bool(true), "{entry}: {done:?}");
     }
-    world.configured(id)
+    Ok((world, id))
 }
 
 fn shown(resources: &Resources) -> Value {

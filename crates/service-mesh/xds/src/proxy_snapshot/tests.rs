@@ -111,10 +111,11 @@ async fn a_refused_leaf_falls_back_to_the_previous_one_of_the_same_service() {
     for ask in [leaf("gw", Vec::new()), new.clone(), other.clone()] {
         let (following, subscriber) = follow(&Arc::new(Script::new([])), &ask);
         subscriber.changed.notified().await;
-        answers.0.insert(following.input(), (following, Instant::now()));
+        answers.0.insert(following.input(), (following, Some(Instant::now())));
     }
     assert!(answers.get(&new).is_some() && answers.get(&other).is_none());
     assert_eq!(answers.0[&new].0.leaf_error().as_deref(), Some("too many names"));
+    answers.mark_settled();
     assert_eq!(answers.awaited(), None);
 }
 
