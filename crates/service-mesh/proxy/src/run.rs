@@ -71,6 +71,7 @@ async fn serve(options: Options, settings: Settings) -> Result<(), String> {
 /// Goes by the newest configuration. Ends with what makes the first one unusable.
 async fn follow(client: &Client, who: &Who, proxy: &Proxy) -> String {
     let (mut hash, mut pause, mut problems, mut away) = (None::<String>, RETRY_FIRST, BTreeSet::new(), false);
+    let mut endpoints = Value::Null;
     loop {
         let mut query = client.tenancy();
         query.push(("wait", format!("{}s", WAIT.as_secs())));
@@ -98,7 +99,10 @@ async fn follow(client: &Client, who: &Who, proxy: &Proxy) -> String {
                     tracing::info!("the agent answers again");
                 }
                 pause = RETRY_FIRST;
-                let model = Model::read(&serde_json::from_slice(&body).unwrap_or_default());
+                let mut resources = serde_json::from_slice(&body).unwrap_or_default();
+                keep_endpoints(&mut resources, endpoints);
+                let model = Model::read(&resources);
+                endpoints = resources.get_mut("endpoints").map(Value::take).unwrap_or_default();
                 for problem in model.problems.difference(&problems) {
                     tracing::warn!("not done here: {problem}");
                 }
@@ -133,6 +137,19 @@ async fn follow(client: &Client, who: &Who, proxy: &Proxy) -> String {
     }
 }
 
+/// Keeps the previous endpoints of each cluster for which the agent has none yet, as Envoy does.
+///
+/// The agent omits them while their query is unanswered. A cluster without instances has an empty list instead.
+fn keep_endpoints(resources: &mut Value, previous: Value) {
+    let Value::Object(mut previous) = previous else { return };
+    previous.retain(|name, _| resources["cluster"][name].is_object());
+    if let Some(Value::Object(current)) = resources.get_mut("endpoints") {
+        for (name, endpoints) in previous {
+            current.entry(name).or_insert(endpoints);
+        }
+    }
+}
+
 fn id(registration: &Value) -> &str {
     registration["ID"].as_str().unwrap_or_default()
 }
@@ -154,5 +171,20 @@ async fn heartbeat(client: Arc<Client>, registration: Value) {
             tracing::warn!(%error, "the agent has lost the proxy, and cannot register it");
         }
         tokio::time::sleep(HEARTBEAT).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn unknown_endpoints_are_kept_and_empty_ones_are_not() {
+        let (one, none) = (json!({ "endpoints": [{ "lb_endpoints": [1] }] }), json!({ "endpoints": [] }));
+        let mut resources =
+            json!({ "cluster": { "unknown": {}, "empty": {} }, "endpoints": { "empty": none } });
+        keep_endpoints(&mut resources, json!({ "unknown": one, "empty": one, "removed": one }));
+        assert_eq!(resources["endpoints"], json!({ "unknown": one, "empty": none }));
     }
 }
