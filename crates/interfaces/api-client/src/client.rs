@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{
-    body::Incoming,
+    body::{Body as _, Incoming},
     client::conn::http1::{SendRequest, handshake},
 };
 use hyper_util::rt::TokioIo;
@@ -278,9 +278,7 @@ impl Client {
         let hash = response.headers().get("x-consul-contenthash").and_then(|v| v.to_str().ok());
         let hash = hash.map(str::to_owned);
         let (head, body) = response.into_parts();
-        let body = Limited::new(body, ANSWER_BYTES).collect().await;
-        let body =
-            body.map_err(|e| network(&self.dialer.settings, method, ask, e.to_string(), None))?.to_bytes();
+        let body = read_body(body).await.map_err(|e| network(&self.dialer.settings, method, ask, e, None))?;
         if let Ok(mut idle) = self.idle.lock()
             && idle.len() < IDLE_MAX
         {
@@ -288,4 +286,16 @@ impl Client {
         }
         Ok((next?, Answer { status, index: index.unwrap_or(0), hash, headers: head.headers, body }))
     }
+}
+
+/// Reads a body into one buffer. Collecting its frames first would need twice the memory, in pieces that fragment the heap.
+async fn read_body(body: Incoming) -> Result<Bytes, String> {
+    let mut body = Limited::new(body, ANSWER_BYTES);
+    let mut whole = Vec::with_capacity(usize::try_from(body.size_hint().lower()).unwrap_or(0));
+    while let Some(frame) = body.frame().await {
+        if let Some(data) = frame.map_err(|e| e.to_string())?.data_ref() {
+            whole.extend_from_slice(data);
+        }
+    }
+    Ok(whole.into())
 }
