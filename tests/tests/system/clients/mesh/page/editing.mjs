@@ -14,6 +14,7 @@ export async function editing(t) {
   await moved(t);
   await heldKey(t);
   await intentions(t);
+  await allNamespaces(t);
   await partOfTheKeys(t);
   await namespaces(t);
   await payload(t);
@@ -304,6 +305,30 @@ async function intentions(t) {
   await button('Save');
   await sees('Deny by default');
   assert.equal((await stored()).Action, 'allow');
+}
+
+/** An intention for all namespaces is created, edited and deleted like any other. */
+async function allNamespaces(t) {
+  const { page, goto, sees, button, click, until, OPEN } = t;
+  const entry = () => fetch(new URL('v1/config/service-intentions/*?ns=*', OPEN));
+  const sources = async () => (await (await entry()).json()).Sources.map((s) => [s.Namespace ?? 'default', s.Name, s.Action]);
+  const open = async () => {
+    await click('::-p-aria([name="scout → */*"][role="link"])');
+    await sees('Delete');
+  };
+  await goto('intentions/create');
+  await page.locator('input[name=source]').fill('scout');
+  await page.locator('input[name=destination]').fill('*/*');
+  await button('Save');
+  await open();
+  assert.deepEqual(await sources(), [['default', 'scout', 'allow']]);
+  await page.locator('select[name=action]').fill('deny');
+  await button('Save');
+  await open();
+  assert.deepEqual(await sources(), [['default', 'scout', 'deny']]);
+  await button('Delete');
+  await agree(t);
+  await until('the entry is deleted with its last source', async () => (await entry()).status === 404);
 }
 
 /** Who may not read all keys is told that the file is no copy of all. */
