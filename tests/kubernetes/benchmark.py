@@ -41,11 +41,12 @@ class Kubernetes:
         self.local = threading.local()
 
     def send(self, method: str, path: str, body: Json) -> None:
-        """Creates or patches an object in the benchmark's namespace."""
+        """Reads, creates or patches an object in the benchmark's namespace."""
         if not hasattr(self.local, "connection"):
             self.local.connection = http.client.HTTPSConnection(self.node, 6443, context=self.tls, timeout=60)
         kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
-        self.local.connection.request(method, f"/api/v1/namespaces/{NAMESPACE}/{path}", json.dumps(body), {"Content-Type": kind})
+        payload = None if body is None else json.dumps(body)
+        self.local.connection.request(method, f"/api/v1/namespaces/{NAMESPACE}/{path}", payload, {"Content-Type": kind})
         response = self.local.connection.getresponse()
         text = response.read()
         expect(response.status < 300, f"{method} {path}: {response.status} {text!r}")
@@ -88,6 +89,17 @@ def admission_latencies(release: Release) -> list[float]:
     return sorted(latencies)
 
 
+def lookup_latencies(api: Kubernetes) -> list[float]:
+    """The sorted milliseconds that the API server takes for the two reads of an admission, one after the other."""
+    latencies = []
+    for _ in range(ADMISSIONS):
+        began = time.perf_counter()
+        api.send("GET", "", None)
+        api.send("GET", "serviceaccounts/app-0", None)
+        latencies.append((time.perf_counter() - began) * 1000)
+    return sorted(latencies)
+
+
 def plain_pod() -> Json:
     """A pod that the webhook leaves alone."""
     plain = pod("plain", "app-0", "none")
@@ -119,8 +131,8 @@ def measure(release: Release, pods: int) -> dict[str, str]:
             name = f"app-{number}"
             api.send("POST", "serviceaccounts", account(name))
             api.send("POST", "services", {"metadata": {"name": name}, "spec": {"selector": {"app": name}, "ports": [{"port": 8080}]}})
-        latencies = admission_latencies(release)
-        figures["Admission, median and p99"] = f"{latencies[ADMISSIONS // 2]:.1f} ms, {latencies[ADMISSIONS * 99 // 100]:.1f} ms"
+        for name, latencies in [("Admission", admission_latencies(release)), ("Its two reads from the API server", lookup_latencies(api))]:
+            figures[f"{name}, median and p99"] = f"{latencies[ADMISSIONS // 2]:.1f} ms, {latencies[ADMISSIONS * 99 // 100]:.1f} ms"
 
         def create(number: int) -> None:
             api.send("POST", "pods", pod(f"pod-{number}", f"app-{number % SERVICES}", node))
