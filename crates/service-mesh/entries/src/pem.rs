@@ -146,3 +146,10 @@ fn check_hosts(cert: &X509Certificate<'_>) -> Checked {
     }
     Ok(())
 }
+
+/// Whether a text has one or more PEM blocks, all of which are certificates.
+pub(crate) fn are_certificates(text: &str) -> bool {
+    let is_certificate = |pem: Pem| pem.label == "CERTIFICATE" && pem.parse_x509().is_ok();
+    let mut blocks = Pem::iter_from_buffer(text.as_bytes()).peekable();
+    blocks.peek().is_some() && blocks.all(|pem| pem.is_ok_and(is_certificate))
+}

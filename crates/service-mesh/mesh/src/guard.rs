@@ -29,6 +29,9 @@ pub(crate) const CONNECTIONS: &str = "envoy.filters.network.rbac";
 /// The filter of requests, and what routes say to it.
 pub(crate) const REQUESTS: &str = "envoy.filters.http.rbac";
 
+/// The filter with the `Access` of an API gateway's listener. Its own name keeps the rules of routes from replacing it.
+pub(crate) const LISTENER_ACCESS: &str = "praetor.listener_access";
+
 /// The access control of one filter chain.
 pub(crate) struct Guard {
     plan: Access,

@@ -46,6 +46,8 @@ pub(crate) struct Manager<'a> {
 pub(crate) struct Incoming<'a> {
     pub(crate) mesh: Option<&'a Mesh>,
     pub(crate) via: Via,
+    /// Whether something may read the caller's identity from dynamic metadata.
+    pub(crate) metadata: bool,
 }
 
 /// How the caller of a request is identified.
@@ -97,7 +99,7 @@ pub(crate) fn tcp_proxy(stat_prefix: &str, cluster: &str, logs: Option<&AccessLo
     filter("envoy.filters.network.tcp_proxy", "network.tcp_proxy.v3.TcpProxy", settings)
 }
 
-/// Who calls, out of the header that says it, for filters of users.
+/// Copies the caller's identity from [`XFCC`] to dynamic metadata. Its regular expressions nearly double Envoy's CPU time.
 fn caller_to_metadata() -> Json {
     const REGEX: &str = ".*URI=spiffe://([^/]+.[^/]+)(?:/ap/([^/]+))?/ns/([^/]+)/dc/([^/]+)/svc/([^/;,]+).*";
     let keys = ["trust-domain", "partition", "namespace", "datacenter", "service"];
@@ -128,7 +130,7 @@ impl Manager<'_> {
         let forwards = self.incoming.is_some_and(|i| i.forwards(self.protocol));
         let via = self.incoming.map(|incoming| incoming.via);
         if forwards {
-            filters.push(caller_to_metadata());
+            filters.extend(self.incoming.is_some_and(|i| i.metadata).then(caller_to_metadata));
         } else if via == Some(Via::Gateway) {
             // The rules have read the header; the application must not see it.
             let remove = json!({ "mutations": { "request_mutations": [{ "remove": XFCC }] } });

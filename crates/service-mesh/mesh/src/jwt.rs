@@ -31,7 +31,7 @@ const BASE_INTERVAL: i64 = 1_000_000_000;
 
 /// The filter that verifies tokens.
 pub(crate) const FILTER: &str = "envoy.filters.http.jwt_authn";
-/// The filter that removes a client's own copies of the headers that are set from claims.
+/// The filter that removes a client's own copies of the headers that are set from a token.
 pub(crate) const CLAIM_HEADERS: &str = "praetor.filters.http.claim_headers";
 
 /// Under this name a filter leaves what a verified token says.
@@ -45,7 +45,7 @@ pub(crate) struct Providers {
     pub(crate) writer: Writer,
     /// By folded name.
     verifiers: BTreeMap<Str, Verifier>,
-    /// The headers that are set from claims, also by unusable providers.
+    /// The headers that are set from claims or the payload, also by unusable providers.
     claim_headers: BTreeSet<String>,
 }
 
@@ -131,7 +131,9 @@ impl Providers {
     ) -> Result<(), Refusal> {
         let claim_headers: BTreeSet<_> =
             entry.claims_to_headers.iter().map(|c| c.header.to_ascii_lowercase()).collect();
-        self.claim_headers.extend(claim_headers.iter().cloned());
+        let payload = entry.forwarding.iter().map(|f| f.header_name.to_ascii_lowercase());
+        self.claim_headers
+            .extend(claim_headers.iter().cloned().chain(payload.filter(|name| !name.is_empty())));
         let mut settings = provider(name, entry);
         match KeySet::of(entry)? {
             KeySet::Inline(keys) => settings["local_jwks"] = json!({ "inline_string": keys }),

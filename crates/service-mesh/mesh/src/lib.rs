@@ -51,7 +51,7 @@ pub use built_in::IGNORED_SETTING;
 pub use configure::{Configured, configure};
 pub use input::{AgentContext, Answer, ExposedChecks, Input, InputSource, Proxy, Version};
 pub use kind::Kind;
-pub use plan::access;
+pub use plan::{access, precedence::Precedence};
 pub use pool::ResourcePool;
 pub use resources::{Resource, Resources};
 pub use session::{Heard, Request, Response, Session};

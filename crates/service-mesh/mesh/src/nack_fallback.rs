@@ -5,7 +5,7 @@
 //! that denies everything. Fallbacks are computed from finished resources, only after a NACK.
 
 use crate::{
-    guard::{CONNECTIONS, REQUESTS},
+    guard::{CONNECTIONS, LISTENER_ACCESS, REQUESTS},
     http::XFCC,
     jwt::{CLAIM_HEADERS, FILTER as TOKENS},
     kind::{Kind, ROOTS},
@@ -68,6 +68,11 @@ fn own_rules(of: &Json) -> Option<&Json> {
     of["typed_per_filter_config"].get(REQUESTS)
 }
 
+/// The access rules that a route configuration has for all of its routes.
+fn listener_rules(routes: &Json) -> Option<&Json> {
+    routes["typed_per_filter_config"].get(LISTENER_ACCESS)
+}
+
 /// The access rules of a resource, per entry point; `None` if it has none.
 pub(crate) fn guards(kind: Kind, value: &Json) -> Option<String> {
     let found: Vec<(&Json, Vec<&Json>)> = match kind {
@@ -79,6 +84,7 @@ pub(crate) fn guards(kind: Kind, value: &Json) -> Option<String> {
             hosts
                 .map(|host| (&host["domains"], own_rules(host).into_iter().collect()))
                 .chain(of_routes)
+                .chain(listener_rules(value).map(|rules| (&value["name"], vec![rules])))
                 .collect()
         }
         Kind::Secret | Kind::Cluster | Kind::Endpoints => Vec::new(),
@@ -89,9 +95,9 @@ pub(crate) fn guards(kind: Kind, value: &Json) -> Option<String> {
 
 fn guards_of_chain(chain: &Json) -> (&Json, Vec<&Json>) {
     let is = |filter: &&Json| {
-        filter["name"]
-            .as_str()
-            .is_some_and(|name| [CONNECTIONS, REQUESTS, TOKENS, CLAIM_HEADERS].contains(&name))
+        filter["name"].as_str().is_some_and(|name| {
+            [CONNECTIONS, REQUESTS, LISTENER_ACCESS, TOKENS, CLAIM_HEADERS].contains(&name)
+        })
     };
     let mut out = Vec::new();
     for filter in items(chain, ["filters"; 2]) {
@@ -198,7 +204,9 @@ fn replace(kind: Kind, old: &mut Json, new: &Json) -> Option<()> {
     if kind == Kind::Route {
         // The rules of a gateway's single routes have no certain place in another route configuration.
         let hosts = [&*old, new].into_iter().flat_map(|of| items(of, ["virtual_hosts"; 2]));
-        if hosts.flat_map(|host| items(host, ["routes"; 2])).any(|route| own_rules(route).is_some()) {
+        let of_routes =
+            hosts.flat_map(|host| items(host, ["routes"; 2])).any(|route| own_rules(route).is_some());
+        if of_routes || listener_rules(old).or(listener_rules(new)).is_some() {
             return None;
         }
         let rules = &new["virtual_hosts"][0]["typed_per_filter_config"][REQUESTS];

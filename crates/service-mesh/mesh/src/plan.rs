@@ -2,4 +2,5 @@
 
 pub mod access;
 pub(crate) mod clusters;
+pub(crate) mod precedence;
 pub(crate) mod routes;

@@ -115,7 +115,10 @@ impl Writer {
             Plan::Any(any) => return Condition::any(any.iter().map(|c| self.condition(c))),
             Plan::Not(inner) => return !self.condition(inner),
             Plan::Address(network) => json!({ "direct_remote_ip": range(network) }),
-            Plan::ClientAddress(network) => json!({ "remote_ip": range(network) }),
+            Plan::ClientAddress(network) => {
+                let forms = std::iter::once(*network).chain(mapped(network));
+                return Condition::any(forms.map(|n| Condition::matcher(json!({ "remote_ip": range(&n) }))));
+            }
             Plan::Path(path) => json!({ "url_path": { "path": text(path) } }),
             Plan::Method(methods) => header(":method", &methods.join("|")),
             Plan::Header { name, value, invert } => json!({ "header": some(json!({
@@ -143,6 +146,12 @@ impl Writer {
             }
         })
     }
+}
+
+/// An IPv4 network in the mapped form that a dual-stack proxy writes into `X-Forwarded-For`. Envoy reads that as IPv6.
+fn mapped(network: &IpNet) -> Option<IpNet> {
+    let IpNet::V4(network) = network else { return None };
+    IpNet::new(network.addr().to_ipv6_mapped().into(), network.prefix_len() + 96).ok()
 }
 
 /// The `rules` that allow exactly the requests that meet all of these requirements.

@@ -1,8 +1,13 @@
 //! Resources of a proxy.
 
 use crate::{
-    extensions::Extensions, input::Proxy, kind::Kind, nack_fallback, pool::ResourcePool, settings::Settings,
-    tracing::Tracing,
+    extensions::Extensions,
+    input::Proxy,
+    kind::Kind,
+    nack_fallback,
+    pool::ResourcePool,
+    settings::Settings,
+    tracing::{Tracing, mentions_metadata},
 };
 use serde_json::{Value as Json, json};
 use sha2::{Digest as _, Sha256};
@@ -83,6 +88,8 @@ pub struct Resources {
     /// What users add.
     extensions: Extensions,
     tracing: Tracing,
+    /// Whether the access logs or traces may show dynamic metadata.
+    shows_metadata: bool,
     /// The listener on each address.
     bound: BTreeMap<SocketAddr, Str>,
     /// See [`Self::keep_nothing`].
@@ -104,9 +111,16 @@ impl Resources {
     pub(crate) fn observe(&mut self, service: &NodeService, settings: &Settings, proxy: &Proxy) {
         self.tracing = Tracing::new(self, settings, proxy);
         let logs = service.proxy.as_ref().and_then(|p| p.access_logs.as_deref()).filter(|logs| logs.enabled);
+        let mut formats = logs.iter().flat_map(|logs| [logs.json_format.as_str(), logs.text_format.as_str()]);
+        self.shows_metadata = self.tracing.reads_metadata() || formats.any(mentions_metadata);
         if let Some(Err(why)) = logs.map(entries::proxy::check_access_logs) {
             self.report(Kind::Listener, "AccessLogs", format!("{why}; it is logged as text"));
         }
+    }
+
+    /// Whether anything that users added may read dynamic metadata.
+    pub(crate) fn reads_metadata(&self) -> bool {
+        self.shows_metadata || self.extensions != Extensions::default()
     }
 
     /// Reports a part that is left out of a resource which is otherwise served.

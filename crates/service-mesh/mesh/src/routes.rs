@@ -6,7 +6,7 @@ mod filters;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use callee::Callee;
+pub(crate) use callee::{Callee, HEADER as FAULT_HEADER};
 pub(crate) use caller::Caller;
 pub(crate) use filters::{fault_filter, filters};
 

@@ -24,7 +24,17 @@ pub(crate) struct Tracing {
     provider: Option<Json>,
 }
 
+/// Whether a log format or a setting may refer to metadata, in any of Envoy's spellings.
+pub(crate) fn mentions_metadata(text: &str) -> bool {
+    text.to_ascii_lowercase().contains("metadata")
+}
+
 impl Tracing {
+    /// Whether a custom tag may come from metadata.
+    pub(crate) fn reads_metadata(&self) -> bool {
+        self.settings.as_ref().is_some_and(|settings| mentions_metadata(&settings.to_string()))
+    }
+
     /// Reads both; one that is invalid is reported and left out.
     pub(crate) fn new(out: &mut Resources, settings: &Settings, proxy: &Proxy) -> Self {
         let provider = serde_json::from_str(&proxy.tracer).ok().map(|value| tracer(&value));

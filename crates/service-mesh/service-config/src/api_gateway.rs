@@ -2,9 +2,11 @@
 //!
 //! Nothing of it is stored: it follows from the entries as they are, for whoever reads them and for the gateways alike.
 
+mod external;
 mod jwt;
 mod router;
 
+pub use external::{Externals, host_and_port};
 pub use jwt::{default_jwt, effective_jwt, override_jwt, providers, route_jwt};
 pub use router::{backends, destination, matches, responds, splitter};
 
@@ -58,13 +60,19 @@ struct Route<'a> {
     parents: &'a [ResourceReference],
     hostnames: &'a [Str],
     server_names: &'a [Str],
+    /// Its services and mirrors in the mesh.
     services: Vec<ServiceRef>,
+    externals: Externals<'a>,
+    /// Whether it has a service of any kind, or a rule that needs none.
+    has_target: bool,
     rules: &'a [HttpRule],
 }
 
 impl<'a> Route<'a> {
     fn of(entry: &'a ConfigEntry) -> Option<Self> {
         let (tenancy, name, kind) = (&entry.tenancy, &entry.name, entry.kind());
+        let externals = Externals::of(entry);
+        let in_mesh = |service: &ServiceRef| externals.get(service).is_none();
         match &entry.body {
             EntryBody::HttpRoute(b) => Some(Self {
                 kind,
@@ -74,7 +82,9 @@ impl<'a> Route<'a> {
                 hostnames: &b.hostnames,
                 rules: &b.rules,
                 server_names: &[],
-                services: b.rules.iter().flat_map(backends).collect(),
+                services: b.rules.iter().flat_map(backends).filter(in_mesh).collect(),
+                has_target: b.rules.iter().any(|rule| responds(rule) || backends(rule).next().is_some()),
+                externals,
             }),
             EntryBody::TcpRoute(b) => Some(Self {
                 kind,
@@ -84,7 +94,9 @@ impl<'a> Route<'a> {
                 hostnames: &[],
                 rules: &[],
                 server_names: &b.server_names,
-                services: b.services.iter().map(|s| s.name.clone()).collect(),
+                services: b.services.iter().map(|s| s.name.clone()).filter(in_mesh).collect(),
+                has_target: !b.services.is_empty(),
+                externals,
             }),
             _ => None,
         }
@@ -239,13 +251,14 @@ impl<'a> Bindings<'a> {
 
     /// Why a route cannot be served anywhere, as reason and text.
     fn fault(&self, route: &Route<'_>) -> Option<(&'static str, &'static str)> {
-        if route.services.is_empty() && !route.rules.iter().any(responds) {
+        if !route.has_target {
             return Some(("NoUpstreamServicesTargeted", "route must target at least one upstream service"));
         }
         let protocol =
             |service: &ServiceRef| Str::new(self.view.of(&service.owner(route.tenancy)).protocol(service));
         let is_mixed = |rule: &HttpRule| {
-            backends(rule).map(|service| protocol(&service)).collect::<BTreeSet<_>>().len() > 1
+            let in_mesh = backends(rule).filter(|service| route.externals.get(service).is_none());
+            in_mesh.map(|service| protocol(&service)).collect::<BTreeSet<_>>().len() > 1
         };
         let text =
             if route.services.iter().any(|s| is_http(&protocol(s)) != (route.kind == EntryKind::HttpRoute)) {
@@ -317,6 +330,13 @@ impl<'a> Bindings<'a> {
         out
     }
 
+    fn ignores_priorities(&self, route: &Route<'_>, parent: &ResourceReference) -> bool {
+        let found = self.entries.entry(&parent.owner(route.tenancy), EntryKind::ApiGateway, &parent.name);
+        let Some(EntryBody::ApiGateway(gateway)) = found.map(|entry| &entry.body) else { return false };
+        let mut meant = gateway.listeners.iter().filter(|l| is_meant(parent, &parent.name, l));
+        meant.any(|listener| listener.protocol == "http" && !listener.route_priorities)
+    }
+
     fn of_route(&self, route: &Route<'_>, providers: &[&Str]) -> Vec<Condition> {
         let whole = ResourceReference::default();
         let fault = self.fault(route);
@@ -360,6 +380,13 @@ impl<'a> Bindings<'a> {
             let text = self.missing_provider(&parent.owner(route.tenancy), providers.iter().copied())?;
             Some(condition("ResolvedRefs", false, "JWTProviderNotFound", &text, parent.clone()))
         }));
+        if route.rules.iter().any(|rule| rule.priority != 0) {
+            let text = "Priority has no effect on a listener without RoutePriorities";
+            let ignoring = route.parents.iter().filter(|parent| self.ignores_priorities(route, parent));
+            out.extend(
+                ignoring.map(|parent| condition("Prioritized", false, "NotEnabled", text, parent.clone())),
+            );
+        }
         out
     }
 }

@@ -25,8 +25,12 @@ pub fn needs_http(permission: &IntentionPermission) -> bool {
 
 /// The JWT requirements in the permissions of these sources.
 pub fn jwts(sources: &[IntentionSource]) -> impl Iterator<Item = &IntentionJwt> {
-    let permissions = sources.iter().flat_map(|source| &source.permissions);
-    permissions.flat_map(|p| p.jwt.iter().chain(p.not.iter().filter_map(|not| not.jwt.as_ref())))
+    sources.iter().flat_map(|source| &source.permissions).flat_map(jwts_of)
+}
+
+/// The JWT requirements in one permission.
+pub fn jwts_of(permission: &IntentionPermission) -> impl Iterator<Item = &IntentionJwt> {
+    permission.jwt.iter().chain(permission.not.iter().filter_map(|not| not.jwt.as_ref()))
 }
 
 /// The sources of an entry of `owner` as if its dry run were enforced.

@@ -29,12 +29,15 @@ impl EntryBody {
                     let mut filters = rule.services.iter().map(|s| &s.filters).chain([&rule.filters]);
                     let policy = &rule.filters.policy;
                     filters.any(|f| f.jwt.as_ref().is_some_and(is_extended))
+                        || !rule.filters.access.is_empty()
+                        || rule.priority != 0
+                        || rule.services.iter().any(|s| s.port != 0)
                         || is_extended(&rule.matches)
                         || policy.direct_response.is_some()
                         || policy.redirect.is_some()
                 };
                 // All of them, or a wider rule would take the requests of a restricted one.
-                if b.rules.iter().any(restricts) {
+                if b.rules.iter().any(restricts) || !b.external_services.is_empty() {
                     b.rules.clear();
                 }
             }

@@ -2,7 +2,7 @@
 #![allow(missing_docs, reason = "fields are those of the public API, whose reference explains them")]
 
 use super::{
-    IntentionJwt, IntentionJwtProvider, Nanos, RoutePolicy, ServiceRef,
+    IntentionJwt, IntentionJwtProvider, IntentionPermission, Nanos, RoutePolicy, ServiceRef,
     fields::{fields, record},
 };
 use crate::{
@@ -82,6 +82,8 @@ record!(
         passthrough: bool = "Passthrough" praetor => packed(3),
         /// A plaintext port that redirects to this listener.
         redirect_from: u32 = "RedirectFrom" | "redirect_from" praetor => packed(4),
+        /// Clients whose certificate fails verification are also accepted.
+        accept_untrusted: bool = "AcceptUntrusted" | "accept_untrusted" praetor => optional(5, format = 4),
     }
 );
 record!(
@@ -103,6 +105,10 @@ record!(
     } added {
         /// Trusted proxies in front of the gateway that append to `X-Forwarded-For`.
         trusted_hops: Option<u32> = "TrustedHops" | "trusted_hops" praetor => packed(1),
+        /// The first that matches decides. If there are any, all other clients are denied.
+        access: Vec<IntentionPermission> = "Access" praetor => critical(2, format = 4),
+        /// The `Priority` of rules counts.
+        route_priorities: bool = "RoutePriorities" | "route_priorities" praetor => critical(3, format = 4),
     }
 );
 record!(
@@ -110,6 +116,10 @@ record!(
     ApiGateway {
         listeners: Vec<ApiGatewayListener> = "Listeners" keep,
         status: EntryStatus = "Status" keep,
+    } added {
+        /// The client certificate for external services with TLS.
+        backend_certificate: Option<ResourceReference> = "BackendCertificate" | "backend_certificate" praetor
+            => optional(1, format = 4),
     }
 );
 record!(
@@ -173,6 +183,8 @@ record!(
         jwt: Option<JwtFilter> = "JWT" keep,
     } added {
         policy: Box<RoutePolicy> = "" flat => packed(1),
+        /// As that of a listener. A request must pass both.
+        access: Vec<IntentionPermission> = "Access" praetor => critical(2, format = 4),
     }
 );
 record!(
@@ -216,6 +228,32 @@ record!(
         weight: i64 = "Weight" keep,
         filters: HttpFilters = "Filters" keep,
         response_filters: HttpResponseFilters = "ResponseFilters" keep,
+    } added {
+        /// Selects a named port by the number that a client in the mesh dials.
+        port: u32 = "Port" praetor => critical(1, format = 4),
+    }
+);
+record!(
+    /// TLS to a service outside the mesh.
+    ExternalTls {
+        /// PEM certificates of the trusted CAs. Empty for those of the system.
+        ca: Str = "CA" omit,
+        sni: Str = "SNI" omit,
+        /// DNS names or URIs, of which the certificate must have one. Empty for the SNI.
+        subject_alt_names: Vec<Str> = "SubjectAltNames" | "subject_alt_names" omit,
+    }
+);
+record!(
+    /// A service outside the mesh. Within its route, it hides a mesh service of the same name.
+    ExternalService {
+        name: Str = "Name" keep,
+        /// `HOST:PORT` of each instance.
+        addresses: Vec<Str> = "Addresses" omit,
+        /// Requests are sent with HTTP/2.
+        http2: bool = "HTTP2" omit,
+        tls: Option<ExternalTls> = "TLS" omit,
+        /// It stands for an invalid reference: its requests get 500, and its connections are closed.
+        unresolved: bool = "Unresolved" omit,
     }
 );
 record!(
@@ -225,6 +263,9 @@ record!(
         response_filters: HttpResponseFilters = "ResponseFilters" keep,
         matches: Vec<HttpMatch> = "Matches" keep,
         services: Vec<HttpService> = "Services" keep,
+    } added {
+        /// On a listener with `RoutePriorities`, rules with a higher one are tried first.
+        priority: i64 = "Priority" praetor => optional(1, format = 4),
     }
 );
 record!(
@@ -234,12 +275,18 @@ record!(
         rules: Vec<HttpRule> = "Rules" keep,
         hostnames: Vec<Str> = "Hostnames" keep,
         status: EntryStatus = "Status" keep,
+    } added {
+        external_services: Vec<ExternalService> = "ExternalServices" | "external_services" praetor
+            => critical(1, format = 4),
     }
 );
 record!(
     /// A service behind a TCP route.
     TcpService {
         name: ServiceRef = "Name" flat,
+    } added {
+        /// As that of an [`HttpService`].
+        port: u32 = "Port" praetor => critical(1, format = 4),
     }
 );
 record!(
@@ -251,6 +298,8 @@ record!(
     } added {
         /// SNI values on a passthrough listener. One may start with `*.`.
         server_names: Vec<Str> = "ServerNames" | "server_names" praetor => packed(1),
+        external_services: Vec<ExternalService> = "ExternalServices" | "external_services" praetor
+            => critical(2, format = 4),
     }
 );
 record!(

@@ -1,9 +1,11 @@
 //! The services that an entry sends traffic to.
 
 use super::{
-    ConfigEntry, EntryBody, Failover, FailoverTarget, Redirect, RouteDestination, ServiceRef, Split,
+    ConfigEntry, EntryBody, ExternalService, Failover, FailoverTarget, Redirect, RouteDestination,
+    ServiceRef, Split,
 };
-use std::fmt;
+use crate::names::fold;
+use std::{collections::BTreeSet, fmt};
 
 /// A reference from an entry to a service, as it was written. Empty parts default to those of the entry.
 #[derive(Clone, Copy, Debug)]
@@ -93,7 +95,7 @@ macro_rules! link {
 }
 
 impl ConfigEntry {
-    /// The references to services that the entry sends traffic to, including those in other datacenters and at peers, and those
+    /// The references to mesh services that the entry sends traffic to, including those in other datacenters and at peers, and those
     /// that receive no traffic, such as a split of weight 0.
     pub fn service_links(&self) -> Vec<ServiceLink<'_>> {
         let mut out = Vec::new();
@@ -180,7 +182,25 @@ impl ConfigEntry {
             | EntryBody::RequestLimit(_)
             | EntryBody::FileSystemCertificate(_) => {}
         }
+        let external: BTreeSet<_> = self.body.external_services().iter().map(|s| fold(&s.name)).collect();
+        if !external.is_empty() {
+            out.retain(|to| {
+                !(to.namespace.is_empty() && to.partition.is_empty() && external.contains(&fold(to.service)))
+            });
+        }
         out
+    }
+}
+
+impl EntryBody {
+    /// The services of a gateway's route that are outside the mesh.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "only routes have such services")]
+    pub fn external_services(&self) -> &[ExternalService] {
+        match self {
+            Self::HttpRoute(route) => &route.external_services,
+            Self::TcpRoute(route) => &route.external_services,
+            _ => &[],
+        }
     }
 }
 

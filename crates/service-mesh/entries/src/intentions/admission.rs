@@ -9,7 +9,7 @@ use crate::{
 use pattern::Budget;
 use service_config::permissions::has_conditions;
 use std::collections::BTreeSet;
-use types::entry::{IntentionHttp, IntentionJwt, IntentionSource, ServiceIntentions};
+use types::entry::{IntentionHttp, IntentionJwt, IntentionPermission, IntentionSource, ServiceIntentions};
 
 /// Longest name, namespace or partition of a source, in bytes.
 const SOURCE_NAME_MAX: usize = 512;
@@ -54,20 +54,27 @@ pub(super) fn check_source(budget: &mut Budget, place: &str, source: &IntentionS
             format!("{place}.{key} exceeds maximum length {SOURCE_NAME_MAX}")
         })?;
     }
-    for (j, permission) in source.permissions.iter().enumerate() {
-        let place = format!("{place}.Permissions[{j}]");
-        match permission.jwt.as_ref().filter(|jwt| !jwt.providers.is_empty()) {
-            Some(jwt) => check_claims(&format!("{place}.JWT"), jwt)?,
-            None => ensure(permission.http.is_some() || has_conditions(permission), || {
-                format!("{place}.HTTP is required")
-            })?,
-        }
-        permission.http.iter().try_for_each(|http| check_http(budget, &place, http))?;
-        for (k, not) in permission.not.iter().enumerate() {
-            let place = format!("{place}.Not[{k}]");
-            not.jwt.iter().try_for_each(|jwt| check_claims(&format!("{place}.JWT"), jwt))?;
-            not.http.iter().try_for_each(|http| check_http(budget, &place, http))?;
-        }
+    let mut permissions = source.permissions.iter().enumerate();
+    permissions.try_for_each(|(j, p)| check_permission(budget, &format!("{place}.Permissions[{j}]"), p))
+}
+
+/// Checks the permission at `place`.
+pub(crate) fn check_permission(
+    budget: &mut Budget,
+    place: &str,
+    permission: &IntentionPermission,
+) -> Checked {
+    match permission.jwt.as_ref().filter(|jwt| !jwt.providers.is_empty()) {
+        Some(jwt) => check_claims(&format!("{place}.JWT"), jwt)?,
+        None => ensure(permission.http.is_some() || has_conditions(permission), || {
+            format!("{place}.HTTP is required")
+        })?,
+    }
+    permission.http.iter().try_for_each(|http| check_http(budget, place, http))?;
+    for (k, not) in permission.not.iter().enumerate() {
+        let place = format!("{place}.Not[{k}]");
+        not.jwt.iter().try_for_each(|jwt| check_claims(&format!("{place}.JWT"), jwt))?;
+        not.http.iter().try_for_each(|http| check_http(budget, &place, http))?;
     }
     Ok(())
 }

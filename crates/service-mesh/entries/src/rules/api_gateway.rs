@@ -1,8 +1,10 @@
 //! api-gateway, http-route, tcp-route.
 
+mod access;
+mod external;
 mod policy;
 
-use super::{gateway::one_owner, tls};
+use super::{gateway::one_owner, intention::normalize_permission, tls};
 use crate::{
     fields::{is_hostname, is_http_method, one_line},
     refusal::{Checked, ensure, quote},
@@ -10,7 +12,10 @@ use crate::{
 use std::collections::BTreeSet;
 use types::{
     Str, Tenancy,
-    entry::{ApiGateway, ApiGatewayListener, EntryStatus, HttpMatch, HttpRoute, ResourceReference, TcpRoute},
+    entry::{
+        ApiGateway, ApiGatewayListener, EntryStatus, ExternalService, HttpMatch, HttpRoute,
+        ResourceReference, TcpRoute,
+    },
 };
 
 const INLINE: &str = "inline-certificate";
@@ -23,6 +28,14 @@ pub(super) fn normalize_gateway(owner: &Tenancy, b: &mut ApiGateway) {
         l.protocol = types::names::fold(&l.protocol);
         normalize_references(owner, &mut l.tls.certificates, INLINE);
         l.tls.client_ca = Str::new(l.tls.client_ca.trim_start_matches('\u{feff}'));
+        l.access.iter_mut().for_each(normalize_permission);
+    }
+    normalize_references(owner, b.backend_certificate.as_mut_slice(), INLINE);
+}
+
+fn normalize_external(services: &mut [ExternalService]) {
+    for tls in services.iter_mut().flat_map(|service| &mut service.tls) {
+        tls.ca = Str::new(tls.ca.trim_start_matches('\u{feff}'));
     }
 }
 
@@ -68,6 +81,7 @@ pub(super) fn check_gateway(b: &ApiGateway) -> Checked {
         }
     }
     b.listeners.iter().try_for_each(check_listener)?;
+    b.backend_certificate.iter().try_for_each(|c| check_certificate("BackendCertificate", c))?;
     policy::check_listeners(&b.listeners)
 }
 
@@ -89,14 +103,16 @@ fn check_listener(l: &ApiGatewayListener) -> Checked {
         })?;
         ensure(is_hostname(rest), || format!("host {} must be a valid DNS hostname", quote(&l.hostname)))?;
     }
-    for c in &l.tls.certificates {
-        ensure(c.kind == INLINE || c.kind == FILES, || {
-            format!("unsupported certificate kind: {}, must be '{FILES}' or '{INLINE}'", quote(&c.kind))
-        })?;
-        ensure(!c.name.is_empty(), || "certificate reference must have a name".to_owned())?;
-        check_reference("Certificates", c)?;
-    }
+    l.tls.certificates.iter().try_for_each(|c| check_certificate("Certificates", c))?;
     tls::check(&l.tls.min_version, &l.tls.max_version, &l.tls.cipher_suites)
+}
+
+fn check_certificate(key: &str, c: &ResourceReference) -> Checked {
+    ensure(c.kind == INLINE || c.kind == FILES, || {
+        format!("unsupported certificate kind: {}, must be '{FILES}' or '{INLINE}'", quote(&c.kind))
+    })?;
+    ensure(!c.name.is_empty(), || "certificate reference must have a name".to_owned())?;
+    check_reference(key, c)
 }
 
 fn check_parents(parents: &[ResourceReference]) -> Checked {
@@ -116,7 +132,9 @@ fn check_parents(parents: &[ResourceReference]) -> Checked {
 pub(super) fn normalize_http_route(owner: &Tenancy, b: &mut HttpRoute) {
     b.status = EntryStatus::default();
     normalize_references(owner, &mut b.parents, GATEWAY);
+    normalize_external(&mut b.external_services);
     for rule in &mut b.rules {
+        rule.filters.access.iter_mut().for_each(normalize_permission);
         for m in &mut rule.matches {
             m.method = Str::from(m.method.to_uppercase());
             if m.path.matching.is_empty() {
@@ -146,7 +164,8 @@ pub(super) fn check_http_route(b: &HttpRoute) -> Checked {
         rule.services.iter().try_for_each(|s| one_owner(&s.name))?;
         policy::check_rule(rule, &mut budget).map_err(|why| format!("Rules[{i}].{why}"))?;
     }
-    Ok(())
+    let ports = b.rules.iter().flat_map(|rule| &rule.services).map(|s| (&s.name, s.port));
+    external::check(&b.external_services, true, ports)
 }
 
 fn check_match(m: &HttpMatch) -> Result<(), String> {
@@ -186,11 +205,13 @@ fn check_match(m: &HttpMatch) -> Result<(), String> {
 pub(super) fn normalize_tcp_route(owner: &Tenancy, b: &mut TcpRoute) {
     b.status = EntryStatus::default();
     normalize_references(owner, &mut b.parents, GATEWAY);
+    normalize_external(&mut b.external_services);
 }
 
 pub(super) fn check_tcp_route(b: &TcpRoute) -> Checked {
     ensure(b.services.len() <= 1, || "tcp-route currently only supports one service".to_owned())?;
     b.services.iter().try_for_each(|s| one_owner(&s.name))?;
     policy::check_server_names(&b.server_names)?;
+    external::check(&b.external_services, false, b.services.iter().map(|s| (&s.name, s.port)))?;
     check_parents(&b.parents)
 }

@@ -53,13 +53,15 @@ pub(super) fn normalize(name: &str, owner: &Tenancy, b: &mut ServiceIntentions) 
         if s.source_type.is_empty() {
             s.source_type = Str::new_static("consul");
         }
-        for p in &mut s.permissions {
-            let excluded = p.not.iter_mut().filter_map(|not| not.http.as_mut());
-            p.http.iter_mut().chain(excluded).for_each(|http| upper(&mut http.methods));
-        }
+        s.permissions.iter_mut().for_each(normalize_permission);
     }
     b.sources.sort_by_key(|s| -s.precedence);
     b.dry_run_sources.sort_by_key(|s| -s.precedence);
+}
+
+pub(super) fn normalize_permission(p: &mut IntentionPermission) {
+    let excluded = p.not.iter_mut().filter_map(|not| not.http.as_mut());
+    p.http.iter_mut().chain(excluded).for_each(|http| upper(&mut http.methods));
 }
 
 fn wildcard(place: &str, name: &str) -> Checked {
@@ -141,11 +143,11 @@ fn check_source(place: &str, destination: &str, s: &IntentionSource) -> Checked 
         .try_for_each(|(j, p)| check_permission(&format!("{place}.Permissions[{j}]"), p))
 }
 
-fn check_action(place: &str, action: &str) -> Checked {
+pub(super) fn check_action(place: &str, action: &str) -> Checked {
     ensure(matches!(action, "allow" | "deny"), || format!("{place}.Action must be set to 'allow' or 'deny'"))
 }
 
-fn check_permission(place: &str, p: &IntentionPermission) -> Checked {
+pub(super) fn check_permission(place: &str, p: &IntentionPermission) -> Checked {
     check_action(place, &p.action)?;
     if let Some(jwt) = &p.jwt {
         check_jwt(jwt)?;

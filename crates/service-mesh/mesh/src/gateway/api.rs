@@ -3,11 +3,14 @@
 //! Which route belongs to which listener is decided here, from the entries as they are. Each rule becomes the router of a
 //! service that nobody can call, so that everything behind it is what it is for any other caller.
 
+mod access;
+mod backends;
 mod connections;
+mod external;
 mod referenced;
 mod requests;
 
-use super::{binds, extended};
+use super::{binds, edge::Edge, extended};
 use crate::{
     access_log,
     clusters::Clusters,
@@ -24,7 +27,7 @@ use crate::{
 use connect_ca::CertFacts;
 use referenced::Referenced;
 use serde_json::{Value as Json, json};
-use service_config::api_gateway::{FILES, INLINE, default_jwt, is_attached, override_jwt, route_jwt};
+use service_config::api_gateway::{FILES, INLINE, default_jwt, is_attached, override_jwt};
 use std::collections::{BTreeMap, BTreeSet};
 use types::{
     Str,
@@ -69,6 +72,8 @@ pub(crate) fn api_gateway(
     let settings = Settings::new(proxy.and_then(|p| p.config.as_ref()));
     let gateway = Gateway {
         name,
+        body,
+        edge: Edge::new(&settings),
         clusters: Clusters::of_gateway(around, inputs, &identity, tenancy, &settings),
         referenced: &referenced,
         mesh,
@@ -82,7 +87,7 @@ pub(crate) fn api_gateway(
     // Listeners on one port have the same protocol and hostname, and are served as one.
     let mut ports = BTreeMap::<i64, Vec<&ApiGatewayListener>>::new();
     body.listeners.iter().for_each(|listener| ports.entry(listener.port).or_default().push(listener));
-    let authenticates = gateway.authenticates(body);
+    let authenticates = gateway.authenticates();
     for merged in ports.values() {
         let Some(listener) = merged.iter().min_by_key(|l| l.tls.certificates.is_empty()) else { continue };
         let port = Port { listener, merged };
@@ -98,7 +103,15 @@ pub(crate) fn api_gateway(
             _ => gateway.requests(&mut out, &port).and_then(|way| secured(&mut out, way)),
         };
         match made {
-            Ok(Some(ways)) => gateway.add(&mut out, listener.port, &addresses, &ways),
+            Ok(Some(mut ways)) => {
+                if let Some(guard) =
+                    (listener.protocol == "tcp").then(|| access::of_connections(listener)).flatten()
+                {
+                    let filters = ways.1.iter_mut().filter_map(|chain| chain["filters"].as_array_mut());
+                    filters.filter(|list| !list.is_empty()).for_each(|list| list.insert(0, guard.clone()));
+                }
+                gateway.add(&mut out, listener.port, &addresses, &ways);
+            }
             // Nothing is bound to it, or not all is known.
             Ok(None) => {}
             // The previous listener is not kept, because it may admit more clients.
@@ -124,10 +137,21 @@ type Ways = (String, Vec<Json>, Vec<(Kind, Str)>);
 
 struct Gateway<'a> {
     name: &'a Str,
+    body: &'a ApiGateway,
+    edge: Edge,
     clusters: Clusters<'a>,
     referenced: &'a Referenced,
     mesh: Option<&'a Mesh>,
     logs: Option<&'a AccessLogs>,
+}
+
+/// A certificate that has been added as a secret.
+struct Added<'a> {
+    name: String,
+    /// Refers to the secret.
+    source: Json,
+    /// `None` if it is in a file.
+    pem: Option<&'a str>,
 }
 
 /// The names that a certificate is chosen for: its DNS names, else its common name (RFC 6125).
@@ -136,16 +160,41 @@ fn server_names(facts: CertFacts) -> Vec<String> {
 }
 
 impl Gateway<'_> {
-    /// Whether any listener or route demands a token or a client certificate.
-    fn authenticates(&self, body: &ApiGateway) -> bool {
+    /// Whether any listener or route admits only some clients.
+    fn authenticates(&self) -> bool {
         let demands = |l: &ApiGatewayListener| {
-            !l.tls.client_ca.is_empty() || override_jwt(l).or(default_jwt(l)).is_some()
+            !l.tls.client_ca.is_empty()
+                || !l.access.is_empty()
+                || override_jwt(l).or(default_jwt(l)).is_some()
         };
-        body.listeners.iter().any(demands)
+        self.body.listeners.iter().any(demands)
             || self
                 .referenced
                 .http_routes()
-                .any(|(_, route, _)| route.rules.iter().any(|r| route_jwt(&r.filters).is_some()))
+                .any(|(_, route, _)| route.rules.iter().any(requests::is_restricted))
+    }
+
+    /// Adds a certificate and its key as a secret.
+    fn add_certificate(
+        &self,
+        out: &mut Resources,
+        reference: &ResourceReference,
+    ) -> Result<Added<'_>, String> {
+        let kind = if reference.kind == FILES { FILES } else { INLINE };
+        let owner = reference.owner(self.clusters.tenancy);
+        let Some(certificate) = self.referenced.certificate(&owner, kind, &reference.name) else {
+            return Err(format!("there is no {kind} {:?}", reference.name));
+        };
+        if certificate.certificate.is_empty() || certificate.private_key.is_empty() {
+            return Err(format!("{kind} {:?} lacks Certificate or PrivateKey", reference.name));
+        }
+        let name = format!("{kind}:{}", named(&reference.name, &owner, self.clusters.tenancy, &[]));
+        let source = if kind == FILES { "filename" } else { "inline_string" };
+        let value = json!({ "name": name, "tls_certificate": {
+            "certificate_chain": { source: certificate.certificate.as_str() },
+            "private_key": { source: certificate.private_key.as_str() } } });
+        out.add(Kind::Secret, &name, &value);
+        Ok(Added { source: secret(&name), name, pem: (kind == INLINE).then_some(&certificate.certificate) })
     }
 
     /// Redirects plaintext requests to a listener.
@@ -197,7 +246,10 @@ impl Gateway<'_> {
             let mut socket = self.clusters.identity.to_strangers(Some(&settings), sources, alpn(protocol));
             if !tls.client_ca.is_empty() {
                 // Inline, so that a change of the CAs also drains the connections that they admitted.
-                let trusted = json!({ "trusted_ca": { "inline_string": tls.client_ca.as_str() } });
+                let mut trusted = json!({ "trusted_ca": { "inline_string": tls.client_ca.as_str() } });
+                if tls.accept_untrusted {
+                    trusted["trust_chain_verification"] = "ACCEPT_UNTRUSTED".into();
+                }
                 socket["typed_config"]["common_tls_context"]["validation_context"] = trusted;
                 socket["typed_config"]["require_client_certificate"] =
                     (!tls.client_certificate_optional).into();
@@ -205,35 +257,21 @@ impl Gateway<'_> {
             socket
         };
         let (mut found, mut seen) = (Vec::new(), BTreeMap::<String, u32>::new());
-        let mut used = BTreeSet::new();
+        let (mut used, mut has_files) = (BTreeSet::new(), false);
         for reference in port.merged.iter().flat_map(|listener| &listener.tls.certificates) {
-            let kind = if reference.kind == FILES { FILES } else { INLINE };
-            let owner = reference.owner(self.clusters.tenancy);
-            let Some(certificate) = self.referenced.certificate(&owner, kind, &reference.name) else {
-                return Err(format!("there is no {kind} {:?}", reference.name));
-            };
-            if certificate.certificate.is_empty() || certificate.private_key.is_empty() {
-                return Err(format!("{kind} {:?} lacks Certificate or PrivateKey", reference.name));
-            }
-            let name = named(&reference.name, &owner, self.clusters.tenancy, &[]);
-            if !used.insert((kind, fold(&name))) {
+            let Added { name, source, pem } = self.add_certificate(out, reference)?;
+            if !used.insert(fold(&name)) {
                 continue;
             }
-            let secret_name = format!("{kind}:{name}");
-            let source = if kind == FILES { "filename" } else { "inline_string" };
-            let value = json!({ "name": secret_name, "tls_certificate": {
-                "certificate_chain": { source: certificate.certificate.as_str() },
-                "private_key": { source: certificate.private_key.as_str() } } });
-            out.add(Kind::Secret, &secret_name, &value);
-            let facts =
-                (kind == INLINE).then(|| CertFacts::read_pem(&certificate.certificate).ok()).flatten();
+            has_files |= pem.is_none();
+            let facts = pem.and_then(|pem| CertFacts::read_pem(pem).ok());
             let names: BTreeSet<String> =
                 facts.into_iter().flat_map(server_names).map(|name| name.to_lowercase()).collect();
             names.iter().for_each(|name| *seen.entry(name.clone()).or_default() += 1);
-            found.push((names, secret(&secret_name)));
+            found.push((names, source));
         }
         // Only the gateway can read files and the names in them, so Envoy chooses among all certificates then.
-        if found.len() == 1 || used.iter().any(|(kind, _)| *kind == FILES) {
+        if found.len() == 1 || has_files {
             let all = context(&found.into_iter().map(|(_, source)| source).collect::<Vec<_>>());
             return Ok((name, vec![json!({ "filters": [filter], "transport_socket": all })], children));
         }
@@ -262,7 +300,7 @@ impl Gateway<'_> {
         let inspects = chains.iter().any(|chain| chain.get("filter_chain_match").is_some());
         for address in addresses {
             let name = format!("{name}:{address}:{port}");
-            let value = some(json!({
+            let mut value = some(json!({
                 "name": name,
                 "address": socket(address, port),
                 "traffic_direction": "OUTBOUND",
@@ -270,6 +308,7 @@ impl Gateway<'_> {
                 "listener_filters": inspects.then(|| [tls_inspector()]),
                 "access_log": access_log::of_listener(self.logs),
             }));
+            self.edge.protect(&mut value);
             out.add_with(Kind::Listener, &name, &value, children.clone());
         }
     }

@@ -1,6 +1,6 @@
 //! Ingress gateways: callers outside the mesh reach services in it.
 
-use super::binds;
+use super::{binds, edge::Edge};
 use crate::{
     access_log,
     clusters::{self, Clusters},
@@ -70,6 +70,7 @@ pub(crate) fn ingress(
     let gateway = Gateway {
         clusters: Clusters::of_gateway(around, inputs, &identity, tenancy, &settings),
         caller: Caller { inputs, instance: service, proxy: asks },
+        edge: Edge::new(&settings),
         public: &public,
         body,
         exposed,
@@ -109,6 +110,7 @@ fn hosts(around: &AgentContext, body: &IngressGateway) -> (Vec<Str>, Option<Stri
 struct Gateway<'a> {
     clusters: Clusters<'a>,
     caller: Caller<'a>,
+    edge: Edge,
     /// What clients outside the mesh are shown.
     public: &'a Identity<'a>,
     body: &'a IngressGateway,
@@ -247,7 +249,7 @@ impl Gateway<'_> {
             chains.push(some(json!({ "filters": [filter], "transport_socket": tls })));
         }
         let inspector = chains.len() > 1;
-        let value = some(json!({
+        let mut value = some(json!({
             "name": name,
             "address": bound,
             "traffic_direction": "OUTBOUND",
@@ -255,6 +257,7 @@ impl Gateway<'_> {
             "listener_filters": if inspector { json!([tls_inspector()]) } else { Json::Null },
             "access_log": access_log::of_listener(self.logs),
         }));
+        self.edge.protect(&mut value);
         out.add_with(Kind::Listener, &name, &value, children);
     }
 

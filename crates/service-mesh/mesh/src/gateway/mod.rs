@@ -1,6 +1,7 @@
 //! Gateways between the mesh and what is outside it.
 
 mod api;
+mod edge;
 mod ingress;
 mod mesh;
 mod terminating;

@@ -258,7 +258,11 @@ impl Gateway<'_> {
             ]
             .concat(),
             logs: self.logs,
-            incoming: Some(Incoming { mesh: self.mesh, via: origin.guard.via }),
+            incoming: Some(Incoming {
+                mesh: self.mesh,
+                via: origin.guard.via,
+                metadata: out.reads_metadata(),
+            }),
             fetch_timeout: self.dialing.fetch_timeout.clone(),
         };
         let mut manager = manager.build();

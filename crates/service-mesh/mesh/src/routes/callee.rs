@@ -12,7 +12,7 @@ use serde_json::{Value as Json, json};
 use service_config::View;
 use std::collections::BTreeSet;
 
-const HEADER: &str = "x-praetor-fault";
+pub(crate) const HEADER: &str = "x-praetor-fault";
 
 /// The header value that names a fault. Agents of different releases must agree on it.
 fn label(fault: Fault) -> String {

@@ -355,7 +355,11 @@ impl Public<'_> {
                         .chain(callee.filters())
                         .collect(),
                     logs,
-                    incoming: Some(Incoming { mesh: self.mesh, via: guard.via }),
+                    incoming: Some(Incoming {
+                        mesh: self.mesh,
+                        via: guard.via,
+                        metadata: out.reads_metadata(),
+                    }),
                     fetch_timeout: fetch_timeout(self.settings),
                 };
                 manager.build()

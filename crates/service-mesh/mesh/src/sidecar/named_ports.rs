@@ -93,6 +93,12 @@ impl Clusters<'_> {
         Some(compile(&View::new(&entries, owner), &request).and_then(|chain| to_port(chain, port)))
     }
 
+    /// The name of the port that callers dial by a number, or `""` for the default port; `None` until the instances are known.
+    pub(crate) fn dialed_port(&self, called: Called<'_>, number: u32) -> Option<Str> {
+        let QueryResult::ServiceHealth(sidecars) = &*self.sidecars(called)? else { return None };
+        Some(by_dialed_number(sidecars).remove(&number.into()).unwrap_or_default())
+    }
+
     fn sidecars(&self, called: Called<'_>) -> Option<Arc<QueryResult>> {
         let remote = Some(called.datacenter).filter(|dc| !dc.is_empty() && **dc != self.around.datacenter);
         let query = Query::ServiceHealth {

@@ -1,5 +1,6 @@
 //! The tokens that an API gateway requires. A `JWT` block without providers counts as unset.
 
+use crate::permissions::jwts_of;
 use types::{
     Str,
     entry::{ApiGatewayListener, ApiGatewayPolicy, ConfigEntry, EntryBody, HttpFilters, IntentionJwt},
@@ -52,7 +53,7 @@ pub fn effective_jwt(listener: &ApiGatewayListener, filters: &HttpFilters) -> Op
 /// The providers that a listener names.
 pub(super) fn of_listener(listener: &ApiGatewayListener) -> impl Iterator<Item = &Str> {
     let both = override_jwt(listener).into_iter().chain(default_jwt(listener));
-    both.flat_map(|jwt| &jwt.providers).map(|p| &p.name)
+    both.chain(listener.access.iter().flat_map(jwts_of)).flat_map(|jwt| &jwt.providers).map(|p| &p.name)
 }
 
 /// The providers that an `api-gateway` or an `http-route` names.
@@ -61,7 +62,9 @@ pub fn providers(entry: &ConfigEntry) -> Vec<&Str> {
         EntryBody::ApiGateway(b) => b.listeners.iter().flat_map(of_listener).collect(),
         EntryBody::HttpRoute(b) => {
             let filters = b.rules.iter().flat_map(|rule| &rule.filters.jwt);
-            filters.flat_map(|jwt| &jwt.providers).map(|p| &p.name).collect()
+            let access = b.rules.iter().flat_map(|rule| &rule.filters.access).flat_map(jwts_of);
+            let all = filters.flat_map(|jwt| &jwt.providers).chain(access.flat_map(|jwt| &jwt.providers));
+            all.map(|p| &p.name).collect()
         }
         _ => Vec::new(),
     }

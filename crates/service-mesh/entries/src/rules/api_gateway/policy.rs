@@ -1,13 +1,16 @@
 //! Access and traffic policy of API gateways and their routes.
 
+use super::access;
 use crate::{
     fields::is_hostname,
     intentions::admission,
+    pem,
     proxy::{
         headers::is_host_rewrite,
         route_policy::{Context, check_policy},
     },
     refusal::{Checked, ensure, quote},
+    rules::patterns,
 };
 use pattern::Budget;
 use service_config::api_gateway::{default_jwt, destination, override_jwt, responds, route_jwt};
@@ -18,7 +21,6 @@ use types::{
         ApiGatewayListener, ApiGatewayTls, HttpFilters, HttpRule, IntentionJwt, RouteDestination, RoutePolicy,
     },
 };
-use x509_parser::pem::Pem;
 
 /// Most trusted proxies in front of a listener.
 const LISTENER_HOPS_MAX: u32 = 16;
@@ -26,9 +28,11 @@ const LISTENER_HOPS_MAX: u32 = 16;
 const SERVER_NAMES_MAX: usize = 256;
 
 pub(super) fn check_listeners(listeners: &[ApiGatewayListener]) -> Checked {
+    let mut budget = patterns::entry_budget();
     for (i, l) in listeners.iter().enumerate() {
-        let all =
-            check_listener(l).and_then(|()| listeners.iter().try_for_each(|other| check_pair(l, other)));
+        let all = check_listener(l)
+            .and_then(|()| access::check("Access", &l.access, l.protocol == "http", &mut budget))
+            .and_then(|()| listeners.iter().try_for_each(|other| check_pair(l, other)));
         all.map_err(|why| format!("Listeners[{i}].{why}"))?;
     }
     Ok(())
@@ -46,6 +50,9 @@ fn check_pair(l: &ApiGatewayListener, other: &ApiGatewayListener) -> Checked {
     let settings = [
         ("TLS.ClientCA", a.client_ca == b.client_ca),
         ("TLS.ClientCertificateOptional", a.client_certificate_optional == b.client_certificate_optional),
+        ("TLS.AcceptUntrusted", a.accept_untrusted == b.accept_untrusted),
+        ("Access", l.access == other.access),
+        ("RoutePriorities", l.route_priorities == other.route_priorities),
         ("TLS.Passthrough", a.passthrough == b.passthrough),
         ("TLS.RedirectFrom", a.redirect_from == b.redirect_from),
         ("TrustedHops", l.trusted_hops == other.trusted_hops),
@@ -69,7 +76,11 @@ fn check_listener(l: &ApiGatewayListener) -> Checked {
         ensure(http, || "TrustedHops needs the protocol http".to_owned())?;
         ensure(hops <= LISTENER_HOPS_MAX, || format!("TrustedHops must be at most {LISTENER_HOPS_MAX}"))?;
     }
+    ensure(http || !l.route_priorities, || "RoutePriorities needs the protocol http".to_owned())?;
     let tls = &l.tls;
+    ensure(!tls.accept_untrusted || tls.client_certificate_optional, || {
+        "TLS.AcceptUntrusted needs ClientCertificateOptional".to_owned()
+    })?;
     let terminates = !tls.certificates.is_empty();
     if tls.passthrough {
         ensure(!http, || "TLS.Passthrough needs the protocol tcp".to_owned())?;
@@ -93,9 +104,7 @@ fn check_listener(l: &ApiGatewayListener) -> Checked {
         });
     }
     ensure(terminates, || "TLS.ClientCA needs Certificates".to_owned())?;
-    let is_certificate = |pem: Pem| pem.label == "CERTIFICATE" && pem.parse_x509().is_ok();
-    let mut blocks = Pem::iter_from_buffer(tls.client_ca.as_bytes()).peekable();
-    ensure(blocks.peek().is_some() && blocks.all(|pem| pem.is_ok_and(is_certificate)), || {
+    ensure(pem::are_certificates(&tls.client_ca), || {
         "TLS.ClientCA must consist of PEM certificates".to_owned()
     })
 }
@@ -114,7 +123,7 @@ pub(super) fn check_rule(rule: &HttpRule, budget: &mut Budget) -> Checked {
         ensure(route_jwt(&service.filters).is_none(), || {
             format!("Services[{i}].Filters.JWT is only supported in the filters of the rule")
         })?;
-        ensure(!has_policy(&service.filters), || {
+        ensure(!has_policy(&service.filters) && service.filters.access.is_empty(), || {
             format!("Services[{i}].Filters supports only Consul's filters: set the others on the rule")
         })?;
     }
@@ -130,11 +139,12 @@ pub(super) fn check_rule(rule: &HttpRule, budget: &mut Budget) -> Checked {
     }
     let (filters, jwt) = (&rule.filters, route_jwt(&rule.filters));
     jwt.iter().try_for_each(|jwt| check_jwt("Filters.JWT", jwt))?;
+    access::check("Filters.Access", &filters.access, true, budget)?;
     if responds(rule) {
         ensure(rule.services.is_empty(), || {
             "Services cannot be set with Filters.Redirect or Filters.DirectResponse".to_owned()
         })?;
-    } else if has_policy(filters) || jwt.is_some() {
+    } else if has_policy(filters) || jwt.is_some() || !filters.access.is_empty() {
         ensure(!rule.services.is_empty(), || {
             "Services is required without Filters.Redirect or Filters.DirectResponse".to_owned()
         })?;

@@ -1,17 +1,14 @@
 //! The TCP listeners of an API gateway.
 
 use super::{Gateway, Port, Way, Ways};
-use crate::{clusters, kind::Kind, resources::Resources, settings::Settings};
+use crate::{clusters, http::tcp_proxy, kind::Kind, resources::Resources, settings::Settings};
 use serde_json::{Value as Json, json};
 use service_config::{
-    api_gateway::server_names,
-    chain::{Node, Overrides},
+    api_gateway::{Externals, server_names},
+    chain::Node,
 };
 use std::collections::BTreeMap;
-use types::{
-    Str,
-    entry::{ConfigEntry, ServiceRef},
-};
+use types::entry::{ConfigEntry, TcpService};
 
 impl Gateway<'_> {
     /// The filter of a listener with one route.
@@ -23,9 +20,9 @@ impl Gateway<'_> {
             [one] => one,
             _ => return Err("several tcp-routes want this listener".to_owned()),
         };
-        let Some(service) = route.services.first().map(|s| &s.name) else { return Ok(None) };
+        let Some(service) = route.services.first() else { return Ok(None) };
         let filter = self.to_service(out, entry, service)?;
-        Ok(filter.map(|filter| (service.name.to_string(), filter, Vec::new(), "tcp")))
+        Ok(filter.map(|filter| (service.name.name.to_string(), filter, Vec::new(), "tcp")))
     }
 
     /// A filter chain for each server name. A name that cannot be served is closed, and does not fall to a wider route.
@@ -34,7 +31,7 @@ impl Gateway<'_> {
         for (entry, route) in self.referenced.tcp_routes().filter(|(e, r)| self.is_bound(e, &r.parents, port))
         {
             let Some(service) = route.services.first() else { continue };
-            let filter = self.to_service(out, entry, &service.name).unwrap_or_else(|why| {
+            let filter = self.to_service(out, entry, service).unwrap_or_else(|why| {
                 out.report(Kind::Listener, &port.listener.name, why);
                 None
             });
@@ -61,14 +58,15 @@ impl Gateway<'_> {
         &self,
         out: &mut Resources,
         route: &ConfigEntry,
-        service: &ServiceRef,
+        TcpService { name: service, port, .. }: &TcpService,
     ) -> Result<Option<Json>, String> {
+        if let Some(external) = Externals::of(route).get(service) {
+            // Envoy closes a connection to a cluster that does not exist.
+            let cluster = self.add_external(out, route, external);
+            return Ok(Some(tcp_proxy(&format!("upstream.external.{}", external.name), &cluster, self.logs)));
+        }
         let owner = service.owner(&route.tenancy);
-        let Some(chain) =
-            self.clusters.chain(&owner, service, &Str::default(), &Overrides::default()).transpose()?
-        else {
-            return Ok(None);
-        };
+        let Some(chain) = self.chain_to(&route.tenancy, service, *port).transpose()? else { return Ok(None) };
         self.clusters.add_all(out, &chain, &Settings::default());
         let Some(Node::Resolver(resolver)) = chain.nodes.get(&chain.start) else {
             return Err(format!("{service} speaks {}, which a tcp-route does not route", chain.protocol));

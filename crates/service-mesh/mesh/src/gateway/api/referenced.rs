@@ -29,7 +29,8 @@ impl Referenced {
         for found in [EntryKind::ApiGateway, EntryKind::BoundApiGateway].into_iter().filter_map(entry) {
             let (references, kinds): (Vec<_>, _) = match &found.body {
                 EntryBody::ApiGateway(body) => {
-                    (body.listeners.iter().flat_map(|l| &l.tls.certificates).collect(), CERTIFICATES)
+                    let of_listeners = body.listeners.iter().flat_map(|l| &l.tls.certificates);
+                    (of_listeners.chain(&body.backend_certificate).collect(), CERTIFICATES)
                 }
                 EntryBody::BoundApiGateway(body) => {
                     (body.listeners.iter().flat_map(|l| &l.routes).collect(), ROUTES)

@@ -136,7 +136,7 @@ impl Exports<'_> {
             routes: RoutesFrom::Named(route),
             filters: [&[guard::only_services_of(peer)], filters].concat(),
             logs: self.gateway.logs,
-            incoming: Some(Incoming { mesh: self.mesh, via: Via::Peer }),
+            incoming: Some(Incoming { mesh: self.mesh, via: Via::Peer, metadata: false }),
             fetch_timeout: self.gateway.dialing.fetch_timeout.clone(),
         };
         let mut manager = manager.build();

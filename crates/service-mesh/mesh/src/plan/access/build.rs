@@ -69,6 +69,45 @@ impl Access {
     }
 }
 
+impl Access {
+    /// Plans the `Access` of an API gateway's listener or rule, and the token that a rule requires. Unlike in intentions, the JWT of a
+    /// permission is a condition like any other.
+    pub(crate) fn of_gateway(
+        list: &[IntentionPermission],
+        jwt: Option<&IntentionJwt>,
+        trusted_hops: Option<u32>,
+        issuers: &Issuers,
+    ) -> Self {
+        // The gateway has appended the address of the connection.
+        let trusted_hops = trusted_hops.filter(|hops| *hops > 0).map_or(0, |hops| hops + 1);
+        let chain = Chain { callers: Callers::Plaintext, http: true, port: None, trusted_hops };
+        let planner = Planner { chain, tenancy: &Tenancy::default(), default: false, issuers };
+        let permission = |p: &IntentionPermission| {
+            let all = std::iter::once(planner.matches(p)).chain(p.jwt.iter().map(|jwt| token(issuers, jwt)));
+            Permission { when: Condition::All(all.collect()), allow: p.action == "allow" }
+        };
+        // A provider that cannot verify tokens would keep a denial from matching, and an exclusion from an allow.
+        let unknown =
+            |jwt: &IntentionJwt| jwt.providers.iter().any(|p| !issuers.contains_key(&fold(&p.name)));
+        let in_doubt = |p: &IntentionPermission| match p.action == "allow" {
+            true => p.not.iter().flat_map(|not| &not.jwt).any(unknown),
+            false => p.jwt.iter().any(unknown),
+        };
+        let plan = |p: &IntentionPermission| match in_doubt(p) {
+            true => {
+                let not = p.not.iter().filter(|not| not.jwt.is_none()).cloned().collect();
+                permission(&IntentionPermission { action: "deny".into(), jwt: None, not, ..p.clone() })
+            }
+            false => permission(p),
+        };
+        let decision = Decision::Conditional {
+            token: jwt.map(|jwt| (Str::default(), token(issuers, jwt))),
+            permissions: list.iter().map(plan).collect(),
+        };
+        Self { default: false, rules: vec![Rule { source: Source::Plaintext, decision }] }
+    }
+}
+
 impl Source {
     /// The services that it names.
     pub(crate) fn services(&self) -> Option<&Services> {
@@ -158,7 +197,8 @@ impl Planner<'_> {
         }
     }
 
-    fn permission(&self, permission: &IntentionPermission) -> Vec<Permission> {
+    /// The conditions of a permission, apart from its own JWT.
+    fn matches(&self, permission: &IntentionPermission) -> Condition {
         let allow = permission.action == "allow";
         let mut all = self.conditions(&permission.conditions, permission.http.as_ref(), allow);
         for not in &permission.not {
@@ -166,7 +206,11 @@ impl Planner<'_> {
             excluded.extend(not.jwt.iter().map(|jwt| token(self.issuers, jwt)));
             all.push(!Condition::All(excluded));
         }
-        let when = Condition::All(all);
+        Condition::All(all)
+    }
+
+    fn permission(&self, permission: &IntentionPermission) -> Vec<Permission> {
+        let (allow, when) = (permission.action == "allow", self.matches(permission));
         let jwt = permission.jwt.as_ref().filter(|jwt| !jwt.providers.is_empty());
         match jwt.map(|jwt| token(self.issuers, jwt)) {
             // Without the token, the request must not fall through to a broader permission.
@@ -195,24 +239,45 @@ impl Planner<'_> {
         };
         let mut out = http.map(|http| request(http, helps)).unwrap_or_default();
         out.extend(within(&c.ips, Condition::Address));
-        // Envoy would otherwise believe the client's own `X-Forwarded-For`.
-        let client = if self.chain.trusted_hops == 0 { Condition::Address } else { Condition::ClientAddress };
-        out.extend(within(&c.remote_ips, client));
+        // A condition counts only if it is `certain` to be evaluated as it was meant.
+        let guarded = |condition: Condition, certain: Condition| match helps {
+            true => Condition::All(vec![condition, certain]),
+            false => Condition::Any(vec![condition, !certain]),
+        };
+        out.extend(match self.chain.trusted_hops {
+            // Envoy would otherwise believe the client's own `X-Forwarded-For`.
+            0 => within(&c.remote_ips, Condition::Address),
+            hops => {
+                within(&c.remote_ips, Condition::ClientAddress).map(|c| guarded(c, readable_client(hops)))
+            }
+        });
         if !c.ports.is_empty() {
             let listed = |port: u16| Condition::Constant(c.ports.contains(&port.into()));
             out.push(self.chain.port.map_or_else(in_doubt, listed));
         }
         if !c.hosts.is_empty() {
             let listed = Condition::Any(c.hosts.iter().cloned().map(Condition::Host).collect());
-            out.push(match helps {
-                true => Condition::All(vec![listed, Condition::ValidHost]),
-                false => Condition::Any(vec![listed, !Condition::ValidHost]),
-            });
+            out.push(guarded(listed, Condition::ValidHost));
         }
         let has_certificate = !matches!(self.chain.callers, Callers::Plaintext);
         out.extend(c.mutual_tls.map(|wanted| Condition::Constant(wanted == has_certificate)));
         out
     }
+}
+
+/// Holds unless the client's entry in `X-Forwarded-For`, `hops` from its end, is no bare address. For one with a port, say, Envoy takes
+/// the address of the connection, which is that of a trusted proxy.
+fn readable_client(hops: u32) -> Condition {
+    const ADDRESS: &str =
+        r"(?i:::ffff:)?(?:[0-9]{1,3}\.){3}[0-9]{1,3}|[0-9A-Fa-f]{0,4}(?::[0-9A-Fa-f]{0,4}){2,7}";
+    let later = hops - 1;
+    let mut regex = format!(r"(?:.*,)?[ \t]*(?:{ADDRESS})[ \t]*(?:,[^,]*){{{later}}}");
+    if later > 0 {
+        // Too few entries.
+        regex = format!("{regex}|[^,]*(?:,[^,]*){{0,{}}}", later - 1);
+    }
+    let header = |value| Condition::Header { name: "x-forwarded-for".into(), value, invert: false };
+    Condition::Any(vec![!header(None), header(Some(Text::Regex(regex.into())))])
 }
 
 /// Holds if the request has a verified token from one of the providers, with all claims.

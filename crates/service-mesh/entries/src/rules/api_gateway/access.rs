@@ -1,0 +1,36 @@
+//! The `Access` lists of listeners and rules.
+
+use crate::{
+    intentions::admission,
+    refusal::{Checked, ensure},
+    rules::intention,
+};
+use pattern::Budget;
+use service_config::permissions::{jwts_of, needs_http};
+use types::entry::IntentionPermission;
+
+/// Most items in the `Access` of a listener or rule.
+const ACCESS_RULES_MAX: usize = 1024;
+
+/// `http` says whether the listener parses requests.
+pub(super) fn check(key: &str, list: &[IntentionPermission], http: bool, budget: &mut Budget) -> Checked {
+    ensure(list.len() <= ACCESS_RULES_MAX, || format!("{key} has more than {ACCESS_RULES_MAX} items"))?;
+    for (i, item) in list.iter().enumerate() {
+        let place = format!("{key}[{i}]");
+        if *item == (IntentionPermission { action: item.action.clone(), ..Default::default() }) {
+            intention::check_action(&place, &item.action)?;
+            continue;
+        }
+        ensure(jwts_of(item).all(|jwt| !jwt.providers.is_empty()), || {
+            format!("{place}: JWT.Providers must list providers by name")
+        })?;
+        intention::check_permission(&place, item)?;
+        admission::check_permission(budget, &place, item)?;
+        let mut conditions = item.not.iter().map(|not| &not.conditions).chain([&item.conditions]);
+        ensure(conditions.all(|c| c.ports.is_empty() && c.mutual_tls.is_none()), || {
+            format!("{place}: Ports and MutualTLS do not apply at a gateway")
+        })?;
+        ensure(http || !needs_http(item), || format!("{place}: a tcp listener supports only IPs"))?;
+    }
+    Ok(())
+}

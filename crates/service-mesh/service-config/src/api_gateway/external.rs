@@ -1,0 +1,34 @@
+//! The services of a route that are outside the mesh.
+
+use std::{collections::BTreeMap, net::Ipv6Addr};
+use types::{
+    Str,
+    entry::{ConfigEntry, ExternalService, ServiceRef},
+    names::fold,
+};
+
+/// The `ExternalServices` of a route, by folded name.
+#[derive(Default)]
+pub struct Externals<'a>(BTreeMap<Str, &'a ExternalService>);
+
+impl<'a> Externals<'a> {
+    /// Those of an `http-route` or `tcp-route`.
+    pub fn of(route: &'a ConfigEntry) -> Self {
+        Self(route.body.external_services().iter().map(|service| (fold(&service.name), service)).collect())
+    }
+
+    /// The one that a service or mirror of the route names. A reference with a namespace is always to the mesh.
+    pub fn get(&self, service: &ServiceRef) -> Option<&'a ExternalService> {
+        self.0.get(&fold(service)).copied().filter(|_| !service.names_its_owner())
+    }
+}
+
+/// Splits `HOST:PORT` or `[IPV6]:PORT`.
+pub fn host_and_port(address: &str) -> Option<(&str, u16)> {
+    let (host, port) = address.rsplit_once(':')?;
+    let host = match host.strip_prefix('[') {
+        Some(rest) => rest.strip_suffix(']').filter(|ip| ip.parse::<Ipv6Addr>().is_ok())?,
+        None => Some(host).filter(|host| !host.contains(':'))?,
+    };
+    Some((host, port.parse().ok().filter(|port| *port != 0)?))
+}
