@@ -17,6 +17,7 @@ import access_policy  # noqa: F401
 import api_gateway  # noqa: F401
 import chains  # noqa: F401
 import destination_policy  # noqa: F401
+import gateway_edge  # noqa: F401
 import gateway_policy  # noqa: F401
 import gateways  # noqa: F401
 import inbound_policy  # noqa: F401

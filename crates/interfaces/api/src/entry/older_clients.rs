@@ -25,6 +25,8 @@ const IDENTITIES: [(&str, &[&str]); 9] = [
 ];
 /// Lists in which a lost field could widen access.
 const ACCESS_LISTS: [&str; 5] = ["Sources", "Permissions", "Providers", "VerifyClaims", "Listeners"];
+/// The fields of a gateway's rule whose loss could widen access.
+const RULE_ACCESS: [&str; 2] = ["/Filters/Access", "/Priority"];
 
 /// Removes [`FIELDS_KEY`] from a written entry, and returns whether it asks for [`restore`].
 pub fn take_key(written: &mut ConfigEntry) -> bool {
@@ -104,7 +106,10 @@ fn graft_list(name: &str, full: &[Json], known: &[Json], written: &mut [Json]) -
         let Some(first) = items.iter().find(|i| full.get(**i) != known.get(**i)) else { continue };
         let targets = positions.get(id).map_or(&[][..], Vec::as_slice);
         let unclear = if targets.is_empty() { has_new } else { targets.len() != items.len() };
-        if unclear && ACCESS_LISTS.contains(&name) {
+        let restricts = |i: &usize| {
+            full.get(*i).is_some_and(|item| RULE_ACCESS.iter().any(|path| item.pointer(path).is_some()))
+        };
+        if unclear && (ACCESS_LISTS.contains(&name) || items.iter().any(restricts)) {
             return Err(format!(
                 "{name}[{first}] has fields that this client does not know, and cannot be found in the written list; \
                  use `praetor config write`, or remove the Meta key {FIELDS_KEY:?} to drop them"
@@ -163,6 +168,15 @@ mod tests {
                 to_json(&ConfigEntry { body: kind.sample(), ..ConfigEntry::new(*kind, "web") }, true);
             assert_eq!(rewritten(&stored, |_| {}).unwrap(), stored);
         }
+    }
+
+    #[test]
+    fn a_rule_with_access_cannot_lose_it_with_its_match() {
+        let rule = json!({ "Matches": [{ "Path": { "Value": "/a" } }], "Filters": { "Access": [{ "Action": "deny" }] } });
+        let stored = json!({ "Kind": "http-route", "Name": "web", "Rules": [rule] });
+        let refused =
+            rewritten(&stored, |seen| seen["Rules"][0]["Matches"][0]["Path"]["Value"] = "/b".into());
+        assert!(refused.unwrap_err().starts_with("Rules[0] has fields"));
     }
 
     #[test]

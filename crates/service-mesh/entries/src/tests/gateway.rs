@@ -358,3 +358,48 @@ fn policies_of_api_gateways() {
     // Consul's clients send empty blocks, which older servers must still be able to store.
     assert_eq!(read(&of_service(json!({"JWT": {}}))).unwrap().format(), 1);
 }
+
+#[test]
+fn access_and_external_services() {
+    let listener = |protocol: &str, item: Value| {
+        entry(
+            "api-gateway",
+            json!({"Listeners": [{"Name": "l", "Port": 1, "Protocol": protocol, "Access": [item]}]}),
+        )
+    };
+    let route = |service: Value, external: Value| {
+        entry("http-route", json!({"Rules": [{"Services": [service]}], "ExternalServices": external}))
+    };
+    let external = |fields: Value| route(json!({"Name": "a"}), json!([fields]));
+    check(vec![
+        (listener("http", json!({})), "Listeners[0].Access[0].Action must be set"),
+        (
+            listener("http", json!({"Action": "deny", "IPs": ["10.0.0.0/33"]})),
+            "Listeners[0].Access[0].IPs[0]",
+        ),
+        (listener("http", json!({"Action": "allow", "JWT": {}})), "JWT.Providers must list providers"),
+        (listener("http", json!({"Action": "deny", "Not": [{"Ports": [1]}]})), "do not apply at a gateway"),
+        (listener("tcp", json!({"Action": "deny", "Hosts": ["a"]})), "a tcp listener supports only IPs"),
+        (
+            route(json!({"Name": "a", "Filters": {"Access": [{"Action": "deny"}]}}), json!([])),
+            "set the others on the rule",
+        ),
+        (route(json!({"Name": "a", "Port": 65536}), json!([])), "must be between 1 and 65535"),
+        (
+            route(json!({"Name": "A", "Port": 1}), json!([{"Name": "a"}])),
+            "does not apply to an external service",
+        ),
+        (
+            route(json!({"Name": "a"}), json!([{"Name": "a"}, {"Name": "A"}])),
+            "ExternalServices[1].Name \"A\" occurs",
+        ),
+        (
+            external(json!({"Name": "a", "Addresses": ["[::1]:1", "::1:1"]})),
+            "ExternalServices[0].Addresses[1]",
+        ),
+        (external(json!({"Name": "a", "Addresses": ["a:0"]})), "must be HOST:PORT"),
+        (external(json!({"Name": "a", "TLS": {}})), "TLS needs SNI or SubjectAltNames"),
+        (external(json!({"Name": "a", "TLS": {"SNI": "a", "CA": "x"}})), "TLS.CA must consist of PEM"),
+        (external(json!({"Name": "a", "Unresolved": true, "HTTP2": true})), "Unresolved excludes"),
+    ]);
+}
