@@ -371,7 +371,7 @@ fn access_and_external_services() {
         entry("http-route", json!({"Rules": [{"Services": [service]}], "ExternalServices": external}))
     };
     let external = |fields: Value| route(json!({"Name": "a"}), json!([fields]));
-    check(vec![
+    let cases = [
         (listener("http", json!({})), "Listeners[0].Access[0].Action must be set"),
         (
             listener("http", json!({"Action": "deny", "IPs": ["10.0.0.0/33"]})),
@@ -401,5 +401,9 @@ fn access_and_external_services() {
         (external(json!({"Name": "a", "TLS": {}})), "TLS needs SNI or SubjectAltNames"),
         (external(json!({"Name": "a", "TLS": {"SNI": "a", "CA": "x"}})), "TLS.CA must consist of PEM"),
         (external(json!({"Name": "a", "Unresolved": true, "HTTP2": true})), "Unresolved excludes"),
-    ]);
+    ];
+    for (value, expected) in cases {
+        let found = read(&value).unwrap_err().to_string();
+        assert!(found.contains(expected), "{value}: {found}");
+    }
 }
