@@ -1,6 +1,6 @@
 //! ServiceEntry: destinations outside the mesh.
 
-use super::{Converter, NETWORKING, exported_to, slug};
+use super::{Converter, NETWORKING, exported_to, numbered, slug};
 use crate::{
     cluster::declared_protocol,
     names::Name,
@@ -33,16 +33,6 @@ fn has_instances(object: &Object) -> bool {
     spec.get("workloadSelector").exists() || spec.get("endpoints").items().iter().any(is_other)
 }
 
-/// The name of the destination for each port.
-fn port_names(object: &Object) -> Vec<(Name, Field<'_>)> {
-    let ports = object.spec().get("ports").items();
-    let name = |port: &Field<'_>| match ports.len() {
-        1 => slug(&object.name),
-        _ => format!("{}-{}", slug(&object.name), port.get("number").text()),
-    };
-    ports.iter().map(|port| (Name::new(&object.namespace, &name(port)), port.clone())).collect()
-}
-
 /// An address without its prefix length, if that covers one host.
 fn single_address(text: &str) -> Option<Str> {
     let (address, length) = text.split_once('/').unwrap_or((text, ""));
@@ -72,9 +62,23 @@ fn origination(policy: &Field<'_>, port: u32, host: &str) -> Option<LinkedServic
 impl<'a> Converter<'_, 'a> {
     pub(super) fn read_service_entries(&mut self) {
         for object in self.cx.objects(NETWORKING, "ServiceEntry") {
-            for host in object.spec().get("hosts").strings() {
-                let service = self.cx.host(host, &object.namespace).or_else(|| self.instances_name(object));
-                let service = service.filter(|_| has_instances(object));
+            let has_instances = has_instances(object);
+            for field in object.spec().get("hosts").items() {
+                let Some(host) = field.str() else { continue };
+                if let Some(service) = self.cluster_service(host, object) {
+                    let text = format!("the Service {service} has this name and takes precedence");
+                    // Istio may prefer the ServiceEntry for the callers in its own namespace.
+                    if service.namespace == object.namespace {
+                        field.ignored(text);
+                    } else {
+                        field.differs(text);
+                    }
+                    continue;
+                }
+                let service = has_instances.then(|| {
+                    let own = || Name::new(&object.namespace, &slug(&object.name));
+                    self.cx.host(host, &object.namespace).unwrap_or_else(own)
+                });
                 self.hosts.entry(host.to_ascii_lowercase()).or_insert(Host {
                     service,
                     policy: None,
@@ -84,8 +88,24 @@ impl<'a> Converter<'_, 'a> {
         }
     }
 
-    fn instances_name(&self, object: &Object) -> Option<Name> {
-        has_instances(object).then(|| Name::new(&object.namespace, &slug(&object.name)))
+    /// The Service in the input that a host of a ServiceEntry names.
+    fn cluster_service(&self, host: &str, entry: &Object) -> Option<Name> {
+        self.cx.host(host, &entry.namespace).filter(|name| self.cx.cluster.services.contains_key(name))
+    }
+
+    /// The name of the destination for each port. A Service keeps its name, so that it does not get the ServiceEntry's policies.
+    fn port_names(&self, object: &'a Object) -> Vec<(Name, Field<'a>)> {
+        let ports = object.spec().get("ports").items();
+        let name = |port: &Field<'_>| {
+            let wanted = match ports.len() {
+                1 => slug(&object.name),
+                _ => format!("{}-{}", slug(&object.name), port.get("number").text()),
+            };
+            numbered(&Name::new(&object.namespace, &wanted), |name| {
+                self.cx.cluster.services.contains_key(name)
+            })
+        };
+        ports.iter().map(|port| (name(port), port.clone())).collect()
     }
 
     /// The services that a ServiceEntry becomes.
@@ -94,7 +114,7 @@ impl<'a> Converter<'_, 'a> {
         let hosts = object.spec().get("hosts").strings().into_iter();
         match has_instances(object) {
             true => hosts.filter_map(|host| self.service(host, &object.namespace)).collect(),
-            false => port_names(object).into_iter().map(|(name, _)| name).collect(),
+            false => self.port_names(object).into_iter().map(|(name, _)| name).collect(),
         }
     }
 
@@ -103,8 +123,16 @@ impl<'a> Converter<'_, 'a> {
             let spec = object.spec();
             spec.get("location").word(&["MESH_EXTERNAL", "MESH_INTERNAL"]);
             spec.get("resolution").word(&["NONE", "STATIC", "DNS", "DNS_ROUND_ROBIN", "DYNAMIC_DNS"]);
+            let hosts = spec.get("hosts").strings();
             if !has_instances(object) {
-                port_names(object).into_iter().for_each(|(name, port)| self.write_destination(&name, &port));
+                let is_service = |host: &&str| self.cluster_service(host, object).is_some();
+                if !hosts.is_empty() && hosts.iter().all(is_service) && !spec.get("addresses").exists() {
+                    spec.skip();
+                    continue;
+                }
+                self.port_names(object)
+                    .into_iter()
+                    .for_each(|(name, port)| self.write_destination(&name, &port));
                 continue;
             }
             let names: Vec<_> = self.service_entry_names(&object.id()).iter().map(Name::to_string).collect();
@@ -117,7 +145,7 @@ impl<'a> Converter<'_, 'a> {
     }
 
     /// The hosts or addresses by which a proxy recognizes connections to a port.
-    fn addresses(spec: &Field<'a>, by_name: bool) -> Vec<Str> {
+    fn addresses(&self, spec: &Field<'a>, by_name: bool) -> Vec<Str> {
         let address = |item: &Field<'a>| {
             let address = item.str().and_then(single_address);
             address.or_else(|| item.malformed("a single address; a destination cannot be a range"))
@@ -130,7 +158,10 @@ impl<'a> Converter<'_, 'a> {
         let listed = spec.get("addresses").items();
         let mut out: Vec<Str> = listed.iter().filter_map(address).collect();
         if by_name || listed.is_empty() {
-            out.extend(spec.get("hosts").items().iter().filter_map(host));
+            let is_external = |item: &&Field<'a>| {
+                item.str().is_none_or(|host| self.cluster_service(host, spec.object).is_none())
+            };
+            out.extend(spec.get("hosts").items().iter().filter(is_external).filter_map(host));
         }
         out.sort();
         out.dedup();
@@ -143,7 +174,7 @@ impl<'a> Converter<'_, 'a> {
         let declared = port.get("protocol").str().unwrap_or("TCP").to_ascii_lowercase();
         let protocol = declared_protocol(&declared).unwrap_or("tcp");
         let by_name = protocol != "tcp" || matches!(declared.as_str(), "tls" | "https");
-        let addresses = Self::addresses(&spec, by_name);
+        let addresses = self.addresses(&spec, by_name);
         let Some(number) = port.get("number").u32().filter(|_| !addresses.is_empty() && declared != "udp")
         else {
             return port.lost("it has no TCP port with an address");
@@ -168,7 +199,7 @@ impl<'a> Converter<'_, 'a> {
                     || self.cx.entries.get(EntryKind::ServiceRouter, name).is_some()
             }
         };
-        let name = super::numbered(wanted, is_taken);
+        let name = numbered(wanted, is_taken);
         let defaults = self.cx.entries.defaults(&name, object);
         defaults.protocol = protocol.into();
         defaults.destination =

@@ -301,3 +301,50 @@ fn a_header_with_an_unsafe_operator_is_removed_and_reported() {
     assert_eq!(*found, json!({ "Set": { "x-kept": "a" }, "Remove": ["x-leak"] }));
     assert!(!import.is_equivalent());
 }
+
+fn service(metadata: &str) -> String {
+    document("v1", "Service", metadata, "selector: {app: any}, ports: [{name: http, port: 80}]")
+}
+
+#[test]
+fn a_service_wins_over_a_service_entry_with_its_host() {
+    let with = |metadata: &str, hosts: &str| {
+        let spec = format!("hosts: [{hosts}], ports: [{{number: 80, protocol: HTTP}}]");
+        let routes = "hosts: [web], http: [{route: [{destination: {host: web.default.svc.cluster.local}}]}]";
+        import(&[
+            &service("web"),
+            &networking("ServiceEntry", metadata, &spec),
+            &networking("VirtualService", "web", routes),
+        ])
+    };
+    let import = with("old", "WEB.default.svc.cluster.local");
+    assert!(import.json("service-router", "web")["Routes"][0]["Destination"]["DirectResponse"].is_null());
+    assert!(import.json("service-defaults", "old").is_null());
+    assert_eq!(import.lines(), ["ignored ServiceEntry/old spec.hosts[0]"]);
+
+    let import = with("old, namespace: other", "web.default.svc.cluster.local, web.example");
+    assert_eq!(
+        import.json("service-defaults", "other/old")["Destination"]["Addresses"],
+        json!(["web.example"])
+    );
+    assert_eq!(import.lines(), ["differs ServiceEntry/old spec.hosts[0]"]);
+}
+
+#[test]
+fn a_service_does_not_get_the_policy_of_a_service_entry_with_its_name() {
+    let entry =
+        networking("ServiceEntry", "web", "hosts: [web.example], ports: [{number: 443, protocol: TLS}]");
+    let spec =
+        "targetRefs: [{kind: ServiceEntry, name: web}], rules: [{from: [{source: {namespaces: [shop]}}]}]";
+    let import = import(&[
+        &service("web"),
+        &entry,
+        &document("security.istio.io/v1", "AuthorizationPolicy", "p", spec),
+    ]);
+    assert!(import.json("service-intentions", "web").is_null());
+    assert_eq!(import.json("service-defaults", "web-2")["Destination"]["Port"], 443);
+    assert_eq!(
+        each(&import.json("service-intentions", "web-2")["Sources"], "/Action"),
+        json!(["allow", "deny"])
+    );
+}
