@@ -18,7 +18,8 @@ pub(crate) mod router;
 mod scope;
 mod server;
 mod service_entry;
-mod settings;
+mod sidecar;
+mod telemetry;
 #[cfg(test)]
 pub(crate) mod tests;
 mod virtual_service;

@@ -16,6 +16,8 @@ pub(super) struct MeshConfig {
     pub root: String,
     /// The mesh's trust domain and its aliases.
     pub trust_domains: Vec<String>,
+    /// Whether it may hide services from namespaces that their own `exportTo` includes.
+    pub hides_services: bool,
     /// The proxies in front of the gateways.
     pub trusted_hops: u32,
     /// The addresses of OpenTelemetry tracing providers, by name.
@@ -52,6 +54,7 @@ impl MeshConfig {
         let mut config = Self {
             root: "istio-system".to_owned(),
             trust_domains: vec![LOCAL_DOMAIN.to_owned()],
+            hides_services: false,
             trusted_hops: 0,
             collectors: BTreeMap::new(),
             default_collector: None,
@@ -140,6 +143,9 @@ impl MeshConfig {
                     carried = value
                         .as_object()
                         .is_some_and(|keys| keys.keys().all(|key| key == "discoveryAddress"));
+                }
+                "defaultServiceExportTo" | "discoverySelectors" => {
+                    (self.hides_services, carried) = (true, false);
                 }
                 _ => carried = false,
             }

@@ -49,7 +49,8 @@ pub(crate) fn convert(cx: &mut Context<'_>) {
     let plaintext = converter.peer_authentications(!guards.is_empty() || issuers.iter().next().is_some());
     converter.authorization_policies(guards, &plaintext, &issuers);
     converter.write_gateways();
-    converter.write_service_entries();
+    let destinations = converter.write_service_entries();
+    converter.export_destinations(&destinations, &converter.egress());
     converter.sidecars();
     converter.telemetry();
 }

@@ -1,15 +1,18 @@
 //! ServiceEntry: destinations outside the mesh.
 
+mod export;
+
 use super::{Converter, NETWORKING, exported_to, numbered, slug};
 use crate::{
     cluster::declared_protocol,
     names::Name,
     object::{Field, Object},
 };
+use export::Written;
 use std::net::IpAddr;
 use types::{
     Str,
-    entry::{Destination, EntryKind, IntentionSource, LinkedService},
+    entry::{Destination, EntryBody, EntryKind, IntentionSource, LinkedService},
 };
 
 /// The system's CAs on Debian and Alpine.
@@ -118,7 +121,8 @@ impl<'a> Converter<'_, 'a> {
         }
     }
 
-    pub(super) fn write_service_entries(&mut self) {
+    pub(super) fn write_service_entries(&mut self) -> Vec<Written<'a>> {
+        let mut written = Vec::new();
         for object in self.cx.objects(NETWORKING, "ServiceEntry") {
             let spec = object.spec();
             spec.get("location").word(&["MESH_EXTERNAL", "MESH_INTERNAL"]);
@@ -130,9 +134,8 @@ impl<'a> Converter<'_, 'a> {
                     spec.skip();
                     continue;
                 }
-                self.port_names(object)
-                    .into_iter()
-                    .for_each(|(name, port)| self.write_destination(&name, &port));
+                let ports = self.port_names(object);
+                written.extend(ports.iter().filter_map(|(name, port)| self.write_destination(name, port)));
                 continue;
             }
             let names: Vec<_> = self.service_entry_names(&object.id()).iter().map(Name::to_string).collect();
@@ -142,6 +145,7 @@ impl<'a> Converter<'_, 'a> {
                 names.first().unwrap_or(&object.name)
             ));
         }
+        written
     }
 
     /// The hosts or addresses by which a proxy recognizes connections to a port.
@@ -168,7 +172,7 @@ impl<'a> Converter<'_, 'a> {
         out
     }
 
-    fn write_destination(&mut self, wanted: &Name, port: &Field<'a>) {
+    fn write_destination(&mut self, wanted: &Name, port: &Field<'a>) -> Option<Written<'a>> {
         let (object, spec) = (port.object, port.object.spec());
         port.get("name").skip();
         let declared = port.get("protocol").str().unwrap_or("TCP").to_ascii_lowercase();
@@ -177,7 +181,8 @@ impl<'a> Converter<'_, 'a> {
         let addresses = self.addresses(&spec, by_name);
         let Some(number) = port.get("number").u32().filter(|_| !addresses.is_empty() && declared != "udp")
         else {
-            return port.lost("it has no TCP port with an address");
+            port.lost("it has no TCP port with an address");
+            return None;
         };
         if !by_name && !spec.get("addresses").exists() {
             port.differs("a host is recognized by its TLS server name; for other TCP, list its addresses");
@@ -190,21 +195,18 @@ impl<'a> Converter<'_, 'a> {
             || hosts.iter().filter_map(|name| Some((*name, self.hosts.get(&name.to_ascii_lowercase())?)));
         let tls = known().find_map(|(name, host)| origination(host.policy.as_ref()?, number, name));
         let direct = tls.is_none() && !known().any(|(_, host)| host.routed);
-        // A policy may have named it already, but a Service of the cluster keeps its name.
-        let is_taken = |name: &Name| match self.cx.entries.get(EntryKind::ServiceDefaults, name) {
-            Some(types::entry::EntryBody::ServiceDefaults(other)) if other.destination.is_some() => true,
-            _ => {
-                self.cx.cluster.services.contains_key(name)
-                    || self.cx.entries.get(EntryKind::ServiceResolver, name).is_some()
-                    || self.cx.entries.get(EntryKind::ServiceRouter, name).is_some()
-            }
-        };
-        let name = numbered(wanted, is_taken);
+        let name = self.destination_name(wanted);
+        let destination = Destination { addresses, port: number.into(), direct, ..Default::default() };
         let defaults = self.cx.entries.defaults(&name, object);
-        defaults.protocol = protocol.into();
-        defaults.destination =
-            Some(Destination { addresses, port: number.into(), direct, ..Default::default() });
-        self.admit_callers(&name, object);
+        (defaults.protocol, defaults.destination) = (protocol.into(), Some(destination.clone()));
+        let has_policy = self.cx.entries.get(EntryKind::ServiceIntentions, wanted).is_some();
+        if has_policy && name != *wanted {
+            port.differs(format!(
+                "the intentions of {wanted} may be meant for it, so {name} denies all callers"
+            ));
+            self.admit_callers(&name, Some(&[]), object);
+        }
+        self.admit_callers(&name, exported_to(object).as_deref(), object);
         if !direct {
             let linked = LinkedService { name: name.reference_from("default"), ..tls.unwrap_or_default() };
             self.cx
@@ -215,12 +217,24 @@ impl<'a> Converter<'_, 'a> {
             spec.get("hosts").differs("calls go through a terminating gateway");
             spec.todo(format!("start the gateway: praetor connect envoy -gateway=terminating -register -service {TERMINATING_GATEWAY}"));
         }
+        Some(Written { object, name, protocol, destination, has_policy })
+    }
+
+    /// `wanted`, with a number if it is taken. A policy may have named the destination already, so intentions do not take a name.
+    fn destination_name(&self, wanted: &Name) -> Name {
+        numbered(wanted, |name| match self.cx.entries.get(EntryKind::ServiceDefaults, name) {
+            Some(EntryBody::ServiceDefaults(other)) if other.destination.is_some() => true,
+            _ => {
+                self.cx.cluster.services.contains_key(name)
+                    || self.cx.entries.get(EntryKind::ServiceResolver, name).is_some()
+                    || self.cx.entries.get(EntryKind::ServiceRouter, name).is_some()
+            }
+        })
     }
 
     /// Intentions also govern destinations: admits the namespaces that see the ServiceEntry, whatever `*` says.
-    fn admit_callers(&mut self, name: &Name, object: &'a Object) {
+    fn admit_callers(&mut self, name: &Name, exported: Option<&[&str]>, object: &'a Object) {
         let has = |name: &Name| self.cx.entries.get(EntryKind::ServiceIntentions, name).is_some();
-        let exported = exported_to(object);
         if has(name) || (exported.is_none() && !has(&Name::new(&name.namespace, "*"))) {
             return;
         }
@@ -231,7 +245,7 @@ impl<'a> Converter<'_, 'a> {
             ..IntentionSource::default()
         };
         let sources = &mut self.cx.entries.intentions(name, object).sources;
-        sources.extend(exported.iter().flatten().map(|namespace| source(namespace, "allow")));
+        sources.extend(exported.into_iter().flatten().map(|namespace| source(namespace, "allow")));
         sources.push(source("*", if exported.is_some() { "deny" } else { "allow" }));
     }
 }

@@ -348,3 +348,76 @@ fn a_service_does_not_get_the_policy_of_a_service_entry_with_its_name() {
         json!(["allow", "deny"])
     );
 }
+
+const REGISTRY_ONLY: &str = "outboundTrafficPolicy: {mode: REGISTRY_ONLY}";
+
+#[test]
+fn hidden_services_are_reported() {
+    let report = |root: &str, spec: &str| {
+        import(&[
+            &networking("Sidecar", "all, namespace: istio-system", root),
+            &networking("Sidecar", "s", spec),
+        ])
+        .lines()
+    };
+    assert_eq!(report(REGISTRY_ONLY, "egress: [{hosts: [./*]}]"), ["lost Sidecar/s spec.egress[0].hosts"]);
+    assert_eq!(report("", "egress: [{hosts: [./*]}]"), ["differs Sidecar/s spec.egress[0].hosts"]);
+    assert!(report(REGISTRY_ONLY, "egress: [{hosts: [./*]}, {hosts: ['*/*']}]").is_empty());
+    let private = service("web, annotations: {networking.istio.io/exportTo: .}");
+    assert_eq!(
+        import(&[&private, &networking("Sidecar", "s", "")]).lines(),
+        ["lost Service/web metadata.annotations.networking.istio.io/exportTo"]
+    );
+}
+
+#[test]
+fn a_service_entry_is_copied_to_the_restricted_namespaces_that_see_it() {
+    let entry = |metadata: &str, more: &str| {
+        networking(
+            "ServiceEntry",
+            metadata,
+            &format!("hosts: [pay.example], ports: [{{number: 443, protocol: TLS}}], {more}"),
+        )
+    };
+    let copies = |root: &str, more: &str, other: &str| {
+        let callers = service("till, namespace: a") + &service("till, namespace: b");
+        let root = networking("Sidecar", "all, namespace: istio-system", root);
+        let import = import(&[&callers, &root, &entry("pay, namespace: ext", more), other]);
+        let has_copy = |namespace: &&str| {
+            import.json("service-defaults", &format!("{namespace}/pay-ext"))["Destination"]
+                == json!({ "Addresses": ["pay.example"], "Port": 443, "Direct": true })
+        };
+        let is_reported = import.lines().contains(&"differs ServiceEntry/pay spec.exportTo".to_owned());
+        (["a", "b"].into_iter().filter(has_copy).collect::<String>(), is_reported)
+    };
+    let sidecar = |spec: &str| networking("Sidecar", "s, namespace: a", spec);
+    let hiding = format!("{REGISTRY_ONLY}, egress: [{{hosts: [./*]}}]");
+    let tls = networking("DestinationRule", "pay", "host: pay.example, trafficPolicy: {tls: {mode: SIMPLE}}");
+    let policy = document(
+        "security.istio.io/v1",
+        "AuthorizationPolicy",
+        "p, namespace: ext",
+        "targetRefs: [{kind: ServiceEntry, name: pay}]",
+    );
+    let config = document(
+        "install.istio.io/v1alpha1",
+        "IstioOperator",
+        "i",
+        "meshConfig: {defaultServiceExportTo: [.]}",
+    );
+    for (root, more, other, wanted, is_reported) in [
+        ("", "", "", "", false),
+        ("", "", sidecar(REGISTRY_ONLY).as_str(), "a", false),
+        ("", "", &tls, "", true),
+        (REGISTRY_ONLY, "", "", "ab", true),
+        (REGISTRY_ONLY, "exportTo: [b]", "", "b", false),
+        (REGISTRY_ONLY, "exportTo: [.]", "", "", false),
+        (REGISTRY_ONLY, "", &entry("own, namespace: a", "exportTo: [.]"), "b", true),
+        (REGISTRY_ONLY, "", &sidecar("egress: [{hosts: [./*]}]"), "b", true),
+        (REGISTRY_ONLY, "", &policy, "", true),
+        (REGISTRY_ONLY, "", &config, "", true),
+        (&hiding, "", &sidecar("egress: [{hosts: [ext/*.example]}]"), "a", true),
+    ] {
+        assert_eq!(copies(root, more, other), (wanted.to_owned(), is_reported), "{root}; {more}; {other}");
+    }
+}

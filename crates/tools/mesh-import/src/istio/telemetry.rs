@@ -1,57 +1,10 @@
-//! Sidecar and Telemetry.
+//! Telemetry: access logs and tracing.
 
-use super::{
-    Converter, NETWORKING, decimal,
-    scope::{Scoped, Target, target_refs},
-    superseded,
-};
-use crate::object::{Field, Object};
+use super::{Converter, decimal, scope::target_refs, superseded};
+use crate::object::Field;
 use types::entry::{Decimal, Tracing};
 
 impl<'a> Converter<'_, 'a> {
-    pub(super) fn sidecars(&mut self) {
-        let mut modes = Scoped::<(&'a Object, bool)>::new();
-        for object in self.by_age(NETWORKING, "Sidecar") {
-            let spec = object.spec();
-            for egress in spec.get("egress").items() {
-                egress.get("hosts").ignored("a proxy knows only the services that it may call");
-            }
-            let selector = spec.get("workloadSelector");
-            let Some(policy) = spec.get("outboundTrafficPolicy").present() else {
-                selector.skip();
-                continue;
-            };
-            let restricts = policy.get("mode").word(&["REGISTRY_ONLY", "ALLOW_ANY"]) != Some("ALLOW_ANY");
-            let mut scope = self.scope(&selector, "labels");
-            if scope.iter().any(|(_, whole)| !whole) {
-                policy.differs(
-                    "it applies to all pods of a service if it restricts them, and otherwise to none",
-                );
-                scope.retain(|(_, whole)| *whole || restricts);
-            }
-            for (target, _) in &scope {
-                match (target, modes.at(target).first()) {
-                    (_, Some(((winner, _), _))) => superseded(&policy, winner),
-                    (Target::Mesh, _) if restricts => {
-                        self.cx.entries.mesh(object).transparent_proxy.mesh_destinations_only = true;
-                    }
-                    (Target::Namespace(_), _) => {
-                        policy.differs("it applies only to the Services in the input");
-                    }
-                    _ => {}
-                }
-            }
-            scope.retain(|(target, _)| *target != Target::Mesh);
-            modes.insert(scope, &(object, restricts));
-        }
-        for service in self.covered(&modes) {
-            if let Some(&((object, restricts), _)) = modes.of_service(&service).next() {
-                self.declare_protocol(&service, object);
-                self.cx.entries.defaults(&service, object).mesh_destinations_only = Some(restricts);
-            }
-        }
-    }
-
     pub(super) fn telemetry(&mut self) {
         let mut winner = None;
         for object in self.by_age("telemetry.istio.io", "Telemetry") {
