@@ -12,7 +12,7 @@ mod services;
 mod tests;
 
 use crate::{
-    Context,
+    Context, Level, Note,
     names::Name,
     object::{APP_MESH_GROUP as GROUP, Field, Object},
 };
@@ -32,7 +32,7 @@ type Allowed<'a> = BTreeMap<Name, BTreeMap<Name, &'a Object>>;
 
 /// Converts the objects of App Mesh.
 pub(crate) fn convert(cx: &mut Context<'_>) {
-    meshes(cx);
+    let is_open = meshes(cx);
     let (mut names, mut allowed) = (ServiceNames::default(), Allowed::new());
     let nodes = nodes::convert(cx, &mut names);
     let services = services::convert(cx, &nodes, &mut names);
@@ -57,10 +57,23 @@ pub(crate) fn convert(cx: &mut Context<'_>) {
     }
     injection(cx);
     cx.note("callers without a proxy are refused; set MutualTLSMode = \"permissive\" on services that the old mesh still calls");
-    cx.note("backends are the only allowed calls only with default_intention_policy = \"deny\"");
+    if !is_open && !nodes.all.is_empty() {
+        // A deny for all other callers would also stop the services of the cluster that are not in the input.
+        let text = "nodes can also call services that are not their backends, unless default_intention_policy is \"deny\"";
+        cx.notes.push(differs("VirtualNode", "spec.backends", text));
+        if Directory::new(cx, "Mesh").objects.is_empty() {
+            let text = "no mesh is in the input, so destinations outside the mesh stay reachable; add it";
+            cx.notes.push(differs("Mesh", "spec.egressFilter", text));
+        }
+    }
     if nodes.all.iter().any(|node| !node.subset.is_empty()) {
         cx.note("subsets select by Service.Meta, so instances need their Cloud Map attributes as metadata or pod labels");
     }
+}
+
+/// A difference that concerns all objects of a kind.
+fn differs(kind: &str, field: &str, text: &str) -> Note {
+    Note { object: kind.to_owned(), field: field.to_owned(), ..Note::general(Level::Differs, text) }
 }
 
 /// An object's `spec`, without the fields that only identify it or its pods.
@@ -101,7 +114,8 @@ fn share<T: Default + PartialEq>(slot: &mut T, value: T, field: &Field<'_>) {
     }
 }
 
-fn meshes(cx: &mut Context<'_>) {
+/// Returns whether all meshes are known to let nodes call more than their backends.
+fn meshes(cx: &mut Context<'_>) -> bool {
     let mut open = Vec::new();
     let meshes = Directory::new(cx, "Mesh").objects;
     for mesh in &meshes {
@@ -121,6 +135,7 @@ fn meshes(cx: &mut Context<'_>) {
             filter.differs("another mesh in the input drops egress, which now applies to all services");
         });
     }
+    !meshes.is_empty() && open.len() == meshes.len()
 }
 
 fn ip_preference(parent: &Field<'_>) {

@@ -80,7 +80,13 @@ fn unread_and_malformed_fields_are_lost() {
     );
     let lost = ["spec.backends", "spec.future", "spec.listeners[0].portMapping.tls"]
         .map(|field| format!("lost VirtualNode/a {field}"));
-    assert_eq!(import.lines(), [&lost[..], &["lost in.yaml:15".into(), "ignored ConfigMap".into()]].concat());
+    let rest = [
+        "lost in.yaml:15",
+        "differs Mesh spec.egressFilter",
+        "differs VirtualNode spec.backends",
+        "ignored ConfigMap",
+    ];
+    assert_eq!(import.lines(), [&lost[..], &rest.map(str::to_owned)].concat());
 }
 
 #[test]

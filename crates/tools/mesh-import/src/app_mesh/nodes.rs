@@ -128,7 +128,7 @@ pub(super) fn convert<'a>(cx: &mut Context<'a>, names: &mut ServiceNames) -> Nod
                 cx.entries.resolver(&service, object).subsets.insert(subset.clone(), filter);
             } else if !attributes.is_empty() {
                 spec.at("serviceDiscovery.awsCloudMap.attributes")
-                    .ignored("no other node has different ones, so all instances of the service are used");
+                    .differs("no other node has different ones, so instances without them also get traffic");
             }
             let (service, protocol) = (service.clone(), Str::default());
             let mut node = Node {

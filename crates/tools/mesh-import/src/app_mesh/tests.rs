@@ -40,6 +40,7 @@ fn to(targets: &[(&str, u32)]) -> String {
 fn shop(routes: &[String], more: &str) -> Import {
     let routes = routes.iter().map(|route| format!("{{{route}}}")).collect::<Vec<_>>().join(", ");
     let objects = [
+        object("Mesh", "m", "egressFilter: {type: ALLOW_ALL}"),
         object(
             "VirtualRouter",
             "r",
@@ -234,7 +235,7 @@ fn nodes_of_different_meshes_never_share_an_identity() {
     );
     let names: Vec<_> = import.entries.iter().map(|imported| imported.entry.name.as_str()).collect();
     assert_eq!(names, ["db", "db-test-local"]);
-    assert_eq!(import.lines(), ["todo VirtualNode/db spec.serviceDiscovery", "ignored VirtualNode/db"]);
+    assert_eq!(import.lines()[2..], ["todo VirtualNode/db spec.serviceDiscovery", "ignored VirtualNode/db"]);
 }
 
 #[test]
@@ -281,4 +282,13 @@ fn a_gateway_listener_keeps_its_tls_or_is_left_out() {
     let certificates = json!([{"Kind": "inline-certificate", "Name": "edge-8088"}]);
     assert_eq!(with("").json("api-gateway", "edge")["Listeners"][0]["TLS"]["Certificates"], certificates);
     assert!(with("validation: {trust: {}}").json("api-gateway", "edge").is_null());
+}
+
+#[test]
+fn restrictions_that_depend_on_the_cluster_are_reported() {
+    let report = |mesh: &str| run(Source::AppMesh, &(node("a", "http", "", "") + mesh)).lines();
+    let backends = "differs VirtualNode spec.backends";
+    assert_eq!(report(""), ["differs Mesh spec.egressFilter", backends]);
+    assert_eq!(report(&object("Mesh", "m", "")), ["differs Mesh/m spec.egressFilter", backends]);
+    assert!(report(&object("Mesh", "m", "egressFilter: {type: ALLOW_ALL}")).is_empty());
 }
