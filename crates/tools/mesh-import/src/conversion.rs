@@ -17,10 +17,8 @@ use std::collections::BTreeMap;
 pub fn convert(source: Source, files: &[InputFile], options: &Options) -> Result<Import, InputError> {
     let (objects, notes) = input::read(files)?;
     let sources: Vec<Source> = objects.iter().filter_map(|object| Source::of_group(&object.group)).collect();
-    match (sources.first(), sources.contains(&source)) {
-        (Some(Source::Istio), false) => return Err(InputError::OtherSource("istio")),
-        (Some(Source::AppMesh), false) => return Err(InputError::OtherSource("appmesh")),
-        _ => {}
+    if let Some(other) = sources.first().filter(|_| !sources.contains(&source)) {
+        return Err(InputError::OtherSource(other.subcommand()));
     }
     let cluster = Cluster::new(&objects);
     let namespaces = objects.iter().map(|object| object.namespace.as_str());
@@ -56,6 +54,7 @@ pub fn convert(source: Source, files: &[InputFile], options: &Options) -> Result
     let mut import = Import {
         entries,
         notes: Vec::new(),
+        source,
         service_ports: cluster.services.iter().filter_map(port).collect(),
     };
     import.report(notes);

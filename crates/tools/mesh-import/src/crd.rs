@@ -4,7 +4,7 @@ mod gateways;
 mod routes;
 
 use crate::{
-    Import, Level, Note,
+    Import, Level, Note, Source,
     names::Name,
     output::{
         fingerprint,
@@ -21,6 +21,8 @@ use types::{
 
 const CONSUL: &str = "consul.hashicorp.com";
 const GATEWAY_API: &str = "gateway.networking.k8s.io";
+/// The label by which `kubectl apply --prune` finds the objects of an earlier import. Its value is the subcommand.
+const IMPORTED_FROM: &str = "consul.hashicorp.com/imported-from";
 
 /// The YAML of each entry, which is empty if it has none, and what the objects cannot hold.
 pub(crate) fn render(import: &Import) -> (Vec<String>, Vec<Note>) {
@@ -50,6 +52,7 @@ pub(crate) fn render(import: &Import) -> (Vec<String>, Vec<Note>) {
 
 /// What the objects of one entry need to know about the others.
 struct Index<'a> {
+    source: Source,
     service_ports: &'a BTreeMap<Name, u32>,
     /// For each gateway, the namespaces of its routes.
     route_namespaces: BTreeMap<Name, BTreeSet<&'a str>>,
@@ -62,8 +65,13 @@ impl<'a> Index<'a> {
     #[expect(clippy::wildcard_enum_match_arm, reason = "only gateways and routes refer to each other")]
     fn new(import: &'a Import) -> Self {
         let (route_namespaces, gateways, text_prefixes) = Default::default();
-        let mut index =
-            Self { service_ports: &import.service_ports, route_namespaces, gateways, text_prefixes };
+        let mut index = Self {
+            source: import.source,
+            service_ports: &import.service_ports,
+            route_namespaces,
+            gateways,
+            text_prefixes,
+        };
         for entry in import.entries.iter().map(|imported| &imported.entry) {
             let namespace = entry.tenancy.namespace();
             let parents = match &entry.body {
@@ -153,7 +161,9 @@ impl Writer<'_> {
     fn add_object(&mut self, api_version: &str, kind: &str, name: &Name, mut content: Json) {
         (content["apiVersion"], content["kind"]) = (api_version.into(), kind.into());
         let namespace = (name.namespace != DEFAULT).then_some(name.namespace.as_str());
-        content["metadata"] = compact(json!({ "name": object_name(&name.name), "namespace": namespace }));
+        let labels = json!({ IMPORTED_FROM: self.index.source.subcommand() });
+        content["metadata"] =
+            compact(json!({ "name": object_name(&name.name), "namespace": namespace, "labels": labels }));
         self.objects.push(content);
     }
 

@@ -46,6 +46,14 @@ pub enum Source {
 }
 
 impl Source {
+    /// The subcommand of `import` that converts it.
+    fn subcommand(self) -> &'static str {
+        match self {
+            Self::Istio => "istio",
+            Self::AppMesh => "appmesh",
+        }
+    }
+
     /// The mesh that an API group belongs to.
     fn of_group(group: &str) -> Option<Self> {
         match group {
@@ -80,6 +88,7 @@ pub struct Import {
     pub entries: Vec<Imported>,
     /// The report, sorted.
     pub notes: Vec<Note>,
+    source: Source,
     /// A port of each Kubernetes Service in the input.
     service_ports: BTreeMap<Name, u32>,
 }

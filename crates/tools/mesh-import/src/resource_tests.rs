@@ -114,6 +114,20 @@ fn exposed<'a>(entries: impl Iterator<Item = &'a ConfigEntry>) -> BTreeSet<Strin
     out
 }
 
+/// Asserts that the documented command selects an object, and deletes it once it is stale, unless it is a Secret.
+fn assert_prunable(source: Source, object: &Value) {
+    let guide = include_str!("../../../../docs/from-istio-and-app-mesh.md");
+    let command = guide.split("```").find(|block| block.contains("--prune-allowlist=")).unwrap();
+    let label = command.split_once(" -l ").unwrap().1.split_once('=').unwrap().0;
+    assert_eq!(object["metadata"]["labels"][label], source.subcommand(), "{object}");
+    let [version, kind] = ["apiVersion", "kind"].map(|key| object[key].as_str().unwrap());
+    let lists = |line: &str| {
+        line.contains(&format!("{version}/"))
+            && line.split(|c: char| !c.is_alphanumeric()).any(|word| word == kind)
+    };
+    assert_eq!(command.lines().any(lists), kind != "Secret", "{version}/{kind}");
+}
+
 fn round_trip(source: Source, input: &str) -> Import {
     let files = [InputFile { name: "in.yaml".into(), bytes: input.into() }];
     let mut import = crate::convert(source, &files, &Options::default()).unwrap();
@@ -130,6 +144,7 @@ fn round_trip(source: Source, input: &str) -> Import {
             entries::prepare(&mut entry).unwrap();
             assert_eq!((read.name, read.tenancy, read.body), (entry.name, entry.tenancy, entry.body));
         }
+        documents.iter().for_each(|document| assert_prunable(source, document));
         objects.extend(documents);
     }
     let snapshot = settled(&objects);

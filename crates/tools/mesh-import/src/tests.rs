@@ -14,7 +14,7 @@ fn printed(files: &[InputFile]) -> Result<String, String> {
 
 fn import_of(entries: &[&str]) -> Import {
     let entries = entries.iter().map(|hcl| Imported { entry: entry(hcl), origins: Vec::new() }).collect();
-    Import { entries, notes: Vec::new(), service_ports: Default::default() }
+    Import { entries, notes: Vec::new(), source: Source::Istio, service_ports: Default::default() }
 }
 
 #[test]
