@@ -65,6 +65,10 @@ fn is_name(text: &str) -> bool {
         && text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b"-.".contains(&b))
 }
 
+fn principal(Name { namespace, name }: &Name) -> String {
+    format!("{LOCAL_DOMAIN}/ns/{namespace}/sa/{name}")
+}
+
 fn account(namespace: &str, name: &str) -> Set {
     if is_name(namespace) && is_name(name) { Set::Account(Name::new(namespace, name)) } else { Set::Nobody }
 }
@@ -138,14 +142,38 @@ impl Pattern {
             (Set::Account(_) | Set::Namespace(_), _) => false,
             (Set::Namespaces(pattern), Peer::Account(account)) => glob_matches(pattern, &account.namespace),
             (Set::Namespaces(pattern), Peer::Namespace(namespace)) => glob_matches(pattern, namespace),
-            (Set::Principals(pattern, _), Peer::Account(Name { namespace, name })) => {
-                glob_matches(pattern, &format!("{LOCAL_DOMAIN}/ns/{namespace}/sa/{name}"))
+            (Set::Principals(pattern, _), Peer::Account(account)) => {
+                glob_matches(pattern, &principal(account))
             }
             (Set::Principals(_, Some(wanted)), Peer::Namespace(namespace)) if wanted != namespace => false,
             (Set::Principals(_, Some(_)), Peer::Other) => false,
             (Set::Namespaces(_) | Set::Principals(..), _) => return None,
         };
         (self.is_local || !matches).then_some(matches)
+    }
+}
+
+/// Names by a text, for the patterns `prefix*` and `*suffix`.
+#[derive(Default)]
+pub(super) struct GlobIndex {
+    forward: BTreeMap<Vec<u8>, Vec<Name>>,
+    backward: BTreeMap<Vec<u8>, Vec<Name>>,
+}
+
+impl GlobIndex {
+    fn insert(&mut self, text: &str, name: &Name) {
+        self.forward.entry(text.into()).or_default().push(name.clone());
+        self.backward.entry(text.bytes().rev().collect()).or_default().push(name.clone());
+    }
+
+    pub fn matching(&self, pattern: &str) -> impl Iterator<Item = &Name> + use<'_> {
+        let (map, start): (_, Vec<u8>) = match pattern.strip_prefix('*') {
+            Some(suffix) => (&self.backward, suffix.bytes().rev().collect()),
+            None => (&self.forward, pattern.strip_suffix('*').unwrap_or(pattern).into()),
+        };
+        map.range(start.clone()..)
+            .take_while(move |(text, _)| text.starts_with(&start))
+            .flat_map(|(_, names)| names)
     }
 }
 
@@ -158,12 +186,18 @@ pub(super) struct Directory {
     pub services: BTreeMap<Name, BTreeSet<Name>>,
     /// Services that are in another namespace than their accounts, such as gateways. A namespace's wildcard misjudges them.
     pub displaced: BTreeSet<Name>,
-    pub namespaces: BTreeSet<String>,
+    /// The services by the principals of their accounts.
+    pub by_principal: GlobIndex,
+    /// `NAMESPACE/*` by the namespace.
+    pub by_namespace: GlobIndex,
 }
 
 impl Directory {
     fn add(&mut self, account: &Name, service: &Name) {
-        self.accounts.entry(service.clone()).or_default().insert(account.clone());
+        if !self.accounts.entry(service.clone()).or_default().insert(account.clone()) {
+            return;
+        }
+        self.by_principal.insert(&principal(account), service);
         self.services.entry(account.clone()).or_default().insert(service.clone());
         if account.namespace != service.namespace {
             self.displaced.insert(service.clone());
@@ -173,7 +207,10 @@ impl Directory {
 
 impl<'a> Converter<'_, 'a> {
     pub(super) fn directory(&self, policies: &[Policy<'a>]) -> Directory {
-        let mut out = Directory { namespaces: self.namespaces(), ..Directory::default() };
+        let mut out = Directory::default();
+        self.namespaces()
+            .iter()
+            .for_each(|namespace| out.by_namespace.insert(namespace, &Name::new(namespace, "*")));
         for workload in &self.cx.cluster.workloads {
             let account = Name::new(&workload.object.namespace, workload.account);
             workload.services.iter().for_each(|service| out.add(&account, service));

@@ -252,28 +252,33 @@ impl<'r, 'a> Rules<'r, 'a> {
     /// The sources that need a decision, each with whether it is written even if a wider one decides the same.
     fn candidates(&self, directory: &Directory) -> BTreeMap<Name, bool> {
         let (mut named, mut others) = (BTreeSet::new(), BTreeSet::new());
-        let (mut by_namespace, mut by_account, mut by_caller) = (false, false, false);
-        let clauses = self.denies.all.iter().chain(self.allows.iter().flat_map(|allows| &allows.all));
-        for pattern in clauses.flat_map(|(clause, _)| &clause.terms).flat_map(|term| &term.patterns) {
-            by_caller = true;
-            match &pattern.set {
-                Set::Nobody | Set::Everybody => {}
-                Set::Account(account) => {
-                    named.extend(directory.services.get(account).into_iter().flatten().cloned());
-                }
-                Set::Namespace(namespace) => _ = named.insert(Name::new(namespace, "*")),
-                Set::Namespaces(_) => by_namespace = true,
-                Set::Principals(_, namespace) => {
-                    others.extend(namespace.iter().map(|namespace| Name::new(namespace, "*")));
-                    by_account = true;
+        let (mut principals, mut namespaces, mut by_caller) = (BTreeSet::new(), BTreeSet::new(), false);
+        let allows = self.allows.iter().flat_map(|allows| &allows.all).map(|(clause, _)| (clause, false));
+        for (clause, denies) in self.denies.all.iter().map(|(clause, _)| (clause, true)).chain(allows) {
+            for (term, pattern) in
+                clause.terms.iter().flat_map(|term| term.patterns.iter().map(move |p| (term, p)))
+            {
+                by_caller = true;
+                // For a wider source it is unknown whether a wildcard matches. If that counts as a match, the callers that do not
+                // match need sources of their own too.
+                let affects_all = denies != term.negated;
+                match &pattern.set {
+                    Set::Nobody | Set::Everybody => {}
+                    Set::Account(account) => {
+                        named.extend(directory.services.get(account).into_iter().flatten().cloned());
+                    }
+                    Set::Namespace(namespace) => _ = named.insert(Name::new(namespace, "*")),
+                    Set::Namespaces(glob) => _ = namespaces.insert(if affects_all { "*" } else { glob }),
+                    Set::Principals(glob, namespace) => {
+                        others.extend(namespace.iter().map(|namespace| Name::new(namespace, "*")));
+                        principals.insert(if affects_all { "*" } else { glob });
+                    }
                 }
             }
         }
-        others.extend(directory.displaced.iter().filter(|_| by_caller).cloned());
-        others.extend(directory.accounts.keys().filter(|_| by_account).cloned());
-        others.extend(
-            directory.namespaces.iter().filter(|_| by_namespace).map(|namespace| Name::new(namespace, "*")),
-        );
+        others.extend(by_caller.then_some(&directory.displaced).into_iter().flatten().cloned());
+        others.extend(principals.into_iter().flat_map(|glob| directory.by_principal.matching(glob)).cloned());
+        others.extend(namespaces.into_iter().flat_map(|glob| directory.by_namespace.matching(glob)).cloned());
         others.extend(self.destination.plaintext.then(|| Name::new(&self.destination.name.namespace, "*")));
         others
             .into_iter()
