@@ -13,6 +13,7 @@ mod tests;
 
 use crate::{
     Context, Level, Note,
+    budget::ITEM_BYTES,
     names::Name,
     object::{APP_MESH_GROUP as GROUP, Field, Object},
 };
@@ -29,6 +30,9 @@ const TLS_REPLACED: &str = "the mesh has its own mTLS";
 
 /// The callers that each service allows, with an object that says so.
 type Allowed<'a> = BTreeMap<Name, BTreeMap<Name, &'a Object>>;
+
+/// The estimated memory of one caller in [`Allowed`], with its intention.
+const ALLOWED_BYTES: usize = 2 * size_of::<IntentionSource>() + ITEM_BYTES;
 
 /// Converts the objects of App Mesh.
 pub(crate) fn convert(cx: &mut Context<'_>) {

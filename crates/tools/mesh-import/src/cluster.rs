@@ -1,6 +1,7 @@
 //! An index of the Kubernetes objects that only supply names, ports, accounts and certificates.
 
 use crate::{
+    budget::{Budget, Cost, ITEM_BYTES, LOOKUP_STEPS},
     names::Name,
     object::{Field, Labels, Object},
 };
@@ -90,6 +91,7 @@ pub(crate) fn declared_protocol(name: &str) -> Option<&'static str> {
 
 /// The Services, workloads, Secrets and Namespaces of the input. None of their fields is reported as lost.
 pub(crate) struct Cluster<'a> {
+    budget: &'a Budget,
     pub services: BTreeMap<Name, Service<'a>>,
     pub workloads: Vec<Workload<'a>>,
     pub namespaces: BTreeMap<&'a str, &'a Object>,
@@ -103,8 +105,9 @@ pub(crate) struct Cluster<'a> {
 }
 
 impl<'a> Cluster<'a> {
-    pub fn new(objects: &'a [Object]) -> Self {
+    pub fn new(objects: &'a [Object], budget: &'a Budget) -> Self {
         let mut cluster = Self {
+            budget,
             services: BTreeMap::new(),
             workloads: Vec::new(),
             namespaces: BTreeMap::new(),
@@ -152,6 +155,9 @@ impl<'a> Cluster<'a> {
     fn add_workload(&mut self, pod: Field<'a>) {
         let (object, labels) = (pod.object, pod.at("metadata.labels").labels());
         let account = pod.at("spec.serviceAccountName").str().or_else(|| pod.at("spec.serviceAccount").str());
+        if !object.reserve(labels.len() + 2, 3 * ITEM_BYTES) {
+            return;
+        }
         self.workloads_by_label.insert(&object.namespace, &labels, &self.workloads.len());
         let account = account.filter(|account| !account.is_empty()).unwrap_or("default");
         self.workloads.push(Workload { object, pod, labels, account, services: Vec::new() });
@@ -159,11 +165,15 @@ impl<'a> Cluster<'a> {
 
     fn add_service(&mut self, object: &'a Object) {
         let (name, selector) = (object.id(), object.spec().get("selector").labels());
+        if !object.reserve(selector.len() + 2, 4 * ITEM_BYTES) {
+            return;
+        }
         let mut workloads = Vec::new();
         if !selector.is_empty() {
             workloads = self.matching_workloads(Some(&object.namespace), &selector);
             self.services_by_selector.insert(&object.namespace, &selector, &name);
         }
+        workloads.retain(|_| object.reserve(2, ITEM_BYTES));
         for &i in &workloads {
             let workload = &mut self.workloads[i];
             workload.services.push(name.clone());
@@ -173,8 +183,10 @@ impl<'a> Cluster<'a> {
                 .insert(name.clone());
         }
         let container_port = |wanted: &str| {
-            let containers =
-                workloads.iter().flat_map(|&i| self.workloads[i].pod.at("spec.containers").items());
+            let containers = workloads
+                .iter()
+                .take_while(|_| object.work(1, 1))
+                .flat_map(|&i| self.workloads[i].pod.at("spec.containers").items());
             let mut ports = containers.flat_map(|container| container.get("ports").items());
             ports.find(|port| port.get("name").str() == Some(wanted))?.get("containerPort").u32()
         };
@@ -191,9 +203,19 @@ impl<'a> Cluster<'a> {
         self.services.insert(name, Service { object, selector, ports, workloads });
     }
 
+    /// The items, once comparing each with a selector is charged.
+    fn charged<'i, T>(&self, items: &'i [T], selector: &Labels<'_>) -> &'i [T] {
+        if self.budget.spend(Cost::work(items.len(), LOOKUP_STEPS + 2 * selector.len())) {
+            items
+        } else {
+            &[]
+        }
+    }
+
     /// Indexes of the workloads with these labels, in one namespace or in all.
     pub fn matching_workloads(&self, namespace: Option<&str>, selector: &Labels<'_>) -> Vec<usize> {
-        let candidates = self.workloads_by_label.candidates(namespace, selector).iter().copied();
+        let candidates =
+            self.charged(self.workloads_by_label.candidates(namespace, selector), selector).iter().copied();
         candidates.filter(|&i| matches(selector, &self.workloads[i].labels)).collect()
     }
 
@@ -202,16 +224,23 @@ impl<'a> Cluster<'a> {
     pub fn selected(&self, namespace: Option<&str>, selector: &Labels<'_>) -> Vec<Selected> {
         let workloads = self.matching_workloads(namespace, selector);
         let mut names: BTreeSet<&Name> =
-            workloads.iter().flat_map(|&i| &self.workloads[i].services).collect();
-        let narrower = self.services_by_selector.candidates(namespace, selector);
+            workloads.iter().flat_map(|&i| self.charged(&self.workloads[i].services, selector)).collect();
+        let narrower = self.charged(self.services_by_selector.candidates(namespace, selector), selector);
         names.extend(narrower.iter().filter(|name| matches(selector, &self.services[*name].selector)));
         for (key, value) in selector {
             let wider = self.bare_services.candidates(namespace, &Labels::from([(*key, *value)]));
-            names.extend(wider.iter().filter(|name| matches(&self.services[*name].selector, selector)));
+            names.extend(
+                self.charged(wider, selector)
+                    .iter()
+                    .filter(|name| matches(&self.services[*name].selector, selector)),
+            );
         }
         let selected = |name: &Name| {
             let service = &self.services[name];
-            let all_known = service.workloads.iter().all(|&i| matches(selector, &self.workloads[i].labels));
+            let all_known = self
+                .charged(&service.workloads, selector)
+                .iter()
+                .all(|&i| matches(selector, &self.workloads[i].labels));
             let all_pods =
                 matches(selector, &service.selector) || (all_known && !service.workloads.is_empty());
             Selected { service: name.clone(), all_pods }

@@ -1,6 +1,10 @@
 //! The config entries that converters build, with the objects that each came from.
 
-use crate::{names::Name, object::Object};
+use crate::{
+    budget::{ITEM_BYTES, LOOKUP_STEPS},
+    names::Name,
+    object::Object,
+};
 use std::collections::BTreeMap;
 use types::{
     Tenancy,
@@ -11,6 +15,9 @@ use types::{
     },
     names::fold,
 };
+
+/// The estimated memory of an empty entry, with its validated copy and its text.
+const ENTRY_BYTES: usize = 2 << 10;
 
 /// An entry under construction.
 pub(crate) struct Draft<'a> {
@@ -42,14 +49,20 @@ macro_rules! accessors {
 
 impl<'a> EntrySet<'a> {
     pub fn entry(&mut self, kind: EntryKind, name: &Name, origin: &'a Object) -> &mut ConfigEntry {
-        let draft = self.drafts.entry(key(kind, name)).or_insert_with(|| Draft {
-            entry: ConfigEntry {
-                tenancy: Tenancy::new("", &name.namespace),
-                ..ConfigEntry::new(kind, &name.name)
-            },
-            origins: Vec::new(),
+        let text = name.namespace.len() + name.name.len();
+        origin.work(1, LOOKUP_STEPS + text / 8);
+        let draft = self.drafts.entry(key(kind, name)).or_insert_with(|| {
+            origin.reserve(1, ENTRY_BYTES + 4 * text);
+            let tenancy = Tenancy::new("", &name.namespace);
+            Draft {
+                entry: ConfigEntry { tenancy, ..ConfigEntry::new(kind, &name.name) },
+                origins: Vec::new(),
+            }
         });
-        draft.origins.push(origin);
+        if !draft.origins.last().is_some_and(|last| std::ptr::eq(*last, origin)) {
+            origin.reserve(1, ITEM_BYTES + origin.name.len());
+            draft.origins.push(origin);
+        }
         &mut draft.entry
     }
 

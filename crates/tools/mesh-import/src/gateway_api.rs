@@ -6,6 +6,7 @@ mod rule;
 mod tests;
 
 use crate::{
+    budget::{ITEM_BYTES, LOOKUP_STEPS},
     istio::{
         Converter,
         gateway::{Protocol, common_hosts},
@@ -49,6 +50,9 @@ impl<'a> Grants<'a> {
                 .iter()
                 .flat_map(|from| object.spec().get("to").items().into_iter().map(move |to| (from, to)))
             {
+                if !object.reserve(1, 2 * ITEM_BYTES) {
+                    break;
+                }
                 let target = Name::new(&object.namespace, text(&to, "name"));
                 let grant = (text(from, "kind"), text(from, "namespace"), text(&to, "kind"), target);
                 let groups = (text(from, "group"), text(&to, "group"));
@@ -153,13 +157,17 @@ impl<'a> Routes<'_, '_, 'a> {
             }
         };
         let gateway = &self.to.gateways[index];
-        let attached = gateway.listeners.iter().enumerate().filter(|(_, listener)| {
-            let is_meant = section.is_none_or(|section| listener.field.get("name").str() == Some(section))
-                && port.is_none_or(|port| listener.port() == port);
-            listener.protocol.is_none()
-                || (listener.serves(protocol) && is_meant && self.admits(&listener.field, object))
-        });
+        let host_bytes: usize = hosts.iter().map(|host| ITEM_BYTES + host.len()).sum();
+        let attached =
+            gateway.listeners.iter().enumerate().take_while(|_| object.work(1, 1)).filter(|(_, listener)| {
+                let is_meant = section
+                    .is_none_or(|section| listener.field.get("name").str() == Some(section))
+                    && port.is_none_or(|port| listener.port() == port);
+                listener.protocol.is_none()
+                    || (listener.serves(protocol) && is_meant && self.admits(&listener.field, object))
+            });
         let attached = attached
+            .take_while(|_| object.reserve(1, host_bytes))
             .map(|(place, listener)| (place, common_hosts(&listener.hosts_for(&object.namespace), hosts)));
         let mut attached: Vec<_> = attached.filter(|(_, hosts)| !hosts.is_empty()).collect();
         if attached.is_empty() {
@@ -169,6 +177,9 @@ impl<'a> Routes<'_, '_, 'a> {
         if protocol != Protocol::Http {
             for (field, backends) in self.stream_rules(object, true) {
                 for (place, names) in &attached {
+                    if !object.work(names.len() + backends.len(), LOOKUP_STEPS) {
+                        return Vec::new();
+                    }
                     let names = if protocol == Protocol::Passthrough { names.clone() } else { Vec::new() };
                     self.to.write_tcp_route(&field, (index, *place), names, backends.clone());
                 }
@@ -185,6 +196,7 @@ impl<'a> Routes<'_, '_, 'a> {
         let routes = self.http_rules(object, true);
         attached
             .into_iter()
+            .take_while(|_| routes.iter().all(|route| route.reserve(2)))
             .map(|(place, hosts)| Binding::new(index, (!is_whole).then_some(place), hosts, routes.clone()))
             .collect()
     }
@@ -205,7 +217,7 @@ impl<'a> Routes<'_, '_, 'a> {
                 namespace: object.namespace.as_str().into(),
                 ..RouteCaller::default()
             });
-            let routes = self.http_rules(object, false).into_iter();
+            let routes = self.http_rules(object, false).into_iter().take_while(|route| route.reserve(1));
             let routes = routes.map(|route| Route { callers: caller.iter().cloned().collect(), ..route });
             self.services.entry(service).or_insert((Vec::new(), application)).0.extend(routes);
         } else if is_consumer || self.services.contains_key(&service) {

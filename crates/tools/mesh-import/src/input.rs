@@ -4,8 +4,10 @@ mod yaml;
 
 use crate::{
     Level, Note, Source,
+    budget::{Budget, Cost, ITEM_BYTES},
     object::{AWS_CLI, Data, Node, Object},
 };
+use std::rc::Rc;
 use types::names::DEFAULT;
 
 /// Largest total size of the input.
@@ -47,6 +49,16 @@ pub enum InputError {
     /// The files exceed [`INPUT_BYTES_MAX`].
     #[error("the input is larger than {} MiB", INPUT_BYTES_MAX >> 20)]
     TooLarge,
+    /// The input needs more memory or work than an import may use.
+    #[error(
+        "the import needs more than {limit}, and {largest} needs the most; leave out objects that it does not use, or shorten lists that multiply, such as hosts and matches"
+    )]
+    TooComplex {
+        /// The limit, with its unit.
+        limit: String,
+        /// An object or a file.
+        largest: String,
+    },
     /// No document is an object.
     #[error("the input has no Kubernetes object and no App Mesh document with a spec")]
     Empty,
@@ -56,22 +68,34 @@ pub enum InputError {
 }
 
 /// The objects of all files by group, kind, namespace and name, with notes on what was skipped.
-pub(crate) fn read(files: &[InputFile]) -> Result<(Vec<Object>, Vec<Note>), InputError> {
+pub(crate) fn read(files: &[InputFile], budget: &Rc<Budget>) -> Result<(Vec<Object>, Vec<Note>), InputError> {
     if files.iter().map(|file| file.bytes.len()).sum::<usize>() > INPUT_BYTES_MAX {
         return Err(InputError::TooLarge);
     }
     let mut files: Vec<&InputFile> = files.iter().collect();
     files.sort_by_key(|file| &file.name);
-    let (mut found, mut copied) = (Found::default(), 0);
+    let mut found = Found { objects: Vec::new(), notes: Vec::new(), budget };
+    let (mut copied, mut costs) = (0, Vec::new());
+    budget.spend(Cost::memory(1, files.iter().map(|file| file.bytes.capacity()).sum()));
     for file in files {
         let syntax = |(line, reason)| InputError::Syntax { file: file.name.clone(), line, reason };
+        let before = budget.used();
         let text = types::text::decode(&file.bytes)
             .map_err(|e| syntax((e.line as usize, format!("{}; save it as UTF-8", e.why))))?;
-        for document in yaml::documents(&text, &mut copied).map_err(syntax)? {
+        if let std::borrow::Cow::Owned(copy) = &text {
+            budget.spend(Cost::memory(1, copy.capacity()));
+        }
+        for document in yaml::documents(&text, &mut copied, budget).map_err(syntax)? {
             found.add(&file.name, document, ("", ""));
         }
+        let after = budget.used();
+        costs.push((
+            &file.name,
+            Cost { bytes: after.bytes - before.bytes, steps: after.steps - before.steps },
+        ));
+        budget.check(costs.iter().copied(), String::clone)?;
     }
-    let Found { mut objects, mut notes } = found;
+    let Found { mut objects, mut notes, .. } = found;
     if objects.is_empty() {
         return Err(InputError::Empty);
     }
@@ -98,8 +122,8 @@ fn duplicate(earlier: &Object, last: &Object) -> Note {
     Note { object: last.title(), namespace: last.namespace.clone(), ..Note::general(level, text) }
 }
 
-#[derive(Default)]
-struct Found {
+struct Found<'b> {
+    budget: &'b Rc<Budget>,
     objects: Vec<Object>,
     notes: Vec<Note>,
 }
@@ -109,13 +133,16 @@ fn text(node: &Node, path: &[&str]) -> String {
 }
 
 fn take(node: Node, key: &str) -> Option<Node> {
-    let Data::Map(mut map) = node.data else { return None };
-    map.remove(key)
+    let Data::Map(map) = node.data else { return None };
+    map.into_iter().find(|(other, _)| other == key).map(|(_, node)| node)
 }
 
-impl Found {
+impl Found<'_> {
     /// Adds a document. `implied` is the API version and kind of the items of a typed list, which lack their own.
     fn add(&mut self, file: &str, node: Node, implied: (&str, &str)) {
+        if !self.budget.spend(Cost::work(1, 1 + (implied.0.len() + implied.1.len()) / 32)) {
+            return;
+        }
         let or = |given: String, implied: &str| if given.is_empty() { implied.to_owned() } else { given };
         let (version, kind) =
             (or(text(&node, &["apiVersion"]), implied.0), or(text(&node, &["kind"]), implied.1));
@@ -143,7 +170,7 @@ impl Found {
                     return self.skip(place, &node);
                 }
                 let namespace = or(text(&node, &["metadata", "namespace"]), DEFAULT);
-                self.objects.push(Object::new(group, &kind, &namespace, &name, place, node));
+                self.objects.push(Object::new([group, &kind, &namespace, &name], place, node, self.budget));
             }
         }
     }
@@ -166,7 +193,7 @@ impl Found {
         let parent = named.find(|(kind, _)| *kind != "Mesh").map(|(_, name)| name).unwrap_or_default();
         let scope = [text(&node, &["meshName"]), parent];
         let is_deleted = text(&node, &["status", "status"]) == "DELETED";
-        let mut object = Object::new(AWS_CLI, kind, DEFAULT, &name, place, node);
+        let mut object = Object::new([AWS_CLI, kind, DEFAULT, &name], place, node, self.budget);
         object.scope = scope;
         if is_deleted {
             object.root().ignored("it was deleted");
@@ -190,6 +217,7 @@ impl Found {
             None if is_listing => (Level::Ignored, "a listing has no specs; use aws appmesh describe-*"),
             None => (Level::Ignored, "not a Kubernetes object or an App Mesh document"),
         };
+        self.budget.spend(Cost::memory(1, 4 * ITEM_BYTES + place.len()));
         self.notes.push(Note { object: place, ..Note::general(level, text) });
     }
 }

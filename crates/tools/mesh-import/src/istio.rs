@@ -28,6 +28,8 @@ pub(crate) use passes::convert;
 
 use crate::{
     Context,
+    budget::{Cost, LOOKUP_STEPS},
+    cluster::Port,
     names::Name,
     object::{Field, Object},
 };
@@ -87,7 +89,8 @@ impl<'a> Converter<'_, 'a> {
     /// A service's protocol, if it is settled or its ports declare one. An HTTP port wins over the others.
     fn protocol(&self, service: &Name) -> Option<&'static str> {
         self.protocols.get(service).copied().or_else(|| {
-            let ports = &self.cx.cluster.services.get(service)?.ports;
+            let known = self.cx.cluster.services.get(service)?;
+            let ports = known.object.work(known.ports.len(), 1).then_some(&known.ports)?;
             let http = ports.iter().filter_map(|port| port.protocol).find(|protocol| *protocol != "tcp");
             http.or_else(|| ports.iter().all(|port| port.protocol.is_some()).then_some("tcp"))
         })
@@ -121,7 +124,21 @@ impl<'a> Converter<'_, 'a> {
             self.cx.entries.get(kind, name).is_some()
                 || (kind == EntryKind::ServiceDefaults && self.services.contains(name))
         };
-        numbered(wanted, is_taken)
+        self.numbered(wanted, is_taken)
+    }
+
+    /// [`numbered`], with each attempt charged.
+    fn numbered(&self, wanted: &Name, is_taken: impl Fn(&Name) -> bool) -> Name {
+        numbered(wanted, |name| {
+            self.cx.budget.spend(Cost::work(4, LOOKUP_STEPS + name.name.len() / 8)) && is_taken(name)
+        })
+    }
+
+    /// The ports of a service's Service; empty if that is not in the input.
+    fn ports(&self, service: &Name) -> &'a [Port] {
+        let known =
+            self.cx.cluster.services.get(service).filter(|known| known.object.work(known.ports.len(), 1));
+        known.map_or(&[], |known| &known.ports)
     }
 }
 

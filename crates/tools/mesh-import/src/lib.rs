@@ -4,11 +4,14 @@
 //! with a report of what was not carried. The result never allows more than the source did. Pure: the caller reads and writes files.
 
 mod app_mesh;
+mod budget;
 mod cluster;
 mod conversion;
 mod crd;
 mod entry_set;
 mod gateway_api;
+#[cfg(test)]
+mod growth_tests;
 mod input;
 mod istio;
 pub mod merge;
@@ -29,6 +32,7 @@ pub use input::{INPUT_BYTES_MAX, InputError, InputFile};
 pub use output::{Format, OutputFile};
 pub use report::{Level, Note};
 
+use budget::{Budget, Cost, ITEM_BYTES};
 use cluster::Cluster;
 use entry_set::EntrySet;
 use names::Name;
@@ -113,6 +117,7 @@ pub(crate) struct Context<'a> {
     objects: &'a [Object],
     /// Every namespace that the input names.
     namespaces: BTreeSet<&'a str>,
+    pub budget: &'a Budget,
     pub options: &'a Options,
     pub cluster: &'a Cluster<'a>,
     pub entries: EntrySet<'a>,
@@ -156,6 +161,8 @@ impl<'a> Context<'a> {
 
     /// Adds a general remark, which does not affect the exit status.
     pub fn note(&mut self, text: &str) {
-        self.notes.push(Note::general(Level::Note, text));
+        if self.budget.spend(Cost::memory(1, 2 * ITEM_BYTES + text.len())) {
+            self.notes.push(Note::general(Level::Note, text));
+        }
     }
 }

@@ -3,10 +3,20 @@
 //! Reading a value consumes it. After the conversion, every field that nothing consumed is reported as lost, so a converter cannot drop a
 //! setting silently.
 
-use crate::{Level, Note, names::Name};
+mod node;
+
+pub(crate) use node::{Data, NODE_BYTES, Node};
+
+use crate::{
+    Level, Note,
+    budget::{Budget, Cost, ITEM_BYTES, LOOKUP_STEPS},
+    names::Name,
+};
+use node::Mark;
 use std::{
     cell::{Cell, RefCell},
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
 };
 use types::{Str, entry::Span};
 
@@ -17,76 +27,6 @@ pub(crate) const AWS_CLI: &str = "aws appmesh";
 
 /// Kubernetes labels or annotations.
 pub(crate) type Labels<'a> = BTreeMap<&'a str, &'a str>;
-
-#[derive(Clone, Copy, Default, PartialEq)]
-enum Mark {
-    #[default]
-    Unread,
-    /// Its children answer for themselves.
-    Entered,
-    Consumed,
-    /// Reported as lost.
-    Dropped,
-}
-
-/// A value of the input.
-#[derive(Clone)]
-pub(crate) struct Node {
-    pub data: Data,
-    pub line: usize,
-    mark: Cell<Mark>,
-}
-
-#[derive(Clone, PartialEq)]
-pub(crate) enum Data {
-    Null,
-    /// Any other scalar as it was written, so that the version `1.10` stays `1.10`.
-    Text(String),
-    List(Vec<Node>),
-    Map(BTreeMap<String, Node>),
-}
-
-impl PartialEq for Node {
-    fn eq(&self, other: &Self) -> bool {
-        self.data == other.data
-    }
-}
-
-impl Node {
-    pub fn new(data: Data, line: usize) -> Self {
-        Self { data, line, mark: Cell::default() }
-    }
-
-    /// A member, without marking anything.
-    pub fn peek(&self, key: &str) -> Option<&Self> {
-        let Data::Map(map) = &self.data else { return None };
-        map.get(key).filter(|node| !matches!(node.data, Data::Null))
-    }
-
-    /// Its text, without marking anything.
-    pub fn text(&self) -> Option<&str> {
-        let Data::Text(text) = &self.data else { return None };
-        Some(text)
-    }
-
-    /// Exempts it from the report of unread fields.
-    pub fn consume(&self) {
-        self.mark.set(Mark::Consumed);
-    }
-
-    fn is_blank(&self) -> bool {
-        matches!(&self.data, Data::Null) || matches!(&self.data, Data::List(items) if items.is_empty())
-    }
-
-    fn is_carried(&self) -> bool {
-        match (self.mark.get(), &self.data) {
-            (Mark::Entered, Data::List(items)) => items.iter().all(Self::is_carried),
-            (Mark::Entered, Data::Map(map)) => map.values().all(Self::is_carried),
-            (Mark::Unread, _) => self.is_blank(),
-            (mark, _) => mark != Mark::Dropped,
-        }
-    }
-}
 
 /// A Kubernetes object, or a document of the AWS CLI.
 pub(crate) struct Object {
@@ -101,12 +41,19 @@ pub(crate) struct Object {
     /// `FILE:LINE`.
     pub place: String,
     pub body: Node,
-    notes: RefCell<Vec<Note>>,
+    /// The level, field and text of each.
+    notes: RefCell<BTreeSet<(Level, String, String)>>,
+    budget: Rc<Budget>,
+    spent: Cell<Cost>,
 }
 
 impl Object {
-    pub fn new(group: &str, kind: &str, namespace: &str, name: &str, place: String, body: Node) -> Self {
-        let [group, kind, namespace, name] = [group, kind, namespace, name].map(str::to_owned);
+    /// `identity` is its group, kind, namespace and name.
+    pub fn new(identity: [&str; 4], place: String, body: Node, budget: &Rc<Budget>) -> Self {
+        let text = place.len() + identity.iter().map(|part| part.len()).sum::<usize>();
+        // Lists grow by doubling, and several indexes refer to it.
+        budget.spend(Cost::memory(3, size_of::<Self>() + text));
+        let [group, kind, namespace, name] = identity.map(str::to_owned);
         Self {
             group,
             kind,
@@ -116,7 +63,42 @@ impl Object {
             place,
             body,
             notes: RefCell::default(),
+            budget: Rc::clone(budget),
+            spent: Cell::default(),
         }
+    }
+
+    /// Charges a cost that it causes. If this returns false, do not incur it.
+    pub fn spend(&self, cost: Cost) -> bool {
+        if !self.budget.is_exhausted() {
+            self.spent.set(self.spent.get().plus(cost));
+        }
+        self.budget.spend(cost)
+    }
+
+    /// Charges the work of `count` times `steps`.
+    pub fn work(&self, count: usize, steps: usize) -> bool {
+        self.spend(Cost::work(count, steps))
+    }
+
+    /// Charges the memory of `count` items of `bytes` each.
+    pub fn reserve(&self, count: usize, bytes: usize) -> bool {
+        self.spend(Cost::memory(count, bytes))
+    }
+
+    /// Like [`Self::reserve`], for memory that is soon freed.
+    pub fn borrow(&self, count: usize, bytes: usize) -> bool {
+        let total = count.saturating_mul(bytes);
+        self.has_room(total) && self.work(1, total / 32)
+    }
+
+    /// Whether that much more memory is available. If not, the budget is exhausted.
+    pub fn has_room(&self, bytes: usize) -> bool {
+        self.budget.has_room(bytes) || self.reserve(1, bytes)
+    }
+
+    pub fn spent(&self) -> Cost {
+        self.spent.get()
     }
 
     /// The whole document. Notes on it name no field.
@@ -157,7 +139,14 @@ impl Object {
             self.root().get(key).skip();
         }
         self.root().report_unread();
-        self.notes.take()
+        let note = |(level, field, text)| Note {
+            level,
+            object: self.title(),
+            namespace: self.namespace.clone(),
+            field,
+            text,
+        };
+        self.notes.take().into_iter().map(note).collect()
     }
 }
 
@@ -201,6 +190,9 @@ impl<'a> Field<'a> {
     }
 
     fn child(&self, key: &str, node: Option<&'a Node>) -> Self {
+        if !self.object.work(1, 2 + (self.path.len() + key.len()) / 32) {
+            return Self { object: self.object, node: None, path: String::new() };
+        }
         let path = if self.path.is_empty() { key.to_owned() } else { [&self.path, ".", key].concat() };
         Self { object: self.object, node: node.filter(|node| !matches!(node.data, Data::Null)), path }
     }
@@ -213,7 +205,7 @@ impl<'a> Field<'a> {
         None
     }
 
-    fn map(&self) -> Option<&'a BTreeMap<String, Node>> {
+    fn map(&self) -> Option<&'a [(Str, Node)]> {
         let Data::Map(map) = &self.node?.data else { return self.malformed("a map") };
         self.mark(Mark::Entered);
         Some(map)
@@ -221,7 +213,7 @@ impl<'a> Field<'a> {
 
     /// A member of a map. The member stays unread until a getter is called on it.
     pub fn get(&self, key: &str) -> Self {
-        self.child(key, self.map().and_then(|map| map.get(key)))
+        self.child(key, self.map().and_then(|_| self.node?.peek(key)))
     }
 
     /// A member several maps down: `at("tls.mode")`.
@@ -232,9 +224,14 @@ impl<'a> Field<'a> {
         }
     }
 
+    fn has_room_for(&self, children: usize) -> bool {
+        self.object.borrow(children, ITEM_BYTES + self.path.len())
+    }
+
     /// The members of a map, by key.
     pub fn members(&self) -> Vec<(&'a str, Self)> {
         self.map()
+            .filter(|map| self.has_room_for(map.len()))
             .into_iter()
             .flatten()
             .map(|(key, node)| (key.as_str(), self.child(key, Some(node))))
@@ -246,6 +243,9 @@ impl<'a> Field<'a> {
         let Some(node) = self.node else { return Vec::new() };
         let Data::List(items) = &node.data else { return self.malformed("a list").unwrap_or_default() };
         self.mark(Mark::Entered);
+        if !self.has_room_for(items.len()) {
+            return Vec::new();
+        }
         let item = |(i, node): (usize, &'a Node)| Self {
             object: self.object,
             node: Some(node).filter(|node| !matches!(node.data, Data::Null)),
@@ -256,7 +256,7 @@ impl<'a> Field<'a> {
 
     /// A scalar that `parse` accepts.
     pub fn parse<T>(&self, expected: &str, parse: impl FnOnce(&'a str) -> Option<T>) -> Option<T> {
-        let text = self.node?.text();
+        let text = self.node?.text().filter(|text| self.object.work(1, 1 + text.len() / 8));
         self.mark(Mark::Consumed);
         text.and_then(parse).or_else(|| self.malformed(expected))
     }
@@ -319,14 +319,15 @@ impl<'a> Field<'a> {
     }
 
     fn note(&self, level: Level, text: String) {
-        let (object, namespace) = (self.object.title(), self.object.namespace.clone());
-        self.object.notes.borrow_mut().push(Note {
-            level,
-            object,
-            namespace,
-            field: self.path.clone(),
-            text,
-        });
+        let (object, bytes) = (self.object, self.path.len() + text.len());
+        if object.work(1, 2 * LOOKUP_STEPS + bytes / 32)
+            && object.notes.borrow_mut().insert((level, self.path.clone(), text))
+        {
+            object.reserve(
+                1,
+                4 * ITEM_BYTES + bytes + object.name.len() + object.namespace.len() + object.kind.len(),
+            );
+        }
     }
 
     /// Reports that it was not carried, and consumes all of it. Like the other notes, it is written even if the field is absent.

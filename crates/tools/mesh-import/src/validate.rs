@@ -2,6 +2,7 @@
 
 use crate::{
     Imported,
+    budget::{LOOKUP_STEPS, body_size},
     entry_set::{Draft, EntrySet},
 };
 use entries::lint::label;
@@ -130,12 +131,24 @@ pub(crate) fn accepted(set: EntrySet<'_>) -> Vec<Imported> {
     drafts.sort_by_key(|draft| stage(&draft.entry));
     let (mut state, mut out) = (State::default(), Vec::new());
     for Draft { mut entry, origins } in drafts {
+        // It is copied to be validated and printed. Printing also builds trees that are several times as large.
+        let bytes = body_size(&entry.body);
+        if !origins.first().is_some_and(|origin| origin.reserve(2, bytes) && origin.borrow(12, bytes)) {
+            break;
+        }
         for why in entries::proxy::headers::remove_unsafe(&mut entry.body) {
             let text = format!("a header of {} is left out: {why}", label(&entry));
-            origins.iter().for_each(|origin| origin.root().lost(&text));
+            origins
+                .iter()
+                .take_while(|origin| origin.work(1, 1))
+                .for_each(|origin| origin.root().lost(&text));
         }
         if let Err(why) = state.write(&entry) {
-            let instead = restrict(&mut entry).filter(|_| state.write(&entry).is_ok());
+            let instead = origins[0]
+                .work(retries(&entry), LOOKUP_STEPS)
+                .then(|| restrict(&mut entry))
+                .flatten()
+                .filter(|_| state.write(&entry).is_ok());
             let text =
                 format!("{} is invalid, so {}: {why}", label(&entry), instead.unwrap_or("it is left out"));
             origins.iter().for_each(|origin| origin.root().lost(&text));
@@ -143,10 +156,21 @@ pub(crate) fn accepted(set: EntrySet<'_>) -> Vec<Imported> {
                 continue;
             }
         }
+        if matches!(entry.kind(), EntryKind::ServiceRouter | EntryKind::ServiceSplitter) {
+            // Its validation went through all splitters that it leads to.
+            let size = Validator::default().size(&View::new(&state, &entry.tenancy), &entry.name);
+            origins[0].work(1, size.map_or(0, |size| size.bytes));
+        }
         let origins: BTreeSet<String> = origins.iter().map(|origin| origin.title()).collect();
         out.push(Imported { entry, origins: origins.into_iter().collect() });
     }
     out
+}
+
+/// How many hosts and parents [`restrict`] validates again.
+fn retries(entry: &ConfigEntry) -> usize {
+    let EntryBody::HttpRoute(route) = &entry.body else { return 0 };
+    route.rules.len().saturating_mul(route.hostnames.len() + route.parents.len())
 }
 
 /// Reduces a refused entry to what restricts access, and says what it does now. `None` if leaving it out allows nothing.

@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     Context,
+    budget::LOOKUP_STEPS,
     names::Name,
     object::{Field, Object},
 };
@@ -48,6 +49,9 @@ pub(super) fn convert<'a>(
         } else if let Some(reference) = route.spec().get("virtualGatewayRef").present() {
             Vec::from_iter(directory.by_reference(&reference))
         } else {
+            if !route.work(gateways.len(), 2 * LOOKUP_STEPS) {
+                return;
+            }
             let candidates = by_namespace
                 .entry(&route.namespace)
                 .or_insert_with(|| selecting(cx, &gateways, &route.namespace));
@@ -55,6 +59,7 @@ pub(super) fn convert<'a>(
             candidates
                 .iter()
                 .copied()
+                .take_while(|i| route.work(gateways[*i].routes.as_ref().map_or(0, Selector::weight), 1))
                 .filter(|i| gateways[*i].routes.as_ref().is_none_or(|s| s.matches(&labels)))
                 .collect()
         };
@@ -86,6 +91,7 @@ fn selecting(cx: &Context<'_>, gateways: &[Gateway<'_>], namespace: &str) -> Vec
     let mut labels = object.map(|object| object.root().at("metadata.labels").labels()).unwrap_or_default();
     labels.insert(NAMESPACE_LABEL, namespace);
     let selects = |gateway: &Gateway<'_>| match &gateway.namespaces {
+        Some(selector) if !gateway.object.work(selector.weight(), 1) => false,
         Some(selector) if object.is_some() || selector.reads_only(NAMESPACE_LABEL) => {
             selector.matches(&labels)
         }

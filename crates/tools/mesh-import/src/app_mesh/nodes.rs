@@ -7,6 +7,7 @@ use super::{
 };
 use crate::{
     Context,
+    budget::LOOKUP_STEPS,
     names::{Name, meta_filter},
     object::{Field, Labels, Object},
 };
@@ -244,10 +245,12 @@ pub(super) fn backends(node: &Object, services: &Directory<'_>, groups: &Directo
                     .map_or_else(|| missing(&member), |service| _ = found.insert(service));
             }
         } else if reference.get("name").str() == Some("*") {
-            found.extend(services.in_namespace(reference.get("namespace").str().unwrap_or(&node.namespace)));
+            let all = services.in_namespace(reference.get("namespace").str().unwrap_or(&node.namespace));
+            found.extend(all.take_while(|_| node.work(1, LOOKUP_STEPS)));
         } else {
             missing(&reference);
         }
     }
+    node.reserve(found.len(), 2 * size_of::<usize>());
     found
 }

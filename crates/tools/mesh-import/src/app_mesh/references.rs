@@ -167,6 +167,11 @@ impl<'a> Selector<'a> {
         field.exists().then(|| Self { labels, expressions, is_understood: field.is_carried() })
     }
 
+    /// The steps of matching it once.
+    pub fn weight(&self) -> usize {
+        self.labels.len() + self.expressions.iter().map(|(.., values)| 1 + values.len()).sum::<usize>()
+    }
+
     /// Whether it depends on no label but `key`.
     pub fn reads_only(&self, key: &str) -> bool {
         self.labels.keys().chain(self.expressions.iter().map(|(key, ..)| key)).all(|read| *read == key)

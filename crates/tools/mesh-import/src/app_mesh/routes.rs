@@ -1,7 +1,10 @@
 //! Reads the routes of a virtual router.
 
 use super::{PROTOCOLS, duration, first_listener, matches, nodes::Nodes, spec};
-use crate::object::{Field, Object};
+use crate::{
+    budget::{ITEM_BYTES, size},
+    object::{Field, Object},
+};
 use std::{cmp::Reverse, collections::HashMap};
 use types::{
     Str,
@@ -54,7 +57,11 @@ pub(super) fn read<'a>(
     let mapping = first_listener(&spec).map(|listener| listener.get("portMapping"));
     let port = mapping.as_ref().and_then(|mapping| mapping.get("port").u32());
     let protocol = mapping.and_then(|mapping| mapping.get("protocol").word(&PROTOCOLS)).unwrap_or("http");
-    let fields = spec.get("routes").items().into_iter().chain(documents.iter().map(|route| route.spec()));
+    let fields = spec
+        .get("routes")
+        .items()
+        .into_iter()
+        .chain(documents.iter().take_while(|_| router.work(1, 1)).map(|route| route.spec()));
     let read = |field: Field<'a>| {
         field.get("name").skip();
         Some((field.get("priority").u32(), route(&field, port, nodes)?))
@@ -65,6 +72,12 @@ pub(super) fn read<'a>(
     for (i, (priority, route)) in fields.filter_map(read).enumerate() {
         let m = &route.conditions;
         let path = if m.path_exact.is_empty() { &m.path_prefix } else { &m.path_exact };
+        // It is copied into a router, and each start of its path is looked up.
+        let bytes =
+            size_of::<Route<'_>>() + size(m) + size(&route.policy) + 4 * ITEM_BYTES * route.targets.len();
+        if !(router.reserve(2, bytes) && router.work(path.len(), 2 + path.len() / 32)) {
+            break;
+        }
         let mut key = (priority.unwrap_or(u32::MAX), i, Reverse((false, 0, 0)));
         if priority.is_none() {
             let rest = path.get(1..).unwrap_or_default();

@@ -1,7 +1,7 @@
 //! Virtual services as routers, splitters and redirects, and backends as intentions.
 
 use super::{
-    Allowed, GROUP, matches,
+    ALLOWED_BYTES, Allowed, GROUP, matches,
     nodes::{self, Nodes},
     references::{Directory, ServiceNames, aws_name, host_service},
     routes::{self, Route},
@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     Context,
+    budget::LOOKUP_STEPS,
     names::{Name, percentages},
     object::{AWS_CLI, Object},
     validate::{UNAVAILABLE, respond},
@@ -324,6 +325,9 @@ pub(super) fn backends<'a>(
             ));
         }
         for (service, node) in all.into_iter().map(|(i, node)| (&services.all[i], node)) {
+            if !node.work(service.routes.iter().map(|route| 1 + route.targets.len()).sum(), LOOKUP_STEPS) {
+                return;
+            }
             let targets: BTreeSet<&Name> =
                 service.targets().map(|target| &nodes.all[target].service).collect();
             // Intentions are enforced at the targets. Transparent proxies also need one for the name that they dial.
@@ -334,7 +338,9 @@ pub(super) fn backends<'a>(
                 ));
             }
             for callee in targets.into_iter().chain(in_front.then_some(&service.name)) {
-                allowed.entry(callee.clone()).or_default().insert(caller.clone(), node);
+                if allowed.entry(callee.clone()).or_default().insert(caller.clone(), node).is_none() {
+                    node.reserve(1, ALLOWED_BYTES);
+                }
             }
             passive_health_check(cx, (caller, node), service, nodes);
         }
@@ -372,5 +378,6 @@ fn passive_health_check<'a>(
         passive_health_check: Some(check),
         ..Default::default()
     };
+    origin.reserve(2, size_of::<UpstreamSettings>());
     cx.entries.defaults(caller, origin).upstream_config.get_or_insert_default().overrides.push(upstream);
 }

@@ -181,7 +181,13 @@ impl<'a> Routes<'_, '_, 'a> {
             let matches =
                 matches_of(&rule, "matches", action.blocks(), |item| vec![request_match(item, is_grpc)]);
             let route = |http| Route::new(&rule, i + 1, http, action.clone());
-            out.extend(matches.into_iter().flat_map(|http| by_segments(route(http), is_grpc)));
+            out.extend(
+                matches
+                    .into_iter()
+                    .map(route)
+                    .take_while(|route| route.reserve(2))
+                    .flat_map(|route| by_segments(route, is_grpc)),
+            );
         }
         out.sort_by_key(precedence);
         out

@@ -1,30 +1,34 @@
 //! Parses YAML and JSON into nodes. Errors never quote a value, which may be a secret.
 
-use crate::object::{Data, Node};
+use crate::{
+    budget::{Budget, Cost},
+    object::{Data, NODE_BYTES, Node},
+};
 use serde::de::IgnoredAny;
 use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle, StrInput};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
+use types::Str;
 
 /// Deepest nesting of maps and lists, with aliases expanded.
 const DEPTH_MAX: usize = 100;
 /// Most bytes that anchors and aliases may copy in one run.
 const ALIAS_BYTES_MAX: usize = 32 << 20;
-/// What a copied value counts beside its text.
-const NODE_BYTES: usize = 64;
+/// Most items of one list or map.
+const ITEMS_MAX: usize = 1_000_000;
 
 /// A line and what is wrong there.
 pub(super) type Error = (usize, String);
 
 /// The documents of a text: JSON values back to back, as repeated AWS CLI calls print them, or YAML.
-/// `copied` counts the bytes copied for aliases.
-pub(super) fn documents(text: &str, copied: &mut usize) -> Result<Vec<Node>, Error> {
+/// `copied` counts the bytes copied for aliases. The result is incomplete if the budget is exhausted.
+pub(super) fn documents(text: &str, copied: &mut usize, budget: &Budget) -> Result<Vec<Node>, Error> {
     let (mut out, mut rest, mut lines_before) = (Vec::new(), text, 0);
-    while !rest.is_empty() {
+    while !rest.is_empty() && budget.spend(Cost::memory(1, NODE_BYTES)) {
         let mut values = serde_json::Deserializer::from_str(rest).into_iter::<IgnoredAny>();
         let is_json = rest.trim_start().starts_with(['{', '[']) && matches!(values.next(), Some(Ok(_)));
         let (part, after) = rest.split_at(if is_json { values.byte_offset() } else { rest.len() });
         let parser = Parser::new_from_str(part);
-        Reader { parser, lines_before, anchors: HashMap::new(), copied }.read(&mut out)?;
+        Reader { parser, lines_before, anchors: HashMap::new(), copied, budget }.read(&mut out)?;
         lines_before += part.matches('\n').count();
         rest = after;
     }
@@ -44,6 +48,7 @@ struct Reader<'a> {
     lines_before: usize,
     anchors: HashMap<usize, Measured>,
     copied: &'a mut usize,
+    budget: &'a Budget,
 }
 
 impl<'a> Reader<'a> {
@@ -59,6 +64,9 @@ impl<'a> Reader<'a> {
 
     fn next(&mut self) -> Result<(Event<'a>, usize), Error> {
         loop {
+            if self.budget.is_exhausted() {
+                return Ok((Event::StreamEnd, 0));
+            }
             match self.parser.next_event() {
                 Some(Ok((Event::Comment(..), _))) => {}
                 Some(Ok((event, span))) => return Ok((event, self.lines_before + span.start.line())),
@@ -70,6 +78,7 @@ impl<'a> Reader<'a> {
 
     fn copy(&mut self, bytes: usize, line: usize) -> Result<(), Error> {
         *self.copied += bytes;
+        self.budget.spend(Cost::memory(1, bytes));
         match *self.copied > ALIAS_BYTES_MAX {
             true => Err((line, format!("aliases expand to more than {} MiB", ALIAS_BYTES_MAX >> 20))),
             false => Ok(()),
@@ -86,6 +95,13 @@ impl<'a> Reader<'a> {
         if event.tag().is_some_and(|tag| !tag.is_yaml_core_schema()) {
             return Err((line, "custom tags are not supported; render the template first".to_owned()));
         }
+        if let Some((text, _)) = event.scalar().or(event.is_node().then_some(("", ScalarStyle::Plain))) {
+            self.budget.spend(Cost::memory(1, NODE_BYTES + text.len()));
+        }
+        let check_length = |length: usize| match length > ITEMS_MAX {
+            true => Err((line, format!("a list or map has more than {ITEMS_MAX} items; split it"))),
+            false => Ok(()),
+        };
         let (mut bytes, mut height) = (NODE_BYTES, 0);
         let mut child = |reader: &mut Self| {
             Ok::<_, Error>(reader.value(depth + 1)?.map(|child| {
@@ -110,25 +126,27 @@ impl<'a> Reader<'a> {
             }
             Event::Scalar(text, _, anchor, _) => {
                 bytes += text.len();
-                (Data::Text(text.into_owned()), anchor)
+                (Data::Text(Str::new(text)), anchor)
             }
             Event::SequenceStart(_, anchor, _) => {
                 let mut items = Vec::new();
                 while let Some(item) = child(self)? {
                     items.push(item);
+                    check_length(items.len())?;
                 }
-                (Data::List(items), anchor)
+                (Data::List(items.into()), anchor)
             }
             Event::MappingStart(_, anchor, _) => {
                 let mut members = Vec::new();
                 while let Some(key) = child(self)? {
                     members.extend(child(self)?.map(|value| (key, value)));
+                    check_length(members.len())?;
                 }
                 (map(members)?, anchor)
             }
             _ => return Ok(None),
         };
-        let value = Measured { node: Node::new(data, line), bytes, height };
+        let value = Measured { node: Node::new(data, line.try_into().unwrap_or(u32::MAX)), bytes, height };
         if anchor != 0 {
             self.copy(bytes, line)?;
             self.anchors.insert(anchor, value.clone());
@@ -139,29 +157,32 @@ impl<'a> Reader<'a> {
 
 /// A map, with the members of `<<` added where it has none of their name.
 fn map(members: Vec<(Node, Node)>) -> Result<Data, Error> {
-    let (mut map, mut merged) = (BTreeMap::new(), Vec::new());
+    let (mut own, mut merged) = (Vec::with_capacity(members.len()), Vec::new());
     for (key, value) in members {
-        let line = key.line;
         match (key.data, value) {
             (Data::Text(key), Node { data: Data::List(items), .. }) if key == "<<" => merged.extend(items),
             (Data::Text(key), value) if key == "<<" => merged.push(value),
-            (Data::Text(key), value) if map.get(&key).is_some_and(|first| *first != value) => {
-                return Err((line, format!("the key {key:?} occurs twice with different values")));
-            }
-            (Data::Text(key), value) => _ = map.insert(key, value),
+            (Data::Text(name), value) => own.push((name, value, key.line)),
             _ => {
                 return Err((
-                    line,
+                    key.line as usize,
                     "a key must be a string; if this is a template, render it first".to_owned(),
                 ));
             }
         }
     }
-    for node in merged {
-        let Data::Map(members) = node.data else { return Err((node.line, "<< takes maps".to_owned())) };
-        for (key, value) in members {
-            map.entry(key).or_insert(value);
-        }
+    own.sort_by(|a, b| a.0.cmp(&b.0));
+    if let Some([_, (key, _, line)]) = own.windows(2).find(|two| two[0].0 == two[1].0 && two[0].1 != two[1].1)
+    {
+        return Err((*line as usize, format!("the key {key:?} occurs twice with different values")));
     }
-    Ok(Data::Map(map))
+    let mut all = Vec::with_capacity(own.len());
+    all.extend(own.into_iter().map(|(key, value, _)| (key, value)));
+    for node in merged {
+        let Data::Map(members) = node.data else {
+            return Err((node.line as usize, "<< takes maps".to_owned()));
+        };
+        all.extend(members);
+    }
+    Ok(Data::map(all))
 }

@@ -20,7 +20,11 @@ use super::{
     request_authentication::Issuer,
     scope::{Scoped, Target, target_refs},
 };
-use crate::{names::Name, object::Object};
+use crate::{
+    budget::{Cost, LOOKUP_STEPS},
+    names::Name,
+    object::Object,
+};
 use identity::Directory;
 use permissions::Destination;
 use rule::{Clause, Policy};
@@ -93,12 +97,14 @@ impl<'a> Converter<'_, 'a> {
                 || !scoped.at(&Target::Service(service.clone())).is_empty()
                 || scoped.of_namespace(&service.namespace).any(|(i, _)| policies[*i].has_conditions)
         }));
-        for service in services {
+        let budget = self.cx.budget;
+        let can_continue = || budget.spend(Cost::work(1, LOOKUP_STEPS));
+        for service in services.into_iter().take_while(|_| can_continue()) {
             let issuers: Vec<_> = issuers.of_service(&service).map(|(issuer, _)| issuer).collect();
             let policies = applying(scoped.of_service(&service).collect());
             self.write_service(&service, &policies, issuers, plaintext.contains(&service), &directory);
         }
-        for namespace in self.namespaces() {
+        for namespace in self.namespaces().into_iter().take_while(|_| can_continue()) {
             let policies = applying(scoped.of_namespace(&namespace).collect());
             let name = Name::new(&namespace, "*");
             self.write_intentions(&Destination::any(&name), &policies, &directory);
@@ -112,7 +118,7 @@ impl<'a> Converter<'_, 'a> {
             own.iter()
                 .for_each(|(issuer, _)| issuer.field.todo("it applies only to the Services in the input"));
         }
-        for index in 0..self.gateways.len() {
+        for index in (0..self.gateways.len()).take_while(|_| can_continue()) {
             let accounts = &self.gateways[index].accounts;
             let issuers = issuers.of_gateway(index, accounts).into_iter().map(|(issuer, _)| issuer).collect();
             let mut policies = applying(scoped.of_gateway(index, accounts));

@@ -394,6 +394,9 @@ impl<'a> Converter<'_, 'a> {
             let (namespace, name) = caller.split_once('/').unwrap_or((&service.namespace, caller));
             let caller = Name::new(namespace, name);
             self.declare_protocol(&caller, origin);
+            if !origin.reserve(2, size_of::<UpstreamSettings>()) {
+                return;
+            }
             let upstreams = self.cx.entries.defaults(&caller, origin).upstream_config.get_or_insert_default();
             upstreams.overrides.push(UpstreamSettings {
                 name: service.reference_from(namespace),

@@ -1,7 +1,12 @@
 //! EnvoyFilter, WasmPlugin, and the kinds that have no config entry.
 
-use super::{Converter, NETWORKING, mesh_config::json, scope::Target};
+use super::{
+    Converter, NETWORKING,
+    mesh_config::{JSON_FACTOR, json},
+    scope::Target,
+};
 use crate::{
+    budget::{ITEM_BYTES, size},
     names::Name,
     object::{Field, Object},
 };
@@ -128,7 +133,12 @@ impl<'a> Converter<'_, 'a> {
     fn envoy_filter(&mut self, object: &'a Object) -> Option<Guard<'a>> {
         let spec = object.spec();
         let (selector, mut guards) = (spec.get("workloadSelector"), false);
-        let raw = object.body.peek("spec").map(json).unwrap_or_default();
+        let raw = object
+            .body
+            .peek("spec")
+            .filter(|node| object.borrow(JSON_FACTOR, node.bytes()))
+            .map(json)
+            .unwrap_or_default();
         for (i, patch) in spec.get("configPatches").items().iter().enumerate() {
             if let Some(limits) = local_rate_limit(patch)
                 && let scope = self.scope(&selector, "labels")
@@ -154,7 +164,10 @@ impl<'a> Converter<'_, 'a> {
             if !selector.exists()
                 && raw["configPatches"].as_array().is_some_and(|all| all.iter().all(is_edge))
             {
-                scope = (0..self.gateways.len()).map(|index| (Target::Gateway(index), true)).collect();
+                scope = (0..self.gateways.len())
+                    .take_while(|_| object.reserve(1, ITEM_BYTES))
+                    .map(|index| (Target::Gateway(index), true))
+                    .collect();
             }
             (object, scope)
         });
@@ -181,6 +194,7 @@ impl<'a> Converter<'_, 'a> {
             .body
             .peek("spec")
             .and_then(|spec| spec.peek("pluginConfig"))
+            .filter(|node| object.borrow(JSON_FACTOR, node.bytes()))
             .map(|node| json(node).to_string());
         spec.get("pluginConfig").skip();
         let arguments = json!({
@@ -201,7 +215,8 @@ impl<'a> Converter<'_, 'a> {
         };
         spec.differs("it runs on inbound traffic only, after intentions, and quoted numbers in pluginConfig become numbers");
         spec.get("url").todo("mount the module at the same path of each proxy");
-        for service in services.into_iter().flatten() {
+        let bytes = size(&extension);
+        for service in services.into_iter().flatten().take_while(|_| object.reserve(1, bytes)) {
             self.settle_protocol(service, if is_tcp { "tcp" } else { "http" }, object);
             self.cx.entries.defaults(service, object).envoy_extensions.push(extension.clone());
         }

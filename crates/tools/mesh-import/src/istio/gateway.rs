@@ -2,6 +2,7 @@
 
 use super::{Converter, numbered, slug};
 use crate::{
+    budget::{ITEM_BYTES, LOOKUP_STEPS, size},
     cluster,
     names::Name,
     object::{Field, Labels, Object},
@@ -99,6 +100,10 @@ impl<'a> Gateway<'a> {
 
     /// Adds a listener, unless its port is taken by one that is secured in another way.
     pub fn add(&mut self, mut listener: Listener<'a>) {
+        let (object, hosts) = (listener.field.object, listener.hosts.len());
+        if !object.reserve(2, size_of::<Listener<'_>>() + size(&listener.entry) + hosts * ITEM_BYTES) {
+            return;
+        }
         if let Some(first) = self.on_port(listener.port()).next() {
             if first.transport() != listener.transport() {
                 let text =
@@ -119,8 +124,9 @@ impl<'a> Gateway<'a> {
                 listener.field.differs(format!("the TLS versions and ciphers of {} apply", first.entry.name));
             }
         }
-        let name =
-            numbered(&Name::new("", &slug(&listener.entry.name)), |name| self.listener_names.contains(name));
+        let name = numbered(&Name::new("", &slug(&listener.entry.name)), |name| {
+            object.work(4, LOOKUP_STEPS) && self.listener_names.contains(name)
+        });
         listener.entry.name = name.name.clone();
         listener.entry.protocol =
             if listener.protocol == Some(Protocol::Http) { "http" } else { "tcp" }.into();
@@ -200,6 +206,7 @@ pub(crate) fn common_hosts(a: &[String], b: &[String]) -> Vec<String> {
 impl<'a> Converter<'_, 'a> {
     /// Stands in for a Gateway that is not in the input, so that its routes can be written.
     pub fn add_placeholder(&mut self, origin: &'a Object, name: &Name) -> usize {
+        origin.reserve(2, size_of::<Gateway<'_>>() + size_of::<Listener<'_>>() + 8 * ITEM_BYTES);
         let mut gateway = Gateway::new(name.clone(), origin);
         let (field, entry, hosts) =
             (origin.root(), ApiGatewayListener::default(), vec![("*", "*".to_owned())]);
@@ -215,6 +222,7 @@ impl<'a> Converter<'_, 'a> {
         let value = |keys: [&str; 2]| keys.iter().find_map(|key| self.cx.cluster.secret(secret, key));
         match value(["tls.crt", "cert"]).zip(value(["tls.key", "key"])) {
             Some((certificate, key)) => {
+                field.object.reserve(1, certificate.len() + key.len());
                 let entry = self.cx.entries.certificate(secret, field.object);
                 (entry.certificate, entry.private_key) = (certificate.into(), key.into());
             }
@@ -235,6 +243,9 @@ impl<'a> Converter<'_, 'a> {
             let overrides =
                 gateway.token.clone().map(|jwt| ApiGatewayPolicy { jwt: Some(jwt), ..Default::default() });
             for listener in &gateway.listeners {
+                if !listener.field.object.reserve(1, size(&overrides)) {
+                    return;
+                }
                 let entry = ApiGatewayListener { overrides: overrides.clone(), ..listener.entry.clone() };
                 self.cx.entries.api_gateway(&gateway.name, listener.field.object).listeners.push(entry);
             }

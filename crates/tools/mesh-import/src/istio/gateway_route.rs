@@ -6,6 +6,7 @@ use super::{
     route::{Action, Backend, Route, are_disjoint, covers, intersection},
 };
 use crate::{
+    budget::{ITEM_BYTES, LOOKUP_STEPS, size},
     names::{Name, regex_literal},
     object::{Field, Object},
 };
@@ -68,11 +69,16 @@ fn overlap<'a>(earlier: &Route<'a>, later: &Route<'a>) -> Option<Route<'a>> {
 /// Makes routes that apply in order give the same result when the most specific applies. Where a later route would take requests from
 /// an earlier one, the earlier gets another match for exactly those requests.
 fn preserve_order(routes: Vec<Route<'_>>) -> Vec<Route<'_>> {
-    let (mut out, mut added) = (Vec::<(usize, Route<'_>)>::new(), 0);
+    let (mut out, mut added, mut weight) = (Vec::<(usize, Route<'_>)>::new(), 0, 0);
     for (rank, route) in routes.into_iter().enumerate() {
         let mut pending = vec![(rank, route)];
         let start = out.len();
         'next: while let Some((rank, route)) = pending.pop() {
+            // It is compared with each earlier route three times.
+            if !route.field.object.work(weight, 3 * route.weight()) {
+                return Vec::new();
+            }
+            weight += route.weight();
             if out.iter().any(|(r, earlier)| *r < rank && covers(&earlier.http, &route.http)) {
                 continue;
             }
@@ -84,6 +90,7 @@ fn preserve_order(routes: Vec<Route<'_>>) -> Vec<Route<'_>> {
                 }
                 let path = earlier.field.path();
                 match overlap(earlier, &route).filter(|_| added < ADDED_MATCHES_MAX) {
+                    Some(both) if !both.reserve(2) => return Vec::new(),
                     Some(both) => {
                         added += 1;
                         pending.push((*r, both));
@@ -175,8 +182,15 @@ impl<'a> Converter<'_, 'a> {
             let listener = &gateway.listeners[binding.listener.unwrap_or_default()];
             let (port, served) = (listener.port(), listener.entry.hostname.clone());
             if !listener.redirects {
-                let redirected: Vec<_> =
-                    gateway.on_port(port).filter(|l| l.redirects).flat_map(|l| &l.hosts).collect();
+                let redirected: Vec<_> = gateway
+                    .on_port(port)
+                    .take_while(|_| object.work(1, 1))
+                    .filter(|l| l.redirects)
+                    .flat_map(|l| &l.hosts)
+                    .collect();
+                if !object.work(redirected.len(), binding.hosts.len()) {
+                    return;
+                }
                 binding.hosts.retain(|host| !redirected.iter().any(|(_, other)| other == host));
             }
             self.report_rivals(&binding, port, object);
@@ -193,7 +207,17 @@ impl<'a> Converter<'_, 'a> {
                 parts.push((Vec::new(), (!is_whole).then(|| host_condition(&patterns))));
             }
             for (hostnames, condition) in parts {
+                let bytes = size_of::<HttpRule>() + size_of::<HttpMatch>() + size(&condition);
+                if !object.reserve(routes.len(), bytes) {
+                    return;
+                }
                 let rules = self.rules(&routes, condition.as_ref(), &object.namespace, protocol);
+                let earlier = entries.iter().map(|(hosts, _, parents)| {
+                    1 + parents.len() + if *hosts == hostnames { rules.len() } else { 0 }
+                });
+                if !object.work(earlier.sum(), LOOKUP_STEPS) {
+                    return;
+                }
                 match entries.iter_mut().find(|(h, r, _)| *h == hostnames && *r == rules) {
                     Some((.., parents)) if parents.contains(&parent) => {}
                     Some((.., parents)) => parents.push(parent.clone()),
@@ -216,6 +240,11 @@ impl<'a> Converter<'_, 'a> {
         {
             let (how, path) = path_of(&route.http);
             let rivals = seen.entry((port, host.clone(), format!("{how} {path}"))).or_default();
+            let bytes = size_of::<RouteHttpMatch>() + size(&route.http) + host.len() + 2 * ITEM_BYTES;
+            if !(object.reserve(1, bytes) && object.work(rivals.len() + LOOKUP_STEPS, route.weight().pow(2)))
+            {
+                return;
+            }
             let ties = |(other, owner): &&(RouteHttpMatch, &Object)| {
                 let counts = |http: &RouteHttpMatch| (http.header.len(), http.query_param.len());
                 let is_tie =
@@ -325,10 +354,8 @@ impl<'a> Converter<'_, 'a> {
             Some(EntryBody::ServiceResolver(existing)) => existing.redirect != redirect,
             _ => self.services.contains(name),
         };
-        let name = super::numbered(
-            &Name::new(&service.namespace, &format!("{}-subset-{subset}", service.name)),
-            is_taken,
-        );
+        let name = self
+            .numbered(&Name::new(&service.namespace, &format!("{}-subset-{subset}", service.name)), is_taken);
         self.cx.entries.defaults(&name, origin).protocol = self.protocol(service).unwrap_or_default().into();
         self.cx.entries.resolver(&name, origin).redirect = redirect;
         name

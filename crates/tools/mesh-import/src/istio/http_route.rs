@@ -7,7 +7,11 @@ use super::{
     route::{Action, Backend, Route, covers_path, intersection, matches_of},
     virtual_service::Audience,
 };
-use crate::{names::Name, object::Field};
+use crate::{
+    budget::{LOOKUP_STEPS, size},
+    names::Name,
+    object::Field,
+};
 use fields::{cors, direct_response, fault, header_changes, percent, redirect, request_matches, retries};
 use types::{
     Str,
@@ -35,14 +39,33 @@ fn fit_rewrite(http: &mut RouteHttpMatch, action: &mut Action) {
 
 type Matches<'a> = Vec<(RouteHttpMatch, Audience<'a>)>;
 
+fn match_bytes(http: &RouteHttpMatch, audience: &Audience<'_>) -> usize {
+    size_of::<RouteHttpMatch>() + size(http) + audience.bytes()
+}
+
+/// How many conditions of a match are compared with those of another.
+fn conditions(http: &RouteHttpMatch, audience: &Audience<'_>) -> usize {
+    1 + http.header.len() + http.query_param.len() + audience.conditions()
+}
+
 fn rule_matches<'a>(rule: &Field<'a>, blocks: bool) -> Matches<'a> {
+    let total = std::cell::Cell::new(0);
+    let has_room = |http: &RouteHttpMatch, audience: &Audience<'a>| {
+        let bytes = match_bytes(http, audience);
+        total.set(total.get() + bytes);
+        rule.object.work(1, bytes / 32) && rule.object.has_room(total.get())
+    };
     matches_of(rule, "match", blocks, |item| {
         item.get("statPrefix")
             .present()
             .iter()
             .for_each(|f| f.ignored("routes have no statistics of their own"));
         let audience = Audience::read(item, blocks);
-        request_matches(item).into_iter().map(|http| (http, audience.clone())).collect()
+        let alternatives = request_matches(item).into_iter();
+        alternatives
+            .take_while(|http| has_room(http, &audience))
+            .map(|http| (http, audience.clone()))
+            .collect()
     })
 }
 
@@ -61,7 +84,11 @@ impl<'a> Converter<'_, 'a> {
             };
             for (field, matches, action) in own {
                 number += 1;
+                let route_bytes = size_of::<Route<'_>>() + action.bytes();
                 for (mut http, audience) in matches {
+                    if !spec.object.reserve(1, route_bytes + match_bytes(&http, &audience)) {
+                        return out;
+                    }
                     let mut action = action.clone();
                     fit_rewrite(&mut http, &mut action);
                     out.push((Route::new(&field, number, http, action), audience));
@@ -92,7 +119,17 @@ impl<'a> Converter<'_, 'a> {
             rule.get("name").skip();
             let action = self.action(&rule, Some(root));
             let (outer, mut joined) = (rule_matches(root, action.blocks()), Vec::new());
+            let outer_bytes: usize = outer.iter().map(|(http, audience)| match_bytes(http, audience)).sum();
+            let outer_conditions: usize = outer.iter().map(|(http, wider)| conditions(http, wider)).sum();
+            root.object.reserve(1, action.bytes());
             for (inner, audience) in rule_matches(&rule, action.blocks()) {
+                let bytes = match_bytes(&inner, &audience);
+                let cost = outer_conditions.saturating_mul(conditions(&inner, &audience));
+                if !(root.object.work(cost, LOOKUP_STEPS)
+                    && root.object.has_room(outer_bytes + outer.len() * bytes))
+                {
+                    return out;
+                }
                 let has_path =
                     [&inner.path_exact, &inner.path_prefix, &inner.path_regex].iter().any(|p| !p.is_empty());
                 let before = joined.len();
@@ -100,6 +137,10 @@ impl<'a> Converter<'_, 'a> {
                 joined.extend(within.filter_map(|(outer, wider)| {
                     Some((intersection(outer, &inner)?, audience.within(wider)?))
                 }));
+                root.object.reserve(
+                    1,
+                    joined[before..].iter().map(|(http, audience)| match_bytes(http, audience)).sum(),
+                );
                 if joined.len() == before {
                     rule.get("match")
                         .ignored(format!("a match lies outside those of {}", root.object.title()));
@@ -185,6 +226,7 @@ impl<'a> Converter<'_, 'a> {
                 backend.request_headers = header_changes(&item.at("headers.request"));
                 backend.response_headers = header_changes(&item.at("headers.response"));
             }
+            list.object.reserve(1, backend.bytes());
             out.push(Backend { weight, ..backend });
         }
         if weighted {

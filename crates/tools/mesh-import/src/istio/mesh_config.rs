@@ -11,6 +11,11 @@ use types::{Str, entry::RequestNormalization};
 /// The trust domain that stands for the mesh's own in every policy.
 pub(super) const LOCAL_DOMAIN: &str = "cluster.local";
 
+/// How many times more memory a value may need as JSON.
+pub(super) const JSON_FACTOR: usize = 8;
+/// The work charged for parsing a ConfigMap, whose aliases may expand to the limits of the YAML library.
+const CONFIG_MAP_STEPS: usize = 1_000_000;
+
 pub(super) struct MeshConfig {
     /// The namespace whose policies apply to the whole mesh.
     pub root: String,
@@ -34,7 +39,7 @@ pub(super) fn json(node: &Node) -> Json {
             _ => text.as_str().into(),
         },
         Data::List(items) => items.iter().map(json).collect(),
-        Data::Map(members) => members.iter().map(|(key, value)| (key.clone(), json(value))).collect(),
+        Data::Map(members) => members.iter().map(|(key, value)| (key.to_string(), json(value))).collect(),
     }
 }
 
@@ -64,7 +69,9 @@ impl MeshConfig {
             spec.members().iter().filter(|(key, _)| *key != "meshConfig").for_each(|(_, field)| {
                 field.lost("it configures the installation; set the values of the Helm chart instead");
             });
-            if let Some(node) = object.body.peek("spec").and_then(|spec| spec.peek("meshConfig")) {
+            if let Some(node) = object.body.peek("spec").and_then(|spec| spec.peek("meshConfig"))
+                && object.borrow(JSON_FACTOR, node.bytes())
+            {
                 config.apply(cx, &json(node), &spec.get("meshConfig"));
             }
         }
@@ -72,6 +79,9 @@ impl MeshConfig {
             let Some(text) = object.body.peek("data").and_then(|data| data.peek("mesh")?.text()) else {
                 continue;
             };
+            if !object.work(1, CONFIG_MAP_STEPS) {
+                break;
+            }
             let field = object.root().at("data.mesh");
             object.root().get("data").skip();
             match serde_saphyr::from_str(text) {

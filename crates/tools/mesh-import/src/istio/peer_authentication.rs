@@ -6,6 +6,7 @@ use super::{
     superseded,
 };
 use crate::{
+    budget::ITEM_BYTES,
     names::Name,
     object::{Field, Object},
 };
@@ -58,6 +59,10 @@ impl<'a> Converter<'_, 'a> {
                 policy.ports.clear();
                 scope.iter_mut().for_each(|(_, whole)| *whole = false);
             }
+            scope.retain(|(target, _)| {
+                object.work(policies.at(target).len(), 1)
+                    && object.reserve(policy.ports.len(), 2 * ITEM_BYTES)
+            });
             scope.retain(|(target, whole)| {
                 let winner = policies.at(target).iter().find(|(_, other)| *other && *whole);
                 winner.inspect(|(winner, _)| superseded(&spec, winner.object)).is_none()

@@ -1,9 +1,11 @@
 //! RequestAuthentication: JWT providers.
 
-use super::{
-    Converter, SECURITY, extension::Guard, numbered, scope::Scoped, service_entry::SYSTEM_CAS, slug,
+use super::{Converter, SECURITY, extension::Guard, scope::Scoped, service_entry::SYSTEM_CAS, slug};
+use crate::{
+    budget::{ITEM_BYTES, size},
+    names::Name,
+    object::Field,
 };
-use crate::{names::Name, object::Field};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use types::{
     Str,
@@ -89,6 +91,9 @@ impl<'a> Converter<'_, 'a> {
                 object.spec().differs("it applies to all pods of a service");
             }
             for rule in object.spec().get("jwtRules").items() {
+                if !object.reserve(scope.len(), 4 * ITEM_BYTES) {
+                    break;
+                }
                 let issuer = self.issuer(rule);
                 if issuer.provider.is_none() && issuer.sets_headers {
                     issuer.field.differs("clients could forge its headers, so all requests are denied");
@@ -119,6 +124,7 @@ impl<'a> Converter<'_, 'a> {
             claims_to_headers: rule.get("outputClaimToHeaders").items().iter().map(claim).collect(),
             ..JwtProvider::default()
         };
+        rule.object.reserve(1, size(&provider));
         let sets_headers = provider.forwarding.is_some() || !provider.claims_to_headers.is_empty();
         // An unknown or malformed field may have restricted the tokens.
         rule.get("spaceDelimitedClaims").skip();
@@ -132,7 +138,7 @@ impl<'a> Converter<'_, 'a> {
             matches!(existing, Some(EntryBody::JwtProvider(other)) if **other != provider)
         };
         let name = match is_other(&Name::new("", &host)) {
-            true => numbered(
+            true => self.numbered(
                 &Name::new("", &format!("{host}-{}-{}", rule.object.namespace, slug(&rule.object.name))),
                 is_other,
             ),

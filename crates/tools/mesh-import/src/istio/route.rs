@@ -1,7 +1,7 @@
 //! Routes, in the form that VirtualServices and Gateway API routes share.
 
 use super::Converter;
-use crate::{names::Name, object::Field};
+use crate::{budget::size, names::Name, object::Field};
 use std::collections::btree_map::Entry;
 use types::{
     Str,
@@ -24,6 +24,12 @@ pub(crate) struct Backend {
 impl Backend {
     pub fn new(service: Name, subset: Str) -> Self {
         Self { service, subset, weight: 1, request_headers: None, response_headers: None }
+    }
+
+    /// Its estimated memory.
+    pub fn bytes(&self) -> usize {
+        let text = self.service.namespace.len() + self.service.name.len() + self.subset.len();
+        size_of::<Self>() + text + size(&self.request_headers) + size(&self.response_headers)
     }
 
     /// A mirror to it, with its namespace spelled out.
@@ -53,6 +59,11 @@ impl Action {
             ..RouteDestination::default()
         };
         Self { backends, settings }
+    }
+
+    /// Its estimated memory.
+    pub fn bytes(&self) -> usize {
+        size(&self.settings) + self.backends.iter().map(Backend::bytes).sum::<usize>()
     }
 
     /// A response without a body.
@@ -123,6 +134,21 @@ pub(crate) struct Route<'a> {
 }
 
 impl<'a> Route<'a> {
+    /// Charges `count` copies of it. If this returns false, do not make them.
+    pub fn reserve(&self, count: usize) -> bool {
+        let (object, own) = (self.field.object, size_of::<Self>() + self.field.path().len());
+        object.work(1, 1)
+            && object.reserve(count, own + size(&self.http) + size(&self.callers) + self.action.bytes())
+    }
+
+    /// The steps of comparing its match with one condition of another.
+    pub fn weight(&self) -> usize {
+        1 + self.http.header.len()
+            + self.http.query_param.len()
+            + path_start(&self.http).len() / 32
+            + self.http.path_regex.len() / 8
+    }
+
     /// A route for all callers.
     pub fn new(field: &Field<'a>, number: usize, http: RouteHttpMatch, action: Action) -> Self {
         Self { field: field.clone(), number, http, is_exact: true, callers: Vec::new(), action }

@@ -5,6 +5,7 @@ use super::{
     route::{Action, Backend, Route, covers},
 };
 use crate::{
+    budget::LOOKUP_STEPS,
     names::{Name, percentages},
     object::{Field, Object},
 };
@@ -104,6 +105,10 @@ impl<'a> Converter<'_, 'a> {
         }
         self.cx.entries.router(service, origin).unmatched = if complete { 404 } else { 0 };
         for mut route in routes {
+            // Each split is compared with those before it.
+            if !route.field.object.work(route.action.backends.len().pow(2), LOOKUP_STEPS) {
+                break;
+            }
             self.settle_route(&mut route, protocol);
             let (origin, last) = (route.field.object, route.matches_all());
             let destination = self.destination(service, &route, protocol);

@@ -2,6 +2,7 @@
 
 use super::Converter;
 use crate::{
+    budget::{Cost, ITEM_BYTES, LOOKUP_STEPS},
     gateway_api,
     names::Name,
     object::{Field, Labels, Object},
@@ -74,6 +75,9 @@ fn names_a_gateway(selector: &Labels<'_>) -> bool {
 impl<'a> Converter<'_, 'a> {
     /// The namespaces that a mesh-wide policy is written for.
     pub(super) fn namespaces(&self) -> BTreeSet<String> {
+        if !self.cx.budget.spend(Cost::work(self.cx.namespaces.len() + self.services.len(), LOOKUP_STEPS)) {
+            return BTreeSet::new();
+        }
         let named = self.cx.namespaces.iter().copied().chain(["default"]);
         named
             .chain(self.services.iter().map(|service| service.namespace.as_str()))
@@ -81,7 +85,7 @@ impl<'a> Converter<'_, 'a> {
             .collect()
     }
 
-    /// The known services that any of the items applies to.
+    /// The known services that any of the items applies to. This charges a visit of the items for each service, namespace and gateway.
     pub(super) fn covered<T: Clone>(&self, items: &Scoped<T>) -> BTreeSet<Name> {
         let services = |(target, _): (&Target, _)| match target {
             Target::Service(service) => vec![service.clone()],
@@ -89,7 +93,15 @@ impl<'a> Converter<'_, 'a> {
             Target::Namespace(namespace) => self.services_in(namespace),
             Target::Mesh => self.services.iter().cloned().collect(),
         };
-        items.iter().flat_map(services).collect()
+        let covered: BTreeSet<Name> = items.iter().flat_map(services).collect();
+        let count = |target: Target| items.at(&target).len();
+        let own = |service: &Name| {
+            count(Target::Service(service.clone())) + count(Target::Namespace(service.namespace.to_string()))
+        };
+        let accounts = self.gateways.iter().flat_map(|gateway| &gateway.accounts);
+        let wide = (covered.len() + self.cx.namespaces.len() + self.gateways.len()) * count(Target::Mesh);
+        let visits = covered.iter().chain(accounts).map(own).sum::<usize>() + wide;
+        if self.cx.budget.spend(Cost::work(visits, LOOKUP_STEPS)) { covered } else { BTreeSet::new() }
     }
 
     /// What a policy with `selector.matchLabels` or `targetRefs` applies to.
@@ -100,16 +112,24 @@ impl<'a> Converter<'_, 'a> {
     /// What an object applies to, by its `targetRefs` or by the labels under `key` of its selector.
     pub(super) fn scope(&mut self, selector: &Field<'a>, key: &str) -> Vec<(Target, bool)> {
         let object = selector.object;
+        if !object.work(self.gateways.len() + 1, LOOKUP_STEPS) {
+            return Vec::new();
+        }
         let namespace = Some(object.namespace.as_str()).filter(|namespace| *namespace != self.config.root);
         let wide = namespace.map_or(Target::Mesh, |namespace| Target::Namespace(namespace.to_owned()));
         let (labels, references) = (selector.get(key).labels(), target_refs(&object.spec()));
         let scope = if !references.is_empty() {
-            references.iter().flat_map(|reference| self.referenced(reference, &wide)).collect()
+            let references = references.iter().take_while(|_| object.work(self.gateways.len(), 1));
+            let targets = references.flat_map(|reference| self.referenced(reference, &wide));
+            targets.take_while(|_| object.reserve(1, ITEM_BYTES)).collect()
         } else if labels.is_empty() {
             vec![(wide, selector.is_carried() && object.spec().get("targetRefs").is_carried())]
         } else {
             self.selected(selector, &labels, namespace, wide)
         };
+        if !object.reserve(scope.len(), 4 * ITEM_BYTES) {
+            return Vec::new();
+        }
         for (target, _) in &scope {
             if let Target::Service(service) = target {
                 self.services.insert(service.clone());

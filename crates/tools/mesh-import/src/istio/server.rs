@@ -4,11 +4,11 @@ use super::{
     Converter, NETWORKING,
     gateway::{Gateway, Listener, Protocol},
     gateway_route::Binding,
-    numbered,
     route::{Action, Route},
     slug,
 };
 use crate::{
+    budget::{ITEM_BYTES, LOOKUP_STEPS},
     names::Name,
     object::{Field, Labels, Object},
 };
@@ -88,12 +88,15 @@ impl<'a> Converter<'_, 'a> {
         let label = slug(label.copied().unwrap_or(&first.name));
         let namespace =
             if objects.iter().all(|o| o.namespace == first.namespace) { &first.namespace } else { root };
-        let name = numbered(&Name::new(namespace, &label), |name| taken.contains(name));
+        let name = self.numbered(&Name::new(namespace, &label), |name| taken.contains(name));
         taken.insert(name.clone());
         let mut gateway = Gateway::new(name, first);
         let cluster = self.cx.cluster;
         let pods = if selector.is_empty() { Vec::new() } else { cluster.matching_workloads(None, &selector) };
         for workload in pods.iter().map(|&i| &cluster.workloads[i]) {
+            if !first.reserve(1 + workload.labels.len(), ITEM_BYTES) {
+                break;
+            }
             gateway.accounts.insert(Name::new(&workload.object.namespace, workload.account));
             gateway.labels.extend(&workload.labels);
         }
@@ -176,7 +179,9 @@ impl<'a> Converter<'_, 'a> {
         credentials.extend(tls.get("credentialName").present());
         let cluster = self.cx.cluster;
         let mut client_ca = None;
-        for field in credentials {
+        for field in
+            credentials.into_iter().take_while(|_| tls.object.work(gateway.accounts.len(), 4 * LOOKUP_STEPS))
+        {
             let Some(name) = field.str() else { continue };
             // Istio reads Secrets in the namespace of the gateway's pods.
             let homes = gateway.accounts.iter().map(|account| account.namespace.as_str());

@@ -2,8 +2,9 @@
 
 mod export;
 
-use super::{Converter, NETWORKING, exported_to, numbered, slug};
+use super::{Converter, NETWORKING, exported_to, slug};
 use crate::{
+    budget::{ITEM_BYTES, size},
     cluster::declared_protocol,
     names::Name,
     object::{Field, Object},
@@ -104,7 +105,7 @@ impl<'a> Converter<'_, 'a> {
                 1 => slug(&object.name),
                 _ => format!("{}-{}", slug(&object.name), port.get("number").text()),
             };
-            numbered(&Name::new(&object.namespace, &wanted), |name| {
+            self.numbered(&Name::new(&object.namespace, &wanted), |name| {
                 self.cx.cluster.services.contains_key(name)
             })
         };
@@ -195,6 +196,7 @@ impl<'a> Converter<'_, 'a> {
             || hosts.iter().filter_map(|name| Some((*name, self.hosts.get(&name.to_ascii_lowercase())?)));
         let tls = known().find_map(|(name, host)| origination(host.policy.as_ref()?, number, name));
         let direct = tls.is_none() && !known().any(|(_, host)| host.routed);
+        object.reserve(4, size(&addresses)).then_some(())?;
         let name = self.destination_name(wanted);
         let destination = Destination { addresses, port: number.into(), direct, ..Default::default() };
         let defaults = self.cx.entries.defaults(&name, object);
@@ -222,7 +224,7 @@ impl<'a> Converter<'_, 'a> {
 
     /// `wanted`, with a number if it is taken. A policy may have named the destination already, so intentions do not take a name.
     fn destination_name(&self, wanted: &Name) -> Name {
-        numbered(wanted, |name| match self.cx.entries.get(EntryKind::ServiceDefaults, name) {
+        self.numbered(wanted, |name| match self.cx.entries.get(EntryKind::ServiceDefaults, name) {
             Some(EntryBody::ServiceDefaults(other)) if other.destination.is_some() => true,
             _ => {
                 self.cx.cluster.services.contains_key(name)
@@ -244,6 +246,7 @@ impl<'a> Converter<'_, 'a> {
             action: action.into(),
             ..IntentionSource::default()
         };
+        object.reserve(exported.map_or(0, <[_]>::len) + 1, size_of::<IntentionSource>() + ITEM_BYTES);
         let sources = &mut self.cx.entries.intentions(name, object).sources;
         sources.extend(exported.into_iter().flatten().map(|namespace| source(namespace, "allow")));
         sources.push(source("*", if exported.is_some() { "deny" } else { "allow" }));

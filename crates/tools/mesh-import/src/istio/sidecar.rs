@@ -33,6 +33,16 @@ impl Egress<'_> {
         self.is_mesh_restricted || self.restricted.contains(namespace)
     }
 
+    /// At most how many patterns [`Self::shows`] compares with a host.
+    pub fn patterns(&self, namespace: &str) -> usize {
+        [namespace, &self.root]
+            .iter()
+            .filter_map(|name| self.hosts.get(name))
+            .flatten()
+            .map(|patterns| 1 + patterns.len())
+            .sum()
+    }
+
     /// Whether all callers in a namespace see a host that the namespace `owner` defines.
     pub fn shows(&self, namespace: &str, owner: &str, host: &str) -> bool {
         let inherited = self.hosts.get(self.root.as_str()).filter(|_| !self.overriding.contains(namespace));

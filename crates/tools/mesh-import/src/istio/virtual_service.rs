@@ -10,6 +10,7 @@ use super::{
     superseded,
 };
 use crate::{
+    budget::{ITEM_BYTES, LOOKUP_STEPS},
     cluster,
     names::{Name, meta_key},
     object::{Field, Labels, Object},
@@ -53,6 +54,17 @@ impl<'a> Audience<'a> {
             namespace: item.get("sourceNamespace").str().filter(|namespace| !namespace.is_empty()),
             lenient,
         }
+    }
+
+    /// The number of its gateways and labels.
+    pub fn conditions(&self) -> usize {
+        self.gateways.len() + self.labels.len()
+    }
+
+    /// Its estimated memory.
+    pub fn bytes(&self) -> usize {
+        let text: usize = self.labels.iter().map(|(key, value)| key.len() + value.len()).sum();
+        size_of::<Self>() + 2 * ITEM_BYTES * self.conditions() + text
     }
 
     /// A delegate's conditions joined with those of its root; `None` if they contradict each other.
@@ -131,6 +143,19 @@ struct VirtualService<'a> {
     streams: Vec<Stream<'a>>,
 }
 
+impl VirtualService<'_> {
+    /// Charges deciding which routes apply at one host or listener, at `steps` for each condition.
+    fn visit(&self, steps: usize) -> bool {
+        let audiences = self
+            .http
+            .iter()
+            .map(|(_, audience)| audience)
+            .chain(self.streams.iter().map(|stream| &stream.audience));
+        self.object.work(1, 1)
+            && self.object.work(audiences.map(|audience| 1 + audience.conditions()).sum(), steps)
+    }
+}
+
 impl<'a> Converter<'_, 'a> {
     pub(super) fn virtual_services(&mut self, servers: &Servers) {
         let mut objects = self.by_age(NETWORKING, "VirtualService");
@@ -149,7 +174,7 @@ impl<'a> Converter<'_, 'a> {
                 targets.insert(None);
             }
             let mut bindings = Vec::new();
-            for target in targets {
+            for target in targets.into_iter().take_while(|_| object.work(1, 1)) {
                 let Some(reference) = target else {
                     spec.get("hosts")
                         .items()
@@ -162,6 +187,7 @@ impl<'a> Converter<'_, 'a> {
                         "Gateway {reference} is not in the input; check Parents, or import them together"
                     );
                     list.todo(text);
+
                     *missing
                         .entry(reference.clone())
                         .or_insert_with(|| self.add_placeholder(object, &reference))
@@ -182,11 +208,15 @@ impl<'a> Converter<'_, 'a> {
         for (key, is_tls) in [("tls", true), ("tcp", false)] {
             for field in spec.get(key).items() {
                 let backends = self.backends(&field.get("route"), false).unwrap_or_default();
+                let bytes: usize = backends.iter().map(Backend::bytes).sum();
                 out.extend(matches_of(&field, "match", false, |item| {
                     let names = is_tls.then(|| item.get("sniHosts").strings());
                     let server_names =
                         names.map(|names| names.iter().map(|name| name.to_ascii_lowercase()).collect());
                     let audience = Audience::read(item, false);
+                    if !spec.object.reserve(1, size_of::<Stream<'_>>() + bytes + audience.bytes()) {
+                        return Vec::new();
+                    }
                     vec![Stream { field: field.clone(), audience, server_names, backends: backends.clone() }]
                 }));
             }
@@ -211,16 +241,26 @@ impl<'a> Converter<'_, 'a> {
         if let Some(winner) = winners.get(&service) {
             return if std::ptr::eq(*winner, object) { host.skip() } else { superseded(host, winner) };
         }
-        let ports = self.cx.cluster.services.get(&service).into_iter().flat_map(|known| &known.ports);
+        let (ports, namespaces) = (self.ports(&service).iter(), source.exported.as_ref().map_or(1, Vec::len));
+        if !source.visit(ports.len() + 4 * LOOKUP_STEPS * namespaces) {
+            return;
+        }
         let (ports, exported) = (ports.map(|port| port.port).collect::<Vec<_>>(), source.exported.as_deref());
         let callers =
             |audience: &Audience<'a>| audience.callers(exported).filter(|_| audience.holds_on(&ports));
         let route = |(route, audience): &(Route<'a>, Audience<'a>)| {
-            Some(Route { callers: callers(audience)?, ..route.clone() })
+            if !object.has_room(namespaces * audience.bytes()) || !object.work(1, 1) {
+                return None;
+            }
+            // One copy here, and one in the router.
+            Some(Route { callers: callers(audience)?, ..route.clone() }).filter(|route| route.reserve(2))
         };
         let mut own: Vec<_> = source.http.iter().filter_map(route).collect();
         if exported.is_none() {
             winners.insert(service.clone(), object);
+        }
+        if !object.work(1, 1) {
+            return;
         }
         let is_for_mesh = |audience: &Audience<'a>| audience.callers(exported).is_some();
         let has_http = source.http.iter().any(|(_, audience)| is_for_mesh(audience))
@@ -272,6 +312,9 @@ impl<'a> Converter<'_, 'a> {
     ) {
         let (gateway, object) = (&self.gateways[index], source.object);
         let (spec, here) = (object.spec(), object.namespace.as_str());
+        if !object.work(source.exported.as_ref().map_or(1, Vec::len), gateway.accounts.len()) {
+            return;
+        }
         let sees = |namespace: &&str| {
             gateway.accounts.iter().any(|account| account.namespace == *namespace)
                 || (!gateway.has_pods && reference.namespace == *namespace)
@@ -288,14 +331,25 @@ impl<'a> Converter<'_, 'a> {
         let hosts: Vec<String> = spec.get("hosts").strings().into_iter().map(qualified).collect();
         let (before, mut streams) = (out.len(), Vec::new());
         for (place, listener) in gateway.listeners_of(reference) {
+            let names: usize =
+                source.streams.iter().map(|stream| stream.server_names.as_ref().map_or(1, Vec::len)).sum();
+            let patterns = listener.hosts.len() + hosts.len();
+            if !(source.visit(LOOKUP_STEPS + gateway.accounts.len())
+                && object.work(patterns, listener.hosts.len().min(hosts.len()) + names + LOOKUP_STEPS))
+            {
+                return;
+            }
             let hosts = common_hosts(&listener.hosts_for(here), &hosts);
+            let host_bytes = ITEM_BYTES + hosts.iter().map(|host| ITEM_BYTES + host.len()).sum::<usize>();
             let holds = |audience: &Audience<'a>| audience.holds_at(reference, gateway, listener.port());
             if hosts.is_empty() || listener.redirects {
                 continue;
             }
             if listener.serves(Protocol::Http) {
                 let routes = source.http.iter().filter(|(_, audience)| holds(audience));
+                let routes = routes.take_while(|(route, _)| route.reserve(2));
                 let routes: Vec<_> = routes.map(|(route, _)| route.clone()).collect();
+                object.reserve(1, host_bytes);
                 out.extend(
                     (!routes.is_empty()).then(|| Binding::new(index, Some(place), hosts.clone(), routes)),
                 );
@@ -307,7 +361,11 @@ impl<'a> Converter<'_, 'a> {
                     .server_names
                     .as_ref()
                     .map_or_else(|| hosts.clone(), |names| common_hosts(&hosts, names));
-                if listener.serves(protocol) && !names.is_empty() && holds(&stream.audience) {
+                if listener.serves(protocol)
+                    && !names.is_empty()
+                    && holds(&stream.audience)
+                    && object.reserve(1, host_bytes)
+                {
                     streams.push((place, stream, names, protocol));
                 }
             }
@@ -317,6 +375,9 @@ impl<'a> Converter<'_, 'a> {
                 .differs(format!("no listener of Gateway {reference} takes any of its routes"));
         }
         for (place, stream, names, protocol) in streams {
+            if !object.work(stream.backends.len(), LOOKUP_STEPS) {
+                return;
+            }
             let names = if protocol == Protocol::Passthrough { names } else { Vec::new() };
             self.write_tcp_route(&stream.field, (index, place), names, stream.backends.clone());
         }

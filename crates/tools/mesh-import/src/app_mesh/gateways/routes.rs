@@ -8,13 +8,14 @@ use super::{
 use crate::{
     Context,
     app_mesh::{
-        Allowed, matches,
+        ALLOWED_BYTES, Allowed, matches,
         nodes::Nodes,
         references::ServiceNames,
         routes::{Route, check_port},
         services::{Service, Services, redirect},
         spec,
     },
+    budget::{LOOKUP_STEPS, size},
     names::{Name, regex_literal},
     object::{Field, Object},
     validate::{UNAVAILABLE, respond},
@@ -24,8 +25,8 @@ use std::{cmp::Reverse, collections::HashMap};
 use types::{
     Str,
     entry::{
-        HeaderMatch, HttpFilters, HttpRule, HttpService, Nanos, RegexRewrite, ResourceReference, RetryFilter,
-        RouteHttpMatch, TimeoutFilter, UrlRewrite,
+        HeaderMatch, HttpFilters, HttpMatch, HttpRule, HttpService, Nanos, RegexRewrite, ResourceReference,
+        RetryFilter, RouteHttpMatch, TimeoutFilter, UrlRewrite,
     },
 };
 
@@ -98,6 +99,9 @@ impl<'a> Converter<'_, 'a> {
         let (mut order, any_host) = (Order::default(), routes.iter().any(|route| route.host.is_empty()));
         for route in &routes {
             let object = route.field.object;
+            if !object.work(gateway.listeners.len(), 1) {
+                return;
+            }
             let Some(listener) = gateway
                 .listeners
                 .iter()
@@ -163,6 +167,10 @@ impl<'a> Converter<'_, 'a> {
         let mut rules = Vec::<HttpRule>::new();
         let mut is_next = |paths: &Paths, conditions: &[&RouteHttpMatch]| {
             let matched = paths.to_match(conditions);
+            // Each start of its path is looked up.
+            let (object, length) = (route.field.object, matched.path.value.len());
+            let bytes = size_of::<HttpRule>() + size_of::<HttpMatch>() + 2 * size(&matched);
+            (object.reserve(1, bytes) && object.work(4 * length, LOOKUP_STEPS + length / 32)).then_some(())?;
             let outcome = order.add(&name.name, (&route.host, route.port), &matched);
             if outcome == Outcome::Overtakes {
                 route.field.get("match").differs("the most specific match wins, so it takes requests that a route with a higher priority had");
@@ -180,6 +188,9 @@ impl<'a> Converter<'_, 'a> {
         });
         let mut complete = vec![false; route.paths.len()];
         for (service, (inner, destination)) in behind {
+            if !route.field.object.work(route.paths.len() + inner.targets.len(), 4 * LOOKUP_STEPS) {
+                break;
+            }
             let (outer_methods, methods) = (&route.conditions.methods, &inner.conditions.methods);
             for (outer, complete) in route.paths.iter().zip(&mut complete).filter(|(_, complete)| !**complete)
             {
@@ -201,7 +212,9 @@ impl<'a> Converter<'_, 'a> {
                 };
                 for (node, _) in &inner.targets {
                     let callers = self.allowed.entry(self.nodes.all[*node].service.clone()).or_default();
-                    callers.insert(gateway.name.clone(), route.field.object);
+                    if callers.insert(gateway.name.clone(), route.field.object).is_none() {
+                        route.field.object.reserve(1, ALLOWED_BYTES);
+                    }
                 }
                 let to =
                     self.backend(service, destination, route.field.object).reference_from(&name.namespace);

@@ -2,6 +2,7 @@
 
 use super::rule::Policy;
 use crate::{
+    budget::{ITEM_BYTES, LOOKUP_STEPS},
     istio::{Converter, mesh_config::LOCAL_DOMAIN},
     names::Name,
 };
@@ -212,6 +213,10 @@ impl<'a> Converter<'_, 'a> {
             .iter()
             .for_each(|namespace| out.by_namespace.insert(namespace, &Name::new(namespace, "*")));
         for workload in &self.cx.cluster.workloads {
+            let bytes = 12 * ITEM_BYTES + 2 * (workload.account.len() + workload.object.namespace.len());
+            if !workload.object.reserve(workload.services.len().max(1), bytes) {
+                return out;
+            }
             let account = Name::new(&workload.object.namespace, workload.account);
             workload.services.iter().for_each(|service| out.add(&account, service));
             if workload.services.is_empty() {
@@ -222,16 +227,23 @@ impl<'a> Converter<'_, 'a> {
         for gateway in &self.gateways {
             gateway.accounts.iter().for_each(|account| out.add(account, &gateway.name));
         }
-        let mut assumed = BTreeSet::new();
-        for term in policies.iter().flat_map(|policy| &policy.clauses).flat_map(|clause| &clause.terms) {
+        let (mut assumed, mut seen) = (BTreeSet::new(), BTreeSet::new());
+        for term in policies
+            .iter()
+            .flat_map(|policy| &policy.clauses)
+            .take_while(|clause| clause.visit(LOOKUP_STEPS))
+            .flat_map(|clause| &clause.terms)
+        {
             for (value, pattern) in term.values.iter().zip(&term.patterns) {
                 match &pattern.set {
                     Set::Nobody => term.field.todo(format!("{value:?} matches no caller")),
                     Set::Account(account) => {
-                        self.cx
-                            .account_services(account)
-                            .iter()
-                            .for_each(|service| out.add(account, service));
+                        if seen.insert(account) && term.field.object.reserve(12, ITEM_BYTES) {
+                            self.cx
+                                .account_services(account)
+                                .iter()
+                                .for_each(|service| out.add(account, service));
+                        }
                         if !out.services.contains_key(account) || assumed.contains(account) {
                             assumed.insert(account);
                             out.add(account, account);

@@ -5,6 +5,7 @@ use super::{
     tokens,
 };
 use crate::{
+    budget::{ITEM_BYTES, size},
     istio::{request_authentication::Issuer, route::is_standard_method},
     names::{Name, regex_literal},
 };
@@ -172,6 +173,9 @@ impl<'d, 'a> Destination<'d, 'a> {
                 });
             }
             Attribute::RequestPrincipal | Attribute::Claim(_) => {
+                if !term.field.object.borrow(self.issuers.len() * values.len(), 4 * ITEM_BYTES) {
+                    return Matched::Unknown;
+                }
                 match tokens::matching(term, &self.issuers, widen) {
                     Some(providers) if providers.is_empty() => return Matched::Constant(false),
                     Some(providers) => out.jwt = Some(IntentionJwt { providers, ..Default::default() }),
@@ -221,6 +225,9 @@ impl<'d, 'a> Destination<'d, 'a> {
             }
         }
         if all.jwt.as_ref().is_some_and(|jwt| jwt.providers.is_empty()) {
+            return Vec::new();
+        }
+        if !clause.rule.object.borrow(paths.len().max(1), size_of::<IntentionPermission>() + size(&all)) {
             return Vec::new();
         }
         let on_path = |value: &&str| {

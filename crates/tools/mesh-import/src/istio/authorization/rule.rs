@@ -1,7 +1,10 @@
 //! The rules of an AuthorizationPolicy, as alternatives of conditions.
 
 use super::identity::{Pattern, Subject};
-use crate::object::{Field, Labels, Object};
+use crate::{
+    budget::ITEM_BYTES,
+    object::{Field, Labels, Object},
+};
 use std::rc::Rc;
 
 /// What a condition looks at.
@@ -37,10 +40,25 @@ pub(super) struct Term<'a> {
     pub patterns: Vec<Pattern>,
 }
 
+impl Term<'_> {
+    /// The steps of comparing its values with one caller or request.
+    fn weight(&self) -> usize {
+        1 + self.values.iter().map(|value| 1 + value.len() / 32).sum::<usize>()
+    }
+}
+
 /// Conditions that must all hold.
 pub(super) struct Clause<'a> {
     pub rule: Field<'a>,
     pub terms: Vec<Rc<Term<'a>>>,
+}
+
+impl Clause<'_> {
+    /// Charges `steps` for each of its values. If this returns false, do not visit them.
+    pub fn visit(&self, steps: usize) -> bool {
+        let object = self.rule.object;
+        object.work(1, steps) && object.work(self.terms.iter().map(|term| term.weight()).sum(), steps)
+    }
 }
 
 pub(super) struct Policy<'a> {
@@ -116,6 +134,11 @@ impl Reader<'_> {
             if !field.is_carried() || values.len() < field.items().len() || values.contains(&"") {
                 return Some(unknown(&field));
             }
+            // Each pattern is also compared with the trust domains.
+            let (object, count) = (field.object, values.len() + usize::from(!values.is_empty()));
+            if !(object.reserve(count, ITEM_BYTES) && object.work(count, self.trust_domains.len())) {
+                return None;
+            }
             let patterns = match attribute {
                 Attribute::Caller(subject) => {
                     let namespace = &field.object.namespace;
@@ -184,6 +207,14 @@ impl Reader<'_> {
         if from.len() * to.len() > ALTERNATIVES_MAX {
             rule.lost(format!("it has more than {ALTERNATIVES_MAX} combinations of from and to"));
             return vec![Clause { rule: rule.clone(), terms: vec![unknown(rule)] }];
+        }
+        // Each clause is searched for callers and conditions several times.
+        let weight = |terms: &[Rc<Term<'a>>]| terms.iter().map(|term| term.weight()).sum::<usize>();
+        let total = |all: &[Vec<Rc<Term<'a>>>]| all.iter().map(|terms| weight(terms)).sum::<usize>();
+        let count = from.len() * to.len();
+        let steps = total(&from) * to.len() + total(&to) * from.len() + weight(&shared) * count;
+        if !(rule.object.work(steps, 4) && rule.object.reserve(count, 3 * ITEM_BYTES + 8 * shared.len())) {
+            return Vec::new();
         }
         let clause = |from: &Vec<_>, to: &Vec<_>| Clause {
             rule: rule.clone(),

@@ -5,7 +5,11 @@ use super::{
     permissions::Destination,
     rule::{Attribute, Clause, Policy, Term},
 };
-use crate::names::Name;
+use crate::{
+    budget::{ITEM_BYTES, LOOKUP_STEPS, size},
+    names::Name,
+    object::Object,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use types::{
     entry::{IntentionExclusion, IntentionHttp, IntentionJwt, IntentionPermission, IntentionSource},
@@ -26,6 +30,11 @@ pub(super) struct Decision(Vec<IntentionPermission>);
 
 fn unconditional(action: &str) -> IntentionPermission {
     IntentionPermission { action: action.into(), ..IntentionPermission::default() }
+}
+
+/// The estimated memory of a permission.
+fn bytes(permission: &IntentionPermission) -> usize {
+    size_of::<IntentionPermission>() + size(permission)
 }
 
 fn is_unconditional(permission: &IntentionPermission) -> bool {
@@ -53,6 +62,17 @@ fn are_disjoint(a: &IntentionPermission, b: &IntentionPermission) -> bool {
 /// An allow with a token denies the requests that lack it, so each must step aside for the later ones.
 fn token_allows(found: Vec<Found<'_, '_>>) -> Vec<IntentionPermission> {
     let mut merged: Vec<Found<'_, '_>> = Vec::new();
+    // Each is compared with the others, and may become one of their exclusions.
+    let (count, copies) = (found.len(), found.len().min(EXCLUSIONS_MAX / 2));
+    let is_affordable = |(clause, permission): &Found<'_, '_>| {
+        clause.rule.object.work(count, LOOKUP_STEPS) && clause.rule.object.borrow(copies, bytes(permission))
+    };
+    let total: usize = found.iter().map(|(_, permission)| copies * bytes(permission)).sum();
+    if !(found.iter().all(is_affordable)
+        && found.iter().take(1).all(|(clause, _)| clause.rule.object.has_room(total)))
+    {
+        return Vec::new();
+    }
     for (clause, permission) in found {
         let is_alike = |other: &IntentionPermission| {
             (&other.http, &other.conditions, &other.not)
@@ -96,6 +116,9 @@ impl Decision {
         }
         // A token on a deny is a condition only under default allow; as an exclusion it always is.
         for (clause, permission) in &by_token {
+            if !clause.rule.object.reserve(allows.len(), bytes(permission)) {
+                break;
+            }
             if !permission.not.is_empty() {
                 clause
                     .rule
@@ -179,10 +202,12 @@ impl<'r, 'a> Clauses<'r, 'a> {
             Set::Nobody | Set::Everybody | Set::Namespaces(_) | Set::Principals(..) => None,
         };
         let mut out = Self { all: Vec::new(), by_caller: BTreeMap::new() };
-        for clause in clauses {
+        let mut total = 0;
+        for clause in clauses.into_iter().take_while(|clause| clause.visit(2 * LOOKUP_STEPS)) {
             let mut permissions = destination.permissions(clause, action == "deny");
             permissions.iter_mut().for_each(|permission| permission.action = action.into());
-            if permissions.is_empty() {
+            total += permissions.iter().map(bytes).sum::<usize>();
+            if permissions.is_empty() || !clause.rule.object.has_room(total) {
                 continue;
             }
             let required = clause.terms.iter().find(|term| !term.negated && !term.patterns.is_empty());
@@ -216,25 +241,37 @@ impl<'r, 'a> Clauses<'r, 'a> {
 /// All clauses of a destination.
 pub(super) struct Rules<'r, 'a> {
     destination: &'r Destination<'r, 'a>,
+    /// The object that is charged for the sources.
+    origin: Option<&'a Object>,
     denies: Clauses<'r, 'a>,
     allows: Option<Clauses<'r, 'a>>,
 }
 
 impl<'r, 'a> Rules<'r, 'a> {
     pub fn new(destination: &'r Destination<'r, 'a>, policies: &[(&'r Policy<'a>, bool)]) -> Self {
-        let (denies, allows) = super::combine(policies);
+        let origin = policies.first().map(|(policy, _)| policy.object);
+        let is_affordable =
+            policies.iter().all(|(policy, _)| policy.object.work(1 + policy.clauses.len(), 1));
+        let (denies, allows) = super::combine(if is_affordable { policies } else { &[] });
         let allows = allows.map(|allows| Clauses::new(destination, allows, "allow"));
-        Self { destination, denies: Clauses::new(destination, denies, "deny"), allows }
+        Self { destination, origin, denies: Clauses::new(destination, denies, "deny"), allows }
     }
 
     /// The decision for these callers and, if `plaintext`, for those without a certificate.
     fn decide(&self, peers: &[Peer<'_>], plaintext: bool) -> Decision {
         let find = |clauses: &Clauses<'r, 'a>, denies: bool| {
-            let mut out = Vec::new();
-            for (clause, permissions) in clauses.of(peers) {
+            let (mut out, mut total) = (Vec::new(), 0);
+            for (clause, permissions) in
+                clauses.of(peers).take_while(|(clause, _)| clause.visit(LOOKUP_STEPS * (peers.len() + 1)))
+            {
                 let secure = applies(clause, peers, denies);
                 let plain = if plaintext { applies(clause, &[Peer::Plaintext], denies) } else { secure };
                 for mut permission in permissions.iter().filter(|_| secure || plain).cloned() {
+                    let (object, bytes) = (clause.rule.object, bytes(&permission));
+                    total += bytes;
+                    if !(object.work(1, bytes / 16) && object.has_room(total)) {
+                        return out;
+                    }
                     permission.conditions.mutual_tls = (secure != plain).then_some(secure);
                     out.push((*clause, permission));
                 }
@@ -242,6 +279,18 @@ impl<'r, 'a> Rules<'r, 'a> {
             out
         };
         Decision::new(find(&self.denies, true), self.allows.as_ref().map(|allows| find(allows, false)))
+    }
+
+    /// Charges looking at one more caller.
+    fn can_continue(&self) -> bool {
+        self.origin.is_none_or(|origin| origin.work(4, LOOKUP_STEPS))
+    }
+
+    /// Charges keeping a decision as a source.
+    fn keep(&self, decision: Decision) -> Decision {
+        let bytes = size_of::<IntentionSource>() + ITEM_BYTES + decision.0.iter().map(bytes).sum::<usize>();
+        self.origin.inspect(|origin| _ = origin.reserve(1, bytes));
+        decision
     }
 
     /// The decision for the clients of a gateway.
@@ -252,6 +301,7 @@ impl<'r, 'a> Rules<'r, 'a> {
     /// The sources that need a decision, each with whether it is written even if a wider one decides the same.
     fn candidates(&self, directory: &Directory) -> BTreeMap<Name, bool> {
         let (mut named, mut others) = (BTreeSet::new(), BTreeSet::new());
+        let more = |_: &&Name| self.can_continue();
         let (mut principals, mut namespaces, mut by_caller) = (BTreeSet::new(), BTreeSet::new(), false);
         let allows = self.allows.iter().flat_map(|allows| &allows.all).map(|(clause, _)| (clause, false));
         for (clause, denies) in self.denies.all.iter().map(|(clause, _)| (clause, true)).chain(allows) {
@@ -265,7 +315,9 @@ impl<'r, 'a> Rules<'r, 'a> {
                 match &pattern.set {
                     Set::Nobody | Set::Everybody => {}
                     Set::Account(account) => {
-                        named.extend(directory.services.get(account).into_iter().flatten().cloned());
+                        named.extend(
+                            directory.services.get(account).into_iter().flatten().take_while(more).cloned(),
+                        );
                     }
                     Set::Namespace(namespace) => _ = named.insert(Name::new(namespace, "*")),
                     Set::Namespaces(glob) => _ = namespaces.insert(if affects_all { "*" } else { glob }),
@@ -276,9 +328,23 @@ impl<'r, 'a> Rules<'r, 'a> {
                 }
             }
         }
-        others.extend(by_caller.then_some(&directory.displaced).into_iter().flatten().cloned());
-        others.extend(principals.into_iter().flat_map(|glob| directory.by_principal.matching(glob)).cloned());
-        others.extend(namespaces.into_iter().flat_map(|glob| directory.by_namespace.matching(glob)).cloned());
+        others.extend(
+            by_caller.then_some(&directory.displaced).into_iter().flatten().take_while(more).cloned(),
+        );
+        others.extend(
+            principals
+                .into_iter()
+                .flat_map(|glob| directory.by_principal.matching(glob))
+                .take_while(more)
+                .cloned(),
+        );
+        others.extend(
+            namespaces
+                .into_iter()
+                .flat_map(|glob| directory.by_namespace.matching(glob))
+                .take_while(more)
+                .cloned(),
+        );
         others.extend(self.destination.plaintext.then(|| Name::new(&self.destination.name.namespace, "*")));
         others
             .into_iter()
@@ -296,25 +362,25 @@ impl<'r, 'a> Rules<'r, 'a> {
             candidates.into_iter().partition(|(name, _)| name.name == "*");
         let rest = self.decide(&[Peer::Other], false);
         let mut by_namespace = BTreeMap::new();
-        for (name, is_named) in wildcards {
+        for (name, is_named) in wildcards.into_iter().take_while(|_| self.can_continue()) {
             // A plaintext caller counts as a service in the destination's namespace.
             let plaintext = self.destination.plaintext && name.namespace == self.destination.name.namespace;
             let decision = self.decide(&[Peer::Namespace(&name.namespace)], plaintext);
             if is_named || decision != rest {
-                by_namespace.insert(name, decision);
+                by_namespace.insert(name, self.keep(decision));
             }
         }
         let mut out = Vec::new();
-        for (name, is_named) in services {
+        for (name, is_named) in services.into_iter().take_while(|_| self.can_continue()) {
             let peers: Vec<_> =
                 directory.accounts.get(&name).into_iter().flatten().map(Peer::Account).collect();
             let decision = self.decide(&peers, false);
             if is_named || decision != *by_namespace.get(&Name::new(&name.namespace, "*")).unwrap_or(&rest) {
-                out.push(self.source(&name, decision));
+                out.push(self.source(&name, self.keep(decision)));
             }
         }
         out.extend(by_namespace.into_iter().map(|(name, decision)| self.source(&name, decision)));
-        out.push(self.source(&Name::new("*", "*"), rest));
+        out.push(self.source(&Name::new("*", "*"), self.keep(rest)));
         out
     }
 

@@ -2,6 +2,7 @@
 
 use super::INVERTED_HEADERS_MAX;
 use crate::{
+    budget::size,
     istio::{decimal, route::require_method},
     names::regex_literal,
     object::Field,
@@ -88,7 +89,11 @@ pub(super) fn request_matches(field: &Field<'_>) -> Vec<RouteHttpMatch> {
         field.get("withoutHeaders").lost(format!("at most {INVERTED_HEADERS_MAX} may have a value"));
         return all;
     }
+    let bytes = size(&all) + size(&without);
     for header in without {
+        if !field.object.borrow(2 * all.len(), bytes) {
+            break;
+        }
         // An inverted value does not match a missing header.
         let missing = HeaderMatch { name: header.name.clone(), present: true, ..HeaderMatch::default() };
         let cases = if header.present { vec![missing] } else { vec![header, missing] };

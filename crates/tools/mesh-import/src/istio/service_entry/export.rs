@@ -1,6 +1,7 @@
 //! A destination serves only the callers in its own namespace, so other namespaces that see a ServiceEntry get a copy.
 
 use crate::{
+    budget::{LOOKUP_STEPS, size},
     istio::{Converter, exported_to, sidecar::Egress},
     names::Name,
     object::Object,
@@ -38,6 +39,9 @@ impl<'a> Converter<'_, 'a> {
             );
         }
         for Written { object, name, protocol, destination, has_policy } in all {
+            if !object.work(restricted.len(), 1) {
+                return;
+            }
             let (field, exported) = (object.spec().get("exportTo"), exported_to(object));
             if exported.as_ref().is_some_and(|list| list.iter().all(|other| *other == object.namespace)) {
                 continue;
@@ -62,12 +66,18 @@ impl<'a> Converter<'_, 'a> {
             };
             let hosts = object.spec().get("hosts").strings();
             for namespace in namespaces.into_iter().filter(|namespace| *namespace != object.namespace) {
+                if !object.work(hosts.len(), LOOKUP_STEPS + egress.patterns(namespace)) {
+                    return;
+                }
                 let is_hidden = self.config.hides_services && exported.is_none();
                 if is_hidden || !hosts.iter().all(|host| egress.shows(namespace, &object.namespace, host)) {
                     field.differs("it is not copied to namespaces where a Sidecar or the mesh configuration may hide it from a caller");
                     continue;
                 }
                 // A namespace's own ServiceEntry for an address takes precedence.
+                if !object.reserve(4, size(destination)) {
+                    return;
+                }
                 let mut copy = destination.clone();
                 copy.addresses.retain(|address| taken.insert((Name::new(namespace, address), copy.port)));
                 if copy.addresses.is_empty() {

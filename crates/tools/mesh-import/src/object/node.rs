@@ -1,0 +1,101 @@
+//! The parsed values of the input, each with whether it has been read.
+
+use std::cell::Cell;
+use types::Str;
+
+/// The estimated memory of a value or key, without its text.
+pub(crate) const NODE_BYTES: usize = 48;
+
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(super) enum Mark {
+    #[default]
+    Unread,
+    /// Its children answer for themselves.
+    Entered,
+    Consumed,
+    /// Reported as lost.
+    Dropped,
+}
+
+/// A value of the input.
+#[derive(Clone)]
+pub(crate) struct Node {
+    pub data: Data,
+    pub line: u32,
+    pub(super) mark: Cell<Mark>,
+}
+
+#[derive(Clone, PartialEq)]
+pub(crate) enum Data {
+    Null,
+    /// Any other scalar as it was written, so that the version `1.10` stays `1.10`.
+    Text(Str),
+    List(Box<[Node]>),
+    /// Sorted by key, without duplicates.
+    Map(Box<[(Str, Node)]>),
+}
+
+impl Data {
+    /// A map with the first member of each key.
+    pub fn map(mut members: Vec<(Str, Node)>) -> Self {
+        members.sort_by(|a, b| a.0.cmp(&b.0));
+        members.dedup_by(|later, first| later.0 == first.0);
+        Self::Map(members.into())
+    }
+}
+
+impl PartialEq for Node {
+    fn eq(&self, other: &Self) -> bool {
+        self.data == other.data
+    }
+}
+
+impl Node {
+    pub fn new(data: Data, line: u32) -> Self {
+        Self { data, line, mark: Cell::default() }
+    }
+
+    /// A member, without marking anything.
+    pub fn peek(&self, key: &str) -> Option<&Self> {
+        let Data::Map(map) = &self.data else { return None };
+        let index = map.binary_search_by(|(other, _)| other.as_str().cmp(key)).ok()?;
+        Some(&map[index].1).filter(|node| !matches!(node.data, Data::Null))
+    }
+
+    /// Its text, without marking anything.
+    pub fn text(&self) -> Option<&str> {
+        let Data::Text(text) = &self.data else { return None };
+        Some(text)
+    }
+
+    /// Its estimated memory.
+    pub fn bytes(&self) -> usize {
+        NODE_BYTES
+            + match &self.data {
+                Data::Null => 0,
+                Data::Text(text) => text.len(),
+                Data::List(items) => items.iter().map(Self::bytes).sum(),
+                Data::Map(members) => {
+                    members.iter().map(|(key, node)| NODE_BYTES + key.len() + node.bytes()).sum()
+                }
+            }
+    }
+
+    /// Exempts it from the report of unread fields.
+    pub fn consume(&self) {
+        self.mark.set(Mark::Consumed);
+    }
+
+    fn is_blank(&self) -> bool {
+        matches!(&self.data, Data::Null) || matches!(&self.data, Data::List(items) if items.is_empty())
+    }
+
+    pub(super) fn is_carried(&self) -> bool {
+        match (self.mark.get(), &self.data) {
+            (Mark::Entered, Data::List(items)) => items.iter().all(Self::is_carried),
+            (Mark::Entered, Data::Map(map)) => map.iter().all(|(_, node)| node.is_carried()),
+            (Mark::Unread, _) => self.is_blank(),
+            (mark, _) => mark != Mark::Dropped,
+        }
+    }
+}
