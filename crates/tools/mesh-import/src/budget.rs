@@ -10,8 +10,8 @@ use types::{
     entry::{EntryBody, Sink, Value},
 };
 
-/// Most estimated memory for the input, its parsed form, the entries and the report.
-const MEMORY_BYTES_MAX: usize = 600 << 20;
+/// Most estimated memory for the input, its parsed form, the entries and the report. It leaves a margin below 1 GiB of address space.
+const MEMORY_BYTES_MAX: usize = 512 << 20;
 /// Most steps of work. A step is about one comparison of two names.
 const STEPS_MAX: usize = 200_000_000;
 

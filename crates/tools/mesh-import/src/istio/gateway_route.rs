@@ -240,7 +240,8 @@ impl<'a> Converter<'_, 'a> {
         {
             let (how, path) = path_of(&route.http);
             let rivals = seen.entry((port, host.clone(), format!("{how} {path}"))).or_default();
-            let bytes = size_of::<RouteHttpMatch>() + size(&route.http) + host.len() + 2 * ITEM_BYTES;
+            // A new list has room for four.
+            let bytes = 4 * size_of::<RouteHttpMatch>() + size(&route.http) + host.len() + 2 * ITEM_BYTES;
             if !(object.reserve(1, bytes) && object.work(rivals.len() + LOOKUP_STEPS, route.weight().pow(2)))
             {
                 return;

@@ -39,8 +39,9 @@ fn fit_rewrite(http: &mut RouteHttpMatch, action: &mut Action) {
 
 type Matches<'a> = Vec<(RouteHttpMatch, Audience<'a>)>;
 
+/// The estimated memory of a match, with the spare capacity of the lists in it and around it.
 fn match_bytes(http: &RouteHttpMatch, audience: &Audience<'_>) -> usize {
-    size_of::<RouteHttpMatch>() + size(http) + audience.bytes()
+    2 * (size_of::<RouteHttpMatch>() + size(http) + audience.bytes())
 }
 
 /// How many conditions of a match are compared with those of another.
@@ -84,7 +85,8 @@ impl<'a> Converter<'_, 'a> {
             };
             for (field, matches, action) in own {
                 number += 1;
-                let route_bytes = size_of::<Route<'_>>() + action.bytes();
+                // While the list doubles, it needs three times its size.
+                let route_bytes = 3 * size_of::<Route<'_>>() + action.bytes();
                 for (mut http, audience) in matches {
                     if !spec.object.reserve(1, route_bytes + match_bytes(&http, &audience)) {
                         return out;
