@@ -20,6 +20,7 @@ import destination_policy  # noqa: F401
 import gateway_edge  # noqa: F401
 import gateway_policy  # noqa: F401
 import gateways  # noqa: F401
+import imported_gateways  # noqa: F401
 import inbound_policy  # noqa: F401
 import observing
 import random_entries  # noqa: F401

@@ -31,7 +31,7 @@ const PURE: &[(&str, &[&str])] = &[
     ("watch", &["config"]),
     ("poll", &[]),
     ("k8s-core", &["types", "api", "entries", "mesh", "service-config"]),
-    ("mesh-import", &["types", "api", "entries", "k8s-core", "pattern", "service-config", "syntax"]),
+    ("mesh-import", &["types", "api", "entries", "k8s-core", "mesh", "pattern", "service-config", "syntax"]),
     ("exemplar", &["types"]),
     ("peering", &["types", "catalog", "connect-ca", "service-config"]),
     ("consul-snapshot", &["types", "acl", "api", "catalog", "connect-ca", "entries"]),

@@ -57,6 +57,8 @@ struct Index<'a> {
     /// For each gateway, the namespaces of its routes.
     route_namespaces: BTreeMap<Name, BTreeSet<&'a str>>,
     gateways: BTreeMap<Name, &'a ApiGateway>,
+    /// The gateways with a route that stops requests.
+    blocking_gateways: BTreeSet<Name>,
     /// Path prefixes that have to be written as regular expressions.
     text_prefixes: BTreeSet<&'a str>,
 }
@@ -70,12 +72,15 @@ impl<'a> Index<'a> {
             service_ports: &import.service_ports,
             route_namespaces,
             gateways,
+            blocking_gateways: BTreeSet::new(),
             text_prefixes,
         };
         for entry in import.entries.iter().map(|imported| &imported.entry) {
             let namespace = entry.tenancy.namespace();
+            let mut blocks = false;
             let parents = match &entry.body {
                 EntryBody::HttpRoute(route) => {
+                    blocks = route.rules.iter().any(|rule| crate::validate::blocks(&rule.filters.policy));
                     index.text_prefixes.extend(route.rules.iter().flat_map(routes::text_prefixes));
                     &route.parents
                 }
@@ -88,6 +93,7 @@ impl<'a> Index<'a> {
             };
             for parent in parents {
                 let gateway = Name::new(parent.owner(&entry.tenancy).namespace(), &parent.name);
+                index.blocking_gateways.extend(blocks.then(|| gateway.clone()));
                 index.route_namespaces.entry(gateway).or_default().insert(namespace);
             }
         }

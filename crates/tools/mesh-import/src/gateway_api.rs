@@ -5,6 +5,8 @@ mod rule;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use rule::precedence;
+
 use crate::{
     budget::{ITEM_BYTES, LOOKUP_STEPS},
     istio::{
@@ -187,17 +189,24 @@ impl<'a> Routes<'_, '_, 'a> {
             return Vec::new();
         }
         let listeners = &gateway.listeners;
+        let routes = self.http_rules(object, true);
+        let redirects = routes.iter().any(|route| route.action.settings.policy.redirect.is_some());
         let is_whole = section.is_none()
+            && (!redirects || listeners.len() == 1 || listeners.iter().all(|l| matches!(l.port(), 80 | 443)))
             && attached.len() == listeners.len()
             && attached.iter().all(|(place, hosts)| {
                 *hosts == attached[0].1 && listeners[*place].entry.hostname == listeners[0].entry.hostname
             });
         attached.truncate(if is_whole { 1 } else { usize::MAX });
-        let routes = self.http_rules(object, true);
+        let at = |place: usize| {
+            let mut routes = routes.clone();
+            routes.iter_mut().for_each(|route| rule::derive_redirect_port(route, listeners[place].port()));
+            routes
+        };
         attached
             .into_iter()
             .take_while(|_| routes.iter().all(|route| route.reserve(2)))
-            .map(|(place, hosts)| Binding::new(index, (!is_whole).then_some(place), hosts, routes.clone()))
+            .map(|(place, hosts)| Binding::new(index, (!is_whole).then_some(place), hosts, at(place)))
             .collect()
     }
 
@@ -242,7 +251,7 @@ impl<'a> Routes<'_, '_, 'a> {
             };
             let closing: Vec<_> = consumers.into_values().map(closing).collect();
             routes.extend(closing);
-            routes.sort_by_key(|route| (route.callers.is_empty(), rule::precedence(route)));
+            routes.sort_by_key(|route| (route.callers.is_empty(), precedence(route)));
             let complete = routes.iter().any(|route| route.callers.is_empty());
             self.to.routers.insert(service, Router::Http { origin, routes, protocol, complete });
         }

@@ -7,6 +7,7 @@ mod authorization;
 mod destination_rule;
 mod extension;
 pub(crate) mod gateway;
+pub(crate) mod gateway_order;
 pub(crate) mod gateway_route;
 mod http_route;
 mod mesh_config;
@@ -50,6 +51,8 @@ const SECURITY: &str = "security.istio.io";
 pub(crate) struct Converter<'c, 'a> {
     pub cx: &'c mut Context<'a>,
     pub gateways: Vec<Gateway<'a>>,
+    /// The `http-route` entries so far.
+    ranked: Vec<gateway_order::Ranked<'a>>,
     pub routers: BTreeMap<Name, Router<'a>>,
     config: MeshConfig,
     /// The hosts of ServiceEntries.

@@ -167,6 +167,13 @@ pub(crate) fn accepted(set: EntrySet<'_>) -> Vec<Imported> {
     out
 }
 
+/// Whether a route keeps requests from its services.
+pub(crate) fn blocks(policy: &RoutePolicy) -> bool {
+    policy.direct_response.is_some()
+        || policy.redirect.is_some()
+        || policy.fault.as_ref().is_some_and(|fault| fault.abort.is_some())
+}
+
 /// How many hosts and parents [`restrict`] validates again.
 fn retries(entry: &ConfigEntry) -> usize {
     let EntryBody::HttpRoute(route) = &entry.body else { return 0 };
@@ -199,8 +206,13 @@ fn restrict(entry: &mut ConfigEntry) -> Option<&'static str> {
             // If each route is valid, the mistake is in where they lead.
             let all_valid = routes.iter().all(alone);
             for route in routes.iter_mut().filter(|route| all_valid || !alone(route)) {
+                let blocked = route.destination.as_ref().is_some_and(|to| blocks(&to.policy));
                 route.destination =
                     Some(RouteDestination { policy: respond(UNAVAILABLE), ..Default::default() });
+                // Without it, later routes would get the requests that it stopped.
+                if blocked && !alone(route) {
+                    route.matches = None;
+                }
             }
             routes.retain(alone);
             (body.routes, body.unmatched) = (routes, UNAVAILABLE);
@@ -213,13 +225,27 @@ fn restrict(entry: &mut ConfigEntry) -> Option<&'static str> {
                 route.rules.push(rule.clone());
                 is_valid(EntryBody::HttpRoute(route))
             };
-            for rule in rules.iter_mut().filter(|rule| !alone(rule)) {
-                *rule = HttpRule { matches: std::mem::take(&mut rule.matches), ..Default::default() };
+            let close = |rule: &mut HttpRule| {
+                let (matches, priority) = (std::mem::take(&mut rule.matches), rule.priority);
+                *rule = HttpRule { matches, priority, ..Default::default() };
                 *rule.filters.policy = respond(UNAVAILABLE);
+            };
+            let mut lost_block = false;
+            for rule in rules.iter_mut().filter(|rule| !alone(rule)) {
+                let blocked = blocks(&rule.filters.policy);
+                close(rule);
+                if blocked && !alone(rule) {
+                    rule.matches.clear();
+                    lost_block = true;
+                }
             }
+            rules.iter_mut().filter(|_| lost_block).for_each(close);
             rules.retain(alone);
             body.rules = rules;
-            "invalid rules answer 503, or are left out if their match is invalid"
+            match lost_block {
+                true => "all its rules answer 503, because one that stops requests has an invalid match",
+                false => "invalid rules answer 503, or are left out if their match is invalid",
+            }
         }
         EntryBody::ServiceDefaults(body) => {
             let ServiceDefaults { protocol, mesh_destinations_only, .. } = std::mem::take(&mut **body);

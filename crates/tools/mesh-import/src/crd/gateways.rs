@@ -34,6 +34,22 @@ impl Writer<'_> {
         let merged = merged(gateway);
         for listener in &merged {
             let tls = &listener.tls;
+            if listener.route_priorities {
+                let (field, hint) =
+                    (format!("Listeners[{}]", listener.name), "HTTPRoutes have no priorities");
+                if self.index.blocking_gateways.contains(&name) {
+                    let text = format!(
+                        "{hint}, which keep routes that stop requests in place, so the listener is left out; use -apply"
+                    );
+                    self.note(Level::Lost, field, &text);
+                    continue;
+                }
+                self.note(
+                    Level::Differs,
+                    field,
+                    &format!("{hint}, so the most specific match applies instead of the first"),
+                );
+            }
             let protocol = match (listener.protocol.as_str(), tls.certificates.is_empty()) {
                 _ if tls.passthrough => "TLS",
                 ("http", true) => "HTTP",
@@ -65,6 +81,7 @@ impl Writer<'_> {
                 "default": spec(&listener.defaults),
                 "override": spec(&listener.overrides),
                 "trustedHops": listener.trusted_hops,
+                "access": listener.access.iter().map(spec).collect::<Vec<_>>(),
             }));
             if let Json::Object(mut policy) = policy
                 && !policy.is_empty()
@@ -119,8 +136,12 @@ impl Writer<'_> {
     fn client_validation(&mut self, listener: &ApiGatewayListener) -> Json {
         let name = Name::new(self.namespace(), &format!("{}.client-ca-{}", self.entry.name, listener.port));
         self.add_object("v1", "ConfigMap", &name, json!({ "data": { "ca.crt": listener.tls.client_ca } }));
-        let mode =
-            if listener.tls.client_certificate_optional { "AllowInsecureFallback" } else { "AllowValidOnly" };
+        // `AllowInsecureFallback` would also admit invalid certificates.
+        let mode = "AllowValidOnly";
+        if listener.tls.client_certificate_optional {
+            let text = "a Gateway cannot make a valid client certificate optional, so it is required";
+            self.note(Level::Differs, format!("Listeners[{}]", listener.name), text);
+        }
         let reference = json!({ "group": "", "kind": "ConfigMap", "name": object_name(&name.name) });
         json!({ "port": listener.port, "tls": { "validation": { "caCertificateRefs": [reference], "mode": mode } } })
     }

@@ -2,7 +2,10 @@
 
 use super::{Routes, referenced};
 use crate::{
-    istio::route::{Action, Backend, Route, matches_of, require_method},
+    istio::{
+        gateway_order::Specificity,
+        route::{Action, Backend, Route, matches_of, require_method},
+    },
     names::regex_literal,
     object::{Field, Object},
 };
@@ -16,7 +19,7 @@ use types::{
 };
 
 /// The order in which matches apply. Regular expressions come after all prefixes but `/`.
-pub(super) fn precedence(route: &Route<'_>) -> impl Ord + use<> {
+pub(crate) fn precedence(route: &Route<'_>) -> Specificity {
     let http = &route.http;
     let path = http.path_exact.len().max(http.path_prefix.len().saturating_sub(1));
     let is_regex = !http.path_regex.is_empty();
@@ -134,6 +137,21 @@ fn redirect(field: &Field<'_>) -> HttpRedirect {
         status: field.get("statusCode").u32().unwrap_or(302),
         ..Default::default()
     }
+}
+
+/// Gives a redirect without a port the one that the Gateway API derives from its scheme or listener. Envoy would keep the request's,
+/// unless the host is replaced or the port is a scheme's default.
+pub(super) fn derive_redirect_port(route: &mut Route<'_>, listener: u32) {
+    let Some(redirect) = route.action.settings.policy.redirect.as_mut().filter(|r| r.port == 0) else {
+        return;
+    };
+    redirect.port = match (redirect.scheme.as_str(), redirect.host.is_empty()) {
+        _ if matches!(listener, 80 | 443) => 0,
+        ("", false) => listener,
+        ("http", true) => 80,
+        ("https", true) => 443,
+        _ => 0,
+    };
 }
 
 fn cors(field: &Field<'_>) -> Option<Cors> {

@@ -4,6 +4,7 @@
 //! list of permissions for the callers that it stands for. Whatever cannot be decided or expressed counts against the caller: it
 //! matches in a DENY rule, and does not in an ALLOW rule.
 
+mod gateway;
 mod identity;
 #[cfg(test)]
 mod model_tests;
@@ -46,7 +47,7 @@ fn combine<'p, 'a>(
         policies.iter().copied().partition(|(policy, _)| policy.allows);
     for (policy, _) in policies.iter().filter(|(_, whole)| !whole) {
         policy.object.spec().differs(
-            "intentions apply to all pods of a service, so each gets what is allowed on all of them",
+            "it may apply to only some pods of a service or gateway, so each gets what is allowed on all of them",
         );
     }
     let restricted = !allows.is_empty();
@@ -120,12 +121,13 @@ impl<'a> Converter<'_, 'a> {
         }
         for index in (0..self.gateways.len()).take_while(|_| can_continue()) {
             let accounts = &self.gateways[index].accounts;
-            let issuers = issuers.of_gateway(index, accounts).into_iter().map(|(issuer, _)| issuer).collect();
+            let issuers: Vec<_> =
+                issuers.of_gateway(index, accounts).into_iter().map(|(issuer, _)| issuer).collect();
             let mut policies = applying(scoped.of_gateway(index, accounts));
             for (policy, _) in policies.extract_if(.., |(policy, _)| policy.dry_run) {
                 policy.object.spec().differs("API gateways have no dry run");
             }
-            self.guard_gateway(index, &policies, issuers);
+            self.guard_gateway(index, &policies, &issuers);
         }
     }
 
@@ -148,22 +150,25 @@ impl<'a> Converter<'_, 'a> {
         let http = self.protocol(service).is_some_and(|protocol| protocol != "tcp");
         let has_more_ports = matches!(self.cx.entries.get(EntryKind::ServiceDefaults, service),
             Some(EntryBody::ServiceDefaults(defaults)) if !defaults.ports.is_empty());
-        let only_port = match self.cx.cluster.services.get(service).map(|known| &known.ports[..]) {
-            Some([only]) if !has_more_ports => only.target,
-            _ => None,
+        let ports = match self.cx.cluster.services.get(service).map(|known| &known.ports[..]) {
+            Some([only]) if !has_more_ports => Vec::from_iter(only.target),
+            _ => Vec::new(),
         };
         let destination = Destination {
             name: service,
             http,
             plaintext,
-            only_port,
+            at_gateway: false,
+            ports,
             issuers: if http { issuers } else { Vec::new() },
         };
         if http
             && self.config.trusted_hops > 0
             && policies.iter().any(|(policy, _)| policy.reads_forwarded_for)
         {
-            self.cx.entries.defaults(service, origin).trusted_hops = self.config.trusted_hops;
+            // The gateway appends to the header too.
+            self.cx.entries.defaults(service, origin).trusted_hops =
+                self.config.trusted_hops.saturating_add(1);
         }
         self.write_intentions(&destination, policies, directory);
     }
@@ -192,71 +197,35 @@ impl<'a> Converter<'_, 'a> {
             (entry.sources, entry.dry_run_sources) = (sources, trial.unwrap_or_default());
         }
     }
-
-    /// An API gateway has no intentions for its clients. It can require a token; with any other policy it is left out.
-    fn guard_gateway(&mut self, index: usize, policies: &[(&Policy<'a>, bool)], issuers: Vec<&Issuer<'a>>) {
-        let gateway = &mut self.gateways[index];
-        if gateway.closed || (policies.is_empty() && issuers.is_empty()) {
-            return;
-        }
-        let name = gateway.name.clone();
-        let destination = Destination { issuers, ..Destination::any(&name) };
-        let has_client_certificates =
-            gateway.listeners.iter().any(|listener| !listener.entry.tls.client_ca.is_empty());
-        let decision = Rules::new(&destination, policies).for_strangers(has_client_certificates);
-        let is_http = gateway.listeners.iter().all(|listener| listener.entry.protocol == "http");
-        // On TCP, Istio drops the HTTP conditions of a DENY rule and the ALLOW rules that have any.
-        let is_open =
-            decision.allows_all() && (is_http || policies.iter().all(|(policy, _)| !policy.reads_requests));
-        gateway.token = decision.required_token().filter(|_| is_http);
-        let verifies = |issuer: &Issuer<'_>| {
-            let providers = gateway.token.iter().flat_map(|token| &token.providers);
-            providers.into_iter().any(|provider| Some(&provider.name) == issuer.provider.as_ref())
-        };
-        let idle: Vec<_> = destination.issuers.iter().filter(|issuer| !verifies(issuer)).collect();
-        gateway.closed =
-            !(is_open || gateway.token.is_some()) || idle.iter().any(|issuer| issuer.sets_headers);
-        idle.iter().for_each(|issuer| {
-            issuer.field.lost(format!("{name} verifies a token only if every request needs one"));
-        });
-        if gateway.closed {
-            let text = format!(
-                "the api-gateway {name} is left out, because it cannot enforce the policy on its clients; \
-                                move the policy to the services behind it"
-            );
-            let origins = policies
-                .iter()
-                .map(|(policy, _)| policy.object)
-                .chain(idle.iter().map(|issuer| issuer.field.object));
-            origins.chain([gateway.origin]).for_each(|object| object.spec().differs(text.as_str()));
-        }
-    }
 }
 
 impl Destination<'_, '_> {
-    /// A provider verifies tokens only at a service whose intentions name it, so the others are named where no request arrives.
-    fn activate_providers(&self, sources: &mut [types::entry::IntentionSource]) {
-        let permissions = sources.iter().flat_map(|source| &source.permissions);
-        let tokens =
-            permissions.flat_map(|p| p.jwt.iter().chain(p.not.iter().filter_map(|not| not.jwt.as_ref())));
+    /// A denial that names the providers which these permissions do not.
+    fn idle_providers<'p>(
+        &self,
+        permissions: impl IntoIterator<Item = &'p IntentionPermission>,
+    ) -> Option<IntentionPermission> {
+        let tokens = permissions.into_iter().flat_map(service_config::permissions::jwts_of);
         let named: BTreeSet<_> =
             tokens.flat_map(|jwt| &jwt.providers).map(|provider| &provider.name).collect();
-        let idle: BTreeSet<_> = self.issuers.iter().filter_map(|issuer| issuer.provider.as_ref()).collect();
-        let provider = |name: &&types::Str| IntentionJwtProvider {
-            name: (*name).clone(),
-            verify_claims: Vec::new(),
-            ..Default::default()
-        };
-        let providers: Vec<_> = idle.difference(&named).map(provider).collect();
-        let Some(source) = sources.last_mut().filter(|_| !providers.is_empty()) else { return };
+        let all: BTreeSet<_> = self.issuers.iter().filter_map(|issuer| issuer.provider.as_ref()).collect();
+        let provider =
+            |name: &&types::Str| IntentionJwtProvider { name: (*name).clone(), ..Default::default() };
+        let providers: Vec<_> = all.difference(&named).map(provider).collect();
+        (!providers.is_empty()).then(|| IntentionPermission {
+            action: "deny".into(),
+            jwt: Some(IntentionJwt { providers, ..Default::default() }),
+            ..IntentionPermission::default()
+        })
+    }
+
+    /// A provider verifies tokens only at a service whose intentions name it, so the others are named where no request arrives.
+    fn activate_providers(&self, sources: &mut [types::entry::IntentionSource]) {
+        let idle = self.idle_providers(sources.iter().flat_map(|source| &source.permissions));
+        let Some((source, idle)) = sources.last_mut().zip(idle) else { return };
         if source.permissions.is_empty() {
             source.permissions.push(self.catch_all(&std::mem::take(&mut source.action)));
         }
-        let jwt = Some(IntentionJwt { providers, ..Default::default() });
-        source.permissions.push(IntentionPermission {
-            action: "deny".into(),
-            jwt,
-            ..IntentionPermission::default()
-        });
+        source.permissions.push(idle);
     }
 }

@@ -1,6 +1,6 @@
 //! Gateways and their listeners, in the form that Istio and the Gateway API share.
 
-use super::{Converter, numbered, slug};
+use super::{Converter, gateway_order::Order, numbered, slug};
 use crate::{
     budget::{ITEM_BYTES, LOOKUP_STEPS, size},
     cluster,
@@ -8,10 +8,7 @@ use crate::{
     object::{Field, Labels, Object},
 };
 use std::collections::{BTreeMap, BTreeSet};
-use types::entry::{ApiGatewayListener, ApiGatewayPolicy, IntentionJwt, ResourceReference, RouteHttpMatch};
-
-/// A port, a host and a path.
-type MatchScope = (u32, String, String);
+use types::entry::{ApiGatewayListener, ResourceReference};
 
 /// The routes that a listener takes.
 #[derive(Clone, Copy, PartialEq)]
@@ -66,14 +63,11 @@ pub(crate) struct Gateway<'a> {
     pub accounts: BTreeSet<Name>,
     /// Whether those are known, rather than assumed.
     pub has_pods: bool,
-    /// The token that every request needs.
-    pub token: Option<IntentionJwt>,
-    /// It has a policy that cannot be enforced, so it is not written.
+    /// It is not in the input, so it is not written.
     pub closed: bool,
     /// The ports and server names that TCP routes took.
     pub streams: BTreeSet<(u32, String)>,
-    /// The HTTP matches of each port, host and path, with their objects.
-    pub matches: BTreeMap<MatchScope, Vec<(RouteHttpMatch, &'a Object)>>,
+    pub order: Order,
     by_object: BTreeMap<Name, Vec<usize>>,
     by_port: BTreeMap<u32, Vec<usize>>,
     listener_names: BTreeSet<Name>,
@@ -88,10 +82,9 @@ impl<'a> Gateway<'a> {
             labels: Labels::new(),
             accounts: BTreeSet::new(),
             has_pods: false,
-            token: None,
             closed: false,
             streams: BTreeSet::new(),
-            matches: BTreeMap::new(),
+            order: Order::default(),
             by_object: BTreeMap::new(),
             by_port: BTreeMap::new(),
             listener_names: BTreeSet::new(),
@@ -186,6 +179,16 @@ impl<'a> Gateway<'a> {
         !self.labels.is_empty()
             && (cluster::matches(selector, &self.labels) || selector.values().any(is_named))
     }
+
+    /// Whether its pods are not in the input, and could have these labels beside those that are known.
+    pub fn may_have(&self, selector: &Labels<'_>) -> bool {
+        let is_egress = |labels: &Labels<'_>| labels.values().any(|value| value.contains("egress"));
+        !self.has_pods
+            && !self.closed
+            && selector.iter().all(|(key, value)| self.labels.get(key).is_none_or(|own| own == value))
+            && !selector.keys().any(|key| key.ends_with("/gateway-name"))
+            && (!is_egress(selector) || is_egress(&self.labels))
+    }
 }
 
 /// Whether a host, which may be a pattern itself, lies within a pattern.
@@ -239,14 +242,15 @@ impl<'a> Converter<'_, 'a> {
     }
 
     pub(super) fn write_gateways(&mut self) {
+        self.write_priorities();
         for gateway in self.gateways.iter().filter(|gateway| !gateway.closed) {
-            let overrides =
-                gateway.token.clone().map(|jwt| ApiGatewayPolicy { jwt: Some(jwt), ..Default::default() });
             for listener in &gateway.listeners {
-                if !listener.field.object.reserve(1, size(&overrides)) {
-                    return;
+                let mut entry = listener.entry.clone();
+                if listener.protocol == Some(Protocol::Http) {
+                    // Istio's gateways append the client's address to `X-Forwarded-For`, and set `X-Forwarded-Proto`.
+                    entry.trusted_hops = Some(self.config.trusted_hops);
+                    entry.route_priorities = gateway.order.needs_priorities;
                 }
-                let entry = ApiGatewayListener { overrides: overrides.clone(), ..listener.entry.clone() };
                 self.cx.entries.api_gateway(&gateway.name, listener.field.object).listeners.push(entry);
             }
         }

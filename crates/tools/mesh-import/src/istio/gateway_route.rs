@@ -3,14 +3,15 @@
 use super::{
     Converter,
     gateway::host_within,
-    route::{Action, Backend, Route, are_disjoint, covers, intersection},
+    gateway_order::{Rank, Ranked},
+    route::{Action, Backend, Route},
 };
 use crate::{
-    budget::{ITEM_BYTES, LOOKUP_STEPS, size},
+    budget::{LOOKUP_STEPS, size},
     names::{Name, regex_literal},
     object::{Field, Object},
 };
-use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use types::{
     Str,
     entry::{
@@ -20,8 +21,15 @@ use types::{
     },
 };
 
-/// Most matches that are added to one route to preserve its order.
-const ADDED_MATCHES_MAX: usize = 256;
+/// An `http-route` that still lacks its name.
+struct Draft {
+    hostnames: Vec<Str>,
+    rules: Vec<HttpRule>,
+    /// Of each match of each rule.
+    ranks: Vec<Vec<Rank>>,
+    parents: Vec<ResourceReference>,
+    gateways: BTreeSet<usize>,
+}
 
 /// The routes that an object has on a listener.
 pub(crate) struct Binding<'a> {
@@ -40,80 +48,9 @@ impl<'a> Binding<'a> {
     }
 }
 
-fn path_of(http: &RouteHttpMatch) -> (&'static str, &str) {
+pub(super) fn path_of(http: &RouteHttpMatch) -> (&'static str, &str) {
     let given = [("exact", &http.path_exact), ("regex", &http.path_regex), ("prefix", &http.path_prefix)];
     given.into_iter().find(|(_, path)| !path.is_empty()).map_or(("prefix", "/"), |(how, path)| (how, path))
-}
-
-/// The order in which a gateway tries matches: the most specific first, then by rule.
-fn gateway_order(route: &Route<'_>) -> impl Ord + use<> {
-    let (how, path) = path_of(&route.http);
-    (
-        Reverse((how == "exact", path.len(), route.http.header.len(), route.http.query_param.len())),
-        route.number,
-    )
-}
-
-/// `earlier`, narrowed to the requests that `later` also matches.
-fn overlap<'a>(earlier: &Route<'a>, later: &Route<'a>) -> Option<Route<'a>> {
-    let mut out = Route { http: intersection(&earlier.http, &later.http)?, ..earlier.clone() };
-    let (before, after) = (path_of(&earlier.http), path_of(&out.http));
-    if before != after && !out.action.prefix_rewrite().is_empty() {
-        let added = after.1.strip_prefix(before.1).filter(|_| after.0 != "regex")?;
-        let rewrite = format!("{}{added}", out.action.prefix_rewrite());
-        *out.action.prefix_rewrite() = rewrite.into();
-    }
-    (gateway_order(&out) <= gateway_order(later)).then_some(out)
-}
-
-/// Makes routes that apply in order give the same result when the most specific applies. Where a later route would take requests from
-/// an earlier one, the earlier gets another match for exactly those requests.
-fn preserve_order(routes: Vec<Route<'_>>) -> Vec<Route<'_>> {
-    let (mut out, mut added, mut weight) = (Vec::<(usize, Route<'_>)>::new(), 0, 0);
-    for (rank, route) in routes.into_iter().enumerate() {
-        let mut pending = vec![(rank, route)];
-        let start = out.len();
-        'next: while let Some((rank, route)) = pending.pop() {
-            // It is compared with each earlier route three times.
-            if !route.field.object.work(weight, 3 * route.weight()) {
-                return Vec::new();
-            }
-            weight += route.weight();
-            if out.iter().any(|(r, earlier)| *r < rank && covers(&earlier.http, &route.http)) {
-                continue;
-            }
-            let order = gateway_order(&route);
-            for (r, earlier) in out.iter().filter(|(r, earlier)| *r < rank && order < gateway_order(earlier))
-            {
-                if are_disjoint(&earlier.http, &route.http) || earlier.action == route.action {
-                    continue;
-                }
-                let path = earlier.field.path();
-                match overlap(earlier, &route).filter(|_| added < ADDED_MATCHES_MAX) {
-                    Some(both) if !both.reserve(2) => return Vec::new(),
-                    Some(both) => {
-                        added += 1;
-                        pending.push((*r, both));
-                    }
-                    None if earlier.action.blocks() => {
-                        route.field.lost(format!(
-                            "a match is left out, because it would take requests that {path} stops"
-                        ));
-                        out.truncate(start);
-                        break 'next;
-                    }
-                    None => route.field.differs(format!(
-                        "it is more specific than {path}, so it gets the requests that match both"
-                    )),
-                }
-            }
-            if !out.iter().any(|(_, other)| other.number == route.number && other.http == route.http) {
-                out.push((rank, route));
-            }
-        }
-    }
-    out.sort_by_key(|(rank, route)| (route.number, *rank));
-    out.into_iter().map(|(_, route)| route).collect()
 }
 
 fn named_match(name: &Str, options: &[(&str, &Str)], invert: bool) -> HttpNamedMatch {
@@ -128,7 +65,7 @@ fn named_match(name: &Str, options: &[(&str, &Str)], invert: bool) -> HttpNamedM
     }
 }
 
-fn http_match(http: &RouteHttpMatch) -> HttpMatch {
+pub(super) fn http_match(http: &RouteHttpMatch) -> HttpMatch {
     let (how, path) = path_of(http);
     let header = |h: &HeaderMatch| {
         named_match(&h.name, &[("exact", &h.exact), ("prefix", &h.prefix), ("regex", &h.regex)], h.invert)
@@ -161,10 +98,14 @@ fn header_filters(changes: Option<&HeaderModifiers>) -> Vec<RouteHeaderFilter> {
 }
 
 /// A condition on the host, for patterns that `Hostnames` cannot hold.
-fn host_condition(patterns: &[&String]) -> HeaderMatch {
+pub(super) fn host_condition(patterns: &[&String]) -> HeaderMatch {
     let each: Vec<_> = patterns.iter().map(|pattern| regex_literal(pattern).replace(r"\*", ".+")).collect();
     let regex = format!("(?i)(?:{})(?::[0-9]+)?", each.join("|")).into();
     HeaderMatch { name: ":authority".into(), regex, ..HeaderMatch::default() }
+}
+
+fn is_same_rule(a: &Route<'_>, b: &Route<'_>) -> bool {
+    a.number == b.number && a.action == b.action
 }
 
 impl<'a> Converter<'_, 'a> {
@@ -175,7 +116,7 @@ impl<'a> Converter<'_, 'a> {
         bindings: Vec<Binding<'a>>,
         protocol: &'static str,
     ) {
-        let mut entries = Vec::<(Vec<Str>, Vec<HttpRule>, Vec<ResourceReference>)>::new();
+        let (mut entries, position) = (Vec::<Draft>::new(), self.ranked.len());
         for mut binding in bindings {
             let gateway = &self.gateways[binding.gateway];
             let parent = gateway.parent(binding.listener, &object.namespace);
@@ -193,72 +134,68 @@ impl<'a> Converter<'_, 'a> {
                 }
                 binding.hosts.retain(|host| !redirected.iter().any(|(_, other)| other == host));
             }
-            self.report_rivals(&binding, port, object);
-            let routes = preserve_order(binding.routes);
-            let (patterns, names): (Vec<_>, Vec<_>) =
-                binding.hosts.iter().partition(|host| host.contains('*'));
-            let mut parts = Vec::new();
-            if !names.is_empty() {
-                parts.push((names.into_iter().map(Str::from).collect(), None));
+            let gateway = &mut self.gateways[binding.gateway];
+            let routes = gateway.order.arrange(object, binding.routes);
+            for (i, listener) in gateway
+                .listeners
+                .iter()
+                .enumerate()
+                .skip(binding.listener.unwrap_or_default())
+                .take(if binding.listener.is_some() { 1 } else { usize::MAX })
+            {
+                for host in binding.hosts.iter().take_while(|host| object.work(1 + host.len(), LOOKUP_STEPS))
+                {
+                    gateway.order.add((listener.port(), i), host, position, &routes);
+                }
             }
-            if !patterns.is_empty() {
+            // Names have the length 0. A longer pattern precedes a shorter one, so they cannot share their rules.
+            let mut by_length = BTreeMap::<usize, Vec<&String>>::new();
+            for host in &binding.hosts {
+                by_length.entry(if host.contains('*') { host.len() } else { 0 }).or_default().push(host);
+            }
+            for (length, hosts) in by_length {
                 let is_whole =
-                    patterns.iter().any(|p| host_within(if served.is_empty() { "*" } else { &served }, p));
-                parts.push((Vec::new(), (!is_whole).then(|| host_condition(&patterns))));
-            }
-            for (hostnames, condition) in parts {
-                let bytes = size_of::<HttpRule>() + size_of::<HttpMatch>() + size(&condition);
+                    hosts.iter().any(|p| host_within(if served.is_empty() { "*" } else { &served }, p));
+                let (hostnames, condition) = match length {
+                    0 => (hosts.into_iter().map(Str::from).collect(), None),
+                    _ => (Vec::new(), (!is_whole).then(|| host_condition(&hosts))),
+                };
+                let bytes =
+                    size_of::<HttpRule>() + size_of::<HttpMatch>() + size_of::<Rank>() + size(&condition);
                 if !object.reserve(routes.len(), bytes) {
                     return;
                 }
                 let rules = self.rules(&routes, condition.as_ref(), &object.namespace, protocol);
-                let earlier = entries.iter().map(|(hosts, _, parents)| {
-                    1 + parents.len() + if *hosts == hostnames { rules.len() } else { 0 }
+                let rank = |route| Rank::new(length, position, route);
+                let ranks: Vec<Vec<_>> =
+                    routes.chunk_by(is_same_rule).map(|same| same.iter().map(rank).collect()).collect();
+                let earlier = entries.iter().map(|draft| {
+                    1 + draft.parents.len() + if draft.hostnames == hostnames { rules.len() } else { 0 }
                 });
                 if !object.work(earlier.sum(), LOOKUP_STEPS) {
                     return;
                 }
-                match entries.iter_mut().find(|(h, r, _)| *h == hostnames && *r == rules) {
-                    Some((.., parents)) if parents.contains(&parent) => {}
-                    Some((.., parents)) => parents.push(parent.clone()),
-                    None => entries.push((hostnames, rules, vec![parent.clone()])),
+                match entries
+                    .iter_mut()
+                    .find(|d| d.hostnames == hostnames && d.rules == rules && d.ranks == ranks)
+                {
+                    Some(draft) if draft.parents.contains(&parent) => {}
+                    Some(draft) => {
+                        draft.parents.push(parent.clone());
+                        draft.gateways.insert(binding.gateway);
+                    }
+                    None => {
+                        let (parents, gateways) = (vec![parent.clone()], [binding.gateway].into());
+                        entries.push(Draft { hostnames, rules, ranks, parents, gateways });
+                    }
                 }
             }
         }
-        for (hostnames, rules, parents) in entries {
+        for Draft { hostnames, rules, ranks, parents, gateways } in entries {
             let name = self.unused_name(EntryKind::HttpRoute, &object.id());
             let entry = self.cx.entries.http_route(&name, object);
             (entry.hostnames, entry.rules, entry.parents) = (hostnames, rules, parents);
-        }
-    }
-
-    /// Reports matches that tie with those of another object. Istio breaks a tie by method or age, a gateway by name.
-    fn report_rivals(&mut self, binding: &Binding<'a>, port: u32, object: &'a Object) {
-        let seen = &mut self.gateways[binding.gateway].matches;
-        for (host, route) in
-            binding.hosts.iter().flat_map(|host| binding.routes.iter().map(move |r| (host, r)))
-        {
-            let (how, path) = path_of(&route.http);
-            let rivals = seen.entry((port, host.clone(), format!("{how} {path}"))).or_default();
-            // A new list has room for four.
-            let bytes = 4 * size_of::<RouteHttpMatch>() + size(&route.http) + host.len() + 2 * ITEM_BYTES;
-            if !(object.reserve(1, bytes) && object.work(rivals.len() + LOOKUP_STEPS, route.weight().pow(2)))
-            {
-                return;
-            }
-            let ties = |(other, owner): &&(RouteHttpMatch, &Object)| {
-                let counts = |http: &RouteHttpMatch| (http.header.len(), http.query_param.len());
-                let is_tie =
-                    counts(other) == counts(&route.http) || other.methods.len() != route.http.methods.len();
-                !std::ptr::eq(*owner, object) && is_tie && !are_disjoint(other, &route.http)
-            };
-            match rivals.iter().find(ties) {
-                Some((_, owner)) => route.field.differs(format!(
-                    "{} matches some of the same requests; neither methods nor age decide between them",
-                    owner.title()
-                )),
-                None => rivals.push((route.http.clone(), object)),
-            }
+            self.ranked.push(Ranked { name, origin: object, gateways, ranks });
         }
     }
 
@@ -281,7 +218,7 @@ impl<'a> Converter<'_, 'a> {
             });
             HttpRule { matches: matches.collect(), ..self.rule(route.action, namespace, route.field.object) }
         };
-        routes.chunk_by(|a, b| a.number == b.number && a.action == b.action).map(rule).collect()
+        routes.chunk_by(is_same_rule).map(rule).collect()
     }
 
     fn rule(

@@ -150,9 +150,11 @@ impl MeshConfig {
                 "defaultConfig" => {
                     let hops = value["gatewayTopology"]["numTrustedProxies"].as_u64();
                     self.trusted_hops = hops.and_then(|hops| hops.try_into().ok()).unwrap_or_default();
-                    carried = value
-                        .as_object()
-                        .is_some_and(|keys| keys.keys().all(|key| key == "discoveryAddress"));
+                    let topology = serde_json::json!({ "numTrustedProxies": self.trusted_hops });
+                    let is_carried = |(key, value): (&String, &serde_json::Value)| {
+                        key == "discoveryAddress" || (key == "gatewayTopology" && topology == *value)
+                    };
+                    carried = value.as_object().is_some_and(|keys| keys.iter().all(is_carried));
                 }
                 "defaultServiceExportTo" | "discoverySelectors" => {
                     (self.hides_services, carried) = (true, false);

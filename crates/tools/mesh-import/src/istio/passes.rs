@@ -32,6 +32,7 @@ pub(crate) fn convert(cx: &mut Context<'_>) {
         config: MeshConfig::read(cx),
         cx,
         gateways: Vec::new(),
+        ranked: Vec::new(),
         routers: BTreeMap::new(),
         hosts: BTreeMap::new(),
         protocols: BTreeMap::new(),

@@ -1,6 +1,6 @@
 //! Routes, in the form that VirtualServices and Gateway API routes share.
 
-use super::Converter;
+use super::{Converter, gateway_order::Specificity};
 use crate::{budget::size, names::Name, object::Field};
 use std::collections::btree_map::Entry;
 use types::{
@@ -128,6 +128,8 @@ pub(crate) struct Route<'a> {
     pub http: RouteHttpMatch,
     /// False if its exact path is only a part of a prefix.
     pub is_exact: bool,
+    /// Only at a gateway.
+    pub specificity: Specificity,
     /// Empty for all callers.
     pub callers: Vec<RouteCaller>,
     pub action: Action,
@@ -151,7 +153,8 @@ impl<'a> Route<'a> {
 
     /// A route for all callers.
     pub fn new(field: &Field<'a>, number: usize, http: RouteHttpMatch, action: Action) -> Self {
-        Self { field: field.clone(), number, http, is_exact: true, callers: Vec::new(), action }
+        let (field, specificity) = (field.clone(), Specificity::default());
+        Self { field, number, http, is_exact: true, specificity, callers: Vec::new(), action }
     }
 }
 
@@ -215,7 +218,7 @@ fn has_any_path(m: &RouteHttpMatch) -> bool {
 }
 
 /// Text that every matching path starts with.
-fn path_start(m: &RouteHttpMatch) -> &str {
+pub(super) fn path_start(m: &RouteHttpMatch) -> &str {
     if m.path_regex.is_empty() {
         return if m.path_exact.is_empty() { &m.path_prefix } else { &m.path_exact };
     }

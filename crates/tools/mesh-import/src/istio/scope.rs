@@ -151,8 +151,19 @@ impl<'a> Converter<'_, 'a> {
             services.map(|found| (Target::Service(found.service), found.all_pods)).collect();
         let gateways =
             self.gateways.iter().enumerate().filter(|(_, gateway)| gateway.is_selected(namespace, labels));
-        let gateways: Vec<_> = gateways.map(|(index, _)| (Target::Gateway(index), true)).collect();
+        let mut gateways: Vec<_> = gateways.map(|(index, _)| (Target::Gateway(index), true)).collect();
+        let is_unmatched = || out.is_empty() && cluster.matching_workloads(namespace, labels).is_empty();
+        let mut possible = Vec::new();
+        if names_a_gateway(labels) || (namespace.is_none() && gateways.is_empty() && is_unmatched()) {
+            for (index, gateway) in self.gateways.iter().enumerate() {
+                if gateway.may_have(labels) && !gateway.is_selected(namespace, labels) {
+                    field.differs(format!("the pods of {} are not in the input and may have these labels, so its restrictions apply there", gateway.name));
+                    possible.push((Target::Gateway(index), false));
+                }
+            }
+        }
         if names_a_gateway(labels) {
+            gateways.extend(possible);
             if gateways.is_empty() {
                 field.lost("it selects a gateway that is not in the input; import them together");
             }
@@ -167,7 +178,7 @@ impl<'a> Converter<'_, 'a> {
                 && !cluster.matching_workloads(namespace, &Labels::new()).is_empty()
             {
                 field.lost("it selects none of the workloads in the input");
-                return out;
+                return possible;
             }
             field.differs("no Service in the input has these pods, so its restrictions apply to all services; add the Service");
             return vec![(wide, false)];
@@ -182,7 +193,7 @@ impl<'a> Converter<'_, 'a> {
             let whole = whole && !cluster.services.contains_key(&service);
             (Target::Service(service), whole)
         };
-        namespaces.iter().map(target).collect()
+        namespaces.iter().map(target).chain(possible).collect()
     }
 
     fn referenced(&self, reference: &Field<'a>, wide: &Target) -> Vec<(Target, bool)> {

@@ -21,8 +21,10 @@ pub(super) struct Destination<'d, 'a> {
     pub http: bool,
     /// Whether it admits callers without a certificate.
     pub plaintext: bool,
-    /// The port of its pods, if it has one only.
-    pub only_port: Option<u32>,
+    /// It is a listener of a gateway.
+    pub at_gateway: bool,
+    /// If its pods have one port only, the numbers that this may have.
+    pub ports: Vec<u32>,
     pub issuers: Vec<&'d Issuer<'a>>,
 }
 
@@ -119,7 +121,7 @@ fn require(all: &mut IntentionPermission, extra: IntentionExclusion) -> bool {
 impl<'d, 'a> Destination<'d, 'a> {
     /// A destination about which nothing is known.
     pub fn any(name: &'d Name) -> Self {
-        Self { name, http: true, plaintext: false, only_port: None, issuers: Vec::new() }
+        Self { name, http: true, plaintext: false, at_gateway: false, ports: Vec::new(), issuers: Vec::new() }
     }
 
     /// A permission that matches everything.
@@ -143,16 +145,29 @@ impl<'d, 'a> Destination<'d, 'a> {
                 return term.field.malformed("addresses or CIDR blocks").unwrap_or(Matched::Unknown);
             }
             Attribute::RemoteIp if self.http => {
-                term.field.differs("behind a gateway this is the client's address only with the right TrustedHops in service-defaults");
+                match self.at_gateway {
+                    true => term.field.todo("check that TrustedHops of the listeners is the gateway's numTrustedProxies"),
+                    false => term.field.differs("behind a gateway this is the client's address only with the right TrustedHops in service-defaults"),
+                }
                 out.conditions.remote_ips = texts();
             }
             Attribute::Ip | Attribute::RemoteIp => out.conditions.ips = texts(),
             Attribute::Port => {
                 let ports =
                     values.iter().map(|value| value.parse().ok().filter(|port| (1..=65535).contains(port)));
-                match (ports.collect::<Option<BTreeSet<u32>>>(), self.only_port) {
-                    (Some(ports), Some(only)) => return Matched::Constant(ports.contains(&only)),
-                    (Some(ports), None) => out.conditions.ports = ports.into_iter().collect(),
+                match (ports.collect::<Option<BTreeSet<u32>>>(), &self.ports[..]) {
+                    (Some(ports), []) => out.conditions.ports = ports.into_iter().collect(),
+                    (Some(ports), [first, others @ ..]) => {
+                        let matches = ports.contains(first);
+                        if others.iter().all(|other| ports.contains(other) == matches) {
+                            return Matched::Constant(matches);
+                        }
+                        term.field.differs(format!(
+                            "the gateway's pods may have any of the ports {:?}; name all of them",
+                            self.ports
+                        ));
+                        return Matched::Constant(widen);
+                    }
                     (None, _) => return term.field.malformed("port numbers").unwrap_or(Matched::Unknown),
                 }
             }

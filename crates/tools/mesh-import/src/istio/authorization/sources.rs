@@ -137,6 +137,10 @@ impl Decision {
         Self(all)
     }
 
+    pub fn into_permissions(self) -> Vec<IntentionPermission> {
+        self.0
+    }
+
     pub fn allows_all(&self) -> bool {
         self.0 == [unconditional("allow")]
     }

@@ -1,0 +1,71 @@
+//! The policies of a gateway as the `Access` of its listeners.
+
+use super::{
+    permissions::Destination,
+    rule::Policy,
+    sources::{Decision, Rules},
+};
+use crate::{
+    budget::size,
+    gateway_api,
+    istio::{Converter, request_authentication::Issuer},
+};
+use std::collections::BTreeMap;
+use types::entry::{ApiGatewayPolicy, IntentionPermission};
+
+/// The `Override` and the `Access` of a listener.
+type Guard = (Option<ApiGatewayPolicy>, Vec<IntentionPermission>);
+
+/// A provider verifies tokens only on a listener that names it, so the others are named where no request arrives.
+fn guard(destination: &Destination<'_, '_>, decision: Decision) -> Guard {
+    let (token, is_open) = (decision.required_token(), decision.allows_all());
+    let mut access = decision.into_permissions();
+    match (destination.idle_providers(&access), token) {
+        (Some(idle), _) => access.push(idle),
+        (None, Some(jwt)) => {
+            return (Some(ApiGatewayPolicy { jwt: Some(jwt), ..Default::default() }), Vec::new());
+        }
+        (None, None) if is_open => access.clear(),
+        (None, None) => {}
+    }
+    (None, access)
+}
+
+impl<'a> Converter<'_, 'a> {
+    pub(super) fn guard_gateway(
+        &mut self,
+        index: usize,
+        policies: &[(&Policy<'a>, bool)],
+        issuers: &[&Issuer<'a>],
+    ) {
+        let gateway = &mut self.gateways[index];
+        if gateway.closed || (policies.is_empty() && issuers.is_empty()) {
+            return;
+        }
+        // The listeners of a port have the same protocol and client CA.
+        let mut by_port = BTreeMap::<u32, Guard>::new();
+        for listener in &mut gateway.listeners {
+            let (port, http) = (listener.port(), listener.entry.protocol == "http");
+            let found = by_port.entry(port).or_insert_with(|| {
+                // Policies name the port of the pods, which depends on the chart that installed them.
+                let mapped = [(80, 8080), (443, 8443)]
+                    .into_iter()
+                    .filter(|_| gateway.origin.group != gateway_api::GROUP);
+                let mapped = mapped.filter(|(outer, _)| *outer == port).map(|(_, inner)| inner);
+                let destination = Destination {
+                    http,
+                    at_gateway: true,
+                    ports: mapped.chain([port]).collect(),
+                    issuers: if http { issuers.to_vec() } else { Vec::new() },
+                    ..Destination::any(&gateway.name)
+                };
+                let has_certificates = !listener.entry.tls.client_ca.is_empty();
+                guard(&destination, Rules::new(&destination, policies).for_strangers(has_certificates))
+            });
+            if !listener.field.object.reserve(2, size(&found.0) + size(&found.1)) {
+                return;
+            }
+            (listener.entry.overrides, listener.entry.access) = found.clone();
+        }
+    }
+}

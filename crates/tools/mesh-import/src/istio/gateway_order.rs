@@ -1,0 +1,266 @@
+//! The order of the routes at a gateway.
+//!
+//! Istio tries routes in order, and a gateway tries the most specific first. Where added matches can make up for that, the entries stay
+//! portable to Gateway API objects and earlier releases. Otherwise every rule of the gateway gets a priority.
+
+use super::{
+    Converter,
+    gateway_route::{host_condition, http_match, path_of},
+    route::{Route, are_disjoint, covers, intersection, path_start},
+};
+use crate::{
+    budget::{ITEM_BYTES, LOOKUP_STEPS, size},
+    gateway_api,
+    names::Name,
+    object::Object,
+    validate::respond,
+};
+use mesh::Precedence;
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound::{Excluded, Unbounded},
+};
+use types::entry::{EntryKind, HttpRule, RouteHttpMatch};
+
+/// Most matches that are added to one route to preserve its order.
+const ADDED_MATCHES_MAX: usize = 256;
+
+/// What orders the matches of different objects before their age does. The smallest comes first.
+pub(crate) type Specificity = Reverse<(bool, usize, bool, usize, usize, usize)>;
+
+/// The place of a match among all that Istio tries for a request. The smallest comes first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Rank {
+    /// The length of its host pattern. A host name has a virtual host of its own.
+    pattern: Reverse<usize>,
+    specificity: Specificity,
+    /// The position of its object, the oldest first.
+    object: usize,
+    rule: usize,
+}
+
+impl Rank {
+    pub fn new(pattern: usize, object: usize, route: &Route<'_>) -> Self {
+        Self { pattern: Reverse(pattern), specificity: route.specificity, object, rule: route.number }
+    }
+}
+
+/// An `http-route`, with the rank of each match of each rule.
+pub(super) struct Ranked<'a> {
+    pub name: Name,
+    pub origin: &'a Object,
+    pub gateways: BTreeSet<usize>,
+    pub ranks: Vec<Vec<Rank>>,
+}
+
+/// The matches of one port and host, by the start of their paths in lower case.
+type Matches = BTreeMap<String, Vec<(RouteHttpMatch, Precedence, Rank)>>;
+
+/// What is known about the order of one gateway's routes.
+#[derive(Default)]
+pub(crate) struct Order {
+    /// Specificity alone would send some request elsewhere.
+    pub needs_priorities: bool,
+    matches: BTreeMap<(u32, String), Matches>,
+    /// The host patterns that have routes, by port, each with a listener.
+    patterns: BTreeMap<(u32, String), usize>,
+}
+
+fn precedence(route: &Route<'_>) -> Precedence {
+    Precedence::of_entry(0, &http_match(&route.http))
+}
+
+/// The order in which a gateway tries the matches of one route: the most specific first, then by rule.
+fn gateway_order(route: &Route<'_>) -> impl Ord + use<> {
+    (Reverse(precedence(route)), route.number)
+}
+
+/// Whether Istio moves it behind the routes of other VirtualServices. One that blocks, and has lost a condition, must stay before them.
+fn is_catch_all(route: &Route<'_>) -> bool {
+    let http = &route.http;
+    matches!(path_of(http), ("prefix", "/") | ("regex", ".*"))
+        && http.methods.len() + http.header.len() + http.query_param.len() == 0
+        && (!route.action.blocks() || route.field.get("match").is_carried())
+}
+
+/// `earlier`, narrowed to the requests that `later` also matches.
+fn overlap<'a>(earlier: &Route<'a>, later: &Route<'a>) -> Option<Route<'a>> {
+    let mut out = Route { http: intersection(&earlier.http, &later.http)?, ..earlier.clone() };
+    let (before, after) = (path_of(&earlier.http), path_of(&out.http));
+    if before != after && !out.action.prefix_rewrite().is_empty() {
+        let added = after.1.strip_prefix(before.1).filter(|_| after.0 != "regex")?;
+        let rewrite = format!("{}{added}", out.action.prefix_rewrite());
+        *out.action.prefix_rewrite() = rewrite.into();
+    }
+    (gateway_order(&out) <= gateway_order(later)).then_some(out)
+}
+
+/// Makes routes that apply in order give the same result when the most specific applies. Where a later route would take requests from
+/// an earlier one, the earlier gets another match for exactly those requests. `None` if one match cannot express them.
+fn preserve_order<'a>(routes: &[Route<'a>]) -> Option<Vec<Route<'a>>> {
+    let (mut out, mut added, mut weight) = (Vec::<(usize, Route<'_>, _)>::new(), 0, 0);
+    for (place, route) in routes.iter().enumerate() {
+        let mut pending = vec![(place, route.clone())];
+        while let Some((place, route)) = pending.pop() {
+            // It is compared with each earlier route three times.
+            if !route.field.object.work(weight, 3 * route.weight()) {
+                return Some(Vec::new());
+            }
+            weight += route.weight();
+            if out.iter().any(|(p, earlier, _)| *p < place && covers(&earlier.http, &route.http)) {
+                continue;
+            }
+            let order = gateway_order(&route);
+            for (p, earlier, _) in out.iter().filter(|(p, _, other)| *p < place && order < *other) {
+                if are_disjoint(&earlier.http, &route.http) || earlier.action == route.action {
+                    continue;
+                }
+                let both = overlap(earlier, &route).filter(|_| added < ADDED_MATCHES_MAX)?;
+                if !both.reserve(2) {
+                    return Some(Vec::new());
+                }
+                added += 1;
+                pending.push((*p, both));
+            }
+            if !out.iter().any(|(_, other, _)| other.number == route.number && other.http == route.http) {
+                out.push((place, route, order));
+            }
+        }
+    }
+    out.sort_by_key(|(place, route, _)| (route.number, *place));
+    Some(out.into_iter().map(|(_, route, _)| route).collect())
+}
+
+impl Order {
+    /// The routes of one object, which apply in order, as a gateway needs them.
+    pub(super) fn arrange<'a>(&mut self, object: &Object, mut routes: Vec<Route<'a>>) -> Vec<Route<'a>> {
+        if object.group == gateway_api::GROUP {
+            routes.iter_mut().for_each(|route| route.specificity = gateway_api::precedence(route));
+        } else {
+            routes.truncate(routes.iter().position(is_catch_all).map_or(usize::MAX, |last| last + 1));
+            routes.iter_mut().for_each(|route| route.specificity.0.0 = !is_catch_all(route));
+        }
+        preserve_order(&routes).unwrap_or_else(|| {
+            self.needs_priorities = true;
+            routes
+        })
+    }
+
+    /// Records the routes of the object at `position` for one host, and compares them with those of earlier objects.
+    pub(super) fn add(
+        &mut self,
+        (port, listener): (u32, usize),
+        host: &str,
+        position: usize,
+        routes: &[Route<'_>],
+    ) {
+        if host.contains('*') {
+            self.patterns.entry((port, host.to_owned())).or_insert(listener);
+        }
+        if self.needs_priorities {
+            return;
+        }
+        let (seen, mut own) = (self.matches.entry((port, host.to_owned())).or_default(), Vec::new());
+        for route in routes {
+            let (object, start) = (route.field.object, path_start(&route.http).to_ascii_lowercase());
+            let bytes = size_of::<RouteHttpMatch>() + size(&route.http) + host.len() + 4 * ITEM_BYTES;
+            if !(object.reserve(1, bytes) && object.work(start.len() + 1, LOOKUP_STEPS)) {
+                return;
+            }
+            let shorter = (0..=start.len()).filter_map(|end| seen.get(start.get(..end)?));
+            let longer = seen.range::<str, _>((Excluded(start.as_str()), Unbounded));
+            let longer = longer.take_while(|(other, _)| other.starts_with(&start)).map(|(_, found)| found);
+            let mut rivals =
+                shorter.chain(longer).flatten().take_while(|_| object.work(1, route.weight().pow(2)));
+            let (precedence, rank) = (precedence(route), Rank::new(0, position, route));
+            // Among equals, a gateway goes by the names of the entries.
+            self.needs_priorities |= rivals.any(|(other, theirs, their_rank)| {
+                their_rank.object != position
+                    && precedence.cmp(theirs) != their_rank.cmp(&rank)
+                    && !are_disjoint(other, &route.http)
+            });
+            own.push((start, (route.http.clone(), precedence, rank)));
+        }
+        own.into_iter().for_each(|(start, found)| seen.entry(start).or_default().push(found));
+    }
+
+    /// The patterns that lie within another on their port, each with its listener.
+    fn nested(&self) -> Vec<(usize, String)> {
+        let is_nested = |(port, pattern): &(u32, String)| {
+            let mut wider =
+                (2..=pattern.len()).filter_map(|start| Some(format!("*{}", pattern.get(start..)?)));
+            wider.any(|wider| self.patterns.contains_key(&(*port, wider)))
+        };
+        let nested = self.patterns.iter().filter(|(key, _)| is_nested(key));
+        nested.map(|((_, pattern), listener)| (*listener, pattern.clone())).collect()
+    }
+}
+
+impl Converter<'_, '_> {
+    /// Gives priorities to the rules of the gateways that need them.
+    pub(super) fn write_priorities(&mut self) {
+        for index in 0..self.gateways.len() {
+            self.close_nested_patterns(index);
+        }
+        let mut ranked = std::mem::take(&mut self.ranked);
+        ranked.retain(|route| route.gateways.iter().any(|&i| self.gateways[i].order.needs_priorities));
+        let all: BTreeSet<Rank> =
+            ranked.iter().flat_map(|route| route.ranks.iter().flatten()).copied().collect();
+        let priorities: BTreeMap<Rank, i64> = all.into_iter().rev().zip(1..).collect();
+        for Ranked { name, origin, gateways, ranks } in ranked {
+            let rules = &mut self.cx.entries.http_route(&name, origin).rules;
+            for (mut rule, ranks) in std::mem::take(rules).into_iter().zip(ranks) {
+                let matches: Vec<_> = std::mem::take(&mut rule.matches).into_iter().zip(ranks).collect();
+                for same in matches.chunk_by(|a, b| a.1 == b.1).take_while(|_| origin.reserve(1, size(&rule)))
+                {
+                    let matches = same.iter().map(|(m, _)| m.clone()).collect();
+                    rules.push(HttpRule { matches, priority: priorities[&same[0].1], ..rule.clone() });
+                }
+            }
+            if gateways.iter().any(|&i| self.gateways[i].closed) {
+                origin
+                    .spec()
+                    .todo("its order depends on priorities: set RoutePriorities on the gateway's listeners");
+            }
+        }
+    }
+
+    /// Istio tries only the routes of the longest pattern that matches the host, so what they do not match gets 404.
+    fn close_nested_patterns(&mut self, index: usize) {
+        let gateway = &mut self.gateways[index];
+        let mut by_listener = BTreeMap::<usize, Vec<String>>::new();
+        gateway
+            .order
+            .nested()
+            .into_iter()
+            .for_each(|(i, pattern)| by_listener.entry(i).or_default().push(pattern));
+        gateway.order.needs_priorities |= !by_listener.is_empty();
+        let (origin, own) = (gateway.origin, gateway.name.clone());
+        for (listener, patterns) in by_listener {
+            if !origin.reserve(patterns.len(), 2 * size_of::<HttpRule>()) {
+                return;
+            }
+            let closing = |pattern: &String| {
+                let http =
+                    RouteHttpMatch { header: vec![host_condition(&[pattern])], ..RouteHttpMatch::default() };
+                let mut rule = HttpRule { matches: vec![http_match(&http)], ..HttpRule::default() };
+                *rule.filters.policy = respond(404);
+                let pattern = Reverse(pattern.len());
+                (
+                    rule,
+                    vec![Rank { pattern, specificity: Specificity::default(), object: usize::MAX, rule: 0 }],
+                )
+            };
+            let (rules, ranks) = patterns.iter().map(closing).unzip();
+            let name = self.unused_name(
+                EntryKind::HttpRoute,
+                &Name::new(&own.namespace, &format!("{}-unmatched", own.name)),
+            );
+            let parent = self.gateways[index].parent(Some(listener), &own.namespace);
+            let entry = self.cx.entries.http_route(&name, origin);
+            (entry.parents, entry.rules) = (vec![parent], rules);
+            self.ranked.push(Ranked { name, origin, gateways: [index].into(), ranks });
+        }
+    }
+}
