@@ -1,4 +1,4 @@
-//! AWS App Mesh, from the objects of its Kubernetes controller or the documents of the AWS CLI.
+//! AWS App Mesh, from the objects of its Kubernetes controller, the documents of the AWS CLI or CloudFormation.
 //!
 //! A virtual node becomes a service or a subset, a virtual service the router in front of its nodes, and a backend an intention.
 
@@ -10,6 +10,7 @@ mod routes;
 mod services;
 #[cfg(test)]
 mod tests;
+mod unresolved;
 
 use crate::{
     Context, Level, Note,
@@ -50,14 +51,18 @@ pub(crate) fn convert(cx: &mut Context<'_>) {
         }
     }
     let mut closed = BTreeSet::new();
-    for node in nodes.all.iter().filter(|node| node.verifies_clients && closed.insert(&node.service)) {
+    let verifying =
+        nodes.all.iter().filter(|node| node.verifies_clients).map(|node| (node.service.clone(), node.object));
+    for (service, origin) in
+        verifying.chain(nodes::unresolved(cx)).filter(|(service, _)| closed.insert(service.clone()))
+    {
         let others = IntentionSource {
             name: ANY.into(),
             namespace: ANY.into(),
             action: "deny".into(),
             ..Default::default()
         };
-        cx.entries.intentions(&node.service, node.object).sources.push(others);
+        cx.entries.intentions(&service, origin).sources.push(others);
     }
     injection(cx);
     cx.note("callers without a proxy are refused; set MutualTLSMode = \"permissive\" on services that the old mesh still calls");

@@ -38,6 +38,11 @@ impl Cost {
         Self { bytes: 0, steps: count.saturating_mul(steps) }
     }
 
+    /// What was added since `earlier`.
+    pub fn minus(self, earlier: Self) -> Self {
+        Self { bytes: self.bytes - earlier.bytes, steps: self.steps - earlier.steps }
+    }
+
     pub fn plus(self, other: Self) -> Self {
         Self { bytes: self.bytes.saturating_add(other.bytes), steps: self.steps.saturating_add(other.steps) }
     }

@@ -26,7 +26,7 @@ pub(crate) fn convert_within(
     options: &Options,
     budget: &Rc<Budget>,
 ) -> Result<Import, InputError> {
-    let (objects, notes) = input::read(files, budget)?;
+    let (objects, notes) = input::read(files, source, &options.parameters, budget)?;
     let sources: Vec<Source> = objects.iter().filter_map(|object| Source::of_group(&object.group)).collect();
     if let Some(other) = sources.first().filter(|_| !sources.contains(&source)) {
         return Err(InputError::OtherSource(other.subcommand()));

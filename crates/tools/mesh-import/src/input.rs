@@ -1,12 +1,14 @@
-//! Finds the objects in files: Kubernetes manifests and lists, and the input and output of the AWS CLI.
+//! Finds the objects in files: Kubernetes manifests and lists, the input and output of the AWS CLI, and CloudFormation templates.
 
+mod cloudformation;
 mod yaml;
 
 use crate::{
     Level, Note, Source,
     budget::{Budget, Cost, ITEM_BYTES},
-    object::{AWS_CLI, Data, Node, Object},
+    object::{AWS_CLI, Data, Node, Object, UNRESOLVED},
 };
+use cloudformation::Template;
 use std::rc::Rc;
 use types::names::DEFAULT;
 
@@ -59,8 +61,11 @@ pub enum InputError {
         /// An object or a file.
         largest: String,
     },
+    /// A value was given for a name that no template uses.
+    #[error("no CloudFormation template in the input has a use for the parameter {0:?}")]
+    UnusedParameter(String),
     /// No document is an object.
-    #[error("the input has no Kubernetes object and no App Mesh document with a spec")]
+    #[error("the input has no Kubernetes object, no App Mesh document with a spec and no App Mesh resource")]
     Empty,
     /// The objects are for the named subcommand.
     #[error("the objects are those of another mesh: use \"import {0}\"")]
@@ -68,14 +73,19 @@ pub enum InputError {
 }
 
 /// The objects of all files by group, kind, namespace and name, with notes on what was skipped.
-pub(crate) fn read(files: &[InputFile], budget: &Rc<Budget>) -> Result<(Vec<Object>, Vec<Note>), InputError> {
+pub(crate) fn read(
+    files: &[InputFile],
+    source: Source,
+    parameters: &[(String, String)],
+    budget: &Rc<Budget>,
+) -> Result<(Vec<Object>, Vec<Note>), InputError> {
     if files.iter().map(|file| file.bytes.len()).sum::<usize>() > INPUT_BYTES_MAX {
         return Err(InputError::TooLarge);
     }
     let mut files: Vec<&InputFile> = files.iter().collect();
     files.sort_by_key(|file| &file.name);
     let mut found = Found { objects: Vec::new(), notes: Vec::new(), budget };
-    let (mut copied, mut costs) = (0, Vec::new());
+    let (mut copied, mut costs, mut templates) = (0, Vec::new(), Vec::new());
     budget.spend(Cost::memory(1, files.iter().map(|file| file.bytes.capacity()).sum()));
     for file in files {
         let syntax = |(line, reason)| InputError::Syntax { file: file.name.clone(), line, reason };
@@ -86,16 +96,38 @@ pub(crate) fn read(files: &[InputFile], budget: &Rc<Budget>) -> Result<(Vec<Obje
             budget.spend(Cost::memory(1, copy.capacity()));
         }
         for document in yaml::documents(&text, &mut copied, budget).map_err(syntax)? {
-            found.add(&file.name, document, ("", ""));
+            // `aws cloudformation get-template` prints a YAML template as a string.
+            let wrapped = match document.peek("TemplateBody").map(Node::text) {
+                Some(Some(text)) => yaml::documents(text, &mut copied, budget).map_err(|(line, why)| {
+                    syntax((document.line as usize, format!("line {line} of TemplateBody: {why}")))
+                })?,
+                Some(None) => Vec::from_iter(take(document, "TemplateBody")),
+                None => vec![document],
+            };
+            for body in wrapped {
+                match cloudformation::is_template(&body) {
+                    true => templates.push(Template { file: &file.name, body }),
+                    false => found.add(&file.name, body, ("", "")),
+                }
+            }
         }
-        let after = budget.used();
-        costs.push((
-            &file.name,
-            Cost { bytes: after.bytes - before.bytes, steps: after.steps - before.steps },
-        ));
+        costs.push((&file.name, budget.used().minus(before)));
         budget.check(costs.iter().copied(), String::clone)?;
     }
     let Found { mut objects, mut notes, .. } = found;
+    if source == Source::AppMesh {
+        let (resources, remarks) = cloudformation::read(&templates, parameters, budget)?;
+        objects.extend(resources);
+        notes.extend(remarks);
+    } else if objects.is_empty() && !templates.is_empty() {
+        return Err(InputError::OtherSource(Source::AppMesh.subcommand()));
+    } else {
+        let note = |template: &Template<'_>| Note {
+            object: template.file.to_owned(),
+            ..Note::general(Level::Ignored, "a CloudFormation template")
+        };
+        notes.extend(templates.iter().map(note));
+    }
     if objects.is_empty() {
         return Err(InputError::Empty);
     }
@@ -106,7 +138,7 @@ pub(crate) fn read(files: &[InputFile], budget: &Rc<Budget>) -> Result<(Vec<Obje
     objects.reverse();
     objects.sort_by(|a, b| key(a).cmp(&key(b)));
     objects.dedup_by(|earlier, last| {
-        let is_duplicate = key(earlier) == key(last);
+        let is_duplicate = key(earlier) == key(last) && last.group != UNRESOLVED;
         if is_duplicate {
             notes.push(duplicate(earlier, last));
         }

@@ -36,7 +36,7 @@ use budget::{Budget, Cost, ITEM_BYTES};
 use cluster::Cluster;
 use entry_set::EntrySet;
 use names::Name;
-use object::{APP_MESH_GROUP, AWS_CLI, Object};
+use object::{APP_MESH_GROUP, AWS_CLI, Object, UNRESOLVED};
 use std::collections::{BTreeMap, BTreeSet};
 use types::entry::ConfigEntry;
 
@@ -61,7 +61,7 @@ impl Source {
     /// The mesh that an API group belongs to.
     fn of_group(group: &str) -> Option<Self> {
         match group {
-            AWS_CLI | APP_MESH_GROUP => Some(Self::AppMesh),
+            AWS_CLI | UNRESOLVED | APP_MESH_GROUP => Some(Self::AppMesh),
             _ if group.ends_with(".istio.io") => Some(Self::Istio),
             "gateway.networking.k8s.io" | "gateway.networking.x-k8s.io" => Some(Self::Istio),
             _ => None,
@@ -76,6 +76,8 @@ pub struct Options {
     pub callers: Vec<String>,
     /// Service accounts and the services that run with them, each `NAME` or `NAMESPACE/NAME`.
     pub service_accounts: Vec<(String, String)>,
+    /// Values for CloudFormation templates, each by the name of a parameter, an export or `RESOURCE.ATTRIBUTE`. `FILE:NAME` applies to one file.
+    pub parameters: Vec<(String, String)>,
 }
 
 /// A config entry that a server accepts, without the defaults that it fills in.

@@ -22,8 +22,10 @@ use types::{Str, entry::Span};
 
 /// The API group of the App Mesh controller.
 pub(crate) const APP_MESH_GROUP: &str = "appmesh.k8s.aws";
-/// The group of the AWS CLI's documents, which have none.
+/// The group of the AWS CLI's documents and of CloudFormation's resources, which have none.
 pub(crate) const AWS_CLI: &str = "aws appmesh";
+/// The group of the CloudFormation resources that are left out because they cannot be evaluated.
+pub(crate) const UNRESOLVED: &str = "aws appmesh, unresolved";
 
 /// Kubernetes labels or annotations.
 pub(crate) type Labels<'a> = BTreeMap<&'a str, &'a str>;

@@ -14,6 +14,28 @@ spec:
 ";
 
 #[test]
+fn import_gives_parameters_to_templates() {
+    let template = "
+Parameters: {Host: {Type: String}}
+Resources:
+  Web:
+    Type: AWS::AppMesh::VirtualNode
+    Properties:
+      MeshName: m
+      Spec: {Listeners: [{PortMapping: {Port: 80, Protocol: http}}], ServiceDiscovery: {DNS: {Hostname: !Ref Host}}}
+";
+    let bare = run_with(&[], &["import", "appmesh", "-"], template);
+    assert!(
+        bare.code == 2 && bare.out.is_empty() && bare.err.contains("-parameter NAME=VALUE for Host"),
+        "{bare:?}"
+    );
+    let given = run_with(&[], &["import", "appmesh", "-", "-parameter", "stdin:Host=shop"], template);
+    assert!(given.out.contains("\"shop\""), "{given:?}");
+    let misspelt = run_with(&[], &["import", "appmesh", "-", "-parameter", "host=shop"], template);
+    assert!(misspelt.code == 1 && misspelt.err.contains("\"host\""), "{misspelt:?}");
+}
+
+#[test]
 fn import_prints_writes_files_and_applies() {
     let printed = run_with(&[], &["import", "appmesh", "-", "-format", "crd"], INPUT);
     assert!(printed.code == 2 && printed.out.contains("kind: ServiceDefaults"), "{printed:?}");

@@ -11,6 +11,7 @@ use super::{
     references::{Directory, Selector, ServiceNames},
     services::Services,
     spec,
+    unresolved::Incomplete,
 };
 use crate::{
     Context,
@@ -71,6 +72,7 @@ pub(super) fn convert<'a>(
             _ => route.root().lost("several virtual gateways select it"),
         }
     }
+    let incomplete = Incomplete::new(cx, "GatewayRoute");
     let mut converter = routes::Converter {
         cx,
         nodes,
@@ -81,7 +83,12 @@ pub(super) fn convert<'a>(
         subset_services: Default::default(),
     };
     for (gateway, routes) in gateways.iter().zip(attached) {
-        converter.convert(gateway, &routes);
+        match incomplete.closes(gateway.object) {
+            true => {
+                routes.iter().for_each(|route| route.root().lost("another route of its gateway is left out"));
+            }
+            false => converter.convert(gateway, &routes),
+        }
     }
 }
 

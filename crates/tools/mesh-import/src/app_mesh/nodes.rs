@@ -9,7 +9,7 @@ use crate::{
     Context,
     budget::LOOKUP_STEPS,
     names::{Name, meta_filter},
-    object::{Field, Labels, Object},
+    object::{Field, Labels, Object, UNRESOLVED},
 };
 use std::collections::{BTreeMap, BTreeSet};
 use types::{
@@ -108,7 +108,9 @@ pub(super) fn convert<'a>(cx: &mut Context<'a>, names: &mut ServiceNames) -> Nod
             Discovery::Host { name, host, .. } => (name, host.as_str()),
         };
         let service = names.unique(wanted, fallback);
-        let has_subsets = members.iter().any(|(_, attributes)| *attributes != members[0].1);
+        // A node that is left out may be another subset.
+        let has_subsets = !cx.objects(UNRESOLVED, "VirtualNode").is_empty()
+            || members.iter().any(|(_, attributes)| *attributes != members[0].1);
         let mut subset_names = ServiceNames::default();
         for (i, attributes) in &members {
             let object = directory.objects[*i];
@@ -150,6 +152,15 @@ pub(super) fn convert<'a>(cx: &mut Context<'a>, names: &mut ServiceNames) -> Nod
         by_service.insert(service, members.iter().map(|(i, _)| *i).collect());
     }
     Nodes { directory, all: all.into_values().collect(), by_service }
+}
+
+/// The services of the nodes that are left out and may have verified their clients, as far as they are known.
+pub(super) fn unresolved<'a>(cx: &Context<'a>) -> Vec<(Name, &'a Object)> {
+    let service = |object: &'a Object| match discovery(cx, 0, object).0 {
+        Discovery::Kubernetes(name) | Discovery::Host { name, .. } => Some((name, object)),
+        Discovery::None(..) => None,
+    };
+    cx.objects(UNRESOLVED, "VirtualNode").iter().filter_map(service).collect()
 }
 
 /// The protocol that the entries give a service so far.

@@ -6,6 +6,7 @@ use super::{
     references::{Directory, ServiceNames, aws_name, host_service},
     routes::{self, Route},
     spec,
+    unresolved::Incomplete,
 };
 use crate::{
     Context,
@@ -86,6 +87,7 @@ fn read<'a>(cx: &Context<'a>, directory: &Directory<'a>, nodes: &Nodes<'a>) -> V
             None => route.root().lost("its virtual router is not in the input"),
         }
     }
+    let incomplete = Incomplete::new(cx, "Route");
     let mut unused: BTreeSet<usize> = (0..routers.objects.len()).collect();
     let service = |object: &&'a Object| {
         let provider = spec(object).get("provider");
@@ -106,6 +108,9 @@ fn read<'a>(cx: &Context<'a>, directory: &Directory<'a>, nodes: &Nodes<'a>) -> V
             if let Some(i) = routers.find(&field, "the service is left out") {
                 unused.remove(&i);
                 (port, protocol, routes) = routes::read(routers.objects[i], &documents[i], nodes);
+                if incomplete.closes(routers.objects[i]) {
+                    routes.clear();
+                }
             }
         } else if provider.is_carried() {
             provider.ignored("without a provider, the service led nowhere");

@@ -1,5 +1,6 @@
 //! Parses YAML and JSON into nodes. Errors never quote a value, which may be a secret.
 
+use super::cloudformation::is_template;
 use crate::{
     budget::{Budget, Cost},
     object::{Data, NODE_BYTES, Node},
@@ -28,7 +29,8 @@ pub(super) fn documents(text: &str, copied: &mut usize, budget: &Budget) -> Resu
         let is_json = rest.trim_start().starts_with(['{', '[']) && matches!(values.next(), Some(Ok(_)));
         let (part, after) = rest.split_at(if is_json { values.byte_offset() } else { rest.len() });
         let parser = Parser::new_from_str(part);
-        Reader { parser, lines_before, anchors: HashMap::new(), copied, budget }.read(&mut out)?;
+        Reader { parser, lines_before, anchors: HashMap::new(), first_tag: None, copied, budget }
+            .read(&mut out)?;
         lines_before += part.matches('\n').count();
         rest = after;
     }
@@ -47,6 +49,8 @@ struct Reader<'a> {
     parser: Parser<'a, StrInput<'a>>,
     lines_before: usize,
     anchors: HashMap<usize, Measured>,
+    /// The line of the document's first custom tag.
+    first_tag: Option<usize>,
     copied: &'a mut usize,
     budget: &'a Budget,
 }
@@ -56,7 +60,16 @@ impl<'a> Reader<'a> {
         loop {
             match self.next()? {
                 (Event::StreamEnd, _) => return Ok(()),
-                (Event::DocumentStart(..), _) => out.extend(self.value(0)?.map(|value| value.node)),
+                (Event::DocumentStart(..), _) => {
+                    let Some(Measured { node, .. }) = self.value(0)? else { continue };
+                    if let Some(line) = self.first_tag.take()
+                        && !is_template(&node)
+                        && !self.budget.is_exhausted()
+                    {
+                        return Err((line, "custom tags are supported only in CloudFormation templates; render the file first".to_owned()));
+                    }
+                    out.push(node);
+                }
                 _ => {}
             }
         }
@@ -92,9 +105,9 @@ impl<'a> Reader<'a> {
         if depth > DEPTH_MAX {
             return too_deep();
         }
-        if event.tag().is_some_and(|tag| !tag.is_yaml_core_schema()) {
-            return Err((line, "custom tags are not supported; render the template first".to_owned()));
-        }
+        let function =
+            event.tag().filter(|tag| !tag.is_yaml_core_schema()).map(|tag| long_form(tag.suffix()));
+        self.first_tag = self.first_tag.or(function.as_ref().map(|_| line));
         if let Some((text, _)) = event.scalar().or(event.is_node().then_some(("", ScalarStyle::Plain))) {
             self.budget.spend(Cost::memory(1, NODE_BYTES + text.len()));
         }
@@ -146,13 +159,25 @@ impl<'a> Reader<'a> {
             }
             _ => return Ok(None),
         };
-        let value = Measured { node: Node::new(data, line.try_into().unwrap_or(u32::MAX)), bytes, height };
+        let mut value =
+            Measured { node: Node::new(data, line.try_into().unwrap_or(u32::MAX)), bytes, height };
+        if let Some(name) = function {
+            let (more, line) = (2 * NODE_BYTES + name.len(), value.node.line);
+            self.budget.spend(Cost::memory(1, more));
+            let node = Node::new(Data::map(vec![(name, value.node)]), line);
+            value = Measured { node, bytes: bytes + more, height: height + 1 };
+        }
         if anchor != 0 {
             self.copy(bytes, line)?;
             self.anchors.insert(anchor, value.clone());
         }
         Ok(Some(value))
     }
+}
+
+/// The key that a CloudFormation tag abbreviates: `!Sub x` is `{"Fn::Sub": x}`.
+fn long_form(tag: &str) -> Str {
+    if matches!(tag, "Ref" | "Condition") { tag.into() } else { format!("Fn::{tag}").into() }
 }
 
 /// A map, with the members of `<<` added where it has none of their name.

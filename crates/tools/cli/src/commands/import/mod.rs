@@ -32,6 +32,12 @@ const SERVICE_ACCOUNT: Flag = Flag::new(
     "ACCOUNT=SERVICE: the service that runs with a service account. Either may start with NAMESPACE/.",
 );
 
+const PARAMETER: Flag = Flag::new(
+    "parameter",
+    Kind::Map,
+    "NAME=VALUE: the value of a CloudFormation parameter, export or RESOURCE.ATTRIBUTE. NAME may start with FILE:.",
+);
+
 macro_rules! about {
     ($what:literal) => {
         concat!(
@@ -57,8 +63,10 @@ pub(super) static APP_MESH: Command = Command {
     path: "import appmesh",
     synopsis: "Convert AWS App Mesh objects to configuration entries",
     usage: "[options] FILE...",
-    about: about!("Converts App Mesh objects, from Kubernetes or the AWS CLI, to configuration entries."),
-    flags: &[OUT, FORMAT, APPLY, OVERWRITE, CALLERS, SERVICE_ACCOUNT],
+    about: about!(
+        "Converts App Mesh objects, from Kubernetes, the AWS CLI or CloudFormation templates,\nto configuration entries."
+    ),
+    flags: &[OUT, FORMAT, APPLY, OVERWRITE, PARAMETER, CALLERS, SERVICE_ACCOUNT],
     common: Common::ServerPartition,
     run: |session| run(session, Source::AppMesh),
 };
@@ -83,12 +91,18 @@ fn run(session: &mut Context<'_, '_>, source: Source) -> Outcome {
         return Err(Failure::with_help("Must provide a file, a directory, or - for stdin"));
     }
     let callers = flags.list("callers").iter().flat_map(|list| list.split(',')).map(str::trim);
-    let accounts = flags.list("service-account").iter().filter_map(|pair| pair.split_once('='));
+    let pairs = |flag| {
+        flags
+            .list(flag)
+            .iter()
+            .filter_map(|pair| pair.split_once('='))
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .collect()
+    };
     let options = Options {
         callers: callers.filter(|caller| !caller.is_empty()).map(str::to_owned).collect(),
-        service_accounts: accounts
-            .map(|(account, service)| (account.to_owned(), service.to_owned()))
-            .collect(),
+        service_accounts: pairs("service-account"),
+        parameters: pairs("parameter"),
     };
     let mut names = options.callers.iter().chain(options.service_accounts.iter().flat_map(|(a, b)| [a, b]));
     if let Some(name) = names.find(|name| {
