@@ -62,7 +62,7 @@
     {{- if .Values.connectInject.apiGateway.enabled }}
     - gatewayclassconfigs.consul.hashicorp.com
     - gatewaypolicies.consul.hashicorp.com
-    {{- range list "gatewayclasses" "gateways" "httproutes" "tcproutes" "tlsroutes" }}
+    {{- range list "gatewayclasses" "gateways" "listenersets" "httproutes" "grpcroutes" "tcproutes" "tlsroutes" "backendtlspolicies" }}
     - {{ . }}.gateway.networking.k8s.io
     {{- end }}
     {{- end }}
@@ -97,12 +97,16 @@
   resourceNames: [consul]
   verbs: [get, create, patch]
 - apiGroups: [gateway.networking.k8s.io]
-  resources: [gatewayclasses, gateways, httproutes, tcproutes, tlsroutes, referencegrants]
+  resources: [gatewayclasses, gateways, listenersets, httproutes, grpcroutes, tcproutes, tlsroutes, backendtlspolicies, referencegrants]
   verbs: [list, watch]
 - apiGroups: [gateway.networking.k8s.io]
-  resources: [gatewayclasses/status, gateways/status, httproutes/status, tcproutes/status, tlsroutes/status]
+  resources: [gatewayclasses/status, gateways/status, listenersets/status, httproutes/status, grpcroutes/status, tcproutes/status, tlsroutes/status, backendtlspolicies/status]
   verbs: [patch]
-# The CAs of client certificates.
+# The addresses of backends outside the mesh.
+- apiGroups: [discovery.k8s.io]
+  resources: [endpointslices]
+  verbs: [list, watch]
+# The CAs of client and backend certificates.
 - apiGroups: [""]
   resources: [configmaps]
   verbs: [list, watch]

@@ -10,6 +10,7 @@ mod gateway;
 mod hostnames;
 mod listeners;
 mod policies;
+mod route_entries;
 mod routes;
 mod rules;
 mod snapshot;

@@ -28,6 +28,7 @@ pub enum Kind {
     ConfigMap,
     Service,
     Deployment,
+    EndpointSlice,
     GatewayClassConfig,
     GatewayPolicy,
     MeshService,
@@ -37,21 +38,25 @@ pub enum Kind {
     RouteTimeoutFilter,
     GatewayClass,
     Gateway,
+    ListenerSet,
     HTTPRoute,
+    GRPCRoute,
     TCPRoute,
     TLSRoute,
+    BackendTLSPolicy,
     ReferenceGrant,
 }
 
 impl Kind {
     /// Every kind that the controller watches.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 23] = [
         Self::Namespace,
         Self::ServiceAccount,
         Self::Secret,
         Self::ConfigMap,
         Self::Service,
         Self::Deployment,
+        Self::EndpointSlice,
         Self::GatewayClassConfig,
         Self::GatewayPolicy,
         Self::MeshService,
@@ -61,9 +66,12 @@ impl Kind {
         Self::RouteTimeoutFilter,
         Self::GatewayClass,
         Self::Gateway,
+        Self::ListenerSet,
         Self::HTTPRoute,
+        Self::GRPCRoute,
         Self::TCPRoute,
         Self::TLSRoute,
+        Self::BackendTLSPolicy,
         Self::ReferenceGrant,
     ];
 
@@ -72,6 +80,7 @@ impl Kind {
         match self {
             Self::Namespace | Self::ServiceAccount | Self::Secret | Self::ConfigMap | Self::Service => "",
             Self::Deployment => "apps",
+            Self::EndpointSlice => "discovery.k8s.io",
             Self::GatewayClassConfig
             | Self::GatewayPolicy
             | Self::MeshService
@@ -81,9 +90,12 @@ impl Kind {
             | Self::RouteTimeoutFilter => CONSUL_GROUP,
             Self::GatewayClass
             | Self::Gateway
+            | Self::ListenerSet
             | Self::HTTPRoute
+            | Self::GRPCRoute
             | Self::TCPRoute
             | Self::TLSRoute
+            | Self::BackendTLSPolicy
             | Self::ReferenceGrant => GATEWAY_GROUP,
         }
     }
@@ -91,6 +103,7 @@ impl Kind {
     /// The API versions that the controller understands, the preferred one first.
     pub fn versions(self) -> &'static [&'static str] {
         match self.group() {
+            _ if self == Self::BackendTLSPolicy => &["v1", "v1alpha3"],
             GATEWAY_GROUP => &["v1", "v1beta1", "v1alpha2"],
             CONSUL_GROUP => &["v1alpha1"],
             _ => &["v1"],
@@ -102,6 +115,7 @@ impl Kind {
         match self {
             Self::GatewayClass => "gatewayclasses".to_owned(),
             Self::GatewayPolicy => "gatewaypolicies".to_owned(),
+            Self::BackendTLSPolicy => "backendtlspolicies".to_owned(),
             _ => format!("{self}s").to_lowercase(),
         }
     }
