@@ -1,13 +1,15 @@
 //! The Gateway API controller: watches the cluster, and applies what [`k8s_core::gateway_api::plan`] decides.
 
 mod cluster;
+mod endpoints;
+mod mesh_names;
 mod reconcile;
 
 use crate::{component::Context, registration::cluster_id, watch_cache::Update};
 use anyhow::{Result, anyhow};
 use cluster::Cluster;
 use futures_util::StreamExt as _;
-use k8s_core::gateway_api::{Kind, Release};
+use k8s_core::gateway_api::{Concern, Kind, Release, Snapshot};
 use serde::de::IgnoredAny;
 use std::{convert::Infallible, time::Duration};
 use tokio::{
@@ -19,6 +21,8 @@ use tokio::{
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
 /// How long changes are collected before they are reconciled.
 const DEBOUNCE: Duration = Duration::from_millis(100);
+/// The same for the pods of backends in the mesh, whose changes rarely affect an entry.
+const MESH_DEBOUNCE: Duration = Duration::from_secs(1);
 /// The longest time between two reconciliations.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(300);
 const RETRY_MIN: Duration = Duration::from_secs(1);
@@ -62,7 +66,10 @@ async fn reconcile_changes(context: &Context, cluster: &Cluster, entries_changed
     let mut discovery = interval_at(Instant::now() + DISCOVERY_INTERVAL, DISCOVERY_INTERVAL);
     discovery.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // Without the Gateway API, the first reconciliation logs the entries that an earlier installation of it left.
-    let mut kept = Vec::new();
+    let mut memory = reconcile::Memory::default();
+    // Pods and EndpointSlices are watched from the first route that has a Service as its backend.
+    let (endpoints, mut needs_endpoints) = (endpoints::Caches::default(), false);
+    let mut endpoint_events = endpoints.watch(&context.kube);
     let (mut due, mut retry, mut watch_failed) = (Instant::now(), RETRY_MIN, false);
     loop {
         let changed = tokio::select! {
@@ -74,6 +81,13 @@ async fn reconcile_changes(context: &Context, cluster: &Cluster, entries_changed
                 }
                 update => update.is_change(),
             },
+            Some(event) = endpoint_events.next(), if needs_endpoints => {
+                let concern = event.concern(&memory.followed);
+                if concern == Some(Concern::Mesh) {
+                    due = due.min(Instant::now() + MESH_DEBOUNCE);
+                }
+                concern == Some(Concern::Addresses)
+            }
             () = entries_changed.notified() => true,
             _ = discovery.tick() => {
                 match cluster.is_outdated(watch_failed).await {
@@ -83,13 +97,16 @@ async fn reconcile_changes(context: &Context, cluster: &Cluster, entries_changed
                 }
                 false
             }
-            () = sleep_until(due), if cache.is_complete() => {
-                let outcome = reconcile::run(context, cluster, &release, cache.snapshot(), &mut kept).await;
+            () = sleep_until(due), if cache.is_complete() && (!needs_endpoints || endpoints.is_complete()) => {
+                let snapshot = Snapshot { endpoints: endpoints.endpoints(), ..cache.snapshot() };
+                let outcome = reconcile::run(context, cluster, &release, snapshot, &mut memory).await;
+                needs_endpoints |= !memory.followed.is_empty();
                 if let Err(error) = &outcome {
                     tracing::warn!("reconciling gateways: {error:#}");
                 }
                 let is_settled = outcome.unwrap_or(false);
                 due = Instant::now() + if is_settled { RESYNC_INTERVAL } else { retry };
+                due = memory.mesh_names.expiry.map_or(due, |expiry| due.min(expiry));
                 retry = if is_settled { RETRY_MIN } else { (retry * 2).min(RETRY_MAX) };
                 false
             }

@@ -3444,6 +3444,184 @@ spec:
         properties:
           spec:
             properties:
+              access:
+                items:
+                  properties:
+                    action:
+                      type: string
+                    hosts:
+                      items:
+                        type: string
+                      type: array
+                    http:
+                      properties:
+                        header:
+                          items:
+                            properties:
+                              contains:
+                                type: string
+                              exact:
+                                type: string
+                              ignoreCase:
+                                type: boolean
+                              invert:
+                                type: boolean
+                              name:
+                                type: string
+                              prefix:
+                                type: string
+                              present:
+                                type: boolean
+                              regex:
+                                type: string
+                              suffix:
+                                type: string
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                          type: array
+                        methods:
+                          items:
+                            type: string
+                          type: array
+                        pathExact:
+                          type: string
+                        pathPrefix:
+                          type: string
+                        pathRegex:
+                          type: string
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    ips:
+                      items:
+                        type: string
+                      type: array
+                    jwt:
+                      properties:
+                        providers:
+                          items:
+                            properties:
+                              name:
+                                type: string
+                              verifyClaims:
+                                items:
+                                  properties:
+                                    contains:
+                                      type: string
+                                    path:
+                                      items:
+                                        type: string
+                                      type: array
+                                    value:
+                                      type: string
+                                  type: object
+                                  x-kubernetes-preserve-unknown-fields: true
+                                type: array
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                          type: array
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    mutualTLS:
+                      type: boolean
+                    not:
+                      items:
+                        properties:
+                          hosts:
+                            items:
+                              type: string
+                            type: array
+                          http:
+                            properties:
+                              header:
+                                items:
+                                  properties:
+                                    contains:
+                                      type: string
+                                    exact:
+                                      type: string
+                                    ignoreCase:
+                                      type: boolean
+                                    invert:
+                                      type: boolean
+                                    name:
+                                      type: string
+                                    prefix:
+                                      type: string
+                                    present:
+                                      type: boolean
+                                    regex:
+                                      type: string
+                                    suffix:
+                                      type: string
+                                  type: object
+                                  x-kubernetes-preserve-unknown-fields: true
+                                type: array
+                              methods:
+                                items:
+                                  type: string
+                                type: array
+                              pathExact:
+                                type: string
+                              pathPrefix:
+                                type: string
+                              pathRegex:
+                                type: string
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                          ips:
+                            items:
+                              type: string
+                            type: array
+                          jwt:
+                            properties:
+                              providers:
+                                items:
+                                  properties:
+                                    name:
+                                      type: string
+                                    verifyClaims:
+                                      items:
+                                        properties:
+                                          contains:
+                                            type: string
+                                          path:
+                                            items:
+                                              type: string
+                                            type: array
+                                          value:
+                                            type: string
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                      type: array
+                                  type: object
+                                  x-kubernetes-preserve-unknown-fields: true
+                                type: array
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                          mutualTLS:
+                            type: boolean
+                          ports:
+                            items:
+                              type: integer
+                            type: array
+                          remoteIPs:
+                            items:
+                              type: string
+                            type: array
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                      type: array
+                    ports:
+                      items:
+                        type: integer
+                      type: array
+                    remoteIPs:
+                      items:
+                        type: string
+                      type: array
+                  type: object
+                  x-kubernetes-preserve-unknown-fields: true
+                type: array
               caseInsensitive:
                 type: boolean
               cors:

@@ -3,12 +3,18 @@
 //! [`plan`] compares everything that should exist with a [`Snapshot`] of what does. It keeps no state but the metadata
 //! of its entries, so nothing stale survives an outage of the controller, and no finalizers are needed.
 
+mod backend_tls;
+mod backends;
 mod changes;
 mod class;
+mod endpoints;
 mod filters;
 mod gateway;
 mod hostnames;
 mod listeners;
+mod matches;
+mod membership;
+mod order;
 mod policies;
 mod route_entries;
 mod routes;
@@ -22,9 +28,11 @@ mod workload;
 
 pub use changes::{Change, OWNER_META};
 pub use class::{CONTROLLER, Release};
-pub use snapshot::{ENTRY_KINDS, EntryKey, Key, Kind, MANAGED_LABEL, Snapshot, Target};
+pub use endpoints::{Concern, Endpoints, Followed, PodSummary, Slice};
+pub use snapshot::{ENTRY_KINDS, EntryKey, Key, Kind, MANAGED_LABEL, MeshName, Snapshot, Target};
 
 use changes::Desired;
+use order::{Order, Port};
 use serde_json::Value;
 use status::Statuses;
 use std::collections::BTreeSet;
@@ -40,11 +48,27 @@ pub struct Plan {
     pub unread_crds: BTreeSet<Kind>,
     /// The entries that stay in effect although their objects are missing, because those were deleted with a CRD.
     pub kept: Vec<EntryKey>,
+    /// The names that were taken to be in the mesh because they are unknown. Add them to the snapshot and plan again.
+    pub unread_names: BTreeSet<MeshName>,
+    /// The endpoints that it depends on. If there are any, the snapshot needs `endpoints` before the plan is applied.
+    pub followed: Followed,
 }
 
 /// Plans the writes for a complete snapshot. `now` is the RFC 3339 time for conditions that change.
 pub fn plan(release: &Release, snapshot: &Snapshot, now: &str) -> Plan {
-    let (mut desired, mut statuses) = (Desired::new(release, snapshot), Statuses::new(now));
+    let (plan, misordered) = plan_with(release, snapshot, now, BTreeSet::new());
+    if misordered.is_empty() { plan } else { plan_with(release, snapshot, now, misordered).0 }
+}
+
+/// Plans with priorities on these ports and on those that already have them. Also returns the other ports that need them.
+fn plan_with(
+    release: &Release,
+    snapshot: &Snapshot,
+    now: &str,
+    ports: BTreeSet<Port>,
+) -> (Plan, BTreeSet<Port>) {
+    let order = Order::new(release, snapshot, ports);
+    let (mut desired, mut statuses) = (Desired::new(release, snapshot, order), Statuses::new(now));
     let classes = class::resolve(release, snapshot, &mut statuses);
     let mut gateways = gateway::resolve(release, snapshot, &classes);
     routes::attach(&mut gateways, &classes, &mut desired, &mut statuses);
@@ -52,9 +76,13 @@ pub fn plan(release: &Release, snapshot: &Snapshot, now: &str) -> Plan {
         gateway.build(&mut desired, &mut statuses);
     }
     policies::report(snapshot, &gateways, &mut statuses);
+    let followed = std::mem::take(&mut desired.backends.membership.followed);
+    let unread_names = std::mem::take(&mut desired.backends.membership.unread);
+    desired.backends.policies.report(&classes, &followed, &mut statuses);
+    let misordered = desired.order.misordered();
     let mut changes = class::managed_objects(release, snapshot);
     let (stale, kept) = desired.stale_entries();
     let unread_crds = std::mem::take(&mut desired.sources.unread);
     changes.extend(desired.changes(stale));
-    Plan { changes, statuses: statuses.patches, unread_crds, kept }
+    (Plan { changes, statuses: statuses.patches, unread_crds, kept, unread_names, followed }, misordered)
 }

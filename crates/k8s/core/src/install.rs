@@ -135,6 +135,7 @@ impl Default for Log {
 pub struct MeshNamespaces {
     k8s_allow_namespaces: Option<Vec<String>>,
     k8s_deny_namespaces: Option<Vec<String>>,
+    default: Option<bool>,
 }
 
 impl MeshNamespaces {
@@ -143,6 +144,14 @@ impl MeshNamespaces {
         let allow = self.k8s_allow_namespaces.as_ref();
         allow.is_none_or(|all| all.iter().any(|name| name == "*" || name == namespace))
             && !self.k8s_deny_namespaces.iter().flatten().any(|name| name == namespace)
+    }
+
+    /// Whether a new pod gets a sidecar, given `connect-inject` as a label of its namespace and as its own annotation.
+    pub(crate) fn injects(&self, namespace: &str, label: &str, annotation: Option<bool>) -> bool {
+        let by_namespace = label == "enabled" || label != "disabled" && self.default == Some(true);
+        !["kube-system", "kube-public"].contains(&namespace)
+            && self.admits(namespace)
+            && annotation.unwrap_or(by_namespace)
     }
 }
 

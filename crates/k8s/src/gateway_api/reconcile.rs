@@ -1,12 +1,14 @@
 //! One reconciliation: reads the config entries, applies the planned changes, and reports the result in statuses.
 
-use super::cluster::Cluster;
+use super::{cluster::Cluster, mesh_names::MeshNames};
 use crate::{component::Context, consul::TIMEOUT, crd};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use api_client::Path;
 use k8s_core::{
     crd::Crd,
-    gateway_api::{Change, ENTRY_KINDS, EntryKey, Key, OWNER_META, Plan, Release, Snapshot, Target, plan},
+    gateway_api::{
+        Change, ENTRY_KINDS, EntryKey, Followed, Key, OWNER_META, Plan, Release, Snapshot, Target, plan,
+    },
 };
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use runtime::{SystemClock, WallClock as _};
@@ -15,35 +17,50 @@ use tokio::time::timeout;
 
 const FIELD_MANAGER: &str = "praetor-gateway-controller";
 
+/// What one pass leaves for the next.
+#[derive(Default)]
+pub(super) struct Memory {
+    /// The entries without objects that were last logged.
+    kept: Vec<EntryKey>,
+    /// The endpoints that the latest plan depends on.
+    pub(super) followed: Followed,
+    pub(super) mesh_names: MeshNames,
+}
+
 struct Pass<'a> {
     context: &'a Context,
     cluster: &'a Cluster,
     release: &'a Release,
     snapshot: Snapshot,
+    memory: &'a mut Memory,
     /// Whether the snapshot has gained objects that no watch covers.
     found_unwatched: bool,
 }
 
 /// Returns whether everything is settled. If not, another pass is needed even if no watch reports a change.
-///
-/// `kept` has the entries without objects that were last logged.
 pub(super) async fn run(
     context: &Context,
     cluster: &Cluster,
     release: &Release,
-    snapshot: Snapshot,
-    kept: &mut Vec<EntryKey>,
+    mut snapshot: Snapshot,
+    memory: &mut Memory,
 ) -> Result<bool> {
-    Pass { context, cluster, release, snapshot, found_unwatched: false }.run(kept).await
+    memory.mesh_names.forget_expired();
+    snapshot.mesh_names.clone_from(&memory.mesh_names.answers);
+    Pass { context, cluster, release, snapshot, memory, found_unwatched: false }.run().await
 }
 
 impl Pass<'_> {
-    async fn run(&mut self, kept: &mut Vec<EntryKey>) -> Result<bool> {
+    async fn run(&mut self) -> Result<bool> {
         let now = api::time::rfc3339(i64::try_from(SystemClock.unix_ms() / 1000 * 1000)?);
         self.read_entries().await?;
-        let mut planned = self.plan(&now).await;
+        let mut planned = self.plan(&now).await?;
+        // Such a plan takes every backend to be in the mesh.
+        if self.snapshot.endpoints.is_none() && !self.memory.followed.is_empty() {
+            return Ok(false);
+        }
         if self.find_unwatched(&planned.changes).await? {
-            planned = self.plan(&now).await;
+            planned = self.plan(&now).await?;
         }
         // The second round closes the listeners and routes whose guards the servers have refused in the first.
         let mut tried = Vec::new();
@@ -68,9 +85,9 @@ impl Pass<'_> {
                 }
             }
             self.read_entries().await?;
-            planned = self.plan(&now).await;
+            planned = self.plan(&now).await?;
         }
-        if *kept != planned.kept && !planned.kept.is_empty() {
+        if self.memory.kept != planned.kept && !planned.kept.is_empty() {
             let names: Vec<_> = planned.kept.iter().map(EntryKey::to_string).collect();
             tracing::warn!(
                 entries = names.join(", "),
@@ -78,7 +95,7 @@ impl Pass<'_> {
                  or run `praetor config delete`"
             );
         }
-        *kept = planned.kept;
+        self.memory.kept = planned.kept;
         let mut is_settled = self.snapshot.failures.is_empty()
             && !self.found_unwatched
             && self.snapshot.crds.values().all(|crd| *crd != Crd::Unknown);
@@ -97,12 +114,17 @@ impl Pass<'_> {
         Ok(is_settled)
     }
 
-    /// Plans, and reads the CRDs that the plan depends on.
-    async fn plan(&mut self, now: &str) -> Plan {
+    /// Plans, and reads the CRDs and mesh names that the plan depends on.
+    async fn plan(&mut self, now: &str) -> Result<Plan> {
         loop {
-            let planned = plan(self.release, &self.snapshot, now);
-            if planned.unread_crds.is_empty() {
-                return planned;
+            let mut planned = plan(self.release, &self.snapshot, now);
+            self.memory.followed = std::mem::take(&mut planned.followed);
+            if planned.unread_crds.is_empty() && planned.unread_names.is_empty() {
+                return Ok(planned);
+            }
+            if !planned.unread_names.is_empty() {
+                self.memory.mesh_names.read(&self.context.consul, planned.unread_names).await?;
+                self.snapshot.mesh_names.clone_from(&self.memory.mesh_names.answers);
             }
             for kind in planned.unread_crds {
                 self.snapshot

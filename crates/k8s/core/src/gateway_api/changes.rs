@@ -1,9 +1,12 @@
 //! The difference between what should exist and what does.
 
 use super::{
+    backends::Backends,
     class::{RELEASE_ANNOTATION, Release},
+    order::Order,
     snapshot::{
-        ENTRY_KINDS, EntryKey, Key, Kind, Snapshot, Target, is_terminating, items, text, without_nulls,
+        ENTRY_KINDS, EntryKey, Key, Kind, Snapshot, Target, fields, is_terminating, items, text,
+        without_nulls,
     },
     sources::{self, Sources},
 };
@@ -46,17 +49,21 @@ pub(super) struct Desired<'a> {
     pub(super) release: &'a Release,
     pub(super) snapshot: &'a Snapshot,
     pub(super) sources: Sources<'a>,
+    pub(super) backends: Backends<'a>,
+    pub(super) order: Order,
     objects: BTreeSet<Key>,
     entries: BTreeSet<EntryKey>,
     writes: Vec<Change>,
 }
 
 impl<'a> Desired<'a> {
-    pub(super) fn new(release: &'a Release, snapshot: &'a Snapshot) -> Self {
+    pub(super) fn new(release: &'a Release, snapshot: &'a Snapshot, order: Order) -> Self {
         Self {
             release,
             snapshot,
             sources: Sources::new(snapshot),
+            backends: Backends::new(release, snapshot),
+            order,
             objects: BTreeSet::new(),
             entries: BTreeSet::new(),
             writes: Vec::new(),
@@ -100,6 +107,7 @@ impl<'a> Desired<'a> {
         let mut entry = without_nulls(entry);
         entry["Namespace"] = namespace.into();
         entry["Partition"] = self.release.partition.as_str().into();
+        let given = entry["Meta"].take();
         entry["Meta"] = json!({
             "external-source": "kubernetes",
             "k8s-namespace": source.namespace,
@@ -109,6 +117,7 @@ impl<'a> Desired<'a> {
         for key in needs.iter().chain([source]) {
             sources::record(&mut entry["Meta"], self.snapshot, key);
         }
+        fields(&given).for_each(|(name, value)| entry["Meta"][name] = value.clone());
         let key = EntryKey::of(&entry);
         let hash = entries::read(&entry).map_err(|refusal| refusal.to_string())?.hash;
         let stored = self.snapshot.entries.get(&key);

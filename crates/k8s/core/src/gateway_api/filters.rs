@@ -1,12 +1,13 @@
-//! Translates the filters, timeouts and retries of an HTTPRoute rule.
+//! Translates the filters, timeouts and retries of a rule of an HTTPRoute or GRPCRoute.
 
 use super::{
-    policies,
+    matches, policies,
     rules::Translator,
     snapshot::{CONSUL_GROUP, Key, Kind, fields, items, text},
 };
 use crate::resources::shape::Shape;
 use serde_json::{Map, Value, json};
+use types::entry::{HttpMatch, HttpNamedMatch};
 
 /// The seconds for which browsers keep a preflight response, unless the CORS filter says otherwise.
 const CORS_MAX_AGE: u64 = 5;
@@ -32,6 +33,11 @@ pub(super) struct Filters<'a> {
 /// Whether the gateway itself answers the requests of an entry's rule.
 pub(super) fn responds(rule: &Value) -> bool {
     ["redirect", "directResponse"].iter().any(|key| !rule["Filters"][key].is_null())
+}
+
+/// Whether an entry's rule requires something of its clients.
+pub(super) fn guards(rule: &Value) -> bool {
+    ["jwt", "access"].iter().any(|key| !rule["Filters"][key].is_null())
 }
 
 /// Makes an entry's match ignore the case of the path.
@@ -63,7 +69,7 @@ pub(super) fn derive_redirect_port(rule: &mut Value, listener: u16) {
 /// What replaces the prefix that `matched`, an expansion of `spec`, has matched.
 fn replace_prefix(modifier: &Value, spec: &Value, matched: &Value) -> Result<String, String> {
     let how = text(&modifier["type"]);
-    let path = super::rules::path_type(spec);
+    let path = matches::path_type(spec);
     if (how, path) != ("ReplacePrefixMatch", "PathPrefix") {
         return Err(format!("path modifier {how} is not supported with a path match of type {path}"));
     }
@@ -113,7 +119,7 @@ fn mirror_percent(spec: &Value) -> Result<Value, String> {
 }
 
 impl<'a> Filters<'a> {
-    pub(super) fn read(list: &'a Value, translator: &mut Translator<'a>) -> Result<Self, String> {
+    pub(super) fn read(list: &'a Value, translator: &mut Translator<'a, '_>) -> Result<Self, String> {
         let mut out = Self::default();
         for filter in items(list) {
             match text(&filter["type"]) {
@@ -140,7 +146,7 @@ impl<'a> Filters<'a> {
                     if !spec["backendRef"].is_object() {
                         return Err("requestMirror.backendRef is required".to_owned());
                     }
-                    out.mirrors.extend(translator.backend(&spec["backendRef"]).map(
+                    out.mirrors.extend(translator.mirror_backend(&spec["backendRef"]).map(
                         |to| json!({ "service": to["Name"], "namespace": to["Namespace"], "percent": percent }),
                     ));
                 }
@@ -159,7 +165,11 @@ impl<'a> Filters<'a> {
         Ok(())
     }
 
-    fn read_extension(&mut self, reference: &Value, translator: &mut Translator<'a>) -> Result<(), String> {
+    fn read_extension(
+        &mut self,
+        reference: &Value,
+        translator: &mut Translator<'a, '_>,
+    ) -> Result<(), String> {
         let kinds = [
             Kind::RouteRetryFilter,
             Kind::RouteTimeoutFilter,
@@ -196,7 +206,7 @@ impl<'a> Filters<'a> {
         outcome.map_err(|why| format!("{key}: {why}"))
     }
 
-    fn read_policy(&mut self, spec: &'a Value, translator: &mut Translator<'a>) -> Result<(), String> {
+    fn read_policy(&mut self, spec: &'a Value, translator: &mut Translator<'a, '_>) -> Result<(), String> {
         Shape::route_policy_filter().check(
             "spec",
             spec,
@@ -210,6 +220,10 @@ impl<'a> Filters<'a> {
                 "caseInsensitive" => self.case_insensitive |= *value == true,
                 "withoutHeaders" => self.without_headers.extend(items(value)),
                 "mirrors" => self.mirrors.extend(items(value).iter().filter_map(|m| translator.mirror(m))),
+                // A list that restricts nothing is a mistake, which must not open the route.
+                "access" if value.as_array().is_some_and(Vec::is_empty) => {
+                    return Err("spec.access is empty".to_owned());
+                }
                 _ => self.set(key, value.clone())?,
             }
         }
@@ -248,6 +262,18 @@ impl<'a> Filters<'a> {
         self.request_timeout =
             request.into_iter().chain(attempt).filter(|ns| *ns > 0).min().unwrap_or(-1).into();
         Ok(())
+    }
+
+    /// Disables the default timeout of requests, which would end a stream.
+    pub(super) fn allow_streams(&mut self) {
+        if self.request_timeout.is_null() {
+            self.request_timeout = (-1).into();
+        }
+    }
+
+    /// Makes the conditions that the filters add count in the precedence of a match.
+    pub(super) fn rank(&self, original: &mut HttpMatch) {
+        original.headers.extend(self.without_headers.iter().map(|_| HttpNamedMatch::default()));
     }
 
     /// The entry's rule, without `Services`, for `matched`, an expansion of the match `spec`.

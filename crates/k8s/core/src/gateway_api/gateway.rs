@@ -4,6 +4,7 @@ use super::{
     changes::{Desired, is_owned_by},
     class::{self, Class, Classes, Config, Release},
     listeners::{self, Certificate, Listener},
+    order::Port,
     policies,
     snapshot::{EntryKey, Key, Kind, Snapshot, items, text},
     status::{Condition, Problem, Statuses},
@@ -208,6 +209,9 @@ impl<'a> Gateway<'a> {
             fields["Port"] = listener.container_port.into();
             fields["Protocol"] =
                 if listener.route_kind == Some(Kind::HTTPRoute) { "http" } else { "tcp" }.into();
+            let has_priorities = desired.order.is_enabled(&Port::of(self, listener.port));
+            fields["RoutePriorities"] =
+                (has_priorities && fields["Protocol"] == "http").then_some(true).into();
             fields["TLS"] = listener.tls_options.clone();
             fields["TLS"]["Certificates"] = references.into();
             fields

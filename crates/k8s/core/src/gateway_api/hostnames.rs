@@ -1,5 +1,8 @@
 //! Hostname patterns: an exact name, `*.suffix`, or `""` for any name.
 
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
 /// Whether every name that matches `inner` also matches `outer`.
 pub(super) fn covers(outer: &str, inner: &str) -> bool {
     outer.is_empty()
@@ -19,11 +22,52 @@ pub(super) fn intersect<'a>(listener: &'a str, route: &[&'a str]) -> Vec<&'a str
     route.iter().filter_map(narrower).collect()
 }
 
-/// A regular expression for the `Host` headers that match a wildcard pattern, or an exact name followed by a port.
-pub(super) fn regex<'a>(patterns: impl Iterator<Item = &'a str>) -> String {
-    let one = |pattern: &str| match pattern.replace('.', r"\.").split_once('*') {
-        Some((_, suffix)) => format!("[^:]+{suffix}(?::[0-9]+)?"),
-        None => format!("{}:[0-9]+", pattern.replace('.', r"\.")),
-    };
-    format!("(?i){}", patterns.map(one).collect::<Vec<_>>().join("|"))
+/// The names that a pattern of a route serves on a port.
+pub(super) struct Scope {
+    pub(super) pattern: String,
+    /// The hostnames of more specific listeners, whose requests only their own routes may get.
+    excluded: BTreeSet<String>,
+}
+
+impl Scope {
+    /// `listeners` are the hostnames of the port's listeners.
+    pub(super) fn new<'a>(pattern: &str, listeners: impl Iterator<Item = &'a str>) -> Self {
+        let narrower = listeners.filter(|other| *other != pattern && covers(pattern, other));
+        Self { pattern: pattern.to_owned(), excluded: narrower.map(str::to_owned).collect() }
+    }
+
+    pub(super) fn is_exact(&self) -> bool {
+        !self.pattern.is_empty() && !self.pattern.starts_with('*')
+    }
+
+    /// Whether some name is in both.
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
+        let includes = |outer: &Self, inner: &Self| {
+            covers(&outer.pattern, &inner.pattern)
+                && !outer.excluded.iter().any(|name| covers(name, &inner.pattern))
+        };
+        includes(self, other) || includes(other, self)
+    }
+
+    /// The header conditions that limit a match to these names, in an entry without `Hostnames`.
+    pub(super) fn conditions(&self) -> Vec<Value> {
+        let mut out = Vec::new();
+        if self.pattern.starts_with('*') {
+            let value = format!("(?i){}(?::[0-9]+)?", regex(&self.pattern));
+            out.push(json!({ "Match": "regex", "Name": ":authority", "Value": value }));
+        }
+        // One condition for each name, because the size of a regular expression is limited.
+        for name in &self.excluded {
+            if !self.excluded.iter().any(|wider| wider != name && covers(wider, name)) {
+                // No other spelling of the name may get through.
+                let value = format!(r"(?i){}\.?(?::.*)?", regex(name));
+                out.push(json!({ "Match": "regex", "Name": ":authority", "Value": value, "Invert": true }));
+            }
+        }
+        out
+    }
+}
+
+fn regex(pattern: &str) -> String {
+    pattern.replace('.', r"\.").replace('*', "[^:]+")
 }

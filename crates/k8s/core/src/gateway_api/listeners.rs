@@ -231,7 +231,9 @@ impl<'a> Listener<'a> {
     /// Whether the protocol and `allowedRoutes.kinds` admit a kind of route.
     pub(super) fn supports(&self, kind: Kind) -> bool {
         let kinds = items(&self.spec["allowedRoutes"]["kinds"]);
-        self.route_kind == Some(kind) && (kinds.is_empty() || kinds.iter().any(|k| kind.is_named_by(k, kind)))
+        let family = if kind == Kind::GRPCRoute { Kind::HTTPRoute } else { kind };
+        self.route_kind == Some(family)
+            && (kinds.is_empty() || kinds.iter().any(|k| kind.is_named_by(k, kind)))
     }
 
     /// The listener's item in the Gateway's status. `pending` is why the Gateway's config entry is not in effect.

@@ -29,8 +29,9 @@ pub(super) fn attach(
     statuses: &mut Statuses<'_>,
 ) {
     let (snapshot, mut tcp_routes) = (desired.snapshot, TcpRoutes::new());
-    for (key, object) in
-        [Kind::HTTPRoute, Kind::TCPRoute, Kind::TLSRoute].into_iter().flat_map(|kind| snapshot.by_age(kind))
+    for (key, object) in [Kind::HTTPRoute, Kind::GRPCRoute, Kind::TCPRoute, Kind::TLSRoute]
+        .into_iter()
+        .flat_map(|kind| snapshot.by_age(kind))
     {
         let parent = |reference: &Value| {
             Kind::Gateway.is_named_by(reference, Kind::Gateway).then(|| key.target(Kind::Gateway, reference))
@@ -44,7 +45,7 @@ pub(super) fn attach(
         let mut conditions = Vec::new();
         if !references.is_empty() {
             let hostnames = items(&object["spec"]["hostnames"]).iter().map(text).collect();
-            let rules = rules::translate(desired.release, snapshot, key, object);
+            let rules = rules::translate(&mut desired.backends, key, object);
             let route = Route { key, object, hostnames, rules };
             for (gateway, references) in references {
                 if let Some(gateway) = gateways.get_mut(&gateway) {
@@ -99,7 +100,7 @@ impl<'a> Route<'a> {
         let mut problems = BTreeMap::new();
         for (port, hosts) in hosts {
             let written = match self.key.kind {
-                Kind::HTTPRoute => self.write_http(gateway, port, &hosts, desired),
+                Kind::HTTPRoute | Kind::GRPCRoute => self.write_http(gateway, port, &hosts, desired),
                 _ => self.write_tcp(gateway, port, hosts, tcp_routes, desired),
             };
             problems.extend(written.err().map(|problem| (port, problem)));

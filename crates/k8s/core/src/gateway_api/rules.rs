@@ -1,32 +1,57 @@
 //! Translates the rules of a route: backends, matches and filters.
 
 use super::{
-    class::Release,
+    backends::{Backend, Backends, External},
     filters::{self, Filters},
-    snapshot::{CONSUL_GROUP, Key, Kind, Snapshot, items, text, without_nulls},
+    matches,
+    snapshot::{Key, Kind, Snapshot, items, text, without_nulls},
     status::Problem,
 };
 use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use types::entry::HttpMatch;
+
+/// The external service that takes the share of invalid backends. All others have dots in their names.
+const INVALID: &str = "invalid_backend";
 
 /// The rules of a route in the shape of an `http-route` entry, independent of any Gateway.
+#[derive(Default)]
 pub(super) struct Rules {
-    /// One rule for each match. Requests that match a rule without `Services` or a response must fail.
-    pub(super) rules: Vec<Value>,
+    /// One rule for each match.
+    pub(super) rules: Vec<Rule>,
     /// Why the route is not accepted. None of its rules has `Services` then.
     pub(super) rejected: Option<Problem>,
     /// The first reference that cannot be resolved.
     pub(super) unresolved: Option<Problem>,
+    /// The services of the rules that are outside the mesh, by name.
+    pub(super) externals: BTreeMap<String, External>,
+    /// The Services that the route may use.
+    pub(super) services: BTreeSet<Key>,
 }
 
-pub(super) struct Translator<'a> {
-    release: &'a Release,
+pub(super) struct Rule {
+    pub(super) entry: Value,
+    /// The match that decides its precedence.
+    pub(super) ranked: HttpMatch,
+}
+
+impl Rules {
+    /// Whether the route refuses some requests, which an earlier version of it may have served.
+    pub(super) fn is_guarded(&self) -> bool {
+        self.rejected.is_some() || self.rules.iter().any(|rule| filters::guards(&rule.entry))
+    }
+}
+
+pub(super) struct Translator<'a, 'b> {
+    backends: &'a mut Backends<'b>,
     pub(super) snapshot: &'a Snapshot,
     pub(super) route: &'a Key,
-    unresolved: Option<Problem>,
+    out: Rules,
 }
 
-pub(super) fn translate(release: &Release, snapshot: &Snapshot, key: &Key, route: &Value) -> Rules {
-    let mut translator = Translator { release, snapshot, route: key, unresolved: None };
+pub(super) fn translate(backends: &mut Backends<'_>, key: &Key, route: &Value) -> Rules {
+    let snapshot = backends.snapshot;
+    let mut translator = Translator { backends, snapshot, route: key, out: Rules::default() };
     let (mut rules, mut rejected) = (Vec::new(), None);
     let specs = items(&route["spec"]["rules"]);
     for (i, spec) in specs.iter().enumerate() {
@@ -46,121 +71,122 @@ pub(super) fn translate(release: &Release, snapshot: &Snapshot, key: &Key, route
         rules = specs.iter().flat_map(|spec| translator.failing_rules(spec)).collect();
         rules.retain(|rule| validate(std::slice::from_ref(rule)).is_ok());
     }
-    Rules { rules, rejected, unresolved: translator.unresolved }
+    let mut out = Rules { rules, rejected, ..translator.out };
+    out.rules.iter_mut().for_each(|rule| fail_without_backend(key.kind, &mut rule.entry));
+    let used: BTreeSet<&str> = out.rules.iter().flat_map(|rule| external_names(&rule.entry)).collect();
+    out.externals.retain(|name, _| used.contains(name.as_str()));
+    out
 }
 
-/// Sends the requests that must fail to `service`, and returns whether there are any.
-pub(super) fn fill_services(rules: &mut [Value], service: &str) -> bool {
-    let mut found = false;
-    for rule in
-        rules.iter_mut().filter(|rule| items(&rule["Services"]).is_empty() && !filters::responds(rule))
-    {
-        rule["Services"] = json!([{ "Name": service }]);
-        found = true;
+/// Makes the gateway answer the requests of a rule that has no valid backend.
+fn fail_without_backend(route: Kind, rule: &mut Value) {
+    let status = match route {
+        Kind::HTTPRoute => 500,
+        // Clients get the gRPC status `UNAVAILABLE`.
+        Kind::GRPCRoute => 503,
+        _ => return,
+    };
+    if items(&rule["Services"]).is_empty() && !filters::responds(rule) {
+        *rule = json!({ "Matches": rule["Matches"], "Filters": { "directResponse": { "status": status } } });
     }
-    found
 }
 
-fn validate(rules: &[Value]) -> Result<(), String> {
-    let mut rules = rules.to_vec();
-    fill_services(&mut rules, "unavailable");
+fn external_names(rule: &Value) -> impl Iterator<Item = &str> {
+    let services = items(&rule["Services"]).iter().filter(|to| to["Namespace"].is_null());
+    let mirrors = items(&rule["Filters"]["mirrors"]).iter().filter(|to| to["namespace"].is_null());
+    services.map(|to| text(&to["Name"])).chain(mirrors.map(|to| text(&to["service"])))
+}
+
+fn validate(rules: &[Rule]) -> Result<(), String> {
+    let with_backend = |rule: &Rule| {
+        let mut rule = rule.entry.clone();
+        if items(&rule["Services"]).is_empty() && !filters::responds(&rule) {
+            rule["Services"] = json!([{ "Name": INVALID }]);
+        }
+        rule
+    };
+    let rules = Value::from_iter(rules.iter().map(with_backend));
     let entry = without_nulls(json!({ "Kind": "http-route", "Name": "route", "Rules": rules }));
     entries::read(&entry).map(drop).map_err(|refusal| refusal.to_string())
 }
 
-/// A rule without matches has one that matches everything.
-fn matches(rule: &Value) -> &[Value] {
-    match items(&rule["matches"]) {
-        [] => &[Value::Null],
-        given => given,
-    }
-}
-
-pub(super) fn path_type(spec: &Value) -> &str {
-    spec["path"]["type"].as_str().unwrap_or("PathPrefix")
-}
-
-/// The entry's matches for one match. A `PathPrefix` matches whole segments, so `/a` is exactly `/a`, or the prefix `/a/`.
-fn expand(spec: &Value) -> Result<Vec<Value>, String> {
-    let named = |list: &Value| -> Result<Vec<Value>, String> {
-        let one = |item: &Value| {
-            let how = match item["type"].as_str().unwrap_or("Exact") {
-                "Exact" => "exact",
-                "RegularExpression" => "regex",
-                other => return Err(format!("match type {other:?} is not supported")),
-            };
-            Ok(json!({ "Match": how, "Name": item["name"], "Value": item["value"] }))
-        };
-        items(list).iter().map(one).collect()
-    };
-    let (mut headers, query) = (named(&spec["headers"])?, named(&spec["queryParams"])?);
-    // As a header, the method counts when the servers order the matches.
-    headers
-        .extend(spec["method"].as_str().map(|m| json!({ "Match": "exact", "Name": ":method", "Value": m })));
-    let value = spec["path"]["value"].as_str().unwrap_or("/");
-    let paths = match (path_type(spec), value.trim_end_matches('/')) {
-        ("Exact", _) => vec![("exact", value.to_owned())],
-        ("RegularExpression", _) => vec![("regex", value.to_owned())],
-        ("PathPrefix", "") => vec![("prefix", "/".to_owned())],
-        ("PathPrefix", prefix) => vec![("exact", prefix.to_owned()), ("prefix", format!("{prefix}/"))],
-        (other, _) => return Err(format!("path type {other:?} is not supported")),
-    };
-    let whole =
-        |(how, path)| json!({ "Path": { "Match": how, "Value": path }, "Headers": headers, "Query": query });
-    Ok(paths.into_iter().map(whole).collect())
-}
-
-impl<'a> Translator<'a> {
-    fn tcp_rule(&mut self, spec: &Value, rule_count: usize) -> Result<Vec<Value>, String> {
-        let services: Vec<_> = items(&spec["backendRefs"]).iter().filter_map(|b| self.backend(b)).collect();
+impl<'a> Translator<'a, '_> {
+    fn tcp_rule(&mut self, spec: &Value, rule_count: usize) -> Result<Vec<Rule>, String> {
+        let mut services: Vec<_> =
+            items(&spec["backendRefs"]).iter().filter_map(|b| self.backend(b)).collect();
         if rule_count > 1 || services.len() > 1 {
             return Err(format!("a {} can have only one rule with one backend", self.route.kind));
         }
-        Ok(vec![json!({ "Services": services })])
+        // Otherwise a route with a wider hostname would get its connections.
+        if services.is_empty() && self.route.kind == Kind::TLSRoute {
+            services.push(self.invalid_backend());
+        }
+        Ok(vec![Rule { entry: json!({ "Services": services }), ranked: HttpMatch::default() }])
     }
 
-    fn http_rule(&mut self, spec: &'a Value) -> Result<Vec<Value>, String> {
-        let mut services = Vec::new();
+    fn http_rule(&mut self, spec: &'a Value) -> Result<Vec<Rule>, String> {
+        let (mut services, mut has_valid) = (Vec::new(), false);
         for backend in items(&spec["backendRefs"]) {
             let is_header_modifier = |filter: &Value| text(&filter["type"]).ends_with("HeaderModifier");
             if !items(&backend["filters"]).iter().all(is_header_modifier) {
                 return Err("a backend can have only header modifiers as filters".to_owned());
             }
             let filters = Filters::read(&backend["filters"], self)?;
-            services.extend(self.backend(backend).map(|mut service| {
+            let found = self.backend(backend);
+            if backend["weight"] != 0 {
+                has_valid |= found.is_some();
+                let mut service = found.unwrap_or_else(|| self.invalid_backend());
                 service["Weight"] = backend["weight"].as_u64().unwrap_or(1).into();
                 service["Filters"] = json!({ "Headers": filters.request });
                 service["ResponseFilters"] = json!({ "Headers": filters.response });
-                service
-            }));
+                services.push(service);
+            }
+        }
+        if !has_valid {
+            services.clear();
         }
         if !spec["sessionPersistence"].is_null() {
             return Err("sessionPersistence is not supported".to_owned());
         }
         let mut filters = Filters::read(&spec["filters"], self)?;
         filters.read_rule(spec)?;
+        if self.route.kind == Kind::GRPCRoute && has_valid {
+            filters.allow_streams();
+        }
         let mut rules = Vec::new();
-        for spec in matches(spec) {
-            for matched in expand(spec)? {
-                let mut rule = filters.rule(spec, matched)?;
-                rule["Services"] = json!(services);
-                rules.push(rule);
+        for spec in matches::of_rule(spec) {
+            let mut translated = matches::translate(self.route.kind, spec)?;
+            filters.rank(&mut translated.original);
+            for matched in translated.expanded {
+                let mut entry = filters.rule(spec, matched)?;
+                entry["Services"] = json!(services);
+                rules.push(Rule { entry, ranked: translated.original.clone() });
             }
         }
         Ok(rules)
     }
 
     /// Rules without `Services` for all requests that the rule `spec` may be meant to match.
-    fn failing_rules(&self, spec: &Value) -> Vec<Value> {
+    fn failing_rules(&self, spec: &Value) -> Vec<Rule> {
         let may_ignore_case =
             items(&spec["filters"]).iter().map(|filter| &filter["extensionRef"]).any(|to| {
                 let found = self.snapshot.objects.get(&self.route.target(Kind::RoutePolicyFilter, to));
                 Kind::RoutePolicyFilter.is_named_by(to, Kind::Service)
                     && found.is_none_or(|filter| filter["spec"]["caseInsensitive"] == true)
             });
-        let mut all: Vec<_> = matches(spec).iter().filter_map(|spec| expand(spec).ok()).flatten().collect();
-        all.iter_mut().filter(|_| may_ignore_case).for_each(filters::ignore_case);
-        all.into_iter().map(|matched| json!({ "Matches": [matched] })).collect()
+        let mut rules = Vec::new();
+        for translated in matches::of_rule(spec).iter().flat_map(|m| matches::translate(self.route.kind, m)) {
+            for mut matched in translated.expanded {
+                if may_ignore_case {
+                    filters::ignore_case(&mut matched);
+                }
+                rules.push(Rule {
+                    entry: json!({ "Matches": [matched] }),
+                    ranked: translated.original.clone(),
+                });
+            }
+        }
+        rules
     }
 
     /// A mirror of a RoutePolicyFilter with its Consul namespace, unless it needs a grant that does not exist.
@@ -171,41 +197,46 @@ impl<'a> Translator<'a> {
         let granted = self.snapshot.require_grant(self.route, &key);
         granted.map_err(|problem| self.note(problem.reason, problem.message)).ok()?;
         let mut mirror = spec.clone();
-        mirror["namespace"] = self.release.namespaces.of(&key.namespace).into();
+        mirror["namespace"] = self.backends.release.namespaces.of(&key.namespace).into();
         Some(mirror)
     }
 
-    /// The mesh service of a backend, unless it is unresolved or has weight 0.
-    pub(super) fn backend(&mut self, reference: &Value) -> Option<Value> {
+    /// The backend of a `RequestMirror`, unless it must get no requests.
+    pub(super) fn mirror_backend(&mut self, reference: &Value) -> Option<Value> {
+        let service = self.backend(reference)?;
+        let external = self.out.externals.get(text(&service["Name"]));
+        (!external.is_some_and(External::has_invalid_policy)).then_some(service)
+    }
+
+    /// The item of `Services` for a backend, unless it is unresolved or has weight 0.
+    fn backend(&mut self, reference: &Value) -> Option<Value> {
         let service = self.service(reference).map_err(|problem| self.note(problem.reason, problem.message));
         service.ok().filter(|_| reference["weight"] != 0)
     }
 
-    fn service(&self, reference: &Value) -> Result<Value, Problem> {
-        let kinds = [Kind::Service, Kind::MeshService];
-        let Some(kind) = kinds.into_iter().find(|kind| kind.is_named_by(reference, Kind::Service)) else {
-            let message =
-                format!("backend {} is not a Service or a {CONSUL_GROUP} MeshService", reference["name"]);
-            return Err(Problem::new("InvalidKind", message));
-        };
-        let key = self.route.target(kind, reference);
-        self.snapshot.require_grant(self.route, &key)?;
-        let Some(object) = self.snapshot.objects.get(&key) else {
-            return Err(Problem::new("BackendNotFound", format!("{key} does not exist")));
-        };
-        let mut name = key.name.as_str();
-        if kind == Kind::MeshService {
-            if !text(&object["spec"]["peer"]).is_empty() {
-                return Err(Problem::new("BackendNotFound", format!("{key}: spec.peer is not supported")));
-            }
-            name = object["spec"]["name"].as_str().unwrap_or(name);
-        }
-        Ok(json!({ "Name": name, "Namespace": self.release.namespaces.of(&key.namespace) }))
+    fn service(&mut self, reference: &Value) -> Result<Value, Problem> {
+        let (key, object) = self.backends.find(self.route, reference)?;
+        let backend = self.backends.resolve(self.route.kind, (&key, object), &reference["port"]);
+        self.out.services.insert(key);
+        Ok(match backend? {
+            Backend::Mesh(service) => service,
+            Backend::External(name, external) => self.external(name, external),
+        })
+    }
+
+    fn invalid_backend(&mut self) -> Value {
+        self.external(INVALID.to_owned(), External::invalid(self.route.kind))
+    }
+
+    fn external(&mut self, name: String, external: External) -> Value {
+        let service = json!({ "Name": name });
+        self.out.externals.insert(name, external);
+        service
     }
 
     /// Records an unresolved reference and returns its message.
     pub(super) fn note(&mut self, reason: &'static str, message: String) -> String {
-        self.unresolved.get_or_insert_with(|| Problem::new(reason, &*message));
+        self.out.unresolved.get_or_insert_with(|| Problem::new(reason, &*message));
         message
     }
 }

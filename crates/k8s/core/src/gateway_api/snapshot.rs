@@ -1,6 +1,6 @@
 //! The observed state: Kubernetes objects and config entries, as JSON.
 
-use super::status::Problem;
+use super::{endpoints::Endpoints, status::Problem};
 use crate::crd::Crd;
 use serde_json::{Value, json};
 use std::{
@@ -28,7 +28,6 @@ pub enum Kind {
     ConfigMap,
     Service,
     Deployment,
-    EndpointSlice,
     GatewayClassConfig,
     GatewayPolicy,
     MeshService,
@@ -49,14 +48,13 @@ pub enum Kind {
 
 impl Kind {
     /// Every kind that the controller watches.
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 22] = [
         Self::Namespace,
         Self::ServiceAccount,
         Self::Secret,
         Self::ConfigMap,
         Self::Service,
         Self::Deployment,
-        Self::EndpointSlice,
         Self::GatewayClassConfig,
         Self::GatewayPolicy,
         Self::MeshService,
@@ -80,7 +78,6 @@ impl Kind {
         match self {
             Self::Namespace | Self::ServiceAccount | Self::Secret | Self::ConfigMap | Self::Service => "",
             Self::Deployment => "apps",
-            Self::EndpointSlice => "discovery.k8s.io",
             Self::GatewayClassConfig
             | Self::GatewayPolicy
             | Self::MeshService
@@ -195,6 +192,22 @@ impl fmt::Display for EntryKey {
     }
 }
 
+/// Identifies a service of the mesh, in lower case.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct MeshName {
+    /// Its Consul namespace.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+}
+
+impl MeshName {
+    /// The servers ignore the case of both.
+    pub fn new(namespace: &str, name: &str) -> Self {
+        Self { namespace: namespace.to_lowercase(), name: name.to_lowercase() }
+    }
+}
+
 /// What a change writes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Target {
@@ -224,6 +237,10 @@ pub struct Snapshot {
     pub crds: BTreeMap<Kind, Crd>,
     /// The config entries of the [`ENTRY_KINDS`] in all namespaces, as the servers return them.
     pub entries: BTreeMap<EntryKey, Value>,
+    /// The pods and EndpointSlices, once they have been listed.
+    pub endpoints: Option<Endpoints>,
+    /// Whether the mesh has an entry or an instance for each name that an earlier plan has asked about.
+    pub mesh_names: BTreeMap<MeshName, bool>,
     /// The errors of the latest writes.
     pub failures: BTreeMap<Target, String>,
 }
@@ -242,7 +259,17 @@ impl Snapshot {
         let is_a_gateways =
             items(&metadata["ownerReferences"]).iter().any(|owner| owner["kind"] == "Gateway");
         if kind == Kind::Service && !is_a_gateways {
-            return json!({ "metadata": { "name": metadata["name"], "namespace": metadata["namespace"] } });
+            let port = |port: &Value| {
+                Value::from_iter(
+                    ["name", "port", "protocol", "appProtocol"].map(|key| (key, port[key].clone())),
+                )
+            };
+            let spec = &object["spec"];
+            let ports = Value::from_iter(items(&spec["ports"]).iter().map(port));
+            return without_nulls(json!({
+                "metadata": { "name": metadata["name"], "namespace": metadata["namespace"] },
+                "spec": { "type": spec["type"], "clusterIPs": spec["clusterIPs"], "ports": ports },
+            }));
         }
         if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
             metadata.remove("managedFields");

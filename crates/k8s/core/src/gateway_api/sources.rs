@@ -8,11 +8,12 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// The kinds without which an entry would not be written.
-const REQUIRED: [Kind; 6] = [
+const REQUIRED: [Kind; 7] = [
     Kind::GatewayClassConfig,
     Kind::GatewayClass,
     Kind::Gateway,
     Kind::HTTPRoute,
+    Kind::GRPCRoute,
     Kind::TCPRoute,
     Kind::TLSRoute,
 ];
@@ -88,6 +89,28 @@ impl<'a> Sources<'a> {
         missing.iter().all(|(key, created)| self.is_lost(key.kind, Some(created)))
     }
 
+    /// Gives the external services of a `new` route the TLS that they have lost because the BackendTLSPolicy CRD was deleted.
+    pub(super) fn keep_tls(&mut self, new: &mut Value) {
+        let kind = Kind::BackendTLSPolicy;
+        let Some(stored) = self.snapshot.entries.get(&EntryKey::of(new)) else { return };
+        let Some((_, created)) = recorded(stored, kind) else { return };
+        let mut is_kept = false;
+        for service in new["ExternalServices"].as_array_mut().into_iter().flatten() {
+            let old = items(&stored["ExternalServices"]).iter().find(|old| old["Name"] == service["Name"]);
+            let Some(old) = old.filter(|old| !is_plaintext(old) && is_plaintext(service)) else { continue };
+            if self.is_lost(kind, Some(created)) {
+                match &old["TLS"] {
+                    Value::Null => *service = old.clone(),
+                    tls => service["TLS"] = tls.clone(),
+                }
+                is_kept = true;
+            }
+        }
+        if is_kept {
+            new["Meta"][meta_key(kind)] = stored["Meta"][meta_key(kind)].clone();
+        }
+    }
+
     /// Whether `new` lacks a JWT requirement of the `stored` gateway entry because the GatewayPolicy CRD was deleted.
     pub(super) fn drops_jwt(&mut self, stored: &Value, new: &Value) -> bool {
         let is_dropped = |old: &Value| {
@@ -103,6 +126,10 @@ impl<'a> Sources<'a> {
                 recorded(stored, Kind::GatewayPolicy).map(|(_, created)| created),
             )
     }
+}
+
+fn is_plaintext(external: &Value) -> bool {
+    external["TLS"].is_null() && external["Unresolved"] != true
 }
 
 /// The servers capitalize the keys that a policy has in lower case.

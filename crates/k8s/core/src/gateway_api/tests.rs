@@ -1,5 +1,7 @@
+mod backends;
 mod crds;
 mod policies;
+mod rules;
 
 use super::{snapshot::items, *};
 use crate::{
@@ -110,12 +112,13 @@ impl World {
         self.snapshot.entries.values().filter(|entry| entry["Kind"] == kind).cloned().collect()
     }
 
-    /// Every rule of every `http-route` as `match path[ as rewrite] -> services`.
+    /// Every rule of every `http-route` as `match path[ as rewrite] -> services or status`.
     fn rules(&mut self) -> Vec<String> {
         let show = |rule: &Value| {
             let (path, rewrite) = (&rule["Matches"][0]["Path"], &rule["Filters"]["URLRewrite"]["Path"]);
             let rewrite = if rewrite.is_null() { String::new() } else { format!(" as {rewrite}") };
-            let names: Vec<_> = items(&rule["Services"]).iter().map(|s| s["Name"].to_string()).collect();
+            let mut names: Vec<_> = items(&rule["Services"]).iter().map(|s| s["Name"].to_string()).collect();
+            names.extend(rule.pointer("/Filters/directResponse/status").map(Value::to_string));
             format!("{} {}{rewrite} -> {}", path["Match"], path["Value"], names.join(",")).replace('"', "")
         };
         self.entries("http-route").iter().flat_map(|entry| items(&entry["Rules"])).map(show).collect()
@@ -214,9 +217,8 @@ fn requests_for_a_route_with_an_unusable_filter_fail_and_do_not_fall_through() {
         let rule = &mut world.route("edge/admin", to_web())["spec"]["rules"][0];
         rule["matches"] = json!([{ "path": { "type": "Exact", "value": "/admin" } }]);
         rule["filters"] = json!([filter]);
-        assert_eq!(world.rules(), ["prefix / -> web", "exact /admin -> gw_unavailable"]);
+        assert_eq!(world.rules(), ["prefix / -> web", "exact /admin -> 500"]);
         assert_eq!(world.of_route("edge/admin", "Accepted"), "False UnsupportedValue");
-        assert_eq!(world.entries("service-defaults")[0]["Name"], "gw_unavailable");
     }
 }
 
@@ -232,11 +234,10 @@ fn a_backend_in_another_namespace_needs_a_matching_grant() {
     ] {
         world.grant("shop", from, to);
         assert_eq!(world.of_route("edge/r", "ResolvedRefs"), "False RefNotPermitted");
-        assert_eq!(world.rules(), ["prefix / -> gw_unavailable"]);
+        assert_eq!(world.rules(), ["prefix / -> 500"]);
     }
     world.grant("shop", "HTTPRoute", json!({ "group": "", "kind": "Service" }));
     assert_eq!(world.entries("http-route")[0]["Rules"][0]["Services"][0]["Namespace"], "shop");
-    assert!(world.entries("service-defaults").is_empty());
 }
 
 #[test]
@@ -301,10 +302,9 @@ fn listeners_share_a_port_by_hostname_and_keep_their_hosts() {
     spec["hostnames"] = json!(["a.example.com", "bank.example.com", "a.other.com", "*.com"]);
     let routes = world.entries("http-route");
     assert_eq!(routes[0]["Hostnames"], json!(["a.example.com"]));
-    assert_eq!(
-        routes[1]["Rules"][0]["Matches"][0]["Headers"][0]["Value"],
-        r"(?i)[^:]+\.example\.com(?::[0-9]+)?|a\.example\.com:[0-9]+"
-    );
+    let conditions = &routes[1]["Rules"][0]["Matches"][0]["Headers"];
+    assert_eq!(conditions[0]["Value"], r"(?i)[^:]+\.example\.com(?::[0-9]+)?");
+    assert_eq!(conditions[1]["Value"], r"(?i)bank\.example\.com\.?(?::.*)?");
     let listeners = &world.object(Kind::Gateway, "edge/gw")["status"]["listeners"];
     assert_eq!([&listeners[0]["attachedRoutes"], &listeners[1]["attachedRoutes"]], [1, 0]);
 

@@ -165,6 +165,11 @@ impl Workload {
         meta
     }
 
+    /// The named ports of its service that are not the default one.
+    pub(crate) fn other_ports(&self) -> Vec<u16> {
+        self.ports.iter().skip(1).filter(|_| self.names.len() <= 1).map(|port| port.number).collect()
+    }
+
     /// Whether the pod's own settings send an inbound port to the proxy.
     pub(crate) fn redirects(&self, port: u16) -> bool {
         self.transparent && !self.direct_ports.iter().any(|(first, last)| (*first..=*last).contains(&port))

@@ -1,7 +1,9 @@
 //! A config entry in which every field is set, so that its JSON shows every field of the kind.
 
 use serde_json::Value;
-use types::entry::{ConfigEntry, EntryBody, EntryKind, HttpRoute, HttpRule, RoutePolicy, Value as _};
+use types::entry::{
+    ConfigEntry, EntryBody, EntryKind, HttpRoute, HttpRule, IntentionPermission, RoutePolicy, Value as _,
+};
 
 /// Every string and map key.
 pub(super) const TEXT: &str = "x";
@@ -19,10 +21,11 @@ pub(super) fn of(kind: EntryKind) -> Option<Value> {
     Some(entry)
 }
 
-/// The filters of an `http-route` rule that has only the fields of [`RoutePolicy`].
+/// The filters of an `http-route` rule that has only `Access` and the fields of [`RoutePolicy`].
 pub(super) fn route_policy() -> Option<Value> {
     let mut rule = HttpRule::default();
     *rule.filters.policy = RoutePolicy::sample();
+    rule.filters.access = vec![IntentionPermission::sample()];
     let mut route =
         shown(EntryBody::HttpRoute(Box::new(HttpRoute { rules: vec![rule], ..HttpRoute::default() })))?;
     let mut filters = route.pointer_mut("/Rules/0/Filters")?.take();

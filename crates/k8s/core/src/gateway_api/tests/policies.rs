@@ -31,7 +31,7 @@ impl World {
     }
 
     /// Makes the servers refuse the pending changes to entries of a kind.
-    fn refuse(&mut self, kind: &str) {
+    pub(super) fn refuse(&mut self, kind: &str) {
         for change in plan(&self.release, &self.snapshot, "t").changes {
             if matches!(&change, Change::PutEntry(key, ..) if key.kind == kind) {
                 self.snapshot.failures.insert(change.target(), "refused".to_owned());
@@ -101,7 +101,7 @@ fn a_policy_filter_is_checked_and_its_mirrors_need_grants() {
 
     world.object(Kind::RoutePolicyFilter, "edge/f")["spec"]["jwt"] = json!({});
     let failing = world.translated(rule);
-    assert_eq!(failing["Services"][0]["Name"], "gw_unavailable");
+    assert_eq!(failing["Filters"]["DirectResponse"]["Status"], 500);
     assert_eq!(failing["Matches"][0]["Path"]["CaseInsensitive"], true);
 }
 

@@ -1,0 +1,166 @@
+//! What backends need to know of pods and EndpointSlices. A cluster has many, so they are not kept as JSON.
+
+use super::snapshot::{Key, Kind};
+use crate::{
+    annotations::{Annotations, MANAGED_BY},
+    inject::is_injected,
+    registration::Workload,
+};
+use k8s_openapi::api::{core::v1::Pod, discovery::v1::EndpointSlice};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, Ipv6Addr},
+    sync::Arc,
+};
+use types::Str;
+
+/// The instance metadata service of EC2, whose IPv6 address is not link-local.
+const METADATA_V6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254);
+
+/// All pods and EndpointSlices of the cluster.
+#[derive(Debug, Default)]
+pub struct Endpoints {
+    /// The pods.
+    pub pods: Vec<Arc<PodSummary>>,
+    /// The slices.
+    pub slices: Vec<Arc<Slice>>,
+}
+
+/// A pod, as far as it decides how its addresses are reached.
+#[derive(Debug, PartialEq, Eq)]
+pub struct PodSummary {
+    pub(super) namespace: Str,
+    /// None once it has ended, because another pod may have them then.
+    pub(super) addresses: Vec<IpAddr>,
+    /// Whether it has a proxy or is registered as if it had.
+    pub(super) is_member: bool,
+    /// Its annotation `connect-inject`. An invalid value counts as true.
+    pub(super) wants_sidecar: Option<bool>,
+    /// Its named ports in the mesh, without the default one.
+    pub(super) other_ports: Vec<u16>,
+    pub(super) is_transparent: bool,
+}
+
+impl PodSummary {
+    /// Reads a pod.
+    pub fn of(pod: &Pod) -> Self {
+        let annotations = Annotations(pod.metadata.annotations.as_ref());
+        let live = pod.status.iter().filter(|s| !matches!(s.phase.as_deref(), Some("Succeeded" | "Failed")));
+        let texts = live.flat_map(|s| s.pod_ips.iter().flatten().map(|item| &item.ip).chain(&s.pod_ip));
+        let addresses: BTreeSet<_> = texts.filter_map(|text| parse_address(text)).collect();
+        let workload = annotations.text("connect-service-port").and_then(|_| Workload::from_pod(pod).ok());
+        Self {
+            namespace: Str::new(pod.metadata.namespace.as_deref().unwrap_or_default()),
+            addresses: addresses.into_iter().collect(),
+            is_member: is_injected(pod)
+                || Annotations(pod.metadata.labels.as_ref()).text(MANAGED_BY).is_some(),
+            wants_sidecar: annotations.boolean("connect-inject").unwrap_or(Some(true)),
+            other_ports: workload.as_ref().map(Workload::other_ports).unwrap_or_default(),
+            is_transparent: annotations.text("transparent-proxy-status") == Some("enabled"),
+        }
+    }
+}
+
+/// An EndpointSlice.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Slice {
+    pub(super) service: Key,
+    /// The target of each TCP port of the Service, by name.
+    ports: Vec<(Str, u16)>,
+    pub(super) endpoints: Vec<Endpoint>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Endpoint {
+    pub(super) address: IpAddr,
+    pub(super) is_ready: bool,
+    /// The slice says that it is a pod.
+    pub(super) is_pod: bool,
+}
+
+impl Slice {
+    /// Reads a slice. Endpoints without an IP address are left out.
+    pub fn of(slice: &EndpointSlice) -> Self {
+        let name = slice.metadata.labels.as_ref().and_then(|labels| labels.get("kubernetes.io/service-name"));
+        let namespace = slice.metadata.namespace.as_deref().unwrap_or_default();
+        let tcp =
+            slice.ports.iter().flatten().filter(|port| port.protocol.as_deref().is_none_or(|p| p == "TCP"));
+        let ports = tcp.filter_map(|port| {
+            let number = u16::try_from(port.port?).ok().filter(|number| *number != 0)?;
+            Some((Str::new(port.name.as_deref().unwrap_or_default()), number))
+        });
+        let endpoints = slice.endpoints.iter().filter_map(|endpoint| {
+            Some(Endpoint {
+                address: parse_address(endpoint.addresses.first()?)?,
+                is_ready: endpoint
+                    .conditions
+                    .as_ref()
+                    .and_then(|conditions| conditions.ready)
+                    .unwrap_or(true),
+                is_pod: endpoint.target_ref.as_ref().is_some_and(|to| to.kind.as_deref() == Some("Pod")),
+            })
+        });
+        Self {
+            service: Key::new(Kind::Service, namespace, name.map_or("", String::as_str)),
+            ports: ports.collect(),
+            endpoints: endpoints.collect(),
+        }
+    }
+
+    /// The port of the endpoints for the Service's port of this name.
+    pub(super) fn target(&self, name: &str) -> Option<u16> {
+        self.ports.iter().find(|(own, _)| own == name).map(|(_, number)| *number)
+    }
+}
+
+/// An IPv4-mapped address is read as IPv4, so that each address has one form.
+pub(super) fn parse_address(text: &str) -> Option<IpAddr> {
+    text.parse::<IpAddr>().ok().map(|address| address.to_canonical())
+}
+
+/// Whether an address may be that of a backend. Others reach the gateway's own pod or its node, or are virtual.
+pub(super) fn is_routable(address: IpAddr) -> bool {
+    match address {
+        IpAddr::V4(v4) => !(v4.is_loopback() || v4.is_link_local() || matches!(v4.octets()[0], 0 | 224..)),
+        IpAddr::V6(v6) => {
+            !(v6.is_loopback()
+                || v6.is_unspecified()
+                || v6.is_multicast()
+                || v6.is_unicast_link_local()
+                || v6 == METADATA_V6)
+        }
+    }
+}
+
+/// How a change to pods or slices concerns a plan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Concern {
+    /// It may tell something about a backend in the mesh, whose instances the servers know by themselves.
+    Mesh,
+    /// It may change where the gateway sends requests.
+    Addresses,
+}
+
+/// The Services whose endpoints a plan has read, and their addresses.
+#[derive(Debug, Default)]
+pub struct Followed {
+    pub(super) services: BTreeMap<Key, Concern>,
+    pub(super) addresses: BTreeMap<IpAddr, Concern>,
+}
+
+impl Followed {
+    /// Whether no route has a Service as its backend.
+    pub fn is_empty(&self) -> bool {
+        self.services.is_empty()
+    }
+
+    /// `None` if the plan does not depend on the pod.
+    pub fn of_pod(&self, pod: &PodSummary) -> Option<Concern> {
+        pod.addresses.iter().filter_map(|address| self.addresses.get(address)).max().copied()
+    }
+
+    /// `None` if the plan does not depend on the slice.
+    pub fn of_slice(&self, slice: &Slice) -> Option<Concern> {
+        self.services.get(&slice.service).copied()
+    }
+}

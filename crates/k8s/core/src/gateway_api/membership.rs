@@ -1,0 +1,160 @@
+//! Decides whether a Service is reached through the mesh or at the addresses of its endpoints.
+//!
+//! The second way has no intentions, so any sign of the mesh, and anything that is not known yet, selects the first.
+
+use super::{
+    class::Release,
+    endpoints::{Concern, Endpoint, Followed, PodSummary, Slice, is_routable, parse_address},
+    snapshot::{EntryKey, Key, Kind, MeshName, Snapshot, items, text},
+};
+use serde_json::Value;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, SocketAddr},
+};
+
+pub(super) struct Membership<'a> {
+    release: &'a Release,
+    snapshot: &'a Snapshot,
+    /// Sorted by address. Pods on the network of their node share one.
+    pods: Vec<(IpAddr, &'a PodSummary)>,
+    slices: BTreeMap<&'a Key, Vec<&'a Slice>>,
+    cluster_ips: BTreeSet<IpAddr>,
+    /// The mesh services that the stored routes name, each with its `Port` values.
+    stored: BTreeMap<MeshName, BTreeSet<u64>>,
+    /// The answers of [`Self::is_in_mesh`].
+    pub(super) followed: Followed,
+    /// The names that the servers have to be asked about.
+    pub(super) unread: BTreeSet<MeshName>,
+}
+
+impl<'a> Membership<'a> {
+    pub(super) fn new(release: &'a Release, snapshot: &'a Snapshot) -> Self {
+        let (mut pods, mut slices) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        if let Some(endpoints) = &snapshot.endpoints {
+            for pod in &endpoints.pods {
+                pods.extend(pod.addresses.iter().map(|address| (*address, &**pod)));
+            }
+            for slice in &endpoints.slices {
+                slices.entry(&slice.service).or_default().push(&**slice);
+            }
+        }
+        pods.sort_unstable_by_key(|(address, _)| *address);
+        let cluster_ips = snapshot.all(Kind::Service).flat_map(|(_, service)| cluster_ips(service)).collect();
+        let mut stored = BTreeMap::<_, BTreeSet<_>>::new();
+        for (key, entry) in snapshot.entries.iter().filter(|(_, entry)| release.owns(entry)) {
+            for (name, port) in mesh_services(key, entry) {
+                stored.entry(name).or_default().extend(port);
+            }
+        }
+        let (followed, unread) = Default::default();
+        Self { release, snapshot, pods, slices, cluster_ips, stored, followed, unread }
+    }
+
+    fn mesh_name(&self, service: &Key) -> MeshName {
+        MeshName::new(&self.release.namespaces.of(&service.namespace), &service.name)
+    }
+
+    fn endpoints(&self, service: &Key) -> Vec<(&'a Slice, &'a Endpoint)> {
+        let slices = self.slices.get(service).into_iter().flatten().copied();
+        slices.flat_map(|slice| slice.endpoints.iter().map(move |endpoint| (slice, endpoint))).collect()
+    }
+
+    fn pods_at(&self, address: IpAddr) -> impl Iterator<Item = &'a PodSummary> {
+        let from = &self.pods[self.pods.partition_point(|(other, _)| *other < address)..];
+        from.iter().take_while(move |(other, _)| *other == address).map(|(_, pod)| *pod)
+    }
+
+    /// Whether a new pod in the namespace, with this annotation `connect-inject`, gets a sidecar.
+    fn injects(&self, namespace: &str, annotation: Option<bool>) -> bool {
+        let found = self.snapshot.objects.get(&Key::new(Kind::Namespace, "", namespace));
+        let label = found.map_or("", |found| text(&found["metadata"]["labels"]["connect-inject"]));
+        self.release.mesh_namespaces.injects(namespace, label, annotation)
+    }
+
+    /// The watch of slices may be ahead of the watch of pods, so a pod that is not known yet may be in the mesh.
+    fn is_identified(&self, endpoint: &Endpoint) -> bool {
+        !endpoint.is_pod || self.pods_at(endpoint.address).next().is_some()
+    }
+
+    pub(super) fn is_in_mesh(&mut self, service: &Key) -> bool {
+        if let Some(concern) = self.followed.services.get(service) {
+            return *concern == Concern::Mesh;
+        }
+        let in_mesh = self.decide(service);
+        let concern = if in_mesh { Concern::Mesh } else { Concern::Addresses };
+        self.followed.services.insert(service.clone(), concern);
+        for (_, endpoint) in self.endpoints(service) {
+            let known = self.followed.addresses.entry(endpoint.address).or_insert(concern);
+            *known = concern.max(*known);
+        }
+        in_mesh
+    }
+
+    fn decide(&mut self, service: &Key) -> bool {
+        let (endpoints, name) = (self.endpoints(service), self.mesh_name(service));
+        let has_mesh_pod = endpoints
+            .iter()
+            .flat_map(|(_, endpoint)| self.pods_at(endpoint.address))
+            .any(|pod| pod.is_member || self.injects(&pod.namespace, pod.wants_sidecar));
+        // Without endpoints, a backend stays in the mesh, and a new one is expected where its pods would be.
+        let is_expected = !endpoints.iter().any(|(_, endpoint)| self.is_identified(endpoint))
+            && (self.stored.contains_key(&name) || self.injects(&service.namespace, None));
+        if self.snapshot.endpoints.is_none() || has_mesh_pod || is_expected {
+            return true;
+        }
+        self.snapshot.mesh_names.get(&name).copied().unwrap_or_else(|| {
+            self.unread.insert(name);
+            true
+        })
+    }
+
+    /// The ready endpoints of a named port of a Service that is not in the mesh, sorted.
+    pub(super) fn addresses(&self, service: &Key, port: &str) -> Vec<String> {
+        let mut all = BTreeSet::new();
+        for (slice, endpoint) in self.endpoints(service) {
+            // A cluster IP may lead to the pods of a mesh service.
+            let is_direct = is_routable(endpoint.address) && !self.cluster_ips.contains(&endpoint.address);
+            if endpoint.is_ready && is_direct && self.is_identified(endpoint) {
+                all.extend(slice.target(port).map(|port| SocketAddr::new(endpoint.address, port)));
+            }
+        }
+        // A dual-stack Service lists each pod twice.
+        let has_ipv4 = all.iter().any(SocketAddr::is_ipv4);
+        all.iter().filter(|address| address.is_ipv4() == has_ipv4).map(SocketAddr::to_string).collect()
+    }
+
+    /// The `Port` that selects `port` of a Service in the mesh. `None` if that leads to the default port.
+    pub(super) fn mesh_port(&self, key: &Key, service: &Value, port: &Value) -> Option<u64> {
+        let (number, endpoints) = (port["port"].as_u64()?, self.endpoints(key));
+        if !endpoints.iter().any(|(_, endpoint)| self.is_identified(endpoint)) {
+            return self.stored.get(&self.mesh_name(key))?.get(&number).copied();
+        }
+        endpoints.into_iter().find_map(|(slice, endpoint)| {
+            let target = slice.target(text(&port["name"]))?;
+            let pod = self.pods_at(endpoint.address).find(|pod| pod.other_ports.contains(&target))?;
+            // The catalog has the Service's ports only where a transparent proxy can dial them.
+            let is_dialed = pod.is_transparent && cluster_ips(service).any(|address| address.is_ipv4());
+            Some(if is_dialed { number } else { target.into() })
+        })
+    }
+}
+
+fn cluster_ips(service: &Value) -> impl Iterator<Item = IpAddr> {
+    items(&service["spec"]["clusterIPs"]).iter().filter_map(|address| parse_address(text(address)))
+}
+
+/// The services and mirrors of a stored route that are in the mesh, each with its `Port`.
+fn mesh_services(key: &EntryKey, entry: &Value) -> Vec<(MeshName, Option<u64>)> {
+    let rules = items(&entry["Rules"]);
+    let services = rules.iter().chain([entry]).flat_map(|part| items(&part["Services"]));
+    let mirrors = rules.iter().flat_map(|rule| items(&rule["Filters"]["Mirrors"]));
+    let named = services.map(|to| (&to["Name"], to)).chain(mirrors.map(|to| (&to["Service"], to)));
+    let in_mesh =
+        named.filter(|(name, _)| !items(&entry["ExternalServices"]).iter().any(|e| e["Name"] == **name));
+    let one = |(name, to): (&Value, &Value)| {
+        let namespace = to["Namespace"].as_str().filter(|name| !name.is_empty()).unwrap_or(&key.namespace);
+        (MeshName::new(namespace, text(name)), to["Port"].as_u64())
+    };
+    in_mesh.map(one).collect()
+}

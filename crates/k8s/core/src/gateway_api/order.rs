@@ -1,0 +1,151 @@
+//! Decides which ports of gateways order their rules by `Priority`.
+//!
+//! Priorities need a newer storage format, so a port gets them only once the order of plain entries would send a request to
+//! the wrong rule. It then keeps them.
+
+use super::{
+    class::Release,
+    gateway::{Gateway, section},
+    hostnames::Scope,
+    matches,
+    snapshot::{Snapshot, items, text},
+};
+use mesh::Precedence;
+use serde_json::Value;
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+};
+use types::entry::{HttpMatch, HttpNamedMatch, HttpPathMatch};
+
+/// A listener of a gateway's entry.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Port {
+    namespace: String,
+    gateway: String,
+    section: String,
+}
+
+impl Port {
+    pub(super) fn of(gateway: &Gateway<'_>, port: u16) -> Self {
+        Self::new(&gateway.namespace, &gateway.key.name, &section(port))
+    }
+
+    fn new(namespace: &str, gateway: &str, section: &str) -> Self {
+        Self { namespace: namespace.to_lowercase(), gateway: gateway.to_owned(), section: section.to_owned() }
+    }
+}
+
+/// A rule in a virtual host.
+struct Ranked {
+    /// The name of its entry and its position there, which decide among equals.
+    place: (Rc<str>, usize),
+    scope: Rc<Scope>,
+    matched: HttpMatch,
+    specified: Precedence,
+}
+
+pub(super) struct Order {
+    /// The ports whose rules are written with priorities.
+    prioritized: BTreeSet<Port>,
+    /// Those whose listener is written with `RoutePriorities`.
+    enabled: BTreeSet<Port>,
+    /// The rules of all other ports, by virtual host.
+    rules: BTreeMap<(Port, String), Vec<Ranked>>,
+}
+
+/// The `Priority` of a rule. It is never 0, so a stored rule shows whether it has one.
+pub(super) fn priority(specified: Precedence) -> i64 {
+    specified.as_priority() + 1
+}
+
+impl Order {
+    pub(super) fn new(release: &Release, snapshot: &Snapshot, mut prioritized: BTreeSet<Port>) -> Self {
+        let (mut flagged, mut with, mut without) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        for (key, entry) in snapshot.entries.iter().filter(|(_, entry)| release.owns(entry)) {
+            for listener in items(&entry["Listeners"]).iter().filter(|l| l["RoutePriorities"] == true) {
+                flagged.insert(Port::new(&key.namespace, text(&entry["Name"]), text(&listener["Name"])));
+            }
+            if let Some(rule) = items(&entry["Rules"]).first() {
+                let parent = &entry["Parents"][0];
+                let port = Port::new(&key.namespace, text(&parent["Name"]), text(&parent["SectionName"]));
+                let has_priority = rule["Priority"].as_i64().is_some_and(|priority| priority != 0);
+                if has_priority { &mut with } else { &mut without }.insert(port);
+            }
+        }
+        // The listener changes last, so that the whole port changes at once.
+        let enabled: BTreeSet<_> = with.difference(&without).chain(&flagged).cloned().collect();
+        prioritized.extend(with.into_iter().chain(flagged));
+        Self { prioritized, enabled, rules: BTreeMap::new() }
+    }
+
+    pub(super) fn is_prioritized(&self, port: &Port) -> bool {
+        self.prioritized.contains(port)
+    }
+
+    pub(super) fn is_enabled(&self, port: &Port) -> bool {
+        self.enabled.contains(port)
+    }
+
+    /// Records the rule at a position of an entry, for one of its hostnames.
+    pub(super) fn add(
+        &mut self,
+        port: &Port,
+        place: (Rc<str>, usize),
+        scope: &Rc<Scope>,
+        rule: &Value,
+        specified: Precedence,
+    ) {
+        if !self.is_prioritized(port) {
+            let host = if scope.is_exact() { scope.pattern.clone() } else { String::new() };
+            let matched = matches::typed(&rule["Matches"][0]);
+            let ranked = Ranked { place, scope: Rc::clone(scope), matched, specified };
+            self.rules.entry((port.clone(), host)).or_default().push(ranked);
+        }
+    }
+
+    /// The ports that lack priorities although they need them.
+    pub(super) fn misordered(&mut self) -> BTreeSet<Port> {
+        let mut out = BTreeSet::new();
+        for ((port, _), rules) in &mut self.rules {
+            rules.sort_by_cached_key(|rule| {
+                (Reverse(Precedence::of_entry(0, &rule.matched)), rule.place.clone())
+            });
+            let is_overtaken = |(i, later): (usize, &Ranked)| {
+                rules[..i].iter().any(|earlier| {
+                    (later.specified, &earlier.place) > (earlier.specified, &later.place)
+                        && may_overlap(&earlier.matched, &later.matched)
+                        && earlier.scope.overlaps(&later.scope)
+                })
+            };
+            if rules.iter().enumerate().any(is_overtaken) {
+                out.insert(port.clone());
+            }
+        }
+        out
+    }
+}
+
+/// False only if no request has both matches.
+fn may_overlap(a: &HttpMatch, b: &HttpMatch) -> bool {
+    let is_exact = |item: &&HttpNamedMatch| item.matching == "exact" && !item.invert;
+    let contradict = |x: &HttpNamedMatch| {
+        b.headers.iter().filter(is_exact).any(|y| x.name.eq_ignore_ascii_case(&y.name) && x.value != y.value)
+    };
+    (includes(&a.path, &b.path) || includes(&b.path, &a.path))
+        && !a.headers.iter().filter(is_exact).any(contradict)
+}
+
+/// Whether `outer` may match the shortest path that `inner` matches.
+fn includes(outer: &HttpPathMatch, inner: &HttpPathMatch) -> bool {
+    let (wanted, path) = (outer.value.as_bytes(), inner.value.as_bytes());
+    let compared = match outer.matching.as_str() {
+        "exact" => Some(path),
+        "prefix" => path.get(..wanted.len()),
+        _ => return true,
+    };
+    let ignores_case = outer.case_insensitive || inner.case_insensitive;
+    compared
+        .is_some_and(|found| if ignores_case { found.eq_ignore_ascii_case(wanted) } else { found == wanted })
+}

@@ -1,0 +1,80 @@
+//! Asks the servers whether the mesh knows the name of a Service.
+
+use crate::consul::Consul;
+use anyhow::{Context as _, Result};
+use api_client::Path;
+use k8s_core::gateway_api::MeshName;
+use serde::{Deserialize, de::IgnoredAny};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+use tokio::time::Instant;
+
+/// How long the answers are used. Pods that join the mesh are noticed at once, by their watch.
+const LIFETIME: Duration = Duration::from_secs(30);
+/// The kinds of entries that have the name of a mesh service.
+const NAMED: [&str; 5] =
+    ["service-defaults", "service-intentions", "service-resolver", "service-router", "service-splitter"];
+/// The kind whose `Services` are in the mesh, also while it has no instances.
+const LINKING: &str = "terminating-gateway";
+
+/// An entry, or a service that it links.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Named {
+    name: String,
+    namespace: Option<String>,
+    services: Option<Vec<Self>>,
+}
+
+impl Named {
+    fn mesh_name(&self, inherited: Option<&str>) -> MeshName {
+        let namespace = self.namespace.as_deref().filter(|name| !name.is_empty()).or(inherited);
+        MeshName::new(namespace.unwrap_or(types::names::DEFAULT), &self.name)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct MeshNames {
+    pub(super) answers: BTreeMap<MeshName, bool>,
+    /// When the oldest answer is too old.
+    pub(super) expiry: Option<Instant>,
+}
+
+impl MeshNames {
+    pub(super) fn forget_expired(&mut self) {
+        if self.expiry.is_some_and(|expiry| expiry <= Instant::now()) {
+            *self = Self::default();
+        }
+    }
+
+    /// Adds an answer for each name. After an error, the rest stay unknown.
+    pub(super) async fn read(&mut self, consul: &Consul, names: BTreeSet<MeshName>) -> Result<()> {
+        let mut configured = BTreeSet::new();
+        for kind in NAMED.into_iter().chain([LINKING]) {
+            let list =
+                consul.get::<Vec<Named>>(Path::of("/v1/config/", kind), &[("ns", "*".to_owned())]).await;
+            for entry in list.with_context(|| format!("listing {kind} entries"))?.unwrap_or_default() {
+                let linked = entry.services.iter().flatten().filter(|_| kind == LINKING);
+                configured.extend(linked.map(|service| service.mesh_name(entry.namespace.as_deref())));
+                configured.insert(entry.mesh_name(None));
+            }
+        }
+        for name in names {
+            let is_known = configured.contains(&name) || has_instances(consul, &name).await?;
+            self.expiry.get_or_insert_with(|| Instant::now() + LIFETIME);
+            self.answers.insert(name, is_known);
+        }
+        Ok(())
+    }
+}
+
+/// Whether the catalog has a proxy, a gateway or a native instance for the name, healthy or not.
+async fn has_instances(consul: &Consul, service: &MeshName) -> Result<bool> {
+    let (path, query) =
+        (Path::of("/v1/catalog/connect/", &service.name), [("ns", service.namespace.clone())]);
+    let found = consul.get::<Option<Vec<IgnoredAny>>>(path, &query).await;
+    let found = found.with_context(|| format!("listing the mesh instances of {}", service.name))?;
+    Ok(found.flatten().is_some_and(|instances| !instances.is_empty()))
+}
