@@ -142,7 +142,7 @@ def check_unusable_filter(edge: Edge) -> None:
     auth = extension("RouteAuthFilter", "missing")
     edge.cluster.apply(edge.namespace, route(edge, "guarded", "/api/index.html", [auth]))
     edge.reports("httproute/guarded", ".parents[0]", "Accepted", "UnsupportedValue")
-    edge.answers("/api/index.html", 503)
+    edge.answers("/api/index.html", 500)
     edge.answers("/api", 200)
 
 
@@ -222,14 +222,14 @@ def check_backend_grant(edge: Edge, other: str) -> None:
     edge.listen()
     edge.cluster.apply(other, route(edge, "shop", "/shop", [], hostnames=["*.shop.test", "shop.test"]))
     edge.reports("httproute/shop", ".parents[0]", "ResolvedRefs", "RefNotPermitted", other)
-    edge.answers("/shop", 503, host="www.shop.test")
+    edge.answers("/shop", 500, host="www.shop.test")
     install_crds(edge.cluster, "ReferenceGrant", "TCPRoute", "TLSRoute")
     edge.cluster.apply(edge.namespace, grant(other, "HTTPRoute", "Service"))
     edge.answers("/shop", 200, host="www.shop.test")
     edge.answers("/shop", 200, host="shop.test:30080")
     edge.answers("/shop", 404, host="www.other.test")
     edge.cluster.kubectl("delete", "-n", edge.namespace, "referencegrant/service")
-    edge.answers("/shop", 503, host="www.shop.test")
+    edge.answers("/shop", 500, host="www.shop.test")
 
 
 def check_https(edge: Edge, other: str) -> None:
