@@ -12,9 +12,9 @@ import tempfile
 from pathlib import Path
 
 import controller
+from gateway_suite import GROUP, PLURALS, install_crds
 from harness import (
     EXAMPLES,
-    Cluster,
     Json,
     Release,
     execute,
@@ -24,45 +24,12 @@ from harness import (
     until,
 )
 
-GROUP = "gateway.networking.k8s.io"
 GATEWAY = "api-gateway"
-# The versions differ on purpose: the controller has to find the one that is served.
-KINDS = {
-    "GatewayClass": ("gatewayclasses", "v1"),
-    "Gateway": ("gateways", "v1"),
-    "HTTPRoute": ("httproutes", "v1"),
-    "ReferenceGrant": ("referencegrants", "v1beta1"),
-    "TCPRoute": ("tcproutes", "v1alpha2"),
-    "TLSRoute": ("tlsroutes", "v1alpha2"),
-}
-
-
-def install_crds(cluster: Cluster, *kinds: str) -> None:
-    """Creates stand-ins without a schema for those of the Gateway API's CRDs that the cluster lacks."""
-    for kind in kinds:
-        plural, version = KINDS[kind]
-        name = f"{plural}.{GROUP}"
-        if cluster.get("default", "crd", name):
-            continue
-        schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
-        crd = {
-            "apiVersion": "apiextensions.k8s.io/v1",
-            "kind": "CustomResourceDefinition",
-            "metadata": {"name": name, "annotations": {"api-approved.kubernetes.io": "unapproved, a stand-in for tests"}},
-            "spec": {
-                "group": GROUP,
-                "scope": "Cluster" if kind == "GatewayClass" else "Namespaced",
-                "names": {"kind": kind, "plural": plural},
-                "versions": [{"name": version, "served": True, "storage": True, "schema": schema, "subresources": {"status": {}}}],
-            },
-        }
-        cluster.apply("default", crd)
-        cluster.wait("default", f"crd/{name}", "condition=Established")
 
 
 def resource(kind: str, name: str, spec: Json) -> Json:
     """An object of the Gateway API or of our own group."""
-    version = f"{GROUP}/{KINDS[kind][1]}" if kind in KINDS else "consul.hashicorp.com/v1alpha1"
+    version = f"{GROUP}/v1" if kind in PLURALS else "consul.hashicorp.com/v1alpha1"
     return {"apiVersion": version, "kind": kind, "metadata": {"name": name}, "spec": spec}
 
 

@@ -9,7 +9,7 @@ import re
 import time
 from collections.abc import Iterator
 
-from gateway_api import install_crds
+from gateway_suite import install_crds
 from harness import (
     APP_IMAGE,
     EXAMPLES,

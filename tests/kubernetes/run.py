@@ -9,6 +9,7 @@ import contextlib
 import functools
 import importlib
 import os
+import shlex
 import signal
 import sys
 import tempfile
@@ -16,10 +17,12 @@ import traceback
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
+import gateway_suite
 import walk_backup
 import walk_ca
 import walk_clusters
 import walk_cni
+import walk_conformance
 import walk_federation
 import walk_lifecycle
 import walk_mesh
@@ -68,6 +71,12 @@ WALKS: dict[str, Callable[[Release], None]] = {
 
 # The walk that needs --old-chart and --old-binaries.
 UPGRADE = "upgrade"
+
+# The walk that runs only by itself, because it takes as long as several others.
+CONFORMANCE = "conformance"
+
+# The tests that install CRDs of the Gateway API.
+WITH_GATEWAY_API = {"ca", "gateway_api", "guides", CONFORMANCE}
 
 # The exit status when the host cannot run the lab.
 UNSUPPORTED = 77
@@ -146,8 +155,12 @@ def arguments() -> argparse.Namespace:
         "--installed", metavar="NAMESPACE[/RELEASE]", help="run scenarios against this release in PRAETOR_TEST_LAB"
     )
     parser.add_argument("--load", action="store_true", help="only build the image and load it into PRAETOR_TEST_LAB")
+    parser.add_argument("--only", metavar="TEST,...", default="", help=f"the tests of {CONFORMANCE} to run, without a report")
+    parser.add_argument("--suite-flags", metavar="FLAGS", default="", help=f"more flags for the suite of {CONFORMANCE}")
     parser.add_argument(
-        "names", nargs="*", help=f"{', '.join((*QUICK, *WALKS, UPGRADE))}, or scenarios as MODULE[.FUNCTION]; default: all"
+        "names",
+        nargs="*",
+        help=f"{', '.join((*QUICK, *WALKS, UPGRADE, CONFORMANCE))}, or scenarios as MODULE[.FUNCTION]; default: all but {CONFORMANCE}",
     )
     args = parser.parse_args()
     if (args.installed or args.load) and "PRAETOR_TEST_LAB" not in os.environ:
@@ -160,6 +173,10 @@ def arguments() -> argparse.Namespace:
         parser.error("the tests need --envoy")
     if (UPGRADE in args.names or args.old_chart or args.old_binaries) and not (args.old_chart and args.old_binaries):
         parser.error(f"the test {UPGRADE} needs --old-chart and --old-binaries")
+    if CONFORMANCE in args.names or args.only or args.suite_flags:
+        if args.names != [CONFORMANCE]:
+            parser.error(f"the test {CONFORMANCE} runs by itself, and only it takes --only and --suite-flags")
+        return args
     walks = [*WALKS, UPGRADE] if args.old_chart else list(WALKS)
     args.names = args.names or [*([] if args.installed else QUICK), *MODULES, *([] if args.quick or args.installed else walks)]
     for module in MODULES:
@@ -171,8 +188,18 @@ def arguments() -> argparse.Namespace:
     return args
 
 
+def conformance(args: argparse.Namespace, cluster: Cluster) -> None:
+    """Runs the Gateway API's conformance suite, and leaves the release installed."""
+    release = Release(cluster)
+    if not args.installed:
+        walk_conformance.install(release)
+    walk_conformance.run(release, args.only.split(",") if args.only else [], shlex.split(args.suite_flags))
+
+
 def run_tests(args: argparse.Namespace, cluster: Cluster) -> bool:
     """Runs the selected tests, and stops after a walk that fails, because it leaves its release behind."""
+    if CONFORMANCE in args.names:
+        return passes(CONFORMANCE, lambda: conformance(args, cluster))
     selected = (one for one in SCENARIOS if {one.name, one.name.partition(".")[0]} & set(args.names))
     scenarios = [one for one in selected if not (one.slow and args.quick)]
     if args.installed:
@@ -200,6 +227,11 @@ def main() -> int:
     if host.returncode != 0:
         print(host.stdout.strip())
         return UNSUPPORTED
+    if WITH_GATEWAY_API & {name.partition(".")[0] for name in args.names}:
+        gateway_suite.source()
+    if CONFORMANCE in args.names:
+        with step("build the conformance suite"):
+            gateway_suite.build()
     with contextlib.ExitStack() as stack:
         scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="praetor-k8s-")))
         binaries = args.binaries.resolve() if args.binaries else scratch / "release"

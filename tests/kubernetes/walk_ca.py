@@ -10,6 +10,7 @@ import ssl
 
 import commands
 import gateway_api
+import gateway_suite
 import walk_restart
 from harness import (
     APP_IMAGE,
@@ -133,7 +134,7 @@ def run(release: Release) -> None:
     """The walk."""
     cluster = release.cluster
     with step("helm install with three servers"):
-        gateway_api.install_crds(cluster, "GatewayClass", "Gateway", "HTTPRoute")
+        gateway_suite.install_crds(cluster, "GatewayClass", "Gateway", "HTTPRoute")
         release.install(VALUES)
         cluster.apply("default", GATEWAY)
         cluster.apply("default", *walk_restart.APPS)

@@ -1,0 +1,58 @@
+"""The Gateway API's CRDs and conformance suite, from the Go modules that `conformance/go.mod` pins.
+
+Both are downloaded on first use, which must come before a lab of its own takes the network away.
+"""
+
+from __future__ import annotations
+
+import functools
+import json
+import os
+import subprocess
+from pathlib import Path
+
+from harness import ROOT, Cluster, execute, expect
+
+MODULE = Path(__file__).resolve().with_name("conformance")
+OUT = ROOT / "target/conformance"
+API = "sigs.k8s.io/gateway-api"
+GROUP = "gateway.networking.k8s.io"
+PLURALS = {
+    "BackendTLSPolicy": "backendtlspolicies",
+    "GatewayClass": "gatewayclasses",
+    "Gateway": "gateways",
+    "GRPCRoute": "grpcroutes",
+    "HTTPRoute": "httproutes",
+    "ListenerSet": "listenersets",
+    "ReferenceGrant": "referencegrants",
+    "TCPRoute": "tcproutes",
+    "TLSRoute": "tlsroutes",
+}
+
+
+@functools.cache
+def source(module: str = API) -> Path:
+    """The directory of a Go module."""
+    return Path(json.loads(execute(["go", "mod", "download", "-json", module], os.environ, directory=MODULE).stdout)["Dir"])
+
+
+def install_crds(cluster: Cluster, *kinds: str) -> None:
+    """Installs CRDs of the experimental channel, which has `retry`."""
+    files = [f"--filename={source()}/config/crd/experimental/{GROUP}_{PLURALS[kind]}.yaml" for kind in kinds]
+    # They are too large for the annotation of a client-side apply.
+    cluster.kubectl("apply", "--server-side", "--force-conflicts", *files)
+    for kind in kinds:
+        cluster.wait("default", f"crd/{PLURALS[kind]}.{GROUP}", "condition=Established")
+
+
+def build() -> None:
+    """Compiles the suite and its backend into `OUT`, without optimization, which would take longer than it saves."""
+    source(f"{API}/conformance")
+    flags = ("-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w")
+    for command in (
+        ("test", "-c", "-vet=off", *flags, "-o", f"{OUT}/suite", "."),
+        ("build", *flags, "-o", f"{OUT}/echo-basic", f"{API}/conformance/echo-basic"),
+    ):
+        # The first build takes longer than `execute` waits.
+        done = subprocess.run(["go", *command], cwd=MODULE, env=os.environ | {"CGO_ENABLED": "0"}, check=False)
+        expect(done.returncode == 0, f"go {command[0]} exited with {done.returncode}")
