@@ -111,7 +111,7 @@ impl<'a> Sources<'a> {
         }
     }
 
-    /// Whether `new` lacks a JWT requirement of the `stored` gateway entry because the GatewayPolicy CRD was deleted.
+    /// Whether `new` lacks a JWT requirement or the access rules of the `stored` gateway entry because the GatewayPolicy CRD was deleted.
     pub(super) fn drops_jwt(&mut self, stored: &Value, new: &Value) -> bool {
         let is_dropped = |old: &Value| {
             let new = items(&new["Listeners"]).iter().find(|new| new["Name"] == old["Name"]);
@@ -119,6 +119,7 @@ impl<'a> Sources<'a> {
             ["Default", "Override"]
                 .into_iter()
                 .any(|part| requires_jwt(old, part) && !requires_jwt(new, part))
+                || (!items(&old["Access"]).is_empty() && items(&new["Access"]).is_empty())
         };
         items(&stored["Listeners"]).iter().any(is_dropped)
             && self.is_lost(
