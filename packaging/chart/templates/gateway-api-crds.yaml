@@ -87,6 +87,17 @@ GatewayPolicy:
           name: {type: string, minLength: 1}
           namespace: {type: string}
           sectionName: {type: string}
+      access:
+        type: array
+        description: Permissions as in a ServiceIntentions. The first that matches decides, and all other clients are denied.
+        minItems: 1
+        items:
+          type: object
+          required: [action]
+          properties:
+            action: {type: string, enum: [allow, deny]}
+          # The controller checks the conditions. The API server would drop a misspelt one, which would widen the rule.
+          x-kubernetes-preserve-unknown-fields: true
       trustedHops:
         type: integer
         description: The trusted proxies in front of the gateway that append to X-Forwarded-For.

@@ -5,15 +5,19 @@
 
 mod backend_tls;
 mod backends;
+mod certificates;
 mod changes;
 mod class;
 mod endpoints;
+mod features;
 mod filters;
 mod gateway;
 mod hostnames;
+mod listener_sets;
 mod listeners;
 mod matches;
 mod membership;
+mod namespaces;
 mod order;
 mod policies;
 mod route_entries;

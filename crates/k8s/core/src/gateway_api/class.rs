@@ -2,8 +2,9 @@
 
 use super::{
     changes::{Change, DIGEST_ANNOTATION, OWNER_META, digest},
+    features,
     snapshot::{CONSUL_GROUP, Key, Kind, MANAGED_LABEL, Snapshot, text, without_nulls},
-    status::{Problem, Statuses},
+    status::{Condition, Problem, Statuses},
 };
 use crate::{
     install::{Install, Login, MeshNamespaces, NamespaceMapping, Servers},
@@ -253,7 +254,15 @@ pub(super) fn resolve<'a>(
             continue;
         }
         let config = parameters(release, snapshot, class);
-        statuses.set_accepted(key, class, config.as_ref().err());
+        let accepted = [Condition::unless("Accepted", config.as_ref().err())];
+        let mut status =
+            json!({ "conditions": statuses.conditions(class, &class["status"]["conditions"], &accepted) });
+        // Some releases of the Gateway API from before ListenerSets drop this field, and others give it another type.
+        if snapshot.served.contains(&Kind::ListenerSet) {
+            status["supportedFeatures"] =
+                features::SUPPORTED.iter().map(|name| json!({ "name": name })).collect();
+        }
+        statuses.set(key, class, status);
         classes.insert(&key.name, Class::Ours(config));
     }
     classes

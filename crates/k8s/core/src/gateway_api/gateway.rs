@@ -1,9 +1,11 @@
 //! A Gateway: whether it is accepted, its config entry and its status.
 
 use super::{
+    certificates::{self, Certificate},
     changes::{Desired, is_owned_by},
     class::{self, Class, Classes, Config, Release},
-    listeners::{self, Certificate, Listener},
+    listener_sets::{self, ListenerSet},
+    listeners::{self, Listener},
     order::Port,
     policies,
     snapshot::{EntryKey, Key, Kind, Snapshot, items, text},
@@ -16,13 +18,20 @@ use std::collections::BTreeMap;
 /// The objects that have the name of their Gateway.
 const NAMESAKES: [Kind; 3] = [Kind::ServiceAccount, Kind::Service, Kind::Deployment];
 
+/// The condition that a Gateway has only while it accepts clients without a valid certificate.
+const INSECURE: &str = "InsecureFrontendValidationMode";
+
 /// A Gateway of one of our classes.
 pub(super) struct Gateway<'a> {
     pub(super) key: &'a Key,
     pub(super) object: &'a Value,
     /// The Consul namespace.
     pub(super) namespace: String,
+    /// Its own listeners, and then those of its ListenerSets.
     pub(super) listeners: Vec<Listener<'a>>,
+    sets: Vec<ListenerSet<'a>>,
+    /// The client certificate for backends with TLS. If it is invalid, none is presented.
+    backend_certificate: Result<Option<Certificate<'a>>, Problem>,
     /// The parameters of its class, or why it is not accepted.
     pub(super) config: Result<&'a Config, Problem>,
     /// The objects that all its entries are derived from: itself, its class and the parameters of that.
@@ -37,13 +46,22 @@ pub(super) fn resolve<'a>(
     classes: &'a Classes<'_>,
 ) -> Gateways<'a> {
     let (mut gateways, mut names) = (Gateways::new(), BTreeMap::new());
+    let mut sets = BTreeMap::<_, Vec<_>>::new();
+    for (key, set) in snapshot.by_age(Kind::ListenerSet) {
+        if let Some(parent) = listener_sets::parent(key, set) {
+            sets.entry(parent).or_default().push((key, set));
+        }
+    }
+    let no_config = Config::default();
     for (key, object) in snapshot.by_age(Kind::Gateway) {
         let Some(Class::Ours(config)) = classes.get(text(&object["spec"]["gatewayClassName"])) else {
             continue;
         };
         let config = config.as_deref().map_err(Clone::clone);
-        let listeners =
-            listeners::resolve(snapshot, key, object, config.as_ref().unwrap_or(&&Config::default()));
+        let parameters = config.as_ref().map_or(&no_config, |config| *config);
+        let mut listeners = listeners::resolve(snapshot, (key, object), parameters);
+        let sets = sets.remove(key).unwrap_or_default();
+        let sets = listener_sets::merge(snapshot, (key, object), parameters, sets, &mut listeners);
         let sources = class::sources(snapshot, text(&object["spec"]["gatewayClassName"]))
             .chain([key.clone()])
             .collect();
@@ -52,6 +70,8 @@ pub(super) fn resolve<'a>(
             object,
             namespace: release.namespaces.of(&key.namespace),
             listeners,
+            sets,
+            backend_certificate: certificates::for_backends(snapshot, key, object),
             config,
             sources,
         };
@@ -85,8 +105,13 @@ impl<'a> Gateway<'a> {
                 "connectInject.k8sAllowNamespaces or k8sDenyNamespaces excludes the namespace".to_owned(),
             );
         }
-        if !items(&spec["addresses"]).is_empty() {
-            return Err(Problem::new("UnsupportedAddress", "spec.addresses is not supported"));
+        let is_any_ip =
+            |a: &Value| text(&a["value"]).is_empty() && matches!(text(&a["type"]), "" | "IPAddress");
+        if !items(&spec["addresses"]).iter().all(is_any_ip) {
+            return Err(Problem::new(
+                "UnsupportedAddress",
+                "spec.addresses supports only an IPAddress without a value",
+            ));
         }
         if !spec["infrastructure"]["parametersRef"].is_null() {
             return Err(Problem::new("InvalidParameters", "infrastructure.parametersRef is not supported"));
@@ -123,7 +148,9 @@ impl<'a> Gateway<'a> {
     }
 
     pub(super) fn certificates(&self) -> impl Iterator<Item = &Certificate<'a>> {
-        self.served().flat_map(|listener| &listener.certificates)
+        self.served()
+            .flat_map(|listener| &listener.certificates)
+            .chain(self.backend_certificate.iter().flatten())
     }
 
     /// The name of an entry that belongs to this Gateway. No Kubernetes name has an underscore, so it is unique.
@@ -135,12 +162,12 @@ impl<'a> Gateway<'a> {
     pub(super) fn build(&self, desired: &mut Desired<'_>, statuses: &mut Statuses<'_>) {
         // A Gateway that turns invalid stops serving, but keeps its pods and its load balancer's address.
         NAMESAKES.into_iter().for_each(|kind| desired.keep(self.namesake(kind)));
-        let invalid: Vec<_> =
-            self.listeners.iter().filter(|l| l.problem().is_some()).map(|l| l.name).collect();
-        let not_valid =
-            Problem::new("ListenersNotValid", format!("invalid listeners: {}", invalid.join(", ")));
+        let own = || self.listeners.iter().filter(|listener| listener.is_the_gateways());
+        let not_valid = listeners::not_valid(own());
+        let none_served =
+            || not_valid.clone().unwrap_or_else(|| Problem::new("ListenersNotValid", "no listeners"));
         let config =
-            self.config.clone().and_then(|c| self.served().next().map(|_| c).ok_or(not_valid.clone()));
+            self.config.clone().and_then(|c| self.served().next().map(|_| c).ok_or_else(none_served));
         let addresses = workload::addresses(self, desired.snapshot);
         let (pending, unready) = match &config {
             Err(problem) => (Some(Problem::new("Invalid", &*problem.message)), None),
@@ -152,20 +179,59 @@ impl<'a> Gateway<'a> {
                 (pending, unready.or_else(|| addresses.is_empty().then(no_address)))
             }
         };
-        let conditions = [
-            match config.is_ok() && !invalid.is_empty() {
-                true => Condition::new("Accepted", true, not_valid.reason, &not_valid.message),
-                false => Condition::unless("Accepted", config.as_ref().err()),
-            },
-            Condition::unless("Programmed", pending.as_ref().or(unready.as_ref())),
+        let not_programmed = pending.as_ref().or(unready.as_ref());
+        let unresolved = self.backend_certificate.as_ref().err().cloned().or_else(|| {
+            let listener = own().find(|listener| listener.unresolved().is_some())?;
+            Some(Problem::new(
+                "ListenersNotResolved",
+                format!("listener {} has an invalid reference", listener.name),
+            ))
+        });
+        let mut conditions = vec![
+            Condition::accepted(config.as_ref().err(), not_valid.as_ref()),
+            Condition::unless("Programmed", not_programmed),
+            Condition::unless("ResolvedRefs", unresolved.as_ref()),
         ];
-        let listeners = self.listeners.iter().map(|l| l.status(self.object, pending.as_ref(), statuses));
+        let mut old = items(&self.object["status"]["conditions"]).to_vec();
+        if self.listeners.iter().any(Listener::has_insecure_fallback) {
+            let message = "clients without a valid certificate are accepted";
+            conditions.push(Condition::new(INSECURE, true, "ConfigurationChanged", message));
+        } else {
+            old.retain(|condition| condition["type"] != INSECURE);
+        }
+        let mut attached = 0_u32;
+        for set in &self.sets {
+            attached +=
+                u32::from(set.report(&self.listeners, config.is_ok(), not_programmed.is_none(), statuses));
+        }
         let status = json!({
             "addresses": addresses,
-            "conditions": statuses.conditions(self.object, &self.object["status"]["conditions"], &conditions),
-            "listeners": Value::from_iter(listeners),
+            "attachedListenerSets": attached,
+            "conditions": statuses.conditions(self.object, &old.into(), &conditions),
+            "listeners": Value::from_iter(own().map(|l| l.status(self.object, pending.as_ref(), statuses))),
         });
         statuses.set(self.key, self.object, status);
+    }
+
+    /// Adds the entry of a mounted certificate, and returns a reference to it. The first error is left in `outcome`.
+    fn write_certificate(
+        &self,
+        certificate: &Certificate<'_>,
+        desired: &mut Desired<'_>,
+        outcome: &mut Result<(), String>,
+    ) -> Value {
+        let (name, directory) = (self.entry_name(&certificate.id), workload::directory(certificate));
+        let entry = json!({
+            "Kind": "file-system-certificate",
+            "Name": name,
+            "Certificate": format!("{directory}/tls.crt"),
+            "PrivateKey": format!("{directory}/tls.key"),
+        });
+        let written = desired.entry(self.key, &self.sources, &self.namespace, entry);
+        if outcome.is_ok() {
+            *outcome = written.map(drop);
+        }
+        json!({ "Kind": "file-system-certificate", "Name": name })
     }
 
     fn write_entries(&self, desired: &mut Desired<'_>) -> Result<(), String> {
@@ -182,21 +248,13 @@ impl<'a> Gateway<'a> {
                 .ok_or_else(|| format!("{key} does not exist"));
         }
         // If the servers refuse the entry, the stored one may lack a guard, so guarded listeners are closed.
+        // The second attempt also does without the settings that older servers cannot store.
         let failure = desired.failure("api-gateway", &self.namespace, &self.key.name);
         let mut outcome = failure.clone().map_or(Ok(()), Err);
         for listener in self.served().filter(|listener| failure.is_none() || !listener.is_guarded()) {
             let (_, references) = ports.entry(listener.port).or_insert((listener, Vec::new()));
             for certificate in &listener.certificates {
-                let (name, directory) = (self.entry_name(&certificate.id), workload::directory(certificate));
-                references.push(json!({ "Kind": "file-system-certificate", "Name": name }));
-                let entry = json!({
-                    "Kind": "file-system-certificate",
-                    "Name": name,
-                    "Certificate": format!("{directory}/tls.crt"),
-                    "PrivateKey": format!("{directory}/tls.key"),
-                });
-                outcome =
-                    outcome.and(desired.entry(self.key, &self.sources, &self.namespace, entry).map(drop));
+                references.push(self.write_certificate(certificate, desired, &mut outcome));
             }
         }
         if ports.is_empty() {
@@ -214,11 +272,18 @@ impl<'a> Gateway<'a> {
                 (has_priorities && fields["Protocol"] == "http").then_some(true).into();
             fields["TLS"] = listener.tls_options.clone();
             fields["TLS"]["Certificates"] = references.into();
+            if failure.is_some() {
+                fields["TLS"]["AcceptUntrusted"] = Value::Null;
+            }
             fields
         });
-        let entry =
+        let mut entry =
             json!({ "Kind": "api-gateway", "Name": self.key.name, "Listeners": Value::from_iter(listeners) });
-        self.keep_jwt(&entry, desired)?;
+        if let Ok(Some(certificate)) = &self.backend_certificate {
+            let reference = self.write_certificate(certificate, desired, &mut outcome);
+            entry["BackendCertificate"] = failure.is_none().then_some(reference).into();
+        }
+        self.keep_guards(&entry, desired)?;
         let policy = policies::oldest(desired.snapshot, self.key);
         let sources: Vec<_> = self.sources.iter().cloned().chain(policy).collect();
         let stored = desired.entry(self.key, &sources, &self.namespace, entry);
@@ -227,8 +292,8 @@ impl<'a> Gateway<'a> {
         no_provider.map_or(Ok(()), |condition| Err(text(&condition["Message"]).to_owned()))
     }
 
-    /// Fails, and leaves the stored entry and its certificates, if `new` lacks a JWT requirement that was deleted with its CRD.
-    fn keep_jwt(&self, new: &Value, desired: &mut Desired<'_>) -> Result<(), String> {
+    /// Fails, and leaves the stored entry and its certificates, if `new` lacks a guard that was deleted with its CRD.
+    fn keep_guards(&self, new: &Value, desired: &mut Desired<'_>) -> Result<(), String> {
         let key_of = |kind: &str, name: &Value| {
             EntryKey::of(&json!({ "Kind": kind, "Namespace": self.namespace, "Name": name }))
         };
@@ -237,13 +302,14 @@ impl<'a> Gateway<'a> {
         let Some(stored) = stored.filter(|stored| desired.sources.drops_jwt(stored, new)) else {
             return Ok(());
         };
-        for certificate in items(&stored["Listeners"]).iter().flat_map(|l| items(&l["TLS"]["Certificates"])) {
+        let certificates = items(&stored["Listeners"]).iter().flat_map(|l| items(&l["TLS"]["Certificates"]));
+        for certificate in certificates.chain(stored.get("BackendCertificate")) {
             desired.keep_entry(key_of("file-system-certificate", &certificate["Name"]));
         }
         desired.keep_entry(key.clone());
         Err(format!(
-            "{key} is not updated, because it requires a JWT whose GatewayPolicy was deleted with its CRD; \
-             apply the policy again, or delete the entry to drop the requirement"
+            "{key} is not updated, because it has a JWT requirement or access rules whose GatewayPolicy was deleted with its CRD; \
+             apply the policy again, or delete the entry to drop them"
         ))
     }
 }

@@ -1,14 +1,13 @@
-//! Validates the listeners of a Gateway: ports, protocols, certificates and policies.
+//! Validates the listeners of a Gateway or ListenerSet: ports, protocols, certificates and policies.
 
 use super::{
-    changes::digest,
+    certificates::Certificate,
     class::Config,
-    policies,
+    namespaces, policies,
     snapshot::{GATEWAY_GROUP, Key, Kind, Snapshot, fields, items, text},
     status::{Condition, Problem, Statuses},
     workload::reserved_ports,
 };
-use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 
 const TLS_OPTION: &str = "api-gateway.consul.hashicorp.com/";
@@ -19,21 +18,15 @@ pub(super) fn has_external_entries(gateway: &Value) -> bool {
     gateway["metadata"]["annotations"][EXTERNAL_ENTRIES] == "true"
 }
 
-/// A certificate that a listener may use.
-pub(super) struct Certificate<'a> {
-    /// Depends on the listener and not on the Secret, so that old and new pods both serve while the Secret is replaced.
-    pub(super) id: String,
-    pub(super) key: &'a Key,
-    pub(super) secret: &'a Value,
-}
-
 pub(super) struct Listener<'a> {
+    /// The Gateway or ListenerSet that declares it.
+    pub(super) owner: &'a Key,
     pub(super) spec: &'a Value,
     pub(super) name: &'a str,
     pub(super) hostname: &'a str,
     pub(super) port: u16,
     pub(super) container_port: u16,
-    /// The kind of route that the protocol takes. `None` if the protocol or port is unusable.
+    /// The kind of route that the protocol takes, where `HTTPRoute` includes `GRPCRoute`. `None` if the protocol or port is unusable.
     pub(super) route_kind: Option<Kind>,
     pub(super) certificates: Vec<Certificate<'a>>,
     /// The TLS settings other than the certificates, as the config entry has them.
@@ -41,23 +34,41 @@ pub(super) struct Listener<'a> {
     /// The fields of the entry's listener that GatewayPolicies set, or why they cannot be applied.
     pub(super) policy: Result<Value, String>,
     pub(super) attached_routes: u32,
-    rejected: Option<Problem>,
-    conflict: Option<Problem>,
+    pub(super) rejected: Option<Problem>,
+    pub(super) conflict: Option<Problem>,
     bad_certificate: Option<Problem>,
 }
 
 /// The listeners of a Gateway, in its order.
 pub(super) fn resolve<'a>(
     snapshot: &'a Snapshot,
-    key: &Key,
-    gateway: &'a Value,
+    gateway: (&'a Key, &'a Value),
     config: &Config,
 ) -> Vec<Listener<'a>> {
-    let specs = items(&gateway["spec"]["listeners"]);
-    let mut all: Vec<_> = specs.iter().map(|spec| Listener::new(spec, config)).collect();
+    let mut all = read(snapshot, gateway, gateway, config);
+    for i in 0..all.len() {
+        let others = all.iter().enumerate().filter(|(j, _)| *j != i);
+        all[i].conflict = others.into_iter().find_map(|(j, other)| all[i].conflict_with(other, j < i));
+    }
+    all
+}
+
+/// The listeners that `owner` declares for a Gateway, each validated by itself.
+pub(super) fn read<'a>(
+    snapshot: &'a Snapshot,
+    (key, gateway): (&Key, &'a Value),
+    owner: (&'a Key, &'a Value),
+    config: &Config,
+) -> Vec<Listener<'a>> {
+    let specs = items(&owner.1["spec"]["listeners"]);
+    let mut all: Vec<_> = specs.iter().map(|spec| Listener::new(owner.0, spec, config)).collect();
     for listener in &mut all {
         listener.rejected = listener.rejected.take().or(listener.read_tls().err());
-        listener.bad_certificate = listener.read_certificates(snapshot, key, gateway).err();
+        let bad_ca = listener.read_client_cas(snapshot, key, gateway).err();
+        if let Some(problem) = &bad_ca {
+            listener.rejected.get_or_insert_with(|| Problem::new("NoValidCACertificate", &*problem.message));
+        }
+        listener.bad_certificate = bad_ca.or(listener.read_certificates(snapshot).err());
         listener.policy = policies::of_listener(snapshot, key, listener);
         if let Err(why) = &listener.policy {
             listener.rejected = Some(Problem::new("UnsupportedValue", why));
@@ -68,15 +79,18 @@ pub(super) fn resolve<'a>(
             listener.rejected = Some(Problem::new("UnsupportedProtocol", message));
         }
     }
-    for i in 0..all.len() {
-        let others = all.iter().enumerate().filter(|(j, other)| *j != i && other.route_kind.is_some());
-        all[i].conflict = others.into_iter().find_map(|(j, other)| all[i].conflict_with(other, j < i));
-    }
     all
 }
 
+/// Names the listeners that are not served, if there are any.
+pub(super) fn not_valid<'l, 'a: 'l>(listeners: impl Iterator<Item = &'l Listener<'a>>) -> Option<Problem> {
+    let names: Vec<_> = listeners.filter(|l| l.problem().is_some()).map(|l| l.name).collect();
+    (!names.is_empty())
+        .then(|| Problem::new("ListenersNotValid", format!("invalid listeners: {}", names.join(", "))))
+}
+
 impl<'a> Listener<'a> {
-    fn new(spec: &'a Value, config: &Config) -> Self {
+    fn new(owner: &'a Key, spec: &'a Value, config: &Config) -> Self {
         let port = spec["port"].as_u64().and_then(|port| u16::try_from(port).ok()).unwrap_or(0);
         let container_port = if port < 1024 { port + config.map_privileged_container_ports } else { port };
         let route_kind = match text(&spec["protocol"]) {
@@ -85,12 +99,14 @@ impl<'a> Listener<'a> {
             }
             "HTTP" | "HTTPS" => Ok(Kind::HTTPRoute),
             "TCP" => Ok(Kind::TCPRoute),
-            "TLS" => Ok(Kind::TLSRoute),
+            "TLS" if spec["tls"]["mode"] == "Passthrough" => Ok(Kind::TLSRoute),
+            "TLS" => Err(Problem::new("UnsupportedValue", "the protocol TLS needs tls.mode Passthrough")),
             other => {
                 Err(Problem::new("UnsupportedProtocol", format!("{other:?} is not HTTP, HTTPS, TLS or TCP")))
             }
         };
         Self {
+            owner,
             spec,
             name: text(&spec["name"]),
             hostname: if route_kind == Ok(Kind::TCPRoute) { "" } else { text(&spec["hostname"]) },
@@ -120,20 +136,15 @@ impl<'a> Listener<'a> {
         if self.spec["protocol"] == "HTTP" {
             return unsupported("tls needs the protocol HTTPS");
         }
-        let passthrough = self.route_kind == Some(Kind::TLSRoute);
-        if tls["mode"].as_str().unwrap_or("Terminate")
-            != if passthrough { "Passthrough" } else { "Terminate" }
-        {
-            return unsupported(
-                "tls.mode must be Passthrough with the protocol TLS, and Terminate with others",
-            );
-        }
-        if passthrough {
+        if self.route_kind == Some(Kind::TLSRoute) {
             self.tls_options["Passthrough"] = true.into();
             return match tls["frontendValidation"].is_null() {
                 true => Ok(()),
                 false => unsupported("tls.frontendValidation needs the mode Terminate"),
             };
+        }
+        if tls["mode"].as_str().is_some_and(|mode| mode != "Terminate") {
+            return unsupported("tls.mode must be Terminate unless the protocol is TLS");
         }
         for (option, value) in fields(&tls["options"]) {
             match option.strip_prefix(TLS_OPTION) {
@@ -152,53 +163,48 @@ impl<'a> Listener<'a> {
         checked.map(drop).or_else(|refusal| unsupported(&format!("tls.options: {refusal}")))
     }
 
-    fn read_certificates(
-        &mut self,
-        snapshot: &'a Snapshot,
-        gateway: &Key,
-        object: &'a Value,
-    ) -> Result<(), Problem> {
-        if self.route_kind == Some(Kind::TLSRoute) {
+    fn terminates_tls(&self) -> bool {
+        self.uses_tls() && self.route_kind != Some(Kind::TLSRoute)
+    }
+
+    fn read_client_cas(&mut self, snapshot: &Snapshot, key: &Key, gateway: &'a Value) -> Result<(), Problem> {
+        let validation = policies::client_validation(gateway, self);
+        if !self.terminates_tls() || validation.is_null() {
             return Ok(());
         }
-        let validation = policies::client_validation(object, self);
-        if self.uses_tls() && !validation.is_null() {
-            self.tls_options["ClientCA"] = policies::client_cas(snapshot, gateway, validation)?.into();
-            self.tls_options["ClientCertificateOptional"] =
-                (validation["mode"] == "AllowInsecureFallback").into();
-        }
-        let invalid = |message: String| Problem::new("InvalidCertificateRef", message);
-        let references = items(&self.spec["tls"]["certificateRefs"]);
-        if self.uses_tls() && references.is_empty() {
-            return Err(invalid("tls.certificateRefs is empty".to_owned()));
-        }
-        for (i, reference) in references.iter().enumerate() {
-            if !Kind::Secret.is_named_by(reference, Kind::Secret) {
-                return Err(invalid(format!("tls.certificateRefs[{i}] is not a Secret")));
-            }
-            let key = gateway.target(Kind::Secret, reference);
-            snapshot.require_grant(gateway, &key)?;
-            let found = snapshot.objects.get_key_value(&key);
-            let Some((key, secret)) = found.filter(|(_, secret)| secret["type"] == "kubernetes.io/tls")
-            else {
-                return Err(invalid(format!("{key} does not exist or is not of type kubernetes.io/tls")));
-            };
-            let pem = |name: &str| {
-                let bytes = STANDARD.decode(text(&secret["data"][name])).unwrap_or_default();
-                String::from_utf8_lossy(&bytes).into_owned()
-            };
-            // This entry is only validated. The key reaches the gateway through a volume.
-            let pair = json!({
-                "Kind": "inline-certificate", "Name": "tls", "Certificate": pem("tls.crt"), "PrivateKey": pem("tls.key"),
-            });
-            entries::read(&pair).map_err(|refusal| invalid(format!("{key}: {refusal}")))?;
-            self.certificates.push(Certificate { id: digest(&json!([self.name, i])), key, secret });
+        self.tls_options["ClientCA"] = policies::client_cas(snapshot, key, validation)?.into();
+        let is_optional = validation["mode"] == "AllowInsecureFallback";
+        self.tls_options["ClientCertificateOptional"] = is_optional.into();
+        if is_optional {
+            self.tls_options["AcceptUntrusted"] = true.into();
         }
         Ok(())
     }
 
-    fn conflict_with(&self, other: &Self, other_is_earlier: bool) -> Option<Problem> {
-        if self.route_kind.is_none() || self.container_port != other.container_port {
+    fn read_certificates(&mut self, snapshot: &'a Snapshot) -> Result<(), Problem> {
+        const REASON: &str = "InvalidCertificateRef";
+        if !self.terminates_tls() {
+            return Ok(());
+        }
+        let references = items(&self.spec["tls"]["certificateRefs"]);
+        if references.is_empty() {
+            return Err(Problem::new(REASON, "tls.certificateRefs is empty"));
+        }
+        for (i, reference) in references.iter().enumerate() {
+            let place = match self.is_the_gateways() {
+                true => json!([self.name, i]),
+                false => json!([self.owner.namespace, self.owner.name, self.name, i]),
+            };
+            self.certificates.push(Certificate::read(snapshot, self.owner, reference, &place, REASON)?);
+        }
+        Ok(())
+    }
+
+    pub(super) fn conflict_with(&self, other: &Self, other_is_earlier: bool) -> Option<Problem> {
+        if self.route_kind.is_none()
+            || other.route_kind.is_none()
+            || self.container_port != other.container_port
+        {
             return None;
         }
         let (reason, what) = if self.port != other.port {
@@ -217,10 +223,32 @@ impl<'a> Listener<'a> {
         Some(Problem::new(reason, format!("listener {} has {what}", other.name)))
     }
 
-    /// Whether clients must present a token or a certificate.
+    /// Whether some clients are denied: by access rules, or for lack of a token or certificate.
     pub(super) fn is_guarded(&self) -> bool {
-        let has_jwt = |policy: &Value| !(policy["default"].is_null() && policy["override"].is_null());
-        !self.tls_options["ClientCA"].is_null() || self.policy.as_ref().is_ok_and(has_jwt)
+        let denies =
+            |policy: &Value| ["default", "override", "Access"].iter().any(|part| !policy[part].is_null());
+        self.tls_options["ClientCertificateOptional"] == false || self.policy.as_ref().is_ok_and(denies)
+    }
+
+    /// Whether it asks for a client certificate, but accepts any or none.
+    pub(super) fn has_insecure_fallback(&self) -> bool {
+        self.tls_options["AcceptUntrusted"] == true
+    }
+
+    /// Whether the Gateway itself declares it, and not a ListenerSet.
+    pub(super) fn is_the_gateways(&self) -> bool {
+        self.owner.kind == Kind::Gateway
+    }
+
+    /// Whether it keeps its port and hostname from other listeners, even while it is not served.
+    pub(super) fn has_its_hostname(&self) -> bool {
+        self.is_the_gateways() || (self.rejected.is_none() && self.conflict.is_none())
+    }
+
+    /// Whether `allowedRoutes.namespaces` admits a namespace.
+    pub(super) fn admits_routes_of(&self, snapshot: &Snapshot, namespace: &str) -> bool {
+        let allowed = &self.spec["allowedRoutes"]["namespaces"];
+        namespaces::admits(snapshot, allowed, "Same", &self.owner.namespace, namespace)
     }
 
     /// Why the listener is not served.
@@ -228,43 +256,53 @@ impl<'a> Listener<'a> {
         self.rejected.as_ref().or(self.conflict.as_ref()).or(self.bad_certificate.as_ref())
     }
 
+    /// The kinds of routes that the protocol takes.
+    fn route_kinds(&self) -> impl Iterator<Item = Kind> {
+        let grpc = (self.route_kind == Some(Kind::HTTPRoute)).then_some(Kind::GRPCRoute);
+        self.route_kind.into_iter().chain(grpc)
+    }
+
     /// Whether the protocol and `allowedRoutes.kinds` admit a kind of route.
     pub(super) fn supports(&self, kind: Kind) -> bool {
         let kinds = items(&self.spec["allowedRoutes"]["kinds"]);
-        let family = if kind == Kind::GRPCRoute { Kind::HTTPRoute } else { kind };
-        self.route_kind == Some(family)
+        self.route_kinds().any(|own| own == kind)
             && (kinds.is_empty() || kinds.iter().any(|k| kind.is_named_by(k, kind)))
     }
 
-    /// The listener's item in the Gateway's status. `pending` is why the Gateway's config entry is not in effect.
-    pub(super) fn status(
-        &self,
-        gateway: &Value,
-        pending: Option<&Problem>,
-        statuses: &Statuses<'_>,
-    ) -> Value {
-        let kinds = items(&self.spec["allowedRoutes"]["kinds"]);
-        let bad_kind = kinds.iter().find(|k| !self.route_kind.is_some_and(|kind| kind.is_named_by(k, kind)));
-        let bad_kind = bad_kind.map(|k| {
-            Problem::new("InvalidRouteKinds", format!("this listener cannot serve {}", text(&k["kind"])))
-        });
-        let invalid = self.problem().map(|problem| Problem::new("Invalid", &*problem.message));
+    /// The first of its references to certificates and kinds of routes that cannot be used.
+    pub(super) fn unresolved(&self) -> Option<Problem> {
+        let mut kinds = items(&self.spec["allowedRoutes"]["kinds"]).iter();
+        self.bad_certificate.clone().or_else(|| {
+            let bad = kinds.find(|k| !self.route_kinds().any(|kind| kind.is_named_by(k, kind)))?;
+            Some(Problem::new(
+                "InvalidRouteKinds",
+                format!("this listener cannot serve {}", text(&bad["kind"])),
+            ))
+        })
+    }
+
+    /// The listener's item in the status of its `owner`. `pending` is why the Gateway's config entry is not in effect.
+    pub(super) fn status(&self, owner: &Value, pending: Option<&Problem>, statuses: &Statuses<'_>) -> Value {
+        // The API has more reasons for the listeners of a ListenerSet.
+        let conflict = self.conflict.clone().filter(|_| !self.is_the_gateways());
+        let invalid =
+            conflict.or_else(|| self.problem().map(|problem| Problem::new("Invalid", &*problem.message)));
         let conditions = [
             Condition::unless("Accepted", self.rejected.as_ref().or(self.conflict.as_ref())),
             match &self.conflict {
                 Some(problem) => Condition::new("Conflicted", true, problem.reason, &problem.message),
                 None => Condition::new("Conflicted", false, "NoConflicts", ""),
             },
-            Condition::unless("ResolvedRefs", self.bad_certificate.as_ref().or(bad_kind.as_ref())),
+            Condition::unless("ResolvedRefs", self.unresolved().as_ref()),
             Condition::unless("Programmed", invalid.as_ref().or(pending)),
         ];
-        let old = items(&gateway["status"]["listeners"]).iter().find(|old| old["name"] == self.name);
-        let supported = self.route_kind.iter().filter(|kind| self.supports(**kind));
+        let old = items(&owner["status"]["listeners"]).iter().find(|old| old["name"] == self.name);
+        let supported = self.route_kinds().filter(|kind| self.supports(*kind));
         json!({
             "name": self.name,
             "supportedKinds": Value::from_iter(supported.map(|kind| json!({ "group": GATEWAY_GROUP, "kind": kind.to_string() }))),
             "attachedRoutes": self.attached_routes,
-            "conditions": statuses.conditions(gateway, old.map_or(&Value::Null, |old| &old["conditions"]), &conditions),
+            "conditions": statuses.conditions(owner, old.map_or(&Value::Null, |old| &old["conditions"]), &conditions),
         })
     }
 }

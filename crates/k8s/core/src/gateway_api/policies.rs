@@ -35,7 +35,7 @@ pub(super) fn oldest(snapshot: &Snapshot, gateway: &Key) -> Option<Key> {
 
 fn covers(policy: &Value, listener: &Listener<'_>) -> bool {
     let section = text(&policy["spec"]["targetRef"]["sectionName"]);
-    section.is_empty() || section == listener.name
+    section.is_empty() || (section == listener.name && listener.is_the_gateways())
 }
 
 /// The fields of the entry's listener that GatewayPolicies set.
@@ -60,8 +60,19 @@ pub(super) fn of_listener(
             }
             fields[part] = spec[part].clone();
         }
-        let mut checked = fields.clone();
-        (checked["Name"], checked["Port"], checked["Protocol"]) = (json!("policy"), json!(80), json!("http"));
+        if let Some(access) = spec.get("access") {
+            // The servers take an empty list for no restriction.
+            if items(access).is_empty() {
+                return Err(format!("{key}: access is empty"));
+            }
+            if !fields["Access"].is_null() {
+                return Err(format!("{key}: another policy also sets access for listener {}", listener.name));
+            }
+            fields["Access"] = access.clone();
+        }
+        let (mut checked, protocol) = (fields.clone(), if is_http { "http" } else { "tcp" });
+        (checked["Name"], checked["Port"], checked["Protocol"]) =
+            (json!("policy"), json!(80), json!(protocol));
         let entry = json!({ "Kind": "api-gateway", "Name": "policy", "Listeners": [checked] });
         entries::read(&without_nulls(entry)).map_err(|refusal| format!("{key}: {refusal}"))?;
     }
@@ -74,7 +85,10 @@ pub(super) fn client_validation<'a>(gateway: &'a Value, listener: &Listener<'a>)
     let of_port = items(&frontend["perPort"]).iter().find(|item| item["port"] == listener.port);
     let of_gateway = &of_port.map_or(&frontend["default"], |item| &item["tls"])["validation"];
     // Gateway API versions before 1.4 have the field on the listener.
-    listener.spec["tls"].get("frontendValidation").unwrap_or(of_gateway)
+    listener.spec["tls"]
+        .get("frontendValidation")
+        .filter(|_| listener.is_the_gateways())
+        .unwrap_or(of_gateway)
 }
 
 /// The PEM text of the CA certificates that `validation` names.
@@ -112,7 +126,7 @@ pub(super) fn report(snapshot: &Snapshot, gateways: &Gateways<'_>, statuses: &mu
         let target = target(key, policy);
         let gateway = target.as_ref().and_then(|target| gateways.get(target));
         let listeners = gateway.iter().flat_map(|gateway| &gateway.listeners);
-        let covered: Vec<_> = listeners.filter(|listener| covers(policy, listener)).collect();
+        let covered: Vec<_> = listeners.filter(|l| l.is_the_gateways() && covers(policy, l)).collect();
         let problem = match target {
             None => Some(invalid("targetRef must name a Gateway in the policy's namespace")),
             Some(target) if gateway.is_none() && snapshot.objects.contains_key(&target) => continue,

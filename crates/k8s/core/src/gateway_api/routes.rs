@@ -6,10 +6,11 @@ use super::{
     class::{Class, Classes},
     gateway::{Gateway, Gateways},
     hostnames::{covers, intersect},
+    listener_sets,
     listeners::Listener,
     route_entries::TcpRoutes,
     rules::{self, Rules},
-    snapshot::{Key, Kind, Snapshot, fields, items, text},
+    snapshot::{Key, Kind, Snapshot, items, text},
     status::{Condition, Problem, Statuses},
 };
 use serde_json::{Value, json};
@@ -33,9 +34,7 @@ pub(super) fn attach(
         .into_iter()
         .flat_map(|kind| snapshot.by_age(kind))
     {
-        let parent = |reference: &Value| {
-            Kind::Gateway.is_named_by(reference, Kind::Gateway).then(|| key.target(Kind::Gateway, reference))
-        };
+        let parent = |reference: &Value| gateway_of(snapshot, &parent_of(key, reference)?);
         let mut references = BTreeMap::<Key, Vec<&Value>>::new();
         for reference in items(&object["spec"]["parentRefs"]) {
             if let Some(gateway) = parent(reference).filter(|gateway| gateways.contains_key(gateway)) {
@@ -73,6 +72,20 @@ pub(super) fn attach(
             }
         }
         statuses.set(key, object, json!({ "parents": parents }));
+    }
+}
+
+/// The Gateway or ListenerSet that a parent reference of a route names.
+fn parent_of(route: &Key, reference: &Value) -> Option<Key> {
+    let mut kinds = [Kind::Gateway, Kind::ListenerSet].into_iter();
+    kinds.find(|kind| kind.is_named_by(reference, Kind::Gateway)).map(|kind| route.target(kind, reference))
+}
+
+/// The Gateway that serves the listeners of a parent.
+fn gateway_of(snapshot: &Snapshot, parent: &Key) -> Option<Key> {
+    match parent.kind == Kind::Gateway {
+        true => Some(parent.clone()),
+        false => listener_sets::parent(parent, snapshot.objects.get(parent)?),
     }
 }
 
@@ -138,6 +151,10 @@ impl<'a> Route<'a> {
         narrow("NotAllowedByListeners", "the Gateway's entries are external", &|_| {
             !gateway.has_external_entries()
         })?;
+        let parent = parent_of(self.key, reference);
+        narrow("NoMatchingParent", "the ListenerSet is not attached to its Gateway", &|listener| {
+            Some(listener.owner) == parent.as_ref()
+        })?;
         narrow("NoMatchingParent", "no listener has this sectionName and port", &|listener| {
             reference["sectionName"].as_str().is_none_or(|name| name == listener.name)
                 && reference["port"].as_u64().is_none_or(|port| port == u64::from(listener.port))
@@ -145,7 +162,9 @@ impl<'a> Route<'a> {
         narrow(
             "NotAllowedByListeners",
             "no listener allows this kind of route from this namespace",
-            &|listener| listener.supports(self.key.kind) && self.is_allowed(gateway, listener, snapshot),
+            &|listener| {
+                listener.supports(self.key.kind) && listener.admits_routes_of(snapshot, &self.key.namespace)
+            },
         )?;
         narrow("NoMatchingListenerHostname", "no listener serves a hostname of the route", &|listener| {
             !self.hosts(gateway, listener).is_empty()
@@ -153,23 +172,11 @@ impl<'a> Route<'a> {
         Ok(selected)
     }
 
-    fn is_allowed(&self, gateway: &Gateway<'_>, listener: &Listener<'_>, snapshot: &Snapshot) -> bool {
-        let namespaces = &listener.spec["allowedRoutes"]["namespaces"];
-        match namespaces["from"].as_str().unwrap_or("Same") {
-            "All" => true,
-            "Same" => self.key.namespace == gateway.key.namespace,
-            "Selector" => {
-                let namespace = snapshot.objects.get(&Key::new(Kind::Namespace, "", &self.key.namespace));
-                namespace.is_some_and(|found| selects(&namespaces["selector"], &found["metadata"]["labels"]))
-            }
-            _ => false,
-        }
-    }
-
     /// The route's hostnames on a listener, without those that belong to a more specific listener on the same port.
     fn hosts<'h>(&'h self, gateway: &Gateway<'_>, listener: &Listener<'h>) -> Vec<&'h str> {
         let narrower = gateway.listeners.iter().filter(|other| {
             other.port == listener.port
+                && other.has_its_hostname()
                 && other.hostname != listener.hostname
                 && covers(listener.hostname, other.hostname)
         });
@@ -177,21 +184,4 @@ impl<'a> Route<'a> {
         hosts.retain(|host| !narrower.clone().any(|other| covers(other.hostname, host)));
         hosts
     }
-}
-
-/// Evaluates a label selector. A missing selector, or an unknown operator, selects nothing.
-fn selects(selector: &Value, labels: &Value) -> bool {
-    let holds = |expression: &Value| {
-        let (label, values) = (&labels[text(&expression["key"])], items(&expression["values"]));
-        match text(&expression["operator"]) {
-            "In" => values.contains(label),
-            "NotIn" => !values.contains(label),
-            "Exists" => !label.is_null(),
-            "DoesNotExist" => label.is_null(),
-            _ => false,
-        }
-    };
-    selector.is_object()
-        && fields(&selector["matchLabels"]).all(|(name, value)| labels[name] == *value)
-        && items(&selector["matchExpressions"]).iter().all(holds)
 }

@@ -37,6 +37,14 @@ impl Condition {
             None => Self::new(kind, true, kind, ""),
         }
     }
+
+    /// The `Accepted` condition of an object that can be accepted although a part of it is invalid.
+    pub(super) fn accepted(refused: Option<&Problem>, in_part: Option<&Problem>) -> Self {
+        match (refused, in_part) {
+            (None, Some(problem)) => Self::new("Accepted", true, problem.reason, &problem.message),
+            _ => Self::unless("Accepted", refused),
+        }
+    }
 }
 
 pub(super) struct Statuses<'a> {
@@ -72,9 +80,11 @@ impl<'a> Statuses<'a> {
         all.into()
     }
 
-    /// Records a patch if a list in `status` differs from the object's.
+    /// Records a patch if a list or count in `status` differs from the object's. A missing one is empty or 0.
     pub(super) fn set(&mut self, key: &Key, object: &Value, status: Value) {
-        if fields(&status).any(|(name, list)| items(list) != items(&object["status"][name])) {
+        let differ =
+            |a: &Value, b: &Value| items(a) != items(b) || a.as_u64().unwrap_or(0) != b.as_u64().unwrap_or(0);
+        if fields(&status).any(|(name, value)| differ(value, &object["status"][name])) {
             // The resource version keeps the patch from overwriting what another controller has just added.
             let metadata = json!({ "resourceVersion": object["metadata"]["resourceVersion"] });
             self.patches.push((key.clone(), json!({ "metadata": metadata, "status": status })));

@@ -1,5 +1,7 @@
 mod backends;
 mod crds;
+mod listener_sets;
+mod listeners;
 mod policies;
 mod rules;
 

@@ -1,10 +1,10 @@
 //! The Kubernetes objects of a Gateway: ServiceAccount, Service, Deployment and copies of certificates.
 
 use super::{
+    certificates::Certificate,
     changes::{Desired, digest, is_owned_by},
     class::{Config, RELEASE_ANNOTATION, Release},
     gateway::{Gateway, section},
-    listeners::Certificate,
     snapshot::{Key, Kind, MANAGED_LABEL, Snapshot, fields, items},
     status::Problem,
 };
@@ -51,7 +51,7 @@ pub(super) fn build(
     let ports: BTreeMap<u16, u16> = gateway
         .listeners
         .iter()
-        .filter(|l| l.route_kind.is_some())
+        .filter(|l| l.route_kind.is_some() && l.has_its_hostname())
         .map(|l| (l.port, l.container_port))
         .collect();
 
