@@ -87,7 +87,9 @@ impl<'a> Route<'a> {
         let kind = if self.key.kind == Kind::GRPCRoute { "_grpc" } else { "" };
         let name =
             gateway.entry_name(&format!("{port}_{created}_{}_{}{kind}", self.key.namespace, self.key.name));
-        let listeners = || gateway.listeners.iter().filter(|l| l.port == port).map(|l| l.hostname);
+        let listeners = || {
+            gateway.listeners.iter().filter(|l| l.port == port && l.has_its_hostname()).map(|l| l.hostname)
+        };
         let scopes = hosts.iter().map(|host| Rc::new(Scope::new(host, listeners())));
         let (exact, others): (Vec<_>, Vec<_>) = scopes.partition(|scope| scope.is_exact());
         // An entry's hostnames are exact. A second entry serves the others, as a condition of every match.

@@ -114,7 +114,7 @@ fn a_route_attaches_only_to_the_listeners_of_the_parent_that_it_names() {
 #[test]
 fn a_set_takes_no_hostname_from_a_listener_that_excludes_its_namespace() {
     let mut world = shared(http("own", 80, "*.example.com"));
-    world.route("edge/r", to_web())["spec"]["hostnames"] = json!(["bank.example.com"]);
+    world.route("edge/r", to_web())["spec"]["hostnames"] = json!(["bank.example.com", "*.example.com"]);
     let before = world.entries("http-route");
     world.listener_set("shop/s", json!([http("l", 80, "bank.example.com")]));
     assert_eq!(world.of_set("shop/s", "/listeners/0", "Accepted"), "False HostnameConflict");
