@@ -3,7 +3,6 @@
 //! Lists in the input multiply: hosts by routes, policies by services. So whatever repeats is charged before it is done. Once a limit is
 //! passed, every further charge fails and objects read as empty, so that the conversion ends quickly. Its result is then discarded.
 
-use crate::InputError;
 use std::cell::Cell;
 use types::{
     Opaque,
@@ -48,6 +47,14 @@ impl Cost {
     }
 }
 
+/// A limit that was passed.
+pub(crate) struct Exceeded {
+    /// With its unit.
+    pub limit: String,
+    /// What used the most of it.
+    pub largest: String,
+}
+
 pub(crate) struct Budget {
     limit: Cost,
     used: Cell<Cost>,
@@ -90,7 +97,7 @@ impl Budget {
         &self,
         consumers: impl Iterator<Item = (T, Cost)>,
         name: impl Fn(T) -> String,
-    ) -> Result<(), InputError> {
+    ) -> Result<(), Exceeded> {
         if !self.is_exhausted() {
             return Ok(());
         }
@@ -100,10 +107,7 @@ impl Budget {
             false => format!("{} steps", self.limit.steps),
         };
         let largest = consumers.max_by_key(|(_, cost)| if is_memory { cost.bytes } else { cost.steps });
-        Err(InputError::TooComplex {
-            limit,
-            largest: largest.map(|(consumer, _)| name(consumer)).unwrap_or_default(),
-        })
+        Err(Exceeded { limit, largest: largest.map(|(consumer, _)| name(consumer)).unwrap_or_default() })
     }
 }
 

@@ -5,7 +5,7 @@ mod yaml;
 
 use crate::{
     Level, Note, Source,
-    budget::{Budget, Cost, ITEM_BYTES},
+    budget::{Budget, Cost, Exceeded, ITEM_BYTES},
     object::{AWS_CLI, Data, Node, Object, UNRESOLVED},
 };
 use cloudformation::Template;
@@ -70,6 +70,12 @@ pub enum InputError {
     /// The objects are for the named subcommand.
     #[error("the objects are those of another mesh: use \"import {0}\"")]
     OtherSource(&'static str),
+}
+
+impl From<Exceeded> for InputError {
+    fn from(Exceeded { limit, largest }: Exceeded) -> Self {
+        Self::TooComplex { limit, largest }
+    }
 }
 
 /// The objects of all files by group, kind, namespace and name, with notes on what was skipped.

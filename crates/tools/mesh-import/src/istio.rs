@@ -9,6 +9,7 @@ mod extension;
 pub(crate) mod gateway;
 pub(crate) mod gateway_order;
 pub(crate) mod gateway_route;
+mod host;
 mod http_route;
 mod mesh_config;
 mod passes;
@@ -35,9 +36,9 @@ use crate::{
     object::{Field, Object},
 };
 use gateway::Gateway;
+use host::Host;
 use mesh_config::MeshConfig;
 use router::Router;
-use service_entry::Host;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{
     Str,

@@ -2,7 +2,7 @@
 
 mod export;
 
-use super::{Converter, NETWORKING, exported_to, slug};
+use super::{Converter, NETWORKING, exported_to, host::Host, slug};
 use crate::{
     budget::{ITEM_BYTES, size},
     cluster::declared_protocol,
@@ -19,16 +19,6 @@ use types::{
 /// The system's CAs on Debian and Alpine.
 pub(super) const SYSTEM_CAS: &str = "/etc/ssl/certs/ca-certificates.crt";
 const TERMINATING_GATEWAY: &str = "terminating-gateway";
-
-/// A host of a ServiceEntry.
-pub(super) struct Host<'a> {
-    /// The service whose instances stand behind it, if the ServiceEntry lists them.
-    pub service: Option<Name>,
-    /// The `trafficPolicy` of its DestinationRule.
-    pub policy: Option<Field<'a>>,
-    /// Whether a VirtualService routes the mesh's calls to it, usually through an egress gateway.
-    pub routed: bool,
-}
 
 fn has_instances(object: &Object) -> bool {
     let (spec, hosts) = (object.spec(), object.spec().get("hosts").strings());
