@@ -149,8 +149,12 @@ fn a_gateway_keeps_the_order_of_routes() {
     let import = gateway_routes(&format!(
         "{{match: [{{uri: {{regex: .*php}}}}], directResponse: {{status: 403}}}}, {{match: [{{uri: {{prefix: /articles}}}}], {TO_WEB}}}"
     ));
-    assert!(import.json("http-route", "web")["Rules"][1].is_null());
-    assert_eq!(import.lines(), ["lost VirtualService/web spec.http[1]"]);
+    assert_eq!(each(&import.json("http-route", "web")["Rules"], "/Priority"), json!([2, 1]));
+    assert!(import.is_equivalent(), "{:?}", import.notes);
+    // Without priorities, the longer path would pass the rule that blocks.
+    let mut import = import;
+    let objects: String = import.render(crate::Format::Crd).into_iter().map(|file| file.text).collect();
+    assert!(!objects.contains("protocol: HTTP") && !import.is_equivalent(), "{objects}");
 }
 
 #[test]

@@ -81,18 +81,34 @@ fn a_gateway_keeps_the_identity_of_its_pods() {
 }
 
 #[test]
-fn a_gateway_enforces_its_policy_or_is_left_out() {
+fn a_gateway_enforces_its_policy() {
     let on_gateway = |before: &str, rest: &str| {
         let spec = format!("selector: {{matchLabels: {{app: istio-ingressgateway}}}}, {rest}");
         import(before, "namespace: istio-system", &spec).json("api-gateway", "ingressgateway")
     };
-    assert!(on_gateway(INGRESS, "rules: [{}]").is_object());
-    assert!(on_gateway(INGRESS, "rules: [{from: [{source: {ipBlocks: [10.0.0.0/8]}}]}]").is_null());
-    assert!(import(INGRESS, "namespace: istio-system", "").json("api-gateway", "ingressgateway").is_null());
+    let access = |gateway: Json| gateway["Listeners"][0]["Access"].clone();
+    let (deny, office) = (json!({ "Action": "deny" }), json!({ "Action": "allow", "IPs": ["10.0.0.0/8"] }));
+    let from_office = "rules: [{from: [{source: {ipBlocks: [10.0.0.0/8]}}]}]";
+    assert!(
+        on_gateway(INGRESS, "rules: [{}]").is_object()
+            && access(on_gateway(INGRESS, "rules: [{}]")).is_null()
+    );
+    assert_eq!(access(on_gateway(INGRESS, from_office)), json!([office, deny]));
+    let selecting = |labels: &str| {
+        let spec = format!("selector: {{matchLabels: {{{labels}}}}}, {from_office}");
+        access(import(INGRESS, "namespace: istio-system", &spec).json("api-gateway", "ingressgateway"))
+    };
+    // The pods are not in the input, so they may have any label that does not contradict the Gateway's.
+    assert_eq!(selecting("app: edge-proxy"), json!([office, deny]));
+    assert!(selecting("istio: other-gateway").is_null() && selecting("app: istio-egressgateway").is_null());
+    let closed = import(INGRESS, "namespace: istio-system", "");
+    assert_eq!(access(closed.json("api-gateway", "ingressgateway")), json!([deny]));
     let with_issuer = format!(
         "{INGRESS}---\napiVersion: security.istio.io/v1\nkind: RequestAuthentication\nmetadata: {{name: r, namespace: istio-system}}\n\
          spec: {{selector: {{matchLabels: {{istio: ingressgateway}}}}, jwtRules: [{{issuer: one, jwksUri: 'http://keys.example/'}}]}}"
     );
+    let verifies = json!({ "Action": "deny", "JWT": { "Providers": [{ "Name": "one" }] } });
+    assert_eq!(access(on_gateway(&with_issuer, "rules: [{}]")), json!([{ "Action": "allow" }, verifies]));
     for rest in [
         "rules: [{from: [{source: {requestPrincipals: ['*']}}]}]",
         "action: DENY, rules: [{from: [{source: {notRequestPrincipals: ['*']}}]}]",
