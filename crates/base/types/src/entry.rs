@@ -210,7 +210,7 @@ impl ConfigEntry {
     pub fn kind(&self) -> EntryKind {
         self.body.kind()
     }
-    /// Lowest format that a server must understand to have it.
+    /// Lowest format that a server must understand to have it, apart from the tagged fields that [`crate::codec::needs`] finds.
     pub fn format(&self) -> u8 {
         if self.is_for_all_namespaces() {
             return 4;

@@ -164,7 +164,7 @@ mod tests {
             let mut fields = to_json(&kind.sample());
             prune(&mut fields, &mut choices.into_iter());
             let entry = entry(kind, &fields);
-            crate::legacy::tests::is_unchanged_from(entry.format(), &entry);
+            crate::legacy::tests::is_unchanged_from(entry.format().max(codec::needs(&entry).format), &entry);
         }
     }
 

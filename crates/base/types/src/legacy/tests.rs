@@ -18,9 +18,9 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::json;
 use std::{fmt::Debug, sync::Arc};
 
-/// Checks the formats from `lowest` on, and that `value` needs no higher one, except for fields that have only a tag.
+/// Checks the formats from `lowest` on, and that `value` needs no higher one.
 pub(super) fn is_unchanged_from<T: Serialize + DeserializeOwned + PartialEq + Debug>(lowest: u8, value: &T) {
-    for format in lowest.max(codec::needs(value).format)..=FORMAT {
+    for format in lowest..=FORMAT {
         let bytes = codec::encode_as(format, value).unwrap();
         assert_eq!((bytes[0], &codec::decode::<T>(&bytes).unwrap()), (format, value));
     }

@@ -252,8 +252,7 @@ fn check_response(policy: &RoutePolicy, context: Context) -> Checked {
 }
 
 fn check_redirect(r: &HttpRedirect) -> Checked {
-    let same_url = HttpRedirect { status: r.status, ..HttpRedirect::default() };
-    require(*r != same_url, "Redirect must change a part of the URL")?;
+    require(*r != HttpRedirect::default(), "Redirect must change a part of the URL, or set Status")?;
     require(
         matches!(r.scheme.as_str(), "" | "http" | "https"),
         "Redirect.Scheme must be \"http\" or \"https\"",
