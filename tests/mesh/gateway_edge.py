@@ -55,9 +55,9 @@ def access(dc: Datacenter, port: int) -> None:
     assert "forged" not in ask(port, headers={"x-user": "forged", "x-praetor-fault": "forged"}).text
 
     gateway({"Action": "deny", "RemoteIPs": ["203.0.113.0/24"]}, ALLOW, TrustedHops=1)
-    unreadable = ["203.0.113.7:5", "198.51.100.1:5", "[2001:db8::7]:5", "unknown", "\xff, 203.0.113.7:5"]
+    unreadable = ["203.0.113.7:5", "198.51.100.1:5", "[2001:db8::7]:5", "unknown", "192.0.2.01", "1::2::3", "\xff, 203.0.113.7:5"]
     denied = ["203.0.113.7", "10.0.0.1, 203.0.113.7", "::ffff:203.0.113.7", *unreadable]
-    allowed = ["198.51.100.1", "2001:db8::7", "203.0.113.7:5, 198.51.100.1"]
+    allowed = ["198.51.100.1", "2001:db8::7", "::1", "2001:db8:0:0:0:0:0:7", "203.0.113.7:5, 198.51.100.1"]
     statuses(dc, port, {200: [{}, *map(forwarded, allowed)], 403: list(map(forwarded, denied))})
 
     # A denial applies to everybody while its provider cannot verify tokens.
@@ -77,7 +77,11 @@ def priorities(dc: Datacenter, port: int) -> None:
     dc.entry("api-gateway", "api", Listeners=[{**listener("one", port), "RoutePriorities": True}])
     dc.ends(port, 403, "/internal/metrics")
     has(dc, "http-route", "all", "Prioritized", "")
-    dc.reaches(port, "s2", host="shop.example:30080")
+    for host in ("shop.example:30080", "shop.example.", "SHOP.example.:80"):
+        dc.reaches(port, "s2", host=host)
+    statuses(dc, port, {403: [{"path": "/internal/x", "host": f"shop.example{end}"} for end in (":x", ":80.a", ":80:80", ":")]})
+    dc.entry("http-route", "all", Parents=parents("one"), Rules=[rule("/", "s1")])
+    statuses(dc, port, {200: [{"host": "[::1]:80"}], 403: [{"host": "shop.example.."}]})
 
 
 def mutual_tls_application(dc: Datacenter) -> int:
@@ -103,7 +107,7 @@ def backends(dc: Datacenter, port: int, pems: dict[str, str]) -> None:
     secure = [f"localhost:{mutual_tls_application(dc)}"]
     external = [
         plain,
-        {"Name": "secure", "Addresses": secure, "TLS": {"CA": pems["a"], "SNI": "a.example"}},
+        {"Name": "secure", "Addresses": secure, "TLS": {"CA": pems["b"].strip() + "\ufeff" + pems["a"], "SNI": "a.example"}},
         {"Name": "other-name", "Addresses": secure, "TLS": {"CA": pems["a"], "SNI": "a.example", "SubjectAltNames": ["b.example"]}},
         {"Name": "other-ca", "Addresses": secure, "TLS": {"CA": pems["b"], "SNI": "a.example"}},
         {"Name": "empty"},

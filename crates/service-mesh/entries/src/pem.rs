@@ -147,6 +147,11 @@ fn check_hosts(cert: &X509Certificate<'_>) -> Checked {
     Ok(())
 }
 
+/// Repairs a bundle that was concatenated from files with byte-order marks or without a final newline.
+pub(crate) fn tidy(bundle: &str) -> types::Str {
+    bundle.replace('\u{feff}', "").replace("----------BEGIN", "-----\n-----BEGIN").into()
+}
+
 /// Whether a text has one or more PEM blocks, all of which are certificates.
 pub(crate) fn are_certificates(text: &str) -> bool {
     let is_certificate = |pem: Pem| pem.label == "CERTIFICATE" && pem.parse_x509().is_ok();

@@ -8,6 +8,11 @@ use types::entry::{Mesh, RequestNormalization};
 /// with parameters, as in `..;a`.
 const HIDDEN_PARENT: &str = r"(?i).*(?:/|%2f|%5c)(?:\.|%2e){2}(?:(?:/|%2f|%5c|;|%3b).*)?";
 
+/// Matches a host without a final dot, or an IPv6 address, and an optional port.
+const PLAIN_AUTHORITY: &str = r"(?:[^:\[\]]*[^:.\[\]]|\[[0-9A-Fa-f:.]+\])?(?::[0-9]{1,5})?";
+/// The filter that refuses ambiguous requests.
+const MALFORMED: &str = "praetor.dot_segments";
+
 /// The `RequestNormalization` of the `mesh` entry.
 pub(crate) fn settings(mesh: Option<&Mesh>) -> RequestNormalization {
     let incoming = mesh.and_then(|m| m.http.as_ref()).and_then(|h| h.incoming.as_ref());
@@ -40,8 +45,21 @@ pub(crate) fn protect_gateway(manager: &mut Json, mesh: Option<&Mesh>) {
     let rules = json!({ "rules": { "action": "DENY", "policies": { "dot-segments": policy } } });
     if let Some(filters) = manager["http_filters"].as_array_mut() {
         // Its own name keeps the access rules of routes from replacing it.
-        let deny = filter("praetor.dot_segments", "http.rbac.v3.RBAC", rules);
+        let deny = filter(MALFORMED, "http.rbac.v3.RBAC", rules);
         filters.insert(filters.len().saturating_sub(1), deny);
+    }
+}
+
+/// Makes the built manager of an API gateway accept one spelling of each host, apart from case and port. Virtual hosts ignore whatever
+/// follows a colon, so conditions on the header could otherwise see another host than the routes do.
+pub(crate) fn protect_hosts(manager: &mut Json) {
+    let manager = &mut manager["typed_config"];
+    manager["strip_trailing_host_dot"] = true.into();
+    let plain = json!({ "header": { "name": ":authority", "string_match": { "safe_regex": { "regex": PLAIN_AUTHORITY } } } });
+    let policy = json!({ "permissions": [{ "not_rule": plain }], "principals": [{ "any": true }] });
+    let mut filters = manager["http_filters"].as_array_mut().into_iter().flatten();
+    if let Some(deny) = filters.find(|filter| filter["name"] == MALFORMED) {
+        deny["typed_config"]["rules"]["policies"]["authority"] = policy;
     }
 }
 

@@ -18,7 +18,8 @@ pub fn network(text: &str) -> Option<IpNet> {
     (address.to_canonical() == address).then(|| network.trunc())
 }
 
-fn is_host(pattern: &str) -> bool {
+/// Whether a pattern may stand in `Hosts`.
+pub fn is_host(pattern: &str) -> bool {
     let name = pattern.strip_prefix('*').or_else(|| pattern.strip_suffix('*')).unwrap_or(pattern);
     (1..=HOST_MAX).contains(&pattern.len())
         && !pattern.ends_with('.')

@@ -7,6 +7,7 @@ mod policy;
 use super::{gateway::one_owner, intention::normalize_permission, tls};
 use crate::{
     fields::{is_hostname, is_http_method, one_line},
+    pem,
     refusal::{Checked, ensure, quote},
 };
 use std::collections::BTreeSet;
@@ -27,7 +28,7 @@ pub(super) fn normalize_gateway(owner: &Tenancy, b: &mut ApiGateway) {
     for l in &mut b.listeners {
         l.protocol = types::names::fold(&l.protocol);
         normalize_references(owner, &mut l.tls.certificates, INLINE);
-        l.tls.client_ca = Str::new(l.tls.client_ca.trim_start_matches('\u{feff}'));
+        l.tls.client_ca = pem::tidy(&l.tls.client_ca);
         l.access.iter_mut().for_each(normalize_permission);
     }
     normalize_references(owner, b.backend_certificate.as_mut_slice(), INLINE);
@@ -35,7 +36,7 @@ pub(super) fn normalize_gateway(owner: &Tenancy, b: &mut ApiGateway) {
 
 fn normalize_external(services: &mut [ExternalService]) {
     for tls in services.iter_mut().flat_map(|service| &mut service.tls) {
-        tls.ca = Str::new(tls.ca.trim_start_matches('\u{feff}'));
+        tls.ca = pem::tidy(&tls.ca);
     }
 }
 

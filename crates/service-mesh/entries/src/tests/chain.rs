@@ -213,7 +213,7 @@ fn route_policies_are_refused_by_path() {
             json!({"PathRegexRewrite": {"Pattern": "(a)", "Substitution": "\\2"}}),
             "PathRegexRewrite.Substitution has",
         ),
-        (json!({"Redirect": {"Status": 302}}), "Redirect must change"),
+        (json!({"Redirect": {}}), "Redirect must change"),
         (json!({"Redirect": {"Path": "/a", "Status": 304}}), "Redirect.Status must be"),
         (json!({"Redirect": {"Path": "/a", "PrefixRewrite": "/b"}}), "Redirect.Path cannot"),
         (json!({"Redirect": {"Host": "a:1", "Port": 2}}), "Redirect.Port cannot"),

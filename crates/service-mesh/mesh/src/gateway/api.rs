@@ -183,7 +183,8 @@ impl Gateway<'_> {
         let kind = if reference.kind == FILES { FILES } else { INLINE };
         let owner = reference.owner(self.clusters.tenancy);
         let Some(certificate) = self.referenced.certificate(&owner, kind, &reference.name) else {
-            return Err(format!("there is no {kind} {:?}", reference.name));
+            let hint = if kind == INLINE { ", or the gateway's token lacks mesh:read" } else { "" };
+            return Err(format!("there is no {kind} {:?}{hint}", reference.name));
         };
         if certificate.certificate.is_empty() || certificate.private_key.is_empty() {
             return Err(format!("{kind} {:?} lacks Certificate or PrivateKey", reference.name));

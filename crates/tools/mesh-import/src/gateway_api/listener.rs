@@ -59,6 +59,7 @@ impl<'a> Routes<'_, '_, 'a> {
             &account.unwrap_or_else(|| format!("{}-{class}", object.name)),
         ));
         gateway.has_pods = true;
+        gateway.read_topology(&object.root().at("metadata.annotations"));
         for field in spec.get("listeners").items() {
             self.listener(&field).into_iter().for_each(|listener| gateway.add(listener));
         }

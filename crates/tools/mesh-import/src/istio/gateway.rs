@@ -68,6 +68,8 @@ pub(crate) struct Gateway<'a> {
     /// The ports and server names that TCP routes took.
     pub streams: BTreeSet<(u32, String)>,
     pub order: Order,
+    /// Its own `numTrustedProxies`.
+    pub trusted_hops: Option<u32>,
     by_object: BTreeMap<Name, Vec<usize>>,
     by_port: BTreeMap<u32, Vec<usize>>,
     listener_names: BTreeSet<Name>,
@@ -85,10 +87,22 @@ impl<'a> Gateway<'a> {
             closed: false,
             streams: BTreeSet::new(),
             order: Order::default(),
+            trusted_hops: None,
             by_object: BTreeMap::new(),
             by_port: BTreeMap::new(),
             listener_names: BTreeSet::new(),
         }
+    }
+
+    /// Reads `numTrustedProxies` from the annotations of its pods.
+    pub fn read_topology(&mut self, annotations: &Field<'a>) {
+        let Some(text) = annotations.labels().get("proxy.istio.io/config").copied() else { return };
+        if !annotations.object.work(text.len(), 1) {
+            return;
+        }
+        let config = serde_saphyr::from_str::<serde_json::Value>(text).unwrap_or_default();
+        let hops = config["gatewayTopology"]["numTrustedProxies"].as_u64();
+        self.trusted_hops = hops.and_then(|hops| hops.try_into().ok()).or(self.trusted_hops);
     }
 
     /// Adds a listener, unless its port is taken by one that is secured in another way.
@@ -248,7 +262,7 @@ impl<'a> Converter<'_, 'a> {
                 let mut entry = listener.entry.clone();
                 if listener.protocol == Some(Protocol::Http) {
                     // Istio's gateways append the client's address to `X-Forwarded-For`, and set `X-Forwarded-Proto`.
-                    entry.trusted_hops = Some(self.config.trusted_hops);
+                    entry.trusted_hops = gateway.trusted_hops.or(Some(self.config.trusted_hops));
                     entry.route_priorities = gateway.order.needs_priorities;
                 }
                 self.cx.entries.api_gateway(&gateway.name, listener.field.object).listeners.push(entry);

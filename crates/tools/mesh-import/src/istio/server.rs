@@ -99,6 +99,7 @@ impl<'a> Converter<'_, 'a> {
             }
             gateway.accounts.insert(Name::new(&workload.object.namespace, workload.account));
             gateway.labels.extend(&workload.labels);
+            gateway.read_topology(&workload.pod.at("metadata.annotations"));
         }
         gateway.labels.extend(selector);
         gateway.has_pods = !pods.is_empty();

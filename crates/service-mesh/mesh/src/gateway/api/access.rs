@@ -1,6 +1,6 @@
 //! The tokens and `Access` lists of an API gateway's listener and its rules, as Envoy's filters.
 //!
-//! The rules for requests are part of the route configuration, so a change also applies to open connections.
+//! The rules for requests are part of the route configuration, so a change within the same filters also applies to open connections.
 
 use super::Gateway;
 use crate::{
@@ -141,7 +141,7 @@ impl Guard<'_> {
             return;
         }
         let settings = &mut manager["typed_config"];
-        for key in ["merge_slashes", "strip_any_host_port", "strip_trailing_host_dot"] {
+        for key in ["merge_slashes", "strip_any_host_port"] {
             settings[key] = true.into();
         }
         if settings["path_with_escaped_slashes_action"] != "REJECT_REQUEST" {

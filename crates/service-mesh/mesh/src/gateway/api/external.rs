@@ -12,6 +12,7 @@ use crate::{
 };
 use serde_json::{Value as Json, json};
 use service_config::{api_gateway::host_and_port, chain::CONNECT_TIMEOUT_NS};
+use std::net::IpAddr;
 use types::entry::{ConfigEntry, DestinationPolicy, ExternalService, ExternalTls};
 
 impl Gateway<'_> {
@@ -26,7 +27,9 @@ impl Gateway<'_> {
             return UNRESOLVED.to_owned();
         }
         let (kind, namespace) = (route.kind(), route.tenancy.namespace());
-        let name = format!("external~{}~{kind}~{namespace}~{}", service.name, route.name);
+        // If Envoy rejects a cluster, it keeps the previous one of that name, which must not be one without TLS.
+        let scheme = if service.tls.is_some() { "external-tls" } else { "external" };
+        let name = format!("{scheme}~{}~{kind}~{namespace}~{}", service.name, route.name);
         if out.has_cluster(&name) {
             return name;
         }
@@ -59,7 +62,15 @@ impl Gateway<'_> {
         } else {
             &tls.subject_alt_names
         };
-        let matcher = |name: &str| json!({ "san_type": if name.contains(':') { "URI" } else { "DNS" }, "matcher": { "exact": name } });
+        let is_ip = |name: &str| name.parse::<IpAddr>().is_ok();
+        let matcher = |name: &str| {
+            let kind = match name.contains(':') {
+                _ if is_ip(name) => "IP_ADDRESS",
+                true => "URI",
+                false => "DNS",
+            };
+            json!({ "san_type": kind, "matcher": { "exact": name } })
+        };
         let own = self.body.backend_certificate.as_ref().map(|c| self.add_certificate(out, c)).transpose()?;
         let common = some(json!({
             "tls_params": { "tls_maximum_protocol_version": "TLSv1_3" },
@@ -70,7 +81,8 @@ impl Gateway<'_> {
                 "match_typed_subject_alt_names": names.iter().map(|name| matcher(name)).collect::<Json>(),
             },
         }));
-        let context = json!({ "common_tls_context": common, "sni": tls.sni.as_str() });
+        let context =
+            json!({ "common_tls_context": common, "sni": if is_ip(&tls.sni) { "" } else { &tls.sni } });
         let message = "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext";
         Ok(json!({ "name": "tls", "typed_config": typed(message, context) }))
     }

@@ -142,6 +142,7 @@ impl Gateway<'_> {
         };
         let mut manager = manager.build();
         paths::protect_gateway(&mut manager, self.mesh);
+        paths::protect_hosts(&mut manager);
         listener.trusted_hops.iter().for_each(|hops| trust_hops(&mut manager, *hops));
         guard.normalize(&mut manager);
         Ok(Some(("http".to_owned(), manager, vec![(Kind::Route, Str::from(name))], protocol)))

@@ -265,13 +265,24 @@ impl Planner<'_> {
     }
 }
 
+/// A regular expression for the IP addresses that Envoy reads.
+fn bare_address() -> String {
+    let (octet, group) = ("(?:25[0-5]|2[0-4][0-9]|1[0-9]{2}|[1-9]?[0-9])", "[0-9A-Fa-f]{1,4}");
+    let groups = |least: usize, most: usize| match (least, most) {
+        (_, 0) => String::new(),
+        (0, _) => format!("(?:{group}(?::{group}){{0,{}}})?", most - 1),
+        _ => format!("{group}(?::{group}){{{}}}", most - 1),
+    };
+    let compressed = (0..=7).map(|before| format!("{}::{}", groups(before, before), groups(0, 7 - before)));
+    let others = [format!(r"(?i:::ffff:)?(?:{octet}\.){{3}}{octet}"), groups(8, 8)];
+    compressed.chain(others).collect::<Vec<_>>().join("|")
+}
+
 /// Holds unless the client's entry in `X-Forwarded-For`, `hops` from its end, is no bare address. For one with a port, say, Envoy takes
 /// the address of the connection, which is that of a trusted proxy.
 fn readable_client(hops: u32) -> Condition {
-    const ADDRESS: &str =
-        r"(?i:::ffff:)?(?:[0-9]{1,3}\.){3}[0-9]{1,3}|[0-9A-Fa-f]{0,4}(?::[0-9A-Fa-f]{0,4}){2,7}";
     let later = hops - 1;
-    let mut regex = format!(r"(?:.*,)?[ \t]*(?:{ADDRESS})[ \t]*(?:,[^,]*){{{later}}}");
+    let mut regex = format!(r"(?:.*,)?[ \t]*(?:{})[ \t]*(?:,[^,]*){{{later}}}", bare_address());
     if later > 0 {
         // Too few entries.
         regex = format!("{regex}|[^,]*(?:,[^,]*){{0,{}}}", later - 1);

@@ -75,6 +75,15 @@ fn header(name: &str, values: &[&str], ignore_case: bool) -> IntentionHeaderMatc
     out
 }
 
+/// A gateway routes a host with any port, so a condition that depended on the port would let clients choose their rule.
+fn without_port<'v>(term: &Term<'_>, value: &'v str) -> &'v str {
+    let (host, port) = value.split_once(':').unwrap_or((value, "*"));
+    if port != "*" && !term.values.contains(&host) {
+        term.field.differs("a host matches with any port");
+    }
+    host.trim_end_matches('.')
+}
+
 fn is_address_block(text: &str) -> bool {
     let (address, length) = text.split_once('/').unwrap_or((text, "0"));
     let (Ok(address), Ok(length)) = (address.parse::<IpAddr>(), length.parse::<u8>()) else { return false };
@@ -92,7 +101,12 @@ enum Matched {
 /// Adds the conditions of `extra`; false if a permission cannot hold both.
 fn require(all: &mut IntentionPermission, extra: IntentionExclusion) -> bool {
     let (own, IntentionExclusion { conditions, http, jwt, .. }) = (&mut all.conditions, extra);
-    for (list, more) in [(&mut own.ips, conditions.ips), (&mut own.remote_ips, conditions.remote_ips)] {
+    let lists = [
+        (&mut own.ips, conditions.ips),
+        (&mut own.remote_ips, conditions.remote_ips),
+        (&mut own.hosts, conditions.hosts),
+    ];
+    for (list, more) in lists {
         if !list.is_empty() && !more.is_empty() {
             return false;
         }
@@ -169,6 +183,13 @@ impl<'d, 'a> Destination<'d, 'a> {
                         return Matched::Constant(widen);
                     }
                     (None, _) => return term.field.malformed("port numbers").unwrap_or(Matched::Unknown),
+                }
+            }
+            Attribute::Host if self.at_gateway => {
+                let hosts: BTreeSet<&str> = values.iter().map(|value| without_port(term, value)).collect();
+                match hosts.iter().all(|host| entries::intentions::conditions::is_host(host)) {
+                    true => out.conditions.hosts = hosts.into_iter().map(Str::new).collect(),
+                    false => return term.field.malformed("host names").unwrap_or(Matched::Unknown),
                 }
             }
             Attribute::Host => out.http = with_header(header(":authority", values, true)),

@@ -101,6 +101,14 @@ fn a_gateway_enforces_its_policy() {
     // The pods are not in the input, so they may have any label that does not contradict the Gateway's.
     assert_eq!(selecting("app: edge-proxy"), json!([office, deny]));
     assert!(selecting("istio: other-gateway").is_null() && selecting("app: istio-egressgateway").is_null());
+    let by_host =
+        on_gateway(INGRESS, "action: DENY, rules: [{to: [{operation: {hosts: ['b.com:8443', 'c.com:*']}}]}]");
+    assert_eq!(access(by_host)[0], json!({ "Action": "deny", "Hosts": ["b.com", "c.com"] }));
+    let with_pod = format!(
+        "{INGRESS}---\napiVersion: v1\nkind: Pod\nmetadata: {{name: p, namespace: istio-system, labels: {{istio: ingressgateway}}, \
+         annotations: {{proxy.istio.io/config: 'gatewayTopology: {{numTrustedProxies: 2}}'}}}}\nspec: {{}}"
+    );
+    assert_eq!(on_gateway(&with_pod, "rules: [{}]")["Listeners"][0]["TrustedHops"], 2);
     let closed = import(INGRESS, "namespace: istio-system", "");
     assert_eq!(access(closed.json("api-gateway", "ingressgateway")), json!([deny]));
     let with_issuer = format!(
