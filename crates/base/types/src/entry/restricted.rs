@@ -1,6 +1,6 @@
 //! What an agent gets of a config entry that has fields of a later format than its own.
 
-use super::{ConfigEntry, EntryBody, IntentionSource, ServiceIntentions};
+use super::{ConfigEntry, DirectResponse, EntryBody, HttpRule, IntentionSource, ServiceIntentions};
 use crate::{
     codec,
     format::TAGGED,
@@ -71,7 +71,14 @@ impl ConfigEntry {
             EntryBody::IngressGateway(body) => body.listeners.clear(),
             EntryBody::TerminatingGateway(body) => body.services.clear(),
             EntryBody::ApiGateway(body) => body.listeners.clear(),
-            EntryBody::HttpRoute(body) => body.rules.clear(),
+            // The matches stay, or the rules of other routes would take their requests.
+            EntryBody::HttpRoute(body) => {
+                for rule in &mut body.rules {
+                    *rule = HttpRule { matches: std::mem::take(&mut rule.matches), ..HttpRule::default() };
+                    rule.filters.policy.direct_response =
+                        Some(DirectResponse { status: 403, ..Default::default() });
+                }
+            }
             EntryBody::TcpRoute(body) => body.services.clear(),
             EntryBody::ExportedServices(body) => body.services.clear(),
             EntryBody::ServiceDefaults(_)
@@ -132,6 +139,23 @@ mod tests {
             ..ConfigEntry::new(EntryKind::Mesh, "mesh")
         };
         assert!(mesh.restricted_for(3).is_none() && codec::encode_for(3, &mesh).is_err());
+    }
+
+    #[test]
+    fn a_route_keeps_its_requests_and_denies_them() {
+        let rule = HttpRule {
+            matches: vec![Default::default()],
+            services: vec![Default::default()],
+            ..Default::default()
+        };
+        let mut route = crate::entry::HttpRoute { rules: vec![rule], ..Default::default() };
+        route.rules[0].filters.access = vec![Default::default()];
+        let body = EntryBody::HttpRoute(Box::new(route));
+        let entry = ConfigEntry { body, ..ConfigEntry::new(EntryKind::HttpRoute, "admin") };
+        let EntryBody::HttpRoute(route) = entry.restricted_for(3).unwrap().body else { panic!() };
+        let [rule] = &route.rules[..] else { panic!("{route:?}") };
+        let status = rule.filters.policy.direct_response.as_ref().map(|response| response.status);
+        assert_eq!((rule.matches.len(), rule.services.len(), status), (1, 0, Some(403)));
     }
 
     #[test]
