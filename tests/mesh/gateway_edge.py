@@ -99,13 +99,13 @@ def mutual_tls_application(dc: Datacenter) -> int:
 def backends(dc: Datacenter, port: int, pems: dict[str, str]) -> None:
     """External services, invalid shares and named ports."""
     tcp, admin = free_port(), application("admin")
-    own = [{"Name": "http", "Port": application("two"), "Default": True}, {"Name": "admin", "Port": admin}]
+    own: list[Json] = [{"Name": "http", "Port": application("two"), "Default": True}, {"Name": "admin", "Port": admin}]
     dc.service("two", port=own[0]["Port"], proxy={"LocalServicePorts": own})
     only_office = {**listener("tcp", tcp, "tcp"), "Access": [{**ALLOW, "IPs": [OFFICE]}]}
     dc.entry("api-gateway", "api", Listeners=[listener("one", port), only_office], BackendCertificate={"Name": "b"})
     plain = {"Name": "plain", "Addresses": [f"127.0.0.1:{application('plain')}"]}
     secure = [f"localhost:{mutual_tls_application(dc)}"]
-    external = [
+    external: list[Json] = [
         plain,
         {"Name": "secure", "Addresses": secure, "TLS": {"CA": pems["b"].strip() + "\ufeff" + pems["a"], "SNI": "a.example"}},
         {"Name": "other-name", "Addresses": secure, "TLS": {"CA": pems["a"], "SNI": "a.example", "SubjectAltNames": ["b.example"]}},

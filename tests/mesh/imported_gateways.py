@@ -50,9 +50,10 @@ def some(rng: random.Random, choices: dict[str, list[Json]]) -> Json:
 
 def route(rng: random.Random) -> Json:
     """An HTTP route that forwards or blocks."""
-    forwards = [{"route": [{"destination": {"host": name}}]} for name in ("s1", "s2")]
-    made: Json = dict(rng.choice([*forwards, {"directResponse": {"status": 410}}]))
-    others = [{}, {}, {"method": {"exact": "DELETE"}}, {"headers": {"x-beta": {"exact": "1"}}}]
+    actions: list[Json] = [{"route": [{"destination": {"host": name}}]} for name in ("s1", "s2")]
+    actions.append({"directResponse": {"status": 410}})
+    made = dict(rng.choice(actions))
+    others: list[Json] = [{}, {}, {"method": {"exact": "DELETE"}}, {"headers": {"x-beta": {"exact": "1"}}}]
     if rng.random() < 0.8:
         made["match"] = [{"uri": rng.choice(URIS), **rng.choice(others)} for _ in range(rng.randint(1, 2))]
     return made
@@ -110,13 +111,12 @@ def destination(services: list[Json], request: Request) -> str:
     hosts = [host for spec in services for host in spec["hosts"] if glob(host, request.host.split(":")[0])]
     chosen = max(hosts, key=lambda host: (host[0] != "*", len(host)), default="")
     routes: list[tuple[Json, Json]] = []
-    for spec in (spec for spec in services if chosen in spec["hosts"]):
-        for match, rule in ((match, rule) for rule in spec["http"] for match in rule.get("match", [everything])):
-            routes.append((match, rule))
-            if match == everything:
-                break
+    for spec in services:
+        own = [(match, rule) for rule in spec["http"] for match in rule.get("match", [everything])]
+        last = next((i for i, (match, _) in enumerate(own) if match == everything), len(own))
+        routes += own[: last + 1] if chosen in spec["hosts"] else []
     routes.sort(key=lambda found: found[0] == everything)
-    first = next((rule for match, rule in routes if matches(match, request)), {})
+    first: Json = next((rule for match, rule in routes if matches(match, request)), {})
     return str(first["route"][0]["destination"]["host"]) if "route" in first else ""
 
 

@@ -91,6 +91,11 @@ pub(super) fn section(port: u16) -> String {
 }
 
 impl<'a> Gateway<'a> {
+    /// The listener of its entry for a port.
+    pub(super) fn port(&self, number: u16) -> Port {
+        Port::new(&self.namespace, &self.key.name, &section(number))
+    }
+
     /// `older` is a Gateway that already has this name in the Consul namespace.
     fn check(&self, release: &Release, snapshot: &Snapshot, older: Option<&Key>) -> Result<(), Problem> {
         let invalid = |message: String| Err(Problem::new("Invalid", message));
@@ -267,7 +272,7 @@ impl<'a> Gateway<'a> {
             fields["Port"] = listener.container_port.into();
             fields["Protocol"] =
                 if listener.route_kind == Some(Kind::HTTPRoute) { "http" } else { "tcp" }.into();
-            let has_priorities = desired.order.is_enabled(&Port::of(self, listener.port));
+            let has_priorities = desired.order.is_enabled(&self.port(listener.port));
             fields["RoutePriorities"] =
                 (has_priorities && fields["Protocol"] == "http").then_some(true).into();
             fields["TLS"] = listener.tls_options.clone();

@@ -5,7 +5,6 @@
 
 use super::{
     class::Release,
-    gateway::{Gateway, section},
     hostnames::Scope,
     matches,
     snapshot::{Snapshot, items, text},
@@ -28,11 +27,7 @@ pub(super) struct Port {
 }
 
 impl Port {
-    pub(super) fn of(gateway: &Gateway<'_>, port: u16) -> Self {
-        Self::new(&gateway.namespace, &gateway.key.name, &section(port))
-    }
-
-    fn new(namespace: &str, gateway: &str, section: &str) -> Self {
+    pub(super) fn new(namespace: &str, gateway: &str, section: &str) -> Self {
         Self { namespace: namespace.to_lowercase(), gateway: gateway.to_owned(), section: section.to_owned() }
     }
 }

@@ -5,7 +5,7 @@ use super::{
     filters,
     gateway::{Gateway, section},
     hostnames::Scope,
-    order::{self, Port},
+    order,
     routes::Route,
     snapshot::{EntryKey, Key, Kind, items, text, without_nulls},
     status::Problem,
@@ -112,7 +112,7 @@ impl<'a> Route<'a> {
         scopes: &[Rc<Scope>],
         desired: &mut Desired<'_>,
     ) -> Value {
-        let (listener, place) = (Port::of(gateway, port), Rc::<str>::from(name));
+        let (listener, place) = (gateway.port(port), Rc::<str>::from(name));
         let is_exact = scopes.iter().all(|scope| scope.is_exact());
         let mut rules = Vec::new();
         // Exact hostnames have one rank, and share their rules.
@@ -166,7 +166,7 @@ impl<'a> Route<'a> {
         let stored = desired.snapshot.entries.get(&EntryKey::of(&entry)).and_then(unordered_rules);
         let must_close = self.rules.is_guarded() && (stored.is_none() || stored != unordered_rules(&entry));
         let (nowhere, has_priorities) =
-            (gateway.entry_name("unavailable"), desired.order.is_enabled(&Port::of(gateway, port)));
+            (gateway.entry_name("unavailable"), desired.order.is_enabled(&gateway.port(port)));
         for rule in entry["Rules"].as_array_mut().into_iter().flatten() {
             let priority = if has_priorities { rule["Priority"].take() } else { Value::Null };
             if must_close {
