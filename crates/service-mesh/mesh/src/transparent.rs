@@ -17,12 +17,13 @@ use crate::{
     sidecar::named_ports::Called,
     upstream::{Upstreams, named, owner},
 };
+use allowed::{has_cluster_ip, services_of};
 use serde_json::{Value as Json, json};
 use service_config::chain::{Chain, Overrides};
 use std::{collections::BTreeSet, net::IpAddr};
 use types::{
     ServiceName, Str, Tenancy,
-    names::{SERVER_SERVICE, fold},
+    names::fold,
     query::{IntentionsAbout, Query, QueryResult, VirtualAddresses},
     record::ServiceProxy,
 };
@@ -60,16 +61,18 @@ impl Upstreams<'_> {
     ) {
         let (inputs, tenancy) = (self.clusters.inputs, self.clusters.tenancy);
         let own = &proxy.destination_service_name;
-        let names = inputs.read(Query::Services { tenancy: tenancy.clone(), peer: Default::default() });
         let about = IntentionsAbout::Source;
         let found =
             inputs.read(Query::Intentions { tenancy: tenancy.clone(), about, names: vec![own.clone()] });
-        let (Some(QueryResult::Services(names)), Some(QueryResult::ConfigEntries(found))) =
-            (names.as_deref(), found.as_deref())
-        else {
-            return;
+        let intentions = match found.as_deref() {
+            Some(QueryResult::ConfigEntries(found)) => Some(Intentions::new(found)),
+            _ => None,
         };
-        let intentions = Intentions::new(found);
+        let (source, default) = ((tenancy, own.as_str()), self.clusters.around.default_allow);
+        let is_allowed =
+            |name: &str| intentions.as_ref().is_some_and(|all| all.allow(source, (tenancy, name), default));
+        let names = services_of(inputs, tenancy, is_allowed);
+        let (Some(names), Some(intentions)) = (names, intentions) else { return };
         let explicit = |of: &Tenancy, name: &Str| {
             proxy
                 .upstreams
@@ -85,15 +88,10 @@ impl Upstreams<'_> {
         };
         let (mut chains, mut children, mut direct) = (Vec::new(), Vec::new(), BTreeSet::new());
         let mut by_port = Vec::new();
-        let (source, default) = ((tenancy, own.as_str()), self.clusters.around.default_allow);
-        let services = names.keys().filter(|name| *name != SERVER_SERVICE);
-        let near = services
-            .filter(|name| intentions.allow(source, (tenancy, name), default))
-            .map(|name| (tenancy, name));
+        let near = names.iter().map(|name| (tenancy, name));
         let far = intentions.allowed_elsewhere(inputs, source);
         for (of, name) in near.chain(far.iter().map(|(of, name)| (of, name))) {
             let query = Query::Chain { tenancy: of.clone(), service: ServiceName::from(name.clone()) };
-            let has_cluster_ip = |answer: &QueryResult| matches!(answer, QueryResult::Chain(parts) if parts.addresses.as_ref().is_some_and(|a| !a.manual.is_empty()));
             // Explicit upstreams have no virtual address here, nor has the own service outside Kubernetes, but their instances can be
             // dialed by IP.
             let is_own = of == tenancy && fold(name) == fold(own);

@@ -7,13 +7,44 @@ use std::{
     sync::Arc,
 };
 use types::{
-    Str, Tenancy,
-    entry::ConfigEntry,
+    ServiceName, Str, Tenancy,
+    entry::{ConfigEntry, EntryKind},
     names::{ANY, SERVER_SERVICE, fold},
     query::{Query, QueryResult},
 };
 
 type Source<'a> = (&'a Tenancy, &'a str);
+
+/// Whether the answer to a [`Query::Chain`] has a cluster IP of Kubernetes.
+pub(super) fn has_cluster_ip(answer: &QueryResult) -> bool {
+    matches!(answer, QueryResult::Chain(parts) if parts.addresses.as_ref().is_some_and(|a| !a.manual.is_empty()))
+}
+
+/// The allowed services of a namespace: those in the catalog, and those that are only a router with a cluster IP.
+pub(super) fn services_of(
+    inputs: &Inputs<'_>,
+    owner: &Tenancy,
+    is_allowed: impl Fn(&str) -> bool,
+) -> Option<Vec<Str>> {
+    let listed = inputs.read(Query::Services { tenancy: owner.clone(), peer: Default::default() });
+    let routers = inputs.entries(owner, EntryKind::ServiceRouter);
+    let QueryResult::Services(listed) = listed.as_deref()? else { return None };
+    let mut names: Vec<Str> =
+        listed.keys().filter(|name| *name != SERVER_SERVICE && is_allowed(name)).cloned().collect();
+    if let Some(QueryResult::ConfigEntries(routers)) = routers.as_deref() {
+        let known: BTreeSet<Str> = names.iter().map(|name| fold(name)).collect();
+        for router in
+            routers.iter().filter(|router| !known.contains(&fold(&router.name)) && is_allowed(&router.name))
+        {
+            let query =
+                Query::Chain { tenancy: owner.clone(), service: ServiceName::from(router.name.clone()) };
+            if inputs.read(query).as_deref().is_some_and(has_cluster_ip) {
+                names.push(router.name.clone());
+            }
+        }
+    }
+    Some(names)
+}
 
 /// The intentions of one source, by destination.
 #[derive(Default)]
@@ -50,13 +81,48 @@ impl<'a> Intentions<'a> {
             }
         }
         for owner in namespaces.into_iter().filter(|owner| owner != source.0 && allowed(owner, ANY)) {
-            let listed = inputs.read(Query::Services { tenancy: owner.clone(), peer: Default::default() });
-            let Some(QueryResult::Services(names)) = listed.as_deref() else { continue };
-            for name in names.keys().filter(|name| *name != SERVER_SERVICE && allowed(&owner, name)) {
-                services.insert((owner.clone(), fold(name)), name.clone());
+            for name in services_of(inputs, &owner, |name| allowed(&owner, name)).unwrap_or_default() {
+                services.insert((owner.clone(), fold(&name)), name);
             }
         }
         let elsewhere = services.into_iter().filter(|((owner, _), _)| owner != source.0);
         elsewhere.map(|((owner, _), name)| (owner, name)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::input::{Answer, Input, InputSource};
+    use types::query::{ChainParts, VirtualAddresses};
+
+    /// Has `web` in the catalog, and four routers, of which all but `plain` have a cluster IP.
+    struct Servers;
+
+    impl InputSource for Servers {
+        fn get(&self, input: &Input) -> Option<Answer> {
+            let Input::Read { query, .. } = input else { return None };
+            let router = |name: &str| Arc::new(ConfigEntry::new(EntryKind::ServiceRouter, name));
+            Some(Answer::Read(Arc::new(match query {
+                Query::Services { .. } => QueryResult::Services([("web".into(), Vec::new())].into()),
+                Query::ConfigEntries { .. } => {
+                    QueryResult::ConfigEntries(["WEB", "all", "denied", "plain"].map(router).into())
+                }
+                Query::Chain { service, .. } => {
+                    let manual = Vec::from_iter((service.as_str() != "plain").then(|| Str::new("10.96.0.1")));
+                    let addresses = Some(VirtualAddresses { own: "240.0.0.1".into(), manual });
+                    QueryResult::Chain(
+                        ChainParts { entries: Vec::new(), trust_domain: Str::default(), addresses }.into(),
+                    )
+                }
+                _ => return None,
+            })))
+        }
+    }
+
+    #[test]
+    fn a_router_without_instances_is_called_if_it_has_a_cluster_ip() {
+        let found = services_of(&Inputs::new(&Servers, None), &Tenancy::default(), |name| name != "denied");
+        assert_eq!(found.unwrap(), ["web", "all"]);
     }
 }
