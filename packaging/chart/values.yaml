@@ -452,6 +452,11 @@ connectInject:
   apiGateway:
     # The Gateway API controller. It needs access to Secrets and Deployments in all namespaces; turn it off to withhold that.
     enabled: true
+    # HTTPRoutes and GRPCRoutes whose parent is a Service. They name no controller, so this also applies those written for another mesh.
+    meshRoutes:
+      enabled: false
+      # Also those outside the Service's namespace. Any namespace can then add routes for its own callers to any service's router.
+      consumerRoutes: false
     # GatewayClass `consul`, which the controller creates once the Gateway API's CRDs are installed.
     managedGatewayClass:
       serviceType: LoadBalancer

@@ -7,9 +7,10 @@ mod reconcile;
 
 use crate::{component::Context, registration::cluster_id, watch_cache::Update};
 use anyhow::{Result, anyhow};
+use api_client::Path;
 use cluster::Cluster;
 use futures_util::StreamExt as _;
-use k8s_core::gateway_api::{Concern, Kind, Release, Snapshot};
+use k8s_core::gateway_api::{Concern, Kind, MeshRoutes, Release, Snapshot};
 use serde::de::IgnoredAny;
 use std::{convert::Infallible, time::Duration};
 use tokio::{
@@ -50,10 +51,13 @@ async fn serve(context: &Context) -> Result<()> {
     if is_active {
         tracing::info!("serving the Gateway API");
     }
-    // The query must be polled during a reconciliation too: it can hold the client's login lock, which every request needs.
+    let mesh_routes: MeshRoutes = context.install.section(MeshRoutes::SECTION).map_err(|e| anyhow!(e))?;
+    // The queries must be polled during a reconciliation too: they can hold the client's login lock, which every request needs.
     let entries_changed = Notify::new();
     tokio::select! {
-        never = follow_entries(context, &entries_changed), if is_active => match never {},
+        // The index of this list also covers routes, certificates and service protocols.
+        never = follow_entries(context, "api-gateway", &entries_changed), if is_active => match never {},
+        never = follow_entries(context, "service-router", &entries_changed), if is_active && mesh_routes.enabled => match never {},
         outcome = reconcile_changes(context, &cluster, &entries_changed) => outcome,
     }
 }
@@ -117,12 +121,12 @@ async fn reconcile_changes(context: &Context, cluster: &Cluster, entries_changed
     }
 }
 
-/// Notifies when gateway entries change. The index of this list also covers routes, certificates and service protocols.
-async fn follow_entries(context: &Context, changed: &Notify) -> Infallible {
+/// Notifies when the entries of a kind change.
+async fn follow_entries(context: &Context, kind: &str, changed: &Notify) -> Infallible {
     let (query, mut index) = ([("ns", "*".to_owned())], 0);
     loop {
         sleep(DEBOUNCE).await;
-        match context.consul.wait::<IgnoredAny>("/v1/config/api-gateway", &query, index).await {
+        match context.consul.wait::<IgnoredAny>(Path::of("/v1/config/", kind), &query, index).await {
             Ok((_, latest)) if latest == index => {}
             Ok((_, latest)) => {
                 index = latest;

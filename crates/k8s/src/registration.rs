@@ -4,12 +4,16 @@
 mod ca_bundle;
 mod catalog;
 pub(crate) mod events;
+mod routers;
 mod tokens;
 mod watches;
 
 use crate::component::Context;
 use anyhow::{Result, anyhow};
-use k8s_core::registration::{Cluster, Refusals, Settings};
+use k8s_core::{
+    gateway_api::{MeshRoutes, owner},
+    registration::{Cluster, Refusals, Routers, Settings},
+};
 use k8s_openapi::api::core::v1::Namespace;
 use kube::Api;
 use parking_lot::Mutex;
@@ -36,6 +40,8 @@ impl Drop for ClearOnDrop<'_> {
 /// What the parts of the controller share.
 struct State {
     cluster: Mutex<Cluster>,
+    /// `None` until they have been listed.
+    routers: Mutex<Option<Routers>>,
     /// The watches that have not completed their first list.
     listing: watch::Sender<usize>,
     /// The cluster has changed.
@@ -55,16 +61,25 @@ impl State {
 /// Runs until it is dropped. Fails only on invalid settings.
 pub(crate) async fn run(context: &Context, refused: &Refused) -> Result<()> {
     let _clear = ClearOnDrop(refused);
-    let settings = Settings::new(&context.install, &cluster_id(context).await).map_err(|e| anyhow!(e))?;
+    let cluster_id = cluster_id(context).await;
+    let settings = Settings::new(&context.install, &cluster_id).map_err(|e| anyhow!(e))?;
+    let mesh_routes: MeshRoutes = context.install.section(MeshRoutes::SECTION).map_err(|e| anyhow!(e))?;
     let checks_accounts = settings.checks_accounts();
     let state = State {
         cluster: Mutex::new(Cluster::new(settings)),
+        routers: Mutex::new((!mesh_routes.enabled).then(Routers::default)),
         listing: watch::Sender::new(watches::COUNT),
         changed: Notify::new(),
         pod_ended: Notify::new(),
     };
     let (notices, queued) = mpsc::channel(EVENTS_MAX);
+    let follow_routers = async {
+        if mesh_routes.enabled {
+            routers::run(context, &state, &owner(&context.install, &cluster_id)).await;
+        }
+    };
     tokio::join!(
+        follow_routers,
         watches::run(context, &state, checks_accounts),
         catalog::run(context, &state, notices, refused),
         tokens::run(context, &state),

@@ -21,8 +21,10 @@ mod namespaces;
 mod order;
 mod policies;
 mod route_entries;
+mod router;
 mod routes;
 mod rules;
+mod service_routes;
 mod snapshot;
 mod sources;
 mod status;
@@ -31,8 +33,9 @@ mod tests;
 mod workload;
 
 pub use changes::{Change, OWNER_META};
-pub use class::{CONTROLLER, Release};
+pub use class::{CONTROLLER, MeshRoutes, Release, owner};
 pub use endpoints::{Concern, Endpoints, Followed, PodSummary, Slice};
+pub use service_routes::CLUSTER_IP_META;
 pub use snapshot::{ENTRY_KINDS, EntryKey, Key, Kind, MANAGED_LABEL, MeshName, Snapshot, Target};
 
 use changes::Desired;

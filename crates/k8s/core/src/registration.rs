@@ -24,5 +24,5 @@ pub use cluster::{Cluster, KubeNode, KubePod, KubeService, Settings};
 pub use ledger::{CatalogCheck, CatalogInstance, Change, Ledger, Refusals, Snapshot, batches, transaction};
 pub use rows::{CHECK_TYPE, CLUSTER_META, Notice, Registration, virtual_node};
 pub use tokens::{LoginToken, TokenOwner};
-pub use virtual_ips::VirtualIps;
+pub use virtual_ips::{Routers, VirtualIps};
 pub use workload::{PodRef, Workload, is_service_name};

@@ -3,7 +3,7 @@
 use crate::consul::Consul;
 use anyhow::{Context as _, Result};
 use api_client::Path;
-use k8s_core::gateway_api::MeshName;
+use k8s_core::gateway_api::{MeshName, OWNER_META};
 use serde::{Deserialize, de::IgnoredAny};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,6 +26,7 @@ struct Named {
     name: String,
     namespace: Option<String>,
     services: Option<Vec<Self>>,
+    meta: Option<BTreeMap<String, IgnoredAny>>,
 }
 
 impl Named {
@@ -56,6 +57,12 @@ impl MeshNames {
             let list =
                 consul.get::<Vec<Named>>(Path::of("/v1/config/", kind), &[("ns", "*".to_owned())]).await;
             for entry in list.with_context(|| format!("listing {kind} entries"))?.unwrap_or_default() {
+                // The router of a Service's routes follows from these answers, so it must not decide them.
+                if kind == "service-router"
+                    && entry.meta.as_ref().is_some_and(|meta| meta.contains_key(OWNER_META))
+                {
+                    continue;
+                }
                 let linked = entry.services.iter().flatten().filter(|_| kind == LINKING);
                 configured.extend(linked.map(|service| service.mesh_name(entry.namespace.as_deref())));
                 configured.insert(entry.mesh_name(None));

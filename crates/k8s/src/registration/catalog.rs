@@ -232,6 +232,9 @@ impl Writer<'_> {
     }
 
     async fn assign_virtual_ips(&mut self) -> Result<()> {
+        // While they are unknown, a plan could take an address from a router.
+        let Some(routers) = self.state.routers.lock().clone() else { return Ok(()) };
+        self.virtual_ips.set_routers(routers);
         let planned = self.virtual_ips.plan(&self.state.cluster.lock(), &self.ledger);
         let consul = &self.context.consul;
         let mut writes = stream::iter(planned)

@@ -66,7 +66,12 @@ impl<'a> Backends<'a> {
     }
 
     /// The object that a reference of `route` names.
-    pub(super) fn find(&self, route: &Key, reference: &Value) -> Result<(Key, &'a Value), Problem> {
+    pub(super) fn find(
+        &self,
+        route: &Key,
+        reference: &Value,
+        needs_grant: bool,
+    ) -> Result<(Key, &'a Value), Problem> {
         let kinds = [Kind::Service, Kind::MeshService];
         let Some(kind) = kinds.into_iter().find(|kind| kind.is_named_by(reference, Kind::Service)) else {
             let message =
@@ -74,11 +79,28 @@ impl<'a> Backends<'a> {
             return Err(Problem::new("InvalidKind", message));
         };
         let key = route.target(kind, reference);
-        self.snapshot.require_grant(route, &key)?;
+        if needs_grant {
+            self.snapshot.require_grant(route, &key)?;
+        }
         match self.snapshot.objects.get(&key) {
             Some(object) => Ok((key, object)),
             None => Err(Problem::new("BackendNotFound", format!("{key} does not exist"))),
         }
+    }
+
+    /// The item of `Services` for a backend of a router, which reaches only the default ports of mesh services.
+    pub(super) fn resolve_for_sidecars(
+        &mut self,
+        route: Kind,
+        (key, object): (&Key, &Value),
+        number: &Value,
+    ) -> Result<Value, Problem> {
+        let message = match self.resolve(route, (key, object), number)? {
+            Backend::Mesh(service) if service["Port"].is_null() => return Ok(service),
+            Backend::Mesh(_) => format!("port {number} of {key} is not the default port of its mesh service"),
+            Backend::External(..) => format!("{key} is not in the mesh"),
+        };
+        Err(Problem::new("BackendNotFound", message))
     }
 
     /// Where a kind of route sends what is for a port of a Service or MeshService.

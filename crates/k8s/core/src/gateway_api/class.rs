@@ -22,6 +22,26 @@ pub(super) const RELEASE_ANNOTATION: &str = "gateway.consul.hashicorp.com/releas
 const MANAGED_CLASS: &str = "consul";
 const MANAGED_CONFIG: &str = "consul-api-gateway";
 
+/// The chart's settings for routes whose parent is a Service.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct MeshRoutes {
+    /// Whether the release serves them.
+    pub enabled: bool,
+    /// Whether it also serves those outside the Service's namespace.
+    pub consumer_routes: bool,
+}
+
+impl MeshRoutes {
+    /// The path of the chart value.
+    pub const SECTION: &str = "connectInject.apiGateway.meshRoutes";
+}
+
+/// The value of [`OWNER_META`] in the entries of a release.
+pub fn owner(install: &Install, cluster: &str) -> String {
+    format!("{cluster}/{}/{}", install.namespace, install.release)
+}
+
 /// What the translation needs to know about the Helm release.
 #[derive(Debug)]
 pub struct Release {
@@ -36,6 +56,7 @@ pub struct Release {
     /// The ConfigMap with the servers' CA bundle. The pod template has no certificate, so a new CA replaces no pod.
     pub(super) ca_bundle: Option<String>,
     pub(super) mesh_namespaces: MeshNamespaces,
+    pub(super) mesh_routes: MeshRoutes,
     /// The `spec` of the managed GatewayClassConfig.
     managed_config: Value,
 }
@@ -93,7 +114,7 @@ impl Release {
         let name = format!("{}/{}", install.namespace, install.release);
         let ca_bundle = install.servers.ca_path().map(|_| install.ca_bundle_name());
         Ok(Self {
-            owner: format!("{cluster}/{name}"),
+            owner: owner(install, cluster),
             name,
             partition: install.partition.clone(),
             namespaces: install.namespaces.clone(),
@@ -111,6 +132,7 @@ impl Release {
             },
             ca_bundle,
             mesh_namespaces: install.section("connectInject")?,
+            mesh_routes: install.section(MeshRoutes::SECTION)?,
             managed_config,
         })
     }

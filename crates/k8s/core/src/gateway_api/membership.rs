@@ -5,7 +5,7 @@
 use super::{
     class::Release,
     endpoints::{Concern, Endpoint, Followed, PodSummary, Slice, is_routable, parse_address},
-    snapshot::{EntryKey, Key, Kind, MeshName, Snapshot, items, text},
+    snapshot::{EntryKey, Key, Kind, MeshName, ROUTER_KIND, Snapshot, items, text},
 };
 use serde_json::Value;
 use std::{
@@ -91,18 +91,34 @@ impl<'a> Membership<'a> {
         in_mesh
     }
 
+    /// Stricter than [`Self::is_in_mesh`]: a Service with only other pods just shares its name with a mesh service.
+    pub(super) fn is_called_through_mesh(&mut self, service: &Key) -> bool {
+        self.is_in_mesh(service) && (self.has_mesh_pod(service) || !self.has_endpoints(service))
+    }
+
+    fn has_mesh_pod(&self, service: &Key) -> bool {
+        let mut pods =
+            self.endpoints(service).into_iter().flat_map(|(_, endpoint)| self.pods_at(endpoint.address));
+        pods.any(|pod| pod.is_member || self.injects(&pod.namespace, pod.wants_sidecar))
+    }
+
+    fn has_endpoints(&self, service: &Key) -> bool {
+        self.endpoints(service).iter().any(|(_, endpoint)| self.is_identified(endpoint))
+    }
+
     fn decide(&mut self, service: &Key) -> bool {
-        let (endpoints, name) = (self.endpoints(service), self.mesh_name(service));
-        let has_mesh_pod = endpoints
-            .iter()
-            .flat_map(|(_, endpoint)| self.pods_at(endpoint.address))
-            .any(|pod| pod.is_member || self.injects(&pod.namespace, pod.wants_sidecar));
         // Without endpoints, a backend stays in the mesh, and a new one is expected where its pods would be.
-        let is_expected = !endpoints.iter().any(|(_, endpoint)| self.is_identified(endpoint))
-            && (self.stored.contains_key(&name) || self.injects(&service.namespace, None));
-        if self.snapshot.endpoints.is_none() || has_mesh_pod || is_expected {
-            return true;
-        }
+        let is_expected = !self.has_endpoints(service)
+            && (self.stored.contains_key(&self.mesh_name(service)) || self.injects(&service.namespace, None));
+        self.snapshot.endpoints.is_none()
+            || self.has_mesh_pod(service)
+            || is_expected
+            || self.is_named(service)
+    }
+
+    /// Whether the mesh has an instance or somebody else's entry with the Service's name.
+    pub(super) fn is_named(&mut self, service: &Key) -> bool {
+        let name = self.mesh_name(service);
         self.snapshot.mesh_names.get(&name).copied().unwrap_or_else(|| {
             self.unread.insert(name);
             true
@@ -127,7 +143,7 @@ impl<'a> Membership<'a> {
     /// The `Port` that selects `port` of a Service in the mesh. `None` if that leads to the default port.
     pub(super) fn mesh_port(&self, key: &Key, service: &Value, port: &Value) -> Option<u64> {
         let (number, endpoints) = (port["port"].as_u64()?, self.endpoints(key));
-        if !endpoints.iter().any(|(_, endpoint)| self.is_identified(endpoint)) {
+        if !self.has_endpoints(key) {
             return self.stored.get(&self.mesh_name(key))?.get(&number).copied();
         }
         endpoints.into_iter().find_map(|(slice, endpoint)| {
@@ -144,12 +160,17 @@ fn cluster_ips(service: &Value) -> impl Iterator<Item = IpAddr> {
     items(&service["spec"]["clusterIPs"]).iter().filter_map(|address| parse_address(text(address)))
 }
 
-/// The services and mirrors of a stored route that are in the mesh, each with its `Port`.
+/// The services and mirrors of a stored route that are in the mesh, each with its `Port`. A router's own service counts too.
 fn mesh_services(key: &EntryKey, entry: &Value) -> Vec<(MeshName, Option<u64>)> {
     let rules = items(&entry["Rules"]);
     let services = rules.iter().chain([entry]).flat_map(|part| items(&part["Services"]));
     let mirrors = rules.iter().flat_map(|rule| items(&rule["Filters"]["Mirrors"]));
     let named = services.map(|to| (&to["Name"], to)).chain(mirrors.map(|to| (&to["Service"], to)));
+    let destinations = items(&entry["Routes"]).iter().map(|route| &route["Destination"]);
+    let routed =
+        destinations.flat_map(|to| items(&to["Splits"]).iter().chain(items(&to["Mirrors"])).chain([to]));
+    let own = (key.kind == ROUTER_KIND).then(|| (&entry["Name"], entry));
+    let named = named.chain(routed.map(|to| (&to["Service"], to))).chain(own);
     let in_mesh =
         named.filter(|(name, _)| !items(&entry["ExternalServices"]).iter().any(|e| e["Name"] == **name));
     let one = |(name, to): (&Value, &Value)| {

@@ -9,7 +9,8 @@ use super::{
     listener_sets,
     listeners::Listener,
     route_entries::TcpRoutes,
-    rules::{self, Rules},
+    rules::{self, Callers, Rules},
+    service_routes,
     snapshot::{Key, Kind, Snapshot, items, text},
     status::{Condition, Problem, Statuses},
 };
@@ -30,6 +31,7 @@ pub(super) fn attach(
     statuses: &mut Statuses<'_>,
 ) {
     let (snapshot, mut tcp_routes) = (desired.snapshot, TcpRoutes::new());
+    let mut of_services = service_routes::attach(desired);
     for (key, object) in [Kind::HTTPRoute, Kind::GRPCRoute, Kind::TCPRoute, Kind::TLSRoute]
         .into_iter()
         .flat_map(|kind| snapshot.by_age(kind))
@@ -41,10 +43,10 @@ pub(super) fn attach(
                 references.entry(gateway).or_default().push(reference);
             }
         }
-        let mut conditions = Vec::new();
+        let mut conditions = of_services.remove(key).unwrap_or_default();
         if !references.is_empty() {
             let hostnames = items(&object["spec"]["hostnames"]).iter().map(text).collect();
-            let rules = rules::translate(&mut desired.backends, key, object);
+            let rules = rules::translate(&mut desired.backends, key, object, Callers::Gateway);
             let route = Route { key, object, hostnames, rules };
             for (gateway, references) in references {
                 if let Some(gateway) = gateways.get_mut(&gateway) {
@@ -55,7 +57,9 @@ pub(super) fn attach(
         let is_foreign = |item: &Value| {
             let gateway = parent(&item["parentRef"]).and_then(|gateway| snapshot.objects.get(&gateway));
             let class = gateway.and_then(|gateway| classes.get(text(&gateway["spec"]["gatewayClassName"])));
-            item["controllerName"] != CONTROLLER || matches!(class, Some(Class::OfAnotherRelease))
+            item["controllerName"] != CONTROLLER
+                || matches!(class, Some(Class::OfAnotherRelease))
+                || service_routes::is_foreign(desired.release, key, &item["parentRef"])
         };
         // Items keep their places. Controllers that each move their own to the end would never stop writing.
         let mut parents = items(&object["status"]["parents"]).to_vec();

@@ -12,7 +12,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use types::entry::HttpMatch;
 
 /// The external service that takes the share of invalid backends. All others have dots in their names.
-const INVALID: &str = "invalid_backend";
+pub(super) const INVALID: &str = "invalid_backend";
+
+/// Whose proxies apply a route.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Callers {
+    Gateway,
+    /// All sidecars that call a Service in the route's namespace.
+    All,
+    /// The sidecars in the route's namespace that call a Service in another.
+    OwnNamespace,
+}
 
 /// The rules of a route in the shape of an `http-route` entry, independent of any Gateway.
 #[derive(Default)]
@@ -46,12 +56,13 @@ pub(super) struct Translator<'a, 'b> {
     backends: &'a mut Backends<'b>,
     pub(super) snapshot: &'a Snapshot,
     pub(super) route: &'a Key,
+    callers: Callers,
     out: Rules,
 }
 
-pub(super) fn translate(backends: &mut Backends<'_>, key: &Key, route: &Value) -> Rules {
+pub(super) fn translate(backends: &mut Backends<'_>, key: &Key, route: &Value, callers: Callers) -> Rules {
     let snapshot = backends.snapshot;
-    let mut translator = Translator { backends, snapshot, route: key, out: Rules::default() };
+    let mut translator = Translator { backends, snapshot, route: key, callers, out: Rules::default() };
     let (mut rules, mut rejected) = (Vec::new(), None);
     let specs = items(&route["spec"]["rules"]);
     for (i, spec) in specs.iter().enumerate() {
@@ -78,15 +89,16 @@ pub(super) fn translate(backends: &mut Backends<'_>, key: &Key, route: &Value) -
     out
 }
 
-/// Makes the gateway answer the requests of a rule that has no valid backend.
+/// The status for requests that have no valid backend. For 503, gRPC clients get the status `UNAVAILABLE`.
+pub(super) fn failure_status(route: Kind) -> u32 {
+    if route == Kind::GRPCRoute { 503 } else { 500 }
+}
+
+/// Makes the proxy answer the requests of a rule that has no valid backend.
 fn fail_without_backend(route: Kind, rule: &mut Value) {
-    let status = match route {
-        Kind::HTTPRoute => 500,
-        // Clients get the gRPC status `UNAVAILABLE`.
-        Kind::GRPCRoute => 503,
-        _ => return,
-    };
-    if items(&rule["Services"]).is_empty() && !filters::responds(rule) {
+    let is_http = matches!(route, Kind::HTTPRoute | Kind::GRPCRoute);
+    if is_http && items(&rule["Services"]).is_empty() && !filters::responds(rule) {
+        let status = failure_status(route);
         *rule = json!({ "Matches": rule["Matches"], "Filters": { "directResponse": { "status": status } } });
     }
 }
@@ -159,6 +171,11 @@ impl<'a> Translator<'a, '_> {
             filters.rank(&mut translated.original);
             for matched in translated.expanded {
                 let mut entry = filters.rule(spec, matched)?;
+                if self.callers != Callers::Gateway && filters::guards(&entry) {
+                    return Err(
+                        "only a Gateway applies jwt and access; guard a Service with intentions".to_owned()
+                    );
+                }
                 entry["Services"] = json!(services);
                 rules.push(Rule { entry, ranked: translated.original.clone() });
             }
@@ -215,7 +232,15 @@ impl<'a> Translator<'a, '_> {
     }
 
     fn service(&mut self, reference: &Value) -> Result<Value, Problem> {
-        let (key, object) = self.backends.find(self.route, reference)?;
+        // A route that moves only the calls of its own namespace gives them nothing that they could not dial.
+        let needs_grant = self.callers != Callers::OwnNamespace;
+        let (key, object) = self.backends.find(self.route, reference, needs_grant)?;
+        if self.callers != Callers::Gateway {
+            let service =
+                self.backends.resolve_for_sidecars(self.route.kind, (&key, object), &reference["port"])?;
+            self.out.services.extend((key.kind == Kind::Service).then_some(key));
+            return Ok(service);
+        }
         let backend = self.backends.resolve(self.route.kind, (&key, object), &reference["port"]);
         self.out.services.insert(key);
         Ok(match backend? {

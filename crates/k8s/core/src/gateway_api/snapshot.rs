@@ -14,9 +14,10 @@ pub(super) const CONSUL_GROUP: &str = "consul.hashicorp.com";
 pub(super) const CA_KEY: &str = "ca.crt";
 /// The label, with the value `true`, on every object that the controller creates.
 pub const MANAGED_LABEL: &str = "gateway.consul.hashicorp.com/managed";
+pub(super) const ROUTER_KIND: &str = "service-router";
 /// The kinds of config entries that the controller writes, each before those that refer to it.
-pub const ENTRY_KINDS: [&str; 5] =
-    ["service-defaults", "file-system-certificate", "api-gateway", "http-route", "tcp-route"];
+pub const ENTRY_KINDS: [&str; 6] =
+    ["service-defaults", "file-system-certificate", "api-gateway", "http-route", "tcp-route", ROUTER_KIND];
 
 /// A kind of Kubernetes object. Objects are written in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -268,7 +269,7 @@ impl Snapshot {
             let ports = Value::from_iter(items(&spec["ports"]).iter().map(port));
             return without_nulls(json!({
                 "metadata": { "name": metadata["name"], "namespace": metadata["namespace"] },
-                "spec": { "type": spec["type"], "clusterIPs": spec["clusterIPs"], "ports": ports },
+                "spec": { "type": spec["type"], "clusterIPs": spec["clusterIPs"], "selector": spec["selector"], "ports": ports },
             }));
         }
         if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {

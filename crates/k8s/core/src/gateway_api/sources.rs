@@ -8,7 +8,8 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// The kinds without which an entry would not be written.
-const REQUIRED: [Kind; 7] = [
+const REQUIRED: [Kind; 8] = [
+    Kind::Service,
     Kind::GatewayClassConfig,
     Kind::GatewayClass,
     Kind::Gateway,
@@ -54,6 +55,9 @@ impl<'a> Sources<'a> {
         if !self.snapshot.served.contains(&kind) {
             return true;
         }
+        if kind == Kind::Service {
+            return false;
+        }
         let Some(crd) = self.snapshot.crds.get(&kind) else {
             self.unread.insert(kind);
             return true;
@@ -63,6 +67,12 @@ impl<'a> Sources<'a> {
 
     fn is_missing(&self, key: &Key) -> bool {
         self.snapshot.objects.get(key).is_none_or(is_terminating)
+    }
+
+    /// Whether the entry's recorded object of a kind was deleted with its CRD.
+    pub(super) fn has_lost(&mut self, entry: &Value, kind: Kind) -> bool {
+        recorded(entry, kind)
+            .is_some_and(|(key, created)| self.is_missing(&key) && self.is_lost(kind, Some(created)))
     }
 
     /// Whether an entry that is no longer wanted stays: one of its objects was deleted with its CRD, and none by itself.

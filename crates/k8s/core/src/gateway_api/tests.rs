@@ -4,6 +4,7 @@ mod listener_sets;
 mod listeners;
 mod policies;
 mod rules;
+mod service_routes;
 
 use super::{snapshot::items, *};
 use crate::{

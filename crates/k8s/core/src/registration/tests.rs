@@ -529,6 +529,37 @@ fn a_cluster_ip_stays_assigned_until_its_service_is_deleted() {
     assert_eq!(writes(&mut cluster), [(Str::new("web"), 0)]);
 }
 
+#[test]
+fn a_router_has_the_cluster_ip_of_its_service_while_both_exist() {
+    let (mut cluster, mut ledger, mut catalog) = (cluster(&install()), Ledger::default(), Catalog::default());
+    let mut virtual_ips = VirtualIps::default();
+    let mut writes = |cluster: &mut Cluster, router: Option<(&str, u64)>| {
+        let entries = Vec::from_iter(router.map(|(owner, created)| {
+            let meta = json!({ "k8s-gateway-controller": owner, "k8s-cluster-ip": "10.2.0.1" });
+            json!({ "Name": "web", "Meta": meta, "CreateIndex": created })
+        }));
+        catalog.sync(cluster, &mut ledger);
+        virtual_ips.set_routers(Routers::of(&entries, "own"));
+        let planned = virtual_ips.plan(cluster, &ledger);
+        planned.iter().for_each(|(service, ips)| virtual_ips.confirm(service.clone(), ips.clone()));
+        planned.into_iter().map(|((_, name), ips)| format!("{name} {}", ips.len())).collect::<Vec<_>>()
+    };
+    set_service(&mut cluster, &service("web", "ClusterIP", "10.2.0.1"));
+    set_pod(
+        &mut cluster,
+        &pod("p", json!({ "transparent-proxy-status": "enabled", "connect-service": "v1" })),
+    );
+    assert_eq!(writes(&mut cluster, Some(("other", 1))), ["v1 1"]);
+    assert_eq!(writes(&mut cluster, Some(("own", 1))), ["v1 0", "web 1"]);
+    assert_eq!(writes(&mut cluster, Some(("own", 1))), [""; 0]);
+    assert_eq!(writes(&mut cluster, Some(("own", 2))), ["web 1"]);
+    cluster.set_pod("p", None);
+    assert_eq!(writes(&mut cluster, None), ["web 0"]);
+    assert_eq!(writes(&mut cluster, Some(("own", 3))), ["web 1"]);
+    cluster.set_service("web", None);
+    assert_eq!(writes(&mut cluster, Some(("own", 3))), ["web 0"]);
+}
+
 /// The virtual IPs of a redirected pod with these Services, and the reasons of its warnings.
 fn reach(annotations: Value, services: &[Value]) -> (Vec<Str>, Vec<&'static str>) {
     let (mut cluster, mut ledger, mut catalog) = (cluster(&install()), Ledger::default(), Catalog::default());

@@ -4,8 +4,10 @@ use super::{
     cluster::Cluster,
     ledger::{Ledger, Snapshot},
 };
+use crate::gateway_api::{CLUSTER_IP_META, OWNER_META};
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-use types::Str;
+use types::{Str, names::DEFAULT};
 
 /// A Consul namespace and a service name.
 pub(super) type Service = (Str, Str);
@@ -21,6 +23,8 @@ const ADDRESSES_MAX: usize = 8;
 pub(super) enum Rank {
     /// It is the pod's primary Service and has the name of the mesh service.
     Namesake,
+    /// Its routes are the router of the mesh service, which needs no pods.
+    Routed,
     Primary,
     Further,
 }
@@ -32,6 +36,25 @@ pub(super) struct Claim {
     pub(super) rank: Rank,
 }
 
+/// The routers that stand for Services, each with the Service's cluster IP and its own `CreateIndex`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Routers(BTreeMap<Service, (Str, u64)>);
+
+impl Routers {
+    /// Reads the `service-router` entries that the Gateway API controller of the release `owner` has written.
+    pub fn of(entries: &[Value], owner: &str) -> Self {
+        let read = |entry: &Value| {
+            let service =
+                (Str::new(entry["Namespace"].as_str().unwrap_or(DEFAULT)), Str::new(entry["Name"].as_str()?));
+            Some((
+                service,
+                (Str::new(entry["Meta"][CLUSTER_IP_META].as_str()?), entry["CreateIndex"].as_u64()?),
+            ))
+        };
+        Self(entries.iter().filter(|entry| entry["Meta"][OWNER_META] == owner).filter_map(read).collect())
+    }
+}
+
 /// The addresses that were assigned to each service.
 #[derive(Debug, Default)]
 pub struct VirtualIps {
@@ -40,6 +63,9 @@ pub struct VirtualIps {
     unconfirmed: BTreeSet<Service>,
     /// The addresses that were last claimed with [`Rank::Further`].
     further: BTreeSet<Str>,
+    routers: Routers,
+    /// The addresses that were assigned only because of a router, and are withdrawn with it.
+    routed: BTreeSet<Str>,
     /// Whether the assignments of the previous controller have been taken over.
     adopted: bool,
 }
@@ -76,6 +102,16 @@ impl VirtualIps {
         }
     }
 
+    /// Replaces the routers. The servers may have forgotten the assignment of one that was deleted and created again.
+    pub fn set_routers(&mut self, routers: Routers) {
+        for (service, router) in &routers.0 {
+            if self.assigned.contains_key(service) && self.routers.0.get(service) != Some(router) {
+                self.unconfirmed.insert(service.clone());
+            }
+        }
+        self.routers = routers;
+    }
+
     /// The services whose addresses must be written, with all their addresses.
     ///
     /// A Service's address goes to the mesh service of the same name, or else to the only mesh service among its pods. It stays
@@ -91,13 +127,19 @@ impl VirtualIps {
             }
         }
         let existing = cluster.cluster_ips();
+        for (service, (ip, _)) in self.routers.0.iter().filter(|(_, (ip, _))| existing.contains(ip)) {
+            claims.entry(ip).or_default().insert((Rank::Routed, &service.0, &service.1));
+            if !self.assigned.get(service).is_some_and(|ips| ips.contains(ip)) {
+                self.routed.insert(ip.clone());
+            }
+        }
         let mut ranked: BTreeMap<Service, Vec<(Rank, &Str)>> = BTreeMap::new();
         for (service, ips) in &self.assigned {
             // A Service that has stopped being an alias of a service with pods must not lead there any more.
             let is_kept = |ip: &&Str| {
-                existing.contains(ip)
-                    && !claims.contains_key(ip)
-                    && !(self.further.contains(*ip) && has_pods.contains(&(&service.0, &service.1)))
+                let is_withdrawn = self.routed.contains(*ip)
+                    || self.further.contains(*ip) && has_pods.contains(&(&service.0, &service.1));
+                existing.contains(ip) && !claims.contains_key(ip) && !is_withdrawn
             };
             ranked
                 .insert(service.clone(), ips.iter().filter(is_kept).map(|ip| (Rank::Further, ip)).collect());
@@ -113,7 +155,11 @@ impl VirtualIps {
         };
         let mut wanted: BTreeMap<Service, BTreeSet<Str>> = ranked.into_iter().map(closest).collect();
         self.further.retain(|ip| existing.contains(ip));
+        self.routed.retain(|ip| existing.contains(ip));
         for (ip, claimants) in claims {
+            if !matches!(claimants.first(), Some((Rank::Routed, ..))) {
+                self.routed.remove(ip);
+            }
             match claimants.first() {
                 Some((Rank::Further, ..)) => self.further.insert(ip.clone()),
                 _ => self.further.remove(ip),

@@ -17,7 +17,7 @@ impl World {
     }
 
     /// Replaces the slice of `edge/web`, whose ports have the targets 8080 and 8081.
-    fn slice(&mut self, endpoints: Value) {
+    pub(super) fn slice(&mut self, endpoints: Value) {
         let slice = json!({
             "metadata": { "namespace": "edge", "labels": { "kubernetes.io/service-name": "web" } },
             "addressType": "IPv4",
@@ -28,7 +28,7 @@ impl World {
         self.snapshot.endpoints.as_mut().unwrap().slices = vec![Arc::new(slice)];
     }
 
-    fn pod(&mut self, address: &str, annotations: &[(&str, &str)]) {
+    pub(super) fn pod(&mut self, address: &str, annotations: &[(&str, &str)]) {
         let annotations =
             Value::from_iter(annotations.iter().map(|(name, value)| (annotation(name), *value)));
         let pod = json!({
@@ -70,7 +70,7 @@ impl World {
     }
 }
 
-const INJECTED: (&str, &str) = ("connect-inject-status", "injected");
+pub(super) const INJECTED: (&str, &str) = ("connect-inject-status", "injected");
 
 fn to_port(port: u16) -> Value {
     json!([{ "backendRefs": [{ "name": "web", "port": port }] }])
@@ -80,7 +80,7 @@ fn manual(address: &str) -> Value {
     json!({ "addresses": [address] })
 }
 
-fn of_pod(address: &str) -> Value {
+pub(super) fn of_pod(address: &str) -> Value {
     json!({ "addresses": [address], "targetRef": { "kind": "Pod" } })
 }
 

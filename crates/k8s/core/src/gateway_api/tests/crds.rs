@@ -33,7 +33,7 @@ impl World {
         self.snapshot.objects.retain(|key, _| key.kind != kind);
     }
 
-    fn recreate_crd(&mut self, kind: Kind) {
+    pub(super) fn recreate_crd(&mut self, kind: Kind) {
         self.delete_all(kind);
         self.clock += 1;
         self.snapshot.crds.insert(kind, Crd::Installed { created: format!("{:04}", self.clock) });

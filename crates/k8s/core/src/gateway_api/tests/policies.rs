@@ -1,10 +1,10 @@
 use super::*;
 
-fn extension(kind: &str) -> Value {
+pub(super) fn extension(kind: &str) -> Value {
     json!({ "type": "ExtensionRef", "extensionRef": { "group": "consul.hashicorp.com", "kind": kind, "name": "f" } })
 }
 
-fn jwt() -> Value {
+pub(super) fn jwt() -> Value {
     json!({ "jwt": { "providers": [{ "name": "okta" }] } })
 }
 
