@@ -14,6 +14,8 @@ from pathlib import Path
 from harness import ROOT, Cluster, execute, expect
 
 MODULE = Path(__file__).resolve().with_name("conformance")
+# The backend of the mesh tests is Istio's. It has a module of its own, so that its dependencies do not change the suite's.
+ECHO = MODULE / "echo"
 OUT = ROOT / "target/conformance"
 API = "sigs.k8s.io/gateway-api"
 GROUP = "gateway.networking.k8s.io"
@@ -31,9 +33,9 @@ PLURALS = {
 
 
 @functools.cache
-def source(module: str = API) -> Path:
+def source(module: str = API, pinned_in: Path = MODULE) -> Path:
     """The directory of a Go module."""
-    return Path(json.loads(execute(["go", "mod", "download", "-json", module], os.environ, directory=MODULE).stdout)["Dir"])
+    return Path(json.loads(execute(["go", "mod", "download", "-json", module], os.environ, directory=pinned_in).stdout)["Dir"])
 
 
 def install_crds(cluster: Cluster, *kinds: str) -> None:
@@ -45,14 +47,15 @@ def install_crds(cluster: Cluster, *kinds: str) -> None:
         cluster.wait("default", f"crd/{PLURALS[kind]}.{GROUP}", "condition=Established")
 
 
-def build() -> None:
-    """Compiles the suite and its backend into `OUT`, without optimization, which would take longer than it saves."""
+def build(mesh: bool) -> None:
+    """Compiles the suite and a backend into `OUT`, without optimization, which would take longer than it saves."""
     source(f"{API}/conformance")
     flags = ("-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w")
-    for command in (
-        ("test", "-c", "-vet=off", *flags, "-o", f"{OUT}/suite", "."),
-        ("build", *flags, "-o", f"{OUT}/echo-basic", f"{API}/conformance/echo-basic"),
+    module, output, packages = (ECHO, "echo/", "tool") if mesh else (MODULE, "echo-basic", f"{API}/conformance/echo-basic")
+    for directory, command in (
+        (MODULE, ("test", "-c", "-vet=off", *flags, "-o", f"{OUT}/suite", ".")),
+        (module, ("build", *flags, "-o", f"{OUT}/{output}", packages)),
     ):
         # The first build takes longer than `execute` waits.
-        done = subprocess.run(["go", *command], cwd=MODULE, env=os.environ | {"CGO_ENABLED": "0"}, check=False)
+        done = subprocess.run(["go", *command], cwd=directory, env=os.environ | {"CGO_ENABLED": "0"}, check=False)
         expect(done.returncode == 0, f"go {command[0]} exited with {done.returncode}")

@@ -26,6 +26,7 @@ import walk_conformance
 import walk_federation
 import walk_lifecycle
 import walk_mesh
+import walk_mesh_conformance
 import walk_partition
 import walk_peering
 import walk_restart
@@ -72,11 +73,12 @@ WALKS: dict[str, Callable[[Release], None]] = {
 # The walk that needs --old-chart and --old-binaries.
 UPGRADE = "upgrade"
 
-# The walk that runs only by itself, because it takes as long as several others.
-CONFORMANCE = "conformance"
+# The walks that run only by themselves, because they build a Go test suite and leave their release installed.
+MESH_CONFORMANCE = "mesh-conformance"
+CONFORMANCE = {"conformance": walk_conformance, MESH_CONFORMANCE: walk_mesh_conformance}
 
 # The tests that install CRDs of the Gateway API.
-WITH_GATEWAY_API = {"ca", "gateway_api", "guides", CONFORMANCE}
+WITH_GATEWAY_API = {"ca", "gateway_api", "guides", *CONFORMANCE}
 
 # The exit status when the host cannot run the lab.
 UNSUPPORTED = 77
@@ -155,12 +157,12 @@ def arguments() -> argparse.Namespace:
         "--installed", metavar="NAMESPACE[/RELEASE]", help="run scenarios against this release in PRAETOR_TEST_LAB"
     )
     parser.add_argument("--load", action="store_true", help="only build the image and load it into PRAETOR_TEST_LAB")
-    parser.add_argument("--only", metavar="TEST,...", default="", help=f"the tests of {CONFORMANCE} to run, without a report")
-    parser.add_argument("--suite-flags", metavar="FLAGS", default="", help=f"more flags for the suite of {CONFORMANCE}")
+    parser.add_argument("--only", metavar="TEST,...", default="", help="the conformance tests to run, without a report")
+    parser.add_argument("--suite-flags", metavar="FLAGS", default="", help="more flags for the conformance suite")
     parser.add_argument(
         "names",
         nargs="*",
-        help=f"{', '.join((*QUICK, *WALKS, UPGRADE, CONFORMANCE))}, or scenarios as MODULE[.FUNCTION]; default: all but {CONFORMANCE}",
+        help=f"{', '.join((*QUICK, *WALKS, UPGRADE, *CONFORMANCE))}, or scenarios as MODULE[.FUNCTION]; default: all but conformance",
     )
     args = parser.parse_args()
     if (args.installed or args.load) and "PRAETOR_TEST_LAB" not in os.environ:
@@ -173,9 +175,9 @@ def arguments() -> argparse.Namespace:
         parser.error("the tests need --envoy")
     if (UPGRADE in args.names or args.old_chart or args.old_binaries) and not (args.old_chart and args.old_binaries):
         parser.error(f"the test {UPGRADE} needs --old-chart and --old-binaries")
-    if CONFORMANCE in args.names or args.only or args.suite_flags:
-        if args.names != [CONFORMANCE]:
-            parser.error(f"the test {CONFORMANCE} runs by itself, and only it takes --only and --suite-flags")
+    if CONFORMANCE.keys() & args.names or args.only or args.suite_flags:
+        if len(args.names) != 1 or args.names[0] not in CONFORMANCE:
+            parser.error(f"the tests {' and '.join(CONFORMANCE)} run by themselves, and only they take --only and --suite-flags")
         return args
     walks = [*WALKS, UPGRADE] if args.old_chart else list(WALKS)
     args.names = args.names or [*([] if args.installed else QUICK), *MODULES, *([] if args.quick or args.installed else walks)]
@@ -190,16 +192,16 @@ def arguments() -> argparse.Namespace:
 
 def conformance(args: argparse.Namespace, cluster: Cluster) -> None:
     """Runs the Gateway API's conformance suite, and leaves the release installed."""
-    release = Release(cluster)
+    release, walk = Release(cluster), CONFORMANCE[args.names[0]]
     if not args.installed:
-        walk_conformance.install(release)
-    walk_conformance.run(release, args.only.split(",") if args.only else [], shlex.split(args.suite_flags))
+        walk.install(release)
+    walk.run(release, args.only.split(",") if args.only else [], shlex.split(args.suite_flags))
 
 
 def run_tests(args: argparse.Namespace, cluster: Cluster) -> bool:
     """Runs the selected tests, and stops after a walk that fails, because it leaves its release behind."""
-    if CONFORMANCE in args.names:
-        return passes(CONFORMANCE, lambda: conformance(args, cluster))
+    if CONFORMANCE.keys() & args.names:
+        return passes(args.names[0], lambda: conformance(args, cluster))
     selected = (one for one in SCENARIOS if {one.name, one.name.partition(".")[0]} & set(args.names))
     scenarios = [one for one in selected if not (one.slow and args.quick)]
     if args.installed:
@@ -229,9 +231,9 @@ def main() -> int:
         return UNSUPPORTED
     if WITH_GATEWAY_API & {name.partition(".")[0] for name in args.names}:
         gateway_suite.source()
-    if CONFORMANCE in args.names:
+    if CONFORMANCE.keys() & args.names:
         with step("build the conformance suite"):
-            gateway_suite.build()
+            gateway_suite.build(MESH_CONFORMANCE in args.names)
     with contextlib.ExitStack() as stack:
         scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="praetor-k8s-")))
         binaries = args.binaries.resolve() if args.binaries else scratch / "release"

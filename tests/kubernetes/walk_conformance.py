@@ -6,6 +6,7 @@ import json
 import re
 import subprocess
 from collections.abc import Sequence
+from pathlib import Path
 
 from gateway_suite import API, MODULE, OUT, PLURALS, install_crds, source
 from harness import EXAMPLES, LAB, ROOT, Cluster, Json, Release, expect, step, until
@@ -65,11 +66,9 @@ def install(release: Release) -> None:
     until("the GatewayClass is accepted", is_accepted)
 
 
-def options(tests: Sequence[str]) -> Json:
-    """The suite's options. It reads the features from the status of the GatewayClass."""
+def options(tests: Sequence[str], report: Path) -> Json:
+    """The suite's options that do not depend on the profiles."""
     common = {
-        "gatewayClassName": CLASS,
-        "conformanceProfiles": PROFILES,
         "cleanupBaseResources": False,
         # Most tests wait for all gateways of their namespace, including those of other tests. Requests still run in parallel.
         "disableParallelTests": True,
@@ -80,14 +79,19 @@ def options(tests: Sequence[str]) -> Json:
     version = re.findall(r'(?m)^version = "(.*)"', (ROOT / "Cargo.toml").read_text())[0]
     # The suite refuses empty fields.
     project = {"organization": "Praetor", "project": "Praetor", "version": version, "url": "none", "contact": ["none"]}
-    return common | {"timeoutConfig": timeouts, "implementation": project, "reportOutputPath": str(REPORT)}
+    return common | {"timeoutConfig": timeouts, "implementation": project, "reportOutputPath": str(report)}
 
 
 def run(release: Release, tests: Sequence[str], flags: Sequence[str]) -> None:
-    """Runs the named tests. Without names, runs all and writes the report."""
+    """Runs the named tests. Without names, runs all and writes the report. The suite reads the features from the GatewayClass."""
+    run_suite(release, options(tests, REPORT) | {"gatewayClassName": CLASS, "conformanceProfiles": PROFILES}, tests, flags)
+
+
+def run_suite(release: Release, settings: Json, tests: Sequence[str], flags: Sequence[str]) -> None:
+    """Runs the suite with these options, and prints the result of each test."""
     cluster = release.cluster
     file = cluster.scratch / "conformance.json"
-    file.write_text(json.dumps(options(tests)))
+    file.write_text(json.dumps(settings))
     # In the format `test2json`, each result is printed at once.
     command = [f"{OUT}/suite", "-test.v=test2json", "-test.parallel=8", f"-conformance-options-file={file}", *flags]
     if tests:
