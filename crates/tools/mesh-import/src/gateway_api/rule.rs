@@ -4,11 +4,13 @@ use super::{Routes, referenced};
 use crate::{
     istio::{
         gateway_order::Specificity,
+        gateway_route::http_match,
         route::{Action, Backend, Route, matches_of, require_method},
     },
     names::regex_literal,
     object::{Field, Object},
 };
+use mesh::Precedence;
 use std::cmp::Reverse;
 use types::{
     Str,
@@ -18,14 +20,17 @@ use types::{
     },
 };
 
-/// The order in which matches apply. Regular expressions come after all prefixes but `/`.
+/// The order in which matches apply.
 pub(crate) fn precedence(route: &Route<'_>) -> Specificity {
-    let http = &route.http;
-    let path = http.path_exact.len().max(http.path_prefix.len().saturating_sub(1));
-    let is_regex = !http.path_regex.is_empty();
-    // `/a` as half of a prefix ranks with `/a/`, below a match that is exact.
-    let is_exact = !http.path_exact.is_empty() && route.is_exact;
-    Reverse((is_exact, path, is_regex, http.methods.len(), http.header.len(), http.query_param.len()))
+    let mut m = http_match(&route.http);
+    match m.path.matching.as_str() {
+        // The API leaves regular expressions to implementations. They come after all prefixes but `/`.
+        "regex" => m.path.value = ".".into(),
+        // `/a` as half of a prefix ranks with `/a/`, below a match that is exact.
+        "exact" if !route.is_exact => m.path.matching = "prefix".into(),
+        _ => {}
+    }
+    Reverse(Precedence::of_gateway_api("", &m))
 }
 
 /// The name, exact value and regular expression of each item.

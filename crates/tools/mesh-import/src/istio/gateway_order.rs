@@ -21,13 +21,13 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Bound::{Excluded, Unbounded},
 };
-use types::entry::{EntryKind, HttpRule, RouteHttpMatch};
+use types::entry::{EntryKind, HttpMatch, HttpRule, RouteHttpMatch};
 
 /// Most matches that are added to one route to preserve its order.
 const ADDED_MATCHES_MAX: usize = 256;
 
 /// What orders the matches of different objects before their age does. The smallest comes first.
-pub(crate) type Specificity = Reverse<(bool, usize, bool, usize, usize, usize)>;
+pub(crate) type Specificity = Reverse<Precedence>;
 
 /// The place of a match among all that Istio tries for a request. The smallest comes first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -139,7 +139,10 @@ impl Order {
             routes.iter_mut().for_each(|route| route.specificity = gateway_api::precedence(route));
         } else {
             routes.truncate(routes.iter().position(is_catch_all).map_or(usize::MAX, |last| last + 1));
-            routes.iter_mut().for_each(|route| route.specificity.0.0 = !is_catch_all(route));
+            for route in &mut routes {
+                route.specificity =
+                    Reverse(Precedence::of_entry((!is_catch_all(route)).into(), &HttpMatch::default()));
+            }
         }
         preserve_order(&routes).unwrap_or_else(|| {
             self.needs_priorities = true;

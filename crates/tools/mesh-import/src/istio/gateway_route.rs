@@ -65,7 +65,7 @@ fn named_match(name: &Str, options: &[(&str, &Str)], invert: bool) -> HttpNamedM
     }
 }
 
-pub(super) fn http_match(http: &RouteHttpMatch) -> HttpMatch {
+pub(crate) fn http_match(http: &RouteHttpMatch) -> HttpMatch {
     let (how, path) = path_of(http);
     let header = |h: &HeaderMatch| {
         named_match(&h.name, &[("exact", &h.exact), ("prefix", &h.prefix), ("regex", &h.regex)], h.invert)
