@@ -25,7 +25,11 @@ impl Local for Program {
 
     fn check_startup(&self, config: &RuntimeConfig) -> Result<(), String> {
         config::startup::check(config)?;
-        let files = FileDefinitions { services: config.services.clone(), checks: config.checks.clone() };
+        let files = FileDefinitions {
+            services: config.services.clone(),
+            checks: config.checks.clone(),
+            ..FileDefinitions::default()
+        };
         files.validate(&crate::convert::local(config, &config.node.id, None)).map_err(|e| e.to_string())
     }
 

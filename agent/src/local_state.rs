@@ -9,13 +9,11 @@ use std::sync::Arc;
 
 /// Services and checks of the configuration, with the tokens that they are registered with.
 pub(crate) fn files(config: &RuntimeConfig, tokens: &Tokens) -> FileDefinitions {
-    let mut files = FileDefinitions { services: config.services.clone(), checks: config.checks.clone() };
-    let token = tokens.files();
-    let services = files.services.iter_mut().map(|s| &mut s.token);
-    for own in services.chain(files.checks.iter_mut().map(|c| &mut c.token)).filter(|own| own.is_empty()) {
-        *own = token.clone();
+    FileDefinitions {
+        services: config.services.clone(),
+        checks: config.checks.clone(),
+        token: tokens.files(),
     }
-    files
 }
 
 /// Loads them and keeps the catalog in step with them from now on.

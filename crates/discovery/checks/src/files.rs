@@ -23,6 +23,8 @@ pub struct FileDefinitions {
     pub services: Vec<ServiceDefinition>,
     /// Top-level checks.
     pub checks: Vec<CheckDefinition>,
+    /// The registration token, for those that have none of their own.
+    pub token: SecretToken,
 }
 
 impl FileDefinitions {
@@ -84,17 +86,16 @@ async fn load(
 }
 
 fn replace(next: &mut Registry, files: &FileDefinitions, now_ms: u64) -> Result<Change, LocalError> {
-    let none = SecretToken::default();
     let mut all = Change::default();
     for d in &files.services {
         let change = next
-            .register_service(d, Source::File, false, &none, now_ms)
+            .register_service(d, Source::File, false, &files.token, now_ms)
             .map_err(|e| failed("service", format_args!("{:?}", d.name), &e))?;
         all.merge(change);
     }
     for c in &files.checks {
         let change = next
-            .register_check(c, Source::File, &none, now_ms)
+            .register_check(c, Source::File, &files.token, now_ms)
             .map_err(|e| failed("check", format_args!("'{}'", c.name), &e))?;
         all.merge(change);
     }

@@ -20,9 +20,6 @@ use std::sync::{
 use tokio::{sync::watch, time::Instant};
 use types::{NodeName, SecretToken, Str, command::Command, record::status};
 
-/// The most bytes of one label of a DNS name.
-const DNS_LABEL_MAX: usize = 63;
-
 /// What the local state reaches the rest of the world through.
 #[derive(Clone)]
 pub struct Ports {
@@ -132,11 +129,8 @@ impl Inner {
         let now = self.now_ms();
         let mut registry = self.registry.lock();
         let change = f(&mut registry, now)?;
-        let services = change.services.iter().filter_map(|key| registry.service(key));
-        for name in services.filter(|entry| !entry.is_sidecar).map(|entry| &entry.row.service) {
-            if name.contains('.') || name.len() > DNS_LABEL_MAX {
-                tracing::warn!(service = %name, "Service name will not be discoverable via DNS: it has a dot or is longer than 63 bytes");
-            }
+        for name in registry.undiscoverable_names(&change) {
+            tracing::warn!(service = %name, "Service name will not be discoverable via DNS: it has a dot or is longer than 63 bytes");
         }
         self.apply_runners(&registry, &change);
         self.publish(&mut registry);

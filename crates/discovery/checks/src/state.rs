@@ -287,10 +287,10 @@ impl LocalState {
         }
         self.inner.signal.full_soon();
     }
-    /// Replaces the token that the definitions in files were given, and compares again.
+    /// Replaces the token of the file definitions that have none of their own, and compares again.
     pub fn replace_file_token(&self, old: &SecretToken, new: &SecretToken) {
         if old != new {
-            self.inner.change(|registry| registry.replace_file_token(old, new));
+            self.inner.change(|registry| registry.set_file_token(new));
             self.inner.signal.full_soon();
         }
     }

@@ -5,7 +5,7 @@ mod consul;
 use crate::{
     Change, Key, LocalError, Registry, Source, Thresholds,
     check_row::attach,
-    registry::{CheckEntry, ServiceEntry, Sync},
+    registry::{CheckEntry, ServiceEntry, Sync, TokenOrigin},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use sha2::{Digest, Sha256};
@@ -180,6 +180,7 @@ impl Registry {
             row: row.clone(),
             source: Source::Api,
             token: p.token,
+            token_origin: TokenOrigin::Explicit,
             is_sidecar: p.is_sidecar,
             sync,
         };
@@ -226,6 +227,7 @@ impl Registry {
             definition: p.definition.map(Arc::new),
             source: Source::Api,
             token: p.token,
+            token_origin: TokenOrigin::Explicit,
             critical_since_ms: Some(now_ms),
             thresholds,
             deferred_until_ms: None,

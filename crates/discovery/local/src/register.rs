@@ -3,7 +3,7 @@
 use crate::{
     Key, LocalError, ProbeKind, Registry, ScriptPermission, Source, Thresholds,
     check_row::{Place, attach, check_row},
-    registry::{CheckEntry, GoneCheck, ServiceEntry, Sync},
+    registry::{CheckEntry, GoneCheck, ServiceEntry, Sync, TokenOrigin},
     rules,
     service_row::service_row,
 };
@@ -60,6 +60,7 @@ impl Change {
 struct Prepared {
     row: NodeService,
     token: SecretToken,
+    token_origin: TokenOrigin,
     is_sidecar: bool,
     checks: Vec<(Key, CheckDefinition, HealthCheck)>,
 }
@@ -124,8 +125,8 @@ impl Registry {
             limits::check(&check).map_err(|e| rules::bad("", e))?;
             checks.push((Key::new(&row.tenancy, &id), c.clone(), check));
         }
-        let token = if d.token.is_empty() { token } else { &d.token };
-        Ok(Prepared { row, token: token.clone(), is_sidecar, checks })
+        let (token, token_origin) = TokenOrigin::select(&d.token, token, source);
+        Ok(Prepared { row, token, token_origin, is_sidecar, checks })
     }
 
     /// Whether this agent may and can run such a check.
@@ -174,11 +175,26 @@ impl Registry {
         }
         let old = self.insert_service(
             key.clone(),
-            ServiceEntry { row: row.clone(), source, token: p.token.clone(), is_sidecar: p.is_sidecar, sync },
+            ServiceEntry {
+                row: row.clone(),
+                source,
+                token: p.token.clone(),
+                token_origin: p.token_origin,
+                is_sidecar: p.is_sidecar,
+                sync,
+            },
         );
         change.services.push(key.clone());
         for (key, definition, row) in p.checks {
-            self.put_check(key, Some(definition), row, source, p.token.clone(), now_ms, change);
+            self.put_check(
+                key,
+                Some(definition),
+                row,
+                source,
+                (p.token.clone(), p.token_origin),
+                now_ms,
+                change,
+            );
         }
         self.note_proxy(&key, old.as_ref().map(|old| &*old.row), Some(&row), change);
         self.note_checks(&key, change);
@@ -192,7 +208,7 @@ impl Registry {
         definition: Option<CheckDefinition>,
         mut row: HealthCheck,
         source: Source,
-        token: SecretToken,
+        (token, token_origin): (SecretToken, TokenOrigin),
         now_ms: u64,
         change: &mut Change,
     ) {
@@ -237,6 +253,7 @@ impl Registry {
                 definition: definition.map(Arc::new),
                 source,
                 token,
+                token_origin,
                 critical_since_ms,
                 is_unknown,
                 thresholds,
@@ -328,11 +345,11 @@ impl Registry {
         let place = if source == Source::File { Place::File } else { Place::Api };
         let row = check_row(&self.settings.node.name, c, id.clone(), service.as_deref(), place);
         limits::check(&row).map_err(|e| rules::bad("", e))?;
-        let token = if c.token.is_empty() { token } else { &c.token };
+        let token = TokenOrigin::select(&c.token, token, source);
         let mut change = Change::default();
         let key = Key::new(&c.tenancy, id);
         let of = Key::new(&c.tenancy, &c.service_id);
-        self.put_check(key, Some(c.clone()), row, source, token.clone(), now_ms, &mut change);
+        self.put_check(key, Some(c.clone()), row, source, token, now_ms, &mut change);
         self.note_checks(&of, &mut change);
         self.revision += 1;
         Ok(change)
@@ -408,7 +425,15 @@ impl Registry {
             row.node = self.settings.node.name.clone();
             row.status = Str::new_static(CRITICAL);
             row.kind = Str::new_static("maintenance");
-            self.put_check(key, None, row, Source::Api, token.clone(), now_ms, &mut change);
+            self.put_check(
+                key,
+                None,
+                row,
+                Source::Api,
+                (token.clone(), TokenOrigin::Explicit),
+                now_ms,
+                &mut change,
+            );
             change.restart.clear();
             self.revision += 1;
         } else if !enable && exists {

@@ -1,6 +1,6 @@
 //! What is registered on this agent.
 
-use crate::{Key, LocalError, ProbeKind, Source, Thresholds, expose::Exposure, index::Index};
+use crate::{Change, Key, LocalError, ProbeKind, Source, Thresholds, expose::Exposure, index::Index};
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::RangeInclusive,
@@ -17,6 +17,8 @@ use types::{
 pub const SERVICES_MAX: usize = 65_536;
 /// Most checks of one agent.
 pub const CHECKS_MAX: usize = 131_072;
+/// Most bytes of one label of a DNS name.
+const DNS_LABEL_MAX: usize = 63;
 /// Shortest time a check must be critical before its service is removed.
 const DEREGISTER_AFTER_MIN: Duration = Duration::from_secs(60);
 
@@ -81,6 +83,26 @@ pub(crate) struct Sync {
     pub version: u64,
 }
 
+/// Where the token of a service or check came from.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum TokenOrigin {
+    /// Its definition or its request.
+    Explicit,
+    /// The agent's registration token, because its definition file has none.
+    FileDefault,
+}
+
+impl TokenOrigin {
+    /// The token of a definition whose own token is `own`, and its origin.
+    pub(crate) fn select(own: &SecretToken, default: &SecretToken, source: Source) -> (SecretToken, Self) {
+        match (own.is_empty(), source == Source::File) {
+            (true, true) => (default.clone(), Self::FileDefault),
+            (true, false) => (default.clone(), Self::Explicit),
+            (false, _) => (own.clone(), Self::Explicit),
+        }
+    }
+}
+
 /// A registered service.
 #[derive(Clone, Debug)]
 pub struct ServiceEntry {
@@ -90,6 +112,7 @@ pub struct ServiceEntry {
     pub source: Source,
     /// Token it is synced with, may be empty.
     pub token: SecretToken,
+    pub(crate) token_origin: TokenOrigin,
     /// Made by expanding the `sidecar_service` of another one.
     pub is_sidecar: bool,
     pub(crate) sync: Sync,
@@ -106,6 +129,7 @@ pub struct CheckEntry {
     pub source: Source,
     /// Token it is synced with, may be empty.
     pub token: SecretToken,
+    pub(crate) token_origin: TokenOrigin,
     /// Since when it is critical, if it is.
     pub critical_since_ms: Option<u64>,
     /// This agent has just started: the check had no result yet, and nobody has asked what the catalog knows of it.
@@ -166,16 +190,20 @@ impl Registry {
         &self.settings
     }
 
-    /// Replaces a token in the services and checks that came from files.
-    pub fn replace_file_token(&mut self, old: &SecretToken, new: &SecretToken) {
-        let services = self.services.values_mut().map(|entry| (entry.source, &mut entry.token));
-        for (source, token) in
-            services.chain(self.checks.values_mut().map(|entry| (entry.source, &mut entry.token)))
-        {
-            if source == Source::File && token == old {
-                token.clone_from(new);
-            }
+    /// Sets the token of the services and checks whose definition files have none.
+    pub fn set_file_token(&mut self, new: &SecretToken) {
+        let services = self.services.values_mut().map(|entry| (entry.token_origin, &mut entry.token));
+        let checks = self.checks.values_mut().map(|entry| (entry.token_origin, &mut entry.token));
+        for (_, token) in services.chain(checks).filter(|(origin, _)| *origin == TokenOrigin::FileDefault) {
+            token.clone_from(new);
         }
+    }
+
+    /// The names of the services in `change` that DNS cannot return, because they are not a single label.
+    pub fn undiscoverable_names<'a>(&'a self, change: &'a Change) -> impl Iterator<Item = &'a str> {
+        let services = change.services.iter().filter_map(|key| self.service(key));
+        let names = services.filter(|entry| !entry.is_sidecar).map(|entry| entry.row.service.as_str());
+        names.filter(|name| name.contains('.') || name.len() > DNS_LABEL_MAX)
     }
 
     /// Replaces the settings; a changed node identity is synced again. Rows keep the node name they have: it never changes

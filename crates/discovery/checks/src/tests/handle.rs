@@ -127,6 +127,7 @@ async fn api_registrations_outlive_the_agent_and_files_win() {
     let files = FileDefinitions {
         services: vec![ServiceDefinition { name: "other".into(), port: 7, ..Default::default() }],
         checks: vec![],
+        ..FileDefinitions::default()
     };
     {
         let a = start_with(on_disk(), files, Servers::default()).await;
@@ -194,7 +195,8 @@ async fn of_two_registrations_with_one_id_that_of_the_own_partition_counts() {
 
 #[tokio::test(start_paused = true)]
 async fn reload_keeps_states_and_is_all_or_nothing() {
-    let mut files = FileDefinitions { services: vec![web()], checks: vec![ttl("n", 600)] };
+    let mut files =
+        FileDefinitions { services: vec![web()], checks: vec![ttl("n", 600)], ..FileDefinitions::default() };
     let a = start_with(config(), files.clone(), Servers::default()).await;
     a.state.update_ttl("w", "passing", "fine").await.unwrap();
     put(&a, ServiceDefinition { name: "api".into(), ..Default::default() }).await;

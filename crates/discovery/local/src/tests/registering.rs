@@ -260,3 +260,36 @@ fn maintenance_keeps_the_first_reason() {
     assert_eq!(r.aggregated_by_name(&Default::default(), "web")[0].status, "passing");
     assert!(r.service_maintenance(&key("none"), true, "", &t, 0).is_err());
 }
+
+#[test]
+fn a_new_registration_token_replaces_no_explicit_token() {
+    let (old, new) = (SecretToken::new("old"), SecretToken::new("new"));
+    let mut r = registry();
+    let cases = [
+        ("default", Source::File, SecretToken::default(), &new),
+        ("explicit", Source::File, old.clone(), &old),
+        ("request", Source::Api, SecretToken::default(), &old),
+    ];
+    for (id, source, token, _) in &cases {
+        let checks = vec![ttl(&format!("{id}-inner"))];
+        let d = ServiceDefinition { token: token.clone(), checks, ..service(id, id) };
+        r.register_service(&d, *source, false, &old, 0).unwrap();
+        r.register_check(&CheckDefinition { token: token.clone(), ..ttl(id) }, *source, &old, 0).unwrap();
+    }
+    r.set_file_token(&new);
+    for (id, _, _, expected) in cases {
+        assert_eq!(&r.service(&key(id)).unwrap().token, expected, "{id}");
+        for check in [id, &format!("{id}-inner")] {
+            assert_eq!(&r.check(&key(check)).unwrap().token, expected, "{check}");
+        }
+    }
+}
+
+#[test]
+fn a_name_that_is_no_dns_label_is_undiscoverable() {
+    let mut r = registry();
+    for (name, expected) in [("web", 0), ("web.v1", 1), (&"a".repeat(63), 0), (&"a".repeat(64), 1)] {
+        let change = put(&mut r, &service(name, name));
+        assert_eq!(r.undiscoverable_names(&change).count(), expected, "{name}");
+    }
+}
