@@ -3,8 +3,8 @@
 use crate::agent::Agent;
 use acl::{Level, Permission, Resource};
 use checks::Key;
-use http_api::port::{MeshPort, MeshProxy, PortFuture, ProxySource};
-use mesh::ExposedChecks;
+use http_api::port::{MeshPort, MeshProxy, PortFuture, ProxyRequest, ProxySource};
+use mesh::{ExposedChecks, ProxyKind};
 use rpc::Authority as _;
 use runtime::BoxFuture;
 use serde_json::Value;
@@ -72,7 +72,7 @@ impl MeshPort for Agent {
         &self,
         id: &str,
         tenancy: &Tenancy,
-        source: ProxySource,
+        ProxyRequest { source, plan_format }: ProxyRequest,
         known: &str,
         wait: Duration,
         token: SecretToken,
@@ -95,7 +95,7 @@ impl MeshPort for Agent {
                 version: None,
                 tracer: Str::default(),
                 given,
-                connections_only: true,
+                kind: plan_format.map_or(ProxyKind::TcpOnly, |format| ProxyKind::planned(format, false)),
             };
             Ok(xds.resources(token, proxy, &known, wait).await?)
         })

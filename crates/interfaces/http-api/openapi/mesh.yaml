@@ -65,21 +65,24 @@ operations:
       "200": ProxyStatus[] | The connected proxies.
   GET /v1/agent/connect/configuration/{id}:
     id: mesh_proxy_configuration
-    summary: Read the Envoy resources of a registered proxy
+    summary: Read the configuration of a registered proxy
     about: The built-in proxy uses it. For an unknown proxy, it waits 10 s and then answers 500. Not in Consul.
     acl: service:write on the proxy
     blocking: hash
     params:
       id: string | The proxy's instance ID.
       node-name: string | Its node. By default the agent's.
+      plan: &plan integer | The highest plan format that the proxy executes, at least 1. Without it, the answer has Envoy's resources for TCP.
     responses:
       "200": &resources ProxyResources | The resources.
   POST /v1/agent/connect/configuration:
     id: mesh_unregistered_proxy_configuration
-    summary: Compute the Envoy resources of a proxy that is not registered
+    summary: Compute the configuration of a proxy that is not registered
     about: The body needs the kind `connect-proxy` and `Proxy.DestinationServiceName`. Not in Consul.
     acl: service:write on the proxy
     blocking: hash
+    params:
+      plan: *plan
     body: ServiceDefinition
     responses:
       "200": *resources
@@ -164,7 +167,7 @@ objects:
       ID!: string | Instance ID.
       Node!: string | Node name.
       Service!: string | Service name.
-      EnvoyVersion!: string | Envoy's version.
+      EnvoyVersion!: string | The version of Envoy or of the built-in proxy, if it states one.
       BuiltIn!: boolean | Whether it is the built-in proxy.
       ConnectedSince!: string | When it connected.
       CertificateEnd!: string | When its certificate expires, or empty.
@@ -178,13 +181,15 @@ objects:
       Name!: string | Resource name.
       Reason!: string | The proxy's message.
   ProxyResources:
-    about: A proxy's configuration as Envoy's JSON, each resource by its name.
+    about: A proxy's configuration. With `plan` it has `plan_format` and `resources`; otherwise Envoy's JSON, each resource by its type and name.
     fields:
-      listener!: object{} | Listeners.
-      route!: object{} | Route configurations.
-      cluster!: object{} | Clusters.
-      endpoints!: object{} | The endpoints of each cluster.
-      secret!: object{} | Certificates and keys.
+      plan_format: integer | The format of the plans. It is not higher than `plan`.
+      resources: object{} | The `version` and the `plan` of each resource, by a key such as `cluster/local_app`.
+      listener: object{} | Listeners.
+      route: object{} | Route configurations.
+      cluster: object{} | Clusters.
+      endpoints: object{} | The endpoints of each cluster.
+      secret: object{} | Certificates and keys.
       refused!: string[] | What was left out, and why.
   ChainOverrides:
     about: Settings of an upstream that override config entries.

@@ -368,17 +368,26 @@ pub enum ProxySource {
     Given(Box<NodeService>),
 }
 
+/// What a built-in proxy says about itself.
+#[derive(Debug)]
+pub struct ProxyRequest {
+    /// Where its registration is.
+    pub source: ProxySource,
+    /// The highest format of plans that it executes; `None` for the TCP-only proxy of earlier releases.
+    pub plan_format: Option<std::num::NonZeroU32>,
+}
+
 /// Certificates of the mesh.
 pub trait MeshPort: Send + Sync + 'static {
     /// The proxies that this agent configures.
     fn proxies(&self) -> Vec<MeshProxy>;
-    /// What a proxy is configured with that carries connections, as JSON, and what changes with it. Waits until it is another than `known`, at
+    /// The version of a built-in proxy's configuration, and that configuration as JSON. Waits until the version differs from `known`, at
     /// most `wait`.
     fn proxy_configuration(
         &self,
         id: &str,
         tenancy: &Tenancy,
-        source: ProxySource,
+        request: ProxyRequest,
         known: &str,
         wait: Duration,
         token: SecretToken,

@@ -1,11 +1,11 @@
 //! Access logs of proxies.
 
-use crate::json::typed;
 use envoy::format::escape;
-use serde_json::{Value as Json, json};
+use proxy_plan::{AccessLog, LogFormat, LogSink};
+use serde_json::Value as Json;
 use types::record::AccessLogs;
 
-/// What a line says where no format is given.
+/// The default format.
 const FIELDS: [(&str, &str); 24] = [
     ("start_time", "%START_TIME%"),
     ("route_name", "%ROUTE_NAME%"),
@@ -43,43 +43,24 @@ fn escaped(format: Json) -> Json {
     }
 }
 
-fn log(logs: &AccessLogs, name: &str) -> Json {
-    let format = if !logs.text_format.is_empty() {
-        json!({ "text_format_source": { "inline_string": format!("{}\n", escape(logs.text_format.trim_end_matches('\n'))) } })
-    } else {
+/// The log of requests and connections, if it is enabled.
+pub(crate) fn of_traffic(logs: Option<&AccessLogs>) -> Option<Box<AccessLog>> {
+    let logs = logs.filter(|logs| logs.enabled)?;
+    let format = if logs.text_format.is_empty() {
         let own = serde_json::from_str::<Json>(&logs.json_format).ok().filter(Json::is_object).map(escaped);
-        let fields = || FIELDS.iter().map(|(k, v)| ((*k).to_owned(), Json::from(*v))).collect();
-        json!({ "json_format": own.unwrap_or_else(|| Json::Object(fields())) })
+        LogFormat::Json(own.unwrap_or_else(|| FIELDS.into_iter().collect()).to_string().into())
+    } else {
+        LogFormat::Text(format!("{}\n", escape(logs.text_format.trim_end_matches('\n'))).into())
     };
-    let (message, settings) = match logs.kind.as_str() {
-        "file" if !logs.path.is_empty() => {
-            ("file.v3.FileAccessLog", json!({ "path": logs.path.as_str(), "log_format": format }))
-        }
-        "stderr" => ("stream.v3.StderrAccessLog", json!({ "log_format": format })),
-        _ => ("stream.v3.StdoutAccessLog", json!({ "log_format": format })),
+    let sink = match logs.kind.as_str() {
+        "file" if !logs.path.is_empty() => LogSink::File(logs.path.clone()),
+        "stderr" => LogSink::Stderr,
+        _ => LogSink::Stdout,
     };
-    json!({ "name": name, "typed_config": typed(&format!("envoy.extensions.access_loggers.{message}"), settings) })
+    Some(Box::new(AccessLog { sink, format }))
 }
 
-/// Logs of requests and connections that a filter handles; `null` for none.
-pub(crate) fn of_filter(logs: Option<&AccessLogs>) -> Json {
-    match logs.filter(|logs| logs.enabled) {
-        Some(logs) => json!([log(logs, "Consul Listener Filter Log")]),
-        None => Json::Null,
-    }
-}
-
-/// Logs of connections that no filter takes.
-pub(crate) fn of_listener(logs: Option<&AccessLogs>) -> Json {
-    let Some(logs) = logs.filter(|logs| logs.enabled && !logs.disable_listener_logs) else {
-        return Json::Null;
-    };
-    let mut log = log(logs, "Consul Listener Log");
-    log["filter"] = json!({ "response_flag_filter": { "flags": ["NR"] } });
-    json!([log])
-}
-
-/// Log of requests to the operators' interface of a proxy; `None` where nothing is logged.
-pub fn admin_log(logs: &AccessLogs) -> Option<Json> {
-    logs.enabled.then(|| log(logs, "Consul Listener Filter Log"))
+/// The log of the connections that no filter chain takes.
+pub(crate) fn of_listener(logs: Option<&AccessLogs>) -> Option<Box<AccessLog>> {
+    of_traffic(logs.filter(|logs| !logs.disable_listener_logs))
 }

@@ -2,7 +2,10 @@
 //!
 //! Keys are written as Consul writes them, because scripts edit this document.
 
-use crate::{access_log::admin_log, json::typed};
+use crate::{
+    access_log,
+    write::{self, json::typed},
+};
 use entries::proxy::bootstrap::{bind_address, flush_interval, messages, tracer};
 use serde_json::{Map, Value as Json, json};
 use service_config::settings::{Settings, overlay};
@@ -11,6 +14,11 @@ use std::net::SocketAddr;
 use types::record::AccessLogs;
 
 const HTTP_OPTIONS: &str = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions";
+
+/// The access log of Envoy's admin interface; `None` if logs are disabled.
+pub fn admin_log(logs: &AccessLogs) -> Option<Json> {
+    access_log::of_traffic(Some(logs)).map(|log| write::access_log::of_filter(&log))
+}
 
 /// Address of an xDS server.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -1,41 +1,36 @@
-//! Places that chains lead to, as clusters.
-
-pub(crate) mod write;
-
-pub(crate) use write::empty;
+//! The clusters of the targets of discovery chains.
 
 pub(crate) use crate::plan::clusters::name;
 
 use crate::{
-    endpoints::{self, Endpoint, From},
+    endpoints::{self, Endpoint, From, Resolve},
+    escape_hatches,
     function::Function,
-    http::{fetch_timeout, sees_requests, source},
+    http::{self, sees_requests},
     imports::Import,
     input::{AgentContext, Inputs, Proxy, proxy_defaults},
-    json::some,
-    kind::Kind,
     peers,
-    plan::clusters::{
-        self as plan, Breakers, ClusterPlan, Ejection, Lifetime,
-        locality::{self, Preference},
+    plan::{
+        clusters::{
+            self as plan,
+            locality::{self, Preference},
+        },
+        nanos,
     },
-    resources::Resources,
+    resources::{Resources, Style},
     settings::Settings,
     tls::Identity,
 };
 use connect_ca::SpiffeId;
-use entries::proxy::EscapeHatch;
-use serde_json::Value as Json;
+use proxy_plan::{Cluster, Discovery, Handler, defaults::CONNECT_TIMEOUT};
 use service_config::{
     View,
-    chain::{
-        CONNECT_TIMEOUT_NS, Chain, Node, Overrides, Request, Resolver, Target, compile, effective_policy,
-    },
+    chain::{Chain, Node, Overrides, Request, Resolver, Target, compile, effective_policy},
 };
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 use types::{
     PeerName, ServiceName, Str, Tenancy,
-    entry::{EntryKind, LoadBalancer, PoolLimits},
+    entry::{EntryKind, LoadBalancer},
     query::{Query, QueryResult, ServiceLookup},
     record::{AccessLogs, CheckServiceNode, Locality, ServiceKind, ServiceProxy},
 };
@@ -46,7 +41,6 @@ pub(crate) struct Clusters<'a> {
     pub(crate) inputs: &'a Inputs<'a>,
     pub(crate) identity: &'a Identity<'a>,
     pub(crate) tenancy: &'a Tenancy,
-    pub(crate) fetch_timeout: Option<Json>,
     /// Functions that stand for a service are called from here, and not by a gateway in between.
     pub(crate) calls_functions: bool,
 }
@@ -80,15 +74,15 @@ pub(crate) fn chain(
 /// Starts the name of each member of an aggregate cluster.
 pub(crate) const FAILOVER_PREFIX: &str = "failover-target~";
 
-/// The filter that passes TCP connections to the cluster of a resolver.
-pub(crate) fn tcp_filter(
+/// Passes TCP connections to the cluster of a resolver.
+pub(crate) fn tcp_handler(
     chain: &Chain,
     resolver: &Resolver,
     stat_prefix: &str,
     logs: Option<&AccessLogs>,
-) -> Json {
-    let lifetime = chain.targets.get(&resolver.target).map(|target| Lifetime::of(&target.policy));
-    write::tcp(stat_prefix, &name(chain, &resolver.target), lifetime.unwrap_or_default(), logs)
+) -> Handler {
+    let lifetime = chain.targets.get(&resolver.target).map(|target| plan::lifetime(&target.policy));
+    http::tcp(stat_prefix, Some(&name(chain, &resolver.target)), lifetime.unwrap_or_default(), logs)
 }
 
 impl<'a> Clusters<'a> {
@@ -98,16 +92,8 @@ impl<'a> Clusters<'a> {
         inputs: &'a Inputs<'a>,
         identity: &'a Identity<'a>,
         tenancy: &'a Tenancy,
-        settings: &Settings,
     ) -> Self {
-        Self {
-            around,
-            inputs,
-            identity,
-            tenancy,
-            fetch_timeout: fetch_timeout(settings),
-            calls_functions: false,
-        }
+        Self { around, inputs, identity, tenancy, calls_functions: false }
     }
 }
 
@@ -143,17 +129,17 @@ impl Clusters<'_> {
         peers::named(&peers::all(self.inputs, partition), &target.peer).cloned()
     }
 
-    /// Adds a cluster for each place that a chain leads to.
+    /// Adds a cluster for each target that a chain leads to.
     pub(crate) fn add_all(&self, out: &mut Resources, chain: &Chain, settings: &Settings) {
         for node in chain.nodes.values() {
             if let Node::Resolver(resolver) = node {
-                self.add_place(out, chain, resolver, &name(chain, &resolver.target), settings);
+                self.add_resolver(out, chain, resolver, &name(chain, &resolver.target), settings);
             }
         }
     }
 
-    /// Adds the cluster of a place; with others to fall back to, one that tries one after the other.
-    fn add_place(
+    /// Adds the cluster of a resolver, and with failover those of its members.
+    fn add_resolver(
         &self,
         out: &mut Resources,
         chain: &Chain,
@@ -162,16 +148,16 @@ impl Clusters<'_> {
         settings: &Settings,
     ) {
         let Some(primary) = chain.targets.get(&resolver.target) else { return };
-        let plan = |target| ClusterPlan::of_target(chain, resolver, target, settings);
+        let plan = |name: &str, target| plan::of_target(name, chain, resolver, target, settings);
         if resolver.failover.is_empty() {
-            return self.add_cluster(out, chain, primary, name, plan(primary), settings);
+            return self.add_cluster(out, chain, primary, plan(name, primary), settings);
         }
         let others = resolver.failover.iter().filter_map(|id| chain.targets.get(id));
         // Members keep their names, and with them their connections, when the order changes.
         let member = |(i, target)| (format!("{FAILOVER_PREFIX}{i}~{name}"), target);
         let mut members: Vec<_> = std::iter::once(primary).chain(others).enumerate().map(member).collect();
         for (name, target) in &members {
-            self.add_cluster(out, chain, target, name, plan(target), settings);
+            self.add_cluster(out, chain, target, plan(name, target), settings);
         }
         if let Some(policy) = resolver.failover_policy.as_ref().filter(|policy| locality::reorders(policy)) {
             members[1..].sort_by_cached_key(|(_, target)| {
@@ -182,8 +168,8 @@ impl Clusters<'_> {
                 )
             });
         }
-        let names: Vec<String> = members.into_iter().map(|(name, _)| name).collect();
-        out.add(Kind::Cluster, name, &write::aggregate(name, &names, plan(primary)));
+        let names = members.into_iter().map(|(name, _)| name.into()).collect();
+        out.add_cluster(plan::failover(&plan(name, primary), names), Style::Upstream);
     }
 
     /// The localities of a target's known instances. Those of a peer are its mesh gateways.
@@ -202,21 +188,20 @@ impl Clusters<'_> {
         out: &mut Resources,
         chain: &Chain,
         target: &Target,
-        name: &str,
-        plan: ClusterPlan,
+        cluster: Cluster,
         settings: &Settings,
     ) {
         if self.calls_functions
             && sees_requests(&chain.protocol)
             && let Ok(Some(function)) = Function::of(&chain.extensions)
         {
-            let timeout = plan.connect_timeout.unwrap_or(CONNECT_TIMEOUT_NS);
-            return out.add(Kind::Cluster, name, &function.cluster(name, timeout));
+            let timeout = cluster.connect_timeout.unwrap_or(CONNECT_TIMEOUT);
+            return out.add_cluster(function.cluster(&cluster.name, timeout), Style::Plain);
         }
         if !target.peer.is_empty() {
             let read = |peer| Import::read(self.inputs, &peer, &target.tenancy, &target.service);
             let import = self.peer(target).and_then(read);
-            return self.add_import(out, name, plan, &target.mesh_gateway, import.as_ref());
+            return self.add_import(out, cluster, &target.mesh_gateway, import.as_ref());
         }
         let id = SpiffeId::service(
             &self.identity.roots.trust_domain,
@@ -224,17 +209,17 @@ impl Clusters<'_> {
             &target.datacenter,
             &target.service,
         );
-        let tls = self.identity.outgoing(&target.sni, &[id.to_string()]);
-        let (mut value, preference) = match EscapeHatch::CLUSTER.read(settings) {
-            Ok(Some(own)) if chain.default => (own, Preference::None),
-            Err(text) if chain.default => return out.refused.push((Kind::Cluster, Str::new(name), text)),
-            _ => (
-                write::upstream(name, &plan),
-                Preference::new(target.locality.as_ref(), &self.inputs.locality),
-            ),
-        };
-        value["transport_socket"] = tls;
-        self.add_discovered(out, name, value, self.endpoints(target, &preference));
+        let cluster =
+            Cluster { tls: Some(self.identity.outgoing(&target.sni, &[id.to_string()])), ..cluster };
+        if chain.default
+            && escape_hatches::add_cluster(out, settings, &cluster, || {
+                self.endpoints(target, &Preference::None)
+            })
+        {
+            return;
+        }
+        let found = self.endpoints(target, &Preference::new(target.locality.as_ref(), &self.inputs.locality));
+        add_upstream(out, cluster, found, Resolve::ALL);
     }
 
     /// Adds the cluster of an upstream that names its peer. It has no resolver, so only `DestinationDefaults` applies.
@@ -247,63 +232,33 @@ impl Clusters<'_> {
     ) {
         let defaults = self.inputs.shared(self.tenancy, EntryKind::ProxyDefaults);
         let policy = effective_policy(defaults.as_deref().and_then(proxy_defaults), None, "");
-        let mut plan = ClusterPlan::new(&policy, cluster.protocol, settings).or_balancer(cluster.balancer);
+        let mut plan = plan::or_balancer(
+            plan::of_policy(cluster.name, &policy, cluster.protocol, settings),
+            cluster.balancer,
+        );
         if plan.connect_timeout.is_none() || settings.number("connect_timeout_ms").is_some_and(|ms| ms > 0) {
-            plan.connect_timeout = Some(cluster.connect_timeout_ns);
+            plan.connect_timeout = Some(nanos(cluster.connect_timeout_ns));
         }
-        self.add_import(out, cluster.name, plan, cluster.mesh_gateway, import);
+        self.add_import(out, plan, cluster.mesh_gateway, import);
     }
 
     /// Adds the cluster of an imported service, which is empty while the peer does not export it.
-    fn add_import(
-        &self,
-        out: &mut Resources,
-        name: &str,
-        plan: ClusterPlan,
-        mesh_gateway: &str,
-        import: Option<&Import>,
-    ) {
-        let Some(import) = import else { return out.add(Kind::Cluster, name, &empty(name)) };
-        let mut value = write::upstream(name, &plan.for_peer(&import.protocol));
-        value["transport_socket"] =
-            self.identity.outgoing_to(out, &import.peer, &import.sni, &import.spiffe_ids);
+    fn add_import(&self, out: &mut Resources, cluster: Cluster, mesh_gateway: &str, import: Option<&Import>) {
+        let Some(import) = import else { return out.add_cluster(plan::empty(&cluster.name), Style::Plain) };
+        let tls = Some(self.identity.outgoing_to(out, &import.peer, &import.sni, &import.spiffe_ids));
         let endpoints = match mesh_gateway {
             "local" => self.gateways(None, self.tenancy.node_scope(), From::Inside, &import.endpoints),
             _ => Some(import.endpoints.clone()),
         };
-        endpoints::resolve_in_background(&mut value, endpoints.as_deref().unwrap_or_default());
-        self.add_discovered(out, name, value, endpoints);
+        add_upstream(
+            out,
+            Cluster { tls, ..plan::for_peer(cluster, &import.protocol) },
+            endpoints,
+            Resolve::IN_BACKGROUND,
+        );
     }
 
-    /// Adds a cluster with the endpoints from the catalog, unless an escape hatch gave it another discovery type.
-    pub(crate) fn add_discovered(
-        &self,
-        out: &mut Resources,
-        name: &str,
-        mut value: Json,
-        endpoints: Option<Vec<Endpoint>>,
-    ) {
-        value["name"] = name.into();
-        if value.get("cluster_type").is_some() || value.get("type").is_some_and(|kind| kind != "EDS") {
-            return out.add(Kind::Cluster, name, &value);
-        }
-        endpoints::weigh_localities(&mut value, endpoints.as_deref().unwrap_or_default());
-        if let Some(endpoints) = endpoints.as_ref().filter(|e| !endpoints::are_numbers(e)) {
-            value["type"] = "STRICT_DNS".into();
-            value["eds_cluster_config"] = Json::Null;
-            value["dns_lookup_family"] = "V4_PREFERRED".into();
-            value["load_assignment"] = endpoints::assignment(name, endpoints);
-            return out.add(Kind::Cluster, name, &some(value));
-        }
-        write::discover(&mut value, &source(self.fetch_timeout.as_ref()));
-        // A proxy waits for the addresses of each cluster that it gets.
-        out.add_with(Kind::Cluster, name, &value, vec![(Kind::Endpoints, Str::new(name))]);
-        if let Some(endpoints) = endpoints {
-            out.add(Kind::Endpoints, name, &endpoints::assignment(name, &endpoints));
-        }
-    }
-
-    /// Instances of a place that may be called from here; `None` until they are known.
+    /// Instances of a target that may be called from here; `None` until they are known.
     fn rows(&self, target: &Target) -> Option<Arc<QueryResult>> {
         if !target.is_open_to(self.tenancy.partition()) {
             return Some(Arc::new(QueryResult::ServiceHealth(Vec::new())));
@@ -343,16 +298,26 @@ impl Clusters<'_> {
                 Node::Resolver(resolver) => Some(resolver.connect_timeout_ns),
                 _ => None,
             });
-            let mut plan = ClusterPlan::new(&target.policy, "tcp", &Settings::default());
-            plan.connect_timeout = plan.connect_timeout.map(|_| target.connect_timeout_ns).or(timeout);
-            let tls = self.identity.outgoing(&target.sni, &[id.to_string()]);
-            out.add(Kind::Cluster, &name, &write::passthrough(&name, &plan, &tls));
+            let policy = plan::of_policy(&name, &target.policy, "tcp", &Settings::default());
+            let cluster = Cluster {
+                discovery: Discovery::OriginalDestination,
+                tls: Some(self.identity.outgoing(&target.sni, &[id.to_string()])),
+                connect_timeout: policy
+                    .connect_timeout
+                    .map(|_| target.connect_timeout_ns)
+                    .or(timeout)
+                    .map(nanos),
+                breakers: plan::if_any(policy.breakers),
+                keepalive: policy.keepalive,
+                ..plan::empty(&name)
+            };
+            out.add_cluster(cluster, Style::Plain);
             ways.push((name, places));
         }
         ways
     }
 
-    /// Addresses of a place; `None` until they are known.
+    /// The endpoints of a target; `None` until they are known.
     fn endpoints(&self, target: &Target, preference: &Preference<'_>) -> Option<Vec<Endpoint>> {
         let remote = target.datacenter != self.around.datacenter;
         let datacenter = remote.then_some(&target.datacenter);
@@ -381,7 +346,7 @@ impl Clusters<'_> {
         let query = Query::KindHealth { tenancy: partition, kind: ServiceKind::MeshGateway };
         let rows = self.inputs.read_in(datacenter, query, &Str::default())?;
         let QueryResult::ServiceHealth(rows) = &*rows else { return None };
-        // A gateway without a healthy instance behind it is no help: another place has to be tried.
+        // A gateway without a healthy instance behind it is no help: another target has to be tried.
         let reachable = direct.iter().any(|e| e.healthy);
         let mut through = endpoints::of_rows(rows, from, false);
         through.iter_mut().for_each(|gateway| gateway.healthy &= reachable);
@@ -411,17 +376,12 @@ fn health(target: &Target, peer: PeerName) -> Query {
     }
 }
 
-/// A setting as one of Envoy's 32-bit counts; a negative one is ignored.
-pub(crate) fn count(settings: &Settings, key: &str) -> Option<i64> {
-    plan::count(settings, key).map(i64::from)
-}
-
-/// The circuit breakers of a cluster that has no destination policy.
-pub(crate) fn limits(settings: &Settings) -> Json {
-    write::breakers(&Breakers::new(&PoolLimits::default(), None, settings))
-}
-
-/// The outlier detection of a cluster that has no destination policy.
-pub(crate) fn outliers(settings: &Settings) -> Json {
-    Ejection::new(None, settings).as_ref().map(write::ejection).unwrap_or_default()
+/// Adds the cluster of an upstream with its endpoints, which are `None` while they are not known.
+pub(crate) fn add_upstream(
+    out: &mut Resources,
+    cluster: Cluster,
+    found: Option<Vec<Endpoint>>,
+    resolve: Resolve,
+) {
+    endpoints::add(out, plan::without_panic(cluster), Style::Upstream, found, resolve);
 }

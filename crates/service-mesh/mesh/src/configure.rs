@@ -3,7 +3,7 @@
 use crate::{
     built_in,
     gateway::{api_gateway, ingress, mesh_gateway, terminating},
-    input::{AgentContext, Input, InputSource, Inputs, Proxy},
+    input::{AgentContext, Input, InputSource, Inputs, Proxy, ProxyKind},
     resources::Resources,
     sidecar::sidecar,
     tracing::Traced,
@@ -40,18 +40,22 @@ pub fn configure(around: &AgentContext, proxy: &Proxy, known: &dyn InputSource) 
             Some(service_config::merge::configured_by(&registered).unwrap_or(&registered.service).into());
         let defaults = inputs.shared(&proxy.tenancy, EntryKind::ProxyDefaults);
         let traced = defaults.as_ref().and_then(|found| Traced::new(around, found, &registered, proxy));
-        let (registered, proxy) = traced.as_ref().map_or((&*registered, proxy), |t| (&t.service, &t.proxy));
+        let (registered, tracing) = (&*registered, traced.as_ref());
         match (&registered.kind, &registered.proxy) {
             (ServiceKind::ConnectProxy, Some(settings)) => {
-                out.resources = sidecar(around, &inputs, registered, settings, proxy);
+                out.resources = sidecar(around, &inputs, registered, settings, proxy, tracing);
             }
-            (ServiceKind::IngressGateway, _) => out.resources = ingress(around, &inputs, registered, proxy),
+            (ServiceKind::IngressGateway, _) => {
+                out.resources = ingress(around, &inputs, registered, proxy, tracing);
+            }
             (ServiceKind::TerminatingGateway, _) => {
-                out.resources = terminating(around, &inputs, registered, proxy);
+                out.resources = terminating(around, &inputs, registered, proxy, tracing);
             }
-            (ServiceKind::ApiGateway, _) => out.resources = api_gateway(around, &inputs, registered, proxy),
+            (ServiceKind::ApiGateway, _) => {
+                out.resources = api_gateway(around, &inputs, registered, proxy, tracing);
+            }
             (ServiceKind::MeshGateway, _) => {
-                out.resources = mesh_gateway(around, &inputs, registered, traced.is_some().then_some(proxy));
+                out.resources = mesh_gateway(around, &inputs, registered, proxy, tracing);
             }
             (kind, _) => {
                 let kind = if kind.as_str().is_empty() { "an ordinary service" } else { kind.as_str() };
@@ -61,11 +65,13 @@ pub fn configure(around: &AgentContext, proxy: &Proxy, known: &dyn InputSource) 
         }
         // Without the defaults, a reconnecting proxy would briefly lose its tracing and drain its listeners twice.
         out.resources = defaults.and(out.resources);
-        if let (Some(traced), Some(resources)) = (&traced, &mut out.resources) {
-            traced.add_cluster(resources);
-        }
-        if let Some(resources) = out.resources.as_mut().filter(|_| proxy.connections_only) {
-            built_in::restrict(resources, registered);
+        if let Some(resources) = &mut out.resources {
+            traced.into_iter().for_each(|traced| traced.add_cluster(resources));
+            match proxy.kind {
+                ProxyKind::Envoy => {}
+                ProxyKind::TcpOnly => built_in::tcp_only::restrict(resources, registered),
+                ProxyKind::Planned { .. } => resources.report_ignored(),
+            }
         }
     }
     out.asked = inputs.into_asked();

@@ -6,18 +6,20 @@
 mod direct;
 
 use crate::{
-    clusters::write,
     endpoints::{self, From},
-    http::{RoutesFrom, sees_requests, source, tls_inspector, upstream_options},
-    json::{some, typed},
+    http,
     kind::Kind,
-    plan::clusters::Lifetime,
-    resources::Resources,
+    plan::clusters::{self as plan, lifetime},
+    resources::{Resources, Style},
+    routes,
     transparent::Intentions,
     upstream::Upstreams,
 };
 use connect_ca::SpiffeId;
-use serde_json::{Value as Json, json};
+use proxy_plan::{
+    Chain, ChainMatch, Cluster, Discovery, Ejection, Endpoints, Handler, Listener, Ports, Route, VirtualHost,
+    defaults::CONNECT_TIMEOUT,
+};
 use service_config::{View, server_name};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,7 +27,7 @@ use std::{
 };
 use types::{
     ServiceName, Str, Tenancy,
-    entry::{Destination, EntryBody, EntryKind},
+    entry::{EntryBody, EntryKind},
     query::{Query, QueryResult, ServiceLookup},
 };
 
@@ -41,19 +43,17 @@ pub(crate) fn name(
     server_name(&format!("destination.{plain}"), service, tenancy, datacenter, trust_domain)
 }
 
-/// Addresses that speak HTTP on one port share a listener's way: requests say which of them is meant.
-type Ports = BTreeMap<i64, Vec<(Str, Json)>>;
+/// The hosts and routes of the HTTP addresses on each port. They share a filter chain.
+type HttpPorts = BTreeMap<u16, Vec<(Str, Route)>>;
 
 impl Upstreams<'_> {
-    /// Adds ways to all destinations that a service may call. Returns whether any is direct.
+    /// Adds the destinations that a service may call to the outbound listener. Returns whether any is direct.
     pub(crate) fn add_destinations(
         &self,
         out: &mut Resources,
         intentions: &Intentions<'_>,
         own: &str,
-        chains: &mut Vec<Json>,
-        children: &mut Vec<(Kind, Str)>,
-        listener_filters: &mut Vec<Json>,
+        listener: &mut Listener,
     ) -> bool {
         let (inputs, tenancy) = (self.clusters.inputs, self.clusters.tenancy);
         let Some(found) = inputs.entries(tenancy, EntryKind::ServiceDefaults) else { return false };
@@ -77,8 +77,11 @@ impl Upstreams<'_> {
         }
         // An address that another destination allows stays open.
         all.sort_by_key(|(.., allowed)| !allowed);
-        let (mut ports, mut by_name, mut taken) = (Ports::new(), BTreeSet::new(), BTreeSet::new());
+        let mut direct = BTreeSet::new();
+        let (mut ports, mut by_name, mut taken) = (HttpPorts::new(), BTreeSet::new(), BTreeSet::new());
         for &(entry, destination, allowed) in &all {
+            let Ok(port) = u16::try_from(destination.port) else { continue };
+            direct.extend(destination.direct.then_some(port));
             let protocol = View::new(rows, tenancy).protocol(&entry.name).to_owned();
             let policy =
                 if allowed && destination.direct { self.policy(&entry.name) } else { Default::default() };
@@ -86,7 +89,7 @@ impl Upstreams<'_> {
                 let ip = address.parse::<IpAddr>().ok();
                 let canonical = ip.map_or_else(|| address.to_lowercase(), |ip| ip.to_string());
                 // A denied IP address is closed, whatever its requests say.
-                let http = sees_requests(&protocol) && !self.connections_only && (allowed || ip.is_none());
+                let http = self.routes_requests(&protocol) && (allowed || ip.is_none());
                 let open =
                     !allowed && ip.is_some() && taken.contains(&(canonical.clone(), destination.port, true));
                 if open || !taken.insert((canonical, destination.port, http)) {
@@ -118,46 +121,51 @@ impl Upstreams<'_> {
                         Some(IpAddr::V6(ip)) if destination.direct => format!("[{ip}]").into(),
                         _ => address.clone(),
                     };
-                    ports.entry(destination.port).or_default().push((host, route));
+                    ports.entry(port).or_default().push((host, route));
                     continue;
                 }
-                by_name.extend(ip.is_none().then_some(destination.port));
+                by_name.extend(ip.is_none().then_some(port));
                 let stat_prefix = format!(
                     "upstream.{}.{}.{}",
                     entry.name,
                     tenancy.namespace(),
                     self.clusters.around.datacenter
                 );
-                let filter = cluster
-                    .map(|cluster| write::tcp(&stat_prefix, &cluster, Lifetime::of(&policy), self.logs));
-                chains.push(json!({ "filter_chain_match": wanted(address, destination), "filters": Vec::from_iter(filter) }));
-            }
-        }
-        let direct: BTreeSet<i64> = all.iter().filter(|(_, d, _)| d.direct).map(|(_, d, _)| d.port).collect();
-        let message = "envoy.extensions.filters.listener.http_inspector.v3.HttpInspector";
-        let http_inspector = json!({ "name": "envoy.filters.listener.http_inspector", "typed_config": typed(message, json!({})) });
-        for (inspector, ports) in
-            [(tls_inspector(), by_name), (http_inspector, ports.keys().copied().collect())]
-        {
-            if !ports.is_empty() {
-                listener_filters.push(if direct.is_empty() {
-                    inspector
-                } else {
-                    direct::only_on(inspector, &ports)
+                let handler = cluster.map_or(Handler::Close, |to| {
+                    http::tcp(&stat_prefix, Some(&to), lifetime(&policy), self.logs)
+                });
+                let matches = match ip {
+                    Some(ip) => ChainMatch { addresses: vec![ip], ..ChainMatch::default() },
+                    None => http::server_names([address.to_lowercase()]),
+                };
+                listener.chains.push(Chain {
+                    matches: ChainMatch { port: Some(port), ..matches },
+                    ..http::chain(handler)
                 });
             }
         }
-        for (port, places) in ports {
-            let route = format!("destination.{port}");
-            let host = |(address, route): (Str, Json)| json!({ "name": address, "domains": [address, format!("{address}:{port}")], "routes": [route] });
-            let mut hosts: Vec<Json> = places.into_iter().map(host).collect();
+        // Inspection waits for the client's first bytes, which stalls protocols whose server speaks first.
+        let inspected = |ports: Vec<u16>| match direct.is_empty() {
+            _ if ports.is_empty() => None,
+            true => Some(Ports::ALL),
+            false => Some(Ports::Only(ports)),
+        };
+        listener.inspect_tls = inspected(by_name.into_iter().collect());
+        listener.inspect_http = inspected(ports.keys().copied().collect());
+        for (port, addresses) in ports {
+            let name = format!("destination.{port}");
+            let host = |(address, route): (Str, Route)| VirtualHost {
+                domains: vec![address.clone(), format!("{address}:{port}").into()],
+                name: address,
+                routes: vec![route],
+                ..VirtualHost::default()
+            };
+            let mut hosts: Vec<_> = addresses.into_iter().map(host).collect();
             hosts.extend(direct::other_hosts(out).filter(|_| direct.contains(&port)));
-            out.add(Kind::Route, &route, &json!({ "name": route, "virtual_hosts": hosts }));
-            children.push((Kind::Route, Str::new(&route)));
-            let manager = self.manager(&format!("upstream.{route}"), "http", RoutesFrom::Named(&route));
-            let wanted =
-                json!({ "destination_port": port, "application_protocols": ["http/1.0", "http/1.1", "h2c"] });
-            chains.push(json!({ "filter_chain_match": wanted, "filters": [manager] }));
+            let handler =
+                self.routed(&format!("upstream.{name}"), "http", out.add_routes(routes::table(&name, hosts)));
+            let matches = ChainMatch { port: Some(port), http: true, ..ChainMatch::default() };
+            listener.chains.push(Chain { matches, ..http::chain(handler) });
         }
         !direct.is_empty()
     }
@@ -184,35 +192,15 @@ impl Upstreams<'_> {
         let QueryResult::ServiceHealth(rows) = &*rows else { return None };
         let name = name(address, service, tenancy, datacenter, trust);
         let id = SpiffeId::service(trust, tenancy, datacenter, service);
-        let mut value = some(json!({
-            "name": name.as_str(),
-            "alt_stat_name": name.as_str(),
-            "type": "EDS",
-            "eds_cluster_config": { "eds_config": source(clusters.fetch_timeout.as_ref()) },
-            "connect_timeout": "5s",
-            "outlier_detection": {},
-            "typed_extension_protocol_options": upstream_options(protocol),
-        }));
-        value["transport_socket"] = clusters.identity.outgoing(&name, &[id.to_string()]);
-        out.add_with(Kind::Cluster, &name, &value, vec![(Kind::Endpoints, name.clone())]);
-        out.add(
-            Kind::Endpoints,
-            &name,
-            &endpoints::assignment(&name, &endpoints::of_rows(rows, From::Inside, false)),
-        );
+        let cluster = Cluster {
+            tls: Some(clusters.identity.outgoing(&name, &[id.to_string()])),
+            ejection: Some(Ejection::default()),
+            protocol: plan::upstream_protocol(protocol),
+            ..plan::plain(&name, Discovery::Catalog, CONNECT_TIMEOUT)
+        };
+        out.add_cluster(cluster, Style::Upstream);
+        let groups = endpoints::groups(&endpoints::of_rows(rows, From::Inside, false));
+        out.add_endpoints(Endpoints { cluster: name.clone(), groups });
         Some(name)
-    }
-}
-
-/// How a connection to an address is recognised.
-fn wanted(address: &Str, destination: &Destination) -> Json {
-    match address.parse::<IpAddr>() {
-        Ok(ip) => {
-            let range = json!({ "address_prefix": ip.to_string(), "prefix_len": if ip.is_ipv4() { 32 } else { 128 } });
-            json!({ "destination_port": destination.port, "prefix_ranges": [range] })
-        }
-        Err(_a_name) => {
-            json!({ "destination_port": destination.port, "server_names": [address.to_lowercase()] })
-        }
     }
 }

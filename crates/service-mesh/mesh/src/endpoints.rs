@@ -1,18 +1,18 @@
-//! Addresses of the instances of a place.
+//! The endpoints of clusters.
 
 use crate::{
-    json::some,
-    plan::clusters::locality::{self, Preference, Rank},
+    plan::{
+        clamped,
+        clusters::locality::{self, Preference, Rank},
+    },
+    resources::{Resources, Style},
 };
-use serde_json::{Value as Json, json};
+use proxy_plan::{Address, Cluster, Discovery, Endpoints, Group};
 use std::{collections::BTreeMap, net::IpAddr};
 use types::record::{CheckServiceNode, status};
 
-/// Heaviest that an instance can be.
+/// The greatest weight of an instance.
 const WEIGHT_MAX: i64 = 128;
-/// Envoy multiplies the healthy share of a group by this percentage. Its default would move traffic away from a group that still has
-/// healthy instances.
-const OVERPROVISIONING: u32 = 100_000;
 const WAN: &str = "wan";
 
 /// How instances are called.
@@ -24,7 +24,7 @@ pub(crate) enum From {
     Outside,
 }
 
-/// One of them.
+/// An instance, as the catalog has it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Endpoint {
     pub(crate) address: String,
@@ -88,50 +88,91 @@ pub(crate) fn ranked(
     each.collect()
 }
 
-/// Whether all addresses are numbers: names cannot be sent as endpoints.
-pub(crate) fn are_numbers(endpoints: &[Endpoint]) -> bool {
-    endpoints.iter().all(|e| e.address.parse::<IpAddr>().is_ok())
+/// How a proxy resolves the host names among a cluster's endpoints.
+#[derive(Clone, Copy)]
+pub(crate) struct Resolve {
+    /// Every address of every name counts. Otherwise there is room for only one name.
+    pub(crate) all: bool,
+    /// The cluster starts before they are resolved, so that slow DNS delays no other cluster.
+    pub(crate) background: bool,
 }
 
-/// Lets a cluster start before its host names are resolved, so that a peer's slow DNS delays no other cluster.
-pub(crate) fn resolve_in_background(cluster: &mut Json, endpoints: &[Endpoint]) {
-    if !are_numbers(endpoints) {
-        cluster["wait_for_warm_on_init"] = false.into();
+impl Resolve {
+    pub(crate) const ALL: Self = Self { all: true, background: false };
+    pub(crate) const IN_BACKGROUND: Self = Self { all: true, background: true };
+}
+
+/// The discovery of one server outside the catalog.
+pub(crate) fn of_server(host: &str, port: u16, Resolve { all, background }: Resolve) -> Discovery {
+    match host.parse::<IpAddr>() {
+        Ok(_) => Discovery::Static(Address::Tcp(host.into(), port)),
+        Err(_) => {
+            Discovery::Dns { groups: groups(&[Endpoint::fixed(host.into(), port.into())]), all, background }
+        }
     }
 }
 
-/// Makes a cluster respect the shares of its endpoints' localities, if they have any.
-pub(crate) fn weigh_localities(cluster: &mut Json, endpoints: &[Endpoint]) {
-    if endpoints.iter().any(|e| e.rank.share.is_some()) {
-        cluster["common_lb_config"]["locality_weighted_lb_config"] = json!({});
+/// Sets the discovery of a cluster, and returns the endpoints to send apart from it. `found` is `None` while they are not known.
+pub(crate) fn discover(
+    cluster: &mut Cluster,
+    found: Option<Vec<Endpoint>>,
+    resolve: Resolve,
+) -> Option<Endpoints> {
+    cluster.discovery = Discovery::Catalog;
+    let mut found = found?;
+    found.retain(|e| u16::try_from(e.port).is_ok());
+    cluster.weighs_localities = found.iter().any(|e| e.rank.share.is_some());
+    if found.iter().all(|e| e.address.parse::<IpAddr>().is_ok()) {
+        return Some(Endpoints { cluster: cluster.name.clone(), groups: groups(&found) });
     }
+    if !resolve.all {
+        found = Vec::from_iter(found.iter().find(|e| e.healthy).or_else(|| found.last()).cloned());
+    }
+    cluster.discovery =
+        Discovery::Dns { groups: groups(&found), all: resolve.all, background: resolve.background };
+    None
 }
 
-/// All of them as the addresses of a cluster, also when there are none.
-pub(crate) fn assignment(cluster: &str, endpoints: &[Endpoint]) -> Json {
-    let mut groups = BTreeMap::<&Rank, Vec<Json>>::new();
+/// Adds a cluster with its endpoints, which are `None` while they are not known.
+pub(crate) fn add(
+    out: &mut Resources,
+    mut cluster: Cluster,
+    style: Style,
+    found: Option<Vec<Endpoint>>,
+    resolve: Resolve,
+) {
+    let endpoints = discover(&mut cluster, found, resolve);
+    out.add_cluster(cluster, style);
+    endpoints.into_iter().for_each(|endpoints| out.add_endpoints(endpoints));
+}
+
+/// Groups endpoints by rank. Those without a valid port are left out.
+pub(crate) fn groups(endpoints: &[Endpoint]) -> Vec<Group> {
+    let mut by_rank = BTreeMap::<&Rank, Vec<proxy_plan::Endpoint>>::new();
     for e in endpoints {
-        groups.entry(&e.rank).or_default().push(json!({
-            "endpoint": { "address": { "socket_address": { "address": e.address, "port_value": e.port } } },
-            "health_status": if e.healthy { "HEALTHY" } else { "UNHEALTHY" },
-            "load_balancing_weight": e.weight,
-        }));
+        let Ok(port) = e.port.try_into() else { continue };
+        let (host, healthy, weight) = (e.address.as_str().into(), e.healthy, clamped(e.weight));
+        by_rank.entry(&e.rank).or_default().push(proxy_plan::Endpoint { host, port, healthy, weight });
     }
-    let policy = (groups.len() > 1).then(|| json!({ "overprovisioning_factor": OVERPROVISIONING }));
-    // Envoy's priorities start at 0 and have no gaps.
-    let mut priorities: Vec<usize> = groups.keys().map(|rank| rank.priority).collect();
-    priorities.dedup();
-    let group = |(rank, each): (&Rank, Vec<Json>)| {
-        some(json!({
-            "lb_endpoints": each,
-            "priority": priorities.iter().position(|p| *p == rank.priority).filter(|p| *p > 0),
-            "locality": rank.share.as_ref().map(|(pattern, _)| json!({ "region": pattern.as_str() })),
-            "load_balancing_weight": rank.share.as_ref().map(|(_, weight)| weight),
-        }))
+    // A plan's priorities start at 0 and have no gaps.
+    let (mut priority, mut previous) = (0, None);
+    let group = |(rank, endpoints): (&Rank, _)| {
+        priority += u32::from(previous.replace(rank.priority).is_some_and(|before| before != rank.priority));
+        Group { priority, share: rank.share.clone(), endpoints }
     };
-    let mut groups: Vec<Json> = groups.into_iter().map(group).collect();
-    if groups.is_empty() {
-        groups.push(json!({ "lb_endpoints": [] }));
+    by_rank.into_iter().map(group).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_endpoint_without_a_valid_port_is_left_out() {
+        let found = [("10.0.0.1", 80), ("10.0.0.2", 65_536), ("a.example", -1)];
+        let found = found.map(|(host, port)| Endpoint::fixed(host.into(), port)).into();
+        let endpoints = discover(&mut Cluster::default(), Some(found), Resolve::ALL).unwrap();
+        let hosts: Vec<_> = endpoints.groups.iter().flat_map(|g| &g.endpoints).map(|e| &e.host).collect();
+        assert_eq!(hosts, ["10.0.0.1"]);
     }
-    some(json!({ "cluster_name": cluster, "endpoints": groups, "policy": policy }))
 }

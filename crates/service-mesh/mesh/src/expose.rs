@@ -1,15 +1,19 @@
 //! Paths that are open to callers outside the mesh.
 
 use crate::{
-    access_log,
-    http::{Manager, RoutesFrom, upstream_options},
-    json::{socket, some, static_cluster},
+    http,
     kind::Kind,
-    resources::Resources,
+    plan::{
+        clusters::{self, upstream_protocol},
+        routes::{catch_all, to_cluster},
+    },
+    resources::{Resources, Style},
     routes,
 };
-use serde_json::{Value as Json, json};
-use std::net::{IpAddr, Ipv6Addr};
+use proxy_plan::{
+    Address, Cluster, Direction, Discovery, Handler, PathMatch, UpstreamProtocol, defaults::CONNECT_TIMEOUT,
+};
+use std::net::IpAddr;
 use types::record::{AccessLogs, ExposePath};
 
 const LOOPBACK: &str = "127.0.0.1";
@@ -33,7 +37,7 @@ impl Application<'_> {
     /// The name and host of a path's own cluster; `None` if `local_app` serves it. A cluster has one protocol, so HTTP/1.1 and
     /// HTTP/2 paths on the same port cannot share one.
     fn cluster_of(&self, exposed: &ExposePath) -> Option<(String, &str)> {
-        let is_http2 = |path: &ExposePath| !upstream_options(&path.protocol).is_null();
+        let is_http2 = |path: &ExposePath| upstream_protocol(&path.protocol) == UpstreamProtocol::Http2;
         let (port, http2) = (self.port_of(exposed), is_http2(exposed));
         if port == self.port {
             let host = if self.address.is_empty() { LOOPBACK } else { self.address };
@@ -57,47 +61,29 @@ pub(crate) fn path(
     let plain: String = exposed.path.chars().filter(char::is_ascii_alphanumeric).collect();
     let port = exposed.listener_port;
     let local = application.port_of(exposed);
-    if u16::try_from(local).is_err() {
+    let Ok(local) = u16::try_from(local) else {
         return out.report(Kind::Listener, &exposed.path, format!("LocalPathPort {local} is not a port"));
-    }
+    };
     let cluster = match application.cluster_of(exposed) {
         None => "local_app".to_owned(),
         Some((cluster, host)) => {
-            let mut value = static_cluster(&cluster, 5_000, socket(host, local));
-            value["typed_extension_protocol_options"] = upstream_options(&exposed.protocol);
-            out.add(Kind::Cluster, &cluster, &some(value));
+            let plan = clusters::plain(
+                &cluster,
+                Discovery::Static(Address::Tcp(host.into(), local)),
+                CONNECT_TIMEOUT,
+            );
+            out.add_cluster(Cluster { protocol: upstream_protocol(&exposed.protocol), ..plan }, Style::Plain);
             cluster
         }
     };
     let name = format!("exposed_path_filter_{plain}_{port}");
-    let route = json!({ "match": { "path": exposed.path.as_str() }, "route": { "cluster": cluster } });
-    let manager = Manager {
-        stat_prefix: &name,
-        protocol: &exposed.protocol,
-        routes: RoutesFrom::Inline(routes::inline(&name, &name, &[route], out.has_cluster(&cluster))),
-        filters: Vec::new(),
-        logs,
-        incoming: None,
-        fetch_timeout: None,
-    };
-    let listener = format!("exposed_path_{plain}:{address}:{port}");
-    let from = (!callers.is_empty()).then(|| json!({ "source_prefix_ranges": ranges(callers) }));
-    let value = some(json!({
-        "name": listener,
-        "address": socket(address, port),
-        "traffic_direction": "INBOUND",
-        "filter_chains": [some(json!({ "filter_chain_match": from, "filters": [manager.build()] }))],
-        "access_log": access_log::of_listener(logs),
-    }));
-    out.add(Kind::Listener, &listener, &value);
-}
-
-/// IPv4 loopback, the addresses of the agent, and IPv6 loopback. Envoy rejects a range that occurs twice.
-fn ranges(agent: &[IpAddr]) -> Vec<Json> {
-    let range = |ip: &str, length: u8| json!({ "address_prefix": ip, "prefix_len": length });
-    let agent = agent.iter().filter(|ip| **ip != Ipv6Addr::LOCALHOST);
-    let agent = agent.map(|ip| range(&ip.to_string(), if ip.is_ipv4() { 32 } else { 128 }));
-    [range("127.0.0.1", 8)].into_iter().chain(agent).chain([range("::1", 128)]).collect()
+    let mut route = catch_all(to_cluster(&cluster, None));
+    route.matches.path = PathMatch::Exact(exposed.path.clone());
+    let routes = routes::inline(&name, &name, vec![route], out.has_cluster(&cluster));
+    let mut chain = http::chain(Handler::Http(http::routed(&name, &exposed.protocol, routes, logs)));
+    chain.matches.loopback_or = callers.to_vec();
+    let name = format!("exposed_path_{plain}:{address}:{port}");
+    out.add_listener_at(address, port, http::listener(&name, Some(Direction::Inbound), vec![chain], logs));
 }
 
 #[cfg(test)]

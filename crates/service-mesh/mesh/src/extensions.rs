@@ -3,20 +3,21 @@
 //! They change finished resources, one after another. One that cannot is left out, and what it would have changed stays as it was; if it is
 //! `Required`, the resource is refused instead.
 
+mod built_in;
 mod filters;
 
 pub(crate) use filters::Neighbourhood;
 
 use crate::{
     function,
-    http::managers,
     input::Version,
-    json::some,
     kind::Kind,
     settings::{Settings, duration_ns},
+    write::json::{managers, some},
 };
 use entries::proxy::route_policy::FAULT_EXTENSION;
 use filters::Filter;
+use proxy_plan::Fault;
 use serde_json::{Value as Json, json};
 use types::{
     API_LEVEL,
@@ -47,6 +48,8 @@ struct Extension {
 enum Change {
     /// Looks at requests or connections on their way.
     Filter(Filter),
+    /// Injects a fault into every request.
+    Fault(Side, Fault),
     /// Tells of requests and connections.
     Log { side: Side, log: Json },
     /// Sets single fields.
@@ -124,13 +127,6 @@ fn named_side(extension: &EnvoyExtension) -> Side {
     if outbound { Side::Outbound } else { Side::Inbound }
 }
 
-impl Extension {
-    /// Whether it is known not to decide who is admitted.
-    fn is_optional(&self) -> bool {
-        [OTEL_LOG, FAULT_EXTENSION].contains(&self.name.as_str())
-    }
-}
-
 impl Extensions {
     /// Those of a proxy of this `version`, as far as they are for it.
     pub(crate) fn new(list: &[EnvoyExtension], version: Option<Version>, near: &Neighbourhood<'_>) -> Self {
@@ -147,29 +143,6 @@ impl Extensions {
     /// Clusters of services that they ask.
     pub(crate) fn clusters(&self) -> &[(String, Json)] {
         &self.clusters
-    }
-
-    /// The first extension that may control access through a listener, which leads to `cluster`.
-    pub(crate) fn needing_envoy(&self, listener: &str, cluster: &str) -> Option<&str> {
-        let side = Side::of(Kind::Listener, listener)?;
-        let names = [upstream(Kind::Listener, listener), upstream(Kind::Cluster, cluster)];
-        let patches = |patch: &Patch| {
-            let named = |service: &String| names.iter().any(|name| service.eq_ignore_ascii_case(name));
-            patch.side.is_none_or(|own| own == side)
-                && (patch.services.is_empty() || patch.services.iter().any(named))
-        };
-        let concerned = |extension: &&Extension| match &extension.does {
-            Ok(Change::Filter(filter)) => filter.side == side,
-            Ok(Change::Override(all)) => all.iter().any(patches),
-            Ok(Change::Log { .. } | Change::Nothing) => false,
-            Err(_) => extension.side == side,
-        };
-        self.list.iter().filter(|e| !e.is_optional()).find(concerned).map(|e| e.name.as_str())
-    }
-
-    /// The extensions of this proxy that do not control access.
-    pub(crate) fn optional(&self) -> impl Iterator<Item = &str> {
-        self.list.iter().filter(|e| e.is_optional() && e.does != Ok(Change::Nothing)).map(|e| e.name.as_str())
     }
 
     /// A resource as a message, with everything that extensions do to it, and why some do nothing.
@@ -289,7 +262,10 @@ impl Change {
             Self::Log { side, log } if kind == Kind::Listener && of == Some(*side) => {
                 changed = filters::add_log(&mut out, log);
             }
-            Self::Filter(_) | Self::Log { .. } => {}
+            Self::Fault(side, fault) if kind == Kind::Listener && of == Some(*side) => {
+                changed = Filter::of_fault(*side, *fault).add(&mut out)?;
+            }
+            Self::Filter(_) | Self::Fault(..) | Self::Log { .. } => {}
             Self::Override(patches) => {
                 let concerned = |patch: &&Patch| {
                     let named = patch.services.is_empty()
@@ -481,10 +457,11 @@ mod tests {
             envoy::encode(Kind::Cluster.message(), cluster).unwrap_or_else(|e| panic!("{name}: {e}"));
         }
         let mut out = Resources::extended(extensions);
-        let http = json!({ "name": "m", "typed_config": crate::json::typed(
+        let http = json!({ "name": "m", "typed_config": crate::write::json::typed(
             "envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager",
             json!({ "http_filters": [{ "name": "first" }, { "name": "envoy.filters.http.router" }] })) });
-        let tcp = crate::http::tcp_proxy("t", "c", None);
+        let tcp = crate::http::chain(crate::http::tcp_proxy("t", "c", None));
+        let tcp = crate::write::Writer::default().chain(&tcp, None)["filters"][0].take();
         for (at, filter) in [("public_listener:1", http), ("public_listener:2", tcp)] {
             out.add(Kind::Listener, at, &json!({ "name": at, "filter_chains": [{ "filters": [filter] }] }));
         }

@@ -1,47 +1,33 @@
-//! Who may call a service, as filters in front of it.
+//! The access control in front of a service.
 //!
-//! For requests the rules stand beside the routes, which a proxy takes over at once, also for connections that there are. The filter itself
-//! has rules that allow nobody, for the time before.
+//! The rules for requests are part of the routes, so a change also applies to open connections.
 
-pub(crate) use crate::plan::access::Chain;
+pub(crate) use crate::plan::access::{Callers, Chain};
 
 use crate::{
-    http::{Via, field, filter},
+    http::{self, Via},
     input::{AgentContext, Inputs},
-    json::{some, typed},
     jwt::Providers,
-    peers::Peer,
-    plan::access::{Access, METADATA_KEY},
-    rbac::{Callers, forwarded_for},
+    plan::access,
     resources::Resources,
 };
 use entries::intentions;
-use serde_json::{Value as Json, json};
+use proxy_plan::{Filter, ForwardedFor, Http};
 use std::sync::Arc;
 use types::{
     Str, Tenancy,
-    entry::ConfigEntry,
+    entry::{ConfigEntry, Mesh},
     query::{IntentionsAbout, Query, QueryResult},
 };
 
-/// The filter of connections.
-pub(crate) const CONNECTIONS: &str = "envoy.filters.network.rbac";
-/// The filter of requests, and what routes say to it.
-pub(crate) const REQUESTS: &str = "envoy.filters.http.rbac";
-
-/// The filter with the `Access` of an API gateway's listener. Its own name keeps the rules of routes from replacing it.
-pub(crate) const LISTENER_ACCESS: &str = "praetor.listener_access";
-
 /// The access control of one filter chain.
 pub(crate) struct Guard {
-    plan: Access,
-    /// The settings of an RBAC filter: its rules, and the shadow rules of a dry run.
-    rbac: Json,
-    /// The filters that verify tokens.
-    tokens: Vec<Json>,
-    trusted_hops: u32,
+    pub(crate) plan: Box<proxy_plan::Guard>,
+    /// The filter that verifies tokens.
+    pub(crate) tokens: Option<Filter>,
+    pub(crate) trusted_hops: u32,
     /// How the rules identify callers.
-    pub(crate) via: Via,
+    via: Via,
 }
 
 /// Asks for the intentions of a service.
@@ -54,16 +40,8 @@ pub(crate) fn intentions_for(
     inputs.read(Query::Intentions { tenancy: tenancy.clone(), about, names: vec![Str::new(service)] })
 }
 
-/// A mesh gateway's filter for one peer. It refuses a certificate with a second URI or with the header's separators in its URI, since
-/// sidecars and applications read the caller from that header.
-pub(crate) fn only_services_of(peer: &Peer) -> Json {
-    let policy =
-        json!({ "permissions": [{ "any": true }], "principals": [forwarded_for(&peer.services(), "")] });
-    filter(REQUESTS, "http.rbac.v3.RBAC", json!({ "rules": { "policies": { "peer": policy } } }))
-}
-
 impl Guard {
-    /// Made of the intentions of a service; adds clusters where keys of issuers are fetched. `None` while something is missing.
+    /// Plans the intentions of a service, and adds the clusters of JWKS servers. `None` while an input is missing.
     pub(crate) fn for_chain(
         around: &AgentContext,
         inputs: &Inputs<'_>,
@@ -77,63 +55,26 @@ impl Guard {
         let mut providers = Providers::load(around, inputs, tenancy, jwts(found), out)?;
         providers.extend(around, inputs, tenancy, jwts(dry_run.as_deref().unwrap_or_default()), true, out)?;
         let plan = |entries: &[Arc<ConfigEntry>]| {
-            Access::new(chain, tenancy, around.default_allow, &providers.issuers, &intentions::all(entries))
+            access::of_service(
+                chain,
+                tenancy,
+                around.default_allow,
+                &providers.issuers,
+                &intentions::all(entries),
+            )
         };
-        let (plan, shadow) = (plan(found), dry_run.as_deref().map(plan));
-        let mut rbac = some(json!({ "shadow_rules": shadow.map(|shadow| providers.writer.rules(&shadow)) }));
-        rbac["rules"] = providers.writer.rules(&plan);
+        let plan = Box::new(proxy_plan::Guard { rules: plan(found), dry_run: dry_run.as_deref().map(plan) });
         let via = match chain.callers {
             Callers::Mesh { forwarded: [_, ..], .. } => Via::Gateway,
             Callers::Mesh { .. } | Callers::Peer(_) | Callers::Plaintext => Via::Direct,
         };
-        Some(Self { plan, rbac, tokens: providers.filters(), trusted_hops: chain.trusted_hops, via })
+        Some(Self { plan, tokens: providers.filter(), trusted_hops: chain.trusted_hops, via })
     }
 
-    /// Adds what the rules rely on to a finished filter chain: the trusted hops, and the plan for the built-in proxy.
-    pub(crate) fn complete(&self, chain: &mut Json, connections_only: bool) {
-        if connections_only {
-            chain["metadata"] = json!({ "filter_metadata": { METADATA_KEY: self.plan } });
-        }
-        if self.trusted_hops == 0 {
-            return;
-        }
-        let filters = chain.get_mut("filters").and_then(Json::as_array_mut).into_iter().flatten();
-        let settings =
-            filters.filter_map(|filter| field(filter, "typed_config", "typedConfig")?.as_object_mut());
-        for manager in settings.filter(|settings| settings.contains_key("http_filters")) {
-            // Without `use_remote_address`, Envoy takes the last address of the header at 0 hops.
-            let edge = ["use_remote_address", "useRemoteAddress"]
-                .iter()
-                .any(|key| manager.get(*key) == Some(&Json::Bool(true)));
-            manager.remove("xffNumTrustedHops");
-            manager.insert("xff_num_trusted_hops".into(), (self.trusted_hops - u32::from(!edge)).into());
-        }
-    }
-
-    /// The filter of a service whose requests are not looked at.
-    pub(crate) fn of_connections(&self) -> Json {
-        let mut settings = self.rbac.clone();
-        settings["stat_prefix"] = "connect_authz".into();
-        filter(CONNECTIONS, "network.rbac.v3.RBAC", settings)
-    }
-
-    /// Filters of a service whose routes have [`Guard::of_routes`].
-    pub(crate) fn of_requests(&self) -> Vec<Json> {
-        self.request_filters(json!({ "rules": {} }))
-    }
-
-    /// Filters that need nothing from the routes.
-    pub(crate) fn alone(&self) -> Vec<Json> {
-        self.request_filters(self.rbac.clone())
-    }
-
-    fn request_filters(&self, settings: Json) -> Vec<Json> {
-        self.tokens.iter().cloned().chain([filter(REQUESTS, "http.rbac.v3.RBAC", settings)]).collect()
-    }
-
-    /// What routes say to the filters.
-    pub(crate) fn of_routes(&self) -> Json {
-        let message = "envoy.extensions.filters.http.rbac.v3.RBACPerRoute";
-        json!({ REQUESTS: typed(message, json!({ "rbac": self.rbac })) })
+    /// Makes an HTTP chain apply the intentions of its virtual hosts. Call it before other filters are added.
+    pub(crate) fn protect(&self, http: &mut Http, mesh: Option<&Mesh>) {
+        http::accept_from_mesh(http, mesh, self.via);
+        http.forwarded_for = (self.trusted_hops > 0).then_some(ForwardedFor::Trust(self.trusted_hops));
+        http.filters.extend(self.tokens.iter().cloned().chain([Filter::Intentions]));
     }
 }

@@ -1,67 +1,55 @@
 //! Header modifiers of routes, splits and virtual hosts.
 
-use crate::json::some;
 use entries::proxy::headers::{HEADERS_MAX, check_name, is_host_rewrite, value};
-use serde_json::{Value as Json, json};
-use types::entry::HeaderModifiers;
+use proxy_plan::{Action, AddedHeader, HeaderChanges, Headers, Route};
+use types::{Str, entry::HeaderModifiers};
 
-/// Adds header changes to a message. Those that Envoy would reject are described in `left_out` instead.
-pub(crate) fn modify(
-    out: &mut Json,
+/// The header changes, and the `Host` that they set. Invalid ones are described in `left_out` instead.
+pub(crate) fn plan(
     request: Option<&HeaderModifiers>,
     response: Option<&HeaderModifiers>,
     left_out: &mut Vec<String>,
-) {
-    for (direction, changes) in [("request", request), ("response", response)] {
-        let Some(changes) = changes else { continue };
-        let (mut add, mut remove) = (Vec::new(), Vec::new());
-        for name in &changes.remove {
+) -> (Headers, Option<Str>) {
+    let mut host = None;
+    let mut changes = |given: Option<&HeaderModifiers>, is_request: bool| {
+        let mut out = HeaderChanges::default();
+        let Some(given) = given else { return out };
+        for name in &given.remove {
             match check_name(name) {
-                Ok(()) => remove.push(name.as_str()),
+                Ok(()) => out.remove.push(name.clone()),
                 Err(why) => left_out.push(why),
             }
         }
-        for (headers, replace) in [(&changes.add, false), (&changes.set, true)] {
+        for (headers, replace) in [(&given.add, false), (&given.set, true)] {
             for (name, text) in headers {
-                if replace && direction == "request" && is_host_rewrite(name, text) {
-                    rewrite_host(out, text);
+                if replace && is_request && is_host_rewrite(name, text) {
+                    host = Some(text.clone());
                     continue;
                 }
-                let checked = match add.len() < HEADERS_MAX {
+                let checked = match out.add.len() < HEADERS_MAX {
                     true => value(name, text),
                     false => Err(format!("more than {HEADERS_MAX} headers are added or set")),
                 };
                 match checked {
-                    Ok(text) => add.push(some(json!({
-                        "header": { "key": name.as_str(), "value": text },
-                        "append_action": replace.then_some("OVERWRITE_IF_EXISTS_OR_ADD"),
-                    }))),
+                    Ok(text) => out.add.push(AddedHeader { name: name.clone(), value: text.into(), replace }),
                     Err(why) => {
                         left_out.push(why);
                         // The sender's own value must not pass for the one that was to replace it.
-                        remove.extend((replace && check_name(name).is_ok()).then_some(name.as_str()));
+                        out.remove.extend((replace && check_name(name).is_ok()).then(|| name.clone()));
                     }
                 }
             }
         }
-        if !add.is_empty() {
-            out[format!("{direction}_headers_to_add")] = add.into();
-        }
-        if !remove.is_empty() {
-            out[format!("{direction}_headers_to_remove")] = remove.into();
-        }
-    }
+        out
+    };
+    let headers = Headers { request: changes(request, true), response: changes(response, false) };
+    (headers, host)
 }
 
-/// Sets the `Host` header in a virtual host, a route or a weighted cluster.
-fn rewrite_host(message: &mut Json, host: &str) {
-    if let Some(Json::Array(routes)) = message.get_mut("routes") {
-        routes.iter_mut().for_each(|route| rewrite_host(route, host));
-    } else if let Some(action) = message.get_mut("route") {
-        rewrite_host(action, host);
-    } else if message.get("match").is_none() {
-        // A route without that action responds itself, and has no request to change.
-        message["host_rewrite_literal"] = host.into();
+/// Sets the `Host` of the requests that a route forwards.
+pub(crate) fn rewrite_host(route: &mut Route, host: Option<&Str>) {
+    if let (Action::Forward(forward), Some(host)) = (&mut route.action, host) {
+        forward.host = Some(host.clone());
     }
 }
 
@@ -73,13 +61,10 @@ mod tests {
     fn a_stored_header_with_an_unsafe_operator_is_removed_and_reported() {
         let set = [("x-note", "%ENVIRONMENT(CONSUL_HTTP_TOKEN)%"), ("x-via", "%PROTOCOL%")];
         let set = set.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
-        let (mut route, mut left_out) = (json!({}), Vec::new());
-        modify(&mut route, Some(&HeaderModifiers { set, ..Default::default() }), None, &mut left_out);
-        let added = json!({ "header": { "key": "x-via", "value": "%PROTOCOL%" }, "append_action": "OVERWRITE_IF_EXISTS_OR_ADD" });
-        assert_eq!(
-            route,
-            json!({ "request_headers_to_add": [added], "request_headers_to_remove": ["x-note"] })
-        );
+        let mut left_out = Vec::new();
+        let (headers, _) = plan(Some(&HeaderModifiers { set, ..Default::default() }), None, &mut left_out);
+        let added = AddedHeader { name: "x-via".into(), value: "%PROTOCOL%".into(), replace: true };
+        assert_eq!(headers.request, HeaderChanges { add: vec![added], remove: vec!["x-note".into()] });
         assert!(left_out[0].contains("%ENVIRONMENT% is not allowed"), "{left_out:?}");
     }
 }

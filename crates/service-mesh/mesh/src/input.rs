@@ -1,7 +1,7 @@
 //! The inputs of a proxy's configuration, and the tracking of which ones it reads.
 
 use crate::plan::clusters::locality;
-use std::{cell::RefCell, collections::HashSet, net::IpAddr, sync::Arc};
+use std::{cell::RefCell, collections::HashSet, net::IpAddr, num::NonZeroU32, sync::Arc};
 use types::{
     DatacenterName, NodeName, Str, Tenancy,
     ca::ServiceLeaf,
@@ -41,8 +41,31 @@ pub struct Proxy {
     pub tracer: Str,
     /// The registration to use for a proxy that is not in the catalog.
     pub given: Option<Arc<NodeService>>,
-    /// Whether it is an L4 proxy, which cannot inspect requests.
-    pub connections_only: bool,
+    /// The program that it is.
+    pub kind: ProxyKind,
+}
+
+/// The programs that ask for a configuration.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ProxyKind {
+    /// Envoy.
+    Envoy,
+    /// The built-in proxy of earlier releases. It reads Envoy's resources, and cannot inspect requests.
+    TcpOnly,
+    /// The built-in proxy that executes plans.
+    Planned {
+        /// The format of its plans.
+        format: u32,
+        /// It was started with a bootstrap configuration, which has the addresses of its metrics.
+        has_bootstrap: bool,
+    },
+}
+
+impl ProxyKind {
+    /// A proxy that executes plans up to this format. It gets ours if that is lower.
+    pub fn planned(format: NonZeroU32, has_bootstrap: bool) -> Self {
+        Self::Planned { format: format.get().min(proxy_plan::FORMAT), has_bootstrap }
+    }
 }
 
 /// A value to fetch and then watch.

@@ -1,48 +1,38 @@
 //! Tokens that requests must carry.
 
 use crate::{
-    http::filter,
-    input::{AgentContext, Inputs, Version, bodies},
-    json::{milliseconds, seconds, some, typed},
+    endpoints,
+    input::{AgentContext, Inputs, bodies},
     kind::Kind,
-    plan::access::Issuers,
-    rbac::Writer,
-    resources::Resources,
+    plan::{access::Issuers, clamped, clusters, millis, positive_nanos},
+    resources::{Resources, Style},
+    tls,
 };
 use entries::{
     Refusal,
     intentions::jwks::{KeySet, Server},
 };
-use serde_json::{Map, Value as Json, json};
+use proxy_plan::{
+    BackOff, ClientTls, Cluster, Filter, Jwt, Keys, Provider, ProviderGroup, RemoteKeys, Source,
+    defaults::CONNECT_TIMEOUT,
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
+    time::Duration,
 };
 use types::{
     Str, Tenancy,
-    entry::{EntryBody, EntryKind, IntentionJwt, JwtLocation, JwtProvider, TrustedCa},
+    entry::{EntryBody, EntryKind, IntentionJwt, JwtProvider, TrustedCa},
     names::fold,
 };
 
-/// The Envoy release in which RBAC's `sourced_metadata` replaced `metadata`.
-pub(crate) const SOURCED_METADATA_SINCE: Version = (1, 33, 0);
-/// Envoy's default pause before a retry, in nanoseconds.
-const BASE_INTERVAL: i64 = 1_000_000_000;
-
-/// The filter that verifies tokens.
-pub(crate) const FILTER: &str = "envoy.filters.http.jwt_authn";
-/// The filter that removes a client's own copies of the headers that are set from a token.
-pub(crate) const CLAIM_HEADERS: &str = "praetor.filters.http.claim_headers";
-
-/// Under this name a filter leaves what a verified token says.
-pub(crate) fn payload(provider: &str) -> String {
-    format!("jwt_payload_{provider}")
-}
+/// The default pause before a retry.
+const BASE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The usable providers of a listener.
+#[derive(Default)]
 pub(crate) struct Providers {
     pub(crate) issuers: Issuers,
-    pub(crate) writer: Writer,
     /// By folded name.
     verifiers: BTreeMap<Str, Verifier>,
     /// The headers that are set from claims or the payload, also by unusable providers.
@@ -50,8 +40,7 @@ pub(crate) struct Providers {
 }
 
 struct Verifier {
-    name: Str,
-    settings: Json,
+    plan: Provider,
     dry_run: bool,
     reject: bool,
     /// Where it looks for a token.
@@ -68,11 +57,6 @@ impl Verifier {
 }
 
 impl Providers {
-    fn new(sourced_metadata: bool) -> Self {
-        let writer = Writer { sourced_metadata };
-        Self { issuers: Issuers::new(), writer, verifiers: BTreeMap::new(), claim_headers: BTreeSet::new() }
-    }
-
     /// The providers that these requirements of a service in `tenancy` name; `None` while they are being read.
     pub(crate) fn load<'a>(
         around: &AgentContext,
@@ -81,7 +65,7 @@ impl Providers {
         jwts: impl Iterator<Item = &'a IntentionJwt>,
         out: &mut Resources,
     ) -> Option<Self> {
-        let mut providers = Self::new(inputs.envoy_since(SOURCED_METADATA_SINCE));
+        let mut providers = Self::default();
         providers.extend(around, inputs, tenancy, jwts, false, out)?;
         Some(providers)
     }
@@ -134,20 +118,19 @@ impl Providers {
         let payload = entry.forwarding.iter().map(|f| f.header_name.to_ascii_lowercase());
         self.claim_headers
             .extend(claim_headers.iter().cloned().chain(payload.filter(|name| !name.is_empty())));
-        let mut settings = provider(name, entry);
-        match KeySet::of(entry)? {
-            KeySet::Inline(keys) => settings["local_jwks"] = json!({ "inline_string": keys }),
-            KeySet::File(path) => settings["local_jwks"] = json!({ "filename": path }),
+        let keys = match KeySet::of(entry)? {
+            KeySet::Inline(keys) => Keys::Local(Source::Inline(keys.into())),
+            KeySet::File(path) => Keys::Local(Source::File(path.into())),
             KeySet::Remote(server) => {
                 let cluster_name = format!("jwks_cluster_{name}");
-                out.add(Kind::Cluster, &cluster_name, &cluster(&cluster_name, &server, system_roots)?);
-                settings["remote_jwks"] = remote_keys(&cluster_name, &server);
+                out.add_cluster(cluster(&cluster_name, &server, system_roots)?, Style::Server);
+                Keys::Remote(remote_keys(&cluster_name, &server))
             }
-        }
+        };
         self.issuers.insert(fold(name), (name.into(), entry.issuer.clone()));
         let (reject, locations) = (entry.reject, locations(entry));
         let verifier =
-            Verifier { name: name.into(), settings, dry_run: false, reject, locations, claim_headers };
+            Verifier { plan: provider(name, entry, keys), dry_run: false, reject, locations, claim_headers };
         self.verifiers.insert(fold(name), verifier);
         Ok(())
     }
@@ -164,47 +147,27 @@ impl Providers {
             JwtProvider { reject: false, claims_to_headers: Vec::new(), forwarding: None, ..entry.clone() };
         self.add(name, &passive, system_roots, out)?;
         if let Some(verifier) = self.verifiers.get_mut(&fold(name)) {
-            verifier.settings["forward"] = true.into();
+            verifier.plan.forward = true;
             verifier.dry_run = true;
         }
         Ok(())
     }
 
-    /// The filters that must precede the RBAC filter.
-    pub(crate) fn filters(&self) -> Vec<Json> {
-        // Envoy's JWT filter removes these headers only for the providers that it gets to run.
-        let removals: Vec<Json> = self.claim_headers.iter().map(|name| json!({ "remove": name })).collect();
-        let remove = (!removals.is_empty()).then(|| {
-            let settings = json!({ "mutations": { "request_mutations": removals } });
-            filter(CLAIM_HEADERS, "http.header_mutation.v3.HeaderMutation", settings)
-        });
-        remove.into_iter().chain(self.verify()).collect()
-    }
-
-    /// The filter that verifies tokens, if there is a provider. A missing token is left to the RBAC filter.
-    fn verify(&self) -> Option<Json> {
+    /// The filter that must precede the access rules, if there is anything to do. A missing token is left to those rules.
+    pub(crate) fn filter(&self) -> Option<Filter> {
         // Dry runs come first, while the token is still in the request.
         let (dry_run, enforced): (Vec<_>, Vec<_>) = self.verifiers.values().partition(|v| v.dry_run);
         let groups = dry_run.into_iter().map(|verifier| vec![verifier]).chain(alternatives(enforced));
-        let any_of = |group: Vec<&Verifier>| {
-            let otherwise =
-                if group.iter().any(|v| v.reject) { "allow_missing" } else { "allow_missing_or_failed" };
-            let names = group.iter().map(|v| json!({ "provider_name": v.name.as_str() }));
-            json!({ "requires_any": { "requirements": names.chain([json!({ otherwise: {} })]).collect::<Vec<_>>() } })
+        let group = |group: Vec<&Verifier>| ProviderGroup {
+            providers: group.iter().map(|v| v.plan.name.clone()).collect(),
+            reject: group.iter().any(|v| v.reject),
         };
-        let mut each: Vec<Json> = groups.map(any_of).collect();
-        let requires = match each.len() {
-            0 | 1 => each.pop()?,
-            _ => json!({ "requires_all": { "requirements": each } }),
+        let plan = Jwt {
+            claim_headers: self.claim_headers.iter().map(Str::new).collect(),
+            providers: self.verifiers.values().map(|v| v.plan.clone()).collect(),
+            groups: groups.map(group).collect(),
         };
-        let settings: Map<String, Json> =
-            self.verifiers.values().map(|v| (v.name.to_string(), v.settings.clone())).collect();
-        let rules = json!([{ "match": { "prefix": "/" }, "requires": requires }]);
-        Some(filter(
-            FILTER,
-            "http.jwt_authn.v3.JwtAuthentication",
-            json!({ "providers": settings, "rules": rules }),
-        ))
+        (plan != Jwt::default()).then(|| Filter::Jwt(Box::new(plan)))
     }
 }
 
@@ -231,116 +194,76 @@ fn locations(provider: &JwtProvider) -> BTreeSet<String> {
     each.collect()
 }
 
-fn texts(list: &[Str]) -> Json {
-    if list.is_empty() { Json::Null } else { list.iter().map(Str::as_str).collect::<Vec<_>>().into() }
+fn provider(name: &str, p: &JwtProvider, keys: Keys) -> Provider {
+    let headers = || p.locations.iter().filter_map(|l| l.header.as_ref());
+    let forwarding = p.forwarding.as_ref().filter(|f| !f.header_name.is_empty());
+    Provider {
+        name: name.into(),
+        issuer: p.issuer.clone(),
+        audiences: p.audiences.clone(),
+        keys,
+        headers: headers().map(|h| (h.name.clone(), h.value_prefix.clone())).collect(),
+        parameters: p.locations.iter().filter_map(|l| Some(l.query_param.as_ref()?.name.clone())).collect(),
+        cookies: p.locations.iter().filter_map(|l| Some(l.cookie.as_ref()?.name.clone())).collect(),
+        forward: headers().any(|h| h.forward),
+        payload_header: forwarding.map(|f| (f.header_name.clone(), f.pad_forward_payload_header)),
+        claims_to_headers: p.claims_to_headers.iter().map(|c| (c.claim.clone(), c.header.clone())).collect(),
+        clock_skew_seconds: (p.clock_skew_seconds > 0).then(|| clamped(p.clock_skew_seconds)),
+        cache_size: p.cache_config.as_ref().map(|c| clamped(c.size)),
+    }
 }
 
-fn provider(name: &str, p: &JwtProvider) -> Json {
-    let forwarding = p.forwarding.as_ref();
-    let of = |pick: fn(&JwtLocation) -> Option<Json>| {
-        let found: Vec<Json> = p.locations.iter().filter_map(pick).collect();
-        if found.is_empty() { Json::Null } else { found.into() }
-    };
-    let headers = of(|l| {
-        let h = l.header.as_ref()?;
-        Some(some(json!({
-            "name": h.name.as_str(),
-            "value_prefix": if h.value_prefix.is_empty() { Json::Null } else { h.value_prefix.as_str().into() },
-        })))
-    });
-    let forwards = p.locations.iter().filter_map(|l| l.header.as_ref()).any(|h| h.forward);
-    let copies = p.claims_to_headers.iter();
-    let copies: Vec<Json> =
-        copies.map(|c| json!({ "claim_name": c.claim.as_str(), "header_name": c.header.as_str() })).collect();
-    some(json!({
-        "claim_to_headers": (!copies.is_empty()).then_some(copies),
-        "issuer": p.issuer.as_str(),
-        "audiences": texts(&p.audiences),
-        "from_headers": headers,
-        "from_params": of(|l| Some(l.query_param.as_ref()?.name.as_str().into())),
-        "from_cookies": of(|l| Some(l.cookie.as_ref()?.name.as_str().into())),
-        "forward": if forwards { Json::Bool(true) } else { Json::Null },
-        "forward_payload_header": forwarding.map(|f| f.header_name.as_str()),
-        "pad_forward_payload_header": forwarding.map(|f| f.pad_forward_payload_header),
-        "payload_in_metadata": payload(name),
-        "clock_skew_seconds": if p.clock_skew_seconds > 0 { p.clock_skew_seconds.into() } else { Json::Null },
-        "jwt_cache_config": p.cache_config.as_ref().map(|c| json!({ "jwt_cache_size": c.size })),
-    }))
-}
-
-fn remote_keys(cluster: &str, server: &Server<'_>) -> Json {
+fn remote_keys(cluster: &str, server: &Server<'_>) -> RemoteKeys {
     let remote = server.settings;
-    let timeout = if remote.request_timeout_ms > 0 { remote.request_timeout_ms } else { 1_000 };
     let retry = remote.retry_policy.as_ref().map(|policy| {
         let back_off = policy.back_off.as_ref().map(|b| {
-            // Envoy requires a base interval that is at most the maximum.
-            let base = match (b.base_interval.0, b.max_interval.0) {
-                (base @ 1.., _) => base,
-                (_, max @ 1..) => max.min(BASE_INTERVAL),
-                _ => BASE_INTERVAL,
-            };
-            some(json!({
-                "base_interval": seconds(base),
-                "max_interval": if b.max_interval.0 > 0 { seconds(b.max_interval.0) } else { Json::Null },
-            }))
+            let max = positive_nanos(b.max_interval.0);
+            // The base interval must not exceed the maximum.
+            let default = max.map_or(BASE_INTERVAL, |max| max.min(BASE_INTERVAL));
+            BackOff { base: positive_nanos(b.base_interval.0).or(Some(default)), max }
         });
-        some(json!({ "num_retries": policy.num_retries, "retry_back_off": back_off }))
+        (clamped(policy.num_retries), back_off)
     });
-    let duration = remote.cache_duration.0;
-    some(json!({
-        "http_uri": { "uri": server.uri, "cluster": cluster, "timeout": milliseconds(timeout) },
-        "cache_duration": if duration > 0 { seconds(duration) } else { Json::Null },
-        "async_fetch": { "fast_listener": remote.fetch_asynchronously },
-        "retry_policy": retry,
-    }))
+    RemoteKeys {
+        uri: server.uri.as_str().into(),
+        cluster: cluster.into(),
+        timeout: millis(if remote.request_timeout_ms > 0 { remote.request_timeout_ms } else { 1_000 }),
+        cache_duration: positive_nanos(remote.cache_duration.0),
+        fast_listener: remote.fetch_asynchronously,
+        retry,
+    }
 }
 
 /// The cluster of a JWKS server.
-fn cluster(name: &str, server: &Server<'_>, system_roots: &str) -> Result<Json, Refusal> {
-    let connect = server.settings.cluster.as_ref().map_or(0, |c| c.connect_timeout.0);
-    Ok(some(json!({
-        "name": name,
-        "type": server.discovery_type,
-        "dns_lookup_family": server.discovery_type.ends_with("DNS").then_some("V4_PREFERRED"),
-        "connect_timeout": seconds(if connect > 0 { connect } else { 5_000_000_000 }),
-        "load_assignment": { "cluster_name": name, "endpoints": [{ "lb_endpoints": [{ "endpoint": { "address": {
-            "socket_address": { "address": server.host, "port_value": server.port } } } }] }] },
-        "transport_socket": server.tls.then(|| verified_tls(server, system_roots)).transpose()?,
-    })))
+fn cluster(name: &str, server: &Server<'_>, system_roots: &str) -> Result<Cluster, Refusal> {
+    let timeout = server.settings.cluster.as_ref().and_then(|c| positive_nanos(c.connect_timeout.0));
+    let resolve = endpoints::Resolve { all: server.discovery_type != "LOGICAL_DNS", background: false };
+    let discovery = endpoints::of_server(&server.host, server.port, resolve);
+    let tls = server.tls.then(|| verified_tls(server, system_roots)).transpose()?.map(Box::new);
+    Ok(Cluster { tls, ..clusters::plain(name, discovery, timeout.unwrap_or(CONNECT_TIMEOUT)) })
 }
 
-/// Envoy verifies the chain only if it is given a CA, and the name only if it is given a matcher.
-fn verified_tls(server: &Server<'_>, system_roots: &str) -> Result<Json, Refusal> {
-    let trusted = match (server.trusted_ca, system_roots) {
-        (Some(ca), _) => source(ca),
+fn verified_tls(server: &Server<'_>, system_roots: &str) -> Result<ClientTls, Refusal> {
+    let roots = match (server.trusted_ca, system_roots) {
+        (Some(ca), _) => source(ca).ok_or("TrustedCA names no certificate")?,
         (None, "") => {
             return Err("the agent's host has no CA certificates: install them or set TrustedCA".into());
         }
-        // Inline, because Envoy may run in a container with another file system.
-        (None, pem) => json!({ "inline_string": pem }),
+        // Inline, because the proxy may run in a container with another file system.
+        (None, pem) => Source::Inline(pem.into()),
     };
     let host = server.host.trim_end_matches('.');
-    let is_ip = host.parse::<IpAddr>().is_ok();
-    let name = json!({ "san_type": if is_ip { "IP_ADDRESS" } else { "DNS" }, "matcher": { "exact": host } });
-    let context = some(json!({
-        "common_tls_context": {
-            "tls_params": { "tls_maximum_protocol_version": "TLSv1_3" },
-            "validation_context": { "trusted_ca": trusted, "match_typed_subject_alt_names": [name] },
-        },
-        // Without SNI, a shared server presents the certificate of another host.
-        "sni": (!is_ip || server.settings.use_sni).then_some(host),
-    }));
-    let message = "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext";
-    Ok(json!({ "name": "tls", "typed_config": typed(message, context) }))
+    let mut out = tls::to_server(roots, host);
+    if server.settings.use_sni {
+        out.sni = host.into();
+    }
+    Ok(out)
 }
 
-fn source(ca: &TrustedCa) -> Json {
-    let known = [
-        ("filename", &ca.filename),
-        ("environment_variable", &ca.environment_variable),
-        ("inline_string", &ca.inline_string),
-        ("inline_bytes", &ca.inline_bytes),
-    ];
-    let found = known.into_iter().find(|(_, text)| !text.is_empty());
-    found.map_or_else(|| json!({}), |(how, text)| json!({ how: text.as_str() }))
+fn source(ca: &TrustedCa) -> Option<Source> {
+    let given = |text: &Str, how: fn(Str) -> Source| (!text.is_empty()).then(|| how(text.clone()));
+    given(&ca.filename, Source::File)
+        .or_else(|| given(&ca.environment_variable, Source::Environment))
+        .or_else(|| given(&ca.inline_string, Source::Inline))
+        .or_else(|| given(&ca.inline_bytes, Source::Base64))
 }

@@ -33,6 +33,17 @@ impl Kind {
         }
     }
 
+    /// Its name in `connect status` and in the keys of plans.
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Secret => "secret",
+            Self::Cluster => "cluster",
+            Self::Endpoints => "endpoints",
+            Self::Listener => "listener",
+            Self::Route => "route",
+        }
+    }
+
     /// The kind with this type URL.
     pub fn of_url(url: &str) -> Option<Self> {
         let name = url.strip_prefix(envoy::TYPE_PREFIX)?;

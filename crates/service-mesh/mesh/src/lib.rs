@@ -1,12 +1,11 @@
-//! What Envoy proxies of the mesh are configured with, and what of it has to be sent.
+//! The configuration of the mesh's proxies, and what of it has to be sent.
 //!
-//! - [`configure`]: the resources of one proxy, from what is known. It asks for what it needs ([`Input`]) and is called again when an answer
-//!   comes or changes, so a proxy follows exactly what it depends on, and proxies that ask the same share the answer.
-//! - [`Session`]: the bookkeeping of one stream: what a proxy subscribed to, has, and refused.
+//! - [`configure`]: the resources of one proxy. It asks for its inputs ([`Input`]) and is called again when one arrives or changes, so a
+//!   proxy follows exactly what it depends on. It decides [plans](proxy_plan), which become Envoy's messages or go to the built-in proxy.
+//! - [`Session`] and [`PlanSession`]: the state of one xDS stream, for Envoy and for the built-in proxy.
 //! - [`bootstrap`] and [`redirect`]: Envoy's bootstrap configuration, and the firewall rules of a transparent proxy.
 //!
-//! Pure: who asks, waits and sends is `xds`. Resources are JSON until the last moment, in the form in which Envoy shows them, so that users'
-//! own pieces (`envoy_cluster_json` and others) go the same way.
+//! The crate is pure: `xds` watches the inputs and runs the streams.
 
 mod access_log;
 pub mod bootstrap;
@@ -15,6 +14,7 @@ mod clusters;
 mod configure;
 mod destinations;
 mod endpoints;
+mod escape_hatches;
 mod expose;
 mod extensions;
 mod function;
@@ -24,7 +24,6 @@ mod headers;
 mod http;
 mod imports;
 mod input;
-mod json;
 mod jwt;
 mod kind;
 mod nack_fallback;
@@ -32,8 +31,8 @@ mod paths;
 mod peer_upstreams;
 mod peers;
 mod plan;
+mod plan_session;
 mod pool;
-mod rbac;
 pub mod redirect;
 mod resources;
 mod routes;
@@ -43,15 +42,18 @@ mod tls;
 mod tracing;
 mod transparent;
 mod upstream;
+mod write;
 
 use service_config::settings;
 
-pub use access_log::admin_log;
+pub use bootstrap::admin_log;
 pub use built_in::IGNORED_SETTING;
 pub use configure::{Configured, configure};
-pub use input::{AgentContext, Answer, ExposedChecks, Input, InputSource, Proxy, Version};
+pub use input::{AgentContext, Answer, ExposedChecks, Input, InputSource, Proxy, ProxyKind, Version};
 pub use kind::Kind;
-pub use plan::{access, precedence::Precedence};
+pub use plan::precedence::Precedence;
+pub use plan_session::{PlanResponse, PlanSession, REPORT};
 pub use pool::ResourcePool;
+pub use proxy_plan::access;
 pub use resources::{Resource, Resources};
 pub use session::{Heard, Request, Response, Session};

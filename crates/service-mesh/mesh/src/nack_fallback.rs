@@ -5,12 +5,14 @@
 //! that denies everything. Fallbacks are computed from finished resources, only after a NACK.
 
 use crate::{
-    guard::{CONNECTIONS, LISTENER_ACCESS, REQUESTS},
-    http::XFCC,
-    jwt::{CLAIM_HEADERS, FILTER as TOKENS},
     kind::{Kind, ROOTS},
     resources::{Resource, Resources},
+    write::{
+        jwt::{CLAIM_HEADERS, FILTER as TOKENS},
+        rbac::{CONNECTIONS, LISTENER_ACCESS, REQUESTS},
+    },
 };
+use proxy_plan::XFCC;
 use serde_json::{Map, Value as Json, json};
 use std::{collections::VecDeque, sync::Arc};
 use types::Str;
@@ -253,7 +255,7 @@ fn replace_rules(old: &mut Json, new: &mut Json) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::json::typed;
+    use crate::write::json::typed;
 
     fn rules(permission: &Json, callers: &[&str]) -> Json {
         let principals: Vec<Json> = callers

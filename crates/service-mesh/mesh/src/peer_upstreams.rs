@@ -2,7 +2,7 @@
 
 use crate::{
     clusters::PeerCluster,
-    http::{RoutesFrom, sees_requests, tcp_proxy},
+    http::tcp_proxy,
     imports::Import,
     peers::{self, Peer},
     resources::Resources,
@@ -10,7 +10,7 @@ use crate::{
     settings::Settings,
     upstream::{Upstreams, named, owner},
 };
-use serde_json::Value as Json;
+use proxy_plan::Handler;
 use service_config::{View, chain::CONNECT_TIMEOUT_NS, merge::merged};
 use std::net::IpAddr;
 use types::{
@@ -20,13 +20,13 @@ use types::{
 };
 
 impl Upstreams<'_> {
-    /// Adds the cluster of an upstream at a peer. Returns the filter that leads there, and the service's virtual IP.
+    /// Adds the cluster of an upstream at a peer. Returns the handler that leads there, and the service's virtual IP.
     pub(crate) fn add_imported(
         &self,
         out: &mut Resources,
         peers: &[Peer],
         upstream: &Upstream,
-    ) -> (Json, Option<IpAddr>) {
+    ) -> (Handler, Option<IpAddr>) {
         let (own, service) = (self.clusters.tenancy, &upstream.destination_name);
         // Peerings belong to the proxy's partition.
         let owner = own.named("", &upstream.destination_namespace);
@@ -48,20 +48,24 @@ impl Upstreams<'_> {
         };
         self.clusters.add_peer(out, &cluster, import.as_ref(), &settings);
         let stat_prefix = format!("upstream_peered.{host}").replace(':', "_");
-        let filter = if sees_requests(protocol) && !self.connections_only {
+        let handler = if self.routes_requests(protocol) {
             let id = named(service, &owner, own, &[("peer", &upstream.destination_peer)]);
             let route = self.default_route(&name);
-            let routes = routes::inline(&id, &host, &[route], out.has_cluster(&name));
-            self.manager(&stat_prefix, protocol, RoutesFrom::Inline(routes))
+            let routes = routes::inline(&id, &host, vec![route], out.has_cluster(&name));
+            self.routed(&stat_prefix, protocol, routes)
         } else {
             tcp_proxy(&stat_prefix, &name, self.logs)
         };
-        (filter, import.and_then(|import| import.virtual_ip))
+        (handler, import.and_then(|import| import.virtual_ip))
     }
 
-    /// Adds the imported services that are not explicit upstreams, and returns the filter for each virtual IP. The exporter's
+    /// Adds the imported services that are not explicit upstreams, and returns the handler for each virtual IP. The exporter's
     /// intentions decide whether a call succeeds.
-    pub(crate) fn add_all_imported(&self, out: &mut Resources, proxy: &ServiceProxy) -> Vec<(IpAddr, Json)> {
+    pub(crate) fn add_all_imported(
+        &self,
+        out: &mut Resources,
+        proxy: &ServiceProxy,
+    ) -> Vec<(IpAddr, Handler)> {
         let (inputs, own) = (self.clusters.inputs, self.clusters.tenancy);
         let implicit = peers::imports(inputs, own.partition()).into_iter().filter(|row| {
             !proxy.upstreams.iter().any(|u| {
@@ -83,7 +87,7 @@ impl Upstreams<'_> {
         let peers = peers::all(inputs, own.partition());
         let upstreams = self.with_central_settings(proxy, upstreams).unwrap_or_default();
         let added = upstreams.iter().map(|upstream| self.add_imported(out, &peers, upstream));
-        added.filter_map(|(filter, ip)| Some((ip?, filter))).collect()
+        added.filter_map(|(handler, ip)| Some((ip?, handler))).collect()
     }
 
     /// Applies the upstream defaults and overrides of the proxy's service.

@@ -187,4 +187,4 @@ impl Consumers {
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
-mod world;
+pub(crate) mod world;

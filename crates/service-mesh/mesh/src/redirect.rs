@@ -5,7 +5,7 @@ use service_config::settings::Settings;
 use std::{
     collections::BTreeSet,
     fmt::{self, Write as _},
-    net::Ipv4Addr,
+    net::{IpAddr, Ipv4Addr},
 };
 
 /// Default port of a proxy's outbound listener.
@@ -14,23 +14,54 @@ pub const DEFAULT_OUTBOUND_PORT: u16 = 15_001;
 pub const CHAINS: [(&str, &str); 2] =
     [("OUTPUT", "CONSUL_PROXY_OUTPUT"), ("PREROUTING", "CONSUL_PROXY_INBOUND")];
 
-/// An IPv4 network in CIDR notation, validated so that it is safe to put in a rule.
+/// An IP version. Each has its own rules.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Family {
+    /// IPv4.
+    V4,
+    /// IPv6. Only the built-in proxy accepts these connections.
+    V6,
+}
+
+impl Family {
+    /// Its name in nftables, which also starts the names of its iptables programs.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::V4 => "ip",
+            Self::V6 => "ip6",
+        }
+    }
+
+    fn loopback(self) -> &'static str {
+        match self {
+            Self::V4 => "127.0.0.0/8",
+            Self::V6 => "::1/128",
+        }
+    }
+}
+
+/// A network in CIDR notation, validated so that it is safe to put in a rule.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Network(String);
+pub struct Network(IpAddr, u8);
 
 impl Network {
     /// Parses a network or a single address.
     pub fn parse(text: &str) -> Option<Self> {
-        let (ip, bits) = text.split_once('/').unwrap_or((text, "32"));
-        let ip: Ipv4Addr = ip.parse().ok()?;
-        let bits: u8 = bits.parse().ok().filter(|bits| *bits <= 32)?;
-        Some(Self(format!("{ip}/{bits}")))
+        let (ip, bits) = text.split_once('/').map_or((text, None), |(ip, bits)| (ip, Some(bits)));
+        let ip: IpAddr = ip.parse().ok()?;
+        let max = if ip.is_ipv4() { 32 } else { 128 };
+        Some(Self(ip, bits.map_or(Ok(max), str::parse).ok().filter(|bits| *bits <= max)?))
+    }
+
+    /// Its IP version.
+    pub fn family(&self) -> Family {
+        if self.0.is_ipv4() { Family::V4 } else { Family::V6 }
     }
 }
 
 impl fmt::Display for Network {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        write!(f, "{}/{}", self.0, self.1)
     }
 }
 
@@ -43,7 +74,7 @@ pub struct Plan {
     pub inbound: u16,
     /// Port of the proxy's outbound listener.
     pub outbound: u16,
-    /// Server that DNS queries are redirected to.
+    /// Server that DNS queries over IPv4 are redirected to.
     pub dns: Option<(Ipv4Addr, u16)>,
     /// Excluded inbound ports.
     pub inbound_ports: BTreeSet<u16>,
@@ -77,26 +108,32 @@ impl Plan {
         Ok(())
     }
 
+    fn networks_of(&self, family: Family) -> BTreeSet<&Network> {
+        self.networks.iter().filter(|network| network.family() == family).collect()
+    }
+
     /// The input for `nft -f`.
-    pub fn nftables(&self) -> String {
+    pub fn nftables(&self, family: Family) -> String {
         fn set<T: ToString>(all: &BTreeSet<T>) -> String {
             all.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
         }
         // Declare the table first: deleting a missing table is an error.
-        let mut out =
-            "table ip consul_proxy\ndelete table ip consul_proxy\ntable ip consul_proxy {\n".to_owned();
+        let (name, networks) = (family.name(), self.networks_of(family));
+        let mut out = format!(
+            "table {name} consul_proxy\ndelete table {name} consul_proxy\ntable {name} consul_proxy {{\n"
+        );
         out.push_str("  chain output {\n    type nat hook output priority -100; policy accept;\n");
         let _ = writeln!(out, "    meta skuid {{ {} }} return", set(&self.users));
-        if let Some((ip, port)) = self.dns {
+        if let Some((ip, port)) = self.dns.filter(|_| family == Family::V4) {
             let _ =
                 writeln!(out, "    udp dport 53 dnat to {ip}:{port}\n    tcp dport 53 dnat to {ip}:{port}");
         }
-        out.push_str("    ip daddr 127.0.0.0/8 return\n");
+        let _ = writeln!(out, "    {name} daddr {} return", family.loopback());
         if !self.outbound_ports.is_empty() {
             let _ = writeln!(out, "    tcp dport {{ {} }} return", set(&self.outbound_ports));
         }
-        if !self.networks.is_empty() {
-            let _ = writeln!(out, "    ip daddr {{ {} }} return", set(&self.networks));
+        if !networks.is_empty() {
+            let _ = writeln!(out, "    {name} daddr {{ {} }} return", set(&networks));
         }
         let _ = writeln!(out, "    meta l4proto tcp redirect to :{}\n  }}", self.outbound);
         out.push_str("  chain prerouting {\n    type nat hook prerouting priority -100; policy accept;\n");
@@ -107,8 +144,8 @@ impl Plan {
         out
     }
 
-    /// The input for `iptables-restore --noflush`, which replaces the chains if they exist.
-    pub fn iptables(&self) -> String {
+    /// The input for `iptables-restore --noflush` or `ip6tables-restore --noflush`, which replaces the chains if they exist.
+    pub fn iptables(&self, family: Family) -> String {
         let [(_, output), (_, inbound)] = CHAINS;
         let mut out = format!("*nat\n:{output} - [0:0]\n:{inbound} - [0:0]\n");
         let mut rule = |chain: &str, text: String| {
@@ -117,16 +154,16 @@ impl Plan {
         for user in &self.users {
             rule(output, format!("-m owner --uid-owner {user} -j RETURN"));
         }
-        if let Some((ip, port)) = self.dns {
+        if let Some((ip, port)) = self.dns.filter(|_| family == Family::V4) {
             for protocol in ["udp", "tcp"] {
                 rule(output, format!("-p {protocol} --dport 53 -j DNAT --to-destination {ip}:{port}"));
             }
         }
-        rule(output, "-d 127.0.0.0/8 -j RETURN".to_owned());
+        rule(output, format!("-d {} -j RETURN", family.loopback()));
         for port in &self.outbound_ports {
             rule(output, format!("-p tcp --dport {port} -j RETURN"));
         }
-        for network in &self.networks {
+        for network in self.networks_of(family) {
             rule(output, format!("-d {network} -j RETURN"));
         }
         rule(output, format!("-p tcp -j REDIRECT --to-ports {}", self.outbound));
@@ -151,8 +188,16 @@ mod tests {
         let expose = json!({ "Paths": [{ "ListenerPort": 21500 }] });
         plan.read_registration(&json!({ "Port": 21000, "Proxy": { "Config": config, "Expose": expose } }))
             .unwrap();
-        plan.networks.insert(Network::parse("10.0.0.0/8").unwrap());
-        let script = plan.nftables();
+        plan.networks.extend(["10.0.0.0/8", "fd00::1"].map(|text| Network::parse(text).unwrap()));
+        plan.dns = Some((Ipv4Addr::LOCALHOST, 8600));
+        for script in [plan.nftables(Family::V6), plan.iptables(Family::V6)] {
+            assert!(
+                ["::1/128", "fd00::1/128", "15001", "21000"].iter().all(|part| script.contains(part)),
+                "{script}"
+            );
+            assert!(!script.contains("10.0.0.0") && !script.contains("127.0.0."), "{script}");
+        }
+        let script = plan.nftables(Family::V4);
         for line in [
             "meta skuid { 5678 } return",
             "ip daddr { 10.0.0.0/8 } return",
@@ -162,7 +207,7 @@ mod tests {
         ] {
             assert!(script.contains(line), "{line}: {script}");
         }
-        let script = plan.iptables();
+        let script = plan.iptables(Family::V4);
         for line in [
             "-A CONSUL_PROXY_OUTPUT -m owner --uid-owner 5678 -j RETURN",
             "-A CONSUL_PROXY_OUTPUT -d 10.0.0.0/8 -j RETURN",

@@ -1,25 +1,24 @@
-//! Resources of a proxy.
+//! The encoded resources of a proxy.
+
+mod sink;
+
+pub(crate) use crate::write::cluster::Style;
 
 use crate::{
-    extensions::Extensions,
-    input::Proxy,
-    kind::Kind,
-    nack_fallback,
-    pool::ResourcePool,
-    settings::Settings,
-    tracing::{Tracing, mentions_metadata},
+    built_in::Plans, extensions::Extensions, kind::Kind, nack_fallback, pool::ResourcePool,
+    tracing::hatches::TracingHatches, write::Writer,
 };
 use serde_json::{Value as Json, json};
 use sha2::{Digest as _, Sha256};
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
-use types::{Str, record::NodeService};
+use types::Str;
 
 /// One resource, ready to be sent.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Resource {
     /// Changes with its content. Where it says who may come in, a second part changes with that alone: see `guard_of`.
     pub version: Str,
-    /// The message.
+    /// Envoy's message, or the JSON of a plan.
     pub bytes: Vec<u8>,
     /// Names of resources that a proxy waits for anew whenever it gets this one.
     pub children: Vec<(Kind, Str)>,
@@ -87,9 +86,10 @@ pub struct Resources {
     unmade: BTreeMap<(Kind, Str), Str>,
     /// What users add.
     extensions: Extensions,
-    tracing: Tracing,
-    /// Whether the access logs or traces may show dynamic metadata.
-    shows_metadata: bool,
+    tracing: TracingHatches,
+    writer: Writer,
+    /// Set if the proxy executes plans instead of Envoy's messages.
+    plans: Option<Box<Plans>>,
     /// The listener on each address.
     bound: BTreeMap<SocketAddr, Str>,
     /// See [`Self::keep_nothing`].
@@ -97,30 +97,19 @@ pub struct Resources {
 }
 
 /// Changes with the content.
-fn digest(bytes: &[u8]) -> Str {
+pub(crate) fn digest(bytes: &[u8]) -> Str {
     Sha256::digest(bytes)[..16].iter().map(|b| format!("{b:02x}")).collect::<String>().into()
+}
+
+fn cannot_listen(host: &str, port: i64) -> String {
+    format!("cannot listen on {host:?}, port {port}: an IP address and a port are needed")
 }
 
 impl Resources {
     /// Without any yet; `extensions` change those that come.
+    #[cfg(test)]
     pub(crate) fn extended(extensions: Extensions) -> Self {
         Self { extensions, ..Self::default() }
-    }
-
-    /// Reads what applies to all listeners of a proxy: tracing and access logs.
-    pub(crate) fn observe(&mut self, service: &NodeService, settings: &Settings, proxy: &Proxy) {
-        self.tracing = Tracing::new(self, settings, proxy);
-        let logs = service.proxy.as_ref().and_then(|p| p.access_logs.as_deref()).filter(|logs| logs.enabled);
-        let mut formats = logs.iter().flat_map(|logs| [logs.json_format.as_str(), logs.text_format.as_str()]);
-        self.shows_metadata = self.tracing.reads_metadata() || formats.any(mentions_metadata);
-        if let Some(Err(why)) = logs.map(entries::proxy::check_access_logs) {
-            self.report(Kind::Listener, "AccessLogs", format!("{why}; it is logged as text"));
-        }
-    }
-
-    /// Whether anything that users added may read dynamic metadata.
-    pub(crate) fn reads_metadata(&self) -> bool {
-        self.shows_metadata || self.extensions != Extensions::default()
     }
 
     /// Reports a part that is left out of a resource which is otherwise served.
@@ -150,17 +139,11 @@ impl Resources {
         self.get(Kind::Cluster, &Str::new(name)).is_some()
     }
 
-    /// Reserves the address of a listener, unless Envoy would reject it.
-    fn bind(&mut self, name: &Str, listener: &Json) -> Result<(), String> {
-        let socket = &listener["address"]["socket_address"];
-        let (Some(host), Some(port)) = (socket["address"].as_str(), socket["port_value"].as_i64()) else {
-            return Ok(());
-        };
+    /// Reserves the address of a listener, unless it is invalid or taken.
+    fn bind(&mut self, name: &Str, host: &str, port: i64) -> Result<(), String> {
         // An IPv6 address may name its zone.
         let (Ok(ip), Ok(number)) = (host.split('%').next().unwrap_or(host).parse(), port.try_into()) else {
-            return Err(format!(
-                "cannot listen on {host:?}, port {port}: an IP address and a port are needed"
-            ));
+            return Err(cannot_listen(host, port));
         };
         let address = SocketAddr::new(ip, number);
         match self.bound.entry(address).or_insert_with(|| name.clone()) {
@@ -169,9 +152,9 @@ impl Resources {
         }
     }
 
-    /// Says who may come in through a listener.
-    pub(crate) fn guard(&mut self, listener: &str, rules: &Json) {
-        self.guards.push((Str::new(listener), digest(rules.to_string().as_bytes())));
+    /// Records what decides which callers a listener admits, for [`Self::keep`].
+    pub(crate) fn guard(&mut self, listener: &str, rules: &impl serde::Serialize) {
+        self.guards.push((Str::new(listener), digest(&serde_json::to_vec(rules).unwrap_or_default())));
     }
 
     fn listener_guard(&self, listener: &Str) -> Option<&Str> {
@@ -240,7 +223,7 @@ impl Resources {
         self.of.range(from..).take_while(move |((k, _), _)| *k == kind).map(|((_, name), r)| (name, r))
     }
 
-    /// Adds one that depends on no others.
+    /// Adds one of Envoy's messages that depends on no others.
     pub(crate) fn add(&mut self, kind: Kind, name: impl AsRef<str>, value: &Json) {
         self.add_with(kind, name, value, Vec::new());
     }
@@ -255,7 +238,10 @@ impl Resources {
         let name = Str::new(name);
         let mut traced = None;
         if kind == Kind::Listener {
-            if let Err(why) = self.bind(&name, value) {
+            let socket = &value["address"]["socket_address"];
+            if let (Some(host), Some(port)) = (socket["address"].as_str(), socket["port_value"].as_i64())
+                && let Err(why) = self.bind(&name, host, port)
+            {
                 return self.report(kind, &name, why);
             }
             traced = self.tracing.apply(&name, value);

@@ -9,15 +9,14 @@ pub(crate) mod rate_limits;
 use crate::{
     clusters::Clusters,
     expose,
-    extensions::{Extensions, Neighbourhood},
     guard::intentions_for,
-    http::fetch_timeout,
-    input::{AgentContext, Inputs, Proxy, mesh},
+    input::{AgentContext, Inputs, Proxy, ProxyKind, mesh},
     kind::Kind,
     peers::Consumers,
     resources::Resources,
     settings::Settings,
     tls::Identity,
+    tracing::Traced,
     upstream::Upstreams,
 };
 use entries::proxy::EscapeHatch;
@@ -39,6 +38,7 @@ pub(crate) fn sidecar(
     service: &NodeService,
     proxy: &ServiceProxy,
     asks: &Proxy,
+    traced: Option<&Traced>,
 ) -> Option<Resources> {
     let tenancy = &service.tenancy;
     let name = proxy.destination_service_name.as_str();
@@ -66,18 +66,11 @@ pub(crate) fn sidecar(
     let settings = Settings::new(proxy.config.as_ref());
     let logs = proxy.access_logs.as_deref();
 
-    let near = Neighbourhood {
-        proxy: service.kind.as_str(),
-        tenancy,
-        datacenter: &around.datacenter,
-        trust_domain: &roots.trust_domain,
-    };
-    let extensions = Extensions::new(&proxy.envoy_extensions, asks.version, &near);
-    let mut out = Resources::extended(extensions.clone());
-    extensions.clusters().iter().for_each(|(name, value)| out.add(Kind::Cluster, name, value));
-    out.observe(service, &settings, asks);
+    let mut out = Resources::new(service, &settings, asks);
+    out.extend(around, service, &roots.trust_domain, asks);
+    out.observe(service, &settings, asks, traced);
     identity.add_secrets(&mut out);
-    let connections_only = asks.connections_only;
+    let tcp_only = asks.kind == ProxyKind::TcpOnly;
     let public = Public {
         around,
         inputs,
@@ -87,17 +80,10 @@ pub(crate) fn sidecar(
         identity: &identity,
         mesh,
         own: &own,
-        connections_only,
+        tcp_only,
     };
     public.add(&mut out, intentions, &consumers)?;
-    let clusters = Clusters {
-        around,
-        inputs,
-        identity: &identity,
-        tenancy,
-        fetch_timeout: fetch_timeout(&settings),
-        calls_functions: !connections_only,
-    };
+    let clusters = Clusters { around, inputs, identity: &identity, tenancy, calls_functions: !tcp_only };
     let upstreams = Upstreams::new(clusters, service, asks, &own, mesh);
     for upstream in proxy.upstreams.iter().filter(|u| u.destination_name != "*") {
         // Definition files are not validated as the API's registrations are.

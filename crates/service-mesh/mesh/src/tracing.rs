@@ -1,62 +1,106 @@
-//! Tracing of HTTP listeners.
+//! `Tracing` of proxy-defaults.
 
-mod otlp;
-
-pub(crate) use otlp::Traced;
+pub(crate) mod hatches;
 
 use crate::{
-    http::{managers, no_sampling},
-    input::Proxy,
+    endpoints::{self, Resolve},
+    input::{AgentContext, Proxy, ProxyKind},
     kind::Kind,
-    resources::Resources,
+    plan::{clusters, ppm},
+    resources::{Resources, Style},
     settings::Settings,
+    tls,
 };
-use entries::proxy::{EscapeHatch, bootstrap::tracer};
-use serde_json::Value as Json;
+use entries::proxy::tracing::Collector;
+use proxy_plan::{Address, Cluster, Ppm, Source, Tracing, defaults::CONNECT_TIMEOUT};
+use service_config::View;
+use types::{query::QueryResult, record::NodeService};
 
-/// What applies to all HTTP listeners of a proxy.
-#[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub(crate) struct Tracing {
-    /// `envoy_listener_tracing_json`
-    settings: Option<Json>,
-    /// The provider of [`Traced`], or that of `envoy_tracing_json`. The proxy reports the latter, because its collector is a cluster of
-    /// the bootstrap: one that was configured after the proxy started would be rejected.
-    provider: Option<Json>,
-}
+const CLUSTER: &str = "local_otel_tracing";
 
-/// Whether a log format or a setting may refer to metadata, in any of Envoy's spellings.
-pub(crate) fn mentions_metadata(text: &str) -> bool {
-    text.to_ascii_lowercase().contains("metadata")
-}
+/// The tracing of a proxy with the collector's cluster, or why there can be none.
+pub(crate) struct Traced(Result<(Tracing, Cluster), String>);
 
-impl Tracing {
-    /// Whether a custom tag may come from metadata.
-    pub(crate) fn reads_metadata(&self) -> bool {
-        self.settings.as_ref().is_some_and(|settings| mentions_metadata(&settings.to_string()))
+impl Traced {
+    /// `None` if `defaults` do not turn tracing on, or the proxy is an Envoy with its own provider.
+    pub(crate) fn new(
+        around: &AgentContext,
+        defaults: &QueryResult,
+        service: &NodeService,
+        proxy: &Proxy,
+    ) -> Option<Self> {
+        let QueryResult::ConfigEntries(rows) = defaults else { return None };
+        let tracing = View::new(rows, &service.tenancy).proxy_defaults()?.tracing.as_ref()?;
+        let name = service_config::merge::configured_by(service)?;
+        let settings = Settings::new(service.proxy.as_ref().and_then(|p| p.config.as_ref()));
+        let applies = match proxy.kind {
+            ProxyKind::Envoy => {
+                proxy.tracer.is_empty() && settings.text("envoy_tracing_json").trim().is_empty()
+            }
+            ProxyKind::TcpOnly => false,
+            ProxyKind::Planned { .. } => true,
+        };
+        let plan = |collector: Collector| {
+            let authority = Address::Tcp(collector.host.as_str().into(), collector.port).to_string();
+            let plan = Tracing {
+                cluster: CLUSTER.into(),
+                collector: match &collector.url {
+                    Some(url) => proxy_plan::Collector::Http(url.into()),
+                    None => proxy_plan::Collector::Grpc(authority.into()),
+                },
+                service: name.into(),
+                sampling: tracing.sampling.map_or(Ppm::ALL, ppm),
+                tags: tracing.tags.iter().map(|(tag, value)| (tag.clone(), value.clone())).collect(),
+            };
+            Ok((plan, cluster(&collector, &around.system_roots)?))
+        };
+        applies.then(|| Self(Collector::of(tracing).and_then(plan)))
     }
 
-    /// Reads both; one that is invalid is reported and left out.
-    pub(crate) fn new(out: &mut Resources, settings: &Settings, proxy: &Proxy) -> Self {
-        let provider = serde_json::from_str(&proxy.tracer).ok().map(|value| tracer(&value));
-        let [settings, provider] = [EscapeHatch::TRACING.read(settings), provider.transpose()]
-            .map(|read| read.map_err(|why| out.report(Kind::Listener, "tracing", why)).ok().flatten());
-        Self { settings, provider }
+    pub(crate) fn plan(&self) -> Option<&Tracing> {
+        self.0.as_ref().ok().map(|(plan, _)| plan)
     }
 
-    /// The listener with tracing; `None` when none is configured.
-    pub(crate) fn apply(&self, name: &str, listener: &Json) -> Option<Json> {
-        self.settings.as_ref().or(self.provider.as_ref())?;
-        // Health checks and scrapes are not sampled.
-        let settings = self.settings.as_ref().filter(|_| !name.starts_with("exposed_path_"));
-        let mut out = listener.clone();
-        for tracing in managers(&mut out).filter_map(|manager| manager.get_mut("tracing")) {
-            if let Some(settings) = settings.filter(|_| *tracing == no_sampling()) {
-                *tracing = settings.clone();
-            }
-            if let (Some(provider), Json::Object(fields)) = (&self.provider, tracing) {
-                fields.entry("provider").or_insert_with(|| provider.clone());
-            }
+    /// Adds the collector's cluster, or reports why there is none.
+    pub(crate) fn add_cluster(self, out: &mut Resources) {
+        match self.0 {
+            Ok((_, cluster)) => out.add_cluster(cluster, Style::Server),
+            Err(why) => out.report(Kind::Cluster, "Tracing", why),
         }
-        Some(out)
+    }
+}
+
+fn cluster(collector: &Collector, system_roots: &str) -> Result<Cluster, String> {
+    if collector.tls && system_roots.is_empty() {
+        return Err("the agent's host has no CA certificates to verify the collector with".to_owned());
+    }
+    let tls = || {
+        Box::new(tls::to_server(Source::Inline(system_roots.into()), collector.host.trim_end_matches('.')))
+    };
+    let discovery = endpoints::of_server(&collector.host, collector.port, Resolve::IN_BACKGROUND);
+    Ok(Cluster {
+        tls: collector.tls.then(tls),
+        protocol: clusters::upstream_protocol(if collector.url.is_none() { "grpc" } else { "http" }),
+        ..clusters::plain(CLUSTER, discovery, CONNECT_TIMEOUT)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_https_collector_is_verified_or_not_used() {
+        let url = Some("https://otel.example/v1/traces".to_owned());
+        let collector = Collector { host: "otel.example".into(), port: 443, tls: true, url };
+        assert!(cluster(&collector, "").is_err());
+        let written =
+            crate::write::Writer::default().cluster(&cluster(&collector, "PEM").unwrap(), Style::Server);
+        let valid = envoy::validate(Kind::Cluster.message(), &written).unwrap();
+        let tls = &valid["transport_socket"]["typed_config"];
+        let validation = &tls["common_tls_context"]["validation_context"];
+        assert_eq!(tls["sni"], "otel.example");
+        assert_eq!(validation["trusted_ca"]["inline_string"], "PEM");
+        assert_eq!(validation["match_typed_subject_alt_names"][0]["matcher"]["exact"], "otel.example");
     }
 }

@@ -1,24 +1,24 @@
-//! Connections of the application that the machine sends to the proxy, wherever they were meant to go.
+//! The outbound listener of a transparent proxy, to which the application's connections are redirected.
 
 mod allowed;
-mod matcher;
 
 pub(crate) use allowed::Intentions;
 
 use crate::{
-    access_log,
     clusters::is_dialed_directly,
-    http::tcp_proxy,
+    http::{self, tcp_proxy},
     input::Proxy,
-    json::{socket, some, typed},
     kind::Kind,
-    resources::Resources,
+    plan::clusters,
+    resources::{Resources, Style},
     settings::Settings,
     sidecar::named_ports::Called,
     upstream::{Upstreams, named, owner},
 };
 use allowed::{has_cluster_ip, services_of};
-use serde_json::{Value as Json, json};
+use proxy_plan::{
+    Chain as FilterChain, ChainMatch, Direction, Discovery, Handler, Listener, defaults::CONNECT_TIMEOUT,
+};
 use service_config::chain::{Chain, Overrides};
 use std::{collections::BTreeSet, net::IpAddr};
 use types::{
@@ -28,29 +28,22 @@ use types::{
     record::ServiceProxy,
 };
 
-/// Where these connections arrive if nobody says otherwise.
+/// The default port of the listener.
 const PORT: i64 = 15_001;
-/// Connections go where they were meant to.
+/// The cluster that connects to the address that was dialed.
 pub(crate) const ORIGINAL: &str = "original-destination";
 
-/// Tells a listener where a connection was meant to go before it was redirected.
-pub(crate) fn original_destination() -> Json {
-    let message = "envoy.extensions.filters.listener.original_dst.v3.OriginalDst";
-    json!({ "name": "envoy.filters.listener.original_dst", "typed_config": typed(message, json!({})) })
+fn virtual_addresses(addresses: &VirtualAddresses) -> Vec<IpAddr> {
+    std::iter::once(&addresses.own).chain(&addresses.manual).filter_map(|text| text.parse().ok()).collect()
 }
 
-fn virtual_addresses(addresses: &VirtualAddresses) -> Vec<Json> {
-    let all = std::iter::once(&addresses.own).chain(&addresses.manual);
-    ranges(all.filter_map(|text| text.parse().ok()))
-}
-
-fn ranges(addresses: impl Iterator<Item = IpAddr>) -> Vec<Json> {
-    let of = |ip: IpAddr| json!({ "address_prefix": ip.to_string(), "prefix_len": if ip.is_ipv4() { 32 } else { 128 } });
-    addresses.map(of).collect()
+/// A chain for the connections that dialed one of these addresses, at this port or any.
+pub(crate) fn dialed(addresses: Vec<IpAddr>, port: Option<u16>, handler: Handler) -> FilterChain {
+    FilterChain { matches: ChainMatch { addresses, port, ..ChainMatch::default() }, ..http::chain(handler) }
 }
 
 impl Upstreams<'_> {
-    /// Adds the listener for them, with a way to each service that may be called, by its virtual addresses. With `mesh_only`,
+    /// Adds the listener, with a filter chain for each service that may be called, by its virtual addresses. With `mesh_only`,
     /// connections to other addresses are closed.
     pub(crate) fn add_redirected(
         &self,
@@ -86,7 +79,7 @@ impl Upstreams<'_> {
             mesh_gateway: every.map(|u| u.mesh_gateway.mode.clone()).unwrap_or_default(),
             ..Overrides::default()
         };
-        let (mut chains, mut children, mut direct) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let (mut chains, mut direct) = (Vec::new(), BTreeSet::new());
         let mut by_port = Vec::new();
         let near = names.iter().map(|name| (tenancy, name));
         let far = intentions.allowed_elsewhere(inputs, source);
@@ -117,68 +110,50 @@ impl Upstreams<'_> {
             }
             let called =
                 Called { owner: of, service: name, datacenter: &Str::default(), overrides: &overrides };
-            for way in self.add_ports(out, called, addresses, &settings, &mut children) {
-                let wanted = json!({ "prefix_ranges": ranges(way.addresses.into_iter()), "destination_port": way.port });
-                let list = if way.port.is_some() { &mut by_port } else { &mut chains };
-                list.push(json!({ "filter_chain_match": some(wanted), "filters": [way.filter] }));
+            for chain in self.add_ports(out, called, addresses, &settings) {
+                if chain.matches.port.is_some() { &mut by_port } else { &mut chains }.push(chain);
             }
             let made = match self.clusters.chain(of, name, &Str::default(), &overrides) {
                 Some(Ok(chain)) => {
                     self.clusters.add_all(out, &chain, &settings);
                     chains.extend(self.direct_chains(out, &chain, caller, &mut direct));
-                    self.way(out, &named(name, of, tenancy, &[]), &chain)
+                    self.handler(out, &named(name, of, tenancy, &[]), &chain)
                 }
                 Some(Err(text)) => Err(text),
                 None => continue,
             };
             match made {
-                Ok((filter, more)) => {
-                    children.extend(more);
-                    chains.push(
-                        json!({ "filter_chain_match": { "prefix_ranges": own_addresses }, "filters": [filter] }),
-                    );
-                }
+                Ok(handler) => chains.push(dialed(own_addresses, None, handler)),
                 Err(text) => out.refused.push((Kind::Cluster, name.clone(), text)),
             }
         }
-        for (ip, filter) in self.add_all_imported(out, proxy).into_iter().filter(|(ip, _)| direct.insert(*ip))
-        {
-            let wanted = json!({ "prefix_ranges": ranges(std::iter::once(ip)) });
-            chains.push(json!({ "filter_chain_match": wanted, "filters": [filter] }));
-        }
-        if !mesh_only {
-            let cluster = json!({ "name": ORIGINAL, "type": "ORIGINAL_DST", "lb_policy": "CLUSTER_PROVIDED",
-                "connect_timeout": "5s" });
-            out.add(Kind::Cluster, ORIGINAL, &cluster);
-        }
-        let mut listener_filters = vec![original_destination()];
-        let direct_ports =
-            self.add_destinations(out, &intentions, own, &mut chains, &mut children, &mut listener_filters);
-        let by_address = (direct_ports || !by_port.is_empty()).then(|| {
-            chains.splice(0..0, by_port);
-            matcher::by_address(&mut chains)
-        });
-        if mesh_only && chains.is_empty() {
-            // A listener has to lead somewhere.
-            return;
-        }
+        let imported = self.add_all_imported(out, proxy).into_iter().filter(|(ip, _)| direct.insert(*ip));
+        chains.extend(imported.map(|(ip, handler)| dialed(vec![ip], None, handler)));
         let port =
             proxy.transparent_proxy.as_ref().map(|t| t.outbound_listener_port).filter(|port| *port > 0);
         let port = port.unwrap_or(PORT);
         let name = format!("outbound_listener:127.0.0.1:{port}");
-        let elsewhere =
-            json!({ "filters": [tcp_proxy("upstream.original-destination", ORIGINAL, self.logs)] });
-        let value = some(json!({
-            "name": name,
-            "address": socket("127.0.0.1", port),
-            "traffic_direction": "OUTBOUND",
-            "listener_filters": listener_filters,
-            "filter_chains": chains,
-            "filter_chain_matcher": by_address,
-            "default_filter_chain": if mesh_only { Json::Null } else { elsewhere },
-            "access_log": access_log::of_listener(self.logs),
-        }));
-        out.add_with(Kind::Listener, &name, &value, children);
+        let mut listener = Listener {
+            original_destination: true,
+            dual_stack: true,
+            ..http::listener(&name, Some(Direction::Outbound), chains, self.logs)
+        };
+        if !mesh_only {
+            out.add_cluster(
+                clusters::plain(ORIGINAL, Discovery::OriginalDestination, CONNECT_TIMEOUT),
+                Style::Plain,
+            );
+            let handler = tcp_proxy("upstream.original-destination", ORIGINAL, self.logs);
+            listener.default_chain = Some(Box::new(http::chain(handler)));
+        }
+        // A chain for one service's port would otherwise hide all other services from connections to that port.
+        listener.address_first =
+            self.add_destinations(out, &intentions, own, &mut listener) || !by_port.is_empty();
+        listener.chains.splice(0..0, by_port);
+        // Envoy rejects a listener without any chain.
+        if listener.all_chains().next().is_some() {
+            out.add_listener_at("127.0.0.1", port, listener);
+        }
     }
 
     /// Filter chains for the instances of `chain` that are dialed by IP. An IP belongs to the first filter chain that has `taken` it.
@@ -188,16 +163,13 @@ impl Upstreams<'_> {
         chain: &Chain,
         caller: &Proxy,
         taken: &mut BTreeSet<IpAddr>,
-    ) -> Vec<Json> {
+    ) -> Vec<FilterChain> {
         let mut chains = Vec::new();
         for (cluster, ips) in self.clusters.add_direct(out, chain, caller) {
-            let new = ranges(ips.into_iter().filter(|ip| taken.insert(*ip)));
+            let new: Vec<_> = ips.into_iter().filter(|ip| taken.insert(*ip)).collect();
             if !new.is_empty() {
                 let stat = format!("upstream.{}", cluster.replace(':', "_"));
-                chains.push(json!({
-                    "filter_chain_match": { "prefix_ranges": new },
-                    "filters": [tcp_proxy(&stat, &cluster, self.logs)],
-                }));
+                chains.push(dialed(new, None, tcp_proxy(&stat, &cluster, self.logs)));
             }
         }
         chains

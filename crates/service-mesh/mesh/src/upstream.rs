@@ -1,23 +1,29 @@
-//! What a sidecar listens on for its application, and where that leads.
+//! The listeners and clusters of a sidecar's upstreams.
 
 use crate::{
-    access_log, built_in,
-    clusters::{self, Clusters, limits, outliers},
-    endpoints::{self, From},
+    built_in,
+    clusters::{self, Clusters},
+    endpoints::{self, From, Resolve},
+    escape_hatches,
     function::{self, Function},
-    http::{Manager, RoutesFrom, sees_requests, tcp_proxy, upstream_options},
-    input::Proxy,
-    json::{milliseconds, socket, some},
+    http::{self, sees_requests, tcp_proxy},
+    input::{Proxy, ProxyKind},
     kind::Kind,
     paths, peers,
-    resources::Resources,
+    plan::{
+        clusters as plan, millis,
+        routes::{catch_all, to_cluster},
+    },
+    resources::{Resources, Style},
     routes::{self, Caller},
     settings::Settings,
     sidecar::named_ports::Called,
 };
 use connect_ca::SpiffeId;
-use entries::proxy::EscapeHatch;
-use serde_json::{Value as Json, json};
+use proxy_plan::{
+    Address, Cluster, Direction, Handler, Listener, Normalization, Route, RouteTable, Routes,
+    defaults::CONNECT_TIMEOUT,
+};
 use service_config::{
     View,
     chain::{Chain, Node, Overrides},
@@ -25,7 +31,7 @@ use service_config::{
 use std::collections::BTreeSet;
 use types::{
     Str, Tenancy,
-    entry::{Mesh, RequestNormalization, RouteDefaults},
+    entry::{DestinationPolicy, Mesh, RouteDefaults},
     names::fold,
     prepared::{Execute, ExecuteTarget},
     query::{Query, QueryResult},
@@ -37,12 +43,11 @@ pub(crate) struct Upstreams<'a> {
     pub(crate) clusters: Clusters<'a>,
     pub(crate) logs: Option<&'a AccessLogs>,
     pub(crate) validate_clusters: bool,
-    /// See [`crate::Proxy::connections_only`].
-    pub(crate) connections_only: bool,
+    kind: ProxyKind,
     caller: Caller<'a>,
     /// For upstreams without a chain.
     route_defaults: Option<RouteDefaults>,
-    normalization: RequestNormalization,
+    normalization: Normalization,
 }
 
 impl<'a> Upstreams<'a> {
@@ -57,10 +62,10 @@ impl<'a> Upstreams<'a> {
         Self {
             logs: instance.proxy.as_ref().and_then(|p| p.access_logs.as_deref()),
             validate_clusters: mesh.is_some_and(|m| m.validate_clusters),
-            connections_only: proxy.connections_only,
+            kind: proxy.kind,
             caller: Caller { inputs: clusters.inputs, instance, proxy },
             route_defaults: own.proxy_defaults().and_then(|d| d.route_defaults.clone()),
-            normalization: paths::settings(mesh),
+            normalization: paths::outgoing(mesh),
             clusters,
         }
     }
@@ -105,31 +110,15 @@ fn has_listener(upstream: &Upstream) -> bool {
         && (upstream.local_bind_port != 0 || !upstream.local_bind_socket_path.is_empty())
 }
 
-/// What a listener binds to, and how that is written in its name.
-fn bind(upstream: &Upstream) -> (Json, String) {
-    if !upstream.local_bind_socket_path.is_empty() {
-        let path = upstream.local_bind_socket_path.as_str();
-        let mode = u32::from_str_radix(&upstream.local_bind_socket_mode, 8).ok().filter(|m| *m > 0);
-        return (json!({ "pipe": some(json!({ "path": path, "mode": mode })) }), path.to_owned());
-    }
-    let address = match upstream.local_bind_address.as_str() {
-        "" => "127.0.0.1",
-        given => given,
-    };
-    (socket(address, upstream.local_bind_port), format!("{address}:{}", upstream.local_bind_port))
+fn bind_address(upstream: &Upstream) -> &str {
+    if upstream.local_bind_address.is_empty() { "127.0.0.1" } else { &upstream.local_bind_address }
 }
 
-/// Adds the listener of `envoy_listener_json`; false when that is not set.
-fn add_custom_listener(out: &mut Resources, name: &str, settings: &Settings) -> bool {
-    match EscapeHatch::LISTENER.read(settings) {
-        Ok(None) => return false,
-        Ok(Some(mut custom)) => {
-            custom["name"] = name.into();
-            out.add(Kind::Listener, name, &custom);
-        }
-        Err(text) => out.refused.push((Kind::Listener, Str::new(name), text)),
+fn listener_name(id: &str, upstream: &Upstream) -> String {
+    match upstream.local_bind_socket_path.as_str() {
+        "" => format!("{id}:{}:{}", bind_address(upstream), upstream.local_bind_port),
+        path => format!("{id}:{path}"),
     }
-    true
 }
 
 impl Upstreams<'_> {
@@ -138,19 +127,19 @@ impl Upstreams<'_> {
         let settings = Settings::new(upstream.config.as_ref());
         let owner = owner(upstream, self.clusters.tenancy);
         let id = id(upstream, &owner, self.clusters.tenancy);
-        if let Some(key) = built_in::unsupported_in_upstream(&settings).filter(|_| self.connections_only) {
-            return out.report(Kind::Listener, &id, built_in::closed_by(key));
+        if let Some(key) =
+            built_in::unsupported_in_upstream(&settings).filter(|_| self.kind != ProxyKind::Envoy)
+        {
+            return out.report_closed(Kind::Listener, &id, key);
         }
         if upstream.destination_type == "prepared_query" {
             return self.add_query(out, upstream, &settings, &id);
         }
         if !upstream.destination_peer.is_empty() {
             let peers = peers::all(self.clusters.inputs, self.clusters.tenancy.partition());
-            let (filter, _) = self.add_imported(out, &peers, upstream);
+            let (handler, _) = self.add_imported(out, &peers, upstream);
             if has_listener(upstream) {
-                let (address, place) = bind(upstream);
-                let name = format!("{id}:{place}");
-                out.add(Kind::Listener, &name, &self.listener(&name, address, filter, &settings));
+                self.add_listener(out, &listener_name(&id, upstream), upstream, handler, &settings);
             }
             return;
         }
@@ -171,63 +160,50 @@ impl Upstreams<'_> {
             None => return,
         };
         self.clusters.add_all(out, &chain, &settings);
-        self.add_listener(out, upstream, &settings, &id, &chain);
-    }
-
-    fn add_listener(
-        &self,
-        out: &mut Resources,
-        upstream: &Upstream,
-        settings: &Settings,
-        id: &str,
-        chain: &Chain,
-    ) {
-        if !has_listener(upstream) {
+        let name = listener_name(&id, upstream);
+        if !has_listener(upstream) || chain.default && escape_hatches::add_listener(out, &name, &settings) {
             return;
         }
-        let (address, place) = bind(upstream);
-        let name = format!("{id}:{place}");
-        if chain.default && add_custom_listener(out, &name, settings) {
-            return;
-        }
-        match self.way(out, id, chain) {
-            Ok((filter, children)) => {
-                let value = self.listener(&name, address, filter, settings);
-                out.add_with(Kind::Listener, &name, &value, children);
-            }
+        match self.handler(out, &id, &chain) {
+            Ok(handler) => self.add_listener(out, &name, upstream, handler, &settings),
             Err(text) => out.refused.push((Kind::Listener, Str::from(name), text)),
         }
     }
 
-    /// What is done with connections for a chain, and what that refers to.
-    pub(crate) fn way(
-        &self,
-        out: &mut Resources,
-        id: &str,
-        chain: &Chain,
-    ) -> Result<(Json, Vec<(Kind, Str)>), String> {
+    /// Whether this proxy routes the requests of a protocol.
+    pub(crate) fn routes_requests(&self, protocol: &str) -> bool {
+        self.kind != ProxyKind::TcpOnly && sees_requests(protocol)
+    }
+
+    /// What serves the connections for a chain. Adds the routes that it refers to.
+    pub(crate) fn handler(&self, out: &mut Resources, id: &str, chain: &Chain) -> Result<Handler, String> {
         let cluster = |target: &Str| clusters::name(chain, target);
         let tenancy = &chain.tenancy;
         let host =
             format!("{}.{}.{}.{}", chain.service, tenancy.namespace(), tenancy.partition(), chain.datacenter);
         let stat_prefix = format!("upstream.{host}").replace(':', "_");
-        if self.connections_only
+        if self.kind == ProxyKind::TcpOnly
             && sees_requests(&chain.protocol)
             && Function::of(&chain.extensions) != Ok(None)
         {
             return Err(built_in::closed_by(function::NAME));
         }
-        if !sees_requests(&chain.protocol) || self.connections_only {
+        if !self.routes_requests(&chain.protocol) {
             let Some(Node::Resolver(resolver)) = chain.nodes.get(&chain.start) else {
                 let text = "its requests are routed or shared out, which this proxy does not see: run Envoy";
                 return Err(text.to_owned());
             };
-            return Ok((clusters::tcp_filter(chain, resolver, &stat_prefix, self.logs), Vec::new()));
+            return Ok(clusters::tcp_handler(chain, resolver, &stat_prefix, self.logs));
         }
         let function = match Function::of(&chain.extensions) {
             Err(text) if !function::is_required(&chain.extensions) => {
                 out.refused.push((Kind::Listener, Str::new(id), text));
                 None
+            }
+            // An error would leave a transparent proxy without a chain, and let the connection pass through.
+            Err(_) if out.is_planned() => {
+                out.report_closed(Kind::Listener, id, function::NAME);
+                return Ok(Handler::Close);
             }
             found => found?,
         };
@@ -237,67 +213,52 @@ impl Upstreams<'_> {
             Node::Resolver(resolver) => out.has_cluster(&cluster(&resolver.target)),
             _ => true,
         });
-        let mut children = Vec::new();
         // A change to inline routes drains the listener's connections.
-        let routes = if chain.default && chain.route_defaults.is_none() {
-            RoutesFrom::Inline(routes::inline(id, &host, &each, has_clusters))
+        let (routes, normalize) = if chain.default && chain.route_defaults.is_none() {
+            (routes::inline(id, &host, each, has_clusters), Normalization::default())
         } else {
-            let mut config =
-                json!({ "name": id, "virtual_hosts": [{ "name": id, "domains": ["*"], "routes": each }] });
-            if self.validate_clusters && has_clusters {
-                config["validate_clusters"] = true.into();
-            }
-            out.add(Kind::Route, id, &config);
-            children.push((Kind::Route, Str::new(id)));
-            RoutesFrom::Named(id)
-        };
-        let mut manager = self.manager_with(&stat_prefix, &chain.protocol, routes, filters);
-        if !children.is_empty() {
+            let validate_clusters = (self.validate_clusters && has_clusters).then_some(true);
+            let table =
+                RouteTable { validate_clusters, ..routes::table(id, vec![routes::any_host(id, each)]) };
             // Also without a router, so that adding one does not drain the listener.
-            paths::normalize(&mut manager["typed_config"], &self.normalization);
-        }
-        function.iter().for_each(|function| function.answer(&mut manager));
-        Ok((manager, children))
+            (out.add_routes(table), self.normalization)
+        };
+        let mut http = http::routed(&stat_prefix, &chain.protocol, routes, self.logs);
+        (http.filters, http.normalize) = (filters, normalize);
+        function.iter().for_each(|function| function.answer(&mut http));
+        Ok(Handler::Http(http))
     }
 
     /// The only route of an upstream that has no chain.
-    pub(crate) fn default_route(&self, cluster: &str) -> Json {
-        routes::to_cluster(cluster, self.route_defaults.as_ref())
+    pub(crate) fn default_route(&self, cluster: &str) -> Route {
+        catch_all(to_cluster(cluster, self.route_defaults.as_ref()))
     }
 
-    pub(crate) fn manager(&self, stat_prefix: &str, protocol: &str, routes: RoutesFrom<'_>) -> Json {
-        self.manager_with(stat_prefix, protocol, routes, Vec::new())
+    /// Routes requests without any filter.
+    pub(crate) fn routed(&self, stat_prefix: &str, protocol: &str, routes: Routes) -> Handler {
+        Handler::Http(http::routed(stat_prefix, protocol, routes, self.logs))
     }
 
-    fn manager_with(
+    fn add_listener(
         &self,
-        stat_prefix: &str,
-        protocol: &str,
-        routes: RoutesFrom<'_>,
-        filters: Vec<Json>,
-    ) -> Json {
-        let manager = Manager {
-            stat_prefix,
-            protocol,
-            routes,
-            filters,
-            logs: self.logs,
-            incoming: None,
-            fetch_timeout: self.clusters.fetch_timeout.clone(),
+        out: &mut Resources,
+        name: &str,
+        upstream: &Upstream,
+        handler: Handler,
+        settings: &Settings,
+    ) {
+        let listener = Listener {
+            exact_balance: settings.text("balance_outbound_connections") == "exact_balance",
+            ..http::listener(name, Some(Direction::Outbound), vec![http::chain(handler)], self.logs)
         };
-        manager.build()
-    }
-
-    fn listener(&self, name: &str, address: Json, filter: Json, settings: &Settings) -> Json {
-        let exact = settings.text("balance_outbound_connections") == "exact_balance";
-        some(json!({
-            "name": name,
-            "address": address,
-            "traffic_direction": "OUTBOUND",
-            "filter_chains": [{ "filters": [filter] }],
-            "connection_balance_config": if exact { json!({ "exact_balance": {} }) } else { Json::Null },
-            "access_log": access_log::of_listener(self.logs),
-        }))
+        if upstream.local_bind_socket_path.is_empty() {
+            return out.add_listener_at(bind_address(upstream), upstream.local_bind_port, listener);
+        }
+        let mode = u32::from_str_radix(&upstream.local_bind_socket_mode, 8).ok().filter(|m| *m > 0);
+        out.add_listener(Listener {
+            address: Address::Unix(upstream.local_bind_socket_path.clone(), mode),
+            ..listener
+        });
     }
 
     /// Adds an upstream whose instances a prepared query finds.
@@ -331,34 +292,26 @@ impl Upstreams<'_> {
         let from = if here { From::Inside } else { From::Outside };
         let endpoints = endpoints::of_rows(&nodes, from, false);
         let protocol = settings.text("protocol").to_lowercase();
-        let timeout = settings.number("connect_timeout_ms").filter(|ms| *ms > 0).unwrap_or(5_000);
-        let generated = some(json!({
-            "connect_timeout": milliseconds(timeout),
-            "circuit_breakers": limits(settings),
-            "outlier_detection": outliers(settings),
-            "typed_extension_protocol_options": upstream_options(&protocol),
-        }));
-        match EscapeHatch::CLUSTER.read(settings) {
-            Ok(custom) => {
-                let mut value = custom.unwrap_or(generated);
-                value["transport_socket"] = self.clusters.identity.outgoing(&name, &names);
-                self.clusters.add_discovered(out, &name, value, Some(endpoints));
-            }
-            Err(text) => out.refused.push((Kind::Cluster, Str::new(&name), text)),
+        let timeout = settings.number("connect_timeout_ms").filter(|ms| *ms > 0);
+        let cluster = Cluster {
+            connect_timeout: Some(timeout.map_or(CONNECT_TIMEOUT, millis)),
+            tls: Some(self.clusters.identity.outgoing(&name, &names)),
+            ..plan::of_policy(&name, &DestinationPolicy::default(), &protocol, settings)
+        };
+        if !escape_hatches::add_cluster(out, settings, &cluster, || Some(endpoints.clone())) {
+            endpoints::add(out, cluster, Style::Plain, Some(endpoints), Resolve::ALL);
         }
-        let (address, place) = bind(upstream);
-        let listener = format!("{id}:{place}");
-        if add_custom_listener(out, &listener, settings) {
+        let listener = listener_name(id, upstream);
+        if escape_hatches::add_listener(out, &listener, settings) {
             return;
         }
         let stat_prefix = format!("upstream.prepared_query_{query}").replace(':', "_");
-        let filter = if sees_requests(&protocol) && !self.connections_only {
-            let route = self.default_route(&name);
-            let routes = RoutesFrom::Inline(routes::inline(id, query, &[route], out.has_cluster(&name)));
-            self.manager(&stat_prefix, &protocol, routes)
+        let handler = if self.routes_requests(&protocol) {
+            let routes = routes::inline(id, query, vec![self.default_route(&name)], out.has_cluster(&name));
+            self.routed(&stat_prefix, &protocol, routes)
         } else {
             tcp_proxy(&stat_prefix, &name, self.logs)
         };
-        out.add(Kind::Listener, &listener, &self.listener(&listener, address, filter, settings));
+        self.add_listener(out, &listener, upstream, handler, settings);
     }
 }

@@ -1,4 +1,4 @@
-//! The xDS server: a gRPC service for Envoy, and blocking reads for the built-in proxy.
+//! The xDS server: a gRPC service, and blocking reads for built-in proxies without a gRPC port.
 
 use crate::{
     Agent,
@@ -8,11 +8,11 @@ use crate::{
     stream,
     watches::WatchSet,
 };
-use mesh::{AgentContext, Kind, Proxy, ResourcePool};
+use mesh::{AgentContext, Kind, Proxy, ProxyKind, ResourcePool, Resources};
 use parking_lot::Mutex;
 use rpc::Reader;
 use runtime::{Shutdown, Tasks, WallClock};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 use types::{RequestError, SecretToken, Str, Tenancy};
@@ -77,7 +77,7 @@ impl Xds {
         self.0.statuses.len()
     }
 
-    /// The configuration of a proxy that does not speak Envoy's protocol: its version, and its resources as JSON by type and name.
+    /// The configuration of a proxy that does not use xDS: its version, and its plans or Envoy's resources as JSON.
     /// Waits until the version differs from `known`, at most `wait`.
     ///
     /// # Errors
@@ -90,6 +90,11 @@ impl Xds {
         wait: Duration,
     ) -> Result<(Str, Value), RequestError> {
         let begun = Instant::now();
+        let format = match proxy.kind {
+            ProxyKind::Planned { format, .. } => Some(format),
+            ProxyKind::Envoy | ProxyKind::TcpOnly => None,
+        };
+        let version_of = if format.is_some() { Resources::version_with_reports } else { Resources::version };
         let mut snapshot = ProxySnapshot::new(self.0.clone(), token, proxy);
         snapshot.update().await?;
         let mut question = None;
@@ -97,7 +102,7 @@ impl Xds {
             // A request for an unknown proxy fails early instead of blocking for all of `wait`.
             let end = begun + if snapshot.resources.is_some() { wait } else { FIRST_CONFIG_TIMEOUT };
             let over = Instant::now() >= end;
-            let version = snapshot.resources.as_ref().map(mesh::Resources::version);
+            let version = snapshot.resources.as_ref().map(version_of);
             if let (None, Some(version)) = (&question, &version) {
                 let status = stream::status(&snapshot);
                 let status = ProxyStatus {
@@ -111,7 +116,10 @@ impl Xds {
             if let (Some(resources), Some(version)) = (&snapshot.resources, version)
                 && (version != known || over)
             {
-                return Ok((version, to_json(resources)));
+                return Ok((
+                    version,
+                    format.map_or_else(|| to_json(resources), |format| plans(resources, format)),
+                ));
             }
             if over {
                 let why = snapshot.configured.unfit.take();
@@ -135,14 +143,24 @@ impl Xds {
 }
 
 /// Resources by type and name.
-fn to_json(resources: &mesh::Resources) -> Value {
+fn to_json(resources: &Resources) -> Value {
     let of_kind = |kind: Kind| -> Value {
         let all = resources.of_kind(kind).map(|(name, r)| (name.to_string(), r.to_json(kind)));
         Value::Object(all.collect())
     };
-    let mut out: Map<String, Value> =
-        Kind::ALL.iter().map(|k| (stream::word(*k).to_string(), of_kind(*k))).collect();
-    let refused = resources.refused.iter().map(|(_, name, why)| format!("{name}: {why}").into());
-    out.insert("refused".into(), Value::Array(refused.collect()));
+    let mut out: Map<String, Value> = Kind::ALL.iter().map(|k| (k.word().to_owned(), of_kind(*k))).collect();
+    out.insert("refused".into(), resources.reports().into());
     Value::Object(out)
+}
+
+/// Plans by key, each with its version.
+fn plans(resources: &Resources, format: u32) -> Value {
+    let each = resources.plans().map(|(key, resource)| {
+        let mut item = json!({ "version": resource.version });
+        item["plan"] = serde_json::from_slice(&resource.bytes).unwrap_or_default();
+        (key.to_string(), item)
+    });
+    let mut out = json!({ "plan_format": format, "refused": resources.reports() });
+    out["resources"] = Value::Object(each.collect());
+    out
 }

@@ -3,13 +3,10 @@
 //! It is not generated, because tonic's decoder keeps a buffer the size of a stream's largest request, and Envoy's first request lists
 //! all of its extensions.
 
-use crate::{
-    server::Shared,
-    stream,
-    wire::{Message, proto::DeltaDiscoveryRequest},
-};
+use crate::{server::Shared, stream, wire::Message};
 use grpc::ReceiveError;
 use prost::Message as _;
+use proxy_plan::xds::DeltaDiscoveryRequest;
 use std::{
     convert::Infallible,
     future::{Ready, ready},

@@ -5,9 +5,10 @@ use crate::{
     server::Shared,
     service::next_request,
     status::{Entry, ProxyStatus, Refused},
-    wire::{Message, Node, proto::DeltaDiscoveryResponse},
+    wire::{self, Message, Node},
 };
-use mesh::{Heard, Kind, Proxy, Session};
+use mesh::{Heard, Kind, PlanSession, Proxy, ProxyKind, Request, Resources, Session};
+use proxy_plan::xds::DeltaDiscoveryResponse;
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tonic::Status;
@@ -23,8 +24,55 @@ struct Stream<'a> {
     token: SecretToken,
     /// `None` until the proxy has identified itself.
     snapshot: Option<ProxySnapshot>,
-    session: Session,
+    session: Protocol,
     status: Option<Entry>,
+}
+
+/// The state of a stream, by the kind of its proxy.
+enum Protocol {
+    Envoy(Session),
+    Plans(PlanSession),
+}
+
+impl Protocol {
+    /// `None` if the type is not served on this stream. A built-in proxy also asks for Envoy's clusters, to recognize an older agent.
+    fn hear(&mut self, type_url: &str, request: Request) -> Option<Heard> {
+        match self {
+            Self::Envoy(session) => Some(session.hear(Kind::of_url(type_url)?, request)),
+            Self::Plans(session) => (type_url == proxy_plan::TYPE_URL).then(|| session.hear(request)),
+        }
+    }
+
+    fn changed(&mut self) {
+        match self {
+            Self::Envoy(session) => session.changed(),
+            Self::Plans(session) => session.changed(),
+        }
+    }
+
+    fn next(&mut self, resources: &Resources) -> Option<DeltaDiscoveryResponse> {
+        match self {
+            Self::Envoy(session) => session.next(resources).map(wire::of_envoy),
+            Self::Plans(session) => session.next(resources).map(wire::of_plans),
+        }
+    }
+
+    fn is_current(&self) -> bool {
+        match self {
+            Self::Envoy(session) => session.is_current(),
+            Self::Plans(session) => session.is_current(),
+        }
+    }
+
+    /// The responses that the proxy rejected.
+    fn refusals(&self) -> Vec<Refused> {
+        let whole =
+            |kind: &str, why: &Str| Refused { kind: kind.into(), name: Str::default(), why: why.clone() };
+        match self {
+            Self::Envoy(session) => session.refusals().map(|(kind, why)| whole(kind.word(), why)).collect(),
+            Self::Plans(session) => Vec::from_iter(session.refusal().map(|why| whole("plan", why))),
+        }
+    }
 }
 
 /// Serves a proxy until it closes the stream. An error is the status to end the stream with.
@@ -36,8 +84,13 @@ pub(crate) async fn serve(
     mut requests: grpc::Receiver,
     sender: grpc::Sender<DeltaDiscoveryResponse>,
 ) -> Result<(), Status> {
-    let mut stream =
-        Stream { shared: &shared, token, snapshot: None, session: Session::default(), status: None };
+    let mut stream = Stream {
+        shared: &shared,
+        token,
+        snapshot: None,
+        session: Protocol::Envoy(Session::default()),
+        status: None,
+    };
     let mut token_check =
         tokio::time::interval_at(Instant::now() + TOKEN_CHECK_INTERVAL, TOKEN_CHECK_INTERVAL);
     loop {
@@ -84,17 +137,20 @@ impl Stream<'_> {
                 node.ok_or_else(|| Status::invalid_argument("the first request has to say who asks"))?;
             self.begin(&node)?;
         }
-        let Some(kind) = Kind::of_url(&type_url) else {
-            tracing::debug!(%type_url, "a proxy asks for something that it is not configured with");
-            return Ok(());
-        };
-        if let Heard::Refused(why) = self.session.hear(kind, request) {
-            let proxy = self.snapshot.as_ref().map_or("", |snapshot| snapshot.proxy.id.as_str());
-            tracing::warn!(
-                proxy,
-                ?kind,
-                "a proxy refused a part of its configuration and keeps the old one: {why}"
-            );
+        match self.session.hear(&type_url, request) {
+            None => tracing::debug!(%type_url, "a proxy asks for something that it is not configured with"),
+            Some(Heard::Refused(why)) => {
+                let proxy = self.snapshot.as_ref().map_or("", |snapshot| snapshot.proxy.id.as_str());
+                match Kind::of_url(&type_url) {
+                    Some(kind) => tracing::warn!(
+                        proxy,
+                        ?kind,
+                        "a proxy refused a part of its configuration and keeps the old one: {why}"
+                    ),
+                    None => tracing::warn!(proxy, "a proxy refused some of its plans: {why}"),
+                }
+            }
+            Some(Heard::Subscribed | Heard::Taken | Heard::Late) => {}
         }
         match &mut self.snapshot {
             Some(snapshot) if is_first => match snapshot.update().await {
@@ -109,7 +165,21 @@ impl Stream<'_> {
         if node.id.is_empty() {
             return Err(Status::invalid_argument("node.id is missing: it is the id of a registered proxy"));
         }
-        if let Some((major, minor, _)) = node.version
+        let kind = match (node.plan_format.as_str(), node.plan_format.parse()) {
+            ("", _) => ProxyKind::Envoy,
+            (_, Ok(format)) => ProxyKind::planned(format, true),
+            (_, Err(_)) => {
+                let text =
+                    format!("{} in the node's metadata must be a positive number", proxy_plan::FORMAT_KEY);
+                return Err(Status::invalid_argument(text));
+            }
+        };
+        let built_in = kind != ProxyKind::Envoy;
+        if built_in {
+            self.session = Protocol::Plans(PlanSession::default());
+        }
+        let envoy_version = node.version.filter(|_| !built_in);
+        if let Some((major, minor, _)) = envoy_version
             && (major, minor) < OLDEST
         {
             let text = format!("Envoy {major}.{minor} is too old and is not supported by Consul");
@@ -118,11 +188,12 @@ impl Stream<'_> {
         let own = &self.shared.config.node_name;
         let name = if node.node_name.is_empty() { own } else { &node.node_name };
         tracing::debug!(proxy = %node.id, node = %name, "proxy connected");
-        let version = node.version.map(|(major, minor, patch)| format!("{major}.{minor}.{patch}"));
+        let version = envoy_version.map(|(major, minor, patch)| format!("{major}.{minor}.{patch}"));
         self.status = Some(self.shared.statuses.add(ProxyStatus {
             id: node.id.clone(),
             node: name.clone(),
-            version: version.unwrap_or_default().into(),
+            version: if built_in { node.praetor_version.clone() } else { version.unwrap_or_default().into() },
+            built_in,
             since_ms: self.shared.clock.unix_ms(),
             ..ProxyStatus::default()
         }));
@@ -130,10 +201,10 @@ impl Stream<'_> {
             node: NodeName::from(name.clone()),
             id: node.id.clone(),
             tenancy: self.shared.config.tenancy.named(&node.partition, &node.namespace),
-            version: node.version,
+            version: envoy_version,
             tracer: node.tracer.clone(),
             given: None,
-            connections_only: false,
+            kind,
         };
         self.snapshot = Some(ProxySnapshot::new(self.shared.clone(), self.token.clone(), proxy));
         Ok(())
@@ -152,7 +223,7 @@ impl Stream<'_> {
         while let Some(resources) = self.snapshot.as_ref().and_then(|snapshot| snapshot.resources.as_ref())
             && let Some(response) = self.session.next(resources)
         {
-            if sender.send(response.into()).await.is_err() {
+            if sender.send(response).await.is_err() {
                 return Err(Status::unavailable("the proxy does not read"));
             }
         }
@@ -168,12 +239,7 @@ impl Stream<'_> {
             s.service = now.service;
             s.current = now.current && self.session.is_current();
             s.resources = now.resources;
-            let whole = |(kind, why): (Kind, &Str)| Refused {
-                kind: word(kind),
-                name: Str::default(),
-                why: why.clone(),
-            };
-            s.refused = self.session.refusals().map(whole).chain(now.refused).collect();
+            s.refused = [self.session.refusals(), now.refused].concat();
         });
     }
 }
@@ -199,12 +265,6 @@ pub(crate) fn status(snapshot: &ProxySnapshot) -> ProxyStatus {
     }
 }
 
-pub(crate) fn word(kind: Kind) -> Str {
-    Str::new_static(match kind {
-        Kind::Secret => "secret",
-        Kind::Cluster => "cluster",
-        Kind::Endpoints => "endpoints",
-        Kind::Listener => "listener",
-        Kind::Route => "route",
-    })
+fn word(kind: Kind) -> Str {
+    Str::new_static(kind.word())
 }

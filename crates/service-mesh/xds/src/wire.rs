@@ -1,11 +1,10 @@
 //! Converts between xDS protobuf messages and the types of `mesh`.
 
-use mesh::{Request, Response, Version};
+use mesh::{PlanResponse, Request, Resource, Response, Version};
 use prost_types::{Any, value::Kind};
-use proto::{DeltaDiscoveryRequest, DeltaDiscoveryResponse};
+use proxy_plan::xds::{self as proto, DeltaDiscoveryRequest, DeltaDiscoveryResponse};
+use std::sync::Arc;
 use types::Str;
-
-grpc::include_proto!("envoy.service.discovery.v3");
 
 /// A request from a proxy.
 pub(crate) struct Message {
@@ -29,6 +28,10 @@ pub(crate) struct Node {
     pub(crate) version: Option<Version>,
     /// The tracing provider of its bootstrap configuration as JSON; empty for none.
     pub(crate) tracer: Str,
+    /// The plan format of a built-in proxy; empty for Envoy.
+    pub(crate) plan_format: Str,
+    /// The release of a built-in proxy.
+    pub(crate) praetor_version: Str,
 }
 
 impl From<proto::Node> for Node {
@@ -46,6 +49,8 @@ impl From<proto::Node> for Node {
             namespace: metadata("namespace"),
             version: version.map(|v| (v.major_number.into(), v.minor_number.into(), v.patch.into())),
             tracer: metadata("tracer"),
+            plan_format: metadata(proxy_plan::FORMAT_KEY),
+            praetor_version: metadata("praetor_version"),
         }
     }
 }
@@ -67,20 +72,32 @@ impl From<DeltaDiscoveryRequest> for Message {
     }
 }
 
-impl From<Response> for DeltaDiscoveryResponse {
-    fn from(response: Response) -> Self {
-        let type_url = format!("{}{}", envoy::TYPE_PREFIX, response.kind.message());
-        let resources = response.changed.into_iter().map(|(name, resource)| proto::Resource {
-            version: resource.version.as_str().into(),
-            resource: Some(Any { type_url: type_url.clone(), value: resource.bytes.clone() }),
-            name: name.into(),
-        });
-        Self {
-            resources: resources.collect(),
-            type_url,
-            nonce: response.nonce.into(),
-            removed_resources: response.removed.into_iter().map(String::from).collect(),
-        }
+/// The message of a response to Envoy.
+pub(crate) fn of_envoy(Response { kind, changed, removed, nonce }: Response) -> DeltaDiscoveryResponse {
+    response(format!("{}{}", envoy::TYPE_PREFIX, kind.message()), changed, removed, nonce)
+}
+
+/// The message of a response to a built-in proxy.
+pub(crate) fn of_plans(PlanResponse { changed, removed, nonce }: PlanResponse) -> DeltaDiscoveryResponse {
+    response(proxy_plan::TYPE_URL.to_owned(), changed, removed, nonce)
+}
+
+fn response(
+    type_url: String,
+    changed: Vec<(Str, Arc<Resource>)>,
+    removed: Vec<Str>,
+    nonce: Str,
+) -> DeltaDiscoveryResponse {
+    let resources = changed.into_iter().map(|(name, resource)| proto::Resource {
+        version: resource.version.as_str().into(),
+        resource: Some(Any { type_url: type_url.clone(), value: resource.bytes.clone() }),
+        name: name.into(),
+    });
+    DeltaDiscoveryResponse {
+        resources: resources.collect(),
+        type_url,
+        nonce: nonce.into(),
+        removed_resources: removed.into_iter().map(String::from).collect(),
     }
 }
 
@@ -121,10 +138,10 @@ mod tests {
     fn responses_match_envoys_schema() {
         let kind = mesh::Kind::Cluster;
         let bytes = envoy::encode(kind.message(), &json!({ "name": "a" })).unwrap();
-        let cluster = mesh::Resource { version: "v".into(), bytes, children: Vec::new() };
+        let cluster = Resource { version: "v".into(), bytes, children: Vec::new() };
         let changed = vec![("a".into(), cluster.into())];
         let response = Response { kind, changed, removed: vec!["gone".into()], nonce: "1".into() };
-        let bytes = DeltaDiscoveryResponse::from(response).encode_to_vec();
+        let bytes = of_envoy(response).encode_to_vec();
         let url = "type.googleapis.com/envoy.config.cluster.v3.Cluster";
         assert_eq!(
             envoy::decode("envoy.service.discovery.v3.DeltaDiscoveryResponse", &bytes).unwrap(),

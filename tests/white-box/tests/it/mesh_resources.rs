@@ -3,7 +3,9 @@
 use anyhow::{Context, Result, ensure};
 use catalog::{ApplyCtx, ChangeSet, Store, run_query};
 use harness::tools::envoy;
-use mesh::{AgentContext, Answer, ExposedChecks, Input, InputSource, Kind, Proxy, Resources, configure};
+use mesh::{
+    AgentContext, Answer, ExposedChecks, Input, InputSource, Kind, Proxy, ProxyKind, Resources, configure,
+};
 use proptest::{collection::vec, prelude::*, test_runner::TestRunner};
 use serde_json::{Map, Value, json};
 use std::{
@@ -116,8 +118,12 @@ impl World {
         self.register(false, "old", "192.0.2.9", named)
     }
 
-    /// The configuration of a proxy on the node `web`.
+    /// The configuration of an Envoy on the node `web`.
     fn configured(&self, id: &str) -> Result<Resources> {
+        self.configured_for(id, ProxyKind::Envoy)
+    }
+
+    fn configured_for(&self, id: &str, kind: ProxyKind) -> Result<Resources> {
         let around = AgentContext {
             datacenter: "dc1".into(),
             default_allow: true,
@@ -128,10 +134,10 @@ impl World {
             node: "web".into(),
             id: id.into(),
             tenancy: Tenancy::default(),
-            version: Some((1, 36, 0)),
+            version: (kind == ProxyKind::Envoy).then_some((1, 36, 0)),
             tracer: Str::default(),
             given: None,
-            connections_only: false,
+            kind,
         };
         configure(&around, &proxy, self).resources.context("there is no configuration")
     }
@@ -345,6 +351,54 @@ fn recorded_configurations() -> Result<()> {
     let files: BTreeSet<String> = files.collect::<Result<_>>()?;
     ensure!(files == known, "files without a case: {:?}", files.difference(&known));
     ensure!(wrong.is_empty(), "not as recorded (PRAETOR_UPDATE=1 records anew):\n{}", wrong.join("\n"));
+    Ok(())
+}
+
+/// The keys of the resources that a plan refers to.
+fn references(plan: &Value, out: &mut BTreeSet<String>) {
+    let Some(fields) = plan.as_object() else {
+        return plan.as_array().into_iter().flatten().for_each(|item| references(item, out));
+    };
+    for (field, value) in fields {
+        let (kind, names) = match (field.as_str(), value) {
+            ("cluster" | "Cluster", Value::String(_)) => ("cluster", std::slice::from_ref(value)),
+            ("Failover", Value::Array(members)) => ("cluster", &members[..]),
+            ("Named", Value::String(_)) => ("route", std::slice::from_ref(value)),
+            ("Secret" | "Mesh", Value::String(_)) => ("secret", std::slice::from_ref(value)),
+            ("Mesh" | "Peer", Value::Array(parts)) => ("secret", &parts[..1]),
+            ("discovery", _) if value == "Catalog" => ("endpoints", std::slice::from_ref(&plan["name"])),
+            _ => ("", &[][..]),
+        };
+        out.extend(names.iter().filter_map(Value::as_str).map(|name| format!("{kind}/{name}")));
+        references(value, out);
+    }
+}
+
+#[test]
+fn every_recorded_configuration_is_planned_for_the_built_in_proxy() -> Result<()> {
+    let kind = ProxyKind::Planned { format: proxy_plan::FORMAT, has_bootstrap: true };
+    for case in cases()? {
+        let (name, (world, id)) = (&case["name"], world_of(&case)?);
+        let (planned, envoy) = (world.configured_for(id, kind)?, world.configured(id)?);
+        let (mut keys, mut wanted) = (BTreeSet::new(), BTreeSet::new());
+        for (key, resource) in planned.plans() {
+            let plan: proxy_plan::Resource =
+                serde_json::from_slice(&resource.bytes).with_context(|| format!("{name}: {key}"))?;
+            assert_eq!(plan.key(), key.as_str(), "{name}");
+            references(&serde_json::to_value(&plan)?, &mut wanted);
+            keys.insert(plan.key());
+        }
+        ensure!(
+            wanted.is_subset(&keys),
+            "{name}: {:?} are missing",
+            Vec::from_iter(wanted.difference(&keys))
+        );
+        // Both kinds of proxy get the same listeners, unless a report says why not.
+        for (listener, _) in envoy.of_kind(Kind::Listener) {
+            let is_closed = planned.reports().iter().any(|report| report.contains("it refuses all traffic"));
+            ensure!(is_closed || planned.get(Kind::Listener, listener).is_some(), "{name} lacks {listener}");
+        }
+    }
     Ok(())
 }
 

@@ -1,7 +1,7 @@
 //! The first configuration of a proxy does not depend on when its inputs arrive.
 
 use crate::mesh_resources::{World, world_of};
-use mesh::{AgentContext, Answer, ExposedChecks, Input, InputSource, Proxy};
+use mesh::{AgentContext, Answer, ExposedChecks, Input, InputSource, Proxy, ProxyKind};
 use proptest::prelude::*;
 use runtime::{BoxFuture, Shutdown, Tasks, TestClock};
 use serde_json::{Value, json};
@@ -117,30 +117,104 @@ impl xds::Agent for SlowAgent {
     }
 }
 
-/// The first configuration of a sidecar whose upstream has two instances.
-fn first_configuration(delays: Vec<u64>) -> Value {
-    let (world, id) = world_of(&json!({})).expect("a catalog");
+/// A server for the sidecar `web-proxy`, whose upstream has two instances.
+fn server(delays: Vec<u64>, tasks: &Tasks) -> Xds {
+    let (world, _) = world_of(&json!({})).expect("a catalog");
     let agent = Arc::new(SlowAgent { world, delays, operations: AtomicUsize::new(0) });
     let config = XdsConfig {
         agent_context: AgentContext { datacenter: "dc1".into(), ..AgentContext::default() },
         node_name: "web".into(),
         tenancy: Tenancy::default(),
     };
+    Xds::new(config, agent.clone(), agent, Arc::new(TestClock::at(0)), tasks, 1)
+}
+
+async fn poll(xds: &Xds, kind: ProxyKind) -> Value {
     let proxy = Proxy {
         node: "web".into(),
-        id: id.into(),
+        id: "web-proxy".into(),
         tenancy: Tenancy::default(),
         version: None,
         tracer: Str::default(),
         given: None,
-        connections_only: false,
+        kind,
     };
+    xds.resources(SecretToken::default(), proxy, "", Duration::ZERO).await.expect("a configuration").1
+}
+
+fn first_configuration(delays: Vec<u64>) -> Value {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     runtime.expect("a runtime").block_on(async {
         let tasks = Tasks::new(Shutdown::new());
-        let xds = Xds::new(config, agent.clone(), agent, Arc::new(TestClock::at(0)), &tasks, 1);
-        xds.resources(SecretToken::default(), proxy, "", Duration::ZERO).await.expect("a configuration").1
+        poll(&server(delays, &tasks), ProxyKind::Envoy).await
     })
+}
+
+#[tokio::test]
+async fn a_built_in_proxy_gets_the_same_plans_by_stream_and_by_polling() -> anyhow::Result<()> {
+    use prost::Message as _;
+    use proxy_plan::xds::{DeltaDiscoveryRequest, DeltaDiscoveryResponse, Node, Status};
+    use tokio::net::{UnixListener, UnixStream};
+
+    let tasks = Tasks::new(Shutdown::new());
+    let xds = server(vec![0], &tasks);
+    let mut node = Node { id: "web-proxy".into(), ..Node::default() };
+    for (key, value) in [(proxy_plan::FORMAT_KEY, "7"), ("praetor_version", "9.1.0")] {
+        node.metadata.get_or_insert_default().fields.insert(key.into(), value.into());
+    }
+    let request = |type_url: &str| DeltaDiscoveryRequest { type_url: type_url.into(), ..Default::default() };
+    let scratch = tempfile::tempdir()?;
+    let (socket, patience) = (scratch.path().join("xds"), Duration::from_secs(60));
+    let keepalive = grpc::Keepalive { interval: patience, timeout: patience };
+    let (listener, router) =
+        (grpc::GrpcListener::Unix(UnixListener::bind(&socket)?), grpc::Router::default().with(xds.service()));
+    tasks.spawn_critical("grpc", grpc::serve(listener, router, keepalive, tasks.shutdown().clone()));
+    let mut client =
+        grpc::Client::new(UnixStream::connect(&socket).await?, keepalive).await.expect("a connection");
+    let (sender, body) = grpc::channel();
+    let uri = "http://agent/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
+    let clusters = request("type.googleapis.com/envoy.config.cluster.v3.Cluster");
+    let subscribe = async {
+        for message in [DeltaDiscoveryRequest { node: Some(node), ..clusters }, request(proxy_plan::TYPE_URL)]
+        {
+            assert!(sender.send(message).await.is_ok());
+        }
+    };
+    let ((), responses) = tokio::join!(subscribe, client.call(uri, body));
+    let mut responses = responses.expect("a call");
+    let first = DeltaDiscoveryResponse::decode(
+        responses.next(grpc::MESSAGE_MAX).await.expect("an open stream").expect("a response"),
+    )?;
+    assert_eq!(first.type_url, proxy_plan::TYPE_URL, "Envoy's types get no answer");
+
+    let error_detail = Some(Status { message: "undecodable".into() });
+    let nack =
+        DeltaDiscoveryRequest { response_nonce: first.nonce, error_detail, ..request(proxy_plan::TYPE_URL) };
+    assert!(sender.send(nack).await.is_ok());
+    let reported = async {
+        while xds.proxies()[0].refused.is_empty() {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(patience, reported).await?;
+    let status = xds.proxies().remove(0);
+    assert_eq!((status.built_in, status.version.as_str(), status.current), (true, "9.1.0", false));
+    assert_eq!(status.refused[0].why, "undecodable");
+    drop(sender);
+    assert!(
+        responses.next(grpc::MESSAGE_MAX).await.expect("an open stream").is_none(),
+        "a rejected response is not repeated"
+    );
+
+    let mut streamed = json!({});
+    for resource in first.resources {
+        let plan: Value = serde_json::from_slice(&resource.resource.unwrap_or_default().value)?;
+        streamed[resource.name] = json!({ "version": resource.version, "plan": plan });
+    }
+    assert!(streamed["cluster/local_app"]["plan"]["Cluster"].is_object(), "{streamed}");
+    let polled = poll(&xds, ProxyKind::Planned { format: 1, has_bootstrap: false }).await;
+    assert_eq!(polled, json!({ "plan_format": 1, "resources": streamed, "refused": [] }));
+    Ok(())
 }
 
 proptest! {

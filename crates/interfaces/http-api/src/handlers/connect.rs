@@ -5,7 +5,7 @@ use crate::{
     context::{Ctx, parse_bool},
     error::HttpError,
     options::{Family, query_options},
-    port::{MeshProxy, ProxySource},
+    port::{MeshProxy, ProxyRequest, ProxySource},
     read::{CacheControl, Read},
     reply::{Content, Reply},
     shape::Shape,
@@ -197,7 +197,11 @@ pub(crate) fn given_configuration<'a>(
 async fn configuration_of(ctx: &Ctx<'_>, id: &str, source: ProxySource) -> Result<Reply, HttpError> {
     enabled(ctx)?;
     let (known, wait) = (ctx.params.get("hash"), wait_time(ctx)?);
-    let found = ctx.agent().proxy_configuration(id, &ctx.tenancy(), source, known, wait, ctx.token());
+    let invalid = |_text| HttpError::bad_request("Invalid plan: it must be a positive number");
+    let plan_format =
+        ctx.params.has("plan").then(|| ctx.params.get("plan").parse()).transpose().map_err(invalid)?;
+    let request = ProxyRequest { source, plan_format };
+    let found = ctx.agent().proxy_configuration(id, &ctx.tenancy(), request, known, wait, ctx.token());
     let (hash, value) = found.await?;
     Ok(Reply::json(value.to_string()).with("x-consul-contenthash", &hash))
 }

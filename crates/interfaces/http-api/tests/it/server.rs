@@ -543,6 +543,18 @@ async fn the_authority_is_configured_and_leaves_are_handed_out() {
     let bad = s.ask("GET", "/v1/agent/connect/ca/leaf/web?index=x", "").await;
     assert_eq!((bad.status, bad.text()), (400, "Invalid index"));
 
+    let given = r#"{"Kind":"connect-proxy","Name":"p","Proxy":{"DestinationServiceName":"web"}}"#;
+    for (method, path, body) in [("GET", "configuration/p", ""), ("POST", "configuration", given)] {
+        let ask = async |query: &str| s.ask(method, &format!("/v1/agent/connect/{path}{query}"), body).await;
+        let (old, planned) = (ask("").await, ask("?plan=2").await);
+        assert!(old.status == 200 && !old.text().contains("plan"), "{}", old.text());
+        assert!(planned.text().contains(r#""plan":2"#), "{}", planned.text());
+        for query in ["?plan=0", "?plan=x", "?plan"] {
+            let bad = ask(query).await;
+            assert_eq!((bad.status, bad.text()), (400, "Invalid plan: it must be a positive number"));
+        }
+    }
+
     let put = async |body: &str| {
         let a = s.ask("PUT", "/v1/connect/ca/configuration?dc=dc2", body).await;
         (a.status, a.text().to_owned())

@@ -1,21 +1,22 @@
 //! Destinations that a transparent proxy connects to itself.
 
 use crate::{
-    clusters::write,
-    endpoints::{self, Endpoint},
-    plan::clusters::ClusterPlan,
+    clusters::add_upstream,
+    endpoints::{Endpoint, Resolve},
+    plan::{
+        clusters,
+        routes::{catch_all, to_cluster},
+    },
     resources::Resources,
+    routes,
     settings::Settings,
     transparent::ORIGINAL,
     upstream::Upstreams,
 };
 use entries::intentions;
-use serde_json::{Value as Json, json};
-use service_config::{
-    View,
-    chain::{CONNECT_TIMEOUT_NS, effective_policy},
-};
-use std::collections::BTreeSet;
+use proxy_plan::{Action, Forward, Route, VirtualHost, defaults::CONNECT_TIMEOUT};
+use service_config::{View, chain::effective_policy};
+use std::time::Duration;
 use types::{
     ServiceName, Str,
     entry::{Destination, DestinationPolicy},
@@ -59,35 +60,21 @@ impl Upstreams<'_> {
         policy: &DestinationPolicy,
     ) -> Str {
         let name = format!("direct~{service}~{}", address.replace(':', "-"));
-        let mut plan = ClusterPlan::new(policy, protocol, &Settings::default());
-        plan.connect_timeout.get_or_insert(CONNECT_TIMEOUT_NS);
-        let mut value = write::upstream(&name, &plan);
+        let mut plan = clusters::of_policy(&name, policy, protocol, &Settings::default());
+        plan.connect_timeout.get_or_insert(CONNECT_TIMEOUT);
         let found = vec![Endpoint::fixed(address.to_string(), destination.port)];
-        endpoints::resolve_in_background(&mut value, &found);
-        self.clusters.add_discovered(out, &name, value, Some(found));
+        add_upstream(out, plan, Some(found), Resolve::IN_BACKGROUND);
         name.into()
     }
 }
 
 /// The route of a host that intentions deny.
-pub(super) fn forbidden() -> Json {
-    let body = json!({ "inline_string": "RBAC: access denied" });
-    json!({ "match": { "prefix": "/" }, "direct_response": { "status": 403, "body": body } })
+pub(super) fn forbidden() -> Route {
+    Route { action: Action::Respond(403, "RBAC: access denied".into()), ..Route::default() }
 }
 
 /// The virtual host that lets other requests on a destination's port leave the mesh, if the proxy allows that.
-pub(super) fn other_hosts(out: &Resources) -> Option<Json> {
-    let route = json!({ "match": { "prefix": "/" }, "route": { "cluster": ORIGINAL, "timeout": "0s" } });
-    out.has_cluster(ORIGINAL).then(|| json!({ "name": ORIGINAL, "domains": ["*"], "routes": [route] }))
-}
-
-/// Limits a listener filter to some ports. It waits for the client's first bytes, which stalls protocols whose server speaks first.
-pub(super) fn only_on(mut inspector: Json, ports: &BTreeSet<i64>) -> Json {
-    let mut rules: Vec<Json> = ports
-        .iter()
-        .map(|port| json!({ "destination_port_range": { "start": port, "end": port + 1 } }))
-        .collect();
-    let wanted = if rules.len() == 1 { rules.remove(0) } else { json!({ "or_match": { "rules": rules } }) };
-    inspector["filter_disabled"] = json!({ "not_match": wanted });
-    inspector
+pub(super) fn other_hosts(out: &Resources) -> Option<VirtualHost> {
+    let route = catch_all(Forward { timeout: Some(Duration::ZERO), ..to_cluster(ORIGINAL, None) });
+    out.has_cluster(ORIGINAL).then(|| routes::any_host(ORIGINAL, vec![route]))
 }

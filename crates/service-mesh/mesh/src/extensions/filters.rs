@@ -2,12 +2,13 @@
 
 use super::{Change, Side};
 use crate::{
-    http::{field, filter, http_options, managers},
     input::Version,
-    json::{seconds, socket, some, static_cluster, typed},
-    plan::routes::Fault,
-    routes::fault_filter,
+    plan,
     settings::Settings,
+    write::{
+        http::http_filter,
+        json::{field, filter, http_options, managers, seconds, socket, some, static_cluster, typed},
+    },
 };
 use entries::proxy::{check_regex, headers, route_policy::read_fault_extension};
 use serde_json::{Map, Value as Json, json};
@@ -84,6 +85,12 @@ impl Place {
 }
 
 impl Filter {
+    /// The last filter before the router, which injects a fault.
+    pub(super) fn of_fault(side: Side, fault: proxy_plan::Fault) -> Self {
+        let http = http_filter(&proxy_plan::Filter::Fault(fault)).pop();
+        Self { side, http, network: None, place: Place { location: String::new(), name: String::new() } }
+    }
+
     /// Adds it to a listener; answers whether there was a place for it.
     pub(super) fn add(&self, listener: &mut Json) -> Result<bool, String> {
         let mut changed = false;
@@ -133,9 +140,7 @@ pub(super) fn add_log(listener: &mut Json, log: &Json) -> bool {
 pub(super) fn fault(extension: &EnvoyExtension) -> Result<Change, String> {
     let (fault, outbound) = read_fault_extension(extension)?;
     let side = if outbound { Side::Outbound } else { Side::Inbound };
-    // Its own name keeps the faults of routes from replacing it.
-    let http = Some(fault_filter("praetor.fault", Some(Fault::new(&fault))));
-    Ok(Change::Filter(Filter { side, http, network: None, place: Place::read(&Settings::default())? }))
+    Ok(Change::Fault(side, plan::routes::fault(&fault)))
 }
 
 pub(super) fn lua(given: &Settings) -> Result<Change, String> {
@@ -181,7 +186,7 @@ fn target(of: &Settings, near: &Neighbourhood<'_>, own: &str, http2: bool) -> Re
         _ => return Err(bad()),
     };
     let port: u16 = port.parse().map_err(|_e| bad())?;
-    let mut cluster = static_cluster(own, 5_000, socket(host, port.into()));
+    let mut cluster = static_cluster(own, socket(host, port));
     if http2 {
         let explicit = json!({ "explicit_http_config": { "http2_protocol_options": {} } });
         cluster["typed_extension_protocol_options"] = http_options(explicit);

@@ -10,31 +10,30 @@ mod external;
 mod referenced;
 mod requests;
 
-use super::{binds, edge::Edge, extended};
+use super::{binds, edge};
 use crate::{
-    access_log,
     clusters::Clusters,
-    http::{Manager, RoutesFrom, alpn, tls_inspector},
+    http::{self, alpn},
     input::{AgentContext, Inputs, Proxy, mesh},
-    json::{socket, some},
     kind::Kind,
     resources::Resources,
     routes,
     settings::Settings,
-    tls::{Identity, secret},
+    tls::{self, Identity},
+    tracing::Traced,
     upstream::named,
 };
 use connect_ca::CertFacts;
+use proxy_plan::{
+    Action, Certificate, Chain, ClientAuth, Edge, Handler, KeyPair, Redirect, Route, Secret, SecretValue,
+    Source,
+};
 use referenced::Referenced;
-use serde_json::{Value as Json, json};
 use service_config::api_gateway::{FILES, INLINE, default_jwt, is_attached, override_jwt};
 use std::collections::{BTreeMap, BTreeSet};
 use types::{
     Str,
-    entry::{
-        ApiGateway, ApiGatewayListener, ConfigEntry, EntryBody, EntryKind, GatewayTls, Mesh,
-        ResourceReference,
-    },
+    entry::{ApiGateway, ApiGatewayListener, ConfigEntry, EntryBody, EntryKind, Mesh, ResourceReference},
     names::fold,
     query::{Query, QueryResult},
     record::{AccessLogs, NodeService},
@@ -46,6 +45,7 @@ pub(crate) fn api_gateway(
     inputs: &Inputs<'_>,
     service: &NodeService,
     asks: &Proxy,
+    traced: Option<&Traced>,
 ) -> Option<Resources> {
     let tenancy = &service.tenancy;
     let (name, kind) = (&service.service.0, EntryKind::ApiGateway);
@@ -73,14 +73,15 @@ pub(crate) fn api_gateway(
     let gateway = Gateway {
         name,
         body,
-        edge: Edge::new(&settings),
-        clusters: Clusters::of_gateway(around, inputs, &identity, tenancy, &settings),
+        edge: edge::limits(&settings),
+        clusters: Clusters::of_gateway(around, inputs, &identity, tenancy),
         referenced: &referenced,
         mesh,
         logs: proxy.and_then(|p| p.access_logs.as_deref()),
     };
-    let mut out = extended(around, service, roots, asks);
-    out.observe(service, &settings, asks);
+    let mut out = Resources::new(service, &settings, asks);
+    out.extend(around, service, &roots.trust_domain, asks);
+    out.observe(service, &settings, asks, traced);
     identity.add_secrets(&mut out);
     let addresses: BTreeSet<String> =
         binds(service, &settings).into_iter().map(|(_, address, _)| address).collect();
@@ -94,23 +95,22 @@ pub(crate) fn api_gateway(
         if listener.tls.redirect_from != 0 {
             gateway.add(&mut out, listener.tls.redirect_from.into(), &addresses, &gateway.redirect(listener));
         }
-        let secured = |out: &mut Resources, way: Option<Way>| {
-            way.map(|way| gateway.secured(out, &port, way)).transpose()
+        let secured = |out: &mut Resources, serving: Option<Serving>| {
+            serving.map(|serving| gateway.secured(out, &port, serving)).transpose()
         };
         let made = match listener.protocol.as_str() {
             "tcp" if listener.tls.passthrough => Ok(gateway.passthrough(&mut out, &port)),
-            "tcp" => gateway.connections(&mut out, &port).and_then(|way| secured(&mut out, way)),
-            _ => gateway.requests(&mut out, &port).and_then(|way| secured(&mut out, way)),
+            "tcp" => gateway.connections(&mut out, &port).and_then(|serving| secured(&mut out, serving)),
+            _ => gateway.requests(&mut out, &port).and_then(|serving| secured(&mut out, serving)),
         };
         match made {
-            Ok(Some(mut ways)) => {
-                if let Some(guard) =
-                    (listener.protocol == "tcp").then(|| access::of_connections(listener)).flatten()
-                {
-                    let filters = ways.1.iter_mut().filter_map(|chain| chain["filters"].as_array_mut());
-                    filters.filter(|list| !list.is_empty()).for_each(|list| list.insert(0, guard.clone()));
+            Ok(Some(mut chains)) => {
+                if listener.protocol == "tcp" {
+                    let guard = access::of_connections(listener);
+                    let open = chains.1.iter_mut().filter(|chain| chain.handler != Handler::Close);
+                    open.for_each(|chain| chain.access.clone_from(&guard));
                 }
-                gateway.add(&mut out, listener.port, &addresses, &ways);
+                gateway.add(&mut out, listener.port, &addresses, &chains);
             }
             // Nothing is bound to it, or not all is known.
             Ok(None) => {}
@@ -129,11 +129,11 @@ struct Port<'a> {
     merged: &'a [&'a ApiGatewayListener],
 }
 
-/// What a listener does with connections: its name, the filter, what that refers to, and the protocol for ALPN.
-type Way = (String, Json, Vec<(Kind, Str)>, &'static str);
+/// What serves a listener: the first part of its name, its handler, and the protocol for ALPN.
+type Serving = (String, Handler, &'static str);
 
-/// The same with all ways through the listener.
-type Ways = (String, Vec<Json>, Vec<(Kind, Str)>);
+/// The first part of a listener's name, and its filter chains.
+type Chains = (String, Vec<Chain>);
 
 struct Gateway<'a> {
     name: &'a Str,
@@ -147,9 +147,7 @@ struct Gateway<'a> {
 
 /// A certificate that has been added as a secret.
 struct Added<'a> {
-    name: String,
-    /// Refers to the secret.
-    source: Json,
+    name: Str,
     /// `None` if it is in a file.
     pem: Option<&'a str>,
 }
@@ -182,33 +180,25 @@ impl Gateway<'_> {
             return Err(format!("{kind} {:?} lacks Certificate or PrivateKey", reference.name));
         }
         let name = format!("{kind}:{}", named(&reference.name, &owner, self.clusters.tenancy, &[]));
-        let source = if kind == FILES { "filename" } else { "inline_string" };
-        let value = json!({ "name": name, "tls_certificate": {
-            "certificate_chain": { source: certificate.certificate.as_str() },
-            "private_key": { source: certificate.private_key.as_str() } } });
-        out.add(Kind::Secret, &name, &value);
-        Ok(Added { source: secret(&name), name, pem: (kind == INLINE).then_some(&certificate.certificate) })
+        let source = if kind == FILES { Source::File } else { Source::Inline };
+        let pair = KeyPair {
+            chain: source(certificate.certificate.clone()),
+            key: source(certificate.private_key.as_str().into()),
+        };
+        out.add_secret(Secret { name: name.as_str().into(), value: SecretValue::Certificate(pair) });
+        Ok(Added { name: name.into(), pem: (kind == INLINE).then_some(&certificate.certificate) })
     }
 
     /// Redirects plaintext requests to a listener.
-    fn redirect(&self, listener: &ApiGatewayListener) -> Ways {
+    fn redirect(&self, listener: &ApiGatewayListener) -> Chains {
         let name = format!("ingress_redirect_{}", listener.tls.redirect_from);
-        let mut route = json!({ "match": { "prefix": "/" }, "redirect": { "https_redirect": true } });
-        if listener.port != 443 {
-            route["redirect"]["port_redirect"] = listener.port.into();
-        }
-        let manager = Manager {
-            stat_prefix: &name,
-            protocol: "http",
-            routes: RoutesFrom::Inline(routes::inline(&name, &name, &[route], true)),
-            filters: Vec::new(),
-            logs: self.logs,
-            incoming: None,
-            fetch_timeout: None,
-        };
-        let mut manager = manager.build();
-        manager["typed_config"]["strip_any_host_port"] = true.into();
-        ("http".to_owned(), vec![json!({ "filters": [manager] })], Vec::new())
+        let port = listener.port.try_into().ok().filter(|port| *port != 443);
+        let redirect = Redirect { status: 301, https: true, port, ..Redirect::default() };
+        let route = Route { action: Action::Redirect(Box::new(redirect)), ..Route::default() };
+        let mut http =
+            http::routed(&name, "http", routes::inline(&name, &name, vec![route], true), self.logs);
+        http.normalize.strip_host_port = true;
+        ("http".to_owned(), vec![http::chain(Handler::Http(http))])
     }
 
     fn is_bound(&self, route: &ConfigEntry, parents: &[ResourceReference], port: &Port<'_>) -> bool {
@@ -216,43 +206,34 @@ impl Gateway<'_> {
         port.merged.iter().any(|listener| is_attached((&route.tenancy, parents), gateway, listener))
     }
 
-    /// The ways through a listener, with TLS for each certificate if it has any.
+    /// The filter chains of a listener, with TLS for each certificate if it has any.
     fn secured(
         &self,
         out: &mut Resources,
         port: &Port<'_>,
-        (name, filter, children, protocol): Way,
-    ) -> Result<Ways, String> {
+        (name, handler, protocol): Serving,
+    ) -> Result<Chains, String> {
         let tls = &port.listener.tls;
         if tls.certificates.is_empty() {
-            return Ok((name, vec![json!({ "filters": [filter] })], children));
+            return Ok((name, vec![http::chain(handler)]));
         }
-        let settings = GatewayTls {
-            enabled: true,
-            sds: None,
-            min_version: tls.min_version.clone(),
-            max_version: tls.max_version.clone(),
-            cipher_suites: tls.cipher_suites.clone(),
-            unknown: Default::default(),
-        };
-        let context = |sources: &[Json]| {
-            let mut socket = self.clusters.identity.to_strangers(Some(&settings), sources, alpn(protocol));
+        let chain = |certificates: Vec<Certificate>| {
+            let params = tls::params(&tls.min_version, &tls.max_version, &tls.cipher_suites);
+            let mut server = self.clusters.identity.to_strangers(params, certificates, alpn(protocol));
             if !tls.client_ca.is_empty() {
-                // Inline, so that a change of the CAs also drains the connections that they admitted.
-                let mut trusted = json!({ "trusted_ca": { "inline_string": tls.client_ca.as_str() } });
-                if tls.accept_untrusted {
-                    trusted["trust_chain_verification"] = "ACCEPT_UNTRUSTED".into();
-                }
-                socket["typed_config"]["common_tls_context"]["validation_context"] = trusted;
-                socket["typed_config"]["require_client_certificate"] =
-                    (!tls.client_certificate_optional).into();
+                // Not in a secret, so that a change of the CAs also drains the connections that they admitted.
+                server.clients = ClientAuth::Ca {
+                    roots: tls.client_ca.clone(),
+                    optional: tls.client_certificate_optional,
+                    accept_untrusted: tls.accept_untrusted,
+                };
             }
-            socket
+            Chain { tls: Some(Box::new(server)), ..http::chain(handler.clone()) }
         };
         let (mut found, mut seen) = (Vec::new(), BTreeMap::<String, u32>::new());
         let (mut used, mut has_files) = (BTreeSet::new(), false);
         for reference in port.merged.iter().flat_map(|listener| &listener.tls.certificates) {
-            let Added { name, source, pem } = self.add_certificate(out, reference)?;
+            let Added { name, pem } = self.add_certificate(out, reference)?;
             if !used.insert(fold(&name)) {
                 continue;
             }
@@ -260,48 +241,29 @@ impl Gateway<'_> {
             let facts = pem.and_then(|pem| CertFacts::read_pem(pem).ok());
             let names: BTreeSet<String> = facts.iter().flat_map(CertFacts::server_names).collect();
             names.iter().for_each(|name| *seen.entry(name.clone()).or_default() += 1);
-            found.push((names, source));
+            found.push((names, Certificate::Secret(name)));
         }
-        // Only the gateway can read files and the names in them, so Envoy chooses among all certificates then.
+        // Only the gateway can read files and the names in them, so it chooses among all certificates then.
         if found.len() == 1 || has_files {
-            let all = context(&found.into_iter().map(|(_, source)| source).collect::<Vec<_>>());
-            return Ok((name, vec![json!({ "filters": [filter], "transport_socket": all })], children));
+            return Ok((name, vec![chain(found.into_iter().map(|(_, certificate)| certificate).collect())]));
         }
         let mut chains = Vec::new();
-        for (names, source) in found {
+        for (names, certificate) in found {
             // A name that two certificates have belongs to neither.
             let own: Vec<String> = names.into_iter().filter(|name| seen.get(name) == Some(&1)).collect();
             if !own.is_empty() {
-                let wanted = json!({ "server_names": own });
-                chains.push(
-                    json!({ "filter_chain_match": wanted, "filters": [filter], "transport_socket": context(&[source]) }),
-                );
+                chains.push(Chain { matches: http::server_names(own), ..chain(vec![certificate]) });
             }
         }
-        chains.push(json!({ "filters": [filter], "transport_socket": context(&[]) }));
-        Ok((name, chains, children))
+        chains.push(chain(Vec::new()));
+        Ok((name, chains))
     }
 
-    fn add(
-        &self,
-        out: &mut Resources,
-        port: i64,
-        addresses: &BTreeSet<String>,
-        (name, chains, children): &Ways,
-    ) {
-        let inspects = chains.iter().any(|chain| chain.get("filter_chain_match").is_some());
+    fn add(&self, out: &mut Resources, port: i64, addresses: &BTreeSet<String>, (name, chains): &Chains) {
         for address in addresses {
-            let name = format!("{name}:{address}:{port}");
-            let mut value = some(json!({
-                "name": name,
-                "address": socket(address, port),
-                "traffic_direction": "OUTBOUND",
-                "filter_chains": chains,
-                "listener_filters": inspects.then(|| [tls_inspector()]),
-                "access_log": access_log::of_listener(self.logs),
-            }));
-            self.edge.protect(&mut value);
-            out.add_with(Kind::Listener, &name, &value, children.clone());
+            let listener =
+                edge::listener(&format!("{name}:{address}:{port}"), chains.clone(), self.edge, self.logs);
+            out.add_listener_at(address, port, listener);
         }
     }
 }

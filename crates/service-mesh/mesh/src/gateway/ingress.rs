@@ -1,23 +1,23 @@
 //! Ingress gateways: callers outside the mesh reach services in it.
 
-use super::{binds, edge::Edge};
+use super::{binds, edge};
 use crate::{
-    access_log,
     clusters::{self, Clusters},
     headers,
-    http::{Manager, RoutesFrom, alpn, sees_requests, tls_inspector},
+    http::{self, alpn, sees_requests},
     input::{AgentContext, Inputs, Proxy, mesh},
-    json::{socket, some},
     kind::Kind,
     paths,
     resources::Resources,
     routes::{self, Caller},
     settings::Settings,
-    tls::Identity,
+    tls::{self, Identity},
+    tracing::Traced,
 };
 use entries::proxy::ingress::{
     certificate_hosts, listener_sds, service_sds, uses_mesh_certificate, without_port,
 };
+use proxy_plan::{Certificate, Chain as FilterChain, Edge, Handler, ServerTls, VirtualHost};
 use serde_json::{Value as Json, json};
 use service_config::chain::{Chain, Node, Overrides};
 use std::{collections::BTreeSet, sync::Arc};
@@ -38,6 +38,7 @@ pub(crate) fn ingress(
     inputs: &Inputs<'_>,
     service: &NodeService,
     asks: &Proxy,
+    traced: Option<&Traced>,
 ) -> Option<Resources> {
     let tenancy = &service.tenancy;
     let (name, none) = (service.service.0.clone(), IngressGateway::default());
@@ -68,17 +69,17 @@ pub(crate) fn ingress(
     let proxy = service.proxy.as_deref();
     let settings = Settings::new(proxy.and_then(|p| p.config.as_ref()));
     let gateway = Gateway {
-        clusters: Clusters::of_gateway(around, inputs, &identity, tenancy, &settings),
+        clusters: Clusters::of_gateway(around, inputs, &identity, tenancy),
         caller: Caller { inputs, instance: service, proxy: asks },
-        edge: Edge::new(&settings),
+        edge: edge::limits(&settings),
         public: &public,
         body,
         exposed,
         mesh,
         logs: proxy.and_then(|p| p.access_logs.as_deref()),
     };
-    let mut out = Resources::default();
-    out.observe(service, &settings, asks);
+    let mut out = Resources::new(service, &settings, asks);
+    out.observe(service, &settings, asks, traced);
     identity.add_secrets(&mut out);
     public.add_secrets(&mut out);
     if let Some(why) = left_out {
@@ -132,22 +133,22 @@ fn limits(service: &IngressService, defaults: Option<&IngressDefaults>) -> Setti
         if number > 0 { number.into() } else { Json::Null }
     };
     let check = |c: &PassiveHealthCheck| {
-        some(json!({
+        json!({
             "interval": c.interval.0,
             "max_failures": c.max_failures,
             "enforcing_consecutive_5xx": c.enforcing_consecutive_5xx,
             "max_ejection_percent": c.max_ejection_percent,
             "base_ejection_time": c.base_ejection_time.map(|t| t.0),
-        }))
+        })
     };
     let own = service.passive_health_check.as_ref();
     let found = own.or_else(|| defaults.and_then(|d| d.passive_health_check.as_ref()));
     let value = json!({
-        "limits": some(json!({
+        "limits": {
             "max_connections": most(service.max_connections, |d| d.max_connections),
             "max_pending_requests": most(service.max_pending_requests, |d| d.max_pending_requests),
             "max_concurrent_requests": most(service.max_concurrent_requests, |d| d.max_concurrent_requests),
-        })),
+        },
         "passive_health_check": found.map(check),
     });
     Settings::new(Some(&Opaque::from_json(&value)))
@@ -198,19 +199,17 @@ impl Gateway<'_> {
 
     fn add(&self, out: &mut Resources, listener: &IngressListener, behind: &[Behind], address: &str) {
         let port = listener.port;
-        let bound = socket(address, port);
-        let http = sees_requests(&listener.protocol);
+        let is_http = sees_requests(&listener.protocol);
         let name = match behind.first() {
-            Some(first) if !http => format!("{}:{address}:{port}", first.service.name.name),
+            Some(first) if !is_http => format!("{}:{address}:{port}", first.service.name.name),
             // Nothing can be said about where connections go.
-            None if !http => return,
+            None if !is_http => return,
             _ => format!("{}:{address}:{port}", listener.protocol),
         };
         let tls = self.tls(listener);
         let own_sds = |b: &Behind| service_sds(self.body, listener, &b.service);
-        let mut children = Vec::new();
         let mut chains = Vec::new();
-        if http {
+        if is_http {
             let mut taken = BTreeSet::from([Str::new_static("*")]);
             for (special, sds) in behind.iter().filter_map(|b| Some((b, own_sds(b)?))) {
                 let route = format!("{port}_{}", special.service.name);
@@ -221,63 +220,50 @@ impl Gateway<'_> {
                     out.report(Kind::Listener, &special.service.name, why.to_owned());
                     continue;
                 }
-                let context = self.context(listener, Some(sds));
-                let filters = self.add_routes(out, &route, port, &[special]);
-                let manager =
-                    self.manager(&format!("ingress_upstream_{route}"), &listener.protocol, &route, filters);
-                chains.push(json!({
-                    "filter_chain_match": { "server_names": hosts },
-                    "filters": [manager],
-                    "transport_socket": context,
-                }));
-                children.push((Kind::Route, Str::from(route)));
+                chains.push(FilterChain {
+                    matches: http::server_names(hosts),
+                    tls: Some(self.context(listener, Some(sds))),
+                    ..http::chain(self.handler(out, &route, listener, &[special]))
+                });
             }
-            let route = port.to_string();
             let others: Vec<&Behind> = behind.iter().filter(|b| own_sds(b).is_none()).collect();
-            let filters = self.add_routes(out, &route, port, &others);
-            let manager =
-                self.manager(&format!("ingress_upstream_{port}"), &listener.protocol, &route, filters);
-            children.push((Kind::Route, Str::from(route)));
-            chains.push(some(json!({ "filters": [manager], "transport_socket": tls })));
+            chains.push(FilterChain {
+                tls,
+                ..http::chain(self.handler(out, &port.to_string(), listener, &others))
+            });
         } else if let Some(first) = behind.first() {
             let Some(Node::Resolver(resolver)) = first.chain.nodes.get(&first.chain.start) else { return };
             let owner = &first.chain.tenancy;
             let host =
                 [first.service.name.as_str(), owner.namespace(), owner.partition(), &first.chain.datacenter]
                     .join(".");
-            let filter = clusters::tcp_filter(&first.chain, resolver, &format!("upstream.{host}"), self.logs);
-            chains.push(some(json!({ "filters": [filter], "transport_socket": tls })));
+            let handler =
+                clusters::tcp_handler(&first.chain, resolver, &format!("upstream.{host}"), self.logs);
+            chains.push(FilterChain { tls, ..http::chain(handler) });
         }
-        let inspector = chains.len() > 1;
-        let mut value = some(json!({
-            "name": name,
-            "address": bound,
-            "traffic_direction": "OUTBOUND",
-            "filter_chains": chains,
-            "listener_filters": if inspector { json!([tls_inspector()]) } else { Json::Null },
-            "access_log": access_log::of_listener(self.logs),
-        }));
-        self.edge.protect(&mut value);
-        out.add_with(Kind::Listener, &name, &value, children);
+        out.add_listener_at(address, port, edge::listener(&name, chains, self.edge, self.logs));
     }
 
-    fn manager(&self, stat_prefix: &str, protocol: &str, routes: &str, filters: Vec<Json>) -> Json {
-        let manager = Manager {
-            stat_prefix,
-            protocol,
-            routes: RoutesFrom::Named(routes),
-            filters,
-            logs: self.logs,
-            incoming: None,
-            fetch_timeout: self.clusters.fetch_timeout.clone(),
-        };
-        let mut manager = manager.build();
-        paths::protect_gateway(&mut manager, self.mesh);
-        manager
+    /// Adds the route table `name` for these services, and returns what applies it.
+    fn handler(
+        &self,
+        out: &mut Resources,
+        name: &str,
+        listener: &IngressListener,
+        behind: &[&Behind],
+    ) -> Handler {
+        let hosts = self.virtual_hosts(out, listener.port, behind);
+        let filters = routes::filters(hosts.iter().flat_map(|host| &host.routes));
+        let routes = out.add_routes(routes::table(name, hosts));
+        let mut http =
+            http::routed(&format!("ingress_upstream_{name}"), &listener.protocol, routes, self.logs);
+        http.filters = filters;
+        paths::protect_gateway(&mut http, self.mesh, false);
+        Handler::Http(http)
     }
 
-    /// Adds a route table with a virtual host for each service, and returns the HTTP filters that it needs.
-    fn add_routes(&self, out: &mut Resources, name: &str, port: i64, behind: &[&Behind]) -> Vec<Json> {
+    /// A virtual host for each service.
+    fn virtual_hosts(&self, out: &mut Resources, port: i64, behind: &[&Behind]) -> Vec<VirtualHost> {
         // Envoy rejects a domain that occurs twice. Configured hosts go before those that only add the listener's port.
         let mut taken = BTreeSet::new();
         let configured: Vec<Vec<String>> = behind
@@ -297,20 +283,19 @@ impl Gateway<'_> {
                 out.report(Kind::Route, &service.name, "it has no valid host of its own".to_owned());
                 continue;
             }
-            let routes = routes::for_caller(out, chain, self.caller);
-            let mut host = json!({ "name": service.name.to_string(), "domains": domains, "routes": routes });
-            let mut left_out = Vec::new();
-            headers::modify(
-                &mut host,
+            let (mut routes, mut left_out) = (routes::for_caller(out, chain, self.caller), Vec::new());
+            let (headers, host) = headers::plan(
                 service.request_headers.as_ref(),
                 service.response_headers.as_ref(),
                 &mut left_out,
             );
+            routes.iter_mut().for_each(|route| headers::rewrite_host(route, host.as_ref()));
             routes::report(out, &service.name, &left_out);
-            virtual_hosts.push(host);
+            let (name, domains) =
+                (service.name.to_string().into(), domains.into_iter().map(Str::from).collect());
+            virtual_hosts.push(VirtualHost { name, domains, routes, headers, ..VirtualHost::default() });
         }
-        out.add(Kind::Route, name, &json!({ "name": name, "virtual_hosts": virtual_hosts }));
-        routes::filters(virtual_hosts.iter().filter_map(|host| host["routes"].as_array()).flatten())
+        virtual_hosts
     }
 
     /// The hosts by which clients ask for a service.
@@ -330,28 +315,23 @@ impl Gateway<'_> {
         }
     }
 
-    /// TLS towards callers, `null` for none.
-    fn tls(&self, listener: &IngressListener) -> Json {
+    /// TLS towards callers, if the listener has any.
+    fn tls(&self, listener: &IngressListener) -> Option<Box<ServerTls>> {
         match listener_sds(self.body, listener) {
-            _ if uses_mesh_certificate(self.body, listener) => self.context(listener, None),
-            None => Json::Null,
-            sds => self.context(listener, sds),
+            _ if uses_mesh_certificate(self.body, listener) => Some(self.context(listener, None)),
+            None => None,
+            sds => Some(self.context(listener, sds)),
         }
     }
 
-    fn context(&self, listener: &IngressListener, sds: Option<GatewaySds>) -> Json {
+    fn context(&self, listener: &IngressListener, sds: Option<GatewaySds>) -> Box<ServerTls> {
         let versions = listener.tls.as_ref().filter(|t| {
             !t.min_version.is_empty() || !t.max_version.is_empty() || !t.cipher_suites.is_empty()
         });
-        let source = sds.map(|sds| {
-            let service = json!({ "envoy_grpc": { "cluster_name": sds.cluster_name.as_str() }, "timeout": "5s" });
-            json!({ "name": sds.cert_resource.as_str(), "sds_config": { "resource_api_version": "V3",
-                "api_config_source": { "api_type": "GRPC", "transport_api_version": "V3", "grpc_services": [service] } } })
-        });
-        self.public.to_strangers(
-            versions.or(Some(&self.body.tls)),
-            source.as_slice(),
-            alpn(&listener.protocol),
-        )
+        let given = versions.unwrap_or(&self.body.tls);
+        let params = tls::params(&given.min_version, &given.max_version, &given.cipher_suites);
+        let certificates =
+            Vec::from_iter(sds.map(|sds| Certificate::Sds(sds.cluster_name, sds.cert_resource)));
+        Box::new(self.public.to_strangers(params, certificates, alpn(&listener.protocol)))
     }
 }

@@ -3,22 +3,21 @@
 mod exports;
 mod peering;
 
-use super::{Dialing, binds, by_server_name};
+use super::{Dialing, add_by_server_name, binds};
 use crate::{
-    clusters::{count, limits, write},
     endpoints::{self, Endpoint, From},
-    http::tcp_proxy,
+    http::{self, tcp_proxy},
     input::{AgentContext, Inputs, Proxy, bodies, mesh, proxy_defaults},
-    json::some,
-    kind::Kind,
     peers,
-    plan::clusters::{ClusterPlan, locality::Preference},
-    resources::Resources,
+    plan::clusters::{self as plan, count, locality::Preference},
+    resources::{Resources, Style},
     settings::Settings,
     sidecar::named_ports,
+    tracing::Traced,
 };
-use exports::{Exported, Exports};
-use serde_json::{Value as Json, json};
+use exports::Exports;
+use proxy_plan::{Chain, Cluster, Keepalive};
+use serde_json::json;
 use service_config::{
     chain::{effective_locality, effective_policy},
     partition_name, server_name,
@@ -26,7 +25,7 @@ use service_config::{
 use std::collections::BTreeMap;
 use types::{
     Opaque, ServiceName, Str, Tenancy,
-    entry::{EntryBody, EntryKind, ServiceResolver, Subset},
+    entry::{DestinationPolicy, EntryBody, EntryKind, ServiceResolver, Subset},
     names::{SERVER_SERVICE, fold},
     query::{Query, QueryResult, ServiceLookup},
     record::{AccessLogs, FederationState, NodeService, ServiceKind},
@@ -41,7 +40,8 @@ pub(crate) fn mesh_gateway(
     around: &AgentContext,
     inputs: &Inputs<'_>,
     service: &NodeService,
-    traced: Option<&Proxy>,
+    asks: &Proxy,
+    traced: Option<&Traced>,
 ) -> Option<Resources> {
     let tenancy = &service.tenancy;
     let exposes = service.meta.as_ref().and_then(|m| m.get(FEDERATION)).is_some_and(|v| v == "1");
@@ -71,9 +71,9 @@ pub(crate) fn mesh_gateway(
         dialing: Dialing::new(&settings),
         logs: proxy.and_then(|p| p.access_logs.as_deref()),
     };
-    let mut out = Resources::default();
-    if let Some(asks) = traced {
-        out.observe(service, &settings, asks);
+    let mut out = Resources::new(service, &settings, asks);
+    if traced.is_some() {
+        out.observe(service, &settings, asks, traced);
     }
     let mut ways = gateway.to_datacenters(&mut out, states, service, exposes);
     ways.extend(gateway.to_partitions(&mut out, tenancy));
@@ -106,7 +106,7 @@ pub(crate) fn mesh_gateway(
         ways.extend(gateway.to_own_servers(&mut out));
         ways.extend(gateway.to_peer_servers(&mut out, &scope));
     }
-    let mut exported = Exported::default();
+    let mut exported = BTreeMap::new();
     // Without the mesh entry, its TLS settings would be missing.
     if !peers.is_empty() && mesh_entry.is_some() {
         exported = Exports { gateway: &gateway, partition: &scope, roots, mesh }.add(&mut out, &peers);
@@ -114,10 +114,9 @@ pub(crate) fn mesh_gateway(
     }
     for bind in binds(service, &settings) {
         let others = ways.iter().map(|way| gateway.chain(way, &bind.0));
-        let chains = exported.chains.values().cloned().chain(others).collect();
+        let chains = exported.values().cloned().chain(others).collect();
         let stat_prefix = format!("mesh_gateway_local.{}", bind.0);
-        let (name, value) = by_server_name(&bind, chains, &stat_prefix, gateway.logs);
-        out.add_with(Kind::Listener, name, &value, exported.routes.clone());
+        add_by_server_name(&mut out, &bind, chains, &stat_prefix, gateway.logs);
     }
     Some(out)
 }
@@ -147,27 +146,27 @@ fn limits_of(own: &QueryResult) -> Settings {
     let Some(limits) = found.and_then(|c| c.defaults.as_ref()).and_then(|d| d.limits.as_ref()) else {
         return Settings::default();
     };
-    let limits = some(json!({
+    let limits = json!({
         "max_connections": limits.max_connections,
         "max_pending_requests": limits.max_pending_requests,
         "max_concurrent_requests": limits.max_concurrent_requests,
-    }));
+    });
     Settings::new(Some(&Opaque::from_json(&json!({ "limits": limits }))))
 }
 
-/// Signs of life on connections to other datacenters; `null` for none.
-fn keepalive(settings: &Settings) -> Json {
+/// TCP keepalives on connections to other datacenters.
+fn keepalive(settings: &Settings) -> Option<Keepalive> {
     if !settings.flag("envoy_gateway_remote_tcp_enable_keepalive") {
-        return Json::Null;
+        return None;
     }
     let number = |name: &str| {
         count(settings, &format!("envoy_gateway_remote_tcp_keepalive_{name}")).filter(|n| *n > 0)
     };
-    json!({ "tcp_keepalive": some(json!({
-        "keepalive_time": number("time"),
-        "keepalive_interval": number("interval"),
-        "keepalive_probes": number("probes"),
-    })) })
+    Some(Keepalive {
+        time_seconds: number("time"),
+        interval_seconds: number("interval"),
+        probes: number("probes"),
+    })
 }
 
 /// Connections for these server names go to this cluster.
@@ -183,7 +182,7 @@ struct Gateway<'a> {
     inputs: &'a Inputs<'a>,
     trust_domain: &'a str,
     limits: Settings,
-    keepalive: Json,
+    keepalive: Option<Keepalive>,
     dialing: Dialing,
     logs: Option<&'a AccessLogs>,
 }
@@ -195,16 +194,15 @@ impl Gateway<'_> {
     }
 
     /// The settings of a cluster that TLS is passed through to.
-    fn cluster(&self, remote: bool) -> Json {
-        some(json!({
-            "circuit_breakers": limits(&self.limits),
-            "outlier_detection": {},
-            "upstream_connection_options": if remote { self.keepalive.clone() } else { Json::Null },
-        }))
+    fn cluster(&self, name: &str, remote: bool) -> Cluster {
+        Cluster {
+            keepalive: self.keepalive.filter(|_| remote),
+            ..plan::of_policy(name, &DestinationPolicy::default(), "tcp", &self.limits)
+        }
     }
 
     fn add(&self, out: &mut Resources, name: &str, found: Vec<Endpoint>, remote: bool) {
-        self.dialing.add(out, name, self.cluster(remote), Some(found));
+        self.dialing.add(out, self.cluster(name, remote), Style::Plain, Some(found));
     }
 
     /// Adds the gateways of other datacenters: for their services and, if servers are exposed, for their servers.
@@ -305,11 +303,15 @@ impl Gateway<'_> {
             if let Some(QueryResult::ServiceHealth(rows)) = found.as_deref()
                 && !rows.is_empty()
             {
-                let plan =
-                    ClusterPlan::new(&effective_policy(defaults, resolver, subset), "tcp", &self.limits);
-                let plan = plan.or_balancer(resolver.and_then(|r| r.load_balancer.as_ref())).passed_through();
+                let cluster = plan::of_policy(
+                    cluster,
+                    &effective_policy(defaults, resolver, subset),
+                    "tcp",
+                    &self.limits,
+                );
+                let cluster = plan::or_balancer(cluster, resolver.and_then(|r| r.load_balancer.as_ref()));
                 let found = endpoints::ranked(rows, From::Inside, which.only_passing, &preference);
-                self.dialing.add(out, cluster, write::cluster(&plan), Some(found));
+                self.dialing.add(out, plan::passed_through(cluster), Style::Plain, Some(found));
             }
         };
         // Names of clusters are compared with what stands in the first bytes, which is in lower case.
@@ -334,7 +336,7 @@ impl Gateway<'_> {
         }
     }
 
-    fn chain(&self, way: &Way, bind: &str) -> Json {
+    fn chain(&self, way: &Way, bind: &str) -> Chain {
         // Names of metrics hold what the connection is for, not the whole name.
         let what = match way.stat {
             "local_server" => fold(&self.around.datacenter).to_string(),
@@ -347,9 +349,9 @@ impl Gateway<'_> {
             "remote_peering_servers" => format!("mesh_gateway_{}.{}", way.stat, way.cluster),
             stat => format!("mesh_gateway_{stat}.{bind}.{what}"),
         };
-        json!({
-            "filter_chain_match": { "server_names": [way.pattern] },
-            "filters": [tcp_proxy(&stat_prefix, &way.cluster, self.logs)],
-        })
+        Chain {
+            matches: http::server_names([&way.pattern]),
+            ..http::chain(tcp_proxy(&stat_prefix, &way.cluster, self.logs))
+        }
     }
 }

@@ -12,108 +12,55 @@ pub(crate) use mesh::mesh_gateway;
 pub(crate) use terminating::terminating;
 
 use crate::{
-    access_log,
-    endpoints::{self, Endpoint},
-    extensions::{Extensions, Neighbourhood},
-    http::{fetch_timeout, filter, source, tcp_proxy, tls_inspector},
-    input::{AgentContext, Proxy},
-    json::{milliseconds, socket, some},
-    kind::Kind,
-    resources::Resources,
+    endpoints::{self, Endpoint, Resolve},
+    http,
+    plan::millis,
+    resources::{Resources, Style},
     settings::Settings,
 };
-use serde_json::{Value as Json, json};
-use std::net::IpAddr;
-use types::{
-    Str,
-    ca::CaRoots,
-    record::{AccessLogs, NodeService},
-};
+use proxy_plan::{Chain, Cluster, Lifetime, Listener, Ports, defaults::CONNECT_TIMEOUT};
+use std::{net::IpAddr, time::Duration};
+use types::record::{AccessLogs, NodeService};
 
-/// The resources of a gateway, with what users add to them.
-fn extended(around: &AgentContext, service: &NodeService, roots: &CaRoots, asks: &Proxy) -> Resources {
-    let near = Neighbourhood {
-        proxy: service.kind.as_str(),
-        tenancy: &service.tenancy,
-        datacenter: &around.datacenter,
-        trust_domain: &roots.trust_domain,
-    };
-    let given = service.proxy.as_deref().map_or(&[][..], |proxy| &proxy.envoy_extensions);
-    let extensions = Extensions::new(given, asks.version, &near);
-    let mut out = Resources::extended(extensions.clone());
-    extensions.clusters().iter().for_each(|(name, value)| out.add(Kind::Cluster, name, value));
-    out
-}
-
-/// How a gateway reaches places that may have names instead of addresses.
-#[derive(Clone)]
+/// How a mesh or terminating gateway connects to endpoints, which may be host names.
+#[derive(Clone, Copy)]
 struct Dialing {
-    connect_timeout: Json,
-    /// All addresses of a name count, not only the first.
-    loose_names: bool,
-    fetch_timeout: Option<Json>,
+    connect_timeout: Duration,
+    resolve: Resolve,
 }
 
 impl Dialing {
     fn new(settings: &Settings) -> Self {
         let timeout = settings.number("connect_timeout_ms").filter(|ms| *ms > 0);
+        let all = settings.text("envoy_dns_discovery_type").eq_ignore_ascii_case("strict_dns");
         Self {
-            connect_timeout: milliseconds(timeout.unwrap_or(5_000)),
-            fetch_timeout: fetch_timeout(settings),
-            loose_names: settings.text("envoy_dns_discovery_type").eq_ignore_ascii_case("strict_dns"),
+            connect_timeout: timeout.map_or(CONNECT_TIMEOUT, millis),
+            resolve: Resolve { all, background: false },
         }
     }
 
-    /// Adds a cluster with its addresses, `None` while these are not known.
-    fn add(&self, out: &mut Resources, name: &str, mut value: Json, found: Option<Vec<Endpoint>>) {
-        value["name"] = name.into();
-        if value.get("connect_timeout").is_none() {
-            value["connect_timeout"] = self.connect_timeout.clone();
-        }
-        endpoints::weigh_localities(&mut value, found.as_deref().unwrap_or_default());
-        match found {
-            Some(found) if !endpoints::are_numbers(&found) => {
-                value["type"] = if self.loose_names { "STRICT_DNS" } else { "LOGICAL_DNS" }.into();
-                value["dns_lookup_family"] = "V4_PREFERRED".into();
-                // Without all addresses there is room for one name alone: a healthy one, if there is any.
-                let one = found.iter().find(|e| e.healthy).or_else(|| found.last()).cloned();
-                let found = if self.loose_names { found } else { one.into_iter().collect() };
-                value["load_assignment"] = endpoints::assignment(name, &found);
-                out.add(Kind::Cluster, name, &value);
-            }
-            found => {
-                value["type"] = "EDS".into();
-                value["eds_cluster_config"] = json!({ "eds_config": source(self.fetch_timeout.as_ref()) });
-                out.add_with(Kind::Cluster, name, &value, vec![(Kind::Endpoints, Str::new(name))]);
-                if let Some(found) = found {
-                    out.add(Kind::Endpoints, name, &endpoints::assignment(name, &found));
-                }
-            }
-        }
+    fn in_background(self) -> Self {
+        Self { resolve: Resolve { background: true, ..self.resolve }, ..self }
+    }
+
+    /// Adds a cluster with its endpoints, which are `None` while they are not known.
+    fn add(self, out: &mut Resources, mut cluster: Cluster, style: Style, found: Option<Vec<Endpoint>>) {
+        cluster.connect_timeout.get_or_insert(self.connect_timeout);
+        endpoints::add(out, cluster, style, found, self.resolve);
     }
 }
 
-/// A listener that chooses by the server name of a connection. One that no chain is for goes to the cluster of that name.
-fn by_server_name(
+/// Adds a listener that chooses a chain by SNI. A connection that matches none goes to the cluster of that name.
+fn add_by_server_name(
+    out: &mut Resources,
     (name, address, port): &(String, String, i64),
-    mut chains: Vec<Json>,
+    mut chains: Vec<Chain>,
     stat_prefix: &str,
     logs: Option<&AccessLogs>,
-) -> (String, Json) {
-    let listener = format!("{name}:{address}:{port}");
-    let passed_on = [
-        filter("envoy.filters.network.sni_cluster", "network.sni_cluster.v3.SniCluster", json!({})),
-        tcp_proxy(stat_prefix, "", logs),
-    ];
-    chains.push(json!({ "filters": passed_on }));
-    let value = some(json!({
-        "name": listener,
-        "address": socket(address, *port),
-        "listener_filters": [tls_inspector()],
-        "filter_chains": chains,
-        "access_log": access_log::of_listener(logs),
-    }));
-    (listener, value)
+) {
+    chains.push(http::chain(http::tcp(stat_prefix, None, Lifetime::default(), logs)));
+    let listener = http::listener(&format!("{name}:{address}:{port}"), None, chains, logs);
+    out.add_listener_at(address, *port, Listener { inspect_tls: Some(Ports::ALL), ..listener });
 }
 
 /// Addresses and ports that a gateway listens on, each with its name, in the order of the names.

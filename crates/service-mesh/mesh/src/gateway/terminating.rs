@@ -1,27 +1,32 @@
 //! Terminating gateways: the mesh reaches services outside it. To the mesh the gateway is each of these services.
 
-use super::{Dialing, binds, by_server_name, extended};
+use super::{Dialing, add_by_server_name, binds};
 use crate::{
-    clusters::write,
     destinations,
     endpoints::{self, Endpoint, From},
     function::Function,
-    guard::{Chain, Guard, intentions_for},
-    http::{Incoming, Manager, RoutesFrom, alpn, sees_requests, tcp_proxy},
+    guard::{Callers, Chain, Guard, intentions_for},
+    http::{self, alpn, sees_requests, tcp_proxy},
     input::{AgentContext, Inputs, Proxy, mesh},
-    json::{seconds, some, typed},
     kind::Kind,
     peers::Consumers,
-    plan::clusters::{ClusterPlan, Lifetime, locality::Preference},
-    rbac::Callers,
-    resources::Resources,
-    routes::{Callee, hash_policy},
+    plan::{
+        clusters::{self as plan, locality::Preference},
+        positive_nanos,
+        routes::{catch_all, hash_policy, to_cluster},
+    },
+    resources::{Resources, Style},
+    routes::{self, Callee},
     settings::Settings,
     sidecar::rate_limits::RateLimiter,
     tls::{self, Identity},
+    tracing::Traced,
     upstream::named,
 };
-use serde_json::{Value as Json, json};
+use proxy_plan::{
+    AltName, Certificate, Chain as FilterChain, ClientTls, Cluster, Forward, Handler, KeyPair, RouteTable,
+    Source, Trust, defaults::CONNECT_TIMEOUT,
+};
 use service_config::{
     View,
     chain::{effective_locality, effective_policy},
@@ -37,15 +42,13 @@ use types::{
     record::{AccessLogs, NodeService},
 };
 
-/// Patience with functions of others, nanoseconds.
-const CONNECT_TIMEOUT_NS: i64 = 5_000_000_000;
-
 /// Everything for a terminating gateway; `None` while something is missing without which it could not work.
 pub(crate) fn terminating(
     around: &AgentContext,
     inputs: &Inputs<'_>,
     service: &NodeService,
     asks: &Proxy,
+    traced: Option<&Traced>,
 ) -> Option<Resources> {
     let tenancy = &service.tenancy;
     let (roots, settings_of_mesh) = (inputs.read(Query::CaRoots), inputs.shared(tenancy, EntryKind::Mesh));
@@ -65,24 +68,24 @@ pub(crate) fn terminating(
         logs: proxy.and_then(|p| p.access_logs.as_deref()),
         dialing: Dialing::new(&settings),
     };
-    let mut out = extended(around, service, roots, asks);
-    out.observe(service, &settings, asks);
-    let (mut chains, mut children) = (Chains::new(), Vec::new());
+    let mut out = Resources::new(service, &settings, asks);
+    out.extend(around, service, &roots.trust_domain, asks);
+    out.observe(service, &settings, asks, traced);
+    let mut chains = Chains::new();
     for row in linked {
         // One that is not ready yet holds up no other.
-        gateway.add_service(&mut out, row, &mut chains, &mut children);
+        gateway.add_service(&mut out, row, &mut chains);
     }
-    let chains: Vec<Json> = chains.into_values().collect();
+    let chains: Vec<_> = chains.into_values().collect();
     for bind in binds(service, &settings) {
         let stat_prefix = format!("terminating_gateway.{}", bind.0);
-        let (name, value) = by_server_name(&bind, chains.clone(), &stat_prefix, gateway.logs);
-        out.add_with(Kind::Listener, name, &value, children.clone());
+        add_by_server_name(&mut out, &bind, chains.clone(), &stat_prefix, gateway.logs);
     }
     Some(out)
 }
 
 /// Filter chains by their server name in lower case.
-type Chains = BTreeMap<Str, Json>;
+type Chains = BTreeMap<Str, FilterChain>;
 
 /// Whether a filter chain can be added for a server name; reports why not.
 fn is_free(out: &mut Resources, chains: &Chains, name: &str) -> bool {
@@ -104,7 +107,7 @@ struct Gateway<'a> {
     dialing: Dialing,
 }
 
-/// What all ways to a service have in common.
+/// What all filter chains of a service have in common.
 struct Origin<'a> {
     row: &'a GatewayService,
     /// Who owns the service.
@@ -122,22 +125,17 @@ struct Origin<'a> {
 
 impl Origin<'_> {
     /// The cluster settings for the service's instances or addresses.
-    fn cluster(&self, policy: &DestinationPolicy) -> Json {
-        let mut value = write::cluster(&ClusterPlan::new(policy, self.protocol, &Settings::default()));
-        value["transport_socket"] = origination(self.row);
-        some(value)
+    fn cluster(&self, name: &str, policy: &DestinationPolicy) -> Cluster {
+        Cluster {
+            tls: origination(self.row),
+            ..plan::of_policy(name, policy, self.protocol, &Settings::default())
+        }
     }
 }
 
 impl Gateway<'_> {
     /// Adds a service and its subsets; answers nothing while something of it is missing.
-    fn add_service(
-        &self,
-        out: &mut Resources,
-        row: &GatewayService,
-        chains: &mut Chains,
-        children: &mut Vec<(Kind, Str)>,
-    ) -> Option<()> {
+    fn add_service(&self, out: &mut Resources, row: &GatewayService, chains: &mut Chains) -> Option<()> {
         let tenancy = &row.service.owner(&self.service.tenancy);
         let service = ServiceName::from(row.service.name.clone());
         let (leaf, found) =
@@ -185,7 +183,7 @@ impl Gateway<'_> {
             function: function.as_ref().filter(|_| http),
         };
         if let Some(destination) = view.defaults(&row.service).and_then(|d| d.destination.as_ref()) {
-            self.add_destination(out, &origin, destination, chains, children);
+            self.add_destination(out, &origin, destination, chains);
             return Some(());
         }
         let resolver = origin.resolver;
@@ -198,14 +196,7 @@ impl Gateway<'_> {
             }
             let policy = effective_policy(origin.defaults, resolver, &subset);
             self.add_cluster(out, &origin, &service, &sni, &which, &policy);
-            let filters = self.filters(out, &origin, &sni, &policy, children);
-            let mut chain = json!({
-                "filter_chain_match": { "server_names": [sni.as_str()] },
-                "filters": filters,
-                "transport_socket": identity.incoming(alpn(protocol)),
-            });
-            origin.guard.complete(&mut chain, false);
-            chains.insert(fold(&sni), chain);
+            chains.insert(fold(&sni), self.chain(out, &origin, &sni, &policy));
         }
         let subset = resolver.map_or("", |resolver| &resolver.default_subset);
         let cluster = server_name(subset, &row.service, tenancy, &self.around.datacenter, trust);
@@ -215,11 +206,12 @@ impl Gateway<'_> {
                 continue;
             }
             let guard = guard_of(Callers::Peer(peer), false, out)?;
-            let chain = json!({
-                "filter_chain_match": { "server_names": [sni] },
-                "filters": [guard.of_connections(), tcp_proxy(&self.stat_prefix(&origin), &cluster, self.logs)],
-                "transport_socket": identity.incoming_from(out, peer, &[]),
-            });
+            let chain = FilterChain {
+                matches: http::server_names([&sni]),
+                tls: Some(identity.incoming_from(out, peer, &[])),
+                access: Some(guard.plan),
+                ..http::chain(tcp_proxy(&self.stat_prefix(&origin), &cluster, self.logs))
+            };
             chains.insert(sni.into(), chain);
         }
         Some(())
@@ -231,53 +223,39 @@ impl Gateway<'_> {
             .join(".")
     }
 
-    /// What is done with connections for a place.
-    fn filters(
+    /// The filter chain for the local mesh's connections with this SNI, which is also the name of its cluster and routes.
+    fn chain(
         &self,
         out: &mut Resources,
         origin: &Origin<'_>,
         sni: &Str,
         policy: &DestinationPolicy,
-        children: &mut Vec<(Kind, Str)>,
-    ) -> Vec<Json> {
+    ) -> FilterChain {
         let stat_prefix = self.stat_prefix(origin);
-        if !sees_requests(origin.protocol) {
-            let proxy = write::tcp(&stat_prefix, sni, Lifetime::of(policy), self.logs);
-            return vec![origin.guard.of_connections(), proxy];
-        }
-        out.add(Kind::Route, sni, &routes(sni, origin, policy));
-        children.push((Kind::Route, sni.clone()));
-        let manager = Manager {
-            stat_prefix: &stat_prefix,
-            protocol: origin.protocol,
-            routes: RoutesFrom::Named(sni),
-            filters: [
-                origin.guard.of_requests(),
-                Vec::from_iter(origin.limiter.filter()),
-                origin.callee.filters(),
-            ]
-            .concat(),
-            logs: self.logs,
-            incoming: Some(Incoming {
-                mesh: self.mesh,
-                via: origin.guard.via,
-                metadata: out.reads_metadata(),
-            }),
-            fetch_timeout: self.dialing.fetch_timeout.clone(),
+        let (access, handler) = if sees_requests(origin.protocol) {
+            let routes = out.add_routes(route_table(sni, origin, policy));
+            let mut http = http::routed(&stat_prefix, origin.protocol, routes, self.logs);
+            origin.guard.protect(&mut http, self.mesh);
+            http.filters.extend(origin.limiter.filter().into_iter().chain(origin.callee.filters()));
+            origin.function.iter().for_each(|function| function.answer(&mut http));
+            (None, Handler::Http(http))
+        } else {
+            (
+                Some(origin.guard.plan.clone()),
+                http::tcp(&stat_prefix, Some(sni), plan::lifetime(policy), self.logs),
+            )
         };
-        let mut manager = manager.build();
-        origin.function.iter().for_each(|function| function.answer(&mut manager));
-        vec![manager]
+        let tls = Some(origin.identity.incoming(alpn(origin.protocol)));
+        FilterChain { matches: http::server_names([sni]), tls, access, ..http::chain(handler) }
     }
 
-    /// Adds a service that is nothing but addresses: a way to each.
+    /// Adds a filter chain and a cluster for each address of a destination.
     fn add_destination(
         &self,
         out: &mut Resources,
         origin: &Origin<'_>,
         destination: &Destination,
         chains: &mut Chains,
-        children: &mut Vec<(Kind, Str)>,
     ) {
         let (tenancy, datacenter) = (origin.tenancy, &self.around.datacenter);
         let policy = effective_policy(origin.defaults, origin.resolver, "");
@@ -287,20 +265,11 @@ impl Gateway<'_> {
             if !is_free(out, chains, &name) {
                 continue;
             }
-            let mut value = origin.cluster(&policy);
-            if value["circuit_breakers"] == json!({}) {
-                value["circuit_breakers"] = Json::Null;
-            }
-            let place = Endpoint::fixed(address.to_string(), destination.port);
-            self.dialing.add(out, &name, some(value), Some(vec![place]));
-            let filters = self.filters(out, origin, &name, &policy, children);
-            let mut chain = json!({
-                "filter_chain_match": { "server_names": [name.as_str()] },
-                "filters": filters,
-                "transport_socket": origin.identity.incoming(alpn(origin.protocol)),
-            });
-            origin.guard.complete(&mut chain, false);
-            chains.insert(fold(&name), chain);
+            let mut cluster = origin.cluster(&name, &policy);
+            cluster.breakers = plan::if_any(cluster.breakers);
+            let endpoint = Endpoint::fixed(address.to_string(), destination.port);
+            self.dialing.add(out, cluster, Style::Plain, Some(vec![endpoint]));
+            chains.insert(fold(&name), self.chain(out, origin, &name, &policy));
         }
     }
 
@@ -314,7 +283,7 @@ impl Gateway<'_> {
         policy: &DestinationPolicy,
     ) {
         if let Some(function) = origin.function {
-            return out.add(Kind::Cluster, name, &function.cluster(name, CONNECT_TIMEOUT_NS));
+            return out.add_cluster(function.cluster(name, CONNECT_TIMEOUT), Style::Plain);
         }
         let query = Query::ServiceHealth {
             tenancy: origin.tenancy.clone(),
@@ -333,55 +302,37 @@ impl Gateway<'_> {
             }
             _ => None,
         };
-        self.dialing.add(out, name, origin.cluster(policy), found);
+        self.dialing.add(out, origin.cluster(name, policy), Style::Plain, found);
     }
 }
 
-/// TLS towards the service itself, with files on the gateway's machine; `null` where none is wanted.
-fn origination(row: &GatewayService) -> Json {
-    if row.ca_file.is_empty() {
-        return Json::Null;
-    }
-    let file = |path: &Str| json!({ "filename": path.as_str() });
-    let names: Vec<Json> = match row.sni.as_str() {
-        "" => Vec::new(),
-        sni => ["URI", "DNS", "EMAIL", "IP_ADDRESS"]
-            .iter()
-            .map(|kind| json!({ "san_type": kind, "matcher": { "exact": sni } }))
-            .collect(),
-    };
-    let certificates = match row.cert_file.as_str() {
-        "" => Json::Null,
-        _ => json!([{ "certificate_chain": file(&row.cert_file), "private_key": file(&row.key_file) }]),
-    };
-    let context = json!({
-        "common_tls_context": some(json!({
-            "tls_certificates": certificates,
-            "validation_context": some(json!({
-                "trusted_ca": file(&row.ca_file),
-                "match_typed_subject_alt_names": if names.is_empty() { Json::Null } else { names.into() },
-            })),
-        })),
-        "sni": tls::server_name(&row.sni),
-    });
-    let message = "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext";
-    json!({ "name": "tls", "typed_config": typed(message, context) })
+/// TLS towards the service itself, with files on the gateway's host.
+fn origination(row: &GatewayService) -> Option<Box<ClientTls>> {
+    let file = |path: &Str| Source::File(path.clone());
+    let kinds = [AltName::Uri, AltName::Dns, AltName::Email, AltName::Ip];
+    let names = kinds.into_iter().filter(|_| !row.sni.is_empty()).map(|kind| kind(row.sni.clone()));
+    let pair = || Certificate::Pair(KeyPair { chain: file(&row.cert_file), key: file(&row.key_file) });
+    (!row.ca_file.is_empty()).then(|| {
+        Box::new(ClientTls {
+            params: None,
+            alpn: Vec::new(),
+            sni: tls::server_name(&row.sni).into(),
+            certificate: (!row.cert_file.is_empty()).then(pair),
+            trust: Trust::External(file(&row.ca_file), names.collect()),
+        })
+    })
 }
 
-fn routes(name: &str, origin: &Origin<'_>, policy: &DestinationPolicy) -> Json {
-    let hashes: Vec<Json> =
-        policy.load_balancer.iter().flat_map(|b| &b.hash_policies).filter_map(hash_policy).collect();
-    let timeout = origin.resolver.map_or(0, |r| r.request_timeout.0);
-    let action = some(json!({
-        "cluster": name,
-        "hash_policy": (!hashes.is_empty()).then_some(hashes),
-        "auto_host_rewrite": origin.row.auto_host_rewrite && origin.function.is_none(),
-        "timeout": if timeout > 0 { seconds(timeout) } else { Json::Null },
-    }));
-    let route = json!({ "match": { "prefix": "/" }, "route": action });
-    let mut host = json!({ "name": name, "domains": ["*"], "routes": [route],
-        "typed_per_filter_config": origin.guard.of_routes() });
+fn route_table(name: &str, origin: &Origin<'_>, policy: &DestinationPolicy) -> RouteTable {
+    let forward = Forward {
+        hash: policy.load_balancer.iter().flat_map(|b| &b.hash_policies).filter_map(hash_policy).collect(),
+        auto_host: Some(origin.row.auto_host_rewrite && origin.function.is_none()),
+        timeout: origin.resolver.and_then(|r| positive_nanos(r.request_timeout.0)),
+        ..to_cluster(name, None)
+    };
+    let mut host = routes::any_host(name, vec![catch_all(forward)]);
+    host.intentions = Some(origin.guard.plan.clone());
     origin.limiter.apply(&mut host);
     origin.callee.apply(&mut host);
-    json!({ "name": name, "virtual_hosts": [host] })
+    routes::table(name, vec![host])
 }

@@ -1,7 +1,7 @@
 #![allow(clippy::unwrap_used, reason = "a failing test panics")]
 
 use super::world::World;
-use crate::{Input, Kind, Resources};
+use crate::{Input, Kind, ProxyKind, Resources};
 use regex::Regex;
 use serde_json::{Value as Json, json};
 use types::{
@@ -183,8 +183,10 @@ fn a_grpc_application_never_sees_the_header() {
 #[test]
 fn a_custom_listener_and_a_terminating_gateway_accept_peers() {
     let world = exporting("tcp", json!([{ "Name": "shop", "Peer": "alpha", "Action": "allow" }]));
-    let filters = [crate::http::tcp_proxy("own", "local_app", None)];
-    let custom = json!({ "name": "own", "address": crate::json::socket("0.0.0.0", 1), "filter_chains": [{ "filters": filters }] });
+    let own = crate::http::chain(crate::http::tcp_proxy("own", "local_app", None));
+    let own = crate::write::Writer::default().chain(&own, None);
+    let custom =
+        json!({ "name": "own", "address": crate::write::json::socket("0.0.0.0", 1), "filter_chains": [own] });
     let sidecar = web(&world, json!({ "Config": { "envoy_public_listener_json": custom.to_string() } }));
     let gateway = world.proxy("terminating-gateway", Json::Null);
     for (resources, name) in [(sidecar, "*"), (gateway, "web.default")] {
@@ -367,7 +369,7 @@ fn the_built_in_proxy_closes_the_listeners_whose_settings_it_cannot_apply() {
         if proxy["Upstreams"].is_null() {
             proxy["Upstreams"] = upstreams(json!({}));
         }
-        let mut world = World { built_in: true, ..World::new() };
+        let mut world = World { kind: Some(ProxyKind::TcpOnly), ..World::new() };
         let defaults = json!({ "Kind": "service-defaults", "Name": "web", "Protocol": "http", "EnvoyExtensions": extensions });
         world.entries.push(api::entry::decode(&defaults).unwrap().into());
         let resources = world.proxy("connect-proxy", proxy);
@@ -381,7 +383,7 @@ fn the_built_in_proxy_closes_the_listeners_whose_settings_it_cannot_apply() {
 
 #[test]
 fn the_built_in_proxy_closes_an_upstream_that_is_a_lambda_function() {
-    let mut world = World { built_in: true, ..World::new() };
+    let mut world = World { kind: Some(ProxyKind::TcpOnly), ..World::new() };
     let lambda = json!({ "Name": "builtin/aws/lambda", "Arguments": { "ARN": "arn:aws:lambda:us-east-1:1:function:f" } });
     world.write(
         json!({ "Kind": "service-defaults", "Name": "db", "Protocol": "http", "EnvoyExtensions": [lambda] }),

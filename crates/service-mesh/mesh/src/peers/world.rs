@@ -2,7 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a failing test panics")]
 
-use crate::{AgentContext, Answer, Configured, Input, InputSource, Kind, Proxy, Resources, configure};
+use crate::{
+    AgentContext, Answer, Configured, Input, InputSource, Kind, Proxy, ProxyKind, Resources, configure,
+};
 use serde_json::{Value as Json, json};
 use std::sync::Arc;
 use types::{
@@ -10,22 +12,24 @@ use types::{
     ca::{CaRoot, CaRoots, ServiceLeaf},
     entry::{ConfigEntry, EntryKind},
     peering::{Export, ImportedService, PeerMeta, Peering, PeeringQuery, PeeringRows, TrustBundle},
-    query::{ChainParts, GatewayService, Query, QueryResult},
+    query::{ChainParts, GatewayService, Query, QueryResult, VirtualAddresses},
     record::{CheckServiceNode, Node, NodeService, ServiceKind},
 };
 
 #[derive(Default)]
-pub(super) struct World {
-    pub(super) default_allow: bool,
+pub(crate) struct World {
+    pub(crate) default_allow: bool,
     /// Peering queries get no answer.
-    pub(super) old_servers: bool,
-    /// The proxy is the built-in one.
-    pub(super) built_in: bool,
-    pub(super) bundles: Vec<TrustBundle>,
-    pub(super) peerings: Vec<Peering>,
-    pub(super) exports: Vec<Export>,
-    pub(super) entries: Vec<Arc<ConfigEntry>>,
-    pub(super) rows: Vec<CheckServiceNode>,
+    pub(crate) old_servers: bool,
+    /// `None` is Envoy.
+    pub(crate) kind: Option<ProxyKind>,
+    pub(crate) bundles: Vec<TrustBundle>,
+    pub(crate) peerings: Vec<Peering>,
+    pub(crate) exports: Vec<Export>,
+    pub(crate) entries: Vec<Arc<ConfigEntry>>,
+    /// The services that have a virtual address, `240.0.0.1` for the first.
+    pub(crate) virtual_services: Vec<&'static str>,
+    pub(crate) rows: Vec<CheckServiceNode>,
 }
 
 fn instance(service: &Json) -> NodeService {
@@ -34,7 +38,7 @@ fn instance(service: &Json) -> NodeService {
 }
 
 impl World {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let bundle = |peer: &str| TrustBundle {
             peer: peer.into(),
             trust_domain: format!("{peer}.consul").into(),
@@ -45,11 +49,11 @@ impl World {
         Self { bundles: ["alpha", "beta"].map(bundle).into(), ..Self::default() }
     }
 
-    pub(super) fn write(&mut self, entry: Json) {
+    pub(crate) fn write(&mut self, entry: Json) {
         self.entries.push(Arc::new(entries::read(&entry).unwrap()));
     }
 
-    pub(super) fn export(&mut self, service: &str, peers: &[&str]) {
+    pub(crate) fn export(&mut self, service: &str, peers: &[&str]) {
         let peers = peers.iter().map(Str::new).collect();
         self.exports.push(Export { service: service.into(), peers, in_mesh: true, ..Export::default() });
     }
@@ -59,12 +63,12 @@ impl World {
         self.rows.push(CheckServiceNode { node, service: Arc::new(service), checks: Default::default() });
     }
 
-    pub(super) fn register(&mut self, service: Json) {
+    pub(crate) fn register(&mut self, service: Json) {
         self.add(instance(&service));
     }
 
     /// Imports an instance of `db` from `alpha`.
-    pub(super) fn import(&mut self, (address, port): (&str, u16), meta: &PeerMeta) {
+    pub(crate) fn import(&mut self, (address, port): (&str, u16), meta: &PeerMeta) {
         let mut service = instance(&json!({
             "Service": "db-sidecar-proxy", "Kind": "connect-proxy", "Address": address, "Port": port,
             "TaggedAddresses": { "consul-virtual": { "Address": "240.0.0.7" } },
@@ -76,7 +80,7 @@ impl World {
     }
 
     /// Configures a proxy with this registration.
-    pub(super) fn configure(&self, kind: &str, proxy: Json) -> Configured {
+    pub(crate) fn configure(&self, kind: &str, proxy: Json) -> Configured {
         let given = instance(&json!({ "Service": "p", "Kind": kind, "Port": 21000, "Proxy": proxy }));
         let agent = AgentContext {
             datacenter: "dc1".into(),
@@ -90,13 +94,13 @@ impl World {
             version: None,
             tracer: Str::default(),
             given: Some(Arc::new(given)),
-            connections_only: self.built_in,
+            kind: self.kind.unwrap_or(ProxyKind::Envoy),
         };
         configure(&agent, &proxy, self)
     }
 
     /// The resources of a proxy with this registration.
-    pub(super) fn proxy(&self, kind: &str, proxy: Json) -> Resources {
+    pub(crate) fn proxy(&self, kind: &str, proxy: Json) -> Resources {
         let resources = self.configure(kind, proxy).resources.unwrap();
         for kind in Kind::ALL {
             for (_, resource) in resources.of_kind(kind) {
@@ -108,6 +112,11 @@ impl World {
 
     fn entries(&self, kind: Option<EntryKind>) -> Vec<Arc<ConfigEntry>> {
         self.entries.iter().filter(|entry| kind.is_none_or(|kind| entry.kind() == kind)).cloned().collect()
+    }
+
+    fn addresses(&self, service: &str) -> Option<VirtualAddresses> {
+        let at = self.virtual_services.iter().position(|name| *name == service)?;
+        Some(VirtualAddresses { own: format!("240.0.0.{}", at + 1).into(), manual: Vec::new() })
     }
 
     fn instances(&self, wanted: impl Fn(&NodeService) -> bool) -> QueryResult {
@@ -152,8 +161,13 @@ impl World {
             Query::Intentions { .. } => {
                 QueryResult::ConfigEntries(self.entries(Some(EntryKind::ServiceIntentions)))
             }
-            Query::Chain { .. } => QueryResult::Chain(
-                ChainParts { entries: self.entries(None), trust_domain, addresses: None }.into(),
+            Query::Chain { service, .. } => QueryResult::Chain(
+                ChainParts {
+                    entries: self.entries(None),
+                    trust_domain,
+                    addresses: self.addresses(&service.0),
+                }
+                .into(),
             ),
             Query::ServiceHealth { peer, service, .. } => self.instances(|row| {
                 let name = row.proxy.as_ref().map_or(&row.service.0, |proxy| &proxy.destination_service_name);
@@ -166,7 +180,9 @@ impl World {
                 service: "web".into(),
                 ..Default::default()
             }]),
-            Query::Services { .. } => QueryResult::Services(Default::default()),
+            Query::Services { .. } => QueryResult::Services(
+                self.virtual_services.iter().map(|name| (Str::new(name), Vec::new())).collect(),
+            ),
             Query::MeshGateways => QueryResult::FederationStates(Vec::new()),
             Query::Namespaces { .. } => QueryResult::Namespaces(Vec::new()),
             _ => return None,

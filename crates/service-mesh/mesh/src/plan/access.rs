@@ -1,181 +1,335 @@
-//! Which callers and requests a service accepts.
-//!
-//! The built-in proxy receives an [`Access`] as JSON and evaluates it. It refuses unknown fields and variants, so that a plan from a later
-//! release never allows more than it says.
+//! From intentions to an access plan.
 
-mod build;
-mod condition;
+use crate::peers::{self, Peer};
+use entries::intentions::{Intention, conditions::network};
+use ipnet::IpNet;
+use proxy_plan::access::{Access, Condition, Decision, Gateways, Permission, Rule, Services, Source, Text};
+use std::collections::{BTreeMap, BTreeSet};
+use types::{
+    Str, Tenancy,
+    entry::{IntentionConditions, IntentionHeaderMatch, IntentionHttp, IntentionJwt, IntentionPermission},
+    names::{ANY, fold},
+};
 
-pub(crate) use build::{Callers, Chain, Issuers, token};
-pub use condition::{Condition, Request, Text};
-
-use serde::{Deserialize, Serialize};
-use std::net::IpAddr;
-use types::Str;
-
-/// The key of the plan in the `filter_metadata` of a filter chain for the built-in proxy.
-pub const METADATA_KEY: &str = "praetor.access";
-
-/// The access policy of one filter chain.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Access {
-    /// Whether to allow what no rule or permission matches.
-    pub default: bool,
-    /// The first whose source matches decides.
-    pub rules: Vec<Rule>,
-}
-
-/// One intention.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Rule {
-    /// The callers that it applies to.
-    pub source: Source,
-    /// What they may do.
-    pub decision: Decision,
-}
-
-/// A set of callers.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub enum Source {
-    /// Those that present a certificate of these services.
-    Services(Services),
-    /// These services of a peer, as reported by a mesh gateway.
-    Forwarded(Gateways, Services),
-    /// A mesh gateway that calls for none of these services.
-    Unidentified(Gateways, Vec<Services>),
-    /// Those without a certificate.
+/// Whose connections a filter chain accepts.
+#[derive(Clone, Copy)]
+pub(crate) enum Callers<'a> {
+    /// Those with a certificate of the local CA.
+    Mesh {
+        trust_domain: &'a str,
+        /// The peers whose requests a mesh gateway forwards.
+        forwarded: &'a [Peer],
+    },
+    /// Those with a certificate of one peer's CA.
+    Peer(&'a Peer),
+    /// Those without TLS. They count as a nameless service in the destination's namespace.
     Plaintext,
 }
 
-/// Services in any datacenter. Names ignore ASCII case.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Services {
-    /// Empty for the local cluster.
-    pub peer: Str,
-    /// The trust domain of that cluster.
-    pub trust_domain: Str,
-    /// The partition in that cluster.
-    pub partition: Str,
-    /// A namespace, or `*`.
-    pub namespace: Str,
-    /// A service, or `*`.
-    pub name: Str,
+/// What is known about all connections of a filter chain.
+#[derive(Clone, Copy)]
+pub(crate) struct Chain<'a> {
+    pub(crate) callers: Callers<'a>,
+    /// Whether it parses HTTP.
+    pub(crate) http: bool,
+    /// The application's port that it leads to, if there is exactly one.
+    pub(crate) port: Option<u16>,
+    /// The destination's `TrustedHops`.
+    pub(crate) trusted_hops: u32,
 }
 
-/// The mesh gateways of a local partition.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Gateways {
-    /// The local trust domain.
-    pub trust_domain: Str,
-    /// The partition.
-    pub partition: Str,
-}
+/// The name and issuer of each usable JWT provider, by folded name.
+pub(crate) type Issuers = BTreeMap<Str, (Str, Str)>;
 
-/// What a source may do.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub enum Decision {
-    /// Everything if true, otherwise nothing.
-    Always(bool),
-    /// It depends on the connection or request.
-    Conditional {
-        /// The name of the entry and the JWT that it requires of every request.
-        token: Option<(Str, Condition)>,
-        /// The first that matches decides. Without any, the token suffices.
-        permissions: Vec<Permission>,
-    },
-}
-
-/// One step of a conditional decision.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Permission {
-    /// What it matches.
-    pub when: Condition,
-    /// Whether that is allowed.
-    pub allow: bool,
-}
-
-/// The other end of a connection.
-#[derive(Clone, Copy, Default, Debug)]
-pub struct Caller<'a> {
-    /// The SPIFFE ID of its verified certificate.
-    pub id: Option<&'a str>,
-    /// Its address; `None` on a Unix socket.
-    pub address: Option<IpAddr>,
-}
-
-impl Access {
-    /// Whether a request is allowed, or a connection if there is none. A connection is denied by a rule that needs a request.
-    pub fn allows(&self, caller: Caller<'_>, request: Option<&Request<'_>>) -> bool {
-        let forwarded = request.and_then(|request| request.forwarded_id);
-        let rule = self.rules.iter().find(|rule| rule.source.includes(caller.id, forwarded));
-        let (token, permissions) = match rule.map(|rule| &rule.decision) {
-            None => return self.default,
-            Some(Decision::Always(allow)) => return *allow,
-            Some(Decision::Conditional { token, permissions }) => (token, permissions),
+/// Plans a filter chain of a service in `tenancy`. Its intentions are in order of precedence.
+pub(crate) fn of_service(
+    chain: Chain<'_>,
+    tenancy: &Tenancy,
+    default: bool,
+    issuers: &Issuers,
+    intentions: &[Intention<'_>],
+) -> Access {
+    let planner = Planner { chain, tenancy, default, issuers };
+    let (mut seen, mut rules) = (BTreeSet::new(), Vec::new());
+    // The servers replace sameness groups by their members.
+    for intention in intentions.iter().filter(|i| i.source.sameness_group.is_empty()) {
+        let Some(source) = planner.source(intention) else { continue };
+        let is_reachable = match services_of(&source) {
+            Some(own) => seen.is_disjoint(&wildcards(own)) && seen.insert(own.clone()),
+            None => rules.is_empty(),
         };
-        if token.as_ref().is_some_and(|(_, token)| token.holds(caller.address, request) != Some(true)) {
-            return false;
+        if is_reachable {
+            rules.push(Rule { source, decision: planner.decision(intention) });
         }
-        for permission in permissions {
-            match permission.when.holds(caller.address, request) {
-                Some(false) => {}
-                matched => return matched.is_some() && permission.allow,
+    }
+    let unidentified = planner.unidentified(intentions);
+    rules.extend(unidentified.map(|source| Rule { source, decision: Decision::Always(false) }));
+    Access { default, rules }
+}
+
+/// Plans the `Access` of an API gateway's listener or rule, and the token that a rule requires. Unlike in intentions, the JWT of a
+/// permission is a condition like any other.
+pub(crate) fn of_gateway(
+    list: &[IntentionPermission],
+    jwt: Option<&IntentionJwt>,
+    trusted_hops: Option<u32>,
+    issuers: &Issuers,
+) -> Access {
+    // The gateway has appended the address of the connection.
+    let trusted_hops = trusted_hops.filter(|hops| *hops > 0).map_or(0, |hops| hops + 1);
+    let chain = Chain { callers: Callers::Plaintext, http: true, port: None, trusted_hops };
+    let planner = Planner { chain, tenancy: &Tenancy::default(), default: false, issuers };
+    let permission = |p: &IntentionPermission| {
+        let all = std::iter::once(planner.matches(p)).chain(p.jwt.iter().map(|jwt| token(issuers, jwt)));
+        Permission { when: Condition::All(all.collect()), allow: p.action == "allow" }
+    };
+    // A provider that cannot verify tokens would keep a denial from matching, and an exclusion from an allow.
+    let unknown = |jwt: &IntentionJwt| jwt.providers.iter().any(|p| !issuers.contains_key(&fold(&p.name)));
+    let in_doubt = |p: &IntentionPermission| match p.action == "allow" {
+        true => p.not.iter().flat_map(|not| &not.jwt).any(unknown),
+        false => p.jwt.iter().any(unknown),
+    };
+    let plan = |p: &IntentionPermission| match in_doubt(p) {
+        true => {
+            let not = p.not.iter().filter(|not| not.jwt.is_none()).cloned().collect();
+            permission(&IntentionPermission { action: "deny".into(), jwt: None, not, ..p.clone() })
+        }
+        false => permission(p),
+    };
+    let decision = Decision::Conditional {
+        token: jwt.map(|jwt| (Str::default(), token(issuers, jwt))),
+        permissions: list.iter().map(plan).collect(),
+    };
+    Access { default: false, rules: vec![Rule { source: Source::Plaintext, decision }] }
+}
+
+/// The services that a source names.
+pub(crate) fn services_of(source: &Source) -> Option<&Services> {
+    match source {
+        Source::Services(services) | Source::Forwarded(_, services) => Some(services),
+        Source::Unidentified(..) | Source::Plaintext => None,
+    }
+}
+
+/// The wildcards that include these services: their namespace and their partition.
+pub(crate) fn wildcards(services: &Services) -> BTreeSet<Services> {
+    let namespaces = [services.namespace.clone(), ANY.into()];
+    namespaces.map(|namespace| Services { namespace, name: ANY.into(), ..services.clone() }).into()
+}
+
+fn of_peer(peer: &Peer, namespace: Str, name: Str) -> Services {
+    let (trust_domain, partition) = (peer.trust_domain().into(), peer.partition().into());
+    Services { peer: fold(peer.name()), trust_domain, partition, namespace, name }
+}
+
+struct Planner<'a> {
+    chain: Chain<'a>,
+    tenancy: &'a Tenancy,
+    default: bool,
+    issuers: &'a Issuers,
+}
+
+impl Planner<'_> {
+    /// `None` if the source cannot be recognized in this filter chain.
+    fn source(&self, Intention { entry, source }: &Intention<'_>) -> Option<Source> {
+        let owner = source.owner(&entry.tenancy);
+        // Other letters are percent-encoded in certificates, where their case matters.
+        let (namespace, name) = (Str::new(owner.namespace()), Str::from(source.name.to_ascii_lowercase()));
+        match self.chain.callers {
+            Callers::Plaintext => (source.peer.is_empty() && name == ANY && owner.covers(self.tenancy))
+                .then_some(Source::Plaintext),
+            Callers::Peer(peer) => (source.peer.eq_ignore_ascii_case(peer.name()))
+                .then(|| Source::Services(of_peer(peer, namespace, name))),
+            Callers::Mesh { trust_domain, .. } if source.peer.is_empty() => {
+                let (trust_domain, partition) = (trust_domain.into(), owner.partition().into());
+                Some(Source::Services(Services {
+                    peer: Str::default(),
+                    trust_domain,
+                    partition,
+                    namespace,
+                    name,
+                }))
+            }
+            Callers::Mesh { trust_domain, forwarded } => {
+                let peer = peers::named(forwarded, &source.peer).filter(|_| self.chain.http)?;
+                Some(Source::Forwarded(self.gateways(trust_domain), of_peer(peer, namespace, name)))
             }
         }
-        self.default || permissions.is_empty()
     }
-}
 
-impl Source {
-    fn includes(&self, id: Option<&str>, forwarded: Option<&str>) -> bool {
-        let Some(id) = id else { return *self == Self::Plaintext };
-        let is_for = |services: &Services| forwarded.is_some_and(|id| services.include(id));
-        match self {
-            Self::Services(services) => services.include(id),
-            Self::Forwarded(gateways, services) => gateways.include(id) && is_for(services),
-            Self::Unidentified(gateways, known) => gateways.include(id) && !known.iter().any(is_for),
-            Self::Plaintext => false,
+    fn gateways(&self, trust_domain: &str) -> Gateways {
+        Gateways { trust_domain: trust_domain.into(), partition: self.tenancy.partition().into() }
+    }
+
+    /// What must be denied although the default allows: a mesh gateway's calls for anyone who is not known to be a consumer.
+    ///
+    /// Where callers cannot be told apart, the gateway's own check of the export suffices unless an intention restricts a peer.
+    fn unidentified(&self, intentions: &[Intention<'_>]) -> Option<Source> {
+        let Callers::Mesh { trust_domain, forwarded } = self.chain.callers else { return None };
+        let known = if self.chain.http { forwarded } else { &[] };
+        let restricts = |i: &Intention<'_>| !i.source.peer.is_empty() && !i.allows_connection();
+        if !self.default || known.is_empty() && !intentions.iter().any(restricts) {
+            return None;
+        }
+        let known = known.iter().map(|peer| of_peer(peer, ANY.into(), ANY.into()));
+        Some(Source::Unidentified(self.gateways(trust_domain), known.collect()))
+    }
+
+    /// A source whose conditions cannot be evaluated is denied.
+    fn decision(&self, intention: &Intention<'_>) -> Decision {
+        let can_evaluate =
+            (self.chain.http || !intention.needs_http()) && entries::is_readable(intention.source);
+        if !(intention.depends_on_request() && can_evaluate) {
+            return Decision::Always(intention.allows_connection());
+        }
+        Decision::Conditional {
+            token: intention.jwt().map(|jwt| (intention.entry.name.clone(), token(self.issuers, jwt))),
+            permissions: intention.source.permissions.iter().flat_map(|p| self.permission(p)).collect(),
         }
     }
-}
 
-impl Services {
-    fn include(&self, id: &str) -> bool {
-        // A peer's CA must not pass on the separators of `x-forwarded-client-cert`.
-        let is = |name: &str, found: &str| match name {
-            "*" => !found.is_empty() && (self.peer.is_empty() || !found.contains([';', ','])),
-            name => is_component(name, found),
+    /// The conditions of a permission, apart from its own JWT.
+    fn matches(&self, permission: &IntentionPermission) -> Condition {
+        let allow = permission.action == "allow";
+        let mut all = self.conditions(&permission.conditions, permission.http.as_ref(), allow);
+        for not in &permission.not {
+            let mut excluded = self.conditions(&not.conditions, not.http.as_ref(), !allow);
+            excluded.extend(not.jwt.iter().map(|jwt| token(self.issuers, jwt)));
+            all.push(!Condition::All(excluded));
+        }
+        Condition::All(all)
+    }
+
+    fn permission(&self, permission: &IntentionPermission) -> Vec<Permission> {
+        let (allow, when) = (permission.action == "allow", self.matches(permission));
+        let jwt = permission.jwt.as_ref().filter(|jwt| !jwt.providers.is_empty());
+        match jwt.map(|jwt| token(self.issuers, jwt)) {
+            // Without the token, the request must not fall through to a broader permission.
+            Some(token) if allow => vec![
+                Permission { when: Condition::All(vec![when.clone(), !token]), allow: false },
+                Permission { when, allow },
+            ],
+            Some(token) if self.default => {
+                vec![Permission { when: Condition::All(vec![when, token]), allow }]
+            }
+            _ => vec![Permission { when, allow }],
+        }
+    }
+
+    /// `helps` says whether a match helps the caller. What is in doubt then does not match, and otherwise does.
+    fn conditions(
+        &self,
+        c: &IntentionConditions,
+        http: Option<&IntentionHttp>,
+        helps: bool,
+    ) -> Vec<Condition> {
+        let in_doubt = || Condition::Constant(!helps);
+        let within = |list: &[Str], address: fn(IpNet) -> Condition| {
+            let each = list.iter().map(|text| network(text).map_or_else(in_doubt, address));
+            (!list.is_empty()).then(|| Condition::Any(each.collect()))
         };
-        matches!(path(id, &self.trust_domain, &self.partition)[..], ["ns", namespace, "dc", datacenter, "svc", name]
-            if is(&self.namespace, namespace) && is("*", datacenter) && is(&self.name, name))
-    }
-}
-
-impl Gateways {
-    fn include(&self, id: &str) -> bool {
-        matches!(path(id, &self.trust_domain, &self.partition)[..], ["gateway", "mesh", "dc", dc] if !dc.is_empty())
-    }
-}
-
-fn is_component(name: &str, found: &str) -> bool {
-    connect_ca::encode_component(name).eq_ignore_ascii_case(found)
-}
-
-/// The components of a SPIFFE ID after its partition; none if it belongs to another trust domain or partition.
-fn path<'a>(id: &'a str, trust_domain: &str, partition: &str) -> Vec<&'a str> {
-    let parts: Vec<&str> = id.strip_prefix("spiffe://").unwrap_or_default().split('/').collect();
-    match &parts[..] {
-        [domain, rest @ ..] if *domain == trust_domain && partition == "default" => rest.to_vec(),
-        [domain, "ap", found, rest @ ..] if *domain == trust_domain && is_component(partition, found) => {
-            rest.to_vec()
+        let mut out = http.map(|http| request(http, helps)).unwrap_or_default();
+        out.extend(within(&c.ips, Condition::Address));
+        // A condition counts only if it is `certain` to be evaluated as it was meant.
+        let guarded = |condition: Condition, certain: Condition| match helps {
+            true => Condition::All(vec![condition, certain]),
+            false => Condition::Any(vec![condition, !certain]),
+        };
+        out.extend(match self.chain.trusted_hops {
+            // Envoy would otherwise believe the client's own `X-Forwarded-For`.
+            0 => within(&c.remote_ips, Condition::Address),
+            hops => {
+                within(&c.remote_ips, Condition::ClientAddress).map(|c| guarded(c, readable_client(hops)))
+            }
+        });
+        if !c.ports.is_empty() {
+            let listed = |port: u16| Condition::Constant(c.ports.contains(&port.into()));
+            out.push(self.chain.port.map_or_else(in_doubt, listed));
         }
-        _ => Vec::new(),
+        if !c.hosts.is_empty() {
+            let listed = Condition::Any(c.hosts.iter().cloned().map(Condition::Host).collect());
+            out.push(guarded(listed, Condition::ValidHost));
+        }
+        let has_certificate = !matches!(self.chain.callers, Callers::Plaintext);
+        out.extend(c.mutual_tls.map(|wanted| Condition::Constant(wanted == has_certificate)));
+        out
     }
+}
+
+/// A regular expression for the IP addresses that Envoy reads.
+fn bare_address() -> String {
+    let (octet, group) = ("(?:25[0-5]|2[0-4][0-9]|1[0-9]{2}|[1-9]?[0-9])", "[0-9A-Fa-f]{1,4}");
+    let groups = |least: usize, most: usize| match (least, most) {
+        (_, 0) => String::new(),
+        (0, _) => format!("(?:{group}(?::{group}){{0,{}}})?", most - 1),
+        _ => format!("{group}(?::{group}){{{}}}", most - 1),
+    };
+    let compressed = (0..=7).map(|before| format!("{}::{}", groups(before, before), groups(0, 7 - before)));
+    let others = [format!(r"(?i:::ffff:)?(?:{octet}\.){{3}}{octet}"), groups(8, 8)];
+    compressed.chain(others).collect::<Vec<_>>().join("|")
+}
+
+/// Holds unless the client's entry in `X-Forwarded-For`, `hops` from its end, is no bare address. For one with a port, say, Envoy takes
+/// the address of the connection, which is that of a trusted proxy.
+fn readable_client(hops: u32) -> Condition {
+    let later = hops - 1;
+    let mut regex = format!(r"(?:.*,)?[ \t]*(?:{})[ \t]*(?:,[^,]*){{{later}}}", bare_address());
+    if later > 0 {
+        // Too few entries.
+        regex = format!("{regex}|[^,]*(?:,[^,]*){{0,{}}}", later - 1);
+    }
+    let header = |value| Condition::Header { name: "x-forwarded-for".into(), value, invert: false };
+    Condition::Any(vec![!header(None), header(Some(Text::Regex(regex.into())))])
+}
+
+/// Holds if the request has a verified token from one of the providers, with all claims.
+pub(crate) fn token(issuers: &Issuers, jwt: &IntentionJwt) -> Condition {
+    let each = jwt.providers.iter().filter_map(|wanted| {
+        let (provider, issuer) = issuers.get(&fold(&wanted.name))?;
+        let claim = |path: &[Str], value: &Str, in_list: bool| match path.iter().any(Str::is_empty) {
+            // A stored entry may have an empty key, which Envoy rejects.
+            true => Condition::Constant(false),
+            false => Condition::Claim {
+                provider: provider.clone(),
+                path: path.to_vec(),
+                value: value.clone(),
+                in_list,
+            },
+        };
+        let claims = wanted.verify_claims.iter().map(|c| match c.contains.is_empty() {
+            true => claim(&c.path, &c.value, false),
+            // Issuers write a list of one, such as `aud`, as a string.
+            false => Condition::Any([true, false].map(|in_list| claim(&c.path, &c.contains, in_list)).into()),
+        });
+        Some(Condition::All([claim(&["iss".into()], issuer, false)].into_iter().chain(claims).collect()))
+    });
+    Condition::Any(each.collect())
+}
+
+fn request(http: &IntentionHttp, helps: bool) -> Vec<Condition> {
+    let given = |text: &Str| (!text.is_empty()).then(|| text.clone());
+    let path = (given(&http.path_exact).map(|path| Text::Exact(path, false)))
+        .or_else(|| given(&http.path_prefix).map(|path| Text::Prefix(path, false)))
+        .or_else(|| given(&http.path_regex).map(|regex| Text::Regex(regex.into())));
+    let methods = (!http.methods.is_empty()).then(|| Condition::Method(http.methods.clone()));
+    path.map(Condition::Path)
+        .into_iter()
+        .chain(http.header.iter().map(|h| header(h, helps)))
+        .chain(methods)
+        .collect()
+}
+
+/// An inverted value matches a missing header only where that does not help the caller.
+fn header(h: &IntentionHeaderMatch, helps: bool) -> Condition {
+    let text =
+        |text: &Str, how: fn(Str, bool) -> Text| (!text.is_empty()).then(|| how(text.clone(), h.ignore_case));
+    let value = text(&h.exact, Text::Exact)
+        .or_else(|| text(&h.prefix, Text::Prefix))
+        .or_else(|| text(&h.suffix, Text::Suffix))
+        .or_else(|| text(&h.contains, Text::Contains))
+        .or_else(|| text(&h.regex, |regex, _| Text::Regex(regex.into())));
+    // Proxies store `Host` under its HTTP/2 name.
+    let name = if h.name.eq_ignore_ascii_case("host") { ":authority".into() } else { h.name.clone() };
+    let condition = Condition::Header { name, value, invert: h.invert && helps };
+    if h.invert && !helps { !condition } else { condition }
 }

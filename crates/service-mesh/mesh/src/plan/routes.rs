@@ -1,219 +1,252 @@
 //! The routes of a discovery chain as one proxy applies them.
 
-use super::clusters;
+use super::{clamped, clusters, nanos, positive_nanos, ppm};
+use crate::{headers, paths};
 use entries::proxy::{check_hash_policy, check_route, route_policy::grpc_code};
+use proxy_plan::{
+    Action, AddedHeader, BackOff, Cors, Destination, FAULT_HEADER, Fault, Forward, HashKey, HashPolicy,
+    NamedMatch, PathMatch, PathRewrite, Ppm, Redirect, Retry, RetryOn, Route, RouteMatch, Share, Status,
+    ValueMatch, access::Text,
+};
+use serde::{
+    Deserialize as _,
+    de::value::{Error, StrDeserializer},
+};
 use service_config::chain::{Chain, Node, Resolver, Routed};
+use std::time::Duration;
 use types::{
     Str,
     entry::{
-        self, Cors, Decimal, DirectResponse, HashPolicy, HeaderModifiers, HttpRedirect, Hundredths,
-        RegexRewrite, RetryOptions, RouteCaller, RouteDefaults, RouteDestination, RouteHttpMatch, Span,
+        self, Decimal, HttpRedirect, RetryOptions, RouteCaller, RouteDefaults, RouteDestination,
+        RouteHttpMatch, Span,
     },
     names::fold,
 };
 
-/// The routes of a chain, tried in order.
-#[derive(Default, Debug)]
-pub(crate) struct Plan<'a> {
-    pub(crate) routes: Vec<Route<'a>>,
-    /// Values that cannot act, and why.
-    pub(crate) left_out: Vec<String>,
-}
-
-#[derive(Debug)]
-pub(crate) struct Route<'a> {
-    /// `None` matches every request.
-    pub(crate) matches: Option<&'a RouteHttpMatch>,
-    pub(crate) action: Action<'a>,
-    pub(crate) headers: Headers<'a>,
-    /// Injected by this proxy.
-    pub(crate) fault: Option<Fault>,
-    /// Requested from the destination's sidecar.
-    pub(crate) callee_fault: Option<Fault>,
-    pub(crate) cors: Option<&'a Cors>,
-}
-
-#[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct Headers<'a> {
-    pub(crate) request: Option<&'a HeaderModifiers>,
-    pub(crate) response: Option<&'a HeaderModifiers>,
-}
-
-#[derive(Debug)]
-pub(crate) enum Action<'a> {
-    Forward(Box<Forward<'a>>),
-    Redirect(&'a HttpRedirect),
-    Respond(&'a DirectResponse),
-}
-
-#[derive(Debug)]
-pub(crate) struct Forward<'a> {
-    pub(crate) to: Destination<'a>,
-    pub(crate) timeout: Timeout,
-    pub(crate) idle_timeout: Timeout,
-    pub(crate) retry: Option<Retry<'a>>,
-    pub(crate) path: Option<PathRewrite<'a>>,
-    pub(crate) host: Option<&'a str>,
-    /// Clusters, each with its percentage of the requests.
-    pub(crate) mirrors: Vec<(String, Decimal)>,
-    pub(crate) hash: Vec<&'a HashPolicy>,
-}
-
-#[derive(Debug)]
-pub(crate) enum Destination<'a> {
-    Cluster(String),
-    Weighted(Vec<(String, Hundredths, Headers<'a>)>),
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Timeout {
-    /// The proxy's own default.
-    Unset,
-    Disabled,
-    After(Span),
-}
-
-#[derive(Debug)]
-pub(crate) enum PathRewrite<'a> {
-    Prefix(&'a str),
-    Regex(&'a RegexRewrite),
-}
-
-#[derive(PartialEq, Debug)]
-pub(crate) struct Retry<'a> {
-    pub(crate) conditions: Vec<&'a str>,
-    pub(crate) status_codes: &'a [u32],
-    /// 0 is the proxy's own default.
-    pub(crate) attempts: u32,
-    pub(crate) options: &'a RetryOptions,
-}
-
-/// A delay and an abort, each with its percentage of the requests.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct Fault {
-    pub(crate) delay: Option<(Span, Decimal)>,
-    pub(crate) abort: Option<(Status, Decimal)>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Status {
-    Http(u32),
-    Grpc(u32),
-}
-
-fn percent(given: Option<Decimal>) -> Decimal {
-    given.unwrap_or(Decimal::HUNDRED)
-}
-
-impl Fault {
-    pub(crate) fn new(fault: &entry::Fault) -> Self {
-        let status =
-            |a: &entry::FaultAbort| grpc_code(&a.grpc_status).map_or(Status::Http(a.status), Status::Grpc);
-        Self {
-            delay: fault.delay.as_ref().map(|delay| (delay.fixed, percent(delay.percent))),
-            abort: fault.abort.as_ref().map(|abort| (status(abort), percent(abort.percent))),
+/// The routes of a chain in order, and the values that cannot act. `is_caller` tells whether an item of `Match.Callers` describes
+/// this proxy.
+pub(crate) fn of_chain(
+    chain: &Chain,
+    defaults: Option<&RouteDefaults>,
+    is_caller: impl Fn(&RouteCaller) -> bool,
+) -> (Vec<Route>, Vec<String>) {
+    let mut planner = Planner { chain, defaults, left_out: Vec::new(), bad_headers: Vec::new() };
+    let routes: Vec<Route> = match chain.nodes.get(&chain.start) {
+        Some(Node::Router(routes)) => {
+            let applies = |routed: &&Routed| {
+                routed
+                    .route
+                    .matches
+                    .as_ref()
+                    .is_none_or(|m| m.callers.is_empty() || m.callers.iter().any(&is_caller))
+            };
+            routes.iter().filter(applies).filter_map(|routed| planner.routed(routed)).collect()
         }
-    }
+        _ => planner.route(None, None, &chain.start, &[]).into_iter().collect(),
+    };
+    let guarded =
+        routes.into_iter().flat_map(|route| paths::rewrite_guard(&route).into_iter().chain([route]));
+    (guarded.collect(), [planner.left_out, planner.bad_headers].concat())
+}
 
-    /// The fault of a route, if the callee injects it.
-    pub(crate) fn at_callee(to: &RouteDestination) -> Option<Self> {
-        to.policy.fault.as_ref().filter(|fault| fault.at == "callee").map(Self::new)
+/// Forwards to a cluster, with the default timeouts and retries.
+pub(crate) fn to_cluster(cluster: &str, defaults: Option<&RouteDefaults>) -> Forward {
+    forward(Destination::Cluster(cluster.into()), None, None, defaults, &mut Vec::new())
+}
+
+/// The route that forwards every request.
+pub(crate) fn catch_all(forward: Forward) -> Route {
+    Route { action: Action::Forward(Box::new(forward)), ..Route::default() }
+}
+
+fn share(percent: Option<Decimal>) -> Ppm {
+    percent.map_or(Ppm::ALL, ppm)
+}
+
+fn given(text: &Str) -> Option<Str> {
+    (!text.is_empty()).then(|| text.clone())
+}
+
+fn status(code: u32) -> u16 {
+    code.try_into().unwrap_or(500)
+}
+
+pub(crate) fn fault(fault: &entry::Fault) -> Fault {
+    let code = |a: &entry::FaultAbort| {
+        grpc_code(&a.grpc_status).map_or(Status::Http(status(a.status)), Status::Grpc)
+    };
+    Fault {
+        delay: fault.delay.as_ref().map(|delay| (nanos(delay.fixed.0), share(delay.percent))),
+        abort: fault.abort.as_ref().map(|abort| (code(abort), share(abort.percent))),
     }
 }
 
-impl Timeout {
-    /// The first that is set. A negative one disables the timeout.
-    fn first(given: impl IntoIterator<Item = Option<Span>>) -> Self {
-        match given.into_iter().flatten().find(|span| span.0 != 0) {
-            None => Self::Unset,
-            Some(span) if span.0 < 0 => Self::Disabled,
-            Some(span) => Self::After(span),
-        }
-    }
+/// The fault of a route, if the callee injects it.
+pub(crate) fn callee_fault(to: &RouteDestination) -> Option<Fault> {
+    to.policy.fault.as_ref().filter(|fault| fault.at == "callee").map(fault)
 }
 
-impl<'a> Retry<'a> {
-    /// `None` if nothing is set.
-    fn new(
-        mut conditions: Vec<&'a str>,
-        status_codes: &'a [u32],
-        attempts: u32,
-        options: &'a RetryOptions,
-    ) -> Option<Self> {
-        if !status_codes.is_empty() {
-            conditions.push("retriable-status-codes");
-        }
-        let is_set = !conditions.is_empty() || attempts > 0 || *options != RetryOptions::default();
-        is_set.then_some(Self { conditions, status_codes, attempts, options })
-    }
+/// The first that is set. A negative one disables the timeout.
+fn timeout(given: impl IntoIterator<Item = Option<Span>>) -> Option<Duration> {
+    given.into_iter().flatten().find(|span| span.0 != 0).map(|span| nanos(span.0))
+}
 
-    fn of_route(to: &'a RouteDestination) -> Option<Self> {
+/// `None` if nothing is set.
+fn retry(
+    conditions: &[&str],
+    status_codes: &[u32],
+    retries: u32,
+    options: &RetryOptions,
+    left_out: &mut Vec<String>,
+) -> Option<Box<Retry>> {
+    if conditions.is_empty() && status_codes.is_empty() && retries == 0 && *options == RetryOptions::default()
+    {
+        return None;
+    }
+    let names = conditions.iter().flat_map(|names| names.split(',')).map(str::trim);
+    let known = names.filter_map(|name| {
+        let on = RetryOn::deserialize(StrDeserializer::<Error>::new(name)).ok();
+        left_out.extend(on.is_none().then(|| format!("RetryOn: {name:.64} is not a retry condition")));
+        on
+    });
+    Some(Box::new(Retry {
+        on: known.chain((!status_codes.is_empty()).then_some(RetryOn::RetriableStatusCodes)).collect(),
+        status_codes: status_codes.to_vec(),
+        retries: (retries > 0).then_some(retries),
+        per_try_timeout: positive_nanos(options.per_try_timeout.0),
+        back_off: options.back_off.as_ref().map(|b| BackOff {
+            base: positive_nanos(b.base_interval.0),
+            max: positive_nanos(b.max_interval.0),
+        }),
+        other_hosts: options.other_hosts,
+    }))
+}
+
+/// Each setting is the route's, else the resolver's, else the default.
+fn forward(
+    to: Destination,
+    route: Option<&RouteDestination>,
+    resolver: Option<&Resolver>,
+    defaults: Option<&RouteDefaults>,
+    left_out: &mut Vec<String>,
+) -> Forward {
+    let own_retry = route.and_then(|to| {
         let mut on: Vec<&str> = to.retry_on.iter().map(Str::as_str).collect();
         if to.retry_on_connect_failure && !on.contains(&"connect-failure") {
             on.push("connect-failure");
         }
-        Self::new(on, &to.retry_on_status_codes, to.num_retries, &to.policy.retry)
-    }
-
-    fn of_defaults(d: &'a RouteDefaults) -> Option<Self> {
-        Self::new(
-            d.retry_on.iter().map(Str::as_str).collect(),
-            &d.retry_on_status_codes,
-            d.num_retries,
-            &d.retry,
-        )
+        retry(&on, &to.retry_on_status_codes, to.num_retries, &to.policy.retry, left_out)
+    });
+    let default_retry = || {
+        let d = defaults?;
+        let on: Vec<&str> = d.retry_on.iter().map(Str::as_str).collect();
+        retry(&on, &d.retry_on_status_codes, d.num_retries, &d.retry, left_out)
+    };
+    let prefix = route.and_then(|r| given(&r.prefix_rewrite)).map(PathRewrite::Prefix);
+    let regex = route.and_then(|r| r.policy.path_regex_rewrite.as_ref());
+    let regex = regex.map(|r| PathRewrite::Regex(r.pattern.clone().into(), r.substitution.clone()));
+    Forward {
+        to,
+        timeout: timeout([
+            route.map(|r| r.request_timeout),
+            resolver.map(|r| Span(r.request_timeout_ns)),
+            defaults.map(|d| d.request_timeout),
+        ]),
+        idle_timeout: timeout([route.map(|r| r.idle_timeout), defaults.map(|d| d.idle_timeout)]),
+        retry: own_retry.or_else(default_retry),
+        path: prefix.or(regex).map(Box::new),
+        host: route.and_then(|r| given(&r.policy.host_rewrite)),
+        ..Forward::default()
     }
 }
 
-impl<'a> Forward<'a> {
-    /// Each setting is the route's, else the resolver's, else the default.
-    pub(crate) fn new(
-        to: Destination<'a>,
-        route: Option<&'a RouteDestination>,
-        resolver: Option<&Resolver>,
-        defaults: Option<&'a RouteDefaults>,
-    ) -> Self {
-        let prefix = route.map(|r| r.prefix_rewrite.as_str()).filter(|prefix| !prefix.is_empty());
-        let regex = route.and_then(|r| r.policy.path_regex_rewrite.as_ref());
-        Self {
-            to,
-            timeout: Timeout::first([
-                route.map(|r| r.request_timeout),
-                resolver.map(|r| Span(r.request_timeout_ns)),
-                defaults.map(|d| d.request_timeout),
-            ]),
-            idle_timeout: Timeout::first([route.map(|r| r.idle_timeout), defaults.map(|d| d.idle_timeout)]),
-            retry: route.and_then(Retry::of_route).or_else(|| Retry::of_defaults(defaults?)),
-            path: prefix.map(PathRewrite::Prefix).or(regex.map(PathRewrite::Regex)),
-            host: route.map(|r| r.policy.host_rewrite.as_str()).filter(|host| !host.is_empty()),
-            mirrors: Vec::new(),
-            hash: Vec::new(),
+/// `None` if the policy names no part of a request.
+pub(crate) fn hash_policy(p: &entry::HashPolicy) -> Option<HashPolicy> {
+    let name = p.field_value.clone();
+    let key = match p.field.as_str() {
+        _ if p.source_ip => HashKey::SourceIp,
+        "header" => HashKey::Header(name),
+        "query_parameter" => HashKey::Query(name),
+        "cookie" => {
+            let cookie = p.cookie_config.clone().unwrap_or_default();
+            let ttl = if cookie.session { Some(Duration::ZERO) } else { timeout([Some(Span(cookie.ttl.0))]) };
+            HashKey::Cookie { name, ttl, path: cookie.path }
         }
+        _ => return None,
+    };
+    Some(HashPolicy { key, terminal: p.terminal })
+}
+
+/// The exact path if there is one, else the regular expression, else the prefix.
+pub(crate) fn path_match(exact: &Str, regex: &Str, prefix: Str) -> PathMatch {
+    let regex = || given(regex).map(|regex| PathMatch::Regex(regex.into()));
+    given(exact).map(PathMatch::Exact).or_else(regex).unwrap_or(PathMatch::Prefix(prefix))
+}
+
+/// The first test that is given.
+fn text_match(exact: &Str, prefix: &Str, suffix: &Str, regex: &Str) -> Option<Text> {
+    (given(exact).map(|text| Text::Exact(text, false)))
+        .or_else(|| given(prefix).map(|text| Text::Prefix(text, false)))
+        .or_else(|| given(suffix).map(|text| Text::Suffix(text, false)))
+        .or_else(|| given(regex).map(|regex| Text::Regex(regex.into())))
+}
+
+fn route_match(m: &RouteHttpMatch) -> RouteMatch {
+    let none = &Str::default();
+    let named = |name: &Str, text: Option<Text>, invert| NamedMatch {
+        name: name.clone(),
+        value: text.map_or(ValueMatch::Present, ValueMatch::Text),
+        invert,
+    };
+    let headers = m
+        .header
+        .iter()
+        .map(|h| named(&h.name, text_match(&h.exact, &h.prefix, &h.suffix, &h.regex), h.invert));
+    let methods = (!m.methods.is_empty()).then(|| NamedMatch {
+        name: ":method".into(),
+        value: ValueMatch::OneOf(m.methods.clone()),
+        invert: false,
+    });
+    RouteMatch {
+        path: path_match(&m.path_exact, &m.path_regex, given(&m.path_prefix).unwrap_or(Str::new_static("/"))),
+        ignore_case: m.case_insensitive,
+        headers: headers.chain(methods).collect(),
+        query: m
+            .query_param
+            .iter()
+            .map(|q| named(&q.name, text_match(&q.exact, none, none, &q.regex), false))
+            .collect(),
     }
 }
 
-impl<'a> Plan<'a> {
-    /// `is_caller` tells whether an item of `Match.Callers` describes this proxy.
-    pub(crate) fn new(
-        chain: &'a Chain,
-        defaults: Option<&'a RouteDefaults>,
-        is_caller: impl Fn(&RouteCaller) -> bool,
-    ) -> Self {
-        let mut planner = Planner { chain, defaults, left_out: Vec::new() };
-        let routes = match chain.nodes.get(&chain.start) {
-            Some(Node::Router(routes)) => {
-                let applies = |routed: &&Routed| {
-                    routed
-                        .route
-                        .matches
-                        .as_ref()
-                        .is_none_or(|m| m.callers.is_empty() || m.callers.iter().any(&is_caller))
-                };
-                routes.iter().filter(applies).filter_map(|routed| planner.routed(routed)).collect()
-            }
-            _ => planner.route(None, None, &chain.start, &[]).into_iter().collect(),
-        };
-        Self { routes, left_out: planner.left_out }
+fn redirect(to: &HttpRedirect) -> Redirect {
+    Redirect {
+        status: if matches!(to.status, 302 | 303 | 307 | 308) { status(to.status) } else { 301 },
+        https: false,
+        scheme: given(&to.scheme),
+        host: given(&to.host),
+        port: to.port.try_into().ok().filter(|port| *port > 0),
+        path: given(&to.path),
+        prefix: given(&to.prefix_rewrite),
+        strip_query: to.strip_query,
+    }
+}
+
+fn cors(cors: &entry::Cors) -> Cors {
+    let origin = |o: &entry::OriginMatch| {
+        let none = &Str::default();
+        text_match(&o.exact, &o.prefix, none, none).unwrap_or_else(|| Text::Regex(o.regex.clone().into()))
+    };
+    Cors {
+        origins: cors.allow_origins.iter().map(origin).collect(),
+        allow_methods: cors.allow_methods.join(",").into(),
+        allow_headers: cors.allow_headers.join(",").into(),
+        expose_headers: cors.expose_headers.join(",").into(),
+        max_age: positive_nanos(cors.max_age.0)
+            .map(|age| age.as_secs().to_string().into())
+            .unwrap_or_default(),
+        allow_credentials: cors.allow_credentials,
+        answer_unmatched: cors.ignore_unmatched_preflights,
     }
 }
 
@@ -221,10 +254,12 @@ struct Planner<'a> {
     chain: &'a Chain,
     defaults: Option<&'a RouteDefaults>,
     left_out: Vec<String>,
+    /// Reported after `left_out`, since a missing route matters more than a missing header.
+    bad_headers: Vec<String>,
 }
 
 impl<'a> Planner<'a> {
-    fn routed(&mut self, Routed { route, next, mirrors }: &'a Routed) -> Option<Route<'a>> {
+    fn routed(&mut self, Routed { route, next, mirrors }: &Routed) -> Option<Route> {
         check_route(route).map_err(|why| self.left_out.push(why)).ok()?;
         self.route(
             route.matches.as_ref().and_then(|m| m.http.as_ref()),
@@ -236,34 +271,37 @@ impl<'a> Planner<'a> {
 
     fn route(
         &mut self,
-        matches: Option<&'a RouteHttpMatch>,
-        to: Option<&'a RouteDestination>,
+        matches: Option<&RouteHttpMatch>,
+        to: Option<&RouteDestination>,
         next: &Str,
         mirrors: &[Str],
-    ) -> Option<Route<'a>> {
-        let policy = to.map(|to| &to.policy);
-        let action = match policy.map(|p| (&p.redirect, &p.direct_response)) {
-            Some((Some(redirect), _)) => Action::Redirect(redirect),
-            Some((_, Some(response))) => Action::Respond(response),
+    ) -> Option<Route> {
+        let action = match to.map(|to| (&to.policy.redirect, &to.policy.direct_response)) {
+            Some((Some(to), _)) => Action::Redirect(Box::new(redirect(to))),
+            Some((_, Some(response))) => Action::Respond(status(response.status), response.body.clone()),
             _ => Action::Forward(Box::new(self.forward(to, next, mirrors)?)),
         };
-        let callee_fault = to.and_then(Fault::at_callee);
-        if callee_fault.is_some() && !self.stays_in_service(next) {
-            let why = "a fault at the callee misses the requests that a splitter or redirect sends to another service";
-            self.left_out.push(why.to_owned());
+        let mut out =
+            Route { matches: matches.map(route_match).unwrap_or_default(), action, ..Route::default() };
+        let Some(to) = to else { return Some(out) };
+        let (changes, host) =
+            headers::plan(to.request_headers.as_ref(), to.response_headers.as_ref(), &mut self.bad_headers);
+        out.headers = changes;
+        headers::rewrite_host(&mut out, host.as_ref());
+        out.cors = to.policy.cors.as_ref().map(|policy| Box::new(cors(policy)));
+        match callee_fault(to) {
+            None => out.fault = to.policy.fault.as_ref().map(|given| Box::new(fault(given))),
+            Some(fault) => {
+                let header =
+                    AddedHeader { name: FAULT_HEADER.into(), value: fault.label().into(), replace: true };
+                out.headers.request.add.push(header);
+                if !self.stays_in_service(next) {
+                    let why = "a fault at the callee misses the requests that a splitter or redirect sends to another service";
+                    self.left_out.push(why.to_owned());
+                }
+            }
         }
-        let headers = |to: &'a RouteDestination| Headers {
-            request: to.request_headers.as_ref(),
-            response: to.response_headers.as_ref(),
-        };
-        Some(Route {
-            matches,
-            action,
-            headers: to.map(headers).unwrap_or_default(),
-            fault: policy.and_then(|p| p.fault.as_ref()).filter(|_| callee_fault.is_none()).map(Fault::new),
-            callee_fault,
-            cors: policy.and_then(|p| p.cors.as_ref()),
-        })
+        Some(out)
     }
 
     fn resolver(&self, key: &Str) -> Option<&'a Resolver> {
@@ -273,8 +311,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn cluster(&self, key: &Str) -> Option<String> {
-        Some(clusters::name(self.chain, &self.resolver(key)?.target))
+    fn cluster(&self, key: &Str) -> Option<Str> {
+        Some(clusters::name(self.chain, &self.resolver(key)?.target).into())
     }
 
     /// Whether a node leads only to instances of the chain's own service.
@@ -289,31 +327,30 @@ impl<'a> Planner<'a> {
         })
     }
 
-    fn forward(
-        &mut self,
-        route: Option<&'a RouteDestination>,
-        next: &Str,
-        mirrors: &[Str],
-    ) -> Option<Forward<'a>> {
+    fn forward(&mut self, route: Option<&RouteDestination>, next: &Str, mirrors: &[Str]) -> Option<Forward> {
         let (to, balancer) = match self.chain.nodes.get(next)? {
             Node::Resolver(resolver) => (Destination::Cluster(self.cluster(next)?), &resolver.load_balancer),
             Node::Splitter { splits, load_balancer } => {
                 let shares = splits.iter().filter_map(|share| {
-                    let (request, response) =
-                        (share.split.request_headers.as_ref(), share.split.response_headers.as_ref());
-                    Some((self.cluster(&share.next)?, share.weight, Headers { request, response }))
+                    let (cluster, split) = (self.cluster(&share.next)?, &share.split);
+                    let (headers, host) = headers::plan(
+                        split.request_headers.as_ref(),
+                        split.response_headers.as_ref(),
+                        &mut self.bad_headers,
+                    );
+                    Some(Share { cluster, weight: clamped(share.weight.0), headers, host })
                 });
                 (Destination::Weighted(shares.collect()), load_balancer)
             }
             Node::Router(_) => return None,
         };
-        let mut out = Forward::new(to, route, self.resolver(next), self.defaults);
+        let mut out = forward(to, route, self.resolver(next), self.defaults, &mut self.left_out);
         let mirrors = route.into_iter().flat_map(|route| &route.policy.mirrors).zip(mirrors);
         out.mirrors =
-            mirrors.filter_map(|(mirror, key)| Some((self.cluster(key)?, percent(mirror.percent)))).collect();
+            mirrors.filter_map(|(mirror, key)| Some((self.cluster(key)?, share(mirror.percent)))).collect();
         let hash = balancer.iter().flat_map(|balancer| &balancer.hash_policies);
-        out.hash =
-            hash.filter(|p| check_hash_policy(p).map_err(|why| self.left_out.push(why)).is_ok()).collect();
+        let valid = hash.filter(|p| check_hash_policy(p).map_err(|why| self.left_out.push(why)).is_ok());
+        out.hash = valid.filter_map(hash_policy).collect();
         Some(out)
     }
 }

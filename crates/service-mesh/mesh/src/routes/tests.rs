@@ -1,6 +1,8 @@
 #![allow(clippy::unwrap_used, reason = "a failing test panics")]
 
 use super::*;
+use crate::write::Writer;
+use serde_json::{Value as Json, json};
 use service_config::{
     View,
     chain::{Request, compile},
@@ -26,8 +28,11 @@ fn chain(routes: Json, resolver: Json) -> Chain {
     compile(&View::new(&entries, &Tenancy::default()), &request).unwrap()
 }
 
-fn column(routes: &[Json], pointer: &str) -> Json {
-    routes.iter().map(|route| route.pointer(pointer).cloned().unwrap_or_default()).collect()
+fn column(routes: &[Route], pointer: &str) -> Json {
+    routes
+        .iter()
+        .map(|route| Writer::default().route(route).pointer(pointer).cloned().unwrap_or_default())
+        .collect()
 }
 
 #[test]
@@ -56,6 +61,6 @@ fn a_fault_that_cannot_reach_its_callee_is_reported() {
         let written = of_chain(&mut out, &chain(routes.clone(), resolver));
         assert_eq!(out.refused.len(), reports);
         assert!(filters(written.iter()).is_empty(), "the caller must not inject it too");
-        assert_eq!(written[0]["request_headers_to_add"][0]["header"]["value"], "http=503/1000000ppm");
+        assert_eq!(written[0].headers.request.add[0].value, "http=503/1000000ppm");
     }
 }

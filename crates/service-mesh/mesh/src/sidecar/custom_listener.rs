@@ -1,17 +1,59 @@
 //! `envoy_public_listener_json`: a public listener that the user wrote.
 
 use super::listener::Inbound;
-use crate::http::tls_inspector;
+use crate::{
+    kind::Kind,
+    resources::Resources,
+    settings::Settings,
+    write::{
+        Writer,
+        http::{http_filter, rbac_filter},
+        json::field,
+        listener::tls_inspector,
+        rbac::REQUESTS,
+    },
+};
+use entries::proxy::EscapeHatch;
+use proxy_plan::{Chain, Handler};
 use serde_json::{Value as Json, json};
 
+/// The listener, or why it is invalid.
+pub(super) struct Custom(Result<Json, String>);
+
+impl Custom {
+    /// `None` if there is none, or the proxy executes plans: its public listener is closed then.
+    pub(super) fn read(out: &Resources, settings: &Settings) -> Option<Self> {
+        EscapeHatch::PUBLIC_LISTENER.read(settings).transpose().filter(|_| !out.is_planned()).map(Self)
+    }
+
+    /// Adds it under this name. `closed` is the chain that refuses named ports.
+    pub(super) fn add(
+        self,
+        out: &mut Resources,
+        name: &str,
+        local: &Inbound,
+        peers: &[Inbound],
+        closed: Option<Chain>,
+    ) {
+        let writer = out.writer();
+        let closed = closed.map(|chain| writer.chain(&chain, None));
+        match self.0.and_then(|listener| protect(listener, local, peers, closed, writer)) {
+            Ok(mut listener) => {
+                listener["name"] = name.into();
+                out.add(Kind::Listener, name, &listener);
+            }
+            Err(text) => out.refused.push((Kind::Listener, name.into(), text)),
+        }
+    }
+}
+
 /// Puts mutual TLS and intentions into every filter chain of a custom listener. Each peer gets a copy of the chain without a match.
-/// `closed` is the finished chain that refuses named ports.
-pub(super) fn protect(
+fn protect(
     mut listener: Json,
     local: &Inbound,
     peers: &[Inbound],
     closed: Option<Json>,
-    connections_only: bool,
+    writer: Writer,
 ) -> Result<Json, String> {
     let mut all = listener["filter_chains"].as_array().into_iter().flatten();
     let general = all.find(|chain| chain.get("filter_chain_match").is_none()).cloned();
@@ -22,14 +64,14 @@ pub(super) fn protect(
             _ => &mut [],
         });
     for chain in chains {
-        protect_chain(chain, local, connections_only)?;
+        protect_chain(chain, local, writer)?;
     }
     let mut added = Vec::new();
     if let Some(Json::Object(mut general)) = general {
         general.remove("name");
         for peer in peers {
             let mut chain = Json::Object(general.clone());
-            protect_chain(&mut chain, peer, connections_only)?;
+            protect_chain(&mut chain, peer, writer)?;
             added.push(chain);
         }
     }
@@ -46,24 +88,45 @@ pub(super) fn protect(
     Ok(listener)
 }
 
-fn protect_chain(chain: &mut Json, inbound: &Inbound, connections_only: bool) -> Result<(), String> {
+fn protect_chain(chain: &mut Json, inbound: &Inbound, writer: Writer) -> Result<(), String> {
     if let Some(Json::Array(filters)) = chain.get_mut("filters") {
-        add_guard(filters, inbound)?;
+        add_guard(filters, inbound, writer)?;
     }
-    inbound.secure(chain, connections_only);
+    writer
+        .secure(chain, &Chain { access: Some(inbound.guard.plan.clone()), ..inbound.chain(Handler::Close) });
+    if let Some(hops) = inbound.guard.trusted_hops.checked_sub(1) {
+        trust_hops(chain, hops);
+    }
     Ok(())
 }
 
-fn add_guard(filters: &mut Vec<Json>, inbound: &Inbound) -> Result<(), String> {
+/// Makes the connection managers of a chain skip this many entries at the end of `X-Forwarded-For`.
+fn trust_hops(chain: &mut Json, skipped: u32) {
+    let filters = chain.get_mut("filters").and_then(Json::as_array_mut).into_iter().flatten();
+    let settings = filters.filter_map(|filter| field(filter, "typed_config", "typedConfig")?.as_object_mut());
+    for manager in settings.filter(|settings| settings.contains_key("http_filters")) {
+        // With `use_remote_address`, 0 hops is the address of the connection.
+        let edge = ["use_remote_address", "useRemoteAddress"]
+            .iter()
+            .any(|key| manager.get(*key) == Some(&Json::Bool(true)));
+        manager.remove("xffNumTrustedHops");
+        manager.insert("xff_num_trusted_hops".into(), (skipped + u32::from(edge)).into());
+    }
+}
+
+fn add_guard(filters: &mut Vec<Json>, inbound: &Inbound, writer: Writer) -> Result<(), String> {
+    let guard = &inbound.guard;
     if inbound.routes.is_none() {
-        filters.insert(0, inbound.guard.of_connections());
+        filters.insert(0, writer.connection_guard("connect_authz", &guard.plan));
         return Ok(());
     }
     let requests =
         filters.iter_mut().find_map(|f| f.pointer_mut("/typed_config/http_filters")?.as_array_mut());
     let why =
         "envoy_public_listener_json: each filter chain of an HTTP service needs an HTTP connection manager";
-    requests.ok_or(why)?.splice(0..0, inbound.guard.alone());
+    // The user's routes have no rules, so the filter has them itself.
+    let rules = rbac_filter(REQUESTS, writer.rbac(&guard.plan));
+    requests.ok_or(why)?.splice(0..0, guard.tokens.iter().flat_map(http_filter).chain([rules]));
     Ok(())
 }
 

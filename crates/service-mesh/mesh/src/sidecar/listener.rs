@@ -1,52 +1,48 @@
 //! The public listener, through which callers reach the application, and the clusters behind it.
 
 use super::{
-    custom_listener,
+    custom_listener::Custom,
     ports::{Admission, Context, Ports},
     rate_limits::RateLimiter,
 };
 use crate::{
-    access_log,
-    clusters::count,
-    guard::{self, Guard},
-    http::{
-        Incoming, Manager, RoutesFrom, alpn, fetch_timeout, filter, http_options, sees_requests, tcp_proxy,
-        tls_inspector,
-    },
+    escape_hatches,
+    guard::{self, Callers, Guard},
+    http::{self, alpn, sees_requests, server_names, tcp_proxy},
     input::{AgentContext, Inputs},
-    json::{milliseconds, socket, some, static_cluster},
     kind::Kind,
     peers::Consumers,
-    rbac::Callers,
-    resources::Resources,
-    routes::Callee,
+    plan::{
+        clusters::{self, count},
+        millis,
+        routes::{catch_all, to_cluster},
+    },
+    resources::{Resources, Style},
+    routes::{self, Callee},
     settings::Settings,
     tls::Identity,
-    transparent::original_destination,
 };
-use entries::proxy::EscapeHatch;
-use serde_json::{Value as Json, json};
+use proxy_plan::{
+    Address, Breakers, Chain, ChainMatch, Direction, Discovery, Forward, Handler, Listener, ServerTls,
+    UpstreamProtocol, VirtualHost, defaults::CONNECT_TIMEOUT,
+};
 use service_config::{View, server_name};
 use std::{collections::BTreeSet, sync::Arc};
 use types::{
-    Str,
     entry::{ConfigEntry, Mesh},
     record::{NodeService, ServiceProxy},
 };
 
 /// The cluster of the application's default port.
 const LOCAL_APP: &str = "local_app";
-/// How long a connection to the application may take where nothing is said, milliseconds.
-const LOCAL_CONNECT_MS: i64 = 5_000;
 const STAT_PREFIX: &str = "public_listener";
 const PLAINTEXT_STAT_PREFIX: &str = "permissive_public_listener";
 
 /// One filter chain of the public listener.
 pub(super) struct Inbound {
-    /// Its `filter_chain_match`; `null` for the chain that takes what no other does.
-    wanted: Json,
-    /// Its transport socket; `null` for plaintext.
-    tls: Json,
+    matches: ChainMatch,
+    /// `None` for plaintext.
+    tls: Option<Box<ServerTls>>,
     pub(super) guard: Guard,
     /// The application's port, unless it is the default.
     port: Option<u16>,
@@ -55,14 +51,9 @@ pub(super) struct Inbound {
 }
 
 impl Inbound {
-    /// Completes a filter chain that has its filters: sets the match, the TLS context and what the guard needs.
-    pub(super) fn secure(&self, chain: &mut Json, connections_only: bool) {
-        for (field, value) in [("filter_chain_match", &self.wanted), ("transport_socket", &self.tls)] {
-            if !value.is_null() {
-                chain[field] = value.clone();
-            }
-        }
-        self.guard.complete(chain, connections_only);
+    /// A chain with its match and its TLS.
+    pub(super) fn chain(&self, handler: Handler) -> Chain {
+        Chain { matches: self.matches.clone(), tls: self.tls.clone(), ..http::chain(handler) }
     }
 }
 
@@ -94,7 +85,7 @@ pub(super) struct Public<'a> {
     pub(super) mesh: Option<&'a Mesh>,
     /// The entries of the service's own chain.
     pub(super) own: &'a View<'a>,
-    pub(super) connections_only: bool,
+    pub(super) tcp_only: bool,
 }
 
 impl Public<'_> {
@@ -117,7 +108,7 @@ impl Public<'_> {
     }
 
     fn sees_requests(&self) -> bool {
-        !self.connections_only && sees_requests(&self.protocol())
+        !self.tcp_only && sees_requests(&self.protocol())
     }
 
     /// Adds the listener and the clusters behind it; `None` while something is missing.
@@ -129,12 +120,12 @@ impl Public<'_> {
     ) -> Option<()> {
         let name = &self.proxy.destination_service_name;
         let (datacenter, trust_domain) = (&self.around.datacenter, &self.identity.roots.trust_domain);
-        let custom = EscapeHatch::PUBLIC_LISTENER.read(self.settings);
+        let custom = Custom::read(out, self.settings);
         let context = Context {
             server_name: &server_name("", name, &self.service.tenancy, datacenter, trust_domain),
             listener: self.address().1,
             allows_plaintext: self.mesh.is_some_and(|m| m.allow_enabling_permissive_mutual_tls),
-            is_generated: !self.connections_only && matches!(custom, Ok(None)),
+            is_generated: !self.tcp_only && custom.is_none(),
         };
         let ports = Ports::plan(self.proxy, self.own, context);
         ports.problems.iter().for_each(|why| out.report(Kind::Listener, name, why.clone()));
@@ -143,7 +134,7 @@ impl Public<'_> {
         if context.listener > 0 || !self.service.socket_path.is_empty() {
             self.add_application(out);
             for port in chains.ports.iter().filter_map(|chain| chain.port).collect::<BTreeSet<_>>() {
-                self.add_cluster(out, &cluster_name(Some(port)), self.application_at(port.into()));
+                self.add_cluster(out, &cluster_name(Some(port)), self.application_at(port));
             }
             self.add_listener(out, &ports, &chains, custom);
         }
@@ -162,41 +153,37 @@ impl Public<'_> {
         let trusted_hops =
             self.own.defaults(&self.proxy.destination_service_name).map_or(0, |d| d.trusted_hops);
         let mesh = Callers::Mesh { trust_domain, forwarded: &consumers.forwarded };
-        let inbound = |out: &mut Resources, callers, port: Option<u16>, wanted| {
+        let inbound = |out: &mut Resources, callers, port: Option<u16>, matches| {
             let chain = guard::Chain { callers, http, port, trusted_hops };
             let guard = Guard::for_chain(self.around, self.inputs, tenancy, chain, intentions, out)?;
             let other = port.filter(|_| port != ports.default);
             let (tls, routes) = match callers {
                 Callers::Mesh { .. } => {
-                    (self.identity.incoming(alpn), other.map(|port| format!("?port={port}")))
+                    (Some(self.identity.incoming(alpn)), other.map(|port| format!("?port={port}")))
                 }
-                Callers::Peer(peer) => {
-                    (self.identity.incoming_from(out, peer, alpn), Some(format!("?peer={}", peer.name())))
-                }
-                Callers::Plaintext => (Json::Null, port.map(|port| format!("?plaintext={port}"))),
+                Callers::Peer(peer) => (
+                    Some(self.identity.incoming_from(out, peer, alpn)),
+                    Some(format!("?peer={}", peer.name())),
+                ),
+                Callers::Plaintext => (None, port.map(|port| format!("?plaintext={port}"))),
             };
             Some(Inbound {
-                wanted,
+                matches,
                 tls,
                 guard,
                 port: other,
                 routes: http.then(|| routes.unwrap_or_default()),
             })
         };
-        let local = inbound(out, mesh, ports.default, Json::Null)?;
+        let local = inbound(out, mesh, ports.default, ChainMatch::default())?;
         let mut chains = Chains { local, peers: Vec::new(), ports: Vec::new(), unknown_ports: None };
         for peer in &consumers.direct {
             // Any exported name, since another service may redirect to this one.
             let names = format!("*.{}", peer.export_suffix(tenancy.partition(), trust_domain));
-            chains.peers.push(inbound(
-                out,
-                Callers::Peer(peer),
-                ports.default,
-                json!({ "server_names": [names] }),
-            )?);
+            chains.peers.push(inbound(out, Callers::Peer(peer), ports.default, server_names([names]))?);
         }
         for (port, names) in &ports.named {
-            chains.ports.push(inbound(out, mesh, Some(*port), json!({ "server_names": names }))?);
+            chains.ports.push(inbound(out, mesh, Some(*port), server_names(names))?);
         }
         for (port, admission) in &ports.redirected {
             let callers = match admission {
@@ -204,15 +191,15 @@ impl Public<'_> {
                 Admission::Plaintext => Callers::Plaintext,
                 Admission::Open => continue,
             };
-            chains.ports.push(inbound(out, callers, Some(*port), json!({ "destination_port": port }))?);
+            chains.ports.push(inbound(out, callers, Some(*port), to_port(*port))?);
         }
         if let Some(names) = &ports.any_name {
-            // It has the shape of a peer's chain, the only other kind that the built-in proxy reads. An older one serves nothing then.
+            // It has the shape of a peer's chain, the only other kind that the TCP-only proxy reads. An older one serves nothing then.
             let deny = AgentContext { default_allow: false, ..self.around.clone() };
             let chain = guard::Chain { callers: mesh, http: false, port: None, trusted_hops: 0 };
             chains.unknown_ports = Some(Inbound {
-                wanted: json!({ "server_names": [names] }),
-                tls: self.identity.incoming_from_nobody(),
+                matches: server_names([names]),
+                tls: Some(self.identity.incoming_from_nobody()),
                 guard: Guard::for_chain(&deny, self.inputs, tenancy, chain, &[], out)?,
                 port: None,
                 routes: None,
@@ -222,167 +209,118 @@ impl Public<'_> {
     }
 
     fn add_application(&self, out: &mut Resources) {
-        match EscapeHatch::LOCAL_CLUSTER.read(self.settings) {
-            Ok(Some(mut own)) => {
-                // A custom listener may use the cluster's own name; generated listeners use the usual one.
-                if let Some(name) = own["name"].as_str().filter(|name| *name != LOCAL_APP) {
-                    out.add(Kind::Cluster, name, &own);
-                }
-                own["name"] = LOCAL_APP.into();
-                return out.add(Kind::Cluster, LOCAL_APP, &own);
-            }
-            Ok(None) => {}
-            Err(text) => return out.refused.push((Kind::Cluster, Str::new_static(LOCAL_APP), text)),
+        if escape_hatches::add_application(out, LOCAL_APP, self.settings) {
+            return;
         }
-        let address = match self.proxy.local_service_socket_path.as_str() {
-            "" => self.application_at(self.proxy.local_service_port),
-            path => json!({ "pipe": { "path": path } }),
-        };
-        self.add_cluster(out, LOCAL_APP, address);
+        let (path, port) = (&self.proxy.local_service_socket_path, self.proxy.local_service_port);
+        match port.try_into() {
+            _ if !path.is_empty() => self.add_cluster(out, LOCAL_APP, Address::Unix(path.clone(), None)),
+            Ok(port) => self.add_cluster(out, LOCAL_APP, self.application_at(port)),
+            Err(_) => out.refused.push((
+                Kind::Cluster,
+                LOCAL_APP.into(),
+                format!("LocalServicePort {port} is not a port"),
+            )),
+        }
     }
 
-    fn application_at(&self, port: i64) -> Json {
+    fn application_at(&self, port: u16) -> Address {
         let address = self.proxy.local_service_address.as_str();
-        socket(if address.is_empty() { "127.0.0.1" } else { address }, port)
+        Address::Tcp(if address.is_empty() { "127.0.0.1" } else { address }.into(), port)
     }
 
-    fn add_cluster(&self, out: &mut Resources, name: &str, address: Json) {
+    fn add_cluster(&self, out: &mut Resources, name: &str, address: Address) {
         let timeout = self.settings.number("local_connect_timeout_ms").filter(|ms| *ms > 0);
-        let mut cluster = static_cluster(name, timeout.unwrap_or(LOCAL_CONNECT_MS), address);
-        if let Some(most) = self.most_connections() {
-            cluster["circuit_breakers"] = json!({ "thresholds": [{ "max_connections": most }] });
-        }
+        let mut cluster =
+            clusters::plain(name, Discovery::Static(address), timeout.map_or(CONNECT_TIMEOUT, millis));
+        cluster.breakers =
+            self.most_connections().map(|most| Breakers { connections: Some(most), ..Breakers::default() });
         if matches!(self.protocol().as_str(), "http2" | "grpc") {
-            // The application is called as it is called from outside.
-            let both = json!({ "http_protocol_options": {}, "http2_protocol_options": {} });
-            cluster["typed_extension_protocol_options"] =
-                http_options(json!({ "use_downstream_protocol_config": both }));
+            cluster.protocol = UpstreamProtocol::Downstream;
         }
-        out.add(Kind::Cluster, name, &cluster);
+        out.add_cluster(cluster, Style::Plain);
     }
 
-    fn most_connections(&self) -> Option<i64> {
+    fn most_connections(&self) -> Option<u32> {
         count(self.settings, "max_inbound_connections").filter(|n| *n > 0)
     }
 
-    fn add_listener(
-        &self,
-        out: &mut Resources,
-        ports: &Ports,
-        chains: &Chains,
-        custom: Result<Option<Json>, String>,
-    ) {
-        let (address, port) = self.address();
-        let (address, name) = match self.service.socket_path.as_str() {
-            "" => (socket(&address, port), format!("public_listener:{address}:{port}")),
-            path => (json!({ "pipe": { "path": path } }), format!("public_listener:{path}")),
+    fn add_listener(&self, out: &mut Resources, ports: &Ports, chains: &Chains, custom: Option<Custom>) {
+        let ((address, port), path) = (self.address(), &self.service.socket_path);
+        let name = match path.as_str() {
+            "" => format!("public_listener:{address}:{port}"),
+            path => format!("public_listener:{path}"),
         };
         let (logs, service) = (self.proxy.access_logs.as_deref(), &self.proxy.destination_service_name);
-        let open = ports.redirected.iter().filter(|(_, how)| **how == Admission::Open).map(|(port, _)| {
-            let plain = tcp_proxy(PLAINTEXT_STAT_PREFIX, LOCAL_APP, logs);
-            json!({ "filter_chain_match": { "destination_port": port }, "filters": [plain] })
-        });
-        let guards = chains.all().map(|i| json!([i.wanted, i.guard.of_routes(), i.tls]));
-        out.guard(&name, &guards.chain(open.clone()).collect());
-        let has_routes = self.sees_requests() && matches!(custom, Ok(None));
-        let limiter = RateLimiter::new(self.own, service, has_routes, self.inputs, out);
+        let open =
+            ports.redirected.iter().filter(|(_, how)| **how == Admission::Open).map(|(port, _)| Chain {
+                matches: to_port(*port),
+                ..http::chain(tcp_proxy(PLAINTEXT_STAT_PREFIX, LOCAL_APP, logs))
+            });
+        let mut planned: Vec<Chain> = open.collect();
+        let guards: Vec<_> = chains.all().map(|i| (&i.matches, &i.guard.plan, &i.tls)).collect();
+        out.guard(&name, &(guards, &planned));
+        let limiter =
+            RateLimiter::new(self.own, service, self.sees_requests() && custom.is_none(), self.inputs, out);
         let policy = (limiter, Callee::new(self.own, service));
-        let mut children = BTreeSet::new();
-        let mut write =
-            |out: &mut Resources, inbound: &Inbound| self.chain(out, &name, inbound, &policy, &mut children);
-        let protected = |own| {
-            let closed = chains.unknown_ports.as_ref().map(|inbound| write(out, inbound));
-            custom_listener::protect(own, &chains.local, &chains.peers, closed, self.connections_only)
-        };
-        match custom.and_then(|own| own.map(protected).transpose()) {
-            Ok(Some(mut own)) => {
-                own["name"] = name.clone().into();
-                return out.add(Kind::Listener, &name, &own);
-            }
-            Ok(None) => {}
-            Err(text) => return out.refused.push((Kind::Listener, Str::from(name), text)),
+        if let Some(custom) = custom {
+            let closed =
+                chains.unknown_ports.as_ref().map(|inbound| self.chain(out, &name, inbound, &policy));
+            return custom.add(out, &name, &chains.local, &chains.peers, closed);
         }
-        let written: Vec<Json> = open.chain(chains.all().map(|inbound| write(out, inbound))).collect();
-        let exact = self.settings.text("balance_inbound_connections") == "exact_balance";
-        let listener_filters = listener_filters(ports, !chains.peers.is_empty() || ports.any_name.is_some());
-        let value = some(json!({
-            "name": name,
-            "address": address,
-            "traffic_direction": "INBOUND",
-            "filter_chains": written,
-            "listener_filters": (!listener_filters.is_empty()).then_some(listener_filters),
-            "connection_balance_config": if exact { json!({ "exact_balance": {} }) } else { Json::Null },
-            "access_log": access_log::of_listener(logs),
-        }));
-        out.add_with(Kind::Listener, &name, &value, children.into_iter().collect());
+        planned.extend(chains.all().map(|inbound| self.chain(out, &name, inbound, &policy)));
+        let reads_server_names = !chains.peers.is_empty() || ports.any_name.is_some();
+        let listener = Listener {
+            original_destination: !ports.redirected.is_empty(),
+            dual_stack: self.proxy.mode == "transparent" && path.is_empty(),
+            // Inspection waits for the client's first bytes, which never come where the server speaks first.
+            inspect_tls: reads_server_names.then(|| proxy_plan::Ports::Except(ports.plaintext().collect())),
+            exact_balance: self.settings.text("balance_inbound_connections") == "exact_balance",
+            ..http::listener(&name, Some(Direction::Inbound), planned, logs)
+        };
+        match path.is_empty() {
+            true => out.add_listener_at(&address, port, listener),
+            false => out.add_listener(Listener { address: Address::Unix(path.clone(), None), ..listener }),
+        }
     }
 
-    /// A filter chain of the listener `name`. Adds the routes that it refers to, also to `children`.
+    /// A filter chain of the listener `name`. Adds the routes that it refers to.
     fn chain(
         &self,
         out: &mut Resources,
         name: &str,
         inbound: &Inbound,
         (limiter, callee): &(RateLimiter, Callee),
-        children: &mut BTreeSet<(Kind, Str)>,
-    ) -> Json {
+    ) -> Chain {
         let (guard, logs, cluster) =
             (&inbound.guard, self.proxy.access_logs.as_deref(), cluster_name(inbound.port));
-        let stat_prefix = if inbound.tls.is_null() { PLAINTEXT_STAT_PREFIX } else { STAT_PREFIX };
-        let mut filters = Vec::from_iter(inbound.routes.is_none().then(|| guard.of_connections()));
-        if let Some(most) = self.most_connections() {
-            let settings = json!({ "stat_prefix": "inbound_connection_limit", "max_connections": most });
-            let message = "network.connection_limit.v3.ConnectionLimit";
-            filters.push(filter("envoy.filters.network.connection_limit", message, settings));
-        }
-        filters.push(match &inbound.routes {
+        let stat_prefix = if inbound.tls.is_none() { PLAINTEXT_STAT_PREFIX } else { STAT_PREFIX };
+        let (access, handler) = match &inbound.routes {
+            None => (Some(guard.plan.clone()), tcp_proxy(stat_prefix, &cluster, logs)),
             Some(suffix) => {
-                let routes = format!("{name}{suffix}");
                 let mut host = self.virtual_host(&cluster, guard);
                 limiter.apply(&mut host);
                 callee.apply(&mut host);
-                out.add(Kind::Route, &routes, &json!({ "name": routes, "virtual_hosts": [host] }));
-                children.insert((Kind::Route, Str::new(&routes)));
-                // On a connection without a client certificate, Envoy removes the header that names the caller.
-                let manager = Manager {
-                    stat_prefix,
-                    protocol: &self.protocol(),
-                    routes: RoutesFrom::Named(&routes),
-                    filters: guard
-                        .of_requests()
-                        .into_iter()
-                        .chain(limiter.filter())
-                        .chain(callee.filters())
-                        .collect(),
-                    logs,
-                    incoming: Some(Incoming {
-                        mesh: self.mesh,
-                        via: guard.via,
-                        metadata: out.reads_metadata(),
-                    }),
-                    fetch_timeout: fetch_timeout(self.settings),
-                };
-                manager.build()
+                let routes = out.add_routes(routes::table(&format!("{name}{suffix}"), vec![host]));
+                let mut http = http::routed(stat_prefix, &self.protocol(), routes, logs);
+                guard.protect(&mut http, self.mesh);
+                http.filters.extend(limiter.filter().into_iter().chain(callee.filters()));
+                (None, Handler::Http(http))
             }
-            None => tcp_proxy(stat_prefix, &cluster, logs),
-        });
-        let mut chain = json!({ "filters": filters });
-        inbound.secure(&mut chain, self.connections_only);
-        chain
+        };
+        Chain { access, max_connections: self.most_connections(), ..inbound.chain(handler) }
     }
 
-    /// Everything goes to the application, if it may.
-    fn virtual_host(&self, cluster: &str, guard: &Guard) -> Json {
+    /// Sends every request that the intentions allow to the application.
+    fn virtual_host(&self, cluster: &str, guard: &Guard) -> VirtualHost {
         // 0 disables a timeout. So does a negative value, as service-defaults cannot tell 0 from unset.
-        let time = |name: &str| self.settings.number(name).map(milliseconds);
-        let action = some(json!({
-            "cluster": cluster,
-            "timeout": time("local_request_timeout_ms"),
-            "idle_timeout": time("local_idle_timeout_ms"),
-        }));
-        let route = json!({ "match": { "prefix": "/" }, "route": action });
-        json!({ "name": "public_listener", "domains": ["*"], "routes": [route],
-            "typed_per_filter_config": guard.of_routes() })
+        let time = |name: &str| self.settings.number(name).map(millis);
+        let (timeout, idle_timeout) = (time("local_request_timeout_ms"), time("local_idle_timeout_ms"));
+        let route = catch_all(Forward { timeout, idle_timeout, ..to_cluster(cluster, None) });
+        VirtualHost {
+            intentions: Some(guard.plan.clone()),
+            ..routes::any_host("public_listener", vec![route])
+        }
     }
 }
 
@@ -390,16 +328,6 @@ fn cluster_name(port: Option<u16>) -> String {
     port.map_or_else(|| LOCAL_APP.to_owned(), |port| format!("{LOCAL_APP}_{port}"))
 }
 
-fn listener_filters(ports: &Ports, reads_server_names: bool) -> Vec<Json> {
-    let mut inspector = tls_inspector();
-    // It waits for the client's first bytes, which never come where the server speaks first.
-    let range =
-        |port: u16| json!({ "destination_port_range": { "start": port, "end": u32::from(port) + 1 } });
-    match ports.plaintext().map(range).collect::<Vec<_>>().as_slice() {
-        [] => {}
-        [one] => inspector["filter_disabled"] = one.clone(),
-        many => inspector["filter_disabled"] = json!({ "or_match": { "rules": many } }),
-    }
-    let redirected = (!ports.redirected.is_empty()).then(original_destination);
-    redirected.into_iter().chain(reads_server_names.then_some(inspector)).collect()
+fn to_port(port: u16) -> ChainMatch {
+    ChainMatch { port: Some(port), ..ChainMatch::default() }
 }

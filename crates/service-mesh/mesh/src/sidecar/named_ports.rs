@@ -8,10 +8,11 @@ use crate::{
     kind::Kind,
     resources::Resources,
     settings::Settings,
+    transparent::dialed,
     upstream::{Upstreams, named},
 };
 use entries::proxy::SNI_BYTES_MAX;
-use serde_json::Value as Json;
+use proxy_plan::Chain as FilterChain;
 use service_config::{
     View,
     chain::{Chain, Node, Overrides, Request, compile},
@@ -151,30 +152,21 @@ fn by_dialed_number(sidecars: &[CheckServiceNode]) -> BTreeMap<i64, Str> {
     out.into_iter().filter(|(_, (_, other, _))| *other).map(|(number, (.., name))| (number, name)).collect()
 }
 
-/// Redirected connections that go to a named port.
-pub(crate) struct PortWay {
-    pub(crate) addresses: Vec<IpAddr>,
-    /// The dialed port; `None` for any.
-    pub(crate) port: Option<i64>,
-    pub(crate) filter: Json,
-}
-
 impl Upstreams<'_> {
-    /// Adds the clusters and routes to each named port of a service, the routes also to `children`.
+    /// Adds the clusters and routes to each named port of a service, and returns the filter chains that lead there.
     pub(crate) fn add_ports(
         &self,
         out: &mut Resources,
         called: Called<'_>,
         addresses: &VirtualAddresses,
         settings: &Settings,
-        children: &mut Vec<(Kind, Str)>,
-    ) -> Vec<PortWay> {
+    ) -> Vec<FilterChain> {
         let found = self.clusters.sidecars(called);
         let (Some(QueryResult::ServiceHealth(sidecars)), Ok(own)) = (found.as_deref(), addresses.own.parse())
         else {
             return Vec::new();
         };
-        let (mut ways, mut filters) = (Vec::new(), BTreeMap::new());
+        let (mut chains, mut handlers) = (Vec::new(), BTreeMap::new());
         for (port, address) in
             service_ports::virtual_addresses(own, service_ports::selectable_names(sidecars))
         {
@@ -182,30 +174,22 @@ impl Upstreams<'_> {
             let id = named(called.service, called.owner, self.clusters.tenancy, &[("port", &port)]);
             let made = chain.and_then(|chain| {
                 self.clusters.add_all(out, &chain, settings);
-                self.way(out, &id, &chain)
+                self.handler(out, &id, &chain)
             });
             match made {
-                Ok((filter, more)) => {
-                    children.extend(more);
-                    ways.push(PortWay {
-                        addresses: vec![address.into()],
-                        port: None,
-                        filter: filter.clone(),
-                    });
-                    filters.insert(port, filter);
+                Ok(handler) => {
+                    chains.push(dialed(vec![address.into()], None, handler.clone()));
+                    handlers.insert(port, handler);
                 }
                 Err(why) => out.report(Kind::Cluster, &id, why),
             }
         }
         let cluster_ips: Vec<IpAddr> = addresses.manual.iter().filter_map(|text| text.parse().ok()).collect();
         for (number, name) in by_dialed_number(sidecars).into_iter().filter(|_| !cluster_ips.is_empty()) {
-            let way = |filter: &Json| PortWay {
-                addresses: cluster_ips.clone(),
-                port: Some(number),
-                filter: filter.clone(),
-            };
-            ways.extend(filters.get(&name).map(way));
+            if let (Some(handler), Ok(port)) = (handlers.get(&name), number.try_into()) {
+                chains.push(dialed(cluster_ips.clone(), Some(port), handler.clone()));
+            }
         }
-        ways
+        chains
     }
 }

@@ -38,7 +38,7 @@ pub(super) struct Context<'a> {
     pub(super) listener: i64,
     /// `AllowEnablingPermissiveMutualTLS`.
     pub(super) allows_plaintext: bool,
-    /// The listener is generated for an Envoy.
+    /// The listener is no custom one, and the proxy not the TCP-only one.
     pub(super) is_generated: bool,
 }
 

@@ -1,50 +1,25 @@
 //! `RateLimits` of a service, as token buckets in the proxy in front of it.
 
 use crate::{
-    http::filter,
     input::{Inputs, Version},
-    json::typed,
     kind::Kind,
+    plan::{clamped, routes::path_match},
     resources::Resources,
 };
 use entries::proxy::check_regex;
-use serde_json::{Value as Json, json};
+use proxy_plan::{Filter, PathMatch, RateLimit, Route, RouteMatch, VirtualHost};
 use service_config::View;
-use types::entry::RateLimitRoute;
 
-const FILTER: &str = "envoy.filters.http.local_ratelimit";
-const MESSAGE: &str = "http.local_ratelimit.v3.LocalRateLimit";
-const STAT_PREFIX: &str = "rate_limit";
-/// The key of the descriptor that holds the caller's identity.
-const CALLER: &str = "caller";
 /// The first Envoy that creates a bucket for each value of a descriptor.
 const PER_CALLER_SINCE: Version = (1, 34, 0);
-/// Most callers with a bucket of their own, per limit. Envoy evicts the least recently used.
-const CALLER_BUCKETS_MAX: u32 = 10_000;
-
-#[derive(Clone, Copy)]
-struct Bucket {
-    per_second: i64,
-    burst: i64,
-}
-
-impl Bucket {
-    /// `None` for no limit. Restored entries were not validated here, so the numbers are clamped.
-    fn new(per_second: i64, burst: i64) -> Option<Self> {
-        let count = |n: i64| n.min(u32::MAX.into());
-        let burst = if burst > 0 { burst } else { per_second };
-        (per_second > 0).then(|| Self { per_second: count(per_second), burst: count(burst) })
-    }
-}
 
 /// The limits of one service. Without any, it changes nothing.
 #[derive(Default)]
 pub(crate) struct RateLimiter {
     /// Route matches, of which the first that fits applies.
-    paths: Vec<(Json, Bucket)>,
+    paths: Vec<(PathMatch, RateLimit)>,
     /// For all other requests.
-    rest: Option<Bucket>,
-    per_caller: bool,
+    rest: Option<RateLimit>,
 }
 
 impl RateLimiter {
@@ -60,73 +35,45 @@ impl RateLimiter {
             return Self::default();
         };
         let limits = &limits.instance_level;
+        let is_planned = out.is_planned();
         let mut report = |why: &str| out.report(Kind::Listener, service, format!("RateLimits: {why}"));
         if !http {
-            report("not enforced, because they need an HTTP protocol and Envoy, without a custom listener");
+            let more = if is_planned { "" } else { " and Envoy, without a custom listener" };
+            report(&format!("not enforced, because they need an HTTP protocol{more}"));
             return Self::default();
         }
-        let per_caller = limits.per_caller && inputs.envoy_since(PER_CALLER_SINCE);
+        let per_caller = limits.per_caller && (is_planned || inputs.envoy_since(PER_CALLER_SINCE));
         if limits.per_caller && !per_caller {
             report("PerCaller needs Envoy 1.34, so all callers share each limit");
         }
+        // Restored entries were not validated here, so the numbers are clamped.
+        let bucket = |per_second: i64, burst: i64| {
+            let burst = clamped(if burst > 0 { burst } else { per_second });
+            (per_second > 0).then(|| RateLimit { per_second: clamped(per_second), burst, per_caller })
+        };
         let paths = limits.routes.iter().filter_map(|route| {
             check_regex("PathRegex", &route.path_regex).map_err(|why| report(&why)).ok()?;
-            Some((path_match(route), Bucket::new(route.requests_per_second, route.requests_max_burst)?))
+            let path = path_match(&route.path_exact, &route.path_regex, route.path_prefix.clone());
+            Some((path, bucket(route.requests_per_second, route.requests_max_burst)?))
         });
-        let rest = Bucket::new(limits.requests_per_second, limits.requests_max_burst);
-        Self { paths: paths.collect(), rest, per_caller }
+        let rest = bucket(limits.requests_per_second, limits.requests_max_burst);
+        Self { paths: paths.collect(), rest }
     }
 
     /// The HTTP filter. It belongs after the access rules, so that denied requests take no tokens.
-    pub(crate) fn filter(&self) -> Option<Json> {
-        let limits = self.rest.is_some() || !self.paths.is_empty();
-        limits.then(|| filter(FILTER, MESSAGE, json!({ "stat_prefix": STAT_PREFIX })))
+    pub(crate) fn filter(&self) -> Option<Filter> {
+        (self.rest.is_some() || !self.paths.is_empty()).then_some(Filter::RateLimit)
     }
 
     /// Adds the buckets to a virtual host whose only route takes all requests.
-    pub(crate) fn apply(&self, host: &mut Json) {
-        let all = host["routes"][0].clone();
-        let limited = self.paths.iter().map(|(wanted, bucket)| {
-            let mut route = all.clone();
-            route["match"] = wanted.clone();
-            route["typed_per_filter_config"][FILTER] = self.settings(*bucket);
-            route
+    pub(crate) fn apply(&self, host: &mut VirtualHost) {
+        let Some(all) = host.routes.first().cloned() else { return };
+        let limited = self.paths.iter().map(|(path, limit)| Route {
+            matches: RouteMatch { path: path.clone(), ..RouteMatch::default() },
+            rate_limit: Some(*limit),
+            ..all.clone()
         });
-        host["routes"] = limited.chain([all.clone()]).collect();
-        if let Some(bucket) = self.rest {
-            host["typed_per_filter_config"][FILTER] = self.settings(bucket);
-        }
-    }
-
-    fn settings(&self, Bucket { per_second, burst }: Bucket) -> Json {
-        let bucket = json!({ "max_tokens": burst, "tokens_per_fill": per_second, "fill_interval": "1s" });
-        let always = json!({ "default_value": { "numerator": 100 } });
-        let mut out = json!({
-            "stat_prefix": STAT_PREFIX,
-            "token_bucket": bucket,
-            "filter_enabled": always,
-            "filter_enforced": always,
-        });
-        if self.per_caller {
-            // From the verified certificate, which no header can influence.
-            let identity = typed("envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput", json!({}));
-            out["rate_limits"] =
-                json!([{ "actions": [{ "extension": { "name": CALLER, "typed_config": identity } }] }]);
-            // An entry without a value stands for each value. Callers without an identity share the default bucket.
-            out["descriptors"] = json!([{ "entries": [{ "key": CALLER }], "token_bucket": bucket }]);
-            out["always_consume_default_token_bucket"] = false.into();
-            out["max_dynamic_descriptors"] = CALLER_BUCKETS_MAX.into();
-        }
-        typed(&format!("envoy.extensions.filters.{MESSAGE}"), out)
-    }
-}
-
-fn path_match(route: &RateLimitRoute) -> Json {
-    if !route.path_exact.is_empty() {
-        json!({ "path": route.path_exact.as_str() })
-    } else if !route.path_regex.is_empty() {
-        json!({ "safe_regex": { "regex": route.path_regex.as_str() } })
-    } else {
-        json!({ "prefix": route.path_prefix.as_str() })
+        host.routes.splice(0..0, limited);
+        host.rate_limit = self.rest;
     }
 }

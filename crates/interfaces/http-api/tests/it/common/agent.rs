@@ -206,13 +206,16 @@ impl MeshPort for MockAgent {
         &self,
         id: &str,
         _tenancy: &Tenancy,
-        source: ProxySource,
+        ProxyRequest { source, plan_format }: ProxyRequest,
         known: &str,
         _wait: std::time::Duration,
         _token: SecretToken,
     ) -> PortFuture<'_, (Str, serde_json::Value)> {
-        let seen =
+        let mut seen =
             serde_json::json!({ "id": id, "given": matches!(source, ProxySource::Given(_)), "known": known });
+        if let Some(format) = plan_format {
+            seen["plan"] = format.get().into();
+        }
         Box::pin(async move { Ok(("new".into(), seen)) })
     }
     fn leaf(

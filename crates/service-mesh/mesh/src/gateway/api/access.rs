@@ -1,18 +1,14 @@
-//! The tokens and `Access` lists of an API gateway's listener and its rules, as Envoy's filters.
+//! The tokens and `Access` lists of an API gateway's listener and its rules.
 //!
 //! The rules for requests are part of the route configuration, so a change within the same filters also applies to open connections.
 
 use super::Gateway;
 use crate::{
-    guard::{CONNECTIONS, LISTENER_ACCESS, REQUESTS},
-    http::filter,
-    json::typed,
-    jwt::{self, Providers},
-    plan::access::{Access, Issuers},
-    rbac::{Writer, require_tokens},
+    jwt::Providers,
+    plan::access::{self, Issuers},
     resources::Resources,
 };
-use serde_json::{Value as Json, json};
+use proxy_plan::{EscapedSlashes, Filter, Normalization, Route, RouteAccess, access::Access};
 use service_config::permissions::jwts_of;
 use types::entry::{ApiGatewayListener, IntentionJwt, IntentionPermission};
 
@@ -41,23 +37,10 @@ pub(super) struct Guard<'a> {
     varies: bool,
 }
 
-fn per_route(rules: Json) -> Json {
-    let mut settings = json!({ "rbac": {} });
-    settings["rbac"]["rules"] = rules;
-    typed("envoy.extensions.filters.http.rbac.v3.RBACPerRoute", settings)
-}
-
-/// The filter that applies the `Access` of a TCP listener.
-pub(super) fn of_connections(listener: &ApiGatewayListener) -> Option<Json> {
-    (!listener.access.is_empty()).then(|| {
-        let plan = Access::of_gateway(&listener.access, None, None, &Issuers::new());
-        let rules = Writer { sourced_metadata: false }.rules(&plan);
-        filter(
-            CONNECTIONS,
-            "network.rbac.v3.RBAC",
-            json!({ "stat_prefix": "listener_access", "rules": rules }),
-        )
-    })
+/// The `Access` of a TCP listener.
+pub(super) fn of_connections(listener: &ApiGatewayListener) -> Option<Box<proxy_plan::Guard>> {
+    let rules = || access::of_gateway(&listener.access, None, None, &Issuers::new());
+    (!listener.access.is_empty()).then(|| Box::new(proxy_plan::Guard { rules: rules(), dry_run: None }))
 }
 
 impl Gateway<'_> {
@@ -98,54 +81,43 @@ impl Guard<'_> {
         format!("{}{jwt}{access}", self.listener.port)
     }
 
-    pub(super) fn filters(&self) -> Vec<Json> {
-        let names = [(self.has_access, LISTENER_ACCESS), (self.is_active(), REQUESTS)];
-        let rbac = names.into_iter().filter(|(has, _)| *has).map(|(_, name)| name);
-        let rbac = rbac.map(|name| filter(name, "http.rbac.v3.RBAC", json!({})));
-        self.providers.filters().into_iter().chain(rbac).collect()
+    pub(super) fn filters(&self) -> impl Iterator<Item = Filter> {
+        let rules = [
+            self.has_access.then_some(Filter::ListenerAccess),
+            self.is_active().then_some(Filter::RouteAccess),
+        ];
+        self.providers.filter().into_iter().chain(rules.into_iter().flatten())
     }
 
-    fn rules(&self, access: &[IntentionPermission], jwt: Option<&IntentionJwt>) -> Json {
-        let plan = Access::of_gateway(access, jwt, self.listener.trusted_hops, &self.providers.issuers);
-        per_route(self.providers.writer.rules(&plan))
+    fn rules(&self, list: &[IntentionPermission], jwt: Option<&IntentionJwt>) -> Access {
+        access::of_gateway(list, jwt, self.listener.trusted_hops, &self.providers.issuers)
     }
 
-    /// Adds the listener's rules to its route configuration.
-    pub(super) fn protect_all(&self, routes: &mut Json) {
-        if !self.listener.access.is_empty() {
-            routes["typed_per_filter_config"][LISTENER_ACCESS] = self.rules(&self.listener.access, None);
-        }
+    /// The rules for all routes of the listener.
+    pub(super) fn of_listener(&self) -> Option<Box<Access>> {
+        (!self.listener.access.is_empty()).then(|| Box::new(self.rules(&self.listener.access, None)))
     }
 
     /// Makes a route admit only what its rule does, and skip the verification of tokens if nothing reads them.
-    pub(super) fn protect(&self, route: &mut Json, required: &Required<'_>) {
-        let rules = match (required.access, &required.jwt) {
+    pub(super) fn protect(&self, route: &mut Route, required: &Required<'_>) {
+        route.access = match (required.access, &required.jwt) {
             ([], None) => None,
-            ([], Some(jwt)) => Some(per_route(require_tokens(&self.providers, &[jwt]))),
-            (access, jwt) => Some(self.rules(access, jwt.as_ref())),
+            ([], Some(jwt)) => {
+                Some(Box::new(RouteAccess::Tokens(access::token(&self.providers.issuers, jwt))))
+            }
+            (list, jwt) => Some(Box::new(RouteAccess::Rules(self.rules(list, jwt.as_ref())))),
         };
-        if let Some(rules) = rules {
-            route["typed_per_filter_config"][REQUESTS] = rules;
-        }
-        if self.has_tokens && !self.always_verifies && required.jwts().next().is_none() {
-            route["typed_per_filter_config"][jwt::FILTER] = typed(
-                "envoy.extensions.filters.http.jwt_authn.v3.PerRouteConfig",
-                json!({ "disabled": true }),
-            );
-        }
+        route.skip_jwt = self.has_tokens && !self.always_verifies && required.jwts().next().is_none();
     }
 
     /// Keeps another spelling of a protected path or host from selecting a rule that requires less.
-    pub(super) fn normalize(&self, manager: &mut Json) {
+    pub(super) fn normalize(&self, plan: &mut Normalization) {
         if !self.varies {
             return;
         }
-        let settings = &mut manager["typed_config"];
-        for key in ["merge_slashes", "strip_any_host_port"] {
-            settings[key] = true.into();
-        }
-        if settings["path_with_escaped_slashes_action"] != "REJECT_REQUEST" {
-            settings["path_with_escaped_slashes_action"] = "UNESCAPE_AND_REDIRECT".into();
+        (plan.merge_slashes, plan.strip_host_port) = (true, true);
+        if plan.escaped_slashes != Some(EscapedSlashes::RejectRequest) {
+            plan.escaped_slashes = Some(EscapedSlashes::UnescapeAndRedirect);
         }
     }
 }

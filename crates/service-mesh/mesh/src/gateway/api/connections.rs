@@ -1,8 +1,14 @@
 //! The TCP listeners of an API gateway.
 
-use super::{Gateway, Port, Way, Ways};
-use crate::{clusters, http::tcp_proxy, kind::Kind, resources::Resources, settings::Settings};
-use serde_json::{Value as Json, json};
+use super::{Chains, Gateway, Port, Serving};
+use crate::{
+    clusters,
+    http::{self, tcp_proxy},
+    kind::Kind,
+    resources::Resources,
+    settings::Settings,
+};
+use proxy_plan::{Chain, ChainMatch, Handler};
 use service_config::{
     api_gateway::{Externals, server_names},
     chain::Node,
@@ -11,8 +17,12 @@ use std::collections::BTreeMap;
 use types::entry::{ConfigEntry, TcpService};
 
 impl Gateway<'_> {
-    /// The filter of a listener with one route.
-    pub(super) fn connections(&self, out: &mut Resources, port: &Port<'_>) -> Result<Option<Way>, String> {
+    /// The handler of a listener with one route.
+    pub(super) fn connections(
+        &self,
+        out: &mut Resources,
+        port: &Port<'_>,
+    ) -> Result<Option<Serving>, String> {
         let routes = self.referenced.tcp_routes().filter(|(_, route)| route.server_names.is_empty());
         let bound: Vec<_> = routes.filter(|(e, r)| self.is_bound(e, &r.parents, port)).collect();
         let (entry, route) = match bound[..] {
@@ -21,17 +31,17 @@ impl Gateway<'_> {
             _ => return Err("several tcp-routes want this listener".to_owned()),
         };
         let Some(service) = route.services.first() else { return Ok(None) };
-        let filter = self.to_service(out, entry, service)?;
-        Ok(filter.map(|filter| (service.name.name.to_string(), filter, Vec::new(), "tcp")))
+        let handler = self.to_service(out, entry, service)?;
+        Ok(handler.map(|handler| (service.name.name.to_string(), handler, "tcp")))
     }
 
     /// A filter chain for each server name. A name that cannot be served is closed, and does not fall to a wider route.
-    pub(super) fn passthrough(&self, out: &mut Resources, port: &Port<'_>) -> Option<Ways> {
-        let mut by_name = BTreeMap::<String, Option<Json>>::new();
+    pub(super) fn passthrough(&self, out: &mut Resources, port: &Port<'_>) -> Option<Chains> {
+        let mut by_name = BTreeMap::<String, Option<Handler>>::new();
         for (entry, route) in self.referenced.tcp_routes().filter(|(e, r)| self.is_bound(e, &r.parents, port))
         {
             let Some(service) = route.services.first() else { continue };
-            let filter = self.to_service(out, entry, service).unwrap_or_else(|why| {
+            let handler = self.to_service(out, entry, service).unwrap_or_else(|why| {
                 out.report(Kind::Listener, &port.listener.name, why);
                 None
             });
@@ -39,29 +49,29 @@ impl Gateway<'_> {
                 by_name
                     .entry(name)
                     .and_modify(|conflicted| *conflicted = None)
-                    .or_insert_with(|| filter.clone());
+                    .or_insert_with(|| handler.clone());
             }
         }
-        let chain = |(name, filter): (String, Option<Json>)| {
-            let names = Vec::from_iter(Some(name).filter(|name| !name.is_empty()));
-            json!({
-                "filter_chain_match": { "server_names": names, "transport_protocol": "tls" },
-                "filters": Vec::from_iter(filter),
-            })
+        let chain = |(name, handler): (String, Option<Handler>)| {
+            let names = http::server_names(Some(name).filter(|name| !name.is_empty()));
+            Chain {
+                matches: ChainMatch { tls: true, ..names },
+                ..http::chain(handler.unwrap_or(Handler::Close))
+            }
         };
-        let chains: Vec<Json> = by_name.into_iter().map(chain).collect();
-        (!chains.is_empty()).then(|| ("tls".to_owned(), chains, Vec::new()))
+        let chains: Vec<Chain> = by_name.into_iter().map(chain).collect();
+        (!chains.is_empty()).then(|| ("tls".to_owned(), chains))
     }
 
-    /// Adds the clusters of a route's service and returns the filter that leads there; `None` until its entries are known.
+    /// Adds the clusters of a route's service and returns the handler that leads there; `None` until its entries are known.
     fn to_service(
         &self,
         out: &mut Resources,
         route: &ConfigEntry,
         TcpService { name: service, port, .. }: &TcpService,
-    ) -> Result<Option<Json>, String> {
+    ) -> Result<Option<Handler>, String> {
         if let Some(external) = Externals::of(route).get(service) {
-            // Envoy closes a connection to a cluster that does not exist.
+            // The gateway closes a connection to a cluster that does not exist.
             let cluster = self.add_external(out, route, external);
             return Ok(Some(tcp_proxy(&format!("upstream.external.{}", external.name), &cluster, self.logs)));
         }
@@ -72,6 +82,6 @@ impl Gateway<'_> {
             return Err(format!("{service} speaks {}, which a tcp-route does not route", chain.protocol));
         };
         let host = [service.as_str(), owner.namespace(), owner.partition(), &chain.datacenter].join(".");
-        Ok(Some(clusters::tcp_filter(&chain, resolver, &format!("upstream.{host}"), self.logs)))
+        Ok(Some(clusters::tcp_handler(&chain, resolver, &format!("upstream.{host}"), self.logs)))
     }
 }

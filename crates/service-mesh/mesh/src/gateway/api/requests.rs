@@ -1,20 +1,12 @@
 //! The HTTP listeners of an API gateway and their routes.
 
 use super::{
-    Gateway, Port, Way,
+    Gateway, Port, Serving,
     access::{Guard, Required},
     backends::Served,
 };
-use crate::{
-    Precedence,
-    http::{Manager, RoutesFrom, trust_hops},
-    kind::Kind,
-    paths,
-    resources::Resources,
-    routes,
-    settings::Settings,
-};
-use serde_json::{Value as Json, json};
+use crate::{Precedence, http, kind::Kind, paths, resources::Resources, routes, settings::Settings};
+use proxy_plan::{Action, ForwardedFor, Handler, Route, RouteTable, VirtualHost};
 use service_config::api_gateway::{Externals, effective_jwt, hosts};
 use std::{
     borrow::Cow,
@@ -22,10 +14,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     rc::Rc,
 };
-use types::{
-    Str,
-    entry::{ConfigEntry, DirectResponse, HttpMatch, HttpRule},
-};
+use types::entry::{ConfigEntry, DirectResponse, HttpMatch, HttpRule};
 
 /// A rule of a route that is attached to a listener.
 struct Rule<'a> {
@@ -84,8 +73,8 @@ impl Gateway<'_> {
         out
     }
 
-    /// The filter of a listener; `None` if it has no rule, or while its JWT providers are not known.
-    pub(super) fn requests(&self, out: &mut Resources, port: &Port<'_>) -> Result<Option<Way>, String> {
+    /// The handler of a listener; `None` if it has no rule, or while its JWT providers are not known.
+    pub(super) fn requests(&self, out: &mut Resources, port: &Port<'_>) -> Result<Option<Serving>, String> {
         let (listener, rules, whole) = (port.listener, self.rules(port), HttpMatch::default());
         let required: Vec<_> = rules.iter().map(|rule| &rule.required).collect();
         let Some(guard) = self.guard(out, listener, &required).filter(|_| !rules.is_empty()) else {
@@ -101,7 +90,7 @@ impl Gateway<'_> {
         let (mut virtual_hosts, mut added, mut protocol) = (Vec::new(), BTreeSet::new(), "http");
         for (host, mut rules) in by_host {
             let priority = |rule: &Rule<'_>| if listener.route_priorities { rule.rule.priority } else { 0 };
-            // Envoy takes the first route that matches.
+            // The first route that matches applies.
             rules.sort_by_key(|(m, rule)| Reverse(Precedence::of_entry(priority(rule), m)));
             // All are asked for at once.
             let all: Vec<_> = rules.iter().map(|(m, rule)| self.served(out, m, rule)).collect();
@@ -113,39 +102,29 @@ impl Gateway<'_> {
                 if served.http2 {
                     protocol = "http2";
                 }
-                routes.extend(write(out, &served, &guard, rule));
+                routes.extend(routes_of(out, &served, &guard, rule));
                 // Rules share their clusters.
                 let mut chain = served.without_placeholders();
                 chain.nodes.retain(|key, _| added.insert(key.clone()));
                 self.clusters.add_all(out, &chain, &Settings::default());
             }
-            virtual_hosts.push(json!({ "name": host, "domains": [host], "routes": routes }));
+            virtual_hosts.push(VirtualHost { domains: vec![host.into()], ..routes::any_host(host, routes) });
         }
         // CORS comes first, because a preflight has no token.
-        let mut filters =
-            routes::filters(virtual_hosts.iter().filter_map(|host| host["routes"].as_array()).flatten());
+        let mut filters = routes::filters(virtual_hosts.iter().flat_map(|host| &host.routes));
         filters.extend(guard.filters());
-        let name = guard.route_name();
-        // Behind a node port or a load balancer, `Host` has another port than the listener.
-        let mut routes =
-            json!({ "name": name, "virtual_hosts": virtual_hosts, "ignore_port_in_host_matching": true });
-        guard.protect_all(&mut routes);
-        out.add(Kind::Route, &name, &routes);
-        let manager = Manager {
-            stat_prefix: &format!("ingress_upstream_{}", listener.port),
-            protocol: "http",
-            routes: RoutesFrom::Named(&name),
-            filters,
-            logs: self.logs,
-            incoming: None,
-            fetch_timeout: self.clusters.fetch_timeout.clone(),
-        };
-        let mut manager = manager.build();
-        paths::protect_gateway(&mut manager, self.mesh);
-        paths::protect_hosts(&mut manager);
-        listener.trusted_hops.iter().for_each(|hops| trust_hops(&mut manager, *hops));
-        guard.normalize(&mut manager);
-        Ok(Some(("http".to_owned(), manager, vec![(Kind::Route, Str::from(name))], protocol)))
+        let routes = out.add_routes(RouteTable {
+            // Behind a node port or a load balancer, `Host` has another port than the listener.
+            ignore_port: true,
+            access: guard.of_listener(),
+            ..routes::table(&guard.route_name(), virtual_hosts)
+        });
+        let mut http =
+            http::routed(&format!("ingress_upstream_{}", listener.port), "http", routes, self.logs);
+        (http.filters, http.forwarded_for) = (filters, listener.trusted_hops.map(ForwardedFor::Append));
+        paths::protect_gateway(&mut http, self.mesh, true);
+        guard.normalize(&mut http.normalize);
+        Ok(Some(("http".to_owned(), Handler::Http(http), protocol)))
     }
 
     /// One match of a rule, without the rule's mirrors if they are what breaks it.
@@ -163,13 +142,13 @@ impl Gateway<'_> {
     }
 }
 
-/// Envoy's routes for one match.
-fn write(out: &mut Resources, served: &Served, guard: &Guard<'_>, rule: &Rule<'_>) -> Vec<Json> {
+/// The routes of one match.
+fn routes_of(out: &mut Resources, served: &Served, guard: &Guard<'_>, rule: &Rule<'_>) -> Vec<Route> {
     let mut routes = routes::of_chain(out, &served.chain);
     for route in &mut routes {
         guard.protect(route, &rule.required);
-        if let Some(action) = route.get_mut("route").filter(|_| served.has_unresolved()) {
-            action["cluster_not_found_response_code"] = "INTERNAL_SERVER_ERROR".into();
+        if let Action::Forward(forward) = &mut route.action {
+            forward.missing_cluster_is_500 = served.has_unresolved();
         }
     }
     routes

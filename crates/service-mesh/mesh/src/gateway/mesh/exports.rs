@@ -2,21 +2,20 @@
 
 use super::{Gateway, health};
 use crate::{
-    clusters::{self, write},
+    clusters,
     endpoints::{self, From},
-    guard,
-    http::{Incoming, Manager, RoutesFrom, Via, alpn, sees_requests},
+    http::{self, Via, alpn, sees_requests},
     kind::Kind,
     paths,
     peers::{self, Peer},
-    plan::clusters::{ClusterPlan, locality::Preference},
-    resources::Resources,
+    plan::clusters::{self as plan, locality::Preference},
+    resources::{Resources, Style},
     routes,
     tls::Identity,
     upstream::named,
 };
 use connect_ca::SpiffeId;
-use serde_json::{Value as Json, json};
+use proxy_plan::{Chain as FilterChain, Filter, Handler, Routes};
 use service_config::chain::{Chain, Node, Overrides, Resolver, Target};
 use std::collections::BTreeMap;
 use types::{
@@ -39,13 +38,8 @@ pub(super) struct Exports<'a> {
     pub(super) mesh: Option<&'a Mesh>,
 }
 
-/// What exports add to each listener.
-#[derive(Default)]
-pub(super) struct Exported {
-    /// Filter chains by server name.
-    pub(super) chains: BTreeMap<String, Json>,
-    pub(super) routes: Vec<(Kind, Str)>,
-}
+/// The filter chains that exports add to each listener, by server name.
+type Exported = BTreeMap<String, FilterChain>;
 
 impl Exports<'_> {
     /// Adds all exported services. One that is not ready delays no other.
@@ -55,7 +49,7 @@ impl Exports<'_> {
             PeeringRows::Exports(rows) => Some(rows.clone()),
             _ => None,
         });
-        let mut exported = Exported::default();
+        let mut exported = Exported::new();
         for export in exports.iter().flatten().filter(|export| export.in_mesh) {
             let consumers: Vec<_> =
                 export.peers.iter().filter_map(|name| peers::named(peers, name)).collect();
@@ -92,9 +86,9 @@ impl Exports<'_> {
             let name = self.add_cluster(out, &chain, resolver, identity.as_ref()).to_ascii_lowercase();
             if identity.is_some() {
                 // The cluster presents the gateway's certificate, so the catch-all chain must not reach it by name.
-                // A chain without filters closes the connection.
-                let closed = json!({ "filter_chain_match": { "server_names": [name] } });
-                exported.chains.insert(name, closed);
+                let closed =
+                    FilterChain { matches: http::server_names([&name]), ..http::chain(Handler::Close) };
+                exported.insert(name, closed);
             }
         }
         let host = [service.as_str(), owner.namespace(), owner.partition(), &around.datacenter].join(".");
@@ -105,43 +99,44 @@ impl Exports<'_> {
             identity.add_secrets(out);
             let each = routes::for_peers(out, &chain);
             filters = routes::filters(each.iter());
-            let host = json!({ "name": route, "domains": ["*"], "routes": each });
-            out.add(Kind::Route, &route, &json!({ "name": route, "virtual_hosts": [host] }));
-            exported.routes.push((Kind::Route, Str::new(&route)));
+            out.add_routes(routes::table(&route, vec![routes::any_host(&route, each)]));
         }
         // A chain for each peer, so that its server name accepts only its own certificates.
         for peer in consumers {
-            let mut value = match (&identity, chain.nodes.get(&chain.start)?) {
-                (Some(identity), _) => json!({
-                    "filters": [self.manager(&stat_prefix, &chain.protocol, &route, peer, &filters)],
-                    "transport_socket": identity.incoming_from(out, peer, alpn(&chain.protocol)),
-                }),
+            let (tls, handler) = match (&identity, chain.nodes.get(&chain.start)?) {
+                (Some(identity), _) => (
+                    Some(identity.incoming_from(out, peer, alpn(&chain.protocol))),
+                    self.handler(&stat_prefix, &chain.protocol, &route, peer, &filters),
+                ),
                 (None, Node::Resolver(resolver)) => {
-                    json!({ "filters": [clusters::tcp_filter(&chain, resolver, &stat_prefix, logs)] })
+                    (None, clusters::tcp_handler(&chain, resolver, &stat_prefix, logs))
                 }
                 (None, _) => return None,
             };
             let name = peer.export_name(service, owner, trust_domain);
-            value["filter_chain_match"] = json!({ "server_names": [name] });
-            exported.chains.insert(name, value);
+            let matches = http::server_names([&name]);
+            exported.insert(name, FilterChain { matches, tls, ..http::chain(handler) });
         }
         Some(())
     }
 
-    fn manager(&self, stat_prefix: &str, protocol: &str, route: &str, peer: &Peer, filters: &[Json]) -> Json {
-        let manager = Manager {
-            stat_prefix,
-            // The gRPC filters would create statistics for every method that a peer names.
-            protocol: if protocol == "grpc" { "http2" } else { protocol },
-            routes: RoutesFrom::Named(route),
-            filters: [&[guard::only_services_of(peer)], filters].concat(),
-            logs: self.gateway.logs,
-            incoming: Some(Incoming { mesh: self.mesh, via: Via::Peer, metadata: false }),
-            fetch_timeout: self.gateway.dialing.fetch_timeout.clone(),
-        };
-        let mut manager = manager.build();
-        paths::protect_gateway(&mut manager, self.mesh);
-        manager
+    fn handler(
+        &self,
+        stat_prefix: &str,
+        protocol: &str,
+        route: &str,
+        peer: &Peer,
+        filters: &[Filter],
+    ) -> Handler {
+        // The gRPC filters would create statistics for every method that a peer names.
+        let protocol = if protocol == "grpc" { "http2" } else { protocol };
+        let mut http = http::routed(stat_prefix, protocol, Routes::Named(route.into()), self.gateway.logs);
+        http::accept_from_mesh(&mut http, self.mesh, Via::Peer);
+        // Sidecars and applications read the caller from `x-forwarded-client-cert`, so a certificate with a second URI, or with that
+        // header's separators in its URI, is refused.
+        http.filters = [&[Filter::OnlyCallers(peer.services().into())], filters].concat();
+        paths::protect_gateway(&mut http, self.mesh, false);
+        Handler::Http(http)
     }
 
     /// Whether a peer may reach a target. Exports are not transitive, so it must be in this datacenter and partition.
@@ -162,16 +157,14 @@ impl Exports<'_> {
     ) -> String {
         let (gateway, name) = (self.gateway, clusters::name(chain, &resolver.target));
         let Some(target) = chain.targets.get(&resolver.target).filter(|target| self.is_local(target)) else {
-            out.add(Kind::Cluster, &name, &clusters::empty(&name));
+            out.add_cluster(plan::empty(&name), Style::Plain);
             return name;
         };
         let id =
             SpiffeId::service(gateway.trust_domain, &target.tenancy, &target.datacenter, &target.service);
-        let mut value =
-            write::upstream(&name, &ClusterPlan::of_target(chain, resolver, target, &gateway.limits));
-        if let Some(identity) = identity {
-            value["transport_socket"] = identity.outgoing(&target.sni, &[id.to_string()]);
-        }
+        let mut cluster =
+            plan::without_panic(plan::of_target(&name, chain, resolver, target, &gateway.limits));
+        cluster.tls = identity.map(|identity| identity.outgoing(&target.sni, &[id.to_string()]));
         let preference = Preference::new(target.locality.as_ref(), &gateway.inputs.locality);
         let query = health(&target.tenancy, &target.service, ServiceLookup::Connect);
         let found = match gateway.inputs.instances(None, query, &target.instances.filter).as_deref() {
@@ -180,7 +173,7 @@ impl Exports<'_> {
             }
             _ => None,
         };
-        gateway.dialing.add(out, &name, value, found);
+        gateway.dialing.add(out, cluster, Style::Upstream, found);
         name
     }
 }

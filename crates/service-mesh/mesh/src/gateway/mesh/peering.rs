@@ -6,7 +6,7 @@ use crate::{
     imports::{Import, dialable},
     kind::Kind,
     peers::{self, Peer},
-    resources::Resources,
+    resources::{Resources, Style},
 };
 use std::{collections::BTreeMap, sync::Arc};
 use types::{
@@ -87,9 +87,7 @@ impl Gateway<'_> {
     }
 
     fn add_peer(&self, out: &mut Resources, name: &str, found: Vec<Endpoint>) {
-        let mut value = self.cluster(true);
-        endpoints::resolve_in_background(&mut value, &found);
-        self.dialing.add(out, name, value, Some(found));
+        self.dialing.in_background().add(out, self.cluster(name, true), Style::Plain, Some(found));
     }
 }
 

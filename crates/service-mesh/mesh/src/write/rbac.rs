@@ -6,28 +6,27 @@
 mod condition;
 mod first_match;
 
-pub(crate) use crate::plan::access::Callers;
-
+use super::{Writer, json::some, jwt};
 use crate::{
-    http::XFCC,
-    json::some,
-    jwt::{self, Providers},
     peers::{ANY_COMPONENT, component, id_prefix, literal},
-    plan::access::{self, Access, Decision, Gateways, Permission, Services, Source, Text},
+    plan::access::{services_of, wildcards},
 };
 use condition::{Condition, PERMISSIONS, PRINCIPALS, object};
 use first_match::{Rule, first_match};
 use ipnet::IpNet;
+use proxy_plan::{
+    Guard, XFCC,
+    access::{self, Access, Decision, Gateways, Permission, Services, Source, Text},
+};
 use serde_json::{Map, Value as Json, json};
 use std::collections::BTreeMap;
-use types::entry::IntentionJwt;
 
-/// Writes plans for one Envoy.
-#[derive(Clone, Copy)]
-pub(crate) struct Writer {
-    /// Whether it has [`jwt::SOURCED_METADATA_SINCE`].
-    pub(crate) sourced_metadata: bool,
-}
+/// The network filter.
+pub(crate) const CONNECTIONS: &str = "envoy.filters.network.rbac";
+/// The HTTP filter, and the key of its settings in routes.
+pub(crate) const REQUESTS: &str = "envoy.filters.http.rbac";
+/// The filter with the `Access` of an API gateway's listener. Its own name keeps the rules of routes from replacing it.
+pub(crate) const LISTENER_ACCESS: &str = "praetor.listener_access";
 
 /// The policies of a filter, by name.
 #[derive(Default)]
@@ -51,6 +50,19 @@ impl Policies {
 }
 
 impl Writer {
+    /// The settings of a filter: its rules, and the shadow rules of a dry run.
+    pub(crate) fn rbac(self, guard: &Guard) -> Json {
+        let shadow = guard.dry_run.as_ref().map(|rules| self.rules(rules));
+        some(object([("rules", self.rules(&guard.rules)), ("shadow_rules", shadow.into())]))
+    }
+
+    /// The `rules` that allow exactly the requests whose tokens meet a condition.
+    pub(super) fn require(self, tokens: &access::Condition) -> Json {
+        let mut policies = Policies::default();
+        policies.add("jwt", &self.condition(tokens), &Condition::Constant(true));
+        policies.rules(false)
+    }
+
     /// The `rules` of a filter.
     pub(crate) fn rules(self, access: &Access) -> Json {
         let (default, mut policies) = (access.default, Policies::default());
@@ -119,12 +131,12 @@ impl Writer {
                 let forms = std::iter::once(*network).chain(mapped(network));
                 return Condition::any(forms.map(|n| Condition::matcher(json!({ "remote_ip": range(&n) }))));
             }
-            Plan::Path(path) => json!({ "url_path": { "path": text(path) } }),
+            Plan::Path(path) => json!({ "url_path": { "path": string_match(path) } }),
             Plan::Method(methods) => header(":method", &methods.join("|")),
             Plan::Header { name, value, invert } => json!({ "header": some(json!({
                 "name": name.as_str(),
                 "present_match": value.is_none().then_some(true),
-                "string_match": value.as_ref().map(text),
+                "string_match": value.as_ref().map(string_match),
                 "invert_match": invert.then_some(true),
             })) }),
             Plan::Host(pattern) => {
@@ -154,22 +166,14 @@ fn mapped(network: &IpNet) -> Option<IpNet> {
     IpNet::new(network.addr().to_ipv6_mapped().into(), network.prefix_len() + 96).ok()
 }
 
-/// The `rules` that allow exactly the requests that meet all of these requirements.
-pub(crate) fn require_tokens(providers: &Providers, jwts: &[&IntentionJwt]) -> Json {
-    let each = jwts.iter().map(|jwt| providers.writer.condition(&access::token(&providers.issuers, jwt)));
-    let mut policies = Policies::default();
-    policies.add("jwt", &Condition::all(each), &Condition::Constant(true));
-    policies.rules(false)
-}
-
 /// The callers that each rule decides, since policies have no order: its source, minus the narrower sources before it.
 fn effective(access: &Access) -> impl Iterator<Item = Condition> {
     let mut exceptions = BTreeMap::<Services, Vec<Condition>>::new();
     access.rules.iter().map(move |rule| {
         let own = principal(&rule.source);
-        let Some(services) = rule.source.services() else { return own };
+        let Some(services) = services_of(&rule.source) else { return own };
         let others = exceptions.remove(services).unwrap_or_default();
-        for wildcard in services.wildcards() {
+        for wildcard in wildcards(services) {
             exceptions.entry(wildcard).or_default().push(!own.clone());
         }
         Condition::all([own].into_iter().chain(others.into_iter().rev()))
@@ -216,7 +220,7 @@ fn first_hop(services: &Services) -> Condition {
     Condition::matcher(forwarded_for(&id(services), "(?:,.*)?"))
 }
 
-fn text(text: &Text) -> Json {
+pub(super) fn string_match(text: &Text) -> Json {
     let (how, text, ignore_case) = match text {
         Text::Exact(text, ignore_case) => ("exact", text, ignore_case),
         Text::Prefix(text, ignore_case) => ("prefix", text, ignore_case),

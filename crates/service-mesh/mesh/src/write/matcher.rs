@@ -3,7 +3,7 @@
 //! `filter_chain_match` looks at the destination port first and never backtracks, so a chain for one service's port 9090 would hide all
 //! other services from connections to that port.
 
-use crate::json::{some, typed};
+use super::json::{some, typed};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 

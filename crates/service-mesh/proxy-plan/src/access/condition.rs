@@ -1,10 +1,10 @@
 //! Conditions on a connection or request.
 
+use crate::Pattern;
 use ipnet::IpNet;
-use pattern::Regex;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
-use std::{net::IpAddr, ops::Not};
+use std::{borrow::Cow, net::IpAddr, ops::Not, sync::LazyLock};
 use types::Str;
 
 /// A condition of a permission.
@@ -61,59 +61,75 @@ pub enum Text {
     Prefix(Str, bool),
     Suffix(Str, bool),
     Contains(Str, bool),
-    Regex(Str),
+    Regex(Pattern),
+}
+
+/// The headers of a request, including `:method` and `:authority`.
+pub trait HeaderLookup {
+    /// The values of a header, joined by commas. The name ignores case.
+    fn header(&self, name: &str) -> Option<Cow<'_, str>>;
+}
+
+impl<const N: usize> HeaderLookup for [(&str, &str); N] {
+    fn header(&self, name: &str) -> Option<Cow<'_, str>> {
+        self.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| Cow::Borrowed(*value))
+    }
 }
 
 /// What is known about an HTTP request.
-#[derive(Clone, Copy, Default, Debug)]
+#[derive(Clone, Copy)]
 pub struct Request<'a> {
     /// The path, without its query.
     pub path: &'a str,
-    /// The headers, including `:method` and `:authority`.
-    pub headers: &'a [(&'a str, &'a str)],
+    /// Its headers.
+    pub headers: &'a dyn HeaderLookup,
     /// The client's address according to trusted proxies, if they gave one.
     pub client: Option<IpAddr>,
     /// The first SPIFFE ID in `x-forwarded-client-cert`.
     pub forwarded_id: Option<&'a str>,
     /// The claims of each verified token, by provider.
-    pub tokens: &'a [(&'a str, Json)],
+    pub tokens: &'a [(Str, Json)],
 }
 
-impl Request<'_> {
-    fn header(&self, name: &str) -> Option<&str> {
-        self.headers.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| *value)
+impl Default for Request<'_> {
+    fn default() -> Self {
+        Self { path: "", headers: &[("", ""); 0], client: None, forwarded_id: None, tokens: &[] }
     }
 }
 
+static VALID_HOST: LazyLock<Pattern> = LazyLock::new(|| Condition::VALID_HOST.into());
+
 impl Condition {
     /// A regular expression for the authorities that are [`Self::ValidHost`].
-    pub(crate) const VALID_HOST: &str =
-        r"(?:[A-Za-z0-9_-]+(?:\.[A-Za-z0-9_-]+)*\.?|\[[0-9A-Fa-f:.]+\])(?::[0-9]*)?";
+    pub const VALID_HOST: &str = r"(?:[A-Za-z0-9_-]+(?:\.[A-Za-z0-9_-]+)*\.?|\[[0-9A-Fa-f:.]+\])(?::[0-9]*)?";
 
     /// `None` if it cannot be evaluated, such as a condition on a request without one.
     pub fn holds(&self, address: Option<IpAddr>, request: Option<&Request<'_>>) -> Option<bool> {
-        let each = |all: &[Self]| all.iter().map(|c| c.holds(address, request)).collect::<Option<Vec<_>>>();
+        let count = |all: &[Self]| {
+            all.iter().map(|c| c.holds(address, request).map(usize::from)).sum::<Option<usize>>()
+        };
         let within =
             |network: &IpNet, ip: Option<IpAddr>| ip.is_some_and(|ip| network.contains(&ip.to_canonical()));
-        let authority = || Some(request?.header(":authority").unwrap_or_default());
+        let authority = || Some(request?.headers.header(":authority").unwrap_or_default());
         Some(match self {
             Self::Constant(value) => *value,
-            Self::All(all) => !each(all)?.contains(&false),
-            Self::Any(any) => each(any)?.contains(&true),
+            Self::All(all) => count(all)? == all.len(),
+            Self::Any(any) => count(any)? > 0,
             Self::Not(inner) => !inner.holds(address, request)?,
             Self::Address(network) => within(network, address),
             Self::ClientAddress(network) => within(network, request?.client.or(address)),
             Self::Path(text) => text.matches(request?.path)?,
             Self::Method(methods) => {
-                request?.header(":method").is_some_and(|m| methods.iter().any(|one| one == m))
+                request?.headers.header(":method").is_some_and(|m| methods.iter().any(|one| *one == *m))
             }
-            Self::Header { name, value, invert } => match (request?.header(name), value) {
+            Self::Header { name, value, invert } => match (request?.headers.header(name), value) {
                 (found, None) => found.is_some() != *invert,
                 (None, Some(_)) => false,
-                (Some(found), Some(text)) => text.matches(found)? != *invert,
+                (Some(found), Some(text)) => text.matches(&found)? != *invert,
             },
             Self::Host(pattern) => {
-                let host = authority()?.split(':').next().unwrap_or_default();
+                let authority = authority()?;
+                let host = authority.split(':').next().unwrap_or_default();
                 let text = match (pattern.strip_prefix('*'), pattern.strip_suffix('*')) {
                     (Some(suffix), _) => Text::Suffix(suffix.into(), true),
                     (_, Some(prefix)) => Text::Prefix(prefix.into(), true),
@@ -121,7 +137,7 @@ impl Condition {
                 };
                 text.matches(host)? || text.matches(host.strip_suffix('.').unwrap_or(host))?
             }
-            Self::ValidHost => Text::Regex(Self::VALID_HOST.into()).matches(authority()?)?,
+            Self::ValidHost => VALID_HOST.is_match(&authority()?),
             Self::Claim { provider, path, value, in_list } => {
                 let token =
                     request?.tokens.iter().find(|(name, _)| provider == name).map(|(_, claims)| claims);
@@ -146,17 +162,22 @@ impl Not for Condition {
 }
 
 impl Text {
-    fn matches(&self, found: &str) -> Option<bool> {
-        let (wanted, ignore_case, test): (_, _, fn(&str, &str) -> bool) = match self {
-            Self::Exact(text, ignore_case) => (text, ignore_case, |a, b| a == b),
-            Self::Prefix(text, ignore_case) => (text, ignore_case, |a, b| a.starts_with(b)),
-            Self::Suffix(text, ignore_case) => (text, ignore_case, |a, b| a.ends_with(b)),
-            Self::Contains(text, ignore_case) => (text, ignore_case, |a, b| a.contains(b)),
-            Self::Regex(regex) => return Some(Regex::anchored(regex).ok()?.is_match(found)),
+    /// `None` if its regular expression is invalid.
+    pub fn matches(&self, found: &str) -> Option<bool> {
+        let is = |wanted: &str, ignore_case: bool, part: Option<&str>| {
+            part.is_some_and(
+                |part| if ignore_case { part.eq_ignore_ascii_case(wanted) } else { part == wanted },
+            )
         };
-        Some(match ignore_case {
-            true => test(&found.to_ascii_lowercase(), &wanted.to_ascii_lowercase()),
-            false => test(found, wanted),
+        Some(match self {
+            Self::Exact(text, ignore_case) => is(text, *ignore_case, Some(found)),
+            Self::Prefix(text, ignore_case) => is(text, *ignore_case, found.get(..text.len())),
+            Self::Suffix(text, ignore_case) => {
+                is(text, *ignore_case, found.len().checked_sub(text.len()).and_then(|at| found.get(at..)))
+            }
+            Self::Contains(text, false) => found.contains(text.as_str()),
+            Self::Contains(text, true) => found.to_ascii_lowercase().contains(&text.to_ascii_lowercase()),
+            Self::Regex(pattern) => pattern.regex()?.is_match(found),
         })
     }
 }

@@ -125,11 +125,11 @@ proptest! {
             prop_assert_eq!(&serde_json::from_value::<Access>(json!(plan)).unwrap(), &plan);
             for ((id, forwarded), call) in ids.iter().flat_map(|id| calls.iter().map(move |call| (id, call))) {
                 let (address, client, path, method, header, host, role) = call;
-                let tokens = Vec::from_iter(role.iter().map(|role| ("okta", json!({ "iss": "issuer", "role": role }))));
-                let request = Request { path, headers: &[(":method", method), (":authority", host), *header], tokens: &tokens,
+                let tokens = Vec::from_iter(role.iter().map(|role| ("okta".into(), json!({ "iss": "issuer", "role": role }))));
+                let request = Request { path, headers: &[(":method", *method), (":authority", *host), *header], tokens: &tokens,
                     client: client.map(|ip| ip.parse().unwrap()), forwarded_id: forwarded.as_deref() };
                 let (caller, request) = (Caller { id: id.as_deref(), address: address.parse().ok() }, http.then_some(&request));
-                prop_assert_eq!(plan.allows(caller, request), envoy_allows(&rules, caller, request), "{:?} {:?} by {}", caller, request, rules);
+                prop_assert_eq!(plan.allows(caller, request), envoy_allows(&rules, caller, request), "{:?} {:?} {:?} by {}", caller, forwarded, http.then_some(call), rules);
             }
         }
     }

@@ -1,9 +1,10 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a failing test panics")]
 
 use super::*;
-use crate::plan::access::{Caller, Chain, Issuers, Request};
+use crate::plan::access::{Callers, Chain, Issuers, of_service};
 use connect_ca::SpiffeId;
 use proptest::{collection::vec, prelude::*};
+use proxy_plan::access::{Caller, Request};
 use regex::Regex;
 use std::{cell::RefCell, sync::Arc};
 use types::{
@@ -59,11 +60,15 @@ fn holds(rule: &Json, caller: Caller<'_>, request: Option<&Request<'_>>) -> bool
         "url_path" => is_match(&of["path"], request.unwrap().path),
         "header" => {
             let forwarded = request.unwrap().forwarded_id.map(|id| format!("By=gateway;Hash=0;URI={id}"));
-            let mut headers =
-                request.unwrap().headers.iter().copied().chain(forwarded.as_deref().map(|v| (XFCC, v)));
-            let (found, invert) = (headers.find(|(name, _)| of["name"] == *name), of["invert_match"] == true);
+            let (name, invert) = (of["name"].as_str().unwrap(), of["invert_match"] == true);
+            let found = request
+                .unwrap()
+                .headers
+                .header(name)
+                .map(String::from)
+                .or(forwarded.filter(|_| name == XFCC));
             match of.get("string_match") {
-                Some(matcher) => found.is_some_and(|(_, value)| is_match(matcher, value) != invert),
+                Some(matcher) => found.is_some_and(|value| is_match(matcher, &value) != invert),
                 None => found.is_some() != invert,
             }
         }
@@ -88,11 +93,12 @@ fn is_match(matcher: &Json, text: &str) -> bool {
     matcher["exact"] == text || matcher["prefix"].as_str().is_some_and(|prefix| text.starts_with(prefix))
 }
 
-const WRITER: Writer = Writer { sourced_metadata: false };
+const WRITER: Writer =
+    Writer { fetch_timeout: None, sourced_metadata: false, reads_metadata: false, embeds_access: false };
 
 fn plan(entries: &[Arc<ConfigEntry>], default: bool, chain: Chain<'_>) -> Access {
     let issuers = Issuers::from([("okta".into(), ("okta".into(), "issuer".into()))]);
-    Access::new(chain, &Tenancy::default(), default, &issuers, &entries::intentions::all(entries))
+    of_service(chain, &Tenancy::default(), default, &issuers, &entries::intentions::all(entries))
 }
 
 fn rules(entries: &[Arc<ConfigEntry>], default: bool, http: bool) -> Json {

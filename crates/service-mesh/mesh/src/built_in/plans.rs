@@ -1,0 +1,196 @@
+//! Adapts plans to the built-in proxy that executes them.
+
+use super::{INBOUND_KEYS, LOCAL_CLUSTER_KEY, is_set};
+use crate::{
+    access_log,
+    extensions::{Extensions, Side},
+    function,
+    kind::Kind,
+    settings::Settings,
+};
+use proxy_plan::{
+    Action, Certificate, Chain, Cluster, Destination, Direction, Discovery, Filter, Handler, Http, Listener,
+    LogFormat, OPERATORS, Ppm, RouteTable, Routes, TlsParams, Tracing,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use types::{
+    Str,
+    record::{NodeService, ServiceKind},
+};
+
+/// Keys of a proxy's `Config` that do not control access.
+const IGNORED_KEYS: [&str; 10] = [
+    "envoy_listener_tracing_json",
+    "envoy_tracing_json",
+    "envoy_stats_sinks_json",
+    "envoy_extra_stats_sinks_json",
+    "envoy_stats_config_json",
+    "envoy_statsd_url",
+    "envoy_dogstatsd_url",
+    "envoy_telemetry_collector_bind_socket_dir",
+    "envoy_extra_static_clusters_json",
+    "envoy_extra_static_listeners_json",
+];
+/// Keys that act through a bootstrap configuration.
+const BOOTSTRAP_KEYS: [&str; 2] = ["envoy_prometheus_bind_addr", "envoy_stats_bind_addr"];
+const TLS_SETTINGS: &str = "the choice of TLS versions and cipher suites";
+const SDS: &str = "a certificate from SDS";
+
+/// What is added to, and closed in, the plans of one proxy.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub(crate) struct Plans {
+    is_gateway: bool,
+    /// The escape hatch that closes the public listener.
+    inbound: Option<&'static str>,
+    has_custom_application: bool,
+    pub(crate) tracing: Option<Tracing>,
+    /// The setting that closes each cluster.
+    closed: BTreeMap<Str, Str>,
+    /// The settings and operators without effect.
+    pub(crate) ignored: BTreeSet<Str>,
+}
+
+impl Plans {
+    pub(crate) fn new(service: &NodeService, settings: &Settings, has_bootstrap: bool) -> Self {
+        let is_gateway = service.kind != ServiceKind::ConnectProxy;
+        let keys = IGNORED_KEYS.into_iter().chain(BOOTSTRAP_KEYS.into_iter().filter(|_| !has_bootstrap));
+        let mut out = Self {
+            is_gateway,
+            inbound: INBOUND_KEYS.into_iter().find(|key| !is_gateway && is_set(settings, key)),
+            has_custom_application: is_set(settings, LOCAL_CLUSTER_KEY),
+            ignored: keys.filter(|key| is_set(settings, key)).map(Str::new).collect(),
+            ..Self::default()
+        };
+        if let Some(log) =
+            access_log::of_traffic(service.proxy.as_ref().and_then(|p| p.access_logs.as_deref()))
+        {
+            let (LogFormat::Text(format) | LogFormat::Json(format)) = &log.format;
+            out.note_operators(format);
+        }
+        out
+    }
+
+    /// Whether an escape hatch closes the public listener.
+    pub(crate) fn closes_inbound(&self) -> bool {
+        self.inbound.is_some()
+    }
+
+    fn note_operators(&mut self, format: &str) {
+        let unknown = envoy::format::operators(format)
+            .filter(|name| !OPERATORS.split_whitespace().any(|known| known == *name));
+        self.ignored.extend(unknown.map(|name| Str::from(format!("%{name}%"))));
+    }
+
+    /// Notes the header operators that the proxy does not expand.
+    pub(crate) fn check_routes(&mut self, table: &RouteTable) {
+        let mut all = Vec::new();
+        for host in &table.hosts {
+            all.push(&host.headers);
+            for route in &host.routes {
+                all.push(&route.headers);
+                if let Action::Forward(forward) = &route.action
+                    && let Destination::Weighted(shares) = &forward.to
+                {
+                    all.extend(shares.iter().map(|share| &share.headers));
+                }
+            }
+        }
+        for header in
+            all.into_iter().flat_map(|headers| headers.request.add.iter().chain(&headers.response.add))
+        {
+            self.note_operators(&header.value);
+        }
+    }
+
+    /// The setting that keeps the proxy from calling a cluster, if there is one.
+    pub(crate) fn unsupported_in(&self, cluster: &Cluster, extensions: &Extensions) -> Option<Str> {
+        let tls = cluster.tls.as_deref();
+        let is_application = Side::of(Kind::Cluster, &cluster.name) == Some(Side::Inbound);
+        // Exposed paths also lead to the application.
+        (self.has_custom_application && is_application)
+            .then_some(LOCAL_CLUSTER_KEY)
+            .or_else(|| matches!(cluster.discovery, Discovery::Lambda(_)).then_some(function::NAME))
+            .or_else(|| tls.and_then(|tls| unsupported_tls(tls.params.as_ref(), tls.certificate.as_slice())))
+            .or_else(|| extensions.patching(&cluster.name))
+            .map(Str::new)
+    }
+
+    /// Makes the TCP chains that lead to a cluster close their connections.
+    pub(crate) fn close_cluster(&mut self, name: &str, setting: &str) {
+        self.closed.insert(name.into(), setting.into());
+    }
+
+    /// Whether a cluster was closed. Its endpoints are not sent.
+    pub(crate) fn is_closed(&self, cluster: &str) -> bool {
+        self.closed.contains_key(cluster)
+    }
+
+    /// Completes a listener, and closes the chains that need Envoy. Returns it, unless nothing is left open, and the settings that
+    /// closed something. A closed chain keeps its match, so that its connections do not fall to a wider chain.
+    pub(crate) fn adapt(
+        &mut self,
+        mut listener: Listener,
+        extensions: &Extensions,
+    ) -> (Option<Listener>, BTreeSet<Str>) {
+        let (name, mut settings) = (&listener.name, BTreeSet::new());
+        for chain in listener.chains.iter_mut().chain(listener.default_chain.as_deref_mut()) {
+            if let Some(setting) = self.closing(name, chain, extensions) {
+                settings.insert(Str::new(setting));
+                *chain = Chain { matches: std::mem::take(&mut chain.matches), ..Chain::default() };
+            } else if let Handler::Http(http) = &mut chain.handler {
+                self.complete(name, http, extensions);
+            }
+        }
+        // Without its port, the proxy also fails its health check. A transparent proxy's outbound listener has no such check.
+        let is_useful = settings.is_empty()
+            || listener.all_chains().any(|chain| chain.handler != Handler::Close)
+            || listener.original_destination && listener.direction == Some(Direction::Outbound);
+        (is_useful.then_some(listener), settings)
+    }
+
+    /// The setting that closes a chain.
+    fn closing<'a>(&'a self, listener: &str, chain: &Chain, extensions: &'a Extensions) -> Option<&'a str> {
+        let (target, own) = match &chain.handler {
+            Handler::Close => return None,
+            Handler::Tcp(tcp) => {
+                let cluster = tcp.cluster.as_deref().unwrap_or_default();
+                ((Kind::Cluster, cluster), self.closed.get(cluster).map(Str::as_str))
+            }
+            Handler::Http(http) => {
+                let routes = match &http.routes {
+                    Routes::Inline(table) => &table.name,
+                    Routes::Named(name) => name,
+                };
+                let calls_function =
+                    http.filters.iter().any(|filter| matches!(filter, Filter::Lambda { .. }));
+                ((Kind::Route, routes.as_str()), calls_function.then_some(function::NAME))
+            }
+        };
+        let inbound = self.inbound.filter(|_| Side::of(Kind::Listener, listener) == Some(Side::Inbound));
+        inbound.or_else(|| extensions.needing_envoy(listener, target, self.is_gateway)).or(own).or_else(
+            || chain.tls.as_ref().and_then(|tls| unsupported_tls(Some(&tls.params), &tls.certificates)),
+        )
+    }
+
+    /// Adds what Envoy gets from its extensions and its tracing settings.
+    fn complete(&mut self, listener: &str, http: &mut Http, extensions: &Extensions) {
+        http.filters.extend(extensions.faults(listener).map(Filter::Fault));
+        http.tracing = self.tracing.clone().map(|mut tracing| {
+            // Health checks and scrapes are not sampled.
+            if listener.starts_with("exposed_path_") {
+                tracing.sampling = Ppm(0);
+            }
+            Box::new(tracing)
+        });
+        if let Routes::Inline(table) = &http.routes {
+            self.check_routes(table);
+        }
+    }
+}
+
+fn unsupported_tls(params: Option<&TlsParams>, certificates: &[Certificate]) -> Option<&'static str> {
+    let has_sds = certificates.iter().any(|certificate| matches!(certificate, Certificate::Sds(..)));
+    has_sds
+        .then_some(SDS)
+        .or_else(|| params.is_some_and(|params| !params.is_built_in()).then_some(TLS_SETTINGS))
+}

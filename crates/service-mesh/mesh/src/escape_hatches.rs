@@ -1,0 +1,86 @@
+//! Clusters and upstream listeners that users write as Envoy's JSON.
+
+use crate::{
+    built_in::{CLUSTER_KEY, is_set},
+    endpoints::{self, Endpoint, Resolve},
+    kind::Kind,
+    resources::{Resources, Style},
+    settings::Settings,
+    write,
+};
+use entries::proxy::EscapeHatch;
+use proxy_plan::{Cluster, Discovery};
+use serde_json::Value as Json;
+use types::Str;
+
+/// Adds the cluster of `envoy_cluster_json`; false if that is not set. It gets the name and the TLS of `plan`, and the endpoints that
+/// are `found` unless it has a discovery type of its own.
+pub(crate) fn add_cluster(
+    out: &mut Resources,
+    settings: &Settings,
+    plan: &Cluster,
+    found: impl FnOnce() -> Option<Vec<Endpoint>>,
+) -> bool {
+    let name = &plan.name;
+    if out.is_planned() {
+        let is_custom = is_set(settings, CLUSTER_KEY);
+        if is_custom {
+            out.close_cluster(name, CLUSTER_KEY);
+        }
+        return is_custom;
+    }
+    match EscapeHatch::CLUSTER.read(settings) {
+        Ok(None) => return false,
+        Ok(Some(custom)) => add_discovered(out, custom, plan.clone(), found()),
+        Err(text) => out.refused.push((Kind::Cluster, name.clone(), text)),
+    }
+    true
+}
+
+fn add_discovered(out: &mut Resources, mut custom: Json, mut plan: Cluster, found: Option<Vec<Endpoint>>) {
+    let name = plan.name.clone();
+    custom["name"] = name.as_str().into();
+    custom["transport_socket"] = plan.tls.as_deref().map(write::tls::client).into();
+    if custom.get("cluster_type").is_some() || custom.get("type").is_some_and(|kind| kind != "EDS") {
+        return out.add(Kind::Cluster, name, &custom);
+    }
+    let endpoints = endpoints::discover(&mut plan, found, Resolve::ALL);
+    out.writer().discovery(&mut custom, &plan, Style::Plain);
+    let children =
+        Vec::from_iter((plan.discovery == Discovery::Catalog).then(|| (Kind::Endpoints, name.clone())));
+    out.add_with(Kind::Cluster, name, &custom, children);
+    endpoints.into_iter().for_each(|endpoints| out.add_endpoints(endpoints));
+}
+
+/// Adds the cluster of `envoy_local_cluster_json`; false if that is not set, or the proxy executes plans.
+pub(crate) fn add_application(out: &mut Resources, name: &str, settings: &Settings) -> bool {
+    if out.is_planned() {
+        return false;
+    }
+    match EscapeHatch::LOCAL_CLUSTER.read(settings) {
+        Ok(None) => return false,
+        Ok(Some(mut custom)) => {
+            // A custom listener may use the cluster's own name; generated listeners use the usual one.
+            if let Some(own) = custom["name"].as_str().filter(|own| *own != name) {
+                out.add(Kind::Cluster, own, &custom);
+            }
+            custom["name"] = name.into();
+            out.add(Kind::Cluster, name, &custom);
+        }
+        Err(text) => out.refused.push((Kind::Cluster, Str::new(name), text)),
+    }
+    true
+}
+
+/// Adds the listener of `envoy_listener_json`; false if that is not set. A built-in proxy has closed such an upstream before.
+pub(crate) fn add_listener(out: &mut Resources, name: &str, settings: &Settings) -> bool {
+    match EscapeHatch::LISTENER.read(settings) {
+        Ok(None) => return false,
+        Ok(Some(mut custom)) => {
+            custom["name"] = name.into();
+            out.add(Kind::Listener, name, &custom);
+        }
+        Err(text) => out.refused.push((Kind::Listener, Str::new(name), text)),
+    }
+    true
+}

@@ -1,0 +1,87 @@
+//! What extensions mean for a built-in proxy, which can run none but `praetor/fault`.
+
+use super::{Change, Extension, Extensions, OTEL_LOG, Patch, Side, upstream};
+use crate::kind::Kind;
+use entries::proxy::route_policy::FAULT_EXTENSION;
+use proxy_plan::Fault;
+
+impl Extension {
+    /// Whether it is known not to control access.
+    fn is_optional(&self) -> bool {
+        [OTEL_LOG, FAULT_EXTENSION].contains(&self.name.as_str())
+    }
+}
+
+impl Patch {
+    fn names(&self, upstreams: &[&str]) -> bool {
+        let named = |service: &String| upstreams.iter().any(|name| service.eq_ignore_ascii_case(name));
+        self.services.is_empty() || self.services.iter().any(named)
+    }
+}
+
+impl Extensions {
+    /// The first extension that may control access through a filter chain of `listener`. `target` is the cluster or route table that
+    /// the chain leads to. A gateway's listeners are both inbound and outbound, so `either_side` is set for them.
+    pub(crate) fn needing_envoy(
+        &self,
+        listener: &str,
+        target: (Kind, &str),
+        either_side: bool,
+    ) -> Option<&str> {
+        let side = Side::of(Kind::Listener, listener);
+        let is_on = |own: Side| either_side || side == Some(own);
+        let names = [
+            upstream(Kind::Listener, listener),
+            upstream(target.0, target.1),
+            upstream(Kind::Cluster, target.1),
+        ];
+        let patches =
+            |patch: &Patch| patch.side.map_or(either_side || side.is_some(), is_on) && patch.names(&names);
+        let concerned = |extension: &&Extension| match &extension.does {
+            Ok(Change::Filter(filter)) => is_on(filter.side),
+            Ok(Change::Override(all)) => all.iter().any(patches),
+            Ok(Change::Fault(..) | Change::Log { .. } | Change::Nothing) => false,
+            Err(_) => is_on(extension.side),
+        };
+        self.list.iter().filter(|e| !e.is_optional()).find(concerned).map(|e| e.name.as_str())
+    }
+
+    /// The first extension that changes a cluster or its endpoints.
+    pub(crate) fn patching(&self, cluster: &str) -> Option<&str> {
+        let side = Side::of(Kind::Cluster, cluster)?;
+        let patches = |patch: &Patch| {
+            matches!(patch.kind, Kind::Cluster | Kind::Endpoints)
+                && patch.side.is_none_or(|own| own == side)
+                && patch.names(&[upstream(Kind::Cluster, cluster)])
+        };
+        let found = self
+            .list
+            .iter()
+            .find(|e| matches!(&e.does, Ok(Change::Override(all)) if all.iter().any(patches)));
+        found.map(|e| e.name.as_str())
+    }
+
+    /// Whether any may control access.
+    pub(crate) fn may_control_access(&self) -> bool {
+        self.list.iter().any(|e| !e.is_optional() && e.does != Ok(Change::Nothing))
+    }
+
+    /// Those that do not control access, without the valid faults if the proxy `injects_faults`.
+    pub(crate) fn ignored(&self, injects_faults: bool) -> impl Iterator<Item = &str> {
+        let is_ignored = move |e: &&Extension| match e.does {
+            Ok(Change::Nothing) => false,
+            Ok(Change::Fault(..)) => !injects_faults,
+            _ => e.is_optional(),
+        };
+        self.list.iter().filter(is_ignored).map(|e| e.name.as_str())
+    }
+
+    /// The faults for every request of a listener.
+    pub(crate) fn faults(&self, listener: &str) -> impl Iterator<Item = Fault> {
+        let wanted = Side::of(Kind::Listener, listener);
+        self.list.iter().filter_map(move |e| match e.does {
+            Ok(Change::Fault(side, fault)) if wanted == Some(side) => Some(fault),
+            _ => None,
+        })
+    }
+}

@@ -1,0 +1,69 @@
+//! The tracing of Envoy's HTTP listeners, custom ones included: the escape hatches, or else the plan.
+
+use crate::{
+    input::Proxy,
+    kind::Kind,
+    resources::Resources,
+    settings::Settings,
+    write::{
+        json::managers,
+        tracing::{self, no_sampling},
+    },
+};
+use entries::proxy::{EscapeHatch, bootstrap::tracer};
+use serde_json::Value as Json;
+
+/// What applies to all HTTP listeners of a proxy.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub(crate) struct TracingHatches {
+    /// `envoy_listener_tracing_json`
+    settings: Option<Json>,
+    /// The provider of the plan, or that of `envoy_tracing_json`. The proxy reports the latter, because its collector is a cluster of
+    /// the bootstrap: one that was configured after the proxy started would be rejected.
+    provider: Option<Json>,
+}
+
+/// Whether a log format or a setting may refer to metadata, in any of Envoy's spellings.
+pub(crate) fn mentions_metadata(text: &str) -> bool {
+    text.to_ascii_lowercase().contains("metadata")
+}
+
+impl TracingHatches {
+    /// Whether a custom tag may come from metadata.
+    pub(crate) fn reads_metadata(&self) -> bool {
+        self.settings.as_ref().is_some_and(|settings| mentions_metadata(&settings.to_string()))
+    }
+
+    /// Reads both; one that is invalid is reported and left out.
+    pub(crate) fn new(
+        out: &mut Resources,
+        settings: &Settings,
+        proxy: &Proxy,
+        plan: Option<&proxy_plan::Tracing>,
+    ) -> Self {
+        let provider = serde_json::from_str(&proxy.tracer).ok().map(|value| tracer(&value));
+        let [settings, provider] = [EscapeHatch::TRACING.read(settings), provider.transpose()]
+            .map(|read| read.map_err(|why| out.report(Kind::Listener, "tracing", why)).ok().flatten());
+        Self {
+            settings: settings.or_else(|| plan.map(tracing::settings)),
+            provider: plan.map(tracing::provider).or(provider),
+        }
+    }
+
+    /// The listener with tracing; `None` when none is configured.
+    pub(crate) fn apply(&self, name: &str, listener: &Json) -> Option<Json> {
+        self.settings.as_ref().or(self.provider.as_ref())?;
+        // Health checks and scrapes are not sampled.
+        let settings = self.settings.as_ref().filter(|_| !name.starts_with("exposed_path_"));
+        let mut out = listener.clone();
+        for tracing in managers(&mut out).filter_map(|manager| manager.get_mut("tracing")) {
+            if let Some(settings) = settings.filter(|_| *tracing == no_sampling()) {
+                *tracing = settings.clone();
+            }
+            if let (Some(provider), Json::Object(fields)) = (&self.provider, tracing) {
+                fields.entry("provider").or_insert_with(|| provider.clone());
+            }
+        }
+        Some(out)
+    }
+}

@@ -1,0 +1,32 @@
+//! Translates plans into the JSON form of Envoy's messages. Nothing here decides what a proxy does.
+
+pub(crate) mod access_log;
+pub(crate) mod cluster;
+pub(crate) mod http;
+pub(crate) mod json;
+pub(crate) mod jwt;
+pub(crate) mod listener;
+mod matcher;
+pub(crate) mod rbac;
+pub(crate) mod routes;
+pub(crate) mod tls;
+pub(crate) mod tracing;
+
+use crate::input::Version;
+use std::time::Duration;
+
+/// The Envoy release in which RBAC's `sourced_metadata` replaced `metadata`.
+pub(crate) const SOURCED_METADATA_SINCE: Version = (1, 33, 0);
+
+/// What the messages for one proxy depend on besides its plans.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub(crate) struct Writer {
+    /// How long Envoy waits for routes and endpoints. `None` is its default, and zero is no limit.
+    pub(crate) fetch_timeout: Option<Duration>,
+    /// Whether it has [`SOURCED_METADATA_SINCE`].
+    pub(crate) sourced_metadata: bool,
+    /// Whether an extension, a log or a trace may read the caller's identity from dynamic metadata.
+    pub(crate) reads_metadata: bool,
+    /// Whether filter chains carry their access plan as metadata, for the TCP-only built-in proxy.
+    pub(crate) embeds_access: bool,
+}

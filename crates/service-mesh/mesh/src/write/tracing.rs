@@ -1,0 +1,32 @@
+//! The tracing settings of HTTP connection managers.
+
+use super::json::{percent, typed};
+use proxy_plan::{Collector, Tracing};
+use serde_json::{Value as Json, json};
+
+/// Traces only the requests that ask for it.
+pub(crate) fn no_sampling() -> Json {
+    json!({ "random_sampling": {} })
+}
+
+/// The sampling and the tags.
+pub(crate) fn settings(plan: &Tracing) -> Json {
+    let tags: Json =
+        plan.tags.iter().map(|(tag, value)| json!({ "tag": tag, "literal": { "value": value } })).collect();
+    json!({ "random_sampling": percent(plan.sampling), "custom_tags": tags })
+}
+
+/// The OpenTelemetry tracer. It accepts a cluster from xDS, so proxies need no restart.
+pub(crate) fn provider(plan: &Tracing) -> Json {
+    let mut config = match &plan.collector {
+        Collector::Http(url) => {
+            json!({ "http_service": { "http_uri": { "uri": url, "cluster": plan.cluster, "timeout": "5s" } } })
+        }
+        Collector::Grpc(authority) => {
+            json!({ "grpc_service": { "envoy_grpc": { "cluster_name": plan.cluster, "authority": authority } } })
+        }
+    };
+    config["service_name"] = plan.service.as_str().into();
+    let config = typed("envoy.config.trace.v3.OpenTelemetryConfig", config);
+    json!({ "name": "envoy.tracers.opentelemetry", "typed_config": config })
+}

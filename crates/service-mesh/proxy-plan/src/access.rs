@@ -1,0 +1,207 @@
+//! Which callers and requests a service accepts.
+//!
+//! Proxies of earlier releases read an [`Access`] from the metadata of a filter chain, so its JSON form is frozen.
+
+mod condition;
+
+pub use condition::{Condition, HeaderLookup, Request, Text};
+
+use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
+use types::Str;
+
+/// The key of the plan in the `filter_metadata` of a filter chain for the built-in proxy.
+pub const METADATA_KEY: &str = "praetor.access";
+
+/// The access policy of one filter chain.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Access {
+    /// Whether to allow what no rule or permission matches.
+    pub default: bool,
+    /// The first whose source matches decides.
+    pub rules: Vec<Rule>,
+}
+
+/// One intention.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Rule {
+    /// The callers that it applies to.
+    pub source: Source,
+    /// What they may do.
+    pub decision: Decision,
+}
+
+/// A set of callers.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub enum Source {
+    /// Those that present a certificate of these services.
+    Services(Services),
+    /// These services of a peer, as reported by a mesh gateway.
+    Forwarded(Gateways, Services),
+    /// A mesh gateway that calls for none of these services.
+    Unidentified(Gateways, Vec<Services>),
+    /// Those without a certificate.
+    Plaintext,
+}
+
+/// Services in any datacenter. Names ignore ASCII case.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Services {
+    /// Empty for the local cluster.
+    pub peer: Str,
+    /// The trust domain of that cluster.
+    pub trust_domain: Str,
+    /// The partition in that cluster.
+    pub partition: Str,
+    /// A namespace, or `*`.
+    pub namespace: Str,
+    /// A service, or `*`.
+    pub name: Str,
+}
+
+/// The mesh gateways of a local partition.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Gateways {
+    /// The local trust domain.
+    pub trust_domain: Str,
+    /// The partition.
+    pub partition: Str,
+}
+
+/// What a source may do.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub enum Decision {
+    /// Everything if true, otherwise nothing.
+    Always(bool),
+    /// It depends on the connection or request.
+    Conditional {
+        /// The name of the entry and the JWT that it requires of every request.
+        token: Option<(Str, Condition)>,
+        /// The first that matches decides. Without any, the token suffices.
+        permissions: Vec<Permission>,
+    },
+}
+
+/// One step of a conditional decision.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Permission {
+    /// What it matches.
+    pub when: Condition,
+    /// Whether that is allowed.
+    pub allow: bool,
+}
+
+/// The other end of a connection.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Caller<'a> {
+    /// The SPIFFE ID of its verified certificate.
+    pub id: Option<&'a str>,
+    /// Its address; `None` on a Unix socket.
+    pub address: Option<IpAddr>,
+}
+
+impl Access {
+    /// Whether a request is allowed, or a connection if there is none. A connection is denied by a rule that needs a request.
+    pub fn allows(&self, caller: Caller<'_>, request: Option<&Request<'_>>) -> bool {
+        let forwarded = request.and_then(|request| request.forwarded_id).map(Id::parse);
+        let id = caller.id.map(Id::parse);
+        let rule = self.rules.iter().find(|rule| rule.source.includes(id.as_ref(), forwarded.as_ref()));
+        let (token, permissions) = match rule.map(|rule| &rule.decision) {
+            None => return self.default,
+            Some(Decision::Always(allow)) => return *allow,
+            Some(Decision::Conditional { token, permissions }) => (token, permissions),
+        };
+        if token.as_ref().is_some_and(|(_, token)| token.holds(caller.address, request) != Some(true)) {
+            return false;
+        }
+        for permission in permissions {
+            match permission.when.holds(caller.address, request) {
+                Some(false) => {}
+                matched => return matched.is_some() && permission.allow,
+            }
+        }
+        self.default || permissions.is_empty()
+    }
+}
+
+impl Source {
+    fn includes(&self, id: Option<&Id<'_>>, forwarded: Option<&Id<'_>>) -> bool {
+        let Some(id) = id else { return matches!(self, Self::Plaintext) };
+        let is_for = |services: &Services| forwarded.is_some_and(|id| services.include(id));
+        match self {
+            Self::Services(services) => services.include(id),
+            Self::Forwarded(gateways, services) => gateways.include(id) && is_for(services),
+            Self::Unidentified(gateways, known) => gateways.include(id) && !known.iter().any(is_for),
+            Self::Plaintext => false,
+        }
+    }
+}
+
+impl Services {
+    fn include(&self, id: &Id<'_>) -> bool {
+        // A peer's CA must not pass on the separators of `x-forwarded-client-cert`.
+        let is = |name: &str, found: &str| match name {
+            "*" => !found.is_empty() && (self.peer.is_empty() || !found.contains([';', ','])),
+            name => is_component(name, found),
+        };
+        matches!(id.path(), ["ns", namespace, "dc", datacenter, "svc", name]
+            if is(&self.name, name) && is(&self.namespace, namespace) && is("*", datacenter))
+            && id.is_in(&self.trust_domain, &self.partition)
+    }
+}
+
+impl Gateways {
+    fn include(&self, id: &Id<'_>) -> bool {
+        matches!(id.path(), ["gateway", "mesh", "dc", dc] if !dc.is_empty())
+            && id.is_in(&self.trust_domain, &self.partition)
+    }
+}
+
+fn is_component(name: &str, found: &str) -> bool {
+    match name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.')) {
+        true => name.eq_ignore_ascii_case(found),
+        false => connect_ca::encode_component(name).eq_ignore_ascii_case(found),
+    }
+}
+
+/// The components of a SPIFFE ID. One that is longer than any identity is cut, and stays too long to match.
+struct Id<'a> {
+    parts: [&'a str; 10],
+    len: usize,
+}
+
+impl<'a> Id<'a> {
+    fn parse(id: &'a str) -> Self {
+        let mut out = Self { parts: [""; 10], len: 0 };
+        for (slot, part) in
+            out.parts.iter_mut().zip(id.strip_prefix("spiffe://").unwrap_or_default().split('/'))
+        {
+            *slot = part;
+            out.len += 1;
+        }
+        out
+    }
+
+    /// What follows the trust domain and the partition.
+    fn path(&self) -> &[&'a str] {
+        match &self.parts[..self.len] {
+            [_, "ap", _, rest @ ..] | [_, rest @ ..] => rest,
+            [] => &[],
+        }
+    }
+
+    fn is_in(&self, trust_domain: &str, partition: &str) -> bool {
+        self.parts[0] == trust_domain
+            && match self.parts[1] {
+                "ap" => partition != "default" && is_component(partition, self.parts[2]),
+                _ => partition == "default",
+            }
+    }
+}

@@ -1,0 +1,84 @@
+//! Typed plans of a proxy's listeners, routes, clusters and access rules.
+//!
+//! `mesh` decides them. It writes Envoy's resources from them, or sends them as JSON to the built-in proxy, which executes them.
+//!
+//! Every type refuses unknown fields and variants, so that a plan of a later release never allows more than it says. A later field must
+//! therefore be omitted while it is unset. An unset `Option` stands for its value in [`defaults`], which is part of the [`FORMAT`].
+
+/// Declares plan types.
+macro_rules! plans {
+    ($($item:item)*) => {$(
+        #[derive(Clone, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
+        #[serde(deny_unknown_fields)]
+        $item
+    )*};
+}
+
+/// Declares plan structs whose fields may be omitted.
+macro_rules! sparse_plans {
+    ($($item:item)*) => {
+        plans! {$(#[derive(Default)] #[serde(default)] $item)*}
+    };
+}
+
+pub mod access;
+mod cluster;
+pub mod defaults;
+mod http;
+mod jwt;
+mod listener;
+mod observe;
+mod pattern;
+mod route;
+mod tls;
+
+pub use self::{cluster::*, http::*, jwt::*, listener::*, observe::*, pattern::Pattern, route::*, tls::*};
+pub use types::Str;
+
+/// The messages of the incremental xDS protocol.
+#[allow(missing_docs, unused_qualifications, clippy::all, clippy::use_self, reason = "generated code")]
+pub mod xds {
+    include!("../proto/generated/envoy.service.discovery.v3.rs");
+}
+
+/// The version of these types. A proxy states it, and the agent closes whatever that version cannot express.
+pub const FORMAT: u32 = 1;
+/// The key of [`FORMAT`], as a decimal string, in the metadata of an xDS node.
+pub const FORMAT_KEY: &str = "plan_format";
+/// The xDS type of all plans. It is one type, so that one response changes a listener, its routes and their clusters together.
+pub const TYPE_URL: &str = "type.googleapis.com/praetor.plan.Resource";
+
+plans! {
+    /// A plan that is sent and replaced as a whole.
+    #[allow(missing_docs, reason = "each variant holds its type")]
+    pub enum Resource {
+        Secret(Secret),
+        Cluster(Box<Cluster>),
+        Endpoints(Endpoints),
+        Listener(Box<Listener>),
+        Routes(Box<RouteTable>),
+    }
+}
+
+impl Resource {
+    /// Its name on the wire, as in `cluster/local_app`. The kinds are those that `connect status` shows.
+    pub fn key(&self) -> String {
+        let (kind, name) = match self {
+            Self::Secret(secret) => ("secret", &secret.name),
+            Self::Cluster(cluster) => ("cluster", &cluster.name),
+            Self::Endpoints(endpoints) => ("endpoints", &endpoints.cluster),
+            Self::Listener(listener) => ("listener", &listener.name),
+            Self::Routes(routes) => ("route", &routes.name),
+        };
+        format!("{kind}/{name}")
+    }
+}
+
+/// Changes that take effect together.
+#[derive(Default, Debug)]
+pub struct Update {
+    /// New and changed resources.
+    pub changed: Vec<Resource>,
+    /// The [keys](Resource::key) of removed ones.
+    pub removed: Vec<String>,
+}

@@ -1,0 +1,183 @@
+//! TLS settings and secrets.
+
+use crate::Pattern;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use types::Str;
+
+/// Where a key, a certificate or a key set is read from.
+#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Source {
+    /// The text itself.
+    Inline(Str),
+    /// The text in base64.
+    Base64(Str),
+    /// A file on the proxy's host.
+    File(Str),
+    /// A variable of the proxy's environment.
+    Environment(Str),
+}
+
+impl fmt::Debug for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Inline(_) | Self::Base64(_) => f.write_str("inline"),
+            Self::File(path) => write!(f, "file {path}"),
+            Self::Environment(name) => write!(f, "variable {name}"),
+        }
+    }
+}
+
+plans! {
+    /// Key material that changes without a change to the listeners and clusters that name it.
+    pub struct Secret {
+        /// Unique among the proxy's secrets.
+        pub name: Str,
+        /// What it holds.
+        pub value: SecretValue,
+    }
+
+    /// The content of a secret.
+    pub enum SecretValue {
+        /// A certificate with its key.
+        Certificate(KeyPair),
+        /// Trusted certificates, as PEM.
+        Roots(Str),
+    }
+
+    /// A certificate chain and its private key, as PEM.
+    #[derive(Hash)]
+    #[allow(missing_docs, reason = "self-explanatory")]
+    pub struct KeyPair {
+        pub chain: Source,
+        pub key: Source,
+    }
+
+    /// A certificate that the proxy presents.
+    pub enum Certificate {
+        /// The name of a secret.
+        Secret(Str),
+        /// Given in place.
+        Pair(KeyPair),
+        /// The cluster of an SDS server, and the name of a resource there. Only Envoy can fetch it.
+        Sds(Str, Str),
+    }
+
+    /// A bound on the TLS version.
+    #[derive(Copy, PartialOrd, Ord)]
+    #[allow(missing_docs, reason = "self-explanatory")]
+    pub enum TlsVersion {
+        /// No bound.
+        Auto,
+        V1_0,
+        V1_1,
+        V1_2,
+        V1_3,
+    }
+
+    /// Which clients a listener accepts. The first two have an identity for access rules.
+    #[derive(Default)]
+    pub enum ClientAuth {
+        /// Those with a certificate of the roots in this secret.
+        Mesh(Str),
+        /// The same, if its URI also matches.
+        Peer(Str, Pattern),
+        /// Those with a certificate of a CA outside the mesh.
+        Ca {
+            /// The trusted certificates, as PEM.
+            roots: Str,
+            /// Also those without a certificate.
+            optional: bool,
+            /// Also those with an untrusted one.
+            accept_untrusted: bool,
+        },
+        /// All. None is asked for a certificate.
+        #[default]
+        Anonymous,
+    }
+
+    /// Which servers a cluster accepts.
+    pub enum Trust {
+        /// Those with a certificate of the roots in this secret, and one of these SPIFFE IDs.
+        Mesh(Str, Vec<Str>),
+        /// Those with a certificate of these roots, and one of these names if there are any.
+        External(Source, Vec<AltName>),
+    }
+
+    /// A subject alternative name.
+    #[allow(missing_docs, reason = "the kinds of RFC 5280")]
+    pub enum AltName {
+        Uri(Str),
+        Dns(Str),
+        Email(Str),
+        Ip(Str),
+    }
+
+    /// TLS towards an upstream.
+    pub struct ClientTls {
+        /// `None` permits what the proxy does by default.
+        pub params: Option<TlsParams>,
+        /// The protocols to offer.
+        pub alpn: Vec<Str>,
+        /// Empty for none.
+        pub sni: Str,
+        /// The client certificate.
+        pub certificate: Option<Certificate>,
+        /// The servers that are accepted.
+        pub trust: Trust,
+    }
+}
+
+sparse_plans! {
+    /// What may be negotiated.
+    pub struct TlsParams {
+        /// The lowest version.
+        pub min_version: Option<TlsVersion>,
+        /// The highest version.
+        pub max_version: Option<TlsVersion>,
+        /// The suites of TLS 1.2, by OpenSSL's names. Empty for all.
+        pub cipher_suites: Vec<Str>,
+    }
+
+    /// TLS towards clients.
+    pub struct ServerTls {
+        /// What may be negotiated.
+        pub params: TlsParams,
+        /// The protocols to offer, best first.
+        pub alpn: Vec<Str>,
+        /// The SNI chooses among several, and the first is the default.
+        pub certificates: Vec<Certificate>,
+        /// The clients that are accepted.
+        pub clients: ClientAuth,
+    }
+}
+
+/// The suites of TLS 1.2 that the built-in proxy has, best first. TLS 1.2 cannot replace a key, so a connection with AES-GCM ends after
+/// 2^24 records; ChaCha20 has no such limit.
+pub const TLS12_SUITES: [&str; 6] = [
+    "ECDHE-ECDSA-CHACHA20-POLY1305",
+    "ECDHE-RSA-CHACHA20-POLY1305",
+    "ECDHE-ECDSA-AES128-GCM-SHA256",
+    "ECDHE-RSA-AES128-GCM-SHA256",
+    "ECDHE-ECDSA-AES256-GCM-SHA384",
+    "ECDHE-RSA-AES256-GCM-SHA384",
+];
+
+impl TlsParams {
+    /// Whether a version is within the bounds.
+    pub fn permits(&self, version: TlsVersion) -> bool {
+        self.min_version.is_none_or(|min| min <= version)
+            && self.max_version.is_none_or(|max| max == TlsVersion::Auto || version <= max)
+    }
+
+    /// Whether TLS 1.2 may be used with this suite.
+    pub fn permits_suite(&self, name: &str) -> bool {
+        self.permits(TlsVersion::V1_2)
+            && (self.cipher_suites.is_empty() || self.cipher_suites.iter().any(|listed| listed == name))
+    }
+
+    /// Whether the built-in proxy can negotiate anything that they permit.
+    pub fn is_built_in(&self) -> bool {
+        self.permits(TlsVersion::V1_3) || TLS12_SUITES.iter().any(|name| self.permits_suite(name))
+    }
+}
