@@ -2,10 +2,10 @@
 
 use crate::{
     jwt::Token,
-    keys::Key,
     method::{KeySource, Place},
 };
 use cloud_credentials::{Fetch, Request, quoted};
+use jwks::Key;
 use lru::LruCache;
 use parking_lot::Mutex;
 use serde_json::Value;

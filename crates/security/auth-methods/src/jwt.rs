@@ -1,10 +1,10 @@
-//! JSON Web Tokens (RFC 7519): parsing and claim validation. `keys` verifies signatures with `jsonwebtoken`.
+//! JSON Web Tokens (RFC 7519): parsing and claim validation. `jwks` verifies signatures with `jsonwebtoken`.
 //!
 //! `jsonwebtoken::decode` is not used. Its parser rejects ES512 and padded base64. Its validation reads the system clock and
 //! lacks Consul's rules, which check `iat` and derive a missing `exp` or `nbf` from the other times.
 
-use crate::keys::{Algorithm, BASE64, Key, Signed};
 use base64::Engine as _;
+use jwks::{Algorithm, BASE64, Key, Signed};
 use serde_json::{Map as Object, Value};
 
 /// Longest token, bytes.

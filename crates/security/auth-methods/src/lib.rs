@@ -14,7 +14,6 @@ mod claims;
 mod decode;
 mod documents;
 mod jwt;
-mod keys;
 mod kubernetes;
 mod logins;
 mod method;

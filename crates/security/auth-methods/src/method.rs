@@ -5,10 +5,10 @@ use crate::{
     claims::Mappings,
     decode::{Slot, decode},
     jwt::{Expected, Parts},
-    keys::{Algorithm, Key},
 };
 use api::duration::GoDuration;
 use filter::Shape;
+use jwks::{Algorithm, Key};
 use serde_json::Value;
 use types::{SecretToken, Str, acl::AuthMethod};
 use x509_parser::pem::Pem;

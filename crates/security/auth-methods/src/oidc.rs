@@ -8,11 +8,11 @@ use crate::{
     Identity,
     documents::Documents,
     jwt::{Expected, Token, is_for},
-    keys::BASE64,
     method::{KeySource, Oidc, Place},
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use cloud_credentials::{Request, quoted};
+use jwks::BASE64;
 use ring::{
     aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey},
     digest::{SHA256, digest},

@@ -52,7 +52,7 @@ async fn a_service_account_gets_its_service() {
     let sent: Value = serde_json::from_str(&asked[0].body).unwrap();
     assert_eq!(sent["spec"]["token"], pod.as_str());
     for header in [json!({"alg": "HS256"}), json!({"alg": "XX", "crit": ["x"]})] {
-        let jwt = format!("{}.e30.c2ln", crate::keys::BASE64.encode(header.to_string()));
+        let jwt = format!("{}.e30.c2ln", jwks::BASE64.encode(header.to_string()));
         review(json!({"authenticated": false}));
         assert_eq!(server.login(&jwt).await.unwrap_err(), "lookup failed: service account jwt not valid");
         review(user("system:serviceaccount:team:web"));

@@ -1,8 +1,9 @@
 //! Keys that sign, a web that answers, and a state that remembers.
 
-use crate::{Deps, Logins, State, keys::BASE64};
+use crate::{Deps, Logins, State};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use cloud_credentials::{Answer, Fetch, FetchError, Request};
+use jwks::BASE64;
 use parking_lot::Mutex;
 use ring::{
     rand::SystemRandom,

@@ -1,11 +1,9 @@
 //! Signatures and claims.
 
 use super::support::{NOW, Signer, pem};
-use crate::{
-    jwt::{Expected, Token},
-    keys::{Algorithm, BASE64, Key},
-};
+use crate::jwt::{Expected, Token};
 use base64::Engine as _;
+use jwks::{Algorithm, BASE64, Key};
 use p521::ecdsa::{Signature, SigningKey, signature::Signer as _};
 use proptest::prelude::*;
 use ring::{

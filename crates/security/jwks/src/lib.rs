@@ -31,29 +31,37 @@ const KEYS_MAX: usize = 256;
 const RSA_MODULUS_BYTES: RangeInclusive<usize> = 256..=1024;
 
 /// Base64url that tolerates padding, which some providers add.
-pub(crate) const BASE64: GeneralPurpose = GeneralPurpose::new(
+pub const BASE64: GeneralPurpose = GeneralPurpose::new(
     &alphabet::URL_SAFE,
     GeneralPurposeConfig::new()
         .with_encode_padding(false)
         .with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// An asymmetric signature algorithm.
+/// A signature algorithm.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Algorithm {
+pub enum Algorithm {
     /// One that `jsonwebtoken` implements.
     Common(jsonwebtoken::Algorithm),
+    /// ECDSA with P-521.
     Es512,
 }
 
+/// Why a text has no usable key.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct KeyError(String);
+
 impl Algorithm {
     /// Parses an `alg` value. Rejects `none` and HMAC.
-    pub(crate) fn of_name(name: &str) -> Option<Self> {
-        if name == "ES512" {
-            return Some(Self::Es512);
-        }
-        let algorithm: jsonwebtoken::Algorithm = name.parse().ok()?;
-        (algorithm.family() != AlgorithmFamily::Hmac).then_some(Self::Common(algorithm))
+    pub fn of_name(name: &str) -> Option<Self> {
+        Self::with_hmac(name)
+            .filter(|found| !matches!(found, Self::Common(a) if a.family() == AlgorithmFamily::Hmac))
+    }
+
+    /// Also accepts HMAC, which only the keys of [`Key::with_secrets`] verify.
+    pub fn with_hmac(name: &str) -> Option<Self> {
+        if name == "ES512" { Some(Self::Es512) } else { name.parse().ok().map(Self::Common) }
     }
 }
 
@@ -143,7 +151,7 @@ impl Material {
 
 /// A public key.
 #[derive(Clone, Debug)]
-pub(crate) struct Key {
+pub struct Key {
     material: Material,
     /// The JWK's `kid` and `alg`, which restrict the tokens that it verifies.
     id: Option<String>,
@@ -151,12 +159,15 @@ pub(crate) struct Key {
 }
 
 /// A signed message.
-pub(crate) struct Signed<'a> {
-    pub(crate) algorithm: Algorithm,
+pub struct Signed<'a> {
+    /// The token's `alg`.
+    pub algorithm: Algorithm,
     /// The token's `kid`.
-    pub(crate) key_id: Option<&'a str>,
-    pub(crate) message: &'a [u8],
-    pub(crate) signature: &'a [u8],
+    pub key_id: Option<&'a str>,
+    /// The encoded header and payload.
+    pub message: &'a [u8],
+    /// The decoded signature.
+    pub signature: &'a [u8],
 }
 
 impl Key {
@@ -168,7 +179,11 @@ impl Key {
     ///
     /// # Errors
     /// The text contains no supported key.
-    pub(crate) fn of_pem(text: &str) -> Result<Self, String> {
+    pub fn of_pem(text: &str) -> Result<Self, KeyError> {
+        Self::read_pem(text).map_err(KeyError)
+    }
+
+    fn read_pem(text: &str) -> Result<Self, String> {
         let block = Pem::iter_from_buffer(text.as_bytes()).next();
         let block = block.ok_or("data does not contain any valid public keys")?.map_err(|e| e.to_string())?;
         let material = match block.label.as_str() {
@@ -191,26 +206,46 @@ impl Key {
     ///
     /// # Errors
     /// The document has no `keys` array.
-    pub(crate) fn of_document(document: &Value) -> Result<Vec<Self>, String> {
-        let keys = document.get("keys").and_then(Value::as_array).ok_or("it has no list \"keys\"")?;
-        Ok(keys.iter().take(KEYS_MAX).filter_map(Self::of_json).collect())
+    pub fn of_document(document: &Value) -> Result<Vec<Self>, KeyError> {
+        Self::read_document(document, false)
     }
 
-    fn of_json(key: &Value) -> Option<Self> {
+    /// The same, including shared secrets for HMAC.
+    ///
+    /// # Errors
+    /// The document has no `keys` array.
+    pub fn with_secrets(document: &Value) -> Result<Vec<Self>, KeyError> {
+        Self::read_document(document, true)
+    }
+
+    fn read_document(document: &Value, secrets: bool) -> Result<Vec<Self>, KeyError> {
+        let keys =
+            document["keys"].as_array().ok_or_else(|| KeyError("it has no list \"keys\"".to_owned()))?;
+        Ok(keys.iter().take(KEYS_MAX).filter_map(|key| Self::of_json(key, secrets)).collect())
+    }
+
+    fn of_json(key: &Value, secrets: bool) -> Option<Self> {
         let text = |name: &str| key.get(name).and_then(Value::as_str);
         if text("use").is_some_and(|purpose| purpose != "sig") {
             return None;
         }
-        let material = Material::from_jwk(key)?;
+        let material = match text("kty") {
+            Some("oct") if secrets => {
+                let secret = BASE64.decode(text("k")?).ok()?;
+                Material::Common(DecodingKey::from_secret(&secret).ok()?)
+            }
+            _ => Material::from_jwk(key)?,
+        };
         let algorithm = match text("alg") {
             None => None,
+            Some(name) if secrets => Some(Algorithm::with_hmac(name)?),
             Some(name) => Some(Algorithm::of_name(name)?),
         };
         Some(Self { material, id: text("kid").map(str::to_owned), algorithm })
     }
 
     /// Whether the signature is valid under this key.
-    pub(crate) fn verifies(&self, signed: &Signed<'_>) -> bool {
+    pub fn verifies(&self, signed: &Signed<'_>) -> bool {
         let Signed { algorithm, message, signature, .. } = *signed;
         if self.algorithm.is_some_and(|own| own != algorithm)
             || self.id.as_deref().zip(signed.key_id).is_some_and(|(own, named)| own != named)
@@ -218,8 +253,8 @@ impl Key {
             return false;
         }
         match (&self.material, algorithm) {
-            // The crate rejects a key of another family or curve than the algorithm's.
-            (Material::Common(key), Algorithm::Common(algorithm)) => {
+            // A public key must never serve as an HMAC secret. The crate rejects a key on another curve.
+            (Material::Common(key), Algorithm::Common(algorithm)) if key.family() == algorithm.family() => {
                 jsonwebtoken::crypto::verify(&BASE64.encode(signature), message, key, algorithm)
                     .unwrap_or(false)
             }
