@@ -2,6 +2,7 @@
 //! them with libFuzzer; the corpus runs as an ordinary test.
 
 mod records;
+mod request;
 
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
@@ -32,6 +33,7 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("csr", csr),
     ("peering", peering_input),
     ("mesh_import", mesh_objects),
+    ("proxy_request", request::proxy_request),
 ];
 
 /// Runs the target `name`.

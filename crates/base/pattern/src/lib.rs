@@ -158,6 +158,27 @@ impl Regex {
         self.0.captures(text, &mut found);
         found.iter().map(|span| span.and_then(|s| text.get(s.range())).unwrap_or("")).collect()
     }
+
+    /// Replaces every match as RE2 does: `\0` to `\9` in `substitution` stand for the groups, and `\\` for a backslash.
+    pub fn replace_all(&self, text: &str, substitution: &str) -> String {
+        let (mut out, mut copied) = (String::new(), 0);
+        for found in self.0.captures_iter(text) {
+            let Some(whole) = found.get_match() else { continue };
+            out.push_str(&text[copied..whole.start()]);
+            copied = whole.end();
+            let mut chars = substitution.chars();
+            while let Some(c) = chars.next() {
+                let escaped = if c == '\\' { chars.next() } else { None };
+                match escaped.and_then(|c| c.to_digit(10)) {
+                    Some(group) => {
+                        out.extend(found.get_group(group as usize).map(|span| &text[span.range()]));
+                    }
+                    None => out.push(escaped.unwrap_or(c)),
+                }
+            }
+        }
+        out + &text[copied..]
+    }
 }
 
 /// A syntax error that quotes the start of the offending text.

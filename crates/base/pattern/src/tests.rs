@@ -218,3 +218,10 @@ proptest! {
         prop_assert!(compiled.is_ok() || check(&text, &mut Budget::default()).is_err());
     }
 }
+
+#[test]
+fn every_match_is_replaced() {
+    let replace = |regex, text, with| Regex::capturing(regex, Dialect::Re2).unwrap().replace_all(text, with);
+    assert_eq!(replace("^/users/([0-9]+)$", "/users/7", r"/p/\1\\\2"), r"/p/7\");
+    assert_eq!(replace("o", "/foo/é", r"\0\0"), "/foooo/é");
+}

@@ -23,4 +23,6 @@ mod tunnel;
 
 pub use limits::{Limits, raise_open_files};
 pub use metrics::{Metrics, Refusal};
+pub use pipes::Pipes;
+pub use pump::{Count, carry};
 pub use serve::{Gateway, State};

@@ -16,7 +16,7 @@ const KEPT_MAX: usize = 32;
 
 /// A bounded set of pipes.
 #[derive(Debug)]
-pub(crate) struct Pipes {
+pub struct Pipes {
     kept: Mutex<Vec<Pipe>>,
     /// Pipes there are, kept ones among them.
     made: AtomicUsize,
@@ -40,7 +40,8 @@ pub(crate) struct Lent<'a> {
 }
 
 impl Pipes {
-    pub(crate) fn new(max: usize) -> Self {
+    /// At most `max` pipes. Beyond that, bytes are copied.
+    pub fn new(max: usize) -> Self {
         Self { kept: Mutex::default(), made: AtomicUsize::new(0), max }
     }
 

@@ -5,10 +5,7 @@ use rustix::{
     buffer::spare_capacity,
     net::{Shutdown, shutdown},
 };
-use std::{
-    io,
-    sync::atomic::{AtomicU64, Ordering::Relaxed},
-};
+use std::io;
 use tokio::{io::Interest, net::TcpStream};
 
 /// Size of the buffer where bytes are copied.
@@ -20,15 +17,18 @@ const BULK_BYTES: usize = 64 << 10;
 /// After so many moves without a pause other tasks have their turn.
 const TURN: u32 = 16;
 
+/// Counts the bytes that were forwarded in one direction.
+pub type Count<'a> = dyn Fn(usize) + Sync + 'a;
+
 /// Carries until both directions have ended, or one fails. Dropping it leaves bytes on their way behind.
 ///
 /// # Errors
 /// Of either socket.
-pub(crate) async fn carry(
+pub async fn carry(
     client: &TcpStream,
     backend: &TcpStream,
-    bytes_in: &AtomicU64,
-    bytes_out: &AtomicU64,
+    bytes_in: &Count<'_>,
+    bytes_out: &Count<'_>,
     pipes: &Pipes,
 ) -> io::Result<()> {
     let there = one_way(client, backend, bytes_in, pipes);
@@ -37,7 +37,7 @@ pub(crate) async fn carry(
 }
 
 /// A little is copied: that is one call for each side. What does not fit the buffer goes through a pipe.
-async fn one_way(from: &TcpStream, to: &TcpStream, bytes: &AtomicU64, pipes: &Pipes) -> io::Result<()> {
+async fn one_way(from: &TcpStream, to: &TcpStream, bytes: &Count<'_>, pipes: &Pipes) -> io::Result<()> {
     let mut bulk = false;
     loop {
         from.readable().await?;
@@ -47,7 +47,7 @@ async fn one_way(from: &TcpStream, to: &TcpStream, bytes: &AtomicU64, pipes: &Pi
                 Ok(0) => return end(to),
                 Ok(n) => {
                     write_all(to, &buffer).await?;
-                    bytes.fetch_add(n as u64, Relaxed);
+                    bytes(n);
                     if n < LITTLE_BYTES {
                         continue;
                     }
@@ -94,7 +94,7 @@ async fn through(
     mut pipe: Lent<'_>,
     from: &TcpStream,
     to: &TcpStream,
-    bytes: &AtomicU64,
+    bytes: &Count<'_>,
 ) -> io::Result<Burst> {
     let (mut turn, mut moved) = (0_u32, 0);
     loop {
@@ -102,7 +102,7 @@ async fn through(
             Ok(0) => return Ok(Burst::End),
             Ok(n) => {
                 empty(&mut pipe, to).await?;
-                bytes.fetch_add(n as u64, Relaxed);
+                bytes(n);
                 moved += n;
             }
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Ok(Burst::Idle(moved)),
@@ -137,7 +137,7 @@ fn cannot_splice(error: &io::Error) -> bool {
 }
 
 /// The same by way of a buffer.
-async fn copy(from: &TcpStream, to: &TcpStream, bytes: &AtomicU64) -> io::Result<()> {
+async fn copy(from: &TcpStream, to: &TcpStream, bytes: &Count<'_>) -> io::Result<()> {
     let mut buffer = Vec::new();
     let mut turn = 0_u32;
     loop {
@@ -147,7 +147,7 @@ async fn copy(from: &TcpStream, to: &TcpStream, bytes: &AtomicU64) -> io::Result
             Ok(0) => return end(to),
             Ok(n) => {
                 write_all(to, &buffer[..n]).await?;
-                bytes.fetch_add(n as u64, Relaxed);
+                bytes(n);
             }
             // Idle: give the memory back.
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => buffer = Vec::new(),

@@ -178,7 +178,12 @@ impl Open {
         let carrying = async {
             pump::write_all(&self.backend, &self.hello).await?;
             counts.bytes_in.fetch_add(self.hello.len() as u64, Relaxed);
-            pump::carry(client, &self.backend, &counts.bytes_in, &counts.bytes_out, &shared.pipes).await
+            let [received, sent] = [&counts.bytes_in, &counts.bytes_out].map(|bytes| {
+                move |n: usize| {
+                    bytes.fetch_add(n as u64, Relaxed);
+                }
+            });
+            pump::carry(client, &self.backend, &received, &sent, &shared.pipes).await
         };
         // What is on its way is given up when the gateway ends.
         let ended = tokio::select! {

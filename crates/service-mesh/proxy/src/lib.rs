@@ -1,45 +1,30 @@
-//! The built-in proxy of the mesh: it does for connections what Envoy does, without Envoy.
+//! The built-in proxy: executes the plans of a sidecar or gateway.
 //!
-//! The agent gives it the configuration that an Envoy would get, so chains, failover, subsets, gateways and intentions hold for it as well
-//! (`model` reads it, `rules` authorizes inbound connections). It sees nothing of requests: what only these could decide is refused by the agent, or
-//! denied. Start with [`run`].
+//! `proxy-core` makes the decisions; this crate owns the sockets, TLS, connection pools and timers. A [`Proxy`] has no global state,
+//! so one process can run several. `proxy-process` gets the plans and serves the admin API.
 
-mod identity;
-mod model;
+mod access_log;
+mod budget;
+mod connection;
+mod http;
+mod key_sets;
+mod listen;
+mod network;
+mod proxy;
 mod relay;
-mod rules;
-mod run;
-mod serve;
-mod tls_params;
+mod shared;
+mod snapshot;
+mod spans;
+pub mod stats;
+mod stream;
+mod tcp;
+mod tls;
+mod upstream;
 
-pub use run::run;
-
-use serde_json::Value;
-use telemetry::LogConfig;
-
-/// What a user asks of a proxy.
-#[derive(Debug)]
-pub struct Options {
-    /// Which proxy it is.
-    pub who: Who,
-    /// What to register with the agent while the proxy runs, for `/v1/agent/service/register`.
-    pub registration: Option<Value>,
-    /// Where its log goes.
-    pub log: LogConfig,
-}
-
-/// Which proxy it is.
-#[derive(Debug)]
-pub enum Who {
-    /// One that is registered, or will be, with this id.
-    Registered(String),
-    /// One that is registered in the catalog, on a node that needs no agent.
-    OnNode {
-        /// Its service ID.
-        id: String,
-        /// The node's name.
-        node: String,
-    },
-    /// One that nobody but its user knows: what its registration would be.
-    Given(Value),
-}
+pub use self::{
+    listen::BindError,
+    network::{HostNetwork, Network},
+    proxy::Proxy,
+    shared::{Context, Drain},
+    upstream::HostStatus,
+};

@@ -3,6 +3,7 @@
 //! Data moves in batches of many TLS records, with one read and one write system call per batch. The buffers belong to the worker thread, so
 //! an idle connection holds none. A stalled direction keeps the unsent rest of one batch and reads nothing until that is written.
 
+use gateway::Count;
 use rustls::{Connection, SupportedCipherSuite};
 use std::{
     cell::RefCell,
@@ -44,18 +45,23 @@ thread_local! {
 ///
 /// # Errors
 /// A socket or TLS error, or `UnexpectedEof` if a TLS peer closes without `close_notify`. No `close_notify` is sent for it.
-pub(crate) async fn relay(a: &mut Endpoint, b: &mut Endpoint) -> io::Result<()> {
+pub(crate) async fn relay(
+    a: &mut Endpoint,
+    b: &mut Endpoint,
+    [from_a, from_b]: [&Count<'_>; 2],
+) -> io::Result<()> {
     let (mut a_to_b, mut b_to_a, mut since_yield) = (Direction::Open, Direction::Open, 0);
     while (a_to_b, b_to_a) != (Direction::Closed, Direction::Closed) {
         // The directions alternate, so that neither starves the other.
-        since_yield += poll_fn(|cx| match (a_to_b.poll_step(cx, a, b)?, b_to_a.poll_step(cx, b, a)?) {
-            (Poll::Pending, Poll::Pending) => Poll::Pending,
-            (Poll::Ready(n), Poll::Pending) | (Poll::Pending, Poll::Ready(n)) => {
-                Poll::Ready(io::Result::Ok(n))
-            }
-            (Poll::Ready(n), Poll::Ready(m)) => Poll::Ready(Ok(n + m)),
-        })
-        .await?;
+        since_yield +=
+            poll_fn(|cx| match (a_to_b.poll_step(cx, a, b, from_a)?, b_to_a.poll_step(cx, b, a, from_b)?) {
+                (Poll::Pending, Poll::Pending) => Poll::Pending,
+                (Poll::Ready(n), Poll::Pending) | (Poll::Pending, Poll::Ready(n)) => {
+                    Poll::Ready(io::Result::Ok(n))
+                }
+                (Poll::Ready(n), Poll::Ready(m)) => Poll::Ready(Ok(n + m)),
+            })
+            .await?;
         if since_yield >= YIELD_BYTES {
             since_yield = 0;
             tokio::task::yield_now().await;
@@ -80,6 +86,7 @@ impl Direction {
         cx: &mut Context<'_>,
         from: &mut Endpoint,
         to: &mut Endpoint,
+        count: &Count<'_>,
     ) -> Poll<io::Result<usize>> {
         if *self != Self::Closed {
             ready!(to.poll_flush(cx))?;
@@ -88,6 +95,7 @@ impl Direction {
             Self::Open => BUFFERS.with_borrow_mut(|buffers| {
                 let (data, next) = ready!(from.poll_receive(cx, buffers));
                 *self = next;
+                count(data.len());
                 Poll::Ready(to.send(cx, data, next == Self::Closing).map(|()| data.len()))
             }),
             Self::Closing => match ready!(Pin::new(&mut to.socket).poll_shutdown(cx)) {

@@ -1,0 +1,398 @@
+//! Validates and normalizes a request, and removes the headers that its client must not set.
+
+use crate::{
+    connection::Connection,
+    head::{Head, joined, split_port, text},
+    headers::{is_token_in, remove_hop_by_hop},
+    path,
+    reply::Reply,
+};
+use http::{
+    HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version, header, request::Parts, uri::Authority,
+};
+use proxy_plan::{
+    EscapedSlashes, FAULT_HEADER, Filter, ForwardCert, ForwardedFor, Http, Normalization, Underscores, XFCC,
+};
+use rand::RngCore;
+use std::{
+    borrow::Cow,
+    net::{IpAddr, SocketAddr},
+};
+
+/// Largest head of an HTTP request or response at the built-in proxy.
+pub const HEAD_BYTES_MAX: usize = 60 << 10;
+/// Most header fields of an HTTP request or response at the built-in proxy.
+pub const HEADER_FIELDS_MAX: usize = 100;
+
+const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+pub(crate) const FORWARDED_CERT: HeaderName = HeaderName::from_static(XFCC);
+
+/// The listener and connection on which a request arrived.
+#[derive(Clone, Copy)]
+pub struct Arrival<'a> {
+    /// The settings of its chain.
+    pub http: &'a Http,
+    /// Its connection.
+    pub connection: &'a Connection,
+    /// The listener is for clients outside the mesh.
+    pub edge: bool,
+    /// The connection's element of `x-forwarded-client-cert`, in the form that `http` asks for.
+    pub certificate: Option<&'a HeaderValue>,
+}
+
+/// An accepted request.
+#[derive(Debug)]
+pub struct Admitted {
+    /// Its head.
+    pub head: Head,
+    /// The client's address according to trusted proxies, if they gave one.
+    pub client: Option<IpAddr>,
+}
+
+impl Arrival<'_> {
+    /// Accepts a parsed request.
+    ///
+    /// # Errors
+    /// It is ambiguous, too large or not supported, or its path is to be redirected.
+    pub fn admit(&self, parts: Parts, rng: &mut dyn RngCore) -> Result<Admitted, Reply> {
+        let mut head = validate(parts)?;
+        normalize_host(&mut head, &self.http.normalize);
+        normalize_path(&mut head, &self.http.normalize)?;
+        let has_underscore = |name: &HeaderName| name.as_str().contains('_');
+        if self.http.normalize.underscores == Some(Underscores::RejectRequest)
+            && head.headers.keys().any(has_underscore)
+        {
+            return Err(Reply::bad_request("http1.unexpected_underscore"));
+        }
+        self.remove_untrusted(&mut head.headers);
+        self.forward_certificate(&mut head.headers);
+        let client = self.forward_address(&mut head.headers);
+        let at_edge = matches!(self.http.forwarded_for, Some(ForwardedFor::Append(_)));
+        if at_edge || !head.headers.contains_key(REQUEST_ID) {
+            head.headers.insert(REQUEST_ID, request_id(rng));
+        }
+        Ok(Admitted { head, client })
+    }
+
+    /// Whether only a proxy may set this header.
+    fn is_untrusted(&self, name: &str) -> bool {
+        let is_claim = |filter: &Filter| matches!(filter, Filter::Jwt(jwt) if jwt.claim_headers.iter().any(|h| h == name));
+        match name.strip_prefix("x-envoy-") {
+            // The caller's sidecar tells the application what it has rewritten.
+            Some(rest) => {
+                self.edge || !matches!(rest, "original-path" | "original-host" | "external-address")
+            }
+            None => {
+                self.edge && name == FAULT_HEADER
+                    || self.http.filters.iter().any(is_claim)
+                    || self.http.normalize.underscores == Some(Underscores::DropHeader) && name.contains('_')
+            }
+        }
+    }
+
+    fn remove_untrusted(&self, headers: &mut HeaderMap) {
+        let untrusted: Vec<_> =
+            headers.keys().filter(|name| self.is_untrusted(name.as_str())).cloned().collect();
+        untrusted.into_iter().for_each(|name| drop(headers.remove(name)));
+    }
+
+    /// Removes from a request's trailers what could pass for a header that the proxy sets or checks.
+    pub fn clean_trailers(&self, trailers: &mut HeaderMap) {
+        remove_hop_by_hop(trailers);
+        self.remove_untrusted(trailers);
+        for name in [XFCC, FAULT_HEADER, "host", "content-length", "x-forwarded-for", "x-forwarded-proto"] {
+            trailers.remove(name);
+        }
+    }
+
+    fn forward_certificate(&self, headers: &mut HeaderMap) {
+        match (self.http.forward_cert, self.certificate) {
+            (ForwardCert::Remove, _) | (_, None) => drop(headers.remove(FORWARDED_CERT)),
+            (ForwardCert::Consume, _) => {}
+            (ForwardCert::Append, Some(own)) => append(headers, FORWARDED_CERT, own.clone()),
+            (ForwardCert::Replace, Some(own)) => drop(headers.insert(FORWARDED_CERT, own.clone())),
+        }
+    }
+
+    /// Completes the forwarding headers, and returns the client's address in them.
+    fn forward_address(&self, headers: &mut HeaderMap) -> Option<IpAddr> {
+        let (hops, appends) = match self.http.forwarded_for {
+            None => (0, false),
+            Some(ForwardedFor::Trust(hops)) => (hops, false),
+            Some(ForwardedFor::Append(hops)) => (hops, true),
+        };
+        let client = hops.checked_sub(1).and_then(|skipped| {
+            let all = joined(headers, FORWARDED_FOR.as_str())?;
+            let entry = all.rsplit(',').nth(skipped as usize)?.trim();
+            entry.parse().ok().or_else(|| Some(entry.parse::<SocketAddr>().ok()?.ip()))
+        });
+        if appends && let Some(Ok(own)) = self.connection.remote.map(|from| from.ip().to_string().parse()) {
+            append(headers, FORWARDED_FOR, own);
+        }
+        if appends && hops == 0 || !headers.contains_key(FORWARDED_PROTO) {
+            let scheme = if self.connection.session.is_some() { "https" } else { "http" };
+            headers.insert(FORWARDED_PROTO, HeaderValue::from_static(scheme));
+        }
+        client
+    }
+}
+
+/// Makes a header one field, with `value` at its end.
+fn append(headers: &mut HeaderMap, name: HeaderName, value: HeaderValue) {
+    if headers.append(&name, value) {
+        join(headers, name, b",");
+    }
+}
+
+fn join(headers: &mut HeaderMap, name: HeaderName, separator: &[u8]) {
+    let values: Vec<&[u8]> = headers.get_all(&name).iter().map(HeaderValue::as_bytes).collect();
+    if let Ok(one) = HeaderValue::from_bytes(&values.join(separator)) {
+        headers.insert(name, one);
+    }
+}
+
+/// A version 4 UUID.
+fn request_id(rng: &mut dyn RngCore) -> HeaderValue {
+    let mut bits = u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64());
+    let mut out = *b"xxxxxxxx-xxxx-4xxx-yxxx-xxxxxxxxxxxx";
+    for slot in &mut out {
+        *slot = match *slot {
+            b'x' => b"0123456789abcdef"[(bits & 15) as usize],
+            b'y' => b"89ab"[(bits & 3) as usize],
+            _ => continue,
+        };
+        bits >>= 4;
+    }
+    HeaderValue::from_bytes(&out).unwrap_or(HeaderValue::from_static(""))
+}
+
+fn validate(Parts { method, uri, version, mut headers, .. }: Parts) -> Result<Head, Reply> {
+    if headers.len() > HEADER_FIELDS_MAX {
+        let status = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
+        return Err(Reply::new(status, "Request Header Fields Too Large", "DPE", "http2.too_many_headers"));
+    }
+    if method == Method::CONNECT {
+        return Err(Reply::new(StatusCode::FORBIDDEN, "", "", "upgrade_failed"));
+    }
+    let host = authority(uri.authority(), &headers)?;
+    let target = uri.path_and_query().filter(|target| target.path().starts_with('/'));
+    let target =
+        target.ok_or_else(|| Reply::new(StatusCode::NOT_FOUND, "", "NR", "absolute_path_rejected"))?;
+    // The path of `http://host?query` is implied.
+    let target = match target.as_str().starts_with('/') {
+        true => target.clone(),
+        false => format!("/?{}", target.query().unwrap_or_default()).parse().map_err(|_e| invalid_path())?,
+    };
+    let length = length(&headers)?;
+    let websocket = is_websocket(&method, version, &headers, length)?;
+    let accepts_trailers = is_token_in(&headers, &header::TE, "trailers");
+    remove_hop_by_hop(&mut headers);
+    // The proxy answers `100-continue` itself.
+    headers.remove(header::EXPECT);
+    if !headers.contains_key(header::HOST) {
+        headers.insert(header::HOST, host);
+    }
+    if headers.get_all(header::COOKIE).iter().nth(1).is_some() {
+        join(&mut headers, header::COOKIE, b"; ");
+    }
+    Ok(Head { method, target, version, headers, length, websocket, accepts_trailers })
+}
+
+/// The only authority of a request.
+fn authority(in_target: Option<&Authority>, headers: &HeaderMap) -> Result<HeaderValue, Reply> {
+    let mut hosts = headers.get_all(header::HOST).iter();
+    let host = match (in_target, hosts.next(), hosts.next()) {
+        (None, Some(host), None) => Some(host.clone()),
+        (Some(named), None, _) => named.as_str().parse().ok(),
+        (Some(named), Some(host), None)
+            if host.as_bytes().eq_ignore_ascii_case(named.as_str().as_bytes()) =>
+        {
+            Some(host.clone())
+        }
+        _ => None,
+    };
+    host.filter(|host| is_authority(text(Some(host)))).ok_or_else(|| Reply::bad_request("invalid_authority"))
+}
+
+/// Whether a text is a host with an optional numeric port. It has no user information.
+fn is_authority(text: &str) -> bool {
+    let (host, _) = split_port(text);
+    match host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+        Some(address) => address.parse::<std::net::Ipv6Addr>().is_ok(),
+        // gRPC clients send the escaped path of a Unix socket.
+        None => !host.is_empty() && host.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._~%*".contains(&b)),
+    }
+}
+
+/// The declared length of the body.
+fn length(headers: &HeaderMap) -> Result<Option<u64>, Reply> {
+    let mut lengths = headers.get_all(header::CONTENT_LENGTH).iter().map(|value| text(Some(value)));
+    let first = lengths.next();
+    if headers.contains_key(header::TRANSFER_ENCODING) {
+        let codings = joined(headers, header::TRANSFER_ENCODING.as_str()).unwrap_or_default();
+        return match (codings.eq_ignore_ascii_case("chunked"), first) {
+            (true, None) => Ok(None),
+            (true, Some(_)) => Err(Reply::bad_request("http1.content_length_and_chunked_not_allowed")),
+            (false, _) => {
+                Err(Reply::new(StatusCode::NOT_IMPLEMENTED, "", "DPE", "http1.invalid_transfer_encoding"))
+            }
+        };
+    }
+    let Some(first) = first else { return Ok(None) };
+    let valid = first.bytes().all(|b| b.is_ascii_digit()) && lengths.all(|other| other == first);
+    first
+        .parse()
+        .ok()
+        .filter(|_| valid)
+        .map(Some)
+        .ok_or_else(|| Reply::bad_request("http.invalid_content_length"))
+}
+
+/// Whether a request asks for WebSocket. An offer of `h2c` or TLS is ignored, because later requests would escape the rules.
+fn is_websocket(
+    method: &Method,
+    version: Version,
+    headers: &HeaderMap,
+    length: Option<u64>,
+) -> Result<bool, Reply> {
+    if !headers.contains_key(header::UPGRADE) || !is_token_in(headers, &header::CONNECTION, "upgrade") {
+        return Ok(false);
+    }
+    let offer = joined(headers, header::UPGRADE.as_str()).unwrap_or_default().to_ascii_lowercase();
+    let has_body = length.is_some_and(|n| n > 0) || headers.contains_key(header::TRANSFER_ENCODING);
+    match offer.as_str() {
+        "websocket" if method == Method::GET && version == Version::HTTP_11 && !has_body => Ok(true),
+        "websocket" => Err(Reply::bad_request("http1.body_disallowed")),
+        _ if offer == "h2c" || offer.starts_with("tls/") => Ok(false),
+        _ => Err(Reply::new(StatusCode::FORBIDDEN, "", "", "upgrade_failed")),
+    }
+}
+
+fn normalize_host(head: &mut Head, settings: &Normalization) {
+    if !settings.strip_host_port && !settings.strip_host_dot {
+        return;
+    }
+    let (host, port) = split_port(head.authority());
+    let host = host.strip_suffix('.').filter(|_| settings.strip_host_dot).unwrap_or(host);
+    let plain = match port.filter(|_| !settings.strip_host_port) {
+        Some(port) => format!("{host}:{port}"),
+        None => host.to_owned(),
+    };
+    if let Ok(plain) = plain.parse() {
+        head.headers.insert(header::HOST, plain);
+    }
+}
+
+fn invalid_path() -> Reply {
+    Reply::new(StatusCode::BAD_REQUEST, "", "", "path_normalization_failed")
+}
+
+fn normalize_path(head: &mut Head, settings: &Normalization) -> Result<(), Reply> {
+    let (mut path, mut redirects) = (Cow::Borrowed(head.target.path()), false);
+    if let Some(action) = settings.escaped_slashes
+        && let Some(unescaped) = path::unescape_slashes(&path)
+    {
+        match action {
+            EscapedSlashes::ImplementationSpecificDefault | EscapedSlashes::KeepUnchanged => {}
+            EscapedSlashes::RejectRequest => return Err(invalid_path()),
+            EscapedSlashes::UnescapeAndRedirect if head.is_grpc() => return Err(invalid_path()),
+            EscapedSlashes::UnescapeAndRedirect => (path, redirects) = (unescaped.into(), true),
+            EscapedSlashes::UnescapeAndForward => path = unescaped.into(),
+        }
+    }
+    if settings.path
+        && let Cow::Owned(canonical) = path::canonical(&path).ok_or_else(invalid_path)?
+    {
+        path = canonical.into();
+    }
+    if settings.merge_slashes
+        && let Some(merged) = path::merge_slashes(&path)
+    {
+        path = merged.into();
+    }
+    let Cow::Owned(mut target) = path else { return Ok(()) };
+    target.extend(head.target.query().into_iter().flat_map(|query| ["?", query]));
+    if redirects {
+        // A location that starts with two slashes would name another host.
+        let location = format!("/{}", target.trim_start_matches(['/', '\\']));
+        let location = location.parse().map_err(|_e| invalid_path())?;
+        return Err(Reply { status: StatusCode::TEMPORARY_REDIRECT, ..invalid_path() }
+            .with(header::LOCATION, location));
+    }
+    head.target = target.try_into().map_err(|_e| invalid_path())?;
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::admit;
+    use serde_json::json;
+
+    #[test]
+    fn ambiguous_requests_are_refused() {
+        let host = ("host", "a");
+        for (target, headers, status) in [
+            ("GET /", &[][..], 400),
+            ("GET /", &[host, host], 400),
+            ("GET http://b/", &[host], 400),
+            ("GET /", &[("host", "user@a")], 400),
+            ("GET /", &[("host", "a:1:2")], 400),
+            ("CONNECT a:1", &[], 403),
+            ("OPTIONS *", &[host], 404),
+            ("POST /", &[host, ("transfer-encoding", "gzip, chunked")], 501),
+            ("POST /", &[host, ("content-length", "1"), ("content-length", "2")], 400),
+            ("POST /", &[host, ("content-length", "+1")], 400),
+            ("GET /", &[host, ("connection", "upgrade"), ("upgrade", "spdy/3.1")], 403),
+            (
+                "GET /",
+                &[host, ("connection", "upgrade"), ("upgrade", "websocket"), ("content-length", "1")],
+                400,
+            ),
+            ("GET /", &[("cookie", "a=b"); 101], 431),
+        ] {
+            let refused = admit(json!({}), target, headers).map(drop).map_err(|reply| reply.status.as_u16());
+            assert_eq!(refused, Err(status), "{target} {headers:?}");
+        }
+    }
+
+    #[test]
+    fn a_client_can_neither_set_nor_remove_the_headers_of_proxies() {
+        let headers = [
+            ("host", "a"),
+            ("connection", "host, x-secret, x-forwarded-proto, Upgrade"),
+            ("upgrade", "h2c"),
+            ("x-secret", "1"),
+            ("x-user", "admin"),
+            ("x-envoy-retry-on", "5xx"),
+            ("x-forwarded-client-cert", "URI=forged"),
+            ("cookie", "a=1"),
+            ("cookie", "b=2"),
+        ];
+        let http =
+            json!({ "filters": [{ "Jwt": { "claim_headers": ["x-user"] } }], "forward_cert": "Append" });
+        let head = admit(http, "GET /", &headers).unwrap().head;
+        let mut names: Vec<_> = head.headers.keys().map(|name| name.as_str()).collect();
+        names.sort_unstable();
+        assert_eq!(names, ["cookie", "host", "x-forwarded-proto", "x-request-id"]);
+        assert_eq!((head.websocket, &head.headers["cookie"]), (false, &"a=1; b=2".parse().unwrap()));
+    }
+
+    #[test]
+    fn the_client_address_is_counted_from_the_end() {
+        let headers =
+            [("host", "a"), ("x-forwarded-for", "1.1.1.1, 2.2.2.2"), ("x-forwarded-for", "3.3.3.3")];
+        let client = |hops: u32| {
+            admit(json!({ "forwarded_for": { "Trust": hops } }), "GET /", &headers).unwrap().client
+        };
+        assert_eq!([0, 1, 3, 4].map(client), ["", "3.3.3.3", "1.1.1.1", ""].map(|ip| ip.parse().ok()));
+    }
+
+    #[test]
+    fn a_redirect_for_escaped_slashes_stays_on_the_host() {
+        let http = json!({ "normalize": { "path": true, "escaped_slashes": "UnescapeAndRedirect" } });
+        let reply = admit(http, "GET /%2fevil.example/a/..%2Fb?q", &[("host", "a")]).unwrap_err();
+        assert_eq!((reply.status.as_u16(), reply.headers[0].1.as_bytes()), (307, &b"/evil.example/b?q"[..]));
+    }
+}

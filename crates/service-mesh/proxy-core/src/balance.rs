@@ -1,0 +1,349 @@
+//! Chooses among the endpoints of a cluster.
+//!
+//! Ring hash and Maglev are both rendezvous hashing: it needs no table, spreads keys exactly by weight, and moves only the keys of an
+//! endpoint that comes or goes.
+
+use crate::eject::{self, Ejections};
+use proxy_plan::{Balancer as Policy, Cluster, Ejection, Ppm, WarmUp, defaults};
+use rand::{Rng as _, RngCore};
+use std::{collections::HashMap, hash::Hasher as _, time::Duration};
+
+/// How often the weights of warming endpoints are raised.
+const WARM_UP_STEP: Duration = Duration::from_millis(100);
+
+/// What the balancer knows about the shell's state of an endpoint.
+pub trait Host {
+    /// [`key`] of its address.
+    fn key(&self) -> u64;
+    /// Its requests and TCP connections in flight.
+    fn active(&self) -> u64;
+}
+
+impl<H: Host> Host for std::sync::Arc<H> {
+    fn key(&self) -> u64 {
+        H::key(self)
+    }
+    fn active(&self) -> u64 {
+        H::active(self)
+    }
+}
+
+/// Identifies an address in every proxy.
+pub fn key(address: &str) -> u64 {
+    let mut hasher = fnv::FnvHasher::default();
+    hasher.write(address.as_bytes());
+    mix(hasher.finish())
+}
+
+/// The finalizer of SplitMix64.
+fn mix(n: u64) -> u64 {
+    let n = (n ^ n >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let n = (n ^ n >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+    n ^ n >> 31
+}
+
+/// A number in `0.0..1.0`.
+fn fraction(n: u64) -> f64 {
+    (n >> 11) as f64 / (1_u64 << 53) as f64
+}
+
+/// An endpoint as the plan describes it.
+#[derive(Clone, Copy, Debug)]
+#[allow(missing_docs, reason = "the fields of the plan")]
+pub struct Placement {
+    pub healthy: bool,
+    pub weight: u32,
+    pub priority: u32,
+    /// The number of its group, and that group's weight.
+    pub share: Option<(u32, u32)>,
+}
+
+/// An endpoint with its state.
+pub struct Member<H> {
+    /// The shell's state.
+    pub host: H,
+    /// Its part of the plan.
+    pub placement: Placement,
+    healthy_since: Duration,
+    ejections: Ejections,
+}
+
+impl<H> Member<H> {
+    /// Whether outlier detection keeps traffic from it.
+    pub fn is_ejected(&self, now: Duration) -> bool {
+        now < self.ejections.until
+    }
+
+    fn is_available(&self, now: Duration) -> bool {
+        self.placement.healthy && !self.is_ejected(now)
+    }
+
+    /// The part of its weight that it has reached.
+    fn warmth(&self, plan: &WarmUp, now: Duration) -> f64 {
+        let part =
+            (now.saturating_sub(self.healthy_since).as_secs_f64() / plan.duration.as_secs_f64()).min(1.0);
+        let aggression = plan.aggression.map_or(1.0, |n| n.max(1) as f64 / 10_000.0);
+        let floor =
+            f64::from(plan.min_share.unwrap_or(defaults::WARM_UP_MIN_SHARE).0.max(1)) / f64::from(Ppm::ALL.0);
+        part.powf(1.0 / aggression).max(floor)
+    }
+}
+
+/// What a choice depends on besides the cluster.
+#[derive(Clone, Copy, Default)]
+pub struct Wish<'a> {
+    /// For a hash balancer.
+    pub hash: Option<u64>,
+    /// Keys of endpoints that must not be chosen.
+    pub avoid: &'a [u64],
+}
+
+/// The endpoints of one cluster.
+pub struct Balancer<H> {
+    members: Vec<Member<H>>,
+    /// The members that get traffic, each with the sum of the weights up to it.
+    candidates: Vec<(usize, f64)>,
+    is_uniform: bool,
+    /// When `candidates` must be made again.
+    valid_until: Duration,
+    turn: u64,
+}
+
+impl<H> Default for Balancer<H> {
+    fn default() -> Self {
+        Self {
+            members: Vec::new(),
+            candidates: Vec::new(),
+            is_uniform: true,
+            valid_until: Duration::ZERO,
+            turn: 0,
+        }
+    }
+}
+
+impl<H: Host> Balancer<H> {
+    /// All endpoints.
+    pub fn members(&self) -> &[Member<H>] {
+        &self.members
+    }
+
+    /// Replaces the endpoints. One whose key is known keeps its state, and a repeated key counts once.
+    pub fn replace(&mut self, endpoints: impl IntoIterator<Item = (H, Placement)>, now: Duration) {
+        let mut known: HashMap<_, _> =
+            self.members.drain(..).map(|member| (member.host.key(), Some(member))).collect();
+        for (host, placement) in endpoints {
+            let (host, healthy_since, ejections) = match known.insert(host.key(), None) {
+                Some(None) => continue,
+                Some(Some(old)) => {
+                    (old.host, if old.placement.healthy { old.healthy_since } else { now }, old.ejections)
+                }
+                None => (host, now, Ejections::default()),
+            };
+            self.members.push(Member { host, placement, healthy_since, ejections });
+        }
+        self.members.shrink_to_fit();
+        self.invalidate();
+    }
+
+    /// Must follow a change of the cluster's plan.
+    pub fn invalidate(&mut self) {
+        self.valid_until = Duration::ZERO;
+    }
+
+    /// Ejects an endpoint, unless too many are. Returns whether it did.
+    pub fn eject(&mut self, key: u64, plan: &Ejection, now: Duration) -> bool {
+        let ejected = self.members.iter().filter(|member| member.is_ejected(now)).count();
+        let has_room = eject::has_room(plan, ejected, self.members.len());
+        let found =
+            self.members.iter_mut().find(|member| member.host.key() == key && !member.is_ejected(now));
+        let Some(member) = found.filter(|_| has_room) else { return false };
+        member.ejections.eject(plan, now);
+        self.invalidate();
+        true
+    }
+
+    /// Whether any endpoint is healthy and not ejected.
+    pub fn has_available(&self, now: Duration) -> bool {
+        self.members.iter().any(|member| member.is_available(now))
+    }
+
+    fn refresh(&mut self, plan: &Cluster, now: Duration, avoid: &[u64]) {
+        let all =
+            || self.members.iter().enumerate().filter(|(_, member)| !avoid.contains(&member.host.key()));
+        let available = self.members.iter().filter(|member| member.is_available(now)).count();
+        // Lower priorities are the fallback, so those clusters panic only when nothing is left.
+        let may_panic = available == 0 || self.members.iter().all(|member| member.placement.priority == 0);
+        let threshold = plan.panic_percent.unwrap_or(defaults::PANIC_PERCENT) as usize;
+        let panics = may_panic && available * 100 < threshold * self.members.len();
+        let usable = || all().filter(|(_, member)| panics || member.is_available(now));
+        let priority = usable().map(|(_, member)| member.placement.priority).min();
+        let weight = |member: &Member<H>| {
+            f64::from(member.placement.weight.max(1))
+                * plan.warm_up.as_ref().map_or(1.0, |w| member.warmth(w, now))
+        };
+        let chosen = usable().filter(|(_, member)| Some(member.placement.priority) == priority);
+        let mut weights: Vec<_> = chosen.map(|(at, member)| (at, weight(member))).collect();
+        let mut groups = HashMap::<u32, f64>::new();
+        for (at, weight) in &weights {
+            if let Some((group, _)) = self.members[*at].placement.share {
+                *groups.entry(group).or_default() += weight;
+            }
+        }
+        for (at, weight) in &mut weights {
+            if let Some((group, share)) = self.members[*at].placement.share {
+                *weight *= f64::from(share.max(1)) / groups[&group];
+            }
+        }
+        self.is_uniform = weights.windows(2).all(|pair| pair[0].1 == pair[1].1);
+        let mut sum = 0.0;
+        for (_, weight) in &mut weights {
+            sum += *weight;
+            *weight = sum;
+        }
+        self.candidates = weights;
+        let is_warming = |member: &Member<H>| {
+            plan.warm_up.is_some_and(|w| now < member.healthy_since.saturating_add(w.duration))
+        };
+        let ends = self.members.iter().map(|member| member.ejections.until).filter(|end| *end > now);
+        let step = self.members.iter().any(is_warming).then(|| now + WARM_UP_STEP);
+        self.valid_until =
+            if avoid.is_empty() { ends.chain(step).min().unwrap_or(Duration::MAX) } else { Duration::ZERO };
+    }
+
+    /// The endpoint for the next request or connection.
+    pub fn choose(
+        &mut self,
+        plan: &Cluster,
+        wish: Wish<'_>,
+        now: Duration,
+        rng: &mut dyn RngCore,
+    ) -> Option<&H> {
+        if now >= self.valid_until || !wish.avoid.is_empty() {
+            self.refresh(plan, now, wish.avoid);
+        }
+        let (count, &(last, total)) = (self.candidates.len(), self.candidates.last()?);
+        let by_weight =
+            |part: f64| self.candidates.partition_point(|(_, sum)| *sum <= part * total).min(count - 1);
+        let host = |at: usize| &self.members[self.candidates[at].0].host;
+        let at = match (plan.balancer, wish.hash) {
+            _ if count == 1 => return Some(&self.members[last].host),
+            (None | Some(Policy::RoundRobin), _) => {
+                // A retry must not shift the turns of first tries.
+                let turn = if wish.avoid.is_empty() { self.turn } else { rng.next_u64() };
+                self.turn = self.turn.wrapping_add(wish.avoid.is_empty().into());
+                // Multiples of the golden ratio spread evenly over any interval.
+                let weighted = || by_weight(fraction(turn.wrapping_mul(0x9e37_79b9_7f4a_7c15)));
+                if self.is_uniform { (turn % count as u64) as usize } else { weighted() }
+            }
+            (Some(Policy::LeastRequest(choices)), _) => {
+                let drawn = (0..choices.unwrap_or(2).clamp(1, 64)).map(|_| by_weight(rng.random()));
+                drawn.min_by_key(|at| host(*at).active())?
+            }
+            (Some(Policy::RingHash(_) | Policy::Maglev), Some(hash)) => {
+                let score = |at: usize| {
+                    let draw = fraction(mix(hash ^ host(at).key()));
+                    let before = at.checked_sub(1).map_or(0.0, |at| self.candidates[at].1);
+                    if self.is_uniform { draw } else { draw.ln() / (self.candidates[at].1 - before) }
+                };
+                (0..count).map(|at| (at, score(at))).max_by(|a, b| a.1.total_cmp(&b.1))?.0
+            }
+            _ => by_weight(rng.random()),
+        };
+        Some(&self.members[self.candidates[at].0].host)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{plan, rng};
+    use serde_json::{Value as Json, json};
+
+    /// Its position, and as many requests in flight.
+    impl Host for usize {
+        fn key(&self) -> u64 {
+            key(&self.to_string())
+        }
+        fn active(&self) -> u64 {
+            *self as u64
+        }
+    }
+
+    const PLAIN: Placement = Placement { healthy: true, weight: 1, priority: 0, share: None };
+    const DOWN: Placement = Placement { healthy: false, ..PLAIN };
+
+    fn balancer(all: &[Placement]) -> Balancer<usize> {
+        let mut out = Balancer::default();
+        out.replace(all.iter().copied().enumerate(), Duration::ZERO);
+        out
+    }
+
+    /// Each endpoint's share of 4,000 choices at a time, rounded to tenths.
+    fn tenths(balancer: &mut Balancer<usize>, cluster: Json, seconds: u64) -> Vec<u32> {
+        let (cluster, mut rng, mut counts) = (plan(cluster), rng(), vec![200; balancer.members.len()]);
+        for n in 0..4000 {
+            let wish = Wish { hash: Some(mix(n)), avoid: &[] };
+            if let Some(host) = balancer.choose(&cluster, wish, Duration::from_secs(seconds), &mut rng) {
+                counts[*host] += 1;
+            }
+        }
+        counts.into_iter().map(|count| count / 400).collect()
+    }
+
+    #[test]
+    fn weights_priorities_and_shares_hold_for_every_policy() {
+        let (near, far) =
+            (Placement { share: Some((0, 80)), ..PLAIN }, Placement { share: Some((1, 20)), ..PLAIN });
+        let all = [Placement { weight: 3, ..near }, near, far, Placement { priority: 1, ..PLAIN }, DOWN];
+        for policy in ["RoundRobin", "Random", "Maglev"] {
+            assert_eq!(
+                tenths(&mut balancer(&all), json!({ "balancer": policy }), 0),
+                [6, 2, 2, 0, 0],
+                "{policy}"
+            );
+        }
+        let least = json!({ "balancer": { "LeastRequest": 9 } });
+        assert_eq!(tenths(&mut balancer(&[PLAIN, PLAIN]), least, 0), [10, 0]);
+    }
+
+    #[test]
+    fn unhealthy_endpoints_get_traffic_only_in_a_panic() {
+        let mut most_down = balancer(&[PLAIN, DOWN, DOWN, DOWN, DOWN]);
+        assert_eq!(tenths(&mut most_down, json!({}), 0), [2; 5]);
+        most_down.invalidate();
+        assert_eq!(tenths(&mut most_down, json!({ "panic_percent": 0 }), 0), [10, 0, 0, 0, 0]);
+        assert_eq!(tenths(&mut balancer(&[DOWN]), json!({ "panic_percent": 0 }), 0), [0]);
+    }
+
+    #[test]
+    fn an_ejection_survives_an_update_and_ends() {
+        let (mut two, half) =
+            (balancer(&[PLAIN, PLAIN]), Ejection { max_percent: Some(50), ..Ejection::default() });
+        assert_eq!([0, 1].map(|host: usize| two.eject(host.key(), &half, Duration::ZERO)), [true, false]);
+        two.replace([(0, PLAIN), (1, PLAIN), (1, PLAIN)], Duration::ZERO);
+        assert_eq!([29, 30].map(|second| tenths(&mut two, json!({}), second)), [[0, 10], [5, 5]]);
+    }
+
+    #[test]
+    fn a_new_endpoint_warms_up() {
+        let mut all = balancer(&[PLAIN]);
+        all.replace([(0, PLAIN), (1, PLAIN)], Duration::from_secs(100));
+        let cluster = json!({ "warm_up": { "duration": { "secs": 100, "nanos": 0 } } });
+        assert_eq!(
+            [100, 125, 200].map(|second| tenths(&mut all, cluster.clone(), second)),
+            [[9, 1], [8, 2], [5, 5]]
+        );
+    }
+
+    #[test]
+    fn only_the_keys_of_a_lost_endpoint_move() {
+        let (cluster, mut three) = (plan(json!({ "balancer": "Maglev" })), balancer(&[PLAIN; 3]));
+        for hash in 0..100 {
+            let mut choose = |avoid: &[u64]| {
+                *three.choose(&cluster, Wish { hash: Some(hash), avoid }, Duration::ZERO, &mut rng()).unwrap()
+            };
+            let (before, after) = (choose(&[]), choose(&[2.key()]));
+            assert!(after != 2 && (before == after || before == 2));
+        }
+    }
+}

@@ -1,0 +1,308 @@
+//! Chooses the route of a request and applies the filters of its listener.
+
+use crate::{
+    admit::{Admitted, FORWARDED_CERT},
+    connection::Connection,
+    cors, happens,
+    head::{Head, split_port, text},
+    jwt::{self, KeySet, Tokens},
+    path,
+    reply::Reply,
+    routing::{Position, Router, is_match},
+};
+use http::{HeaderName, HeaderValue, StatusCode};
+use proxy_plan::{
+    FAULT_HEADER, Fault, Filter, ForwardCert, Http, Keys, Route, RouteAccess, RouteTable, Status,
+    VirtualHost, access::Request,
+};
+use rand::RngCore;
+use std::{sync::Arc, time::Duration};
+
+/// What a filter did, for metrics.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[allow(missing_docs, reason = "the flag of each variant says whether the request may go on")]
+pub enum Event {
+    Access(bool),
+    DryRun(bool),
+    Token(bool),
+    RateLimit(bool),
+    Delay,
+    Abort,
+}
+
+/// What filters need besides the request.
+pub struct Environment<'a> {
+    /// Monotonic time.
+    pub now: Duration,
+    /// Unix time in seconds.
+    pub unix_seconds: &'a dyn Fn() -> u64,
+    /// For faults.
+    pub rng: &'a mut dyn RngCore,
+    /// The current keys of a provider.
+    pub keys: &'a dyn Fn(&Keys) -> Option<Arc<KeySet>>,
+    /// Counts what filters do.
+    pub count: &'a dyn Fn(Event),
+}
+
+/// The settings that apply to the requests of one connection.
+#[derive(Clone, Copy)]
+#[allow(missing_docs, reason = "self-explanatory")]
+pub struct Rules<'a> {
+    pub http: &'a Http,
+    pub table: &'a RouteTable,
+    pub router: &'a Router,
+    pub connection: &'a Connection,
+}
+
+/// What becomes of a request.
+#[derive(Default, Debug)]
+pub struct Decision {
+    /// Its route.
+    pub route: Option<Position>,
+    /// An injected delay before anything else happens.
+    pub delay: Duration,
+    /// Set if the route's action is not to run.
+    pub reply: Option<Box<Reply>>,
+    /// Headers to set on the response.
+    pub response_headers: Vec<(HeaderName, HeaderValue)>,
+    /// The claims of its verified tokens.
+    pub tokens: Tokens,
+}
+
+/// The virtual host and the route of a request.
+#[derive(Clone, Copy)]
+struct Found<'a> {
+    host: Option<(usize, &'a VirtualHost)>,
+    route: Option<(usize, &'a Route)>,
+}
+
+impl<'a> Rules<'a> {
+    fn find(&self, head: &Head) -> Found<'a> {
+        let host = self.router.host(self.table, head).and_then(|at| Some((at, self.table.hosts.get(at)?)));
+        let routes = host.into_iter().flat_map(|(_, host)| host.routes.iter().enumerate());
+        Found { host, route: routes.into_iter().find(|(_, route)| is_match(&route.matches, head)) }
+    }
+
+    /// Decides about a request. Tokens become headers, and [`Self::finish`] must follow before it is forwarded.
+    pub fn decide(&self, request: &mut Admitted, environment: &mut Environment<'_>) -> Decision {
+        let found = self.find(&request.head);
+        let route = found.host.zip(found.route).map(|((host, _), (route, _))| (host, route));
+        let mut out = Decision { route, ..Decision::default() };
+        let each = |filter| self.apply(filter, found, request, environment, &mut out);
+        let refused = self.http.filters.iter().try_for_each(each).err();
+        let no_route =
+            || route.is_none().then(|| Reply::new(StatusCode::NOT_FOUND, "", "NR", "route_not_found"));
+        out.reply = refused.or_else(no_route).map(Box::new);
+        out
+    }
+
+    /// Removes what only the rules were to read.
+    pub fn finish(&self, head: &mut Head) {
+        if self.http.forward_cert == ForwardCert::Consume {
+            head.headers.remove(FORWARDED_CERT);
+        }
+    }
+
+    /// Whether these rules allow a request that earlier ones did. Its tokens are not verified again.
+    pub fn still_allow(&self, request: &Admitted, tokens: &Tokens) -> bool {
+        let found = self.find(&request.head);
+        self.http
+            .filters
+            .iter()
+            .all(|filter| self.allows(filter, found, request, tokens, &|_| {}) != Some(false))
+    }
+
+    /// `None` for a filter without access rules for this request.
+    fn allows(
+        &self,
+        filter: &Filter,
+        found: Found<'_>,
+        Admitted { head, client }: &Admitted,
+        tokens: &Tokens,
+        count: &dyn Fn(Event),
+    ) -> Option<bool> {
+        let request = || Request {
+            path: head.target.path(),
+            headers: head,
+            client: *client,
+            forwarded_id: forwarded_id(text(head.headers.get(FORWARDED_CERT))),
+            tokens,
+        };
+        let caller = || self.connection.caller();
+        Some(match filter {
+            Filter::ListenerAccess => self.table.access.as_ref()?.allows(caller(), Some(&request())),
+            Filter::RouteAccess => match &**found.route?.1.access.as_ref()? {
+                RouteAccess::Rules(rules) => rules.allows(caller(), Some(&request())),
+                RouteAccess::Tokens(condition) => {
+                    condition.holds(caller().address, Some(&request())) == Some(true)
+                }
+            },
+            Filter::Intentions => {
+                found.host.and_then(|(_, host)| host.intentions.as_ref()).is_some_and(|guard| {
+                    let (caller, request) = (caller(), request());
+                    if let Some(dry_run) = &guard.dry_run {
+                        count(Event::DryRun(dry_run.allows(caller, Some(&request))));
+                    }
+                    guard.rules.allows(caller, Some(&request))
+                })
+            }
+            Filter::OnlyCallers(allowed) => caller().id.is_some_and(|id| allowed.is_match(id)),
+            _ => return None,
+        })
+    }
+
+    fn apply(
+        &self,
+        filter: &Filter,
+        found: Found<'_>,
+        request: &mut Admitted,
+        environment: &mut Environment<'_>,
+        out: &mut Decision,
+    ) -> Result<(), Reply> {
+        let (count, route) = (environment.count, found.route.map(|(_, route)| route));
+        let mut inject = |fault: Option<Fault>| {
+            fault.map_or(Ok(()), |f| inject(f, environment.rng, count, &mut out.delay))
+        };
+        match filter {
+            Filter::ListenerAccess | Filter::RouteAccess | Filter::Intentions | Filter::OnlyCallers(_) => {
+                let allowed = self.allows(filter, found, request, &out.tokens, count);
+                allowed.map(Event::Access).into_iter().for_each(count);
+                if allowed == Some(false) { Err(Reply::denied()) } else { Ok(()) }
+            }
+            Filter::Cors => {
+                if let Some(policy) = route.and_then(|route| route.cors.as_ref()) {
+                    out.response_headers = cors::apply(policy, &request.head)?;
+                }
+                Ok(())
+            }
+            Filter::Fault(fault) => inject(Some(*fault)),
+            Filter::RouteFault => inject(route.and_then(|route| route.fault.as_deref().copied())),
+            Filter::CalleeFault(at) => {
+                let fault = found.host.and_then(|(_, host)| host.callee_faults.get(*at as usize));
+                let asked = request.head.headers.get(FAULT_HEADER);
+                inject(fault.copied().filter(|fault| asked.is_some_and(|asked| *asked == fault.label())))
+            }
+            Filter::Jwt(_) if route.is_some_and(|route| route.skip_jwt) => Ok(()),
+            Filter::Jwt(settings) => {
+                let verified =
+                    jwt::verify(settings, &mut request.head, environment.keys, (environment.unix_seconds)());
+                count(Event::Token(verified.is_ok()));
+                verified.map(|tokens| out.tokens = tokens)
+            }
+            Filter::RateLimit => {
+                let Some((at, host)) = found.host else { return Ok(()) };
+                let own = found.route.and_then(|(at, route)| Some((Some(at), route.rate_limit?)));
+                let Some((route, limit)) = own.or(host.rate_limit.map(|limit| (None, limit))) else {
+                    return Ok(());
+                };
+                let granted = self.router.limiters.take(
+                    (at, route),
+                    limit,
+                    self.connection.identity(),
+                    environment.now,
+                );
+                count(Event::RateLimit(granted));
+                let status = StatusCode::TOO_MANY_REQUESTS;
+                if granted {
+                    Ok(())
+                } else {
+                    Err(Reply::new(status, "local_rate_limited", "RL", "local_rate_limited"))
+                }
+            }
+            Filter::DenyAmbiguous { host } => {
+                let (name, port) = split_port(request.head.authority());
+                let is_odd = name.ends_with('.') || port.is_some_and(|port| !(1..=5).contains(&port.len()));
+                let denied = *host && is_odd || path::has_parent_segment(request.head.target.path());
+                if denied { Err(Reply::denied()) } else { Ok(()) }
+            }
+            Filter::Lambda { .. } => {
+                Err(Reply::unavailable("this upstream needs Envoy", "NR", "unsupported_filter"))
+            }
+        }
+    }
+}
+
+fn inject(
+    fault: Fault,
+    rng: &mut dyn RngCore,
+    count: &dyn Fn(Event),
+    delay: &mut Duration,
+) -> Result<(), Reply> {
+    if let Some((fixed, _)) = fault.delay.filter(|(_, share)| happens(*share, rng)) {
+        count(Event::Delay);
+        *delay = delay.saturating_add(fixed);
+    }
+    let Some((status, _)) = fault.abort.filter(|(_, share)| happens(*share, rng)) else { return Ok(()) };
+    count(Event::Abort);
+    let reply = Reply::new(StatusCode::OK, "fault filter abort", "FI", "fault_filter_abort");
+    Err(match status {
+        Status::Http(code) => Reply { status: final_status(code), ..reply },
+        Status::Grpc(code) => Reply { grpc_status: Some(code), ..reply },
+    })
+}
+
+/// A configured status, or 500 if it cannot end a request.
+pub fn final_status(code: u16) -> StatusCode {
+    StatusCode::from_u16(code)
+        .ok()
+        .filter(|s| !s.is_informational())
+        .unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
+}
+
+/// The identity in the first element of `x-forwarded-client-cert`, if that has the form that a mesh gateway writes.
+fn forwarded_id(header: &str) -> Option<&str> {
+    let (by, rest) = header.strip_prefix("By=")?.split_once(";Hash=")?;
+    let rest = rest.trim_start_matches(|c: char| c.is_ascii_hexdigit()).strip_prefix(";URI=")?;
+    rest.split(',').next().filter(|id| !id.contains(';') && !by.is_empty() && !by.contains([';', ',']))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{head, plan, rng};
+    use serde_json::{Value as Json, json};
+
+    /// The status of each request in turn; 0 if it is forwarded.
+    fn statuses<const N: usize>(filters: Json, host: Json, lines: [&str; N]) -> [u16; N] {
+        let (http, table) = (plan(json!({ "filters": filters })), plan(json!({ "hosts": [host] })));
+        let rules = Rules {
+            http: &http,
+            table: &table,
+            router: &Router::new(&table),
+            connection: &Connection::default(),
+        };
+        lines.map(|line| {
+            let mut request = Admitted { head: head(line, &[]), client: None };
+            let mut environment = Environment {
+                now: Duration::ZERO,
+                unix_seconds: &|| 0,
+                rng: &mut rng(),
+                keys: &|_| None,
+                count: &|_| {},
+            };
+            rules.decide(&mut request, &mut environment).reply.map_or(0, |reply| reply.status.as_u16())
+        })
+    }
+
+    #[test]
+    fn missing_intentions_deny_and_denied_requests_take_no_tokens() {
+        let filters = json!(["Intentions", "RateLimit"]);
+        assert_eq!(statuses(filters.clone(), json!({ "domains": ["*"], "routes": [{}] }), ["GET /"]), [403]);
+        assert_eq!(statuses(filters.clone(), json!({ "domains": ["b"] }), ["GET /"]), [403]);
+        let decision =
+            json!({ "Conditional": { "permissions": [{ "when": { "Method": ["GET"] }, "allow": true }] } });
+        let rules = json!({ "default": false, "rules": [{ "source": "Plaintext", "decision": decision }] });
+        let host = json!({ "domains": ["*"], "routes": [{}], "intentions": { "rules": rules }, "rate_limit": { "burst": 1 } });
+        assert_eq!(statuses(filters, host, ["PUT /", "GET /", "GET /"]), [403, 0, 429]);
+    }
+
+    #[test]
+    fn only_a_gateways_element_names_a_forwarded_caller() {
+        assert_eq!(forwarded_id("By=g;Hash=0a;URI=web,By=x"), Some("web"));
+        for header in
+            ["By=g;Hash=0a;URI=web;URI=db", "By=g;Hash=0;Cert=\"\";URI=web", "By=a,By=g;Hash=0;URI=web"]
+        {
+            assert_eq!(forwarded_id(header), None, "{header}");
+        }
+    }
+}

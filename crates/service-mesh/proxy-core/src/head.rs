@@ -1,0 +1,102 @@
+//! The head of a request.
+
+use http::{HeaderMap, HeaderValue, Method, Version, header, uri::PathAndQuery};
+use proxy_plan::access::HeaderLookup;
+use std::borrow::Cow;
+
+/// A validated request without its body. It has no hop-by-hop headers, and its authority is its only `Host` header.
+#[derive(Clone, Debug)]
+pub struct Head {
+    /// The method.
+    pub method: Method,
+    /// The normalized path, and the query.
+    pub target: PathAndQuery,
+    /// The client's HTTP version.
+    pub version: Version,
+    /// The headers.
+    pub headers: HeaderMap,
+    /// The length of the body, if the client declared it.
+    pub length: Option<u64>,
+    /// It asks for an upgrade to WebSocket.
+    pub websocket: bool,
+    /// The client accepts trailers.
+    pub accepts_trailers: bool,
+}
+
+impl Head {
+    /// The host and optional port.
+    pub fn authority(&self) -> &str {
+        text(self.headers.get(header::HOST))
+    }
+
+    /// `http` or `https`, as the first proxy received it.
+    pub fn scheme(&self) -> &'static str {
+        if text(self.headers.get("x-forwarded-proto")).eq_ignore_ascii_case("https") {
+            "https"
+        } else {
+            "http"
+        }
+    }
+
+    /// Whether its content type is gRPC's.
+    pub fn is_grpc(&self) -> bool {
+        let rest = text(self.headers.get(header::CONTENT_TYPE)).strip_prefix("application/grpc");
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('+'))
+    }
+
+    /// The query's names and values, not decoded.
+    pub fn parameters(&self) -> impl Iterator<Item = (&str, &str)> {
+        let pairs = self.target.query().into_iter().flat_map(|query| query.split('&'));
+        pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")))
+    }
+
+    /// The first value of a query parameter.
+    pub fn parameter(&self, name: &str) -> Option<&str> {
+        self.parameters().find(|(key, _)| *key == name).map(|(_, value)| value)
+    }
+
+    /// The values of the cookies with this name.
+    pub fn cookies<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+        let headers = self.headers.get_all(header::COOKIE).into_iter();
+        let pairs = headers.flat_map(|value| value.as_bytes().split(|b| *b == b';'));
+        let pairs = pairs.filter_map(|pair| str::from_utf8(pair).ok()?.trim().split_once('='));
+        pairs.filter(move |(key, _)| *key == name).map(|(_, value)| value.trim_matches('"'))
+    }
+}
+
+impl HeaderLookup for Head {
+    fn header(&self, name: &str) -> Option<Cow<'_, str>> {
+        let Some(pseudo) = name.strip_prefix(':') else { return joined(&self.headers, name) };
+        let is = |known: &str| pseudo.eq_ignore_ascii_case(known);
+        Some(Cow::Borrowed(match pseudo {
+            _ if is("method") => self.method.as_str(),
+            _ if is("authority") => self.authority(),
+            _ if is("path") => self.target.as_str(),
+            _ if is("scheme") => self.scheme(),
+            _ => return None,
+        }))
+    }
+}
+
+/// A header's value; empty if it is missing or not ASCII.
+pub fn text(value: Option<&HeaderValue>) -> &str {
+    value.and_then(|value| value.to_str().ok()).unwrap_or_default()
+}
+
+/// All values of a header, joined by commas.
+pub fn joined<'a>(headers: &'a HeaderMap, name: &str) -> Option<Cow<'a, str>> {
+    let mut values = headers.get_all(name).into_iter().map(|value| String::from_utf8_lossy(value.as_bytes()));
+    let mut out = values.next()?;
+    for value in values {
+        out.to_mut().extend([",", &value]);
+    }
+    Some(out)
+}
+
+/// Splits an authority into its host and its port, if that is numeric.
+pub fn split_port(authority: &str) -> (&str, Option<&str>) {
+    match authority.rsplit_once(':') {
+        Some((host, port)) if port.bytes().all(|b| b.is_ascii_digit()) => (host, Some(port)),
+        _ => (authority, None),
+    }
+}

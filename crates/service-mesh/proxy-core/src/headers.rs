@@ -1,0 +1,194 @@
+//! Header changes between a client and an upstream.
+
+use crate::{
+    format::{self, Facts},
+    head::Head,
+};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Uri, Version, header, response::Parts};
+use proxy_plan::HeaderChanges;
+
+fn is_hop_by_hop(name: &HeaderName) -> bool {
+    matches!(
+        name.as_str(),
+        "connection"
+            | "keep-alive"
+            | "proxy-connection"
+            | "transfer-encoding"
+            | "upgrade"
+            | "te"
+            | "trailer"
+            | "http2-settings"
+    )
+}
+
+fn tokens<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    let values = headers.get_all(name).into_iter();
+    values.flat_map(|value| value.as_bytes().split(|b| *b == b',')).map(<[u8]>::trim_ascii)
+}
+
+/// Whether a list header has this item.
+pub fn is_token_in(headers: &HeaderMap, name: &HeaderName, token: &str) -> bool {
+    tokens(headers, name).any(|found| found.eq_ignore_ascii_case(token.as_bytes()))
+}
+
+/// Removes the headers that concern only one connection, and those that `Connection` names. Without `Trailer`, HTTP/1 sends no trailers.
+pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
+    if !headers.keys().any(is_hop_by_hop) {
+        return;
+    }
+    let named =
+        tokens(headers, &header::CONNECTION).filter(|token| !token.eq_ignore_ascii_case(b"keep-alive"));
+    let named = named.filter_map(|token| HeaderName::from_bytes(token).ok());
+    let all: Vec<_> = headers.keys().filter(|name| is_hop_by_hop(name)).cloned().chain(named).collect();
+    all.into_iter().for_each(|name| drop(headers.remove(name)));
+}
+
+/// Changes with their values expanded.
+#[derive(Default)]
+pub struct Expanded(Vec<(HeaderName, Option<HeaderValue>)>);
+
+impl Expanded {
+    /// Expands the changes of one level. Hop-by-hop headers and the length cannot be changed.
+    pub fn new(changes: &HeaderChanges, facts: &Facts<'_>) -> Self {
+        let name = |text: &str| {
+            let name = HeaderName::from_bytes(text.as_bytes()).ok();
+            name.filter(|name| !is_hop_by_hop(name) && name != header::CONTENT_LENGTH && name != header::HOST)
+        };
+        // A replaced header goes even if its new value is empty, so that the sender's cannot pass for it.
+        let replaced = changes.add.iter().filter(|added| added.replace).map(|added| &added.name);
+        let removed = changes.remove.iter().map(|text| (text, None)).chain(replaced.map(|text| (text, None)));
+        let is_replaced = |at: usize| {
+            let (own, later) = (&changes.add[at].name, &changes.add[at + 1..]);
+            later.iter().any(|other| other.replace && other.name.eq_ignore_ascii_case(own))
+        };
+        let added =
+            changes.add.iter().enumerate().filter(|(at, _)| !is_replaced(*at)).filter_map(|(_, added)| {
+                let value = format::expand(&added.value, facts, "");
+                let value =
+                    HeaderValue::from_bytes(value.trim().as_bytes()).ok().filter(|value| !value.is_empty());
+                Some((&added.name, Some(value?)))
+            });
+        Self(removed.chain(added).filter_map(|(text, value)| Some((name(text)?, value))).collect())
+    }
+
+    /// Applies them.
+    pub fn apply(self, headers: &mut HeaderMap) {
+        for (name, value) in self.0 {
+            match value {
+                Some(value) => drop(headers.try_append(name, value)),
+                None => drop(headers.remove(name)),
+            }
+        }
+    }
+}
+
+/// The request for an upstream, framed anew. `None` if its authority cannot be sent in HTTP/2.
+pub fn upstream_request(head: &Head, http2: bool, has_body: bool) -> Option<Request<()>> {
+    let (mut out, mut headers) = (Request::new(()), head.headers.clone());
+    match head.length {
+        Some(length) if headers.get_all(header::CONTENT_LENGTH).iter().count() != 1 => {
+            headers.insert(header::CONTENT_LENGTH, length.into());
+        }
+        // Said explicitly, or the body of a GET would be dropped.
+        None if has_body && !http2 => {
+            drop(headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked")));
+        }
+        _ => {}
+    }
+    if head.accepts_trailers || http2 && head.is_grpc() {
+        headers.insert(header::TE, HeaderValue::from_static("trailers"));
+    }
+    if head.websocket {
+        add_upgrade(&mut headers);
+    }
+    *out.uri_mut() = match http2 {
+        true => {
+            headers.remove(header::HOST);
+            *out.version_mut() = Version::HTTP_2;
+            let uri = Uri::builder().scheme(head.scheme()).authority(head.authority());
+            uri.path_and_query(head.target.clone()).build().ok()?
+        }
+        false => head.target.clone().into(),
+    };
+    (*out.method_mut(), *out.headers_mut()) = (head.method.clone(), headers);
+    Some(out)
+}
+
+/// Adds the headers of a WebSocket handshake that concern one connection.
+pub fn add_upgrade(headers: &mut HeaderMap) {
+    headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
+    headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
+}
+
+/// Prepares an upstream's response for the client. Returns false if it cannot be forwarded without ambiguity.
+pub fn accept_response(response: &mut Parts, websocket: bool) -> bool {
+    let headers = &mut response.headers;
+    let upgrades = response.status.is_informational();
+    if upgrades && !(websocket && is_token_in(headers, &header::UPGRADE, "websocket"))
+        || headers.len() > crate::admit::HEADER_FIELDS_MAX
+    {
+        return false;
+    }
+    if headers.contains_key(header::TRANSFER_ENCODING) {
+        if !tokens(headers, &header::TRANSFER_ENCODING).map(|t| t.eq_ignore_ascii_case(b"chunked")).eq([true])
+        {
+            return false;
+        }
+        headers.remove(header::CONTENT_LENGTH);
+    }
+    let mut lengths = headers.get_all(header::CONTENT_LENGTH).iter();
+    if let (Some(first), Some(_)) = (lengths.next(), lengths.next()) {
+        if headers.get_all(header::CONTENT_LENGTH).iter().any(|other| other != first) {
+            return false;
+        }
+        headers.insert(header::CONTENT_LENGTH, first.clone());
+    }
+    remove_hop_by_hop(headers);
+    if upgrades {
+        add_upgrade(headers);
+    }
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        connection::Connection,
+        format::Record,
+        testing::{head, plan},
+    };
+    use serde_json::json;
+
+    #[test]
+    fn a_set_header_never_keeps_the_senders_value_and_framing_stays() {
+        let mut request = head("POST /", &[("x-a", "1"), ("x-id", "forged"), ("content-length", "3")]);
+        let changes = plan(json!({ "remove": ["content-length"], "add": [
+            { "name": "X-A", "value": "%REQ(:METHOD)% 5%%" },
+            { "name": "x-id", "value": "%DOWNSTREAM_PEER_URI_SAN%", "replace": true },
+            { "name": "transfer-encoding", "value": "chunked" },
+        ] }));
+        let (connection, record) = (Connection::default(), Record::default());
+        let facts = Facts { request: Some(&request), ..Facts::new(&connection, &record, "") };
+        Expanded::new(&changes, &facts).apply(&mut request.headers);
+        let sent = upstream_request(&request, false, true).unwrap();
+        let get = |name| crate::head::joined(sent.headers(), name).map(String::from);
+        let expected = [Some("1,POST 5%".to_owned()), None, Some("3".to_owned()), None];
+        assert_eq!(["x-a", "x-id", "content-length", "transfer-encoding"].map(get), expected);
+    }
+
+    #[test]
+    fn ambiguous_responses_are_refused() {
+        let accepts = |status: u16, headers: &[(&str, &str)], websocket| {
+            let response =
+                headers.iter().fold(http::Response::builder(), |r, (name, value)| r.header(*name, *value));
+            accept_response(&mut response.status(status).body(()).unwrap().into_parts().0, websocket)
+        };
+        assert!(accepts(101, &[("upgrade", "WebSocket")], true));
+        assert!(
+            !accepts(101, &[("upgrade", "websocket")], false) && !accepts(101, &[("upgrade", "h2c")], true)
+        );
+        assert!(!accepts(200, &[("transfer-encoding", "gzip, chunked")], false));
+        assert!(!accepts(200, &[("content-length", "1"), ("content-length", "2")], false));
+    }
+}

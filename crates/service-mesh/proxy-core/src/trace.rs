@@ -1,0 +1,67 @@
+//! W3C trace context.
+
+use crate::{happens, head::text};
+use http::{HeaderMap, HeaderName};
+use proxy_plan::Ppm;
+use rand::RngCore;
+
+const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
+
+/// The span of one request at this proxy.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[allow(missing_docs, reason = "the terms of the W3C specification")]
+pub struct Span {
+    pub trace_id: u128,
+    pub id: u64,
+    pub parent: Option<u64>,
+    pub sampled: bool,
+}
+
+/// The trace, the parent span and the sampling decision of a `traceparent`.
+fn parse(header: &str) -> Option<(u128, u64, bool)> {
+    let mut fields = header.split('-');
+    let mut field = |digits: usize| {
+        let text = fields
+            .next()
+            .filter(|text| text.len() == digits && text.bytes().all(|b| b.is_ascii_hexdigit()))?;
+        u128::from_str_radix(text, 16).ok()
+    };
+    let (version, trace, parent, flags) = (field(2)?, field(32)?, field(16)?, field(2)?);
+    (version != 0xff && trace != 0 && parent != 0).then_some((trace, parent.try_into().ok()?, flags & 1 == 1))
+}
+
+impl Span {
+    /// Continues the trace of a request or starts one, and makes this span the parent of the upstream's.
+    pub fn start(headers: &mut HeaderMap, sampling: Ppm, rng: &mut dyn RngCore) -> Self {
+        let id = rng.next_u64().max(1);
+        let span = match parse(text(headers.get(TRACEPARENT))) {
+            Some((trace_id, parent, sampled)) => Self { trace_id, id, parent: Some(parent), sampled },
+            None => {
+                headers.remove("tracestate");
+                let trace_id = u128::from(rng.next_u64().max(1)) << 64 | u128::from(rng.next_u64());
+                Self { trace_id, id, parent: None, sampled: happens(sampling, rng) }
+            }
+        };
+        if let Ok(value) = format!("00-{:032x}-{id:016x}-0{}", span.trace_id, u8::from(span.sampled)).parse()
+        {
+            headers.insert(TRACEPARENT, value);
+        }
+        span
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::rng;
+
+    #[test]
+    fn the_first_proxy_decides_about_sampling() {
+        let (mut headers, mut rng) =
+            (HeaderMap::from_iter([(TRACEPARENT, "00-0-0-01".parse().unwrap())]), rng());
+        let first = Span::start(&mut headers, Ppm::ALL, &mut rng);
+        let second = Span::start(&mut headers, Ppm(0), &mut rng);
+        assert_eq!((first.parent, second), (None, Span { id: second.id, parent: Some(first.id), ..first }));
+        assert!(first.sampled && !Span::start(&mut HeaderMap::new(), Ppm(0), &mut rng).sampled);
+    }
+}

@@ -1,0 +1,224 @@
+//! A new connection, up to its handler: inspection, the choice of a chain, TLS and access rules.
+
+use crate::{
+    budget::Reserved,
+    network,
+    shared::Shared,
+    snapshot::{Chain, Listener, Snapshot},
+    stream::{Io, Socket, Stream},
+    tls,
+};
+use gateway::hello::Peek;
+use proxy_core::{
+    connection::{Connection, looks_like_http},
+    format::{Facts, LogLine, Record},
+};
+use proxy_plan::{self as plan, ClientAuth, Handler, Ports, Str};
+use rustls::server::Acceptor;
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use tokio::{io::AsyncReadExt as _, time::timeout};
+use tokio_rustls::LazyConfigAcceptor;
+
+/// Time for a client's first bytes at a listener that inspects them, and for its TLS handshake with a sidecar.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Longest request line by which the built-in proxy recognizes HTTP.
+const INSPECTED_BYTES_MAX: usize = 16 << 10;
+
+/// An accepted connection.
+pub(crate) struct Client {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) facts: Connection,
+    /// The address of its listener.
+    address: Str,
+}
+
+impl Client {
+    /// The chain that the connection would get now, if that would accept its handshake.
+    pub(crate) fn chain(&self, snapshot: &Snapshot) -> Option<Chain> {
+        let chain = snapshot.by_address.get(&self.address)?.select(&self.facts)?;
+        let wanted = chain.plan().tls.as_ref().map(|tls| &tls.clients);
+        (wanted == self.facts.session.as_ref().map(|session| &session.auth)).then_some(chain)
+    }
+
+    pub(crate) fn is_allowed_by(&self, chain: &plan::Chain) -> bool {
+        chain.access.as_ref().is_none_or(|guard| guard.rules.allows(self.facts.caller(), None))
+    }
+
+    /// Writes a line about the connection to the access log of its chain.
+    pub(crate) fn log(&self, chain: &Chain, record: &Record) {
+        if let Some((sink, line)) = chain.log() {
+            let facts = Facts::new(&self.facts, record, &self.shared.context.hostname);
+            self.shared.logs.push(sink, &line.write(&facts), &self.shared.stats.global);
+        }
+    }
+}
+
+pub(crate) async fn serve(
+    shared: Arc<Shared>,
+    listener: Arc<Listener>,
+    io: Io,
+    remote: Option<SocketAddr>,
+    _permit: Reserved,
+) {
+    let stats = listener.stats.clone();
+    let _open = stats.open.hold(u64::MAX);
+    let Some((client, chain, socket)) = Box::pin(select(shared, listener, io, remote)).await else { return };
+    let (open, edge) = (chain.state().open.clone(), chain.listener.plan.edge);
+    let limit = chain.plan().max_connections.or(edge.and_then(|edge| edge.connections));
+    let Some(_counted) = open.hold(limit.map_or(u64::MAX, u64::from)) else {
+        return stats.overflows.increment();
+    };
+    let mut client = Box::new(client);
+    let stream = match chain.plan().tls.as_deref() {
+        None => Stream::plain(socket),
+        Some(plan) => {
+            let limit = edge.map_or(HANDSHAKE_TIMEOUT, |edge| edge.headers_timeout.unwrap_or(Duration::MAX));
+            match Box::pin(timeout(limit, handshake(&mut client, &chain, plan, socket))).await {
+                Ok(Ok(stream)) => {
+                    stats.handshakes.increment();
+                    stream
+                }
+                failed => {
+                    stats.handshake_errors.increment();
+                    let why = failed.map_or("timeout".to_owned(), |done| {
+                        done.err().map(|e| e.to_string()).unwrap_or_default()
+                    });
+                    return tracing::debug!(listener = %client.facts.listener, "a TLS handshake failed: {why}");
+                }
+            }
+        }
+    };
+    // The rules may have changed during the handshake.
+    drop(chain);
+    let changes = client.shared.changes.subscribe();
+    let Some(chain) = client.chain(&client.shared.snapshot.load()) else { return };
+    if !authorize(&client, &chain) {
+        return;
+    }
+    match chain.plan().handler {
+        Handler::Close => {}
+        Handler::Tcp(_) => Box::pin(crate::tcp::serve(&client, chain, stream, changes)).await,
+        Handler::Http(_) => Box::pin(crate::http::serve(*client, chain, stream, changes)).await,
+    }
+}
+
+async fn select(
+    shared: Arc<Shared>,
+    listener: Arc<Listener>,
+    io: Io,
+    remote: Option<SocketAddr>,
+) -> Option<(Client, Chain, Socket)> {
+    let (plan, start_ms) = (&listener.plan, shared.context.clock.unix_ms());
+    let local = network::destination(&io, plan.original_destination);
+    let mut facts = Connection {
+        id: shared.next_id(),
+        listener: plan.name.clone(),
+        remote,
+        local,
+        ..Connection::default()
+    };
+    let mut socket = Socket::new(io, None);
+    let inspects =
+        |ports: &Option<Ports>| ports.as_ref().is_some_and(|ports| ports.contains(local.map(|at| at.port())));
+    let (tls, http) = (inspects(&plan.inspect_tls), inspects(&plan.inspect_http));
+    if tls || http {
+        timeout(HANDSHAKE_TIMEOUT, inspect(&mut socket, &mut facts, tls, http)).await.ok()?.ok()?;
+    }
+    let Some(chain) = listener.select(&facts) else {
+        listener.stats.unmatched.increment();
+        if let Some(log) = &plan.access_log {
+            let record = Record {
+                start_ms,
+                flags: vec!["NR"],
+                details: "filter_chain_not_found",
+                ..Record::default()
+            };
+            let line =
+                LogLine::new(&log.format).write(&Facts::new(&facts, &record, &shared.context.hostname));
+            shared.logs.push(&log.sink, &line, &shared.stats.global);
+        }
+        return None;
+    };
+    Some((Client { shared, facts, address: listener.address.clone() }, chain, socket))
+}
+
+/// Reads the first bytes of a connection until they show what it is, and puts them back.
+async fn inspect(
+    socket: &mut Socket,
+    facts: &mut Connection,
+    mut tls: bool,
+    mut http: bool,
+) -> io::Result<()> {
+    let (mut seen, mut hello) = (Vec::new(), Peek::new());
+    while tls || http {
+        let from = seen.len();
+        seen.reserve(8 << 10);
+        if socket.read_buf(&mut seen).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        if tls {
+            let new = &seen[from..];
+            match hello.push(&new[..new.len().min(hello.room())]) {
+                Ok(None) => {}
+                Ok(Some(hello)) => {
+                    (tls, facts.looks_like_tls, facts.server_name) =
+                        (false, true, hello.server_name.map(Str::from));
+                }
+                Err(gateway::hello::HelloError::NotTls) => tls = false,
+                // Its name is unknown, so no chain may take it.
+                Err(error) => return Err(io::Error::other(error)),
+            }
+        }
+        if http
+            && let Some(known) =
+                looks_like_http(&seen).or((seen.len() >= INSPECTED_BYTES_MAX).then_some(false))
+        {
+            (http, facts.looks_like_http) = (false, known);
+        }
+    }
+    seen.extend_from_slice(&socket.unread);
+    socket.unread = seen.into();
+    Ok(())
+}
+
+async fn handshake(
+    client: &mut Client,
+    chain: &Chain,
+    plan: &plan::ServerTls,
+    socket: Socket,
+) -> io::Result<Stream> {
+    let start = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;
+    let secrets = &client.shared.secrets;
+    let server = chain.state().tls.get(secrets, || tls::Server::new(plan, secrets));
+    let server = server.map_err(|why| io::Error::other(why.to_string()))?;
+    let config = server.config_for(&start.client_hello());
+    let stream = start.into_stream(config).await?;
+    let (facts, tls) = (&mut client.facts, stream.get_ref().1);
+    facts.looks_like_tls = true;
+    facts.server_name =
+        facts.server_name.take().or_else(|| tls.server_name().map(|name| name.to_ascii_lowercase().into()));
+    facts.session = Some(Box::new(server.session(plan, tls)));
+    if matches!(plan.clients, ClientAuth::Mesh(_) | ClientAuth::Peer(..)) && facts.identity().is_none() {
+        return Err(io::Error::other("the certificate has no identity that its CA may vouch for"));
+    }
+    Ok(Stream::tls(stream))
+}
+
+/// Applies the rules of a chain to a new connection.
+fn authorize(client: &Client, chain: &Chain) -> bool {
+    let Some(guard) = &chain.plan().access else { return true };
+    let (global, allowed) = (&client.shared.stats.global, client.is_allowed_by(chain.plan()));
+    let decisions =
+        if chain.listener.plan.edge.is_some() { &global.listener_access } else { &global.intentions };
+    decisions.count(false, allowed);
+    guard.dry_run.iter().for_each(|rules| decisions.count(true, rules.allows(client.facts.caller(), None)));
+    if !allowed {
+        if let Some(caller) = client.facts.identity() {
+            tracing::info!(listener = %client.facts.listener, "a connection was refused: {caller} is not allowed");
+        }
+        let (start_ms, details) =
+            (client.shared.context.clock.unix_ms(), "rbac_access_denied_matched_policy[none]");
+        client.log(chain, &Record { start_ms, details, duration: Some(Duration::ZERO), ..Record::default() });
+    }
+    allowed
+}

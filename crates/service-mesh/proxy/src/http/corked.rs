@@ -1,0 +1,100 @@
+//! Batches the writes of an HTTP/2 connection.
+//!
+//! h2 writes and flushes each DATA frame by itself. Here a flush only wakes the connection's task again, and the frames leave when that
+//! next reads. By then the other ready tasks have added theirs, and all go out in one TLS record and one system call.
+
+use crate::stream::Stream;
+use bytes::{Buf as _, BytesMut};
+use std::{
+    io::{self, IoSlice},
+    pin::Pin,
+    task::{Context, Poll, ready},
+};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// A batch of this size is written at once.
+const BATCH_BYTES: usize = 48 << 10;
+
+pub(crate) struct Corked {
+    stream: Stream,
+    batch: BytesMut,
+    /// The stream has bytes that were not flushed.
+    is_dirty: bool,
+    /// The task will read again, or the stream will wake it.
+    is_scheduled: bool,
+}
+
+impl Corked {
+    pub(crate) fn new(stream: Stream) -> Self {
+        Self { stream, batch: BytesMut::new(), is_dirty: false, is_scheduled: false }
+    }
+
+    fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while !self.batch.is_empty() {
+            match ready!(Pin::new(&mut self.stream).poll_write(cx, &self.batch))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                n => self.batch.advance(n),
+            }
+            self.is_dirty = true;
+        }
+        if self.is_dirty {
+            self.batch = BytesMut::new();
+            ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
+        }
+        (self.is_dirty, self.is_scheduled) = (false, false);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncRead for Corked {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        // What the peer sent before it closed may still be read, and the read then reports the end.
+        if let Poll::Ready(Err(_)) = self.poll_send(cx) {
+            (self.batch, self.is_dirty, self.is_scheduled) = (BytesMut::new(), false, false);
+        }
+        Pin::new(&mut self.stream).poll_read(cx, buffer)
+    }
+}
+
+impl AsyncWrite for Corked {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[IoSlice::new(data)])
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        data: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        if self.batch.len() >= BATCH_BYTES {
+            ready!(self.poll_send(cx))?;
+        }
+        let length: usize = data.iter().map(|part| part.len()).sum();
+        let room = if self.batch.is_empty() { 4 << 10 } else { 0 };
+        let wanted =
+            if length >= 16 << 10 { BATCH_BYTES + length - self.batch.len() } else { length.max(room) };
+        self.batch.reserve(wanted);
+        data.iter().for_each(|part| self.batch.extend_from_slice(part));
+        Poll::Ready(Ok(length))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if !self.batch.is_empty() && !std::mem::replace(&mut self.is_scheduled, true) {
+            cx.waker().wake_by_ref();
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_send(cx))?;
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}

@@ -1,0 +1,221 @@
+//! Sends a request to its cluster, with retries and mirrors.
+
+use super::{
+    body::Source,
+    exchange::{Exchange, Timeout},
+    replay::{OnEnd, REPLAY_BYTES_MAX, RESEND_BYTES, Replayable},
+};
+use crate::{
+    shared::Shared,
+    upstream::{Answer, Call, Failure},
+};
+use bytes::Bytes;
+use http::{HeaderName, StatusCode, header, response::Parts};
+use proxy_core::{
+    happens,
+    head::Head,
+    reply::{GRPC_MESSAGE, GRPC_STATUS, Reply, grpc_status},
+    retry::{self, Outcome},
+    rewrite,
+};
+use proxy_plan::{Forward, Retry, Str, defaults};
+use rand::rngs::SmallRng;
+use std::{future::poll_fn, sync::Arc, time::Duration};
+use tokio::time::{sleep, timeout};
+
+/// Largest gRPC response that the built-in proxy bridges to HTTP/1.1.
+const BRIDGED_BYTES_MAX: usize = 4 << 20;
+const EXPECTED_TIMEOUT: HeaderName = HeaderName::from_static("x-envoy-expected-rq-timeout-ms");
+const SERVICE_TIME: HeaderName = HeaderName::from_static("x-envoy-upstream-service-time");
+
+/// Where a request goes.
+pub(super) struct Forwarded<'a> {
+    pub(super) plan: &'a Forward,
+    pub(super) cluster: Option<&'a Str>,
+    pub(super) hash: Option<u64>,
+    pub(super) rng: SmallRng,
+}
+
+/// How a try ended without a response.
+enum Unanswered {
+    Failed(Failure),
+    TimedOut(Timeout),
+}
+
+fn milliseconds(time: Duration) -> u64 {
+    time.as_millis().try_into().unwrap_or(u64::MAX)
+}
+
+pub(super) async fn forward(
+    exchange: &Arc<Exchange>,
+    to: Forwarded<'_>,
+    head: &mut Head,
+    body: Source,
+) -> Result<Answer, Reply> {
+    let (shared, Forwarded { plan, cluster, hash, mut rng }) = (exchange.shared(), to);
+    let Some(cluster) = cluster.and_then(|name| shared.snapshot.load().clusters.get(name).cloned()) else {
+        let status = if plan.missing_cluster_is_500 {
+            StatusCode::INTERNAL_SERVER_ERROR
+        } else {
+            StatusCode::SERVICE_UNAVAILABLE
+        };
+        return Err(Reply::new(status, "", "NC", "cluster_not_found"));
+    };
+    let (start, limit) = (exchange.forward(plan), exchange.timeout());
+    let policy = plan.retry.as_deref();
+    let per_try =
+        policy.and_then(|policy| policy.per_try_timeout).filter(|own| !own.is_zero() && *own < limit);
+    if let Some(expected) = per_try.or(Some(limit).filter(|limit| *limit < Duration::MAX)) {
+        head.headers.insert(EXPECTED_TIMEOUT, milliseconds(expected).into());
+    }
+    let mirrors = mirrors(shared, plan, head, limit, &mut rng);
+    let is_replayed = mirrors.is_some() || policy.is_some_and(|policy| !policy.on.is_empty());
+    let body =
+        Replayable::new(body, exchange, if is_replayed { REPLAY_BYTES_MAX } else { RESEND_BYTES }, mirrors);
+    let stats = cluster.stats.clone();
+    let mut call = Call::new(shared, cluster, rng);
+    (call.hash, call.destination, call.rewrites_host) =
+        (hash, exchange.peer.client.facts.local, plan.auto_host == Some(true));
+    let (mut retries, mut try_start, mut retrying) = (0, start, None);
+    let result = loop {
+        let result = tokio::select! {
+            biased;
+            answer = call.send(head, &body) => answer.map_err(Unanswered::Failed),
+            timeout = exchange.expired(per_try.map(|limit| (try_start, limit))) => Err(Unanswered::TimedOut(timeout)),
+        };
+        let outcome = match &result {
+            Ok(answer) => Some(Outcome::Response(answer.head.status, &answer.head.headers)),
+            Err(Unanswered::Failed(failure)) => failure.outcome(),
+            Err(Unanswered::TimedOut(Timeout::Idle)) => None,
+            Err(Unanswered::TimedOut(timeout)) => {
+                call.timed_out();
+                if *timeout == Timeout::Try { &stats.per_try_timeouts } else { &stats.timeouts }.increment();
+                (*timeout == Timeout::Try).then_some(Outcome::Reset)
+            }
+        };
+        let was_retry = retrying.take().is_some();
+        let Some(policy) =
+            policy.filter(|policy| outcome.is_some_and(|outcome| retry::is_retriable(policy, outcome)))
+        else {
+            if was_retry && result.is_ok() {
+                stats.retry_successes.increment();
+            }
+            break result;
+        };
+        let room = retry::concurrent_max(&call.cluster.breakers(), stats.active.get() + stats.pending.get());
+        if retries >= policy.retries.unwrap_or(defaults::RETRIES) {
+            stats.retries_exhausted.increment();
+            exchange.state.lock().record.flag("URX");
+            break result;
+        }
+        retrying = stats.retrying.hold(room);
+        if retrying.is_none() {
+            stats.retry_overflows.increment();
+            exchange.state.lock().record.flag("UO");
+            break result;
+        }
+        if !body.rewind() {
+            break result;
+        }
+        drop(result);
+        stats.retries.increment();
+        if let Some(timeout) = Box::pin(back_off(exchange, policy, &mut call, retries)).await {
+            break Err(Unanswered::TimedOut(timeout));
+        }
+        (retries, try_start) = (retries + 1, shared.now());
+    };
+    let is_received = exchange.is_received();
+    let mut state = exchange.state.lock();
+    (state.record.attempts, state.record.host) = (retries + 1, call.host().map(|host| host.name.clone()));
+    let reply = match result {
+        Ok(mut answer) => {
+            stats.responses.count(answer.head.status);
+            answer.head.headers.insert(SERVICE_TIME, milliseconds(shared.now() - start).into());
+            (state.record.details, state.record.local, state.cluster) =
+                ("via_upstream", answer.local, Some(stats.clone()));
+            return Ok(answer);
+        }
+        Err(Unanswered::TimedOut(timeout)) => timeout.reply(is_received),
+        Err(Unanswered::Failed(failure)) => {
+            tracing::debug!(cluster = %call.cluster.plan.name, "a request failed: {failure}");
+            state.record.failure = matches!(failure, Failure::Connect(_)).then(|| failure.to_string());
+            failure.reply()
+        }
+    };
+    stats.responses.count(reply.status);
+    Err(reply)
+}
+
+/// Pauses before a retry, unless a timeout comes first.
+async fn back_off(exchange: &Exchange, policy: &Retry, call: &mut Call<'_>, retries: u32) -> Option<Timeout> {
+    if policy.other_hosts {
+        call.shun();
+    }
+    tokio::select! {
+        () = sleep(retry::pause(policy.back_off, defaults::RETRY_BACK_OFF, retries, &mut call.rng)) => None,
+        timeout = exchange.expired(None) => Some(timeout),
+    }
+}
+
+/// What sends a request to the mirrors that were drawn, once its body is complete. Their circuit breakers bound these tasks.
+fn mirrors(
+    shared: &Arc<Shared>,
+    plan: &Forward,
+    head: &Head,
+    limit: Duration,
+    rng: &mut SmallRng,
+) -> Option<OnEnd> {
+    let drawn = plan.mirrors.iter().filter(|(_, share)| !head.websocket && happens(*share, rng));
+    let clusters: Vec<_> =
+        drawn.filter_map(|(name, _)| shared.snapshot.load().clusters.get(name).cloned()).collect();
+    clusters.first()?;
+    let (shared, mut head, limit) = (shared.clone(), head.clone(), limit.min(defaults::STREAM_IDLE_TIMEOUT));
+    rewrite::shadow(&mut head);
+    Some(Box::new(move |body, reserved| {
+        let request = Arc::new((head, Replayable::Whole(body), reserved));
+        for cluster in clusters {
+            let (owner, request) = (shared.clone(), request.clone());
+            let mirror = async move {
+                let stats = cluster.stats.clone();
+                let mut answer =
+                    Call::new(&owner, cluster, owner.rng()).send(&request.0, &request.1).await.ok()?;
+                stats.responses.count(answer.head.status);
+                while poll_fn(|cx| answer.body.poll(cx))
+                    .await
+                    .transpose()
+                    .ok()?
+                    .is_some_and(|frame| frame.is_data())
+                {}
+                answer.lease.release(&owner);
+                Some(())
+            };
+            shared.spawn("mirror", async move {
+                let _ = timeout(limit, mirror).await;
+            });
+        }
+    }))
+}
+
+/// Buffers a gRPC response for an HTTP/1 client, and moves its status from the trailers to the head.
+pub(super) async fn bridge(exchange: &Exchange, mut answer: Answer) -> Result<(Parts, Bytes), Reply> {
+    let mut reserved = exchange.shared().bodies.account();
+    let (body, mut trailers) = tokio::select! {
+        read = answer.body.collect(&mut reserved, BRIDGED_BYTES_MAX) => read.ok_or_else(|| {
+            Reply::new(StatusCode::INTERNAL_SERVER_ERROR, "the response is incomplete or too large", "UC", "response_payload_too_large")
+        })?,
+        timeout = exchange.expired(None) => return Err(timeout.reply(exchange.is_received())),
+    };
+    answer.lease.release(exchange.shared());
+    exchange.state.lock().reserved[1] = Some(reserved);
+    let mut head = answer.head;
+    if trailers.contains_key(GRPC_STATUS) && grpc_status(&trailers) != Some(0) {
+        head.status = StatusCode::SERVICE_UNAVAILABLE;
+    }
+    head.headers.extend(
+        [GRPC_STATUS, GRPC_MESSAGE]
+            .into_iter()
+            .filter_map(|name| Some((name.clone(), trailers.remove(name)?))),
+    );
+    head.headers.insert(header::CONTENT_LENGTH, body.len().into());
+    Ok((head, body.into()))
+}

@@ -1,0 +1,87 @@
+//! Sends a body on an HTTP/2 stream.
+
+use super::body::Broken;
+use bytes::{Buf, Bytes};
+use h2::SendStream;
+use hyper::body::Body;
+use std::{future::poll_fn, pin::Pin, sync::Arc, task::Poll};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// What a small chunk counts, because it may keep a whole read buffer alive.
+const CHUNK_BYTES_MIN: usize = 4 << 10;
+
+/// Data in the queue of a connection, with its share of what the connection may queue.
+pub(crate) struct Chunk {
+    data: Bytes,
+    _queued: Option<OwnedSemaphorePermit>,
+}
+
+impl Buf for Chunk {
+    fn remaining(&self) -> usize {
+        self.data.len()
+    }
+    fn chunk(&self) -> &[u8] {
+        &self.data
+    }
+    fn advance(&mut self, count: usize) {
+        self.data.advance(count);
+    }
+}
+
+/// Which side ended a body early.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum SendError {
+    Body,
+    Stream,
+}
+
+/// Queues only what the peer's window and `queue` have room for, so a peer that does not read holds up the body and not memory.
+/// A body that breaks off resets the stream.
+pub(crate) async fn send_body(
+    body: &mut (dyn Body<Data = Bytes, Error = Broken> + Send + Unpin),
+    stream: &mut SendStream<Chunk>,
+    queue: Option<&Arc<Semaphore>>,
+) -> Result<(), SendError> {
+    let gone = |_: h2::Error| SendError::Stream;
+    loop {
+        let next = poll_fn(|cx| match Pin::new(&mut *body).poll_frame(cx) {
+            Poll::Pending => stream.poll_reset(cx).map(|_| Err(SendError::Stream)),
+            Poll::Ready(frame) => Poll::Ready(Ok(frame)),
+        });
+        let (mut data, is_last) = match next.await?.map(|frame| frame.map(|frame| frame.into_data())) {
+            None => (Bytes::new(), true),
+            Some(Ok(Ok(data))) => (data, body.is_end_stream()),
+            Some(Ok(Err(frame))) => {
+                return stream.send_trailers(frame.into_trailers().unwrap_or_default()).map_err(gone);
+            }
+            Some(Err(Broken(reason))) => {
+                stream.send_reset(reason);
+                return Err(SendError::Body);
+            }
+        };
+        if data.is_empty() && is_last {
+            return stream.send_data(Chunk { data, _queued: None }, true).map_err(gone);
+        }
+        while !data.is_empty() {
+            stream.reserve_capacity(data.len());
+            let mut room = stream.capacity();
+            while room == 0 {
+                room =
+                    poll_fn(|cx| stream.poll_capacity(cx)).await.ok_or(SendError::Stream)?.map_err(gone)?;
+            }
+            let part = if room < data.len() { data.split_to(room) } else { std::mem::take(&mut data) };
+            let queued = match queue {
+                Some(queue) => {
+                    queue.clone().acquire_many_owned(part.len().max(CHUNK_BYTES_MIN) as u32).await.ok()
+                }
+                None => None,
+            };
+            stream
+                .send_data(Chunk { data: part, _queued: queued }, is_last && data.is_empty())
+                .map_err(gone)?;
+        }
+        if is_last {
+            return Ok(());
+        }
+    }
+}

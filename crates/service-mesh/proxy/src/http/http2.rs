@@ -1,0 +1,116 @@
+//! Serves an HTTP/2 connection. Each stream is a task that the connection owns.
+
+use super::{
+    Chunk, Corked, SEND_BUFFER_BYTES, STREAM_WINDOW, STREAMS_MAX,
+    body::Source,
+    exchange::Exchange,
+    peer::{Peer, poll_closing},
+    request, send_body,
+};
+use crate::stream::Stream;
+use h2::{Reason, RecvStream, server::SendResponse};
+use http::{Request, Response};
+use hyper::body::Body as _;
+use proxy_core::admit::HEAD_BYTES_MAX;
+use std::{
+    future::poll_fn,
+    pin::{Pin, pin},
+    sync::Arc,
+    task::Poll,
+};
+use tokio::{sync::Semaphore, task::JoinSet};
+
+/// What a client in the mesh may send ahead on a connection. Its proxy shares the connection among many requests.
+const MESH_WINDOW: u32 = 16 << 20;
+/// The same at a gateway for clients outside the mesh.
+const EDGE_WINDOW: u32 = 1 << 20;
+/// Response data that the built-in proxy queues for one HTTP/2 client.
+const QUEUE_BYTES_MAX: usize = 512 << 10;
+
+pub(super) async fn serve(
+    peer: &Arc<Peer>,
+    stream: Stream,
+    mut closing: Pin<&mut (dyn Future<Output = ()> + Send)>,
+) {
+    let limit = peer.edge.map_or(STREAMS_MAX, |edge| edge.streams.unwrap_or(u32::MAX >> 1));
+    let mut settings = h2::server::Builder::new();
+    settings
+        .initial_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(if peer.edge.is_some() { EDGE_WINDOW } else { MESH_WINDOW })
+        .max_concurrent_streams(limit)
+        .max_header_list_size(HEAD_BYTES_MAX as u32)
+        .max_send_buffer_size(SEND_BUFFER_BYTES);
+    if peer.edge.is_none() {
+        // A proxy cancels many requests at once when its own clients go.
+        settings
+            .max_pending_accept_reset_streams(STREAMS_MAX as usize)
+            .max_concurrent_reset_streams(STREAMS_MAX as usize);
+    }
+    // The preface has arrived, so this does not wait.
+    let Ok(mut connection) = settings.handshake::<_, Chunk>(Corked::new(stream)).await else { return };
+    let (mut streams, queue) = (JoinSet::new(), Arc::new(Semaphore::new(QUEUE_BYTES_MAX)));
+    let (mut timer, mut has_said_goodbye) = (pin!(peer.timer()), false);
+    poll_fn(|cx| {
+        while let Poll::Ready(Some(ended)) = streams.poll_join_next(cx) {
+            if let Some(panic) = ended.err().and_then(|error| error.try_into_panic().ok()) {
+                std::panic::resume_unwind(panic);
+            }
+        }
+        if poll_closing(peer, cx, closing.as_mut()) && !std::mem::replace(&mut has_said_goodbye, true) {
+            connection.graceful_shutdown();
+        }
+        while let Poll::Ready(next) = connection.poll_accept(cx) {
+            let (request, mut respond) = match next {
+                Some(Ok(accepted)) => accepted,
+                Some(Err(error)) if error.is_library() => {
+                    peer.stats.protocol_errors.increment();
+                    return Poll::Ready(());
+                }
+                _ => return Poll::Ready(()),
+            };
+            // A stream that the client has reset no longer counts for h2, but its task may not have ended yet.
+            if streams.len() > 2 * limit as usize {
+                respond.send_reset(Reason::REFUSED_STREAM);
+                continue;
+            }
+            let exchange = Exchange::new(peer.clone(), !request.body().is_end_stream());
+            streams.spawn(answer(exchange, request, respond, queue.clone()));
+        }
+        peer.poll_expired(cx, timer.as_mut())
+    })
+    .await;
+}
+
+async fn answer(
+    exchange: Arc<Exchange>,
+    request: Request<RecvStream>,
+    mut respond: SendResponse<Chunk>,
+    queue: Arc<Semaphore>,
+) {
+    if request.headers().get(http::header::EXPECT).is_some_and(|value| value == "100-continue") {
+        let mut go_on = Response::new(());
+        *go_on.status_mut() = http::StatusCode::CONTINUE;
+        let _ = respond.send_informational(go_on);
+    }
+    let response = tokio::select! {
+        biased;
+        // Dropping the request resets its upstream stream.
+        _ = poll_fn(|cx| respond.poll_reset(cx)) => return,
+        response = request::handle(&exchange, request.map(Source::http2)) => response,
+    };
+    let (head, mut body) = response.into_parts();
+    let is_empty = body.is_end_stream();
+    let Ok(mut stream) = respond.send_response(Response::from_parts(head, ()), is_empty) else {
+        return respond.send_reset(Reason::INTERNAL_ERROR);
+    };
+    if !is_empty {
+        let timeout = tokio::select! {
+            biased;
+            _ = send_body(&mut body, &mut stream, Some(&queue)) => return,
+            // Also while the client keeps its window shut.
+            timeout = exchange.expired(None) => timeout,
+        };
+        exchange.abort(timeout);
+        stream.send_reset(Reason::INTERNAL_ERROR);
+    }
+}

@@ -1,0 +1,192 @@
+//! The state of a client's HTTP connection: its current chain, and when it must close.
+
+use super::{exchange::Exchange, tunnel::Tunnel};
+use crate::{
+    connection::Client,
+    shared::{Drain, Shared},
+    snapshot::{Chain, Snapshot},
+    stats::HttpStats,
+};
+use http::HeaderValue;
+use parking_lot::Mutex;
+use proxy_core::admit::Arrival;
+use proxy_plan::{Direction, Edge, ForwardCert};
+use rand::{SeedableRng as _, rngs::SmallRng};
+use std::{
+    future::{pending, poll_fn},
+    pin::{Pin, pin},
+    sync::{
+        Arc, OnceLock, Weak,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    task::{Context, Poll},
+    time::Duration,
+};
+use tokio::{sync::watch, time::Sleep};
+
+/// Idle time of a client's connection.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
+/// The same while draining. A client that is in use sends another request first, and learns from its response to close.
+const DRAIN_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time for a request's head at a sidecar.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
+/// How often a busy connection looks again for its deadline, which other tasks can move.
+const RECHECK: Duration = Duration::from_secs(60);
+
+pub(super) struct Peer {
+    pub(super) client: Client,
+    pub(super) stats: Arc<HttpStats>,
+    pub(super) edge: Option<Edge>,
+    pub(super) direction: Option<Direction>,
+    pub(super) activity: Mutex<Activity>,
+    /// The chain in the snapshot of this generation.
+    chain: Mutex<(u64, Option<Chain>)>,
+    /// Its element of `x-forwarded-client-cert`, short and full.
+    certificates: [OnceLock<Option<HeaderValue>>; 2],
+    rng: Mutex<SmallRng>,
+    is_closing: AtomicBool,
+    /// Set by a request that was upgraded.
+    pub(super) tunnel: Mutex<Option<Box<Tunnel>>>,
+}
+
+pub(super) struct Activity {
+    /// Requests in progress.
+    pub(super) open: usize,
+    /// The end of the last one.
+    pub(super) idle_since: Duration,
+    /// When an HTTP/1 head began that is still incomplete.
+    pub(super) head_since: Option<Duration>,
+    /// The last HTTP/1 request.
+    pub(super) current: Weak<Exchange>,
+}
+
+impl Peer {
+    pub(super) fn new(client: Client, chain: Chain, stats: Arc<HttpStats>) -> Self {
+        let (now, plan) = (client.shared.now(), &chain.listener.plan);
+        // The application may open a connection long before it uses it.
+        let head_since = plan.edge.map(|_| now);
+        Self {
+            stats,
+            edge: plan.edge,
+            direction: plan.direction,
+            activity: Mutex::new(Activity { open: 0, idle_since: now, head_since, current: Weak::new() }),
+            chain: Mutex::new((u64::MAX, None)),
+            certificates: Default::default(),
+            rng: Mutex::new(client.shared.rng()),
+            is_closing: AtomicBool::new(false),
+            tunnel: Mutex::new(None),
+            client,
+        }
+    }
+
+    pub(super) fn shared(&self) -> &Arc<Shared> {
+        &self.client.shared
+    }
+
+    pub(super) fn rng(&self) -> SmallRng {
+        SmallRng::from_rng(&mut *self.rng.lock())
+    }
+
+    /// The chain for its next request; `None` if the plans no longer serve this connection.
+    pub(super) fn chain(&self, snapshot: &Snapshot) -> Option<Chain> {
+        let mut known = self.chain.lock();
+        if known.0 != snapshot.generation {
+            let serves =
+                |chain: &Chain| chain.plan().http().is_some() && self.client.is_allowed_by(chain.plan());
+            *known = (snapshot.generation, self.client.chain(snapshot).filter(serves));
+        }
+        known.1.clone()
+    }
+
+    pub(super) fn arrival<'a>(&'a self, chain: &'a Chain) -> Option<Arrival<'a>> {
+        let (http, connection) = (chain.plan().http()?, &self.client.facts);
+        let full = http.forward_cert == ForwardCert::Append;
+        let element = || HeaderValue::try_from(connection.forwarded_certificate(full)?).ok();
+        let certificate = (http.forward_cert != ForwardCert::Remove)
+            .then(|| self.certificates[usize::from(full)].get_or_init(element));
+        Some(Arrival {
+            http,
+            connection,
+            edge: self.edge.is_some(),
+            certificate: certificate.and_then(Option::as_ref),
+        })
+    }
+
+    pub(super) fn is_closing(&self) -> bool {
+        self.is_closing.load(Relaxed)
+    }
+
+    /// Resolves when the client should open a new connection: at a drain, or when the plans no longer serve this one.
+    pub(super) async fn closing(&self, changes: &mut watch::Receiver<Vec<Drain>>) {
+        loop {
+            let is_drained = changes.borrow_and_update().iter().any(|how| how.covers(self.direction));
+            if is_drained || self.chain(&self.shared().snapshot.load()).is_none() {
+                return self.is_closing.store(true, Relaxed);
+            }
+            if changes.changed().await.is_err() {
+                return pending().await;
+            }
+        }
+    }
+
+    /// When the connection is to be closed, if nothing happens until then.
+    fn deadline(&self, now: Duration) -> Duration {
+        let activity = self.activity.lock();
+        let (idle, recheck) = if self.is_closing() {
+            (DRAIN_IDLE_TIMEOUT, DRAIN_IDLE_TIMEOUT)
+        } else {
+            (IDLE_TIMEOUT, RECHECK)
+        };
+        match (activity.open, activity.head_since) {
+            (0, Some(since)) if self.is_closing() && since == activity.idle_since => since + idle,
+            (0, Some(since)) => since.saturating_add(
+                self.edge.map_or(HEAD_TIMEOUT, |edge| edge.headers_timeout.unwrap_or(IDLE_TIMEOUT)),
+            ),
+            (0, None) => activity.idle_since + idle,
+            _ => {
+                let current = activity.current.clone();
+                // The exchange takes the lock when it is dropped.
+                drop(activity);
+                current
+                    .upgrade()
+                    .map_or(Duration::MAX, |exchange| exchange.response_deadline(now))
+                    .min(now + recheck)
+            }
+        }
+    }
+
+    /// Whether the deadline has passed. The timer moves only when it would be late, so most requests do not touch it.
+    pub(super) fn poll_expired(&self, cx: &mut Context<'_>, mut timer: Pin<&mut Sleep>) -> Poll<()> {
+        let (shared, now) = (self.shared(), self.shared().now());
+        let deadline = self.deadline(now);
+        if deadline <= now {
+            return Poll::Ready(());
+        }
+        let at = shared.instant(deadline);
+        if at < timer.deadline() || timer.is_elapsed() {
+            timer.as_mut().reset(at);
+        }
+        if timer.poll(cx).is_ready() {
+            cx.waker().wake_by_ref();
+        }
+        Poll::Pending
+    }
+
+    pub(super) fn timer(&self) -> Sleep {
+        self.shared().sleep_until(Duration::MAX)
+    }
+
+    pub(super) async fn expired(&self) {
+        let mut timer = pin!(self.timer());
+        poll_fn(|cx| self.poll_expired(cx, timer.as_mut())).await;
+    }
+}
+
+/// Polls [`Peer::closing`] unless it has resolved.
+pub(super) fn poll_closing(
+    peer: &Peer,
+    cx: &mut Context<'_>,
+    closing: Pin<&mut (dyn Future<Output = ()> + Send)>,
+) -> bool {
+    peer.is_closing() || closing.poll(cx).is_ready()
+}

@@ -1,0 +1,201 @@
+//! The body of a request. It streams to the upstream, and is recorded on the way so that it can be sent again.
+
+use super::{
+    body::{Broken, Next, Source},
+    exchange::Exchange,
+};
+use crate::budget::Reserved;
+use bytes::Bytes;
+use h2::Reason;
+use http::HeaderMap;
+use hyper::body::{Body, Frame};
+use parking_lot::Mutex;
+use std::{
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, Waker, ready},
+};
+
+/// Largest request body that the built-in proxy retries or mirrors.
+pub(super) const REPLAY_BYTES_MAX: usize = 1 << 20;
+/// The same on other routes, for a request that an upstream refuses unprocessed.
+pub(super) const RESEND_BYTES: usize = 64 << 10;
+/// What each recorded chunk counts in addition, so that tiny ones cannot add up.
+const CHUNK_OVERHEAD: usize = 64;
+
+/// Receives the complete body, with its part of the budget.
+pub(super) type OnEnd = Box<dyn FnOnce(Bytes, Option<Reserved>) + Send>;
+
+pub(crate) struct Tape {
+    /// `None` once the body has ended.
+    source: Option<(Source, Arc<Exchange>)>,
+    chunks: Vec<Bytes>,
+    trailers: Option<HeaderMap>,
+    reserved: Reserved,
+    limit: usize,
+    /// A chunk has passed that was not recorded.
+    has_gap: bool,
+    is_broken: bool,
+    /// The number of the only reader that may go on, and its waker.
+    reader: (u32, Option<Waker>),
+    on_end: Option<OnEnd>,
+}
+
+pub(crate) enum Replayable {
+    Whole(Bytes),
+    Streamed(Arc<Mutex<Tape>>),
+}
+
+impl Replayable {
+    pub(super) fn new(source: Source, exchange: &Arc<Exchange>, limit: usize, on_end: Option<OnEnd>) -> Self {
+        if source.is_end() {
+            on_end.into_iter().for_each(|on_end| on_end(Bytes::new(), None));
+            return Self::Whole(Bytes::new());
+        }
+        Self::Streamed(Arc::new(Mutex::new(Tape {
+            source: Some((source, exchange.clone())),
+            chunks: Vec::new(),
+            trailers: None,
+            reserved: exchange.shared().bodies.account(),
+            limit,
+            has_gap: false,
+            is_broken: false,
+            reader: (0, None),
+            on_end,
+        })))
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        matches!(self, Self::Whole(bytes) if bytes.is_empty())
+    }
+
+    /// Whether everything that has arrived can be sent again.
+    pub(crate) fn is_complete_so_far(&self) -> bool {
+        let Self::Streamed(tape) = self else { return true };
+        let tape = tape.lock();
+        !tape.has_gap && !tape.is_broken
+    }
+
+    /// Breaks off the current reader, so that nothing more is taken from the client. Returns [`Self::is_complete_so_far`].
+    pub(super) fn rewind(&self) -> bool {
+        let Self::Streamed(tape) = self else { return true };
+        let mut tape = tape.lock();
+        let can_replay = !tape.has_gap && !tape.is_broken;
+        if can_replay {
+            tape.reader.0 += 1;
+            tape.reader.1.take().into_iter().for_each(Waker::wake);
+        }
+        can_replay
+    }
+
+    /// The body from its start; `None` if a part is lost. Earlier readers break off.
+    pub(crate) fn reader(&self) -> Option<RequestBody> {
+        match self {
+            Self::Whole(bytes) => Some(RequestBody::Whole(bytes.clone())),
+            Self::Streamed(tape) => self.rewind().then(|| RequestBody::Reader {
+                tape: tape.clone(),
+                id: tape.lock().reader.0,
+                at: 0,
+            }),
+        }
+    }
+}
+
+impl Drop for Replayable {
+    fn drop(&mut self) {
+        // No try follows, so only a mirror needs the rest.
+        if let Self::Streamed(tape) = self {
+            let mut tape = tape.lock();
+            tape.limit = if tape.on_end.is_some() { tape.limit } else { 0 };
+        }
+    }
+}
+
+impl Tape {
+    /// Takes the next chunk from the client; `None` at the end of the data.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Broken>> {
+        let Some((source, exchange)) = &mut self.source else { return Poll::Ready(Ok(None)) };
+        let Poll::Ready(frame) = source.poll(cx) else {
+            self.reader.1 = Some(cx.waker().clone());
+            return Poll::Pending;
+        };
+        let data = match frame.transpose().inspect_err(|_| self.is_broken = true)?.map(Frame::into_data) {
+            Some(Ok(data)) => Some(data),
+            Some(Err(frame)) => {
+                let arrival = exchange.chain.as_ref().and_then(|chain| exchange.peer.arrival(chain));
+                self.trailers = frame.into_trailers().ok().zip(arrival).map(|(mut trailers, arrival)| {
+                    arrival.clean_trailers(&mut trailers);
+                    trailers
+                });
+                self.trailers.take_if(|trailers| trailers.is_empty());
+                None
+            }
+            None => None,
+        };
+        let is_last = data.is_none() || source.is_end();
+        exchange.receive(data.as_ref().map_or(0, Bytes::len), is_last);
+        if let Some(data) = data.as_ref().filter(|_| !self.has_gap) {
+            self.has_gap = !self.reserved.grow(data.len() + CHUNK_OVERHEAD, self.limit);
+            match self.has_gap {
+                true => drop((std::mem::take(&mut self.chunks), self.reserved.split())),
+                false => self.chunks.push(data.clone()),
+            }
+        }
+        if is_last {
+            self.source = None;
+            if let Some(on_end) = self.on_end.take().filter(|_| !self.has_gap) {
+                on_end(self.chunks.concat().into(), Some(self.reserved.split()));
+            }
+        }
+        Poll::Ready(Ok(data))
+    }
+}
+
+/// The body of one try.
+pub(crate) enum RequestBody {
+    Whole(Bytes),
+    Reader { tape: Arc<Mutex<Tape>>, id: u32, at: usize },
+}
+
+impl Body for RequestBody {
+    type Data = Bytes;
+    type Error = Broken;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Next {
+        let (tape, id, at) = match &mut *self {
+            Self::Whole(bytes) => {
+                return Poll::Ready((!bytes.is_empty()).then(|| Ok(Frame::data(std::mem::take(bytes)))));
+            }
+            Self::Reader { tape, id, at } => (tape, *id, at),
+        };
+        let mut tape = tape.lock();
+        if tape.reader.0 != id || tape.is_broken {
+            return Poll::Ready(Some(Err(Broken(Reason::CANCEL))));
+        }
+        let data = match tape.chunks.get(*at) {
+            Some(recorded) => Some(recorded.clone()),
+            None => ready!(tape.poll(cx))?,
+        };
+        *at += 1;
+        let Some(data) = data else {
+            let trailers = tape.trailers.clone();
+            drop(tape);
+            *self = Self::Whole(Bytes::new());
+            return Poll::Ready(trailers.map(|trailers| Ok(Frame::trailers(trailers))));
+        };
+        Poll::Ready(Some(Ok(Frame::data(data))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self {
+            Self::Whole(bytes) => bytes.is_empty(),
+            Self::Reader { tape, id, at } => {
+                let tape = tape.lock();
+                tape.reader.0 == *id
+                    && *at >= tape.chunks.len()
+                    && tape.source.is_none()
+                    && tape.trailers.is_none()
+            }
+        }
+    }
+}

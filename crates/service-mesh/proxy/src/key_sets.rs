@@ -1,0 +1,122 @@
+//! The keys of JWT providers: inline, in files, or fetched from JWKS servers.
+
+use crate::{shared::Shared, tls::Cached, upstream::fetch};
+use proxy_core::{jwt::KeySet, retry};
+use proxy_plan::{Keys, RemoteKeys, defaults};
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
+
+/// Pause after a failed fetch, and the shortest time that keys are cached.
+const REFETCH_PAUSE: Duration = Duration::from_secs(1);
+
+/// Fetched keys and their expiry; `None` until the first fetch has ended.
+type Fetched = Option<(Option<Arc<KeySet>>, Duration)>;
+
+pub(crate) struct KeySource {
+    pub(crate) plan: Keys,
+    local: Cached<KeySet>,
+    remote: watch::Sender<Fetched>,
+}
+
+impl KeySource {
+    /// `None` if the keys cannot be read, or have expired.
+    pub(crate) fn get(&self, shared: &Shared) -> Option<Arc<KeySet>> {
+        let Keys::Local(source) = &self.plan else {
+            let (keys, expiry) = self.remote.borrow().clone()?;
+            return keys.filter(|_| shared.now() < expiry);
+        };
+        let read = || {
+            let keys = KeySet::read(shared.secrets.read(source)?.as_bytes());
+            keys.ok_or_else(|| format!("the JWKS ({source:?}) has no usable key"))
+        };
+        self.local.get(&shared.secrets, read).ok()
+    }
+
+    pub(crate) fn is_pending(&self) -> bool {
+        matches!(self.plan, Keys::Remote(_)) && self.remote.borrow().is_none()
+    }
+
+    /// Waits for the end of the first fetch.
+    pub(crate) async fn fetched(&self) {
+        let _ = self.remote.subscribe().wait_for(Option::is_some).await;
+    }
+}
+
+/// Lets chains share key sets, also across updates.
+#[derive(Default)]
+pub(crate) struct KeyRegistry {
+    known: Vec<Weak<KeySource>>,
+    new: Vec<(Weak<KeySource>, RemoteKeys)>,
+}
+
+impl KeyRegistry {
+    pub(crate) fn source(&mut self, plan: &Keys) -> Arc<KeySource> {
+        if let Some(known) = self.known.iter().filter_map(Weak::upgrade).find(|known| known.plan == *plan) {
+            return known;
+        }
+        let source = Arc::new(KeySource {
+            plan: plan.clone(),
+            local: Cached::default(),
+            remote: watch::Sender::new(None),
+        });
+        self.known.retain(|known| known.strong_count() > 0);
+        self.known.push(Arc::downgrade(&source));
+        if let Keys::Remote(server) = plan {
+            self.new.push((Arc::downgrade(&source), server.clone()));
+        }
+        source
+    }
+
+    /// Starts to fetch the new key sets, once their clusters are in force.
+    pub(crate) fn start(&mut self, shared: &Arc<Shared>) {
+        self.new
+            .drain(..)
+            .for_each(|(source, server)| shared.spawn("jwks", follow(shared.clone(), source, server)));
+    }
+}
+
+/// Refreshes a key set before it expires, for as long as a chain uses it.
+async fn follow(shared: Arc<Shared>, source: Weak<KeySource>, server: RemoteKeys) {
+    let lifetime = server.cache_duration.unwrap_or(defaults::JWKS_CACHE).max(REFETCH_PAUSE);
+    let mut is_failing = false;
+    while let Some(source) = source.upgrade() {
+        let fetched = fetch_with_retries(&shared, &server).await;
+        if let Some(why) = fetched.as_ref().err().filter(|_| !is_failing) {
+            tracing::warn!(cluster = %server.cluster, "cannot fetch a JWKS: {why}");
+        }
+        is_failing = fetched.is_err();
+        source.remote.send_modify(|state| match fetched {
+            // The next fetch may take its full time.
+            Ok(keys) => {
+                *state = Some((
+                    Some(Arc::new(keys)),
+                    shared.now().saturating_add(lifetime).saturating_add(server.timeout),
+                ));
+            }
+            Err(_) => drop(state.get_or_insert_default()),
+        });
+        drop(source);
+        sleep(if is_failing { REFETCH_PAUSE } else { lifetime.mul_f64(0.8) }).await;
+    }
+}
+
+async fn fetch_with_retries(shared: &Arc<Shared>, server: &RemoteKeys) -> Result<KeySet, String> {
+    let (retries, back_off) = server.retry.unwrap_or_default();
+    let mut tried = 0;
+    loop {
+        let body = timeout(server.timeout, fetch(shared, &server.cluster, &server.uri, None)).await;
+        let body = body.unwrap_or_else(|_| Err("timeout".to_owned()));
+        let keys = body.and_then(|body| KeySet::read(&body).ok_or_else(|| "it has no usable key".to_owned()));
+        if keys.is_ok() || tried >= retries {
+            return keys;
+        }
+        sleep(retry::pause(back_off, REFETCH_PAUSE, tried, &mut shared.rng())).await;
+        tried += 1;
+    }
+}

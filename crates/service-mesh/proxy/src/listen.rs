@@ -1,0 +1,161 @@
+//! Keeps a listening socket for each listener, and accepts its connections.
+
+use crate::{connection, network::Bound, shared::Shared, snapshot::Listener, stream::Io};
+use parking_lot::Mutex;
+use proxy_plan::{Address, Str};
+use runtime::Shutdown;
+use std::{
+    collections::BTreeMap,
+    fmt, io,
+    net::{Ipv4Addr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::sync::oneshot;
+
+/// Pause after the system refused another connection.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// Queued connections that a closing listener still takes.
+const LAST_CONNECTIONS: usize = 4096;
+
+/// A listener that could not be bound.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct BindError {
+    /// Its name.
+    pub listener: Str,
+    /// The reason.
+    pub why: String,
+}
+
+impl fmt::Display for BindError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "cannot listen for {}: {}", self.listener, self.why)
+    }
+}
+
+impl std::error::Error for BindError {}
+
+/// The sockets of one listener.
+struct Open {
+    address: Address,
+    dual_stack: bool,
+    stop: Shutdown,
+    /// For each socket, resolves when it is closed.
+    closed: Vec<oneshot::Receiver<()>>,
+}
+
+#[derive(Default)]
+pub(crate) struct Sockets {
+    /// By address.
+    open: Mutex<BTreeMap<Str, Open>>,
+    errors: Mutex<Vec<BindError>>,
+    /// The snapshot's generation and the number of drains that the sockets reflect. Its lock serializes [`Self::reconcile`].
+    reconciled: tokio::sync::Mutex<(u64, usize)>,
+}
+
+impl Sockets {
+    pub(crate) fn is_bound(&self, address: &str) -> bool {
+        self.open.lock().contains_key(address)
+    }
+
+    pub(crate) fn unbound(&self) -> usize {
+        self.errors.lock().len()
+    }
+
+    /// Closes the sockets that no listener needs, and binds the missing ones.
+    pub(crate) async fn reconcile(&self, shared: &Arc<Shared>) -> Vec<BindError> {
+        let mut reconciled = self.reconciled.lock().await;
+        let (snapshot, drains) = (shared.snapshot.load_full(), shared.changes.borrow().clone());
+        if *reconciled == (snapshot.generation, drains.len()) && self.unbound() == 0 {
+            return Vec::new();
+        }
+        let accepts =
+            |one: &Listener| !drains.iter().any(|how| how.stop_accepting && how.covers(one.plan.direction));
+        let is_obsolete = |address: &Str, open: &mut Open| {
+            let listener = snapshot.by_address.get(address).filter(|listener| accepts(listener));
+            listener
+                .is_none_or(|one| one.plan.address != open.address || one.plan.dual_stack != open.dual_stack)
+        };
+        let obsolete: Vec<_> = self.open.lock().extract_if(.., is_obsolete).map(|(_, open)| open).collect();
+        obsolete.iter().for_each(|open| open.stop.trigger());
+        for closed in obsolete.into_iter().flat_map(|open| open.closed) {
+            let _ = closed.await;
+        }
+        let mut errors = Vec::new();
+        for listener in snapshot.listeners.values().filter(|listener| accepts(listener)) {
+            let bound = match snapshot.by_address.get(&listener.address) {
+                Some(owner) if !Arc::ptr_eq(owner, listener) => Err(io::ErrorKind::AddrInUse.into()),
+                _ if self.is_bound(&listener.address) => continue,
+                _ => open(shared, listener),
+            };
+            match bound {
+                Ok(open) => drop(self.open.lock().insert(listener.address.clone(), open)),
+                Err(e) => errors.push(BindError { listener: listener.plan.name.clone(), why: e.to_string() }),
+            }
+        }
+        *reconciled = (snapshot.generation, drains.len());
+        self.errors.lock().clone_from(&errors);
+        errors
+    }
+}
+
+fn open(shared: &Arc<Shared>, listener: &Listener) -> io::Result<Open> {
+    let _workers = shared.context.workers.enter();
+    let (network, address, dual_stack) =
+        (&*shared.context.network, listener.plan.address.clone(), listener.plan.dual_stack);
+    let mut sockets = vec![Bound::new(network, &address, false)?];
+    if let Address::Tcp(host, port) = &address
+        && let Some(ip) = host.parse::<Ipv4Addr>().ok().filter(|_| dual_stack)
+    {
+        let host = if ip.is_loopback() { "::1" } else { "::" };
+        match Bound::new(network, &Address::Tcp(host.into(), *port), true) {
+            Ok(bound) => sockets.push(bound),
+            Err(e) if e.kind() == io::ErrorKind::AddrInUse => {
+                tracing::warn!("cannot listen on [{host}]:{port}: {e}");
+            }
+            Err(error) => tracing::debug!(%error, "the host has no IPv6"),
+        }
+    }
+    let stop = Shutdown::new();
+    let closed = sockets.into_iter().map(|bound| {
+        let (done, closed) = oneshot::channel();
+        let task = accept(shared.clone(), listener.address.clone(), bound, stop.clone(), done);
+        shared.spawn("listener", task);
+        closed
+    });
+    Ok(Open { closed: closed.collect(), address, dual_stack, stop })
+}
+
+async fn accept(shared: Arc<Shared>, address: Str, bound: Bound, stop: Shutdown, done: oneshot::Sender<()>) {
+    let serve = |(io, from): (Io, Option<SocketAddr>)| {
+        let Some(listener) = shared.snapshot.load().by_address.get(&address).cloned() else { return };
+        listener.stats.connections.increment();
+        match shared.connections.take(1) {
+            Some(permit) => {
+                shared.spawn("connection", connection::serve(shared.clone(), listener, io, from, permit));
+            }
+            None => listener.stats.overflows.increment(),
+        }
+    };
+    let mut is_failing = false;
+    loop {
+        tokio::select! {
+            () = stop.wait() => break,
+            accepted = bound.accept() => match accepted {
+                Ok(accepted) => {
+                    is_failing = false;
+                    serve(accepted);
+                }
+                Err(error) => {
+                    if !std::mem::replace(&mut is_failing, true) {
+                        tracing::warn!(%address, %error, "cannot accept a connection");
+                    }
+                    Box::pin(tokio::time::sleep(ACCEPT_PAUSE)).await;
+                }
+            },
+        }
+    }
+    // Closing the socket would reset them.
+    std::iter::from_fn(|| bound.accept_queued()).take(LAST_CONNECTIONS).for_each(serve);
+    drop((bound, done));
+}

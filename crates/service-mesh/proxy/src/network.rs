@@ -1,0 +1,136 @@
+//! Creates listening and upstream sockets.
+
+use crate::stream::Io;
+use proxy_plan::{Address, Keepalive};
+use socket2::{SockRef, TcpKeepalive};
+use std::{
+    io,
+    net::{SocketAddr, ToSocketAddrs as _},
+    os::unix::fs::{FileTypeExt as _, PermissionsExt as _},
+    time::Duration,
+};
+use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream, lookup_host};
+
+/// Connections that wait in the kernel for a listener.
+const BACKLOG: u32 = 4096;
+
+/// Where the TCP sockets of a proxy come from, such as the network namespace of one workload.
+pub trait Network: Send + Sync + 'static {
+    /// A new socket of the family of `address`.
+    ///
+    /// # Errors
+    /// The system refuses it.
+    fn socket(&self, address: SocketAddr) -> io::Result<TcpSocket>;
+}
+
+/// The network of the process.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct HostNetwork;
+
+impl Network for HostNetwork {
+    fn socket(&self, address: SocketAddr) -> io::Result<TcpSocket> {
+        if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }
+    }
+}
+
+/// A listening socket.
+pub(crate) enum Bound {
+    Tcp(TcpListener),
+    Unix(UnixListener),
+}
+
+impl Bound {
+    /// Registers it with the current runtime.
+    pub(crate) fn new(network: &dyn Network, address: &Address, only_v6: bool) -> io::Result<Self> {
+        match address {
+            Address::Tcp(host, port) => {
+                let at = (host.as_str(), *port).to_socket_addrs()?.next().ok_or(io::ErrorKind::NotFound)?;
+                let socket = network.socket(at)?;
+                socket.set_reuseaddr(true)?;
+                // Accepted sockets inherit it.
+                socket.set_nodelay(true)?;
+                if at.is_ipv6() {
+                    SockRef::from(&socket).set_only_v6(only_v6)?;
+                }
+                socket.bind(at)?;
+                socket.listen(BACKLOG).map(Self::Tcp)
+            }
+            Address::Unix(path, mode) => {
+                let path = path.as_str();
+                let is_abandoned = std::fs::metadata(path).is_ok_and(|file| file.file_type().is_socket())
+                    && std::os::unix::net::UnixStream::connect(path)
+                        .is_err_and(|e| e.kind() == io::ErrorKind::ConnectionRefused);
+                if is_abandoned {
+                    std::fs::remove_file(path)?;
+                }
+                let listener = UnixListener::bind(path)?;
+                if let Some(mode) = mode {
+                    std::fs::set_permissions(path, std::fs::Permissions::from_mode(*mode))?;
+                }
+                Ok(Self::Unix(listener))
+            }
+        }
+    }
+
+    /// The next connection, and its client's address.
+    pub(crate) async fn accept(&self) -> io::Result<(Io, Option<SocketAddr>)> {
+        match self {
+            Self::Tcp(listener) => {
+                listener.accept().await.map(|(stream, from)| (Io::Tcp(stream), Some(canonical(from))))
+            }
+            Self::Unix(listener) => Ok((Io::Unix(listener.accept().await?.0), None)),
+        }
+    }
+
+    /// A connection that the kernel has completed, whether or not the runtime has noticed.
+    pub(crate) fn accept_queued(&self) -> Option<(Io, Option<SocketAddr>)> {
+        let Self::Tcp(listener) = self else { return None };
+        let (socket, from) = SockRef::from(listener).accept().ok()?;
+        socket.set_nonblocking(true).ok()?;
+        Some((Io::Tcp(TcpStream::from_std(socket.into()).ok()?), from.as_socket().map(canonical)))
+    }
+}
+
+/// IPv4 for an IPv4-mapped address.
+fn canonical(address: SocketAddr) -> SocketAddr {
+    SocketAddr::new(address.ip().to_canonical(), address.port())
+}
+
+/// The address that a client dialed: with `original`, the one before a redirection.
+pub(crate) fn destination(io: &Io, original: bool) -> Option<SocketAddr> {
+    let Io::Tcp(stream) = io else { return None };
+    let (local, socket) = (canonical(stream.local_addr().ok()?), SockRef::from(stream));
+    let before =
+        original.then(|| if local.is_ipv4() { socket.original_dst_v4() } else { socket.original_dst_v6() });
+    Some(before.and_then(|found| found.ok()?.as_socket()).map_or(local, canonical))
+}
+
+/// Connects to the first address of a host that accepts.
+pub(crate) async fn connect(
+    network: &dyn Network,
+    address: &Address,
+    keepalive: Option<Keepalive>,
+) -> io::Result<Io> {
+    let (host, port) = match address {
+        Address::Unix(path, _) => return UnixStream::connect(path.as_str()).await.map(Io::Unix),
+        Address::Tcp(host, port) => (host.as_str(), *port),
+    };
+    let mut error = io::ErrorKind::NotFound.into();
+    for at in lookup_host((host, port)).await? {
+        let socket = network.socket(at)?;
+        socket.set_nodelay(true)?;
+        if let Some(Keepalive { time_seconds, interval_seconds, probes }) = keepalive {
+            let seconds = |n: u32| Duration::from_secs(n.into());
+            let mut settings = TcpKeepalive::new();
+            settings = time_seconds.map_or(settings.clone(), |n| settings.with_time(seconds(n)));
+            settings = interval_seconds.map_or(settings.clone(), |n| settings.with_interval(seconds(n)));
+            settings = probes.map_or(settings.clone(), |n| settings.with_retries(n));
+            SockRef::from(&socket).set_tcp_keepalive(&settings)?;
+        }
+        match socket.connect(at).await {
+            Ok(stream) => return Ok(Io::Tcp(stream)),
+            Err(e) => error = e,
+        }
+    }
+    Err(error)
+}

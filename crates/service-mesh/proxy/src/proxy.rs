@@ -1,0 +1,130 @@
+//! The handle of a proxy.
+
+use crate::{
+    key_sets::KeyRegistry,
+    listen::{BindError, Sockets},
+    shared::{Context, Drain, Shared},
+    snapshot, spans,
+    stats::{Scope, Value, Visitor},
+    upstream::HostStatus,
+};
+use parking_lot::Mutex;
+use proxy_plan::{Address, Resource, Str, Update};
+use std::{sync::Arc, time::Duration};
+
+/// How often idle connections are closed, files are read again and failed binds are retried.
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A sidecar or gateway.
+#[derive(Clone)]
+pub struct Proxy {
+    shared: Arc<Shared>,
+    sockets: Arc<Sockets>,
+    /// Also serializes updates.
+    keys: Arc<Mutex<KeyRegistry>>,
+}
+
+impl Proxy {
+    /// Starts a proxy without plans. It must be called within a runtime.
+    pub fn new(context: Context) -> Self {
+        let proxy =
+            Self { shared: Arc::new(Shared::new(context)), sockets: Arc::default(), keys: Arc::default() };
+        let shared = &proxy.shared;
+        shared.spawn("maintenance", proxy.clone().maintain());
+        shared.spawn("access logs", crate::access_log::write_continuously(shared.clone()));
+        shared.spawn("spans", spans::export_continuously(shared.clone()));
+        proxy
+    }
+
+    async fn maintain(self) {
+        loop {
+            tokio::time::sleep(MAINTENANCE_INTERVAL).await;
+            self.shared
+                .snapshot
+                .load_full()
+                .clusters
+                .values()
+                .for_each(|cluster| cluster.sweep(&self.shared));
+            self.shared.secrets.reload();
+            if self.unbound() > 0 {
+                self.sockets.reconcile(&self.shared).await;
+            }
+        }
+    }
+
+    /// Applies changes at once. Open connections stay, unless the new rules deny them. Returns the listeners that could not be
+    /// bound; they are tried again every second.
+    pub async fn apply(&self, update: Update) -> Vec<BindError> {
+        if snapshot::update(&self.shared, update, &mut self.keys.lock()) {
+            self.shared.changes.send_modify(|_| {});
+            self.shared.stats.prune();
+        }
+        self.sockets.reconcile(&self.shared).await
+    }
+
+    /// The plans in force. They include private keys.
+    pub fn plans(&self) -> Vec<Resource> {
+        let snapshot = self.shared.snapshot.load_full();
+        let mut all: Vec<_> = self.shared.secrets.all().into_iter().map(Resource::Secret).collect();
+        all.extend(snapshot.listeners.values().map(|listener| Resource::Listener(listener.plan.clone())));
+        all.extend(snapshot.tables.values().map(|table| Resource::Routes(table.plan.clone())));
+        all.extend(snapshot.clusters.values().map(|cluster| Resource::Cluster(cluster.plan.clone())));
+        all.extend(
+            snapshot.clusters.values().filter_map(|cluster| cluster.endpoints().map(Resource::Endpoints)),
+        );
+        all.sort_by_cached_key(Resource::key);
+        all
+    }
+
+    /// The listeners that are bound.
+    pub fn listeners(&self) -> Vec<(Str, Address)> {
+        let snapshot = self.shared.snapshot.load_full();
+        let bound = snapshot.listeners.values().filter(|listener| self.sockets.is_bound(&listener.address));
+        bound.map(|listener| (listener.plan.name.clone(), listener.plan.address.clone())).collect()
+    }
+
+    /// The number of listeners that could not be bound.
+    pub fn unbound(&self) -> usize {
+        self.sockets.unbound()
+    }
+
+    /// The endpoints of all clusters.
+    pub fn hosts(&self) -> Vec<HostStatus> {
+        let (snapshot, now) = (self.shared.snapshot.load_full(), self.shared.now());
+        let mut all: Vec<_> = snapshot.clusters.values().flat_map(|cluster| cluster.hosts(now)).collect();
+        all.sort_by(|a, b| (&a.cluster, &a.address).cmp(&(&b.cluster, &b.address)));
+        all
+    }
+
+    /// Visits all metrics.
+    pub fn stats(&self, each: &mut Visitor<'_>) {
+        let (snapshot, now) = (self.shared.snapshot.load_full(), self.shared.now());
+        self.shared.stats.visit(each);
+        each(Scope::Global, "server.total_connections", Value::Gauge(self.shared.connections.used() as u64));
+        snapshot.listeners.values().for_each(|one| one.stats.visit(Scope::Listener(&one.plan.address), each));
+        snapshot.clusters.values().for_each(|cluster| cluster.visit_stats(now, each));
+    }
+
+    /// Asks HTTP clients to close their connections.
+    pub fn drain(&self, how: Drain) {
+        self.shared.changes.send_if_modified(|drains| {
+            let is_new = !drains.contains(&how);
+            drains.extend(is_new.then_some(how));
+            is_new
+        });
+        let this = self.clone();
+        self.shared.spawn("drain", async move { drop(this.sockets.reconcile(&this.shared).await) });
+    }
+
+    /// Waits until drained listeners are closed and no client is connected.
+    pub async fn idle(&self) {
+        self.sockets.reconcile(&self.shared).await;
+        self.shared.connections.unused().await;
+    }
+
+    /// Writes the buffered access logs and exports the buffered spans.
+    pub async fn flush(&self) {
+        self.shared.logs.flush().await;
+        spans::export(&self.shared).await;
+    }
+}

@@ -1,0 +1,210 @@
+//! The plans in force, each with its state. An update replaces the snapshot as a whole.
+
+use crate::{
+    key_sets::{KeyRegistry, KeySource},
+    shared::Shared,
+    stats::{Gauge, HttpStats, ListenerStats, TcpStats},
+    tls::{self, Cached},
+    upstream::Cluster,
+};
+use ahash::AHashMap;
+use proxy_core::{format::LogLine, routing::Router};
+use proxy_plan::{self as plan, Filter, Handler, Resource, RouteTable, Routes, Str, Update};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+};
+
+#[derive(Clone, Default)]
+pub(crate) struct Snapshot {
+    /// By name.
+    pub(crate) listeners: Arc<BTreeMap<Str, Arc<Listener>>>,
+    /// A connection finds its listener by address, because the name changes with the protocol.
+    pub(crate) by_address: Arc<AHashMap<Str, Arc<Listener>>>,
+    /// Changes with the listeners.
+    pub(crate) generation: u64,
+    pub(crate) tables: AHashMap<Str, Arc<Table>>,
+    pub(crate) clusters: AHashMap<Str, Arc<Cluster>>,
+}
+
+pub(crate) struct Table {
+    pub(crate) plan: Box<RouteTable>,
+    pub(crate) router: Router,
+}
+
+pub(crate) struct Listener {
+    pub(crate) plan: Box<plan::Listener>,
+    /// Its address as text.
+    pub(crate) address: Str,
+    pub(crate) stats: Arc<ListenerStats>,
+    /// For each of [`plan::Listener::all_chains`].
+    chains: Box<[ChainState]>,
+}
+
+pub(crate) struct ChainState {
+    pub(crate) stats: ChainStats,
+    /// Its connections, also those from before an update.
+    pub(crate) open: Arc<Gauge>,
+    pub(crate) tls: Cached<tls::Server>,
+    pub(crate) keys: Box<[Arc<KeySource>]>,
+    router: OnceLock<Box<Router>>,
+    log: OnceLock<LogLine>,
+}
+
+pub(crate) enum ChainStats {
+    None,
+    Tcp(Arc<TcpStats>),
+    Http(Arc<HttpStats>),
+}
+
+/// One chain of a listener.
+#[derive(Clone)]
+pub(crate) struct Chain {
+    pub(crate) listener: Arc<Listener>,
+    at: usize,
+}
+
+impl Listener {
+    fn new(
+        plan: Box<plan::Listener>,
+        previous: Option<&Arc<Self>>,
+        shared: &Arc<Shared>,
+        keys: &mut KeyRegistry,
+    ) -> Self {
+        let earlier: Vec<_> =
+            previous.iter().flat_map(|old| old.plan.all_chains().zip(&old.chains)).collect();
+        let chain = |chain: &plan::Chain| {
+            let is_limited = chain.max_connections.is_some() || plan.edge.is_some();
+            let same =
+                is_limited.then(|| earlier.iter().find(|(old, _)| old.matches == chain.matches)).flatten();
+            let filters = chain.http().into_iter().flat_map(|http| &http.filters);
+            let providers = filters
+                .flat_map(|filter| if let Filter::Jwt(jwt) = filter { &jwt.providers[..] } else { &[] });
+            ChainState {
+                stats: match &chain.handler {
+                    Handler::Close => ChainStats::None,
+                    Handler::Tcp(tcp) => ChainStats::Tcp(shared.stats.tcp(&tcp.stat_prefix)),
+                    Handler::Http(http) => ChainStats::Http(shared.stats.http(&http.stat_prefix)),
+                },
+                open: same.map(|(_, state)| state.open.clone()).unwrap_or_default(),
+                tls: Cached::default(),
+                keys: providers.map(|provider| keys.source(&provider.keys)).collect(),
+                router: OnceLock::new(),
+                log: OnceLock::new(),
+            }
+        };
+        Self {
+            chains: plan.all_chains().map(chain).collect(),
+            address: plan.address.to_string().into(),
+            stats: previous.map(|old| old.stats.clone()).unwrap_or_default(),
+            plan,
+        }
+    }
+
+    /// The chain of a connection.
+    pub(crate) fn select(self: &Arc<Self>, connection: &proxy_core::connection::Connection) -> Option<Chain> {
+        connection.select(&self.plan).map(|at| Chain { listener: self.clone(), at })
+    }
+}
+
+impl Chain {
+    pub(crate) fn plan(&self) -> &plan::Chain {
+        let plan = &self.listener.plan;
+        plan.default_chain
+            .as_deref()
+            .filter(|_| self.at == plan.chains.len())
+            .unwrap_or_else(|| &plan.chains[self.at])
+    }
+
+    pub(crate) fn state(&self) -> &ChainState {
+        &self.listener.chains[self.at]
+    }
+
+    pub(crate) fn is(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.listener, &other.listener) && self.at == other.at
+    }
+
+    /// Its routes; `None` if it has none, or if they are missing.
+    pub(crate) fn routes<'a>(&'a self, named: Option<&'a Table>) -> Option<(&'a RouteTable, &'a Router)> {
+        match &self.plan().http()?.routes {
+            Routes::Inline(table) => {
+                Some((table, self.state().router.get_or_init(|| Router::new(table).into())))
+            }
+            Routes::Named(_) => named.map(|table| (&*table.plan, &table.router)),
+        }
+    }
+
+    /// The argument of [`Self::routes`].
+    pub(crate) fn table(&self, snapshot: &Snapshot) -> Option<Arc<Table>> {
+        let Routes::Named(name) = &self.plan().http()?.routes else { return None };
+        snapshot.tables.get(name).cloned()
+    }
+
+    /// Where its access log goes, and the format.
+    pub(crate) fn log(&self) -> Option<(&plan::LogSink, &LogLine)> {
+        let log = match &self.plan().handler {
+            Handler::Close => None,
+            Handler::Tcp(tcp) => tcp.access_log.as_ref(),
+            Handler::Http(http) => http.access_log.as_ref(),
+        }?;
+        Some((&log.sink, self.state().log.get_or_init(|| LogLine::new(&log.format))))
+    }
+}
+
+/// Applies an update. Returns whether listeners or routes have changed.
+pub(crate) fn update(shared: &Arc<Shared>, update: Update, keys: &mut KeyRegistry) -> bool {
+    let previous = shared.snapshot.load_full();
+    let (mut next, mut endpoints, mut routes_changed) = (Snapshot::clone(&previous), Vec::new(), false);
+    let removed = || update.removed.iter().filter_map(|key| key.split_once('/'));
+    // Endpoints go only with their cluster: the agent omits them while its query is unanswered.
+    for (kind, name) in removed() {
+        match kind {
+            "listener" => drop(Arc::make_mut(&mut next.listeners).remove(name)),
+            "route" => routes_changed |= next.tables.remove(name).is_some(),
+            "cluster" => drop(next.clusters.remove(name)),
+            _ => {}
+        }
+    }
+    for resource in update.changed {
+        match resource {
+            Resource::Secret(secret) => shared.secrets.set(secret),
+            Resource::Endpoints(found) => endpoints.push(found),
+            Resource::Cluster(plan) => {
+                let old = previous.clusters.get(&plan.name);
+                if old.is_none_or(|old| old.plan != plan) {
+                    next.clusters
+                        .insert(plan.name.clone(), Cluster::new(shared, plan, old.map(|old| &**old)));
+                }
+            }
+            Resource::Routes(plan) => {
+                if next.tables.get(&plan.name).is_none_or(|old| old.plan != plan) {
+                    next.tables
+                        .insert(plan.name.clone(), Arc::new(Table { router: Router::new(&plan), plan }));
+                    routes_changed = true;
+                }
+            }
+            Resource::Listener(plan) => {
+                if next.listeners.get(&plan.name).is_none_or(|old| old.plan != plan) {
+                    let old = previous.by_address.get(plan.address.to_string().as_str());
+                    let listener = Listener::new(plan, old, shared, keys);
+                    Arc::make_mut(&mut next.listeners).insert(listener.plan.name.clone(), Arc::new(listener));
+                }
+            }
+        }
+    }
+    for found in endpoints {
+        if let Some(cluster) = next.clusters.get(&found.cluster) {
+            cluster.set_endpoints(found.groups, shared.now());
+        }
+    }
+    let listeners_changed = !Arc::ptr_eq(&next.listeners, &previous.listeners);
+    if listeners_changed {
+        next.by_address =
+            Arc::new(next.listeners.values().map(|one| (one.address.clone(), one.clone())).collect());
+        next.generation += 1;
+    }
+    shared.snapshot.store(Arc::new(next));
+    removed().filter(|(kind, _)| *kind == "secret").for_each(|(_, name)| shared.secrets.remove(name));
+    keys.start(shared);
+    listeners_changed || routes_changed
+}

@@ -1,0 +1,134 @@
+//! Exports spans by OTLP, with the names and attributes that Envoy gives them.
+
+mod otlp;
+
+use crate::{shared::Shared, upstream::fetch};
+use parking_lot::Mutex;
+use prost::Message as _;
+use proxy_core::{
+    format::{Facts, expand},
+    trace::Span,
+};
+use proxy_plan::{Collector, Tracing};
+use std::{sync::Arc, time::Duration};
+use tokio::{sync::Notify, time::timeout};
+
+/// Bytes of spans that the built-in proxy buffers. It drops and counts further ones.
+const SPAN_BUFFER_BYTES_MAX: usize = 3 << 20;
+/// How long spans are collected before they are sent.
+const BATCH_DELAY: Duration = Duration::from_millis(250);
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
+const ATTRIBUTES: [(&str, &str); 11] = [
+    ("component", "proxy"),
+    ("guid:x-request-id", "%REQ(X-REQUEST-ID)%"),
+    ("http.url", "%REQ(:SCHEME)%://%REQ(:AUTHORITY)%%REQ(X-ENVOY-ORIGINAL-PATH?:PATH):256%"),
+    ("http.method", "%REQ(:METHOD)%"),
+    ("http.protocol", "%PROTOCOL%"),
+    ("http.status_code", "%RESPONSE_CODE%"),
+    ("user_agent", "%REQ(USER-AGENT):256%"),
+    ("peer.address", "%DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT%"),
+    ("request_size", "%BYTES_RECEIVED%"),
+    ("response_size", "%BYTES_SENT%"),
+    ("response_flags", "%RESPONSE_FLAGS%"),
+];
+
+/// Encoded spans for one collector.
+struct Batch {
+    plan: Tracing,
+    spans: Vec<Vec<u8>>,
+    bytes: usize,
+}
+
+#[derive(Default)]
+pub(crate) struct Spans {
+    batches: Mutex<Vec<Batch>>,
+    filled: Notify,
+}
+
+fn attribute(key: &str, value: &str) -> otlp::KeyValue {
+    otlp::KeyValue {
+        key: key.to_owned(),
+        value: Some(otlp::AnyValue { string_value: Some(value.to_owned()) }),
+    }
+}
+
+/// Buffers the span of a finished request.
+pub(crate) fn record(shared: &Shared, plan: &Tracing, span: Span, is_outbound: bool, facts: &Facts<'_>) {
+    let mut attributes = ATTRIBUTES.map(|(key, format)| attribute(key, &expand(format, facts, "-"))).to_vec();
+    attributes.extend(facts.record.cluster.iter().map(|cluster| attribute("upstream_cluster", cluster)));
+    attributes.extend(plan.tags.iter().map(|(key, value)| attribute(key, value)));
+    let failed = facts.response.is_none_or(|(status, _)| status.is_server_error());
+    attributes.extend(failed.then(|| attribute("error", "true")));
+    let start = facts.record.start_ms.saturating_mul(1_000_000);
+    let encoded = otlp::Span {
+        trace_id: span.trace_id.to_be_bytes().to_vec(),
+        span_id: span.id.to_be_bytes().to_vec(),
+        parent_span_id: span.parent.map(|id| id.to_be_bytes().to_vec()).unwrap_or_default(),
+        name: expand(if is_outbound { "egress %REQ(:AUTHORITY)%" } else { "ingress" }, facts, "-")
+            .into_owned(),
+        kind: if is_outbound { otlp::CLIENT } else { otlp::SERVER },
+        start_time_unix_nano: start,
+        end_time_unix_nano: start.saturating_add(facts.record.duration.unwrap_or_default().as_nanos() as u64),
+        attributes,
+        status: failed.then_some(otlp::Status { code: otlp::ERROR }),
+    }
+    .encode_to_vec();
+    let mut batches = shared.spans.batches.lock();
+    if batches.iter().map(|batch| batch.bytes).sum::<usize>() > SPAN_BUFFER_BYTES_MAX {
+        return shared.stats.global.spans_dropped.increment();
+    }
+    let is_for = |own: &Tracing| {
+        (&own.cluster, &own.collector, &own.service) == (&plan.cluster, &plan.collector, &plan.service)
+    };
+    match batches.iter_mut().find(|batch| is_for(&batch.plan)) {
+        Some(batch) => {
+            batch.bytes += encoded.len();
+            batch.spans.push(encoded);
+        }
+        None => {
+            batches.push(Batch { plan: plan.clone(), bytes: encoded.len(), spans: vec![encoded] });
+            shared.spans.filled.notify_one();
+        }
+    }
+}
+
+/// Sends the buffered spans. Returns why some were lost.
+pub(crate) async fn export(shared: &Arc<Shared>) -> Option<String> {
+    let (batches, mut error) = (std::mem::take(&mut *shared.spans.batches.lock()), None);
+    for Batch { plan, spans, .. } in batches {
+        let (count, resource) =
+            (spans.len(), otlp::Resource { attributes: vec![attribute("service.name", &plan.service)] });
+        let all =
+            otlp::ResourceSpans { resource: Some(resource), scope_spans: vec![otlp::ScopeSpans { spans }] };
+        let message = otlp::ExportRequest { resource_spans: vec![all] }.encode_to_vec();
+        let (url, body) = match &plan.collector {
+            Collector::Http(url) => (url.to_string(), ("application/x-protobuf", message.into())),
+            Collector::Grpc(authority) => {
+                let framed = [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat();
+                (format!("http://{authority}{}", otlp::GRPC_PATH), ("application/grpc", framed.into()))
+            }
+        };
+        let sent = timeout(EXPORT_TIMEOUT, fetch(shared, &plan.cluster, &url, Some(body))).await;
+        match sent.unwrap_or_else(|_| Err("timeout".to_owned())) {
+            Ok(_) => shared.stats.global.spans_sent.add(count),
+            Err(why) => {
+                shared.stats.global.spans_dropped.add(count);
+                error = Some(why);
+            }
+        }
+    }
+    error
+}
+
+pub(crate) async fn export_continuously(shared: Arc<Shared>) {
+    let mut is_failing = false;
+    loop {
+        shared.spans.filled.notified().await;
+        tokio::time::sleep(BATCH_DELAY).await;
+        let error = Box::pin(export(&shared)).await;
+        if let Some(why) = error.as_ref().filter(|_| !is_failing) {
+            tracing::warn!("cannot export spans: {why}");
+        }
+        is_failing = error.is_some();
+    }
+}

@@ -1,0 +1,263 @@
+//! Metrics, by Envoy's names.
+
+use parking_lot::Mutex;
+use proxy_plan::{Address, Str};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+/// The upper bounds of a histogram's buckets. They are Envoy's, because queries sum the buckets of both proxies.
+pub const BUCKETS_MS: [f64; 19] =
+    [0.5, 1., 5., 10., 25., 50., 100., 250., 500., 1e3, 2.5e3, 5e3, 1e4, 3e4, 6e4, 3e5, 6e5, 1.8e6, 3.6e6];
+
+/// What a metric is about.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Scope<'a> {
+    /// A cluster, by name.
+    Cluster(&'a str),
+    /// The HTTP chains with this prefix.
+    Http(&'a str),
+    /// The TCP chains with this prefix.
+    Tcp(&'a str),
+    /// A listener.
+    Listener(&'a Address),
+    /// The proxy.
+    Global,
+}
+
+/// The value of a metric.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub enum Value<'a> {
+    /// It only grows.
+    Counter(u64),
+    /// It goes up and down.
+    Gauge(u64),
+    /// Times in milliseconds.
+    Histogram {
+        /// For each of [`BUCKETS_MS`] and then for longer times, not cumulative.
+        counts: &'a [u64],
+        /// The sum of all times.
+        sum_ms: f64,
+    },
+}
+
+/// Receives metrics.
+pub type Visitor<'a> = dyn FnMut(Scope<'_>, &str, Value<'_>) + 'a;
+
+#[derive(Default)]
+pub(crate) struct Counter(AtomicU64);
+
+impl Counter {
+    pub(crate) fn add(&self, n: usize) {
+        self.0.fetch_add(n as u64, Relaxed);
+    }
+    pub(crate) fn increment(&self) {
+        self.add(1);
+    }
+    pub(crate) fn get(&self) -> u64 {
+        self.0.load(Relaxed)
+    }
+    fn visit(&self, name: &str, each: &mut dyn FnMut(&str, Value<'_>)) {
+        each(name, Value::Counter(self.get()));
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Gauge(AtomicU64);
+
+impl Gauge {
+    pub(crate) fn raise(&self) {
+        self.0.fetch_add(1, Relaxed);
+    }
+    /// Raises it, unless it has reached `limit`.
+    pub(crate) fn raise_below(&self, limit: u64) -> bool {
+        self.0.fetch_update(Relaxed, Relaxed, |now| (now < limit).then_some(now + 1)).is_ok()
+    }
+    pub(crate) fn lower(&self) {
+        self.0.fetch_sub(1, Relaxed);
+    }
+    /// Raises it until the result is dropped, unless it has reached `limit`.
+    pub(crate) fn hold(&self, limit: u64) -> Option<Held<'_>> {
+        self.raise_below(limit).then(|| Held(self))
+    }
+    pub(crate) fn get(&self) -> u64 {
+        self.0.load(Relaxed)
+    }
+    fn visit(&self, name: &str, each: &mut dyn FnMut(&str, Value<'_>)) {
+        each(name, Value::Gauge(self.get()));
+    }
+}
+
+pub(crate) struct Held<'a>(&'a Gauge);
+
+impl Drop for Held<'_> {
+    fn drop(&mut self) {
+        self.0.lower();
+    }
+}
+
+/// Responses by the class of their status, and their times.
+#[derive(Default)]
+pub(crate) struct Responses {
+    classes: [Counter; 5],
+    buckets: [Counter; BUCKETS_MS.len() + 1],
+    microseconds: Counter,
+}
+
+impl Responses {
+    pub(crate) fn count(&self, status: http::StatusCode) {
+        if let Some(class) = self.classes.get(usize::from(status.as_u16() / 100) - 1) {
+            class.increment();
+        }
+    }
+
+    pub(crate) fn time(&self, time: Duration) {
+        let ms = time.as_secs_f64() * 1e3;
+        self.buckets[BUCKETS_MS.iter().take_while(|bound| **bound < ms).count()].increment();
+        self.microseconds.add((ms * 1e3) as usize);
+    }
+
+    fn visit(&self, name: &str, each: &mut dyn FnMut(&str, Value<'_>)) {
+        each(&format!("{name}_completed"), Value::Counter(self.classes.iter().map(Counter::get).sum()));
+        (1..).zip(&self.classes).for_each(|(class, count)| count.visit(&format!("{name}_{class}xx"), each));
+        let (counts, sum_ms) =
+            (self.buckets.each_ref().map(Counter::get), self.microseconds.get() as f64 / 1e3);
+        each(&format!("{name}_time"), Value::Histogram { counts: &counts, sum_ms });
+    }
+}
+
+/// The decisions of access rules.
+#[derive(Default)]
+pub(crate) struct Decisions([[Counter; 2]; 2]);
+
+impl Decisions {
+    pub(crate) fn count(&self, dry_run: bool, allowed: bool) {
+        self.0[usize::from(dry_run)][usize::from(allowed)].increment();
+    }
+
+    fn visit(&self, name: &str, each: &mut dyn FnMut(&str, Value<'_>)) {
+        let words = ["denied", "allowed", "shadow_denied", "shadow_allowed"];
+        words
+            .iter()
+            .zip(self.0.as_flattened())
+            .for_each(|(word, count)| count.visit(&format!("{name}.{word}"), each));
+    }
+}
+
+macro_rules! stats {
+    ($($set:ident { $($field:ident: $kind:ident = $name:literal,)* })*) => {$(
+        #[derive(Default)]
+        pub(crate) struct $set {
+            $(pub(crate) $field: $kind,)*
+        }
+
+        impl $set {
+            pub(crate) fn visit(&self, scope: Scope<'_>, each: &mut Visitor<'_>) {
+                $(self.$field.visit($name, &mut |name, value| each(scope, name, value));)*
+            }
+        }
+    )*};
+}
+
+stats! {
+    ClusterStats {
+        connections: Counter = "upstream_cx_total",
+        open: Gauge = "upstream_cx_active",
+        connect_failures: Counter = "upstream_cx_connect_fail",
+        connect_timeouts: Counter = "upstream_cx_connect_timeout",
+        connection_overflows: Counter = "upstream_cx_overflow",
+        none_healthy: Counter = "upstream_cx_none_healthy",
+        received: Counter = "upstream_cx_rx_bytes_total",
+        sent: Counter = "upstream_cx_tx_bytes_total",
+        requests: Counter = "upstream_rq_total",
+        active: Gauge = "upstream_rq_active",
+        pending: Gauge = "upstream_rq_pending_active",
+        pending_overflows: Counter = "upstream_rq_pending_overflow",
+        responses: Responses = "upstream_rq",
+        timeouts: Counter = "upstream_rq_timeout",
+        per_try_timeouts: Counter = "upstream_rq_per_try_timeout",
+        resends: Counter = "upstream_rq_resent",
+        retries: Counter = "upstream_rq_retry",
+        retrying: Gauge = "upstream_rq_retry_active",
+        retry_successes: Counter = "upstream_rq_retry_success",
+        retry_overflows: Counter = "upstream_rq_retry_overflow",
+        retries_exhausted: Counter = "upstream_rq_retry_limit_exceeded",
+        ejections: Counter = "outlier_detection.ejections_enforced_total",
+        ejection_overflows: Counter = "outlier_detection.ejections_overflow",
+    }
+    HttpStats {
+        connections: Counter = "downstream_cx_total",
+        open: Gauge = "downstream_cx_active",
+        protocol_errors: Counter = "downstream_cx_protocol_error",
+        requests: Counter = "downstream_rq_total",
+        active: Gauge = "downstream_rq_active",
+        responses: Responses = "downstream_rq",
+        overloads: Counter = "downstream_rq_overload_close",
+        no_route: Counter = "no_route",
+        access: Decisions = "rbac",
+        tokens_allowed: Counter = "jwt_authn.allowed",
+        tokens_denied: Counter = "jwt_authn.denied",
+        delays: Counter = "fault.delays_injected",
+        aborts: Counter = "fault.aborts_injected",
+    }
+    TcpStats {
+        connections: Counter = "downstream_cx_total",
+        no_route: Counter = "downstream_cx_no_route",
+        received: Counter = "downstream_cx_rx_bytes_total",
+        sent: Counter = "downstream_cx_tx_bytes_total",
+        idle_timeouts: Counter = "idle_timeout",
+        expirations: Counter = "max_downstream_connection_duration",
+    }
+    ListenerStats {
+        connections: Counter = "downstream_cx_total",
+        open: Gauge = "downstream_cx_active",
+        overflows: Counter = "downstream_cx_overflow",
+        unmatched: Counter = "no_filter_chain_match",
+        handshakes: Counter = "ssl.handshake",
+        handshake_errors: Counter = "ssl.connection_error",
+    }
+    GlobalStats {
+        intentions: Decisions = "connect_authz.rbac",
+        listener_access: Decisions = "listener_access.rbac",
+        within_rate: Counter = "rate_limit.http_local_rate_limit.ok",
+        rate_limited: Counter = "rate_limit.http_local_rate_limit.rate_limited",
+        logs_dropped: Counter = "access_logs.dropped",
+        spans_sent: Counter = "tracing.opentelemetry.spans_sent",
+        spans_dropped: Counter = "tracing.opentelemetry.spans_dropped",
+    }
+}
+
+/// The metrics that chains share by their prefix, and keep across updates.
+#[derive(Default)]
+pub(crate) struct Registry {
+    pub(crate) global: GlobalStats,
+    http: Mutex<BTreeMap<Str, Arc<HttpStats>>>,
+    tcp: Mutex<BTreeMap<Str, Arc<TcpStats>>>,
+}
+
+impl Registry {
+    pub(crate) fn http(&self, prefix: &Str) -> Arc<HttpStats> {
+        self.http.lock().entry(prefix.clone()).or_default().clone()
+    }
+
+    pub(crate) fn tcp(&self, prefix: &Str) -> Arc<TcpStats> {
+        self.tcp.lock().entry(prefix.clone()).or_default().clone()
+    }
+
+    /// Forgets those that no chain has any more.
+    pub(crate) fn prune(&self) {
+        self.http.lock().retain(|_, stats| Arc::strong_count(stats) > 1);
+        self.tcp.lock().retain(|_, stats| Arc::strong_count(stats) > 1);
+    }
+
+    pub(crate) fn visit(&self, each: &mut Visitor<'_>) {
+        self.global.visit(Scope::Global, each);
+        self.http.lock().iter().for_each(|(prefix, stats)| stats.visit(Scope::Http(prefix), each));
+        self.tcp.lock().iter().for_each(|(prefix, stats)| stats.visit(Scope::Tcp(prefix), each));
+    }
+}

@@ -1,0 +1,158 @@
+//! Turns the TLS settings of plans into configurations of rustls.
+
+mod params;
+mod secrets;
+mod verify;
+
+pub(crate) use secrets::Secrets;
+
+use connect_ca::CertFacts;
+use parking_lot::Mutex;
+use proxy_core::connection::{PeerCertificate, Session};
+use proxy_plan::{ClientAuth, ClientTls, ServerTls, Str, Trust};
+use rustls::{
+    ClientConfig, ProtocolVersion, ServerConfig, ServerConnection,
+    client::{Resumption, verify_server_name},
+    server::{
+        ClientHello, ParsedCertificate, ResolvesServerCert, WebPkiClientVerifier, danger::ClientCertVerifier,
+    },
+    sign::{CertifiedKey, SingleCertAndKey},
+};
+use rustls_pki_types::ServerName;
+use std::sync::Arc;
+
+/// Sessions that the configuration of one cluster can resume.
+const CLIENT_SESSIONS: usize = 16;
+
+/// A configuration that is built on first use, and again when a secret has changed. Each has its own session cache, so a session
+/// is never resumed under other roots.
+pub(crate) struct Cached<T>(Mutex<Option<(u64, Built<T>)>>);
+
+type Built<T> = Result<Arc<T>, Str>;
+
+impl<T> Default for Cached<T> {
+    fn default() -> Self {
+        Self(Mutex::new(None))
+    }
+}
+
+impl<T> Cached<T> {
+    pub(crate) fn get(
+        &self,
+        secrets: &Secrets,
+        build: impl FnOnce() -> Result<T, String>,
+    ) -> Result<Arc<T>, Str> {
+        let (generation, mut known) = (secrets.generation(), self.0.lock());
+        known.take_if(|(built, _)| *built != generation);
+        let (_, config) = known.get_or_insert_with(|| {
+            let built = build().inspect_err(|why| tracing::error!("cannot use key material: {why}"));
+            (generation, built.map(Arc::new).map_err(Str::from))
+        });
+        config.clone()
+    }
+}
+
+/// The configuration of a chain.
+pub(crate) struct Server {
+    config: Arc<ServerConfig>,
+    /// rustls refuses a client that offers only other protocols, and Envoy does not.
+    without_alpn: Arc<ServerConfig>,
+    own_uri: Str,
+}
+
+impl Server {
+    pub(crate) fn new(plan: &ServerTls, secrets: &Secrets) -> Result<Self, String> {
+        let provider = Arc::new(params::provider(&plan.params));
+        let trusting = |roots| WebPkiClientVerifier::builder_with_provider(roots, provider.clone());
+        let algorithms = provider.signature_verification_algorithms;
+        let clients: Result<Arc<dyn ClientCertVerifier>, _> = match &plan.clients {
+            ClientAuth::Anonymous => Ok(WebPkiClientVerifier::no_client_auth()),
+            ClientAuth::Mesh(roots) | ClientAuth::Peer(roots, _) => {
+                trusting(verify::store(&secrets.roots(roots)?)?).build()
+            }
+            ClientAuth::Ca { accept_untrusted: true, optional, .. } => {
+                Ok(Arc::new(verify::AnyClient { algorithms, optional: *optional }))
+            }
+            ClientAuth::Ca { roots, optional: true, .. } => {
+                trusting(verify::store(roots)?).allow_unauthenticated().build()
+            }
+            ClientAuth::Ca { roots, .. } => trusting(verify::store(roots)?).build(),
+        };
+        let each = plan.certificates.iter().map(|certificate| secrets.certificate(certificate));
+        let certificates = each.collect::<Result<Vec<_>, _>>()?;
+        let first = certificates.first().and_then(|own| CertFacts::read(own.cert.first()?).ok());
+        let own_uri = first.and_then(|facts| facts.uris.into_iter().next()).unwrap_or_default().into();
+        let mut config = ServerConfig::builder_with_provider(provider)
+            .with_protocol_versions(&params::versions(&plan.params))
+            .map_err(|e| e.to_string())?
+            .with_client_cert_verifier(clients.map_err(|e| e.to_string())?)
+            .with_cert_resolver(Arc::new(ByName(certificates)));
+        // Envoy connects with TLS 1.2 and lists AES-GCM first.
+        config.ignore_client_order = true;
+        let without_alpn = Arc::new(config.clone());
+        config.alpn_protocols = plan.alpn.iter().map(|name| name.as_bytes().to_vec()).collect();
+        Ok(Self { config: Arc::new(config), without_alpn, own_uri })
+    }
+
+    pub(crate) fn config_for(&self, hello: &ClientHello<'_>) -> Arc<ServerConfig> {
+        let is_own = |offered: &[u8]| self.config.alpn_protocols.iter().any(|own| own == offered);
+        if hello.alpn().is_some_and(|mut all| all.any(is_own)) { &self.config } else { &self.without_alpn }
+            .clone()
+    }
+
+    /// What a completed handshake has established.
+    pub(crate) fn session(&self, plan: &ServerTls, connection: &ServerConnection) -> Session {
+        let peer = connection.peer_certificates().and_then(|chain| {
+            let leaf = chain.first()?;
+            let CertFacts { subject, issuer, uris, dns_names, .. } = CertFacts::read(leaf).ok()?;
+            let hash = ring::digest::digest(&ring::digest::SHA256, leaf).as_ref().try_into().ok()?;
+            let chain = chain.iter().map(|der| der.to_vec()).collect();
+            Some(PeerCertificate { chain, hash, subject, issuer, uris, dns_names })
+        });
+        let is_old = connection.protocol_version() == Some(ProtocolVersion::TLSv1_2);
+        let version = if is_old { "TLSv1.2" } else { "TLSv1.3" };
+        Session { version, own_uri: self.own_uri.clone(), auth: plan.clients.clone(), peer }
+    }
+}
+
+/// Presents the first certificate that is valid for the SNI, or else the first.
+#[derive(Debug)]
+struct ByName(Vec<Arc<CertifiedKey>>);
+
+impl ResolvesServerCert for ByName {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let name =
+            hello.server_name().filter(|_| self.0.len() > 1).and_then(|name| ServerName::try_from(name).ok());
+        let fits = |key: &&Arc<CertifiedKey>| {
+            let parsed = key.cert.first().and_then(|leaf| ParsedCertificate::try_from(leaf).ok());
+            parsed.zip(name.as_ref()).is_some_and(|(leaf, name)| verify_server_name(&leaf, name).is_ok())
+        };
+        self.0.iter().find(fits).or(self.0.first()).cloned()
+    }
+}
+
+/// The configuration of a cluster.
+pub(crate) fn client(plan: &ClientTls, secrets: &Secrets) -> Result<ClientConfig, String> {
+    let params = plan.params.clone().unwrap_or_default();
+    let provider = Arc::new(params::provider(&params));
+    let pem = match &plan.trust {
+        Trust::Mesh(roots, _) => secrets.roots(roots)?,
+        Trust::External(source, _) => secrets.read(source)?,
+    };
+    let verifier =
+        verify::Upstream::new(&pem, plan.trust.clone(), provider.signature_verification_algorithms)?;
+    let builder = ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(&params::versions(&params))
+        .map_err(|e| e.to_string())?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier));
+    let mut config = match &plan.certificate {
+        Some(own) => {
+            builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(secrets.certificate(own)?)))
+        }
+        None => builder.with_no_client_auth(),
+    };
+    config.alpn_protocols = plan.alpn.iter().map(|name| name.as_bytes().to_vec()).collect();
+    config.resumption = Resumption::in_memory_sessions(CLIENT_SESSIONS);
+    Ok(config)
+}

@@ -1,0 +1,119 @@
+//! Certificate verification by the names that a plan lists, not by the SNI.
+
+use super::secrets::certificates;
+use connect_ca::CertFacts;
+use proxy_plan::{AltName, Trust};
+use rustls::{
+    CertificateError, DistinguishedName, Error, RootCertStore,
+    client::{
+        danger::{ServerCertVerified, ServerCertVerifier},
+        verify_server_cert_signed_by_trust_anchor, verify_server_name,
+    },
+    crypto::WebPkiSupportedAlgorithms,
+    server::{
+        ParsedCertificate,
+        danger::{ClientCertVerified, ClientCertVerifier},
+    },
+};
+use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use std::sync::Arc;
+
+pub(super) fn store(pem: &str) -> Result<Arc<RootCertStore>, String> {
+    let mut store = RootCertStore::empty();
+    store.add_parsable_certificates(certificates(pem)?);
+    if store.is_empty() {
+        Err("none of the trusted certificates can be read".to_owned())
+    } else {
+        Ok(Arc::new(store))
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Upstream {
+    roots: Arc<RootCertStore>,
+    /// An external server may present one of its trusted certificates itself.
+    pinned: Vec<CertificateDer<'static>>,
+    trust: Trust,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl Upstream {
+    pub(super) fn new(
+        pem: &str,
+        trust: Trust,
+        algorithms: WebPkiSupportedAlgorithms,
+    ) -> Result<Self, String> {
+        let pinned = if matches!(trust, Trust::External(..)) { certificates(pem)? } else { Vec::new() };
+        Ok(Self { roots: store(pem)?, pinned, trust, algorithms })
+    }
+}
+
+impl ServerCertVerifier for Upstream {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        _server_name: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let parsed = ParsedCertificate::try_from(leaf)?;
+        let facts = CertFacts::read(leaf).map_err(|_e| CertificateError::BadEncoding)?;
+        let is_current =
+            (facts.not_before..=facts.not_after).contains(&now.as_secs().try_into().unwrap_or(i64::MAX));
+        if !(is_current && self.pinned.iter().any(|pinned| pinned[..] == leaf[..])) {
+            verify_server_cert_signed_by_trust_anchor(
+                &parsed,
+                &self.roots,
+                intermediates,
+                now,
+                self.algorithms.all,
+            )?;
+        }
+        let has = |name: &AltName| match name {
+            AltName::Uri(uri) => facts.uris.iter().any(|own| own == uri.as_str()),
+            AltName::Dns(host) | AltName::Ip(host) => ServerName::try_from(host.as_str())
+                .is_ok_and(|host| verify_server_name(&parsed, &host).is_ok()),
+            AltName::Email(_) => false,
+        };
+        let is_wanted = match &self.trust {
+            Trust::Mesh(_, ids) => {
+                matches!(&facts.uris[..], [uri] if ids.iter().any(|id| id.eq_ignore_ascii_case(uri)))
+            }
+            Trust::External(_, names) => names.is_empty() || names.iter().any(has),
+        };
+        if is_wanted {
+            Ok(ServerCertVerified::assertion())
+        } else {
+            Err(CertificateError::NotValidForName.into())
+        }
+    }
+    tls::signature_methods!();
+}
+
+/// Accepts any client that holds the key of its certificate.
+#[derive(Debug)]
+pub(super) struct AnyClient {
+    pub(super) algorithms: WebPkiSupportedAlgorithms,
+    pub(super) optional: bool,
+}
+
+impl ClientCertVerifier for AnyClient {
+    fn client_auth_mandatory(&self) -> bool {
+        !self.optional
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        Ok(ClientCertVerified::assertion())
+    }
+    tls::signature_methods!();
+}

@@ -1,0 +1,19 @@
+//! Clusters, their endpoints and the connections to them.
+
+mod call;
+mod cluster;
+mod dns;
+mod failure;
+mod host;
+mod http1;
+mod http2;
+mod pool;
+
+pub use cluster::HostStatus;
+pub(crate) use {
+    call::{Answer, Call, fetch},
+    cluster::Cluster,
+    failure::Failure,
+    host::Slot,
+    pool::Lease,
+};

@@ -1,0 +1,294 @@
+//! One request or TCP connection on its way to an endpoint of a cluster.
+
+use super::{Cluster, Failure, Lease, host::Host, http2::Http2, pool::Link};
+use crate::{
+    http::{Replayable, Source},
+    shared::Shared,
+    stream::Stream,
+};
+use bytes::Bytes;
+use http::{HeaderMap, Method, Version, response::Parts};
+use proxy_core::{
+    balance::Wish,
+    eject::Observation,
+    head::Head,
+    headers::{accept_response, upstream_request},
+    reply::effective_status,
+    rewrite,
+};
+use proxy_plan::{Address, Discovery, UpstreamProtocol};
+use rand::rngs::SmallRng;
+use std::{
+    borrow::Cow,
+    net::{IpAddr, SocketAddr},
+    sync::{Arc, Weak},
+};
+
+/// Endpoints of a cluster that are tried while connections fail. Nothing was sent, so these are not retries.
+const CONNECT_ATTEMPTS: usize = 3;
+/// How often a request that no upstream has processed is sent again.
+const RESENDS: usize = 3;
+/// Largest key set or collector's response that the built-in proxy reads.
+const FETCHED_BYTES_MAX: usize = 1 << 20;
+
+/// A response whose body is still to come.
+pub(crate) struct Answer {
+    pub(crate) head: Parts,
+    pub(crate) body: Source,
+    pub(crate) lease: Lease,
+    /// The proxy's end of the connection.
+    pub(crate) local: Option<SocketAddr>,
+}
+
+pub(crate) struct Call<'a> {
+    shared: &'a Arc<Shared>,
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) rng: SmallRng,
+    /// For a hash balancer.
+    pub(crate) hash: Option<u64>,
+    /// The address that the client dialed.
+    pub(crate) destination: Option<SocketAddr>,
+    /// The authority becomes the endpoint's host name.
+    pub(crate) rewrites_host: bool,
+    /// Endpoints that are chosen only if there is no other.
+    shunned: Vec<u64>,
+    /// The last endpoint, and the member of a failover cluster that it belongs to.
+    chosen: Option<(Arc<Cluster>, Arc<Host>)>,
+    /// The HTTP/2 connection on which a response is awaited.
+    awaited: Weak<Http2>,
+}
+
+/// The endpoints of one try that accepted no connection, and their clusters.
+#[derive(Default)]
+struct Unreachable(Vec<(u64, u64)>);
+
+impl<'a> Call<'a> {
+    pub(crate) fn new(shared: &'a Arc<Shared>, cluster: Arc<Cluster>, rng: SmallRng) -> Self {
+        let (hash, destination, shunned, chosen, awaited) = Default::default();
+        Self { shared, cluster, rng, hash, destination, rewrites_host: false, shunned, chosen, awaited }
+    }
+
+    pub(crate) fn host(&self) -> Option<&Host> {
+        self.chosen.as_ref().map(|(_, host)| &**host)
+    }
+
+    /// Makes later tries prefer other endpoints than the last.
+    pub(crate) fn shun(&mut self) {
+        self.shunned.extend(self.chosen.as_ref().map(|(_, host)| host.key));
+    }
+
+    /// Counts a try that was abandoned against its endpoint.
+    pub(crate) fn timed_out(&mut self) {
+        self.awaited.upgrade().iter().for_each(|connection| connection.doubt());
+        self.observe(Observation::LocalFailure);
+    }
+
+    fn observe(&mut self, observation: Observation) {
+        if let Some((cluster, host)) = &self.chosen {
+            cluster.observe(self.shared, host, observation, &mut self.rng);
+        }
+    }
+
+    /// Whether a connection there would come back to this proxy.
+    fn is_own(&self, at: SocketAddr) -> bool {
+        let snapshot = self.shared.snapshot.load();
+        let mut hosts = snapshot.listeners.values().filter_map(|listener| match &listener.plan.address {
+            Address::Tcp(host, port) if *port == at.port() => host.parse::<IpAddr>().ok(),
+            _ => None,
+        });
+        hosts.any(|own| own == at.ip() || at.ip().is_loopback() || at.ip().is_unspecified())
+    }
+
+    async fn choose(&mut self, failed: &Unreachable) -> Option<(Arc<Cluster>, Arc<Host>)> {
+        let (shared, cluster) = (self.shared, self.cluster.clone());
+        self.chosen = match &cluster.plan.discovery {
+            Discovery::OriginalDestination => {
+                let at = self.destination.filter(|at| failed.0.is_empty() && !self.is_own(*at))?;
+                Some((cluster.clone(), cluster.dialed(at)))
+            }
+            Discovery::Failover(names) => {
+                let snapshot = shared.snapshot.load_full();
+                let (members, now) =
+                    (names.iter().filter_map(|name| snapshot.clusters.get(name)), shared.now());
+                let healthy = members.clone().filter(|member| member.has_available(now));
+                // The others may be in a panic.
+                Some(healthy.chain(members).find_map(|member| self.choose_in(member, failed))?)
+            }
+            _ => {
+                if let Some(resolved) = cluster.resolved.as_ref().filter(|resolved| !resolved.initialized()) {
+                    let limit = cluster.plan.connect_timeout.unwrap_or(proxy_plan::defaults::CONNECT_TIMEOUT);
+                    let _ = Box::pin(tokio::time::timeout(limit, resolved.wait())).await;
+                }
+                Some(self.choose_in(&cluster, failed)?)
+            }
+        };
+        self.chosen.clone()
+    }
+
+    fn choose_in(
+        &mut self,
+        cluster: &Arc<Cluster>,
+        failed: &Unreachable,
+    ) -> Option<(Arc<Cluster>, Arc<Host>)> {
+        let own = failed.0.iter().filter(|(serial, _)| *serial == cluster.serial);
+        let mut avoid: Vec<u64> = own.map(|(_, host)| *host).collect();
+        let required = Some(avoid.len()).filter(|count| *count < CONNECT_ATTEMPTS)?;
+        avoid.extend(&self.shunned);
+        let (hash, now) = (self.hash, self.shared.now());
+        let mut choose = |avoid| cluster.choose(Wish { hash, avoid }, now, &mut self.rng);
+        let host =
+            choose(&avoid).or_else(|| (required < avoid.len()).then(|| choose(&avoid[..required]))?)?;
+        Some((cluster.clone(), host))
+    }
+
+    fn no_host(&self, last: Option<Failure>) -> Failure {
+        last.unwrap_or_else(|| {
+            self.cluster.stats.none_healthy.increment();
+            Failure::NoHealthyHost
+        })
+    }
+
+    /// Opens a TCP connection.
+    pub(crate) async fn connect(&mut self) -> Result<Stream, Failure> {
+        let (mut failed, mut last) = (Unreachable::default(), None);
+        while let Some((cluster, host)) = self.choose(&failed).await {
+            let slot = host.slot(&cluster, true).ok_or(Failure::Overflow)?;
+            let connected = host.connect(self.shared, &cluster, slot).await;
+            self.observe(if connected.is_ok() {
+                Observation::Status(200)
+            } else {
+                Observation::LocalFailure
+            });
+            match connected {
+                Ok(stream) => return Ok(stream),
+                Err(failure) => last = Some(failure),
+            }
+            failed.0.push((cluster.serial, host.key));
+        }
+        Err(self.no_host(last))
+    }
+
+    /// Makes one try of a request. What no upstream can have processed is sent again within it.
+    pub(crate) async fn send(&mut self, head: &Head, body: &Replayable) -> Result<Answer, Failure> {
+        let (mut failed, mut last, mut resends) = (Unreachable::default(), None, 0);
+        while let Some((cluster, host)) = self.choose(&failed).await {
+            let failure = match self.send_to(&cluster, &host, head, body, last == Some(Failure::Stale)).await
+            {
+                Ok(answer) => {
+                    self.observe(Observation::Status(effective_status(
+                        answer.head.status,
+                        &answer.head.headers,
+                    )));
+                    return Ok(answer);
+                }
+                Err(failure) => failure,
+            };
+            // The upstream may have closed the connection just as the request was sent, so only a request without effects is safe.
+            let is_safe =
+                matches!(head.method, Method::GET | Method::HEAD | Method::OPTIONS) && body.is_empty();
+            match failure {
+                Failure::Overflow | Failure::Client => return Err(failure),
+                Failure::Connect(_) => {
+                    self.observe(Observation::LocalFailure);
+                    failed.0.push((cluster.serial, host.key));
+                }
+                Failure::Refused | Failure::Stale
+                    if (is_safe || failure == Failure::Refused)
+                        && resends < RESENDS
+                        && body.is_complete_so_far() =>
+                {
+                    resends += 1;
+                    cluster.stats.resends.increment();
+                }
+                _ => {
+                    self.observe(Observation::LocalFailure);
+                    return Err(failure);
+                }
+            }
+            last = Some(failure);
+        }
+        Err(self.no_host(last))
+    }
+
+    async fn send_to(
+        &mut self,
+        cluster: &Arc<Cluster>,
+        host: &Arc<Host>,
+        head: &Head,
+        body: &Replayable,
+        fresh: bool,
+    ) -> Result<Answer, Failure> {
+        let http2 = !head.websocket
+            && match cluster.plan.protocol {
+                UpstreamProtocol::Http1 => false,
+                UpstreamProtocol::Http2 => true,
+                UpstreamProtocol::Downstream => head.version == Version::HTTP_2,
+            };
+        let mut lease = Lease::new(self.shared, cluster, host, http2, fresh).await?;
+        let request = {
+            let mut head = Cow::Borrowed(head);
+            if let Some(name) = host.hostname.as_ref().filter(|_| self.rewrites_host) {
+                rewrite::host(head.to_mut(), name);
+            }
+            let request = upstream_request(&head, http2, !body.is_empty()).zip(body.reader());
+            request.map(|(request, body)| request.map(|()| body)).ok_or(Failure::Client)?
+        };
+        let (response, local) = match &mut lease.link {
+            Some(Link::Http1(connection)) => (connection.send(request).await?, connection.local),
+            Some(Link::Http2(connection)) => {
+                self.awaited = Arc::downgrade(connection);
+                (connection.send(self.shared, request).await?, connection.local())
+            }
+            None => return Err(Failure::Reset),
+        };
+        let (mut response, body) = response.into_parts();
+        if head.websocket {
+            // A server that refused the upgrade may be in any state.
+            lease.link = None;
+        }
+        match accept_response(&mut response, head.websocket) {
+            true => Ok(Answer { head: response, body, lease, local }),
+            false => Err(Failure::Protocol),
+        }
+    }
+}
+
+/// Makes a request of the proxy's own. Returns the body of a successful response.
+pub(crate) async fn fetch(
+    shared: &Arc<Shared>,
+    cluster: &str,
+    url: &str,
+    body: Option<(&'static str, Bytes)>,
+) -> Result<Vec<u8>, String> {
+    let cluster = shared.snapshot.load().clusters.get(cluster).cloned().ok_or("its cluster is missing")?;
+    let url: http::Uri = url.parse().map_err(|e| format!("invalid URL: {e}"))?;
+    let authority =
+        url.authority().and_then(|authority| authority.as_str().parse().ok()).ok_or("the URL has no host")?;
+    let mut headers = HeaderMap::from_iter([(http::header::HOST, authority)]);
+    headers.extend(
+        body.as_ref().map(|(kind, _)| (http::header::CONTENT_TYPE, http::HeaderValue::from_static(kind))),
+    );
+    if cluster.plan.tls.is_some() {
+        headers.insert("x-forwarded-proto", http::HeaderValue::from_static("https"));
+    }
+    let head = Head {
+        method: if body.is_some() { Method::POST } else { Method::GET },
+        target: url.path_and_query().cloned().unwrap_or(http::uri::PathAndQuery::from_static("/")),
+        version: Version::HTTP_11,
+        headers,
+        length: body.as_ref().map(|(_, bytes)| bytes.len() as u64),
+        websocket: false,
+        accepts_trailers: false,
+    };
+    let body = Replayable::Whole(body.map(|(_, bytes)| bytes).unwrap_or_default());
+    let mut answer =
+        Call::new(shared, cluster, shared.rng()).send(&head, &body).await.map_err(|e| e.to_string())?;
+    let read = answer.body.collect(&mut shared.bodies.account(), FETCHED_BYTES_MAX).await;
+    let (bytes, trailers) = read.ok_or("the response is incomplete or too large")?;
+    answer.lease.release(shared);
+    match proxy_core::reply::grpc_status(&trailers).or(proxy_core::reply::grpc_status(&answer.head.headers)) {
+        Some(code @ 1..) => Err(format!("gRPC status {code}")),
+        _ if !answer.head.status.is_success() => Err(format!("HTTP status {}", answer.head.status)),
+        _ => Ok(bytes),
+    }
+}

@@ -1,0 +1,237 @@
+//! A cluster's plan with its endpoints and metrics. These stay when the plan changes.
+
+use super::{dns, host::Host};
+use crate::{
+    shared::Shared,
+    stats::{ClusterStats, Scope, Value, Visitor},
+    tls::Cached,
+};
+use parking_lot::Mutex;
+use proxy_core::{
+    balance::{Balancer, Member, Placement, Wish},
+    eject::Observation,
+};
+use proxy_plan::{self as plan, Address, Breakers, Discovery, Endpoint, Endpoints, Group, Str};
+use rand::RngCore;
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
+use tokio::sync::SetOnce;
+
+/// An endpoint, for the admin API.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct HostStatus {
+    /// Its cluster.
+    pub cluster: Str,
+    /// Its address and port, or the path of its socket.
+    pub address: String,
+    /// The name that was resolved to it.
+    pub hostname: Option<Str>,
+    /// By its health checks.
+    pub healthy: bool,
+    /// By outlier detection.
+    pub ejected: bool,
+    /// Its weight.
+    pub weight: u32,
+    /// Its priority.
+    pub priority: u32,
+    /// Requests and TCP connections in flight.
+    pub active: u32,
+    /// All of those so far.
+    pub requests: u64,
+    /// Those that failed, or were answered with 5xx.
+    pub errors: u64,
+    /// Connections that could not be made.
+    pub connect_failures: u64,
+}
+
+pub(crate) struct Cluster {
+    pub(crate) plan: Box<plan::Cluster>,
+    pub(crate) stats: Arc<ClusterStats>,
+    members: Arc<Mutex<Members>>,
+    pub(super) tls: Cached<rustls::ClientConfig>,
+    /// Changes with the TLS settings. Pooled connections of another epoch are not used again.
+    epoch: u64,
+    /// Later plans have higher numbers.
+    pub(super) serial: u64,
+    /// Set once its host names were looked up.
+    pub(super) resolved: Option<Box<SetOnce<()>>>,
+}
+
+#[derive(Default)]
+struct Members {
+    balancer: Balancer<Arc<Host>>,
+    /// What the agent sent.
+    groups: Option<Vec<Group>>,
+    /// The original destinations in use.
+    dialed: BTreeMap<SocketAddr, Arc<Host>>,
+}
+
+impl Cluster {
+    pub(crate) fn new(shared: &Arc<Shared>, plan: Box<plan::Cluster>, previous: Option<&Self>) -> Arc<Self> {
+        let kind = |plan: &plan::Cluster| std::mem::discriminant(&plan.discovery);
+        let alike = previous.filter(|old| kind(&old.plan) == kind(&plan));
+        let is_resolved = alike.and_then(|old| old.resolved.as_ref()).is_some_and(|done| done.initialized());
+        let serial = shared.next_id();
+        let cluster = Arc::new(Self {
+            serial,
+            stats: previous.map(|old| old.stats.clone()).unwrap_or_default(),
+            members: alike.map(|old| old.members.clone()).unwrap_or_default(),
+            tls: Cached::default(),
+            epoch: previous.filter(|old| old.plan.tls == plan.tls).map_or(serial, |old| old.epoch),
+            resolved: matches!(plan.discovery, Discovery::Dns { .. })
+                .then(|| SetOnce::new_with(is_resolved.then_some(())).into()),
+            plan,
+        });
+        cluster.members.lock().balancer.invalidate();
+        match &cluster.plan.discovery {
+            Discovery::Static(address) => {
+                let placement = Placement { healthy: true, weight: 1, priority: 0, share: None };
+                cluster
+                    .members
+                    .lock()
+                    .balancer
+                    .replace([(Host::new(address.clone(), None), placement)], shared.now());
+            }
+            Discovery::Dns { groups, .. } => {
+                // Health must not wait for a lookup.
+                let known = cluster.addresses_by_name();
+                cluster.place(groups, shared.now(), |endpoint| dns::addresses(endpoint, &known));
+                shared.spawn("dns", dns::follow(shared.clone(), Arc::downgrade(&cluster), known));
+            }
+            _ => {}
+        }
+        cluster
+    }
+
+    fn addresses_by_name(&self) -> dns::Known {
+        let mut known = dns::Known::new();
+        for host in self.members.lock().balancer.members().iter().map(|member| &member.host) {
+            if let (Some(name), Address::Tcp(ip, _)) = (&host.hostname, &host.address) {
+                known.entry(name.clone()).or_default().insert(ip.clone());
+            }
+        }
+        known
+    }
+
+    pub(crate) fn set_endpoints(&self, groups: Vec<Group>, now: Duration) {
+        if self.plan.discovery == Discovery::Catalog {
+            self.place(&groups, now, |endpoint| vec![endpoint.host.clone()]);
+            self.members.lock().groups = Some(groups);
+        }
+    }
+
+    /// Replaces the endpoints by the `addresses` of each in `groups`.
+    pub(super) fn place(&self, groups: &[Group], now: Duration, addresses: impl Fn(&Endpoint) -> Vec<Str>) {
+        let mut hosts = Vec::new();
+        for (number, group) in (0..).zip(groups) {
+            let share = group.share.as_ref().map(|(_, weight)| (number, *weight));
+            for endpoint @ Endpoint { healthy, weight, .. } in &group.endpoints {
+                let placement =
+                    Placement { healthy: *healthy, weight: *weight, priority: group.priority, share };
+                hosts.extend(addresses(endpoint).into_iter().map(|ip| {
+                    let hostname = (ip != endpoint.host).then(|| endpoint.host.clone());
+                    (Host::new(Address::Tcp(ip, endpoint.port), hostname), placement)
+                }));
+            }
+        }
+        self.members.lock().balancer.replace(hosts, now);
+    }
+
+    pub(crate) fn endpoints(&self) -> Option<Endpoints> {
+        Some(Endpoints { cluster: self.plan.name.clone(), groups: self.members.lock().groups.clone()? })
+    }
+
+    pub(crate) fn breakers(&self) -> Breakers {
+        self.plan.breakers.unwrap_or_default()
+    }
+
+    /// Whether it forwards bytes as they are, to its own endpoints.
+    pub(crate) fn passes_through(&self) -> bool {
+        self.plan.tls.is_none() && matches!(self.plan.discovery, Discovery::Catalog | Discovery::Dns { .. })
+    }
+
+    /// Identifies the TLS settings, certificate and roots of a new connection.
+    pub(super) fn epoch(&self, shared: &Shared) -> (u64, u64) {
+        (self.epoch, if self.plan.tls.is_some() { shared.secrets.generation() } else { 0 })
+    }
+
+    pub(super) fn has_available(&self, now: Duration) -> bool {
+        self.members.lock().balancer.has_available(now)
+    }
+
+    pub(super) fn choose(&self, wish: Wish<'_>, now: Duration, rng: &mut dyn RngCore) -> Option<Arc<Host>> {
+        self.members.lock().balancer.choose(&self.plan, wish, now, rng).cloned()
+    }
+
+    /// The endpoint for an original destination.
+    pub(super) fn dialed(&self, at: SocketAddr) -> Arc<Host> {
+        let new = || Host::new(Address::Tcp(at.ip().to_string().into(), at.port()), None);
+        self.members.lock().dialed.entry(at).or_insert_with(new).clone()
+    }
+
+    /// Feeds outlier detection.
+    pub(super) fn observe(
+        &self,
+        shared: &Shared,
+        host: &Host,
+        observation: Observation,
+        rng: &mut dyn RngCore,
+    ) {
+        if !matches!(observation, Observation::Status(..500)) {
+            host.errors.increment();
+        }
+        let Some(plan) = &self.plan.ejection else { return };
+        if !host.streaks.lock().record(plan, observation, rng) {
+            return;
+        }
+        match self.members.lock().balancer.eject(host.key, plan, shared.now()) {
+            true => self.stats.ejections.increment(),
+            false => self.stats.ejection_overflows.increment(),
+        }
+    }
+
+    /// Closes the pooled connections that are past their limits.
+    pub(crate) fn sweep(&self, shared: &Shared) {
+        let hosts: Vec<_> = {
+            let mut members = self.members.lock();
+            members.dialed.retain(|_, host| Arc::strong_count(host) > 1 || host.load.connections.get() > 0);
+            let all =
+                members.balancer.members().iter().map(|member| &member.host).chain(members.dialed.values());
+            all.filter(|host| host.load.connections.get() > 0).cloned().collect()
+        };
+        hosts.iter().for_each(|host| host.pool.lock().sweep(self, shared));
+    }
+
+    pub(crate) fn hosts(&self, now: Duration) -> Vec<HostStatus> {
+        let status = |member @ Member { host, placement, .. }: &Member<Arc<Host>>| HostStatus {
+            cluster: self.plan.name.clone(),
+            address: host.name.to_string(),
+            hostname: host.hostname.clone(),
+            healthy: placement.healthy,
+            ejected: member.is_ejected(now),
+            weight: placement.weight,
+            priority: placement.priority,
+            active: host.load.active.get().try_into().unwrap_or(u32::MAX),
+            requests: host.load.total.get(),
+            errors: host.errors.get(),
+            connect_failures: host.connect_failures.get(),
+        };
+        self.members.lock().balancer.members().iter().map(status).collect()
+    }
+
+    pub(crate) fn visit_stats(&self, now: Duration, each: &mut Visitor<'_>) {
+        let scope = Scope::Cluster(&self.plan.name);
+        self.stats.visit(scope, each);
+        let count = |holds: &dyn Fn(&Member<Arc<Host>>) -> bool| {
+            Value::Gauge(
+                self.members.lock().balancer.members().iter().filter(|member| holds(member)).count() as u64
+            )
+        };
+        each(scope, "membership_total", count(&|_| true));
+        each(
+            scope,
+            "membership_healthy",
+            count(&|member| member.placement.healthy && !member.is_ejected(now)),
+        );
+        each(scope, "outlier_detection.ejections_active", count(&|member| member.is_ejected(now)));
+    }
+}

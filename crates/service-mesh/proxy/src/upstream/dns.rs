@@ -1,0 +1,69 @@
+//! Resolves the host names of a cluster's endpoints.
+
+use super::Cluster;
+use crate::shared::Shared;
+use proxy_plan::{Discovery, Endpoint, Str};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The addresses of each host name.
+pub(super) type Known = BTreeMap<Str, BTreeSet<Str>>;
+
+pub(super) fn addresses(endpoint: &Endpoint, known: &Known) -> Vec<Str> {
+    match endpoint.host.parse::<IpAddr>() {
+        Ok(_) => vec![endpoint.host.clone()],
+        Err(_) => known.get(&endpoint.host).into_iter().flatten().cloned().collect(),
+    }
+}
+
+/// Keeps the addresses of a cluster current until it is replaced. A failed lookup keeps the previous ones.
+pub(super) async fn follow(shared: Arc<Shared>, cluster: Weak<Cluster>, mut known: Known) {
+    let mut failing = BTreeSet::new();
+    while let Some(cluster) = cluster.upgrade() {
+        let Discovery::Dns { groups, all, .. } = &cluster.plan.discovery else { return };
+        let hosts = groups.iter().flat_map(|group| &group.endpoints).map(|endpoint| &endpoint.host);
+        for name in hosts.filter(|host| host.parse::<IpAddr>().is_err()).collect::<BTreeSet<_>>() {
+            match tokio::net::lookup_host((name.as_str(), 0)).await {
+                Ok(found) => {
+                    let chosen = choose(found.map(|at| at.ip()).collect(), *all, known.get(name));
+                    known.insert(name.clone(), chosen);
+                    failing.remove(name);
+                }
+                Err(error) if failing.insert(name.clone()) => {
+                    tracing::warn!(%name, %error, "cannot resolve an endpoint");
+                }
+                Err(_) => {}
+            }
+        }
+        // A later plan shares the endpoints, and must not have them overwritten.
+        let snapshot = shared.snapshot.load_full();
+        let is_replaced =
+            snapshot.clusters.get(&cluster.plan.name).is_some_and(|now| now.serial > cluster.serial);
+        if !is_replaced {
+            cluster.place(groups, shared.now(), |endpoint| addresses(endpoint, &known));
+        }
+        cluster.resolved.iter().for_each(|resolved| drop(resolved.set(())));
+        if is_replaced {
+            return;
+        }
+        drop((cluster, snapshot));
+        tokio::time::sleep(REFRESH_INTERVAL).await;
+    }
+}
+
+/// The IPv4 addresses if there are any. Unless `all` are wanted, one of them: the previous one while it is listed.
+fn choose(mut found: Vec<IpAddr>, all: bool, previous: Option<&BTreeSet<Str>>) -> BTreeSet<Str> {
+    if found.iter().any(IpAddr::is_ipv4) {
+        found.retain(IpAddr::is_ipv4);
+    }
+    let found: Vec<Str> = found.iter().map(|ip| ip.to_string().into()).collect();
+    let kept =
+        found.iter().find(|ip| previous.is_some_and(|previous| previous.contains(*ip))).or(found.first());
+    if all { found.iter().cloned().collect() } else { kept.into_iter().cloned().collect() }
+}

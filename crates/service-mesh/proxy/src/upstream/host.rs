@@ -1,0 +1,152 @@
+//! One endpoint of a cluster.
+
+use super::{Cluster, Failure, pool::Pool};
+use crate::{
+    network,
+    shared::Shared,
+    stats::{ClusterStats, Counter, Gauge},
+    stream::{Socket, Stream},
+    tls,
+};
+use parking_lot::Mutex;
+use proxy_core::{balance, eject::Streaks};
+use proxy_plan::{Address, Str, defaults};
+use rustls_pki_types::ServerName;
+use std::{io, net::Ipv4Addr, sync::Arc};
+use tokio::sync::Notify;
+use tokio_rustls::TlsConnector;
+
+pub(crate) struct Host {
+    pub(super) address: Address,
+    /// Its address as text.
+    pub(crate) name: Str,
+    /// The name that was resolved to it.
+    pub(super) hostname: Option<Str>,
+    pub(super) key: u64,
+    pub(super) load: Arc<Load>,
+    pub(super) streaks: Mutex<Streaks>,
+    pub(super) pool: Mutex<Pool>,
+    pub(super) errors: Counter,
+    pub(super) connect_failures: Counter,
+}
+
+/// The part of an endpoint that its connections hold. They do not hold the pool, which closes them when the endpoint is removed.
+#[derive(Default)]
+pub(super) struct Load {
+    pub(super) connections: Gauge,
+    /// Requests and TCP connections.
+    pub(super) active: Gauge,
+    pub(super) total: Counter,
+    /// Wakes a request that waits for a connection.
+    pub(super) freed: Notify,
+}
+
+impl balance::Host for Host {
+    fn key(&self) -> u64 {
+        self.key
+    }
+    fn active(&self) -> u64 {
+        self.load.active.get()
+    }
+}
+
+/// Counts an upstream connection until it is dropped.
+pub(crate) struct Slot {
+    stats: Arc<ClusterStats>,
+    load: Arc<Load>,
+    is_tcp: bool,
+}
+
+impl Slot {
+    pub(crate) fn count(&self, received: usize, sent: usize) {
+        match sent {
+            0 => self.stats.received.add(received),
+            _ => self.stats.sent.add(sent),
+        }
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        self.stats.open.lower();
+        self.load.connections.lower();
+        if self.is_tcp {
+            self.load.active.lower();
+        }
+        self.load.freed.notify_one();
+    }
+}
+
+impl Host {
+    pub(super) fn new(address: Address, hostname: Option<Str>) -> Arc<Self> {
+        let name = Str::from(address.to_string());
+        let (load, streaks, pool, errors, connect_failures) = Default::default();
+        Arc::new(Self {
+            key: balance::key(&name),
+            address,
+            name,
+            hostname,
+            load,
+            streaks,
+            pool,
+            errors,
+            connect_failures,
+        })
+    }
+
+    /// Room for a connection within the cluster's limit. For HTTP, every endpoint may have one.
+    pub(super) fn slot(&self, cluster: &Cluster, is_tcp: bool) -> Option<Slot> {
+        let limit = match cluster.breakers().connections {
+            _ if !is_tcp && self.load.connections.get() == 0 => u64::MAX,
+            None if is_tcp => u64::MAX,
+            given => given.unwrap_or(defaults::BREAKER).into(),
+        };
+        if !cluster.stats.open.raise_below(limit) {
+            cluster.stats.connection_overflows.increment();
+            return None;
+        }
+        self.load.connections.raise();
+        if is_tcp {
+            self.load.active.raise();
+            self.load.total.increment();
+        }
+        Some(Slot { stats: cluster.stats.clone(), load: self.load.clone(), is_tcp })
+    }
+
+    /// Connects, including the TLS handshake.
+    pub(super) async fn connect(
+        &self,
+        shared: &Shared,
+        cluster: &Cluster,
+        slot: Slot,
+    ) -> Result<Stream, Failure> {
+        cluster.stats.connections.increment();
+        let limit = cluster
+            .plan
+            .connect_timeout
+            .filter(|limit| !limit.is_zero())
+            .unwrap_or(defaults::CONNECT_TIMEOUT);
+        let why = match tokio::time::timeout(limit, self.open(shared, cluster, slot)).await {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(error)) => format!("{}: {error}", self.name),
+            Err(_elapsed) => {
+                cluster.stats.connect_timeouts.increment();
+                format!("{}: connection timeout", self.name)
+            }
+        };
+        cluster.stats.connect_failures.increment();
+        self.connect_failures.increment();
+        Err(Failure::Connect(why.into()))
+    }
+
+    async fn open(&self, shared: &Shared, cluster: &Cluster, slot: Slot) -> io::Result<Stream> {
+        let io = network::connect(&*shared.context.network, &self.address, cluster.plan.keepalive).await?;
+        let socket = Socket::new(io, Some(slot));
+        let Some(plan) = &cluster.plan.tls else { return Ok(Stream::plain(socket)) };
+        let config = cluster.tls.get(&shared.secrets, || tls::client(plan, &shared.secrets));
+        let config = config.map_err(|why| io::Error::other(why.to_string()))?;
+        // No SNI is sent for an address.
+        let name = ServerName::try_from(plan.sni.to_string()).unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+        TlsConnector::from(config).connect(name, socket).await.map(Stream::tls)
+    }
+}

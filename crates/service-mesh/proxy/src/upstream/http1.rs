@@ -1,0 +1,73 @@
+//! An HTTP/1.1 connection to an endpoint.
+
+use super::{
+    Cluster, Failure,
+    host::{Host, Slot},
+    pool::Age,
+};
+use crate::{
+    http::{BUFFER_BYTES, RequestBody, Source},
+    shared::Shared,
+};
+use http::{Request, Response};
+use hyper::client::conn::http1::{Builder, SendRequest};
+use hyper_util::rt::TokioIo;
+use proxy_core::admit::{HEAD_BYTES_MAX, HEADER_FIELDS_MAX};
+use std::net::SocketAddr;
+
+pub(super) struct Http1 {
+    sender: SendRequest<RequestBody>,
+    pub(super) age: Age,
+    pub(super) local: Option<SocketAddr>,
+}
+
+impl Http1 {
+    pub(super) async fn connect(
+        shared: &Shared,
+        cluster: &Cluster,
+        host: &Host,
+        slot: Slot,
+    ) -> Result<Self, Failure> {
+        let age = Age::new(cluster, shared);
+        let stream = host.connect(shared, cluster, slot).await?;
+        let local = stream.socket().local_address();
+        // hyper's own limit is the same, and setting it would cost an allocation for each response.
+        const { assert!(HEADER_FIELDS_MAX == 100) };
+        let handshake = Builder::new()
+            .max_header_size(HEAD_BYTES_MAX)
+            .max_buf_size(BUFFER_BYTES)
+            .handshake(TokioIo::new(stream));
+        let (sender, connection) = handshake.await.map_err(|e| Failure::Connect(e.to_string().into()))?;
+        // Requests report the connection's error.
+        shared.spawn("upstream connection", async move { drop(connection.with_upgrades().await) });
+        Ok(Self { sender, age, local })
+    }
+
+    pub(super) fn is_ready(&self) -> bool {
+        self.sender.is_ready()
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.sender.is_closed()
+    }
+
+    /// Waits until it takes another request; false if it never will.
+    pub(super) async fn ready(&mut self) -> bool {
+        self.sender.ready().await.is_ok()
+    }
+
+    pub(super) async fn send(&mut self, request: Request<RequestBody>) -> Result<Response<Source>, Failure> {
+        let is_reused = self.age.requests > 0;
+        self.age.requests = self.age.requests.saturating_add(1);
+        match self.sender.try_send_request(request).await {
+            Ok(response) => Ok(response.map(Source::Http1)),
+            Err(mut failed) => Err(match (failed.take_message(), failed.into_error()) {
+                (Some(_), _) if is_reused => Failure::Refused,
+                (_, error) if error.is_user() => Failure::Client,
+                (_, error) if error.is_parse() => Failure::Protocol,
+                _ if is_reused => Failure::Stale,
+                _ => Failure::Reset,
+            }),
+        }
+    }
+}

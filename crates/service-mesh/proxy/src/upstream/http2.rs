@@ -1,0 +1,206 @@
+//! An HTTP/2 connection to an endpoint.
+
+use super::{
+    Cluster, Failure,
+    host::{Host, Slot},
+};
+use crate::{
+    http::{
+        Chunk, Corked, RequestBody, SEND_BUFFER_BYTES, STREAM_WINDOW, STREAMS_MAX, SendError, Source,
+        send_body,
+    },
+    shared::Shared,
+    stats::Gauge,
+};
+use h2::{Ping, PingPong, Reason, client::SendRequest};
+use http::{Request, Response};
+use hyper::body::Body as _;
+use proxy_core::admit::HEAD_BYTES_MAX;
+use std::{
+    future::poll_fn,
+    net::SocketAddr,
+    pin::Pin,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    task::Poll,
+    time::Duration,
+};
+use tokio::{
+    sync::{Notify, SetOnce},
+    time::{sleep, timeout},
+};
+
+/// Streams that a connection takes before its peer's settings arrive.
+const ASSUMED_STREAMS: usize = 100;
+/// Large enough that stalled clients, each of which holds one stream's window, leave room for the others.
+const CONNECTION_WINDOW: u32 = STREAMS_MAX * STREAM_WINDOW;
+/// gRPC servers close a connection that pings more often than every five minutes without traffic.
+const PING_INTERVAL: Duration = Duration::from_secs(310);
+/// Time for the answer to a ping, and the least time between two.
+const PING_TIMEOUT: Duration = Duration::from_secs(20);
+
+struct Established {
+    sender: SendRequest<Chunk>,
+    local: Option<SocketAddr>,
+}
+
+#[derive(Default)]
+pub(super) struct Http2 {
+    state: SetOnce<Result<Established, Failure>>,
+    pub(super) streams: Gauge,
+    closed: AtomicBool,
+    /// Asks for a ping now.
+    doubt: Arc<Notify>,
+}
+
+impl Http2 {
+    /// Starts to connect, with one stream reserved. The attempt outlives the request that began it.
+    pub(super) fn connect(
+        shared: &Arc<Shared>,
+        cluster: &Arc<Cluster>,
+        host: &Arc<Host>,
+        slot: Slot,
+    ) -> Arc<Self> {
+        let this = Arc::new(Self::default());
+        this.streams.raise();
+        shared.spawn(
+            "upstream connection",
+            run(Arc::downgrade(&this), (shared.clone(), cluster.clone(), host.clone()), slot),
+        );
+        this
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.closed.load(Relaxed)
+    }
+
+    pub(super) fn is_established(&self) -> bool {
+        matches!(self.state.get(), Some(Ok(_)))
+    }
+
+    pub(super) async fn established(&self) -> Result<(), Failure> {
+        self.state.wait().await.as_ref().map(drop).map_err(Failure::clone)
+    }
+
+    pub(super) fn local(&self) -> Option<SocketAddr> {
+        self.state.get()?.as_ref().ok()?.local
+    }
+
+    /// Takes a stream, if the peer and the plan allow another.
+    pub(super) fn reserve(&self, limit: Option<u32>) -> bool {
+        let of_peer = match self.state.get() {
+            Some(Ok(established)) => established.sender.current_max_send_streams(),
+            _ => ASSUMED_STREAMS,
+        };
+        self.streams.raise_below((of_peer as u64).min(limit.unwrap_or(STREAMS_MAX).into()))
+    }
+
+    /// Checks by a ping whether the peer is still there.
+    pub(super) fn doubt(&self) {
+        self.doubt.notify_one();
+    }
+
+    pub(super) async fn send(
+        &self,
+        shared: &Shared,
+        request: Request<RequestBody>,
+    ) -> Result<Response<Source>, Failure> {
+        let Some(Ok(Established { sender, .. })) = self.state.get() else { return Err(Failure::Reset) };
+        let (head, mut body) = request.into_parts();
+        let is_empty = body.is_end_stream();
+        let (mut response, mut stream) =
+            sender.clone().send_request(Request::from_parts(head, ()), is_empty).map_err(|error| {
+                // Also when its stream IDs are used up.
+                let is_over = error.is_io() || error.is_go_away() || error.reason().is_some();
+                self.closed.store(true, Relaxed);
+                if is_over { Failure::Refused } else { Failure::Reset }
+            })?;
+        let mut sending =
+            (!is_empty).then(|| Box::pin(async move { send_body(&mut body, &mut stream, None).await }));
+        let response = poll_fn(|cx| {
+            if let Some(Poll::Ready(sent)) = sending.as_mut().map(|sending| sending.as_mut().poll(cx)) {
+                sending = None;
+                if sent == Err(SendError::Body) {
+                    return Poll::Ready(Err(Failure::Client));
+                }
+            }
+            Pin::new(&mut response).poll(cx).map_err(|error| self.failure(&error))
+        });
+        let response = response.await?;
+        if let Some(sending) = sending {
+            // It ends with either stream, and must not wait for the client to read the response.
+            shared.spawn("request body", async move {
+                let _ = sending.await;
+            });
+        }
+        Ok(response.map(Source::http2))
+    }
+
+    fn failure(&self, error: &h2::Error) -> Failure {
+        if error.is_go_away() || error.is_io() {
+            self.closed.store(true, Relaxed);
+        }
+        match error.reason() {
+            // A GOAWAY fails only the streams after the last one that the peer has processed.
+            Some(Reason::NO_ERROR) if error.is_go_away() && error.is_remote() => Failure::Refused,
+            Some(Reason::REFUSED_STREAM) if error.is_remote() => Failure::Refused,
+            _ if error.is_library() => Failure::Protocol,
+            _ => Failure::Reset,
+        }
+    }
+}
+
+/// Connects, and drives the connection until its last handle and stream are gone.
+async fn run(
+    owner: Weak<Http2>,
+    (shared, cluster, host): (Arc<Shared>, Arc<Cluster>, Arc<Host>),
+    slot: Slot,
+) {
+    let connected = Box::pin(async move {
+        let stream = host.connect(&shared, &cluster, slot).await?;
+        let local = stream.socket().local_address();
+        let mut settings = h2::client::Builder::new();
+        settings
+            .initial_window_size(STREAM_WINDOW)
+            .initial_connection_window_size(CONNECTION_WINDOW)
+            .initial_max_send_streams(ASSUMED_STREAMS)
+            .max_header_list_size(HEAD_BYTES_MAX as u32)
+            .max_send_buffer_size(SEND_BUFFER_BYTES)
+            .max_concurrent_reset_streams(STREAMS_MAX as usize)
+            .enable_push(false);
+        let handshake = settings.handshake(Corked::new(stream)).await;
+        let (sender, connection) = handshake.map_err(|e| Failure::Connect(e.to_string().into()))?;
+        Ok((Established { sender, local }, connection))
+    });
+    let (connected, Some(this)) = (connected.await, owner.upgrade()) else { return };
+    let (established, mut connection) = match connected {
+        Ok(connected) => connected,
+        Err(failure) => {
+            this.closed.store(true, Relaxed);
+            return drop(this.state.set(Err(failure)));
+        }
+    };
+    let (pings, doubt) = (connection.ping_pong(), this.doubt.clone());
+    drop((this.state.set(Ok(established)), this));
+    tokio::select! {
+        biased;
+        // Streams report the connection's error.
+        _ = &mut connection => {}
+        () = unanswered(pings, &doubt) => {}
+    }
+    owner.upgrade().iter().for_each(|this| this.closed.store(true, Relaxed));
+}
+
+/// Resolves when a ping gets no answer.
+async fn unanswered(pings: Option<PingPong>, doubt: &Notify) {
+    let Some(mut pings) = pings else { return std::future::pending().await };
+    loop {
+        let _ = timeout(PING_INTERVAL, doubt.notified()).await;
+        if timeout(PING_TIMEOUT, pings.ping(Ping::opaque())).await.is_err() {
+            return;
+        }
+        sleep(PING_TIMEOUT).await;
+    }
+}

@@ -1,0 +1,209 @@
+//! The HTTP connections to one endpoint, and the cluster's limits on requests.
+
+use super::{Cluster, Failure, host::Host, http1::Http1, http2::Http2};
+use crate::shared::{Shared, unless_zero};
+use proxy_plan::{Discovery, defaults};
+use std::{pin::pin, sync::Arc, time::Duration};
+
+/// Idle time of a connection to the application. Common servers close theirs after 2 s or more, and a request sent just then would fail.
+const APPLICATION_IDLE: Duration = Duration::from_secs(1);
+/// Idle time of other connections, unless the plan sets one. It is shorter than that of the proxy at the other end.
+const IDLE: Duration = Duration::from_secs(300);
+
+/// What decides whether a connection takes another request.
+pub(super) struct Age {
+    epoch: (u64, u64),
+    opened: Duration,
+    pub(super) used: Duration,
+    pub(super) requests: u32,
+}
+
+impl Age {
+    pub(super) fn new(cluster: &Cluster, shared: &Shared) -> Self {
+        let now = shared.now();
+        Self { epoch: cluster.epoch(shared), opened: now, used: now, requests: 0 }
+    }
+
+    fn is_usable(
+        &self,
+        cluster: &Cluster,
+        shared: &Shared,
+        now: Duration,
+        default_idle: Option<Duration>,
+    ) -> bool {
+        let limits = &cluster.plan.pool;
+        let is_within = |since: Duration, limit: Option<Duration>| {
+            now.saturating_sub(since) < unless_zero(limit.unwrap_or_default())
+        };
+        self.epoch == cluster.epoch(shared)
+            && limits.requests.is_none_or(|most| self.requests < most)
+            && is_within(self.opened, limits.lifetime.total)
+            && default_idle.is_none_or(|idle| is_within(self.used, limits.lifetime.idle.or(Some(idle))))
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Pool {
+    /// The newest is last.
+    idle: Vec<Http1>,
+    shared: Vec<(Arc<Http2>, Age)>,
+}
+
+fn is_reusable(connection: &Http1, cluster: &Cluster, shared: &Shared, now: Duration) -> bool {
+    let idle = if matches!(cluster.plan.discovery, Discovery::Static(_)) { APPLICATION_IDLE } else { IDLE };
+    connection.is_ready() && connection.age.is_usable(cluster, shared, now, Some(idle))
+}
+
+impl Pool {
+    pub(super) fn sweep(&mut self, cluster: &Cluster, shared: &Shared) {
+        let now = shared.now();
+        self.idle.retain(|connection| is_reusable(connection, cluster, shared, now));
+        self.retire(cluster, shared, now);
+    }
+
+    /// Drops the HTTP/2 connections that take no more requests. Each closes after its last stream.
+    fn retire(&mut self, cluster: &Cluster, shared: &Shared, now: Duration) {
+        self.shared.retain_mut(|(connection, age)| {
+            let is_idle = connection.streams.get() == 0;
+            age.used = if is_idle { age.used } else { now };
+            !connection.is_closed() && age.is_usable(cluster, shared, now, is_idle.then_some(IDLE))
+        });
+    }
+
+    fn take(&mut self, cluster: &Cluster, shared: &Shared, http2: bool, now: Duration) -> Option<Link> {
+        if !http2 {
+            let mut newest_first = std::iter::from_fn(|| self.idle.pop());
+            return newest_first
+                .find(|connection| is_reusable(connection, cluster, shared, now))
+                .map(Link::Http1);
+        }
+        self.retire(cluster, shared, now);
+        let limit = cluster.plan.pool.streams;
+        let (connection, age) = self.shared.iter_mut().find(|(connection, _)| connection.reserve(limit))?;
+        (age.requests, age.used) = (age.requests.saturating_add(1), now);
+        Some(Link::Http2(connection.clone()))
+    }
+}
+
+pub(super) enum Link {
+    Http1(Http1),
+    Http2(Arc<Http2>),
+}
+
+/// The use of a connection by one request. An HTTP/1 connection is closed on drop, unless it was [released](Self::release).
+pub(crate) struct Lease {
+    cluster: Arc<Cluster>,
+    host: Arc<Host>,
+    pub(super) link: Option<Link>,
+    is_counted: bool,
+}
+
+impl Lease {
+    /// Takes a pooled connection, opens one, or waits for one. `fresh` asks for an HTTP/1 connection that was not idle.
+    pub(super) async fn new(
+        shared: &Arc<Shared>,
+        cluster: &Arc<Cluster>,
+        host: &Arc<Host>,
+        http2: bool,
+        fresh: bool,
+    ) -> Result<Self, Failure> {
+        let (stats, limit) = (&cluster.stats, cluster.breakers().requests.unwrap_or(defaults::BREAKER));
+        let link = {
+            let mut pool = host.pool.lock();
+            if fresh {
+                // The others were idle for longer.
+                pool.idle.clear();
+            }
+            pool.take(cluster, shared, http2, shared.now())
+        };
+        let mut lease = Self { cluster: cluster.clone(), host: host.clone(), link, is_counted: false };
+        match &lease.link {
+            Some(Link::Http2(connection)) if !connection.is_established() => {
+                Box::pin(lease.wait(shared, http2)).await?;
+            }
+            None => Box::pin(lease.wait(shared, http2)).await?,
+            Some(_) => {}
+        }
+        if !stats.active.raise_below(limit.into()) {
+            stats.pending_overflows.increment();
+            lease.release(shared);
+            return Err(Failure::Overflow);
+        }
+        lease.is_counted = true;
+        stats.requests.increment();
+        host.load.total.increment();
+        host.load.active.raise();
+        Ok(lease)
+    }
+
+    async fn wait(&mut self, shared: &Arc<Shared>, http2: bool) -> Result<(), Failure> {
+        let Self { cluster, host, link, .. } = self;
+        let limit = cluster.breakers().pending_requests.unwrap_or(defaults::BREAKER);
+        let Some(_pending) = cluster.stats.pending.hold(limit.into()) else {
+            cluster.stats.pending_overflows.increment();
+            return Err(Failure::Overflow);
+        };
+        while link.is_none() {
+            let mut freed = pin!(host.load.freed.notified());
+            freed.as_mut().enable();
+            let slot = {
+                let mut pool = host.pool.lock();
+                *link = pool.take(cluster, shared, http2, shared.now());
+                match link.is_none().then(|| host.slot(cluster, false)).flatten() {
+                    Some(slot) if http2 => {
+                        let connection = Http2::connect(shared, cluster, host, slot);
+                        pool.shared
+                            .push((connection.clone(), Age { requests: 1, ..Age::new(cluster, shared) }));
+                        *link = Some(Link::Http2(connection));
+                        // Others may use it too.
+                        host.load.freed.notify_waiters();
+                        None
+                    }
+                    slot => slot,
+                }
+            };
+            match slot {
+                Some(slot) => *link = Some(Link::Http1(Http1::connect(shared, cluster, host, slot).await?)),
+                None if link.is_none() => freed.await,
+                None => {}
+            }
+        }
+        if let Some(Link::Http2(connection)) = link { connection.established().await } else { Ok(()) }
+    }
+
+    /// Returns an HTTP/1 connection to the pool after a complete response. It is reused only once its request has been sent too.
+    pub(crate) fn release(mut self, shared: &Arc<Shared>) {
+        let Some(Link::Http1(mut connection)) = self.link.take_if(|link| matches!(link, Link::Http1(_)))
+        else {
+            return;
+        };
+        let put = |host: &Host, shared: &Shared, mut connection: Http1| {
+            connection.age.used = shared.now();
+            host.pool.lock().idle.push(connection);
+            host.load.freed.notify_one();
+        };
+        if connection.is_ready() {
+            put(&self.host, shared, connection);
+        } else if !connection.is_closed() {
+            let (host, owner) = (self.host.clone(), shared.clone());
+            shared.spawn("upstream connection", async move {
+                if connection.ready().await {
+                    put(&host, &owner, connection);
+                }
+            });
+        }
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        if self.is_counted {
+            self.cluster.stats.active.lower();
+            self.host.load.active.lower();
+        }
+        if let Some(Link::Http2(connection)) = &self.link {
+            connection.streams.lower();
+            self.host.load.freed.notify_one();
+        }
+    }
+}

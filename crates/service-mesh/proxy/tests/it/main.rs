@@ -1,0 +1,8 @@
+//! Proxies on Unix sockets, with plans written by hand.
+
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a failing test panics")]
+
+mod bodies;
+mod generated;
+mod mutual_tls;
+mod rig;

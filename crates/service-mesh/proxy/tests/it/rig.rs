@@ -1,0 +1,79 @@
+//! A proxy in a temporary directory.
+
+use proxy::{Context, HostNetwork, Proxy, stats::Value};
+use proxy_plan::Update;
+use runtime::{RngSeed, Shutdown, SystemClock, Tasks};
+use serde_json::{Value as Json, json};
+use std::{sync::Arc, time::Duration};
+use tokio::net::{UnixListener, UnixStream};
+
+/// For what must happen, so that a failure does not hang.
+pub const PATIENCE: Duration = Duration::from_secs(60);
+
+pub struct Rig {
+    pub proxy: Proxy,
+    pub tasks: Tasks,
+    directory: tempfile::TempDir,
+}
+
+impl Rig {
+    pub fn new() -> Self {
+        let tasks = Tasks::new(Shutdown::new());
+        let proxy = Proxy::new(Context {
+            tasks: tasks.clone(),
+            workers: tokio::runtime::Handle::current(),
+            clock: Arc::new(SystemClock),
+            seed: RngSeed::fixed(1),
+            network: Arc::new(HostNetwork),
+            hostname: "test".into(),
+            environment: Arc::new(|_| None),
+        });
+        Self { proxy, tasks, directory: tempfile::tempdir().unwrap() }
+    }
+
+    /// The address of a socket, for a plan.
+    pub fn address(&self, name: &str) -> Json {
+        json!({ "Unix": [self.directory.path().join(name), null] })
+    }
+
+    pub async fn apply(&self, resources: Json) {
+        let update = Update { changed: serde_json::from_value(resources).unwrap(), removed: Vec::new() };
+        assert_eq!(self.proxy.apply(update).await, []);
+    }
+
+    pub fn listen(&self, name: &str) -> UnixListener {
+        UnixListener::bind(self.directory.path().join(name)).unwrap()
+    }
+
+    pub async fn connect(&self, name: &str) -> UnixStream {
+        UnixStream::connect(self.directory.path().join(name)).await.unwrap()
+    }
+
+    /// A cluster that leads to the socket of its name.
+    pub fn cluster(&self, name: &str, mut more: Json) -> Json {
+        (more["name"], more["discovery"]) = (name.into(), json!({ "Static": self.address(name) }));
+        json!({ "Cluster": more })
+    }
+
+    /// A listener on the socket of its name.
+    pub fn listener(&self, name: &str, chains: Json) -> Json {
+        json!({ "Listener": { "name": name, "address": self.address(name), "chains": chains } })
+    }
+
+    /// The sum of the counters or gauges with this name.
+    pub fn stat(&self, wanted: &str) -> u64 {
+        let mut sum = 0;
+        self.proxy.stats(&mut |_, name, value| {
+            if let (true, Value::Counter(n) | Value::Gauge(n)) = (name == wanted, value) {
+                sum += n;
+            }
+        });
+        sum
+    }
+}
+
+/// A chain whose only route forwards with these settings.
+pub fn forwarding(forward: Json) -> Json {
+    let host = json!({ "domains": ["*"], "routes": [{ "action": { "Forward": forward } }] });
+    json!({ "handler": { "Http": { "routes": { "Inline": { "hosts": [host] } } } } })
+}
