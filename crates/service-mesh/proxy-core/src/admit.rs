@@ -176,6 +176,22 @@ fn validate(Parts { method, uri, version, mut headers, .. }: Parts) -> Result<He
     if method == Method::CONNECT {
         return Err(Reply::new(StatusCode::FORBIDDEN, "", "", "upgrade_failed"));
     }
+    // Applications that ignore its case would see another method than the rules.
+    if method.as_str().bytes().any(|b| b.is_ascii_lowercase()) {
+        return Err(Reply::bad_request("http1.invalid_method"));
+    }
+    // The header would be removed, and the last proxy taken for the client.
+    let forwarding = ["x-forwarded-for", "x-forwarded-host", "x-forwarded-proto"];
+    if headers.contains_key(header::CONNECTION)
+        && forwarding.iter().any(|name| is_token_in(&headers, &header::CONNECTION, name))
+    {
+        return Err(Reply::bad_request("http1.connection_header_rejected"));
+    }
+    // HTTP/2 keeps the white space around a value, which an HTTP/1 application would not see.
+    for value in headers.values_mut().filter(|value| value.as_bytes().trim_ascii().len() < value.len()) {
+        *value = HeaderValue::from_bytes(value.as_bytes().trim_ascii())
+            .map_err(|_e| Reply::bad_request("invalid_header"))?;
+    }
     let host = authority(uri.authority(), &headers)?;
     let target = uri.path_and_query().filter(|target| target.path().starts_with('/'));
     let target =
@@ -339,6 +355,8 @@ mod tests {
             ("GET http://b/", &[host], 400),
             ("GET /", &[("host", "user@a")], 400),
             ("GET /", &[("host", "a:1:2")], 400),
+            ("delete /", &[host], 400),
+            ("GET /", &[host, ("connection", "X-Forwarded-For")], 400),
             ("CONNECT a:1", &[], 403),
             ("OPTIONS *", &[host], 404),
             ("POST /", &[host, ("transfer-encoding", "gzip, chunked")], 501),
@@ -361,14 +379,14 @@ mod tests {
     fn a_client_can_neither_set_nor_remove_the_headers_of_proxies() {
         let headers = [
             ("host", "a"),
-            ("connection", "host, x-secret, x-forwarded-proto, Upgrade"),
+            ("connection", "host, x-secret, x-request-id, Upgrade"),
             ("upgrade", "h2c"),
             ("x-secret", "1"),
             ("x-user", "admin"),
             ("x-envoy-retry-on", "5xx"),
             ("x-forwarded-client-cert", "URI=forged"),
             ("cookie", "a=1"),
-            ("cookie", "b=2"),
+            ("cookie", " b=2\t"),
         ];
         let http =
             json!({ "filters": [{ "Jwt": { "claim_headers": ["x-user"] } }], "forward_cert": "Append" });

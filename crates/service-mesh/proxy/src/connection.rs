@@ -40,6 +40,10 @@ impl Client {
         (wanted == self.facts.session.as_ref().map(|session| &session.auth)).then_some(chain)
     }
 
+    pub(crate) fn has_listener(&self, snapshot: &Snapshot) -> bool {
+        snapshot.by_address.contains_key(&self.address)
+    }
+
     pub(crate) fn is_allowed_by(&self, chain: &plan::Chain) -> bool {
         chain.access.as_ref().is_none_or(|guard| guard.rules.allows(self.facts.caller(), None))
     }

@@ -2,7 +2,7 @@
 
 use crate::{
     access_log::AccessLogs, budget::Budget, network::Network, snapshot::Snapshot, spans::Spans,
-    stats::Registry, tls::Secrets,
+    stats::Registry, tls::Secrets, upstream::Cluster,
 };
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -125,6 +125,11 @@ impl Shared {
 
     pub(crate) fn sleep_until(&self, at: Duration) -> Sleep {
         tokio::time::sleep_until(self.instant(at))
+    }
+
+    /// The cluster of this name, or else the one in an earlier snapshot.
+    pub(crate) fn cluster(&self, name: &str, earlier: Option<&Snapshot>) -> Option<Arc<Cluster>> {
+        self.snapshot.load().clusters.get(name).or_else(|| earlier?.clusters.get(name)).cloned()
     }
 
     /// A number that this proxy has not used.

@@ -11,7 +11,7 @@ use crate::{
 };
 use gateway::Count;
 use proxy_core::format::Record;
-use proxy_plan::{ClientAuth, Handler, Tcp};
+use proxy_plan::{Handler, Tcp};
 use std::{future::pending, io, time::Duration};
 use tokio::{io::AsyncWriteExt as _, sync::watch, time::sleep};
 
@@ -29,18 +29,22 @@ pub(crate) async fn serve(
         (shared.now(), Record { start_ms: shared.context.clock.unix_ms(), ..Record::default() });
     stats.connections.increment();
     let upstream = Box::pin(connect(client, plan, &stats, &mut record)).await;
-    let clients = chain.plan().tls.as_ref().map(|tls| &tls.clients);
     let is_guarded =
-        chain.plan().access.is_some() || clients.is_some_and(|auth| *auth != ClientAuth::Anonymous);
+        chain.plan().access.is_some() || chain.plan().tls.is_some() || chain.listener.plan.edge.is_some();
     // A connection may outlive many plans, and keeps one only for its log.
     let logged = chain.log().is_some().then_some(chain);
     if let Some(upstream) = upstream {
-        let is_allowed = || match client.chain(&shared.snapshot.load()) {
-            Some(chain) => {
-                client.is_allowed_by(chain.plan())
-                    && (!is_guarded || matches!(chain.plan().handler, Handler::Tcp(_)))
+        // The application's own connections outlive their listener, and a change of its protocol.
+        let is_allowed = || {
+            let snapshot = shared.snapshot.load();
+            let Some(chain) = client.chain(&snapshot) else {
+                return !is_guarded && !client.has_listener(&snapshot);
+            };
+            match chain.plan().handler {
+                Handler::Close => false,
+                Handler::Http(_) => !is_guarded,
+                Handler::Tcp(_) => client.is_allowed_by(chain.plan()),
             }
-            None => !is_guarded,
         };
         let (received, sent) = (Counter::default(), Counter::default());
         let from_client = |n| [&received, &stats.received].iter().for_each(|bytes| bytes.add(n));
@@ -75,7 +79,7 @@ pub(crate) async fn serve(
 
 async fn connect(client: &Client, plan: &Tcp, stats: &TcpStats, record: &mut Record) -> Option<Stream> {
     let (shared, name) = (&client.shared, plan.cluster.as_ref().or(client.facts.server_name.as_ref()));
-    let cluster = name.and_then(|name| shared.snapshot.load().clusters.get(name).cloned());
+    let cluster = name.and_then(|name| shared.cluster(name, None));
     // A client must not borrow the proxy's certificate by naming a cluster that presents it.
     let Some(cluster) = cluster.filter(|cluster| plan.cluster.is_some() || cluster.passes_through()) else {
         stats.no_route.increment();

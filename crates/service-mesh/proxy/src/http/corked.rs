@@ -15,6 +15,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 /// A batch of this size is written at once.
 const BATCH_BYTES: usize = 48 << 10;
 
+/// h2 decodes all that it can read before any stream runs, so the task yields after this much.
+const TURN_BYTES: usize = 128 << 10;
+
 pub(crate) struct Corked {
     stream: Stream,
     batch: BytesMut,
@@ -22,11 +25,13 @@ pub(crate) struct Corked {
     is_dirty: bool,
     /// The task will read again, or the stream will wake it.
     is_scheduled: bool,
+    /// Read since the task last waited.
+    turn: usize,
 }
 
 impl Corked {
     pub(crate) fn new(stream: Stream) -> Self {
-        Self { stream, batch: BytesMut::new(), is_dirty: false, is_scheduled: false }
+        Self { stream, batch: BytesMut::new(), is_dirty: false, is_scheduled: false, turn: 0 }
     }
 
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -56,7 +61,14 @@ impl AsyncRead for Corked {
         if let Poll::Ready(Err(_)) = self.poll_send(cx) {
             (self.batch, self.is_dirty, self.is_scheduled) = (BytesMut::new(), false, false);
         }
-        Pin::new(&mut self.stream).poll_read(cx, buffer)
+        let (turn, before) = (std::mem::take(&mut self.turn), buffer.filled().len());
+        if turn >= TURN_BYTES {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
+        self.turn = turn + buffer.filled().len() - before;
+        Poll::Ready(Ok(()))
     }
 }
 

@@ -1,10 +1,10 @@
 //! One request and its response: progress, timeouts, and what is counted and logged at the end.
 
-use super::peer::Peer;
+use super::{peer::Peer, replay::Tape};
 use crate::{
     budget::Reserved,
     shared::{Shared, unless_zero},
-    snapshot::{Chain, Table},
+    snapshot::{Chain, Snapshot, Table},
     spans,
     stats::ClusterStats,
 };
@@ -17,7 +17,10 @@ use proxy_core::{
     trace::Span,
 };
 use proxy_plan::{Direction, Forward, defaults};
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 /// A timeout that has passed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -62,6 +65,9 @@ pub(super) struct State {
     /// Kept only for a log or a span.
     pub(super) details: Option<Box<Details>>,
     pub(super) reserved: [Option<Reserved>; 2],
+    /// The plans that its route is from, until it is forwarded.
+    pub(super) snapshot: Option<Arc<Snapshot>>,
+    pub(super) tape: Weak<Mutex<Tape>>,
 }
 
 #[derive(Default)]
@@ -75,7 +81,7 @@ pub(super) struct Details {
 impl Exchange {
     pub(super) fn new(peer: Arc<Peer>, has_body: bool) -> Arc<Self> {
         let shared = peer.shared();
-        let (start, snapshot) = (shared.now(), shared.snapshot.load());
+        let (start, snapshot) = (shared.now(), shared.snapshot.load_full());
         let chain = peer.chain(&snapshot);
         let table = chain.as_ref().and_then(|chain| chain.table(&snapshot));
         let http = chain.as_ref().and_then(|chain| chain.plan().http());
@@ -96,6 +102,8 @@ impl Exchange {
             cluster: None,
             details: is_observed.then(Box::default),
             reserved: [None, None],
+            snapshot: Some(snapshot),
+            tape: Weak::new(),
         };
         Arc::new(Self { peer, chain, table, start, state: Mutex::new(state) })
     }
@@ -140,7 +148,7 @@ impl Exchange {
     pub(super) fn respond(&self, status: StatusCode, headers: &HeaderMap) {
         self.peer.stats.responses.count(status);
         let (now, mut state) = (self.shared().now(), self.state.lock());
-        (state.status, state.progress) = (Some(status), now);
+        (state.status, state.progress, state.snapshot) = (Some(status), now, None);
         match state.cluster {
             Some(_) if !status.is_informational() => {}
             _ => state.timeout = Duration::MAX,
@@ -156,6 +164,12 @@ impl Exchange {
             state.record.flag(flag);
             state.timeout = Duration::MAX;
         }
+    }
+
+    /// Ends a request whose response is over. Nothing else would time it out.
+    pub(super) fn abandon_request(&self) {
+        let tape = self.state.lock().tape.upgrade();
+        tape.iter().for_each(|tape| tape.lock().abandon());
     }
 
     /// The next timeout. While the request is incomplete, that is the earliest time at which it could pass.

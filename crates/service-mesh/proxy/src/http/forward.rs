@@ -53,7 +53,9 @@ pub(super) async fn forward(
     body: Source,
 ) -> Result<Answer, Reply> {
     let (shared, Forwarded { plan, cluster, hash, mut rng }) = (exchange.shared(), to);
-    let Some(cluster) = cluster.and_then(|name| shared.snapshot.load().clusters.get(name).cloned()) else {
+    // An update since the route was chosen may have removed its cluster.
+    let snapshot = exchange.state.lock().snapshot.take();
+    let Some(cluster) = cluster.and_then(|name| shared.cluster(name, snapshot.as_deref())) else {
         let status = if plan.missing_cluster_is_500 {
             StatusCode::INTERNAL_SERVER_ERROR
         } else {
@@ -70,12 +72,18 @@ pub(super) async fn forward(
     }
     let mirrors = mirrors(shared, plan, head, limit, &mut rng);
     let is_replayed = mirrors.is_some() || policy.is_some_and(|policy| !policy.on.is_empty());
-    let body =
-        Replayable::new(body, exchange, if is_replayed { REPLAY_BYTES_MAX } else { RESEND_BYTES }, mirrors);
+    let body = Replayable::new(
+        body,
+        head.length,
+        exchange,
+        if is_replayed { REPLAY_BYTES_MAX } else { RESEND_BYTES },
+        mirrors,
+    );
     let stats = cluster.stats.clone();
     let mut call = Call::new(shared, cluster, rng);
     (call.hash, call.destination, call.rewrites_host) =
         (hash, exchange.peer.client.facts.local, plan.auto_host == Some(true));
+    call.earlier = snapshot;
     let (mut retries, mut try_start, mut retrying) = (0, start, None);
     let result = loop {
         let result = tokio::select! {
@@ -166,8 +174,7 @@ fn mirrors(
     rng: &mut SmallRng,
 ) -> Option<OnEnd> {
     let drawn = plan.mirrors.iter().filter(|(_, share)| !head.websocket && happens(*share, rng));
-    let clusters: Vec<_> =
-        drawn.filter_map(|(name, _)| shared.snapshot.load().clusters.get(name).cloned()).collect();
+    let clusters: Vec<_> = drawn.filter_map(|(name, _)| shared.cluster(name, None)).collect();
     clusters.first()?;
     let (shared, mut head, limit) = (shared.clone(), head.clone(), limit.min(defaults::STREAM_IDLE_TIMEOUT));
     rewrite::shadow(&mut head);

@@ -20,7 +20,6 @@ use hyper::{
 use hyper_util::rt::TokioIo;
 use proxy_core::admit::HEAD_BYTES_MAX;
 use std::{
-    convert::Infallible,
     future::poll_fn,
     io::{self, IoSlice},
     pin::{Pin, pin},
@@ -51,11 +50,13 @@ pub(super) async fn serve(
         let exchange = Exchange::new(peer.clone(), !request.body().is_end_stream());
         peer.activity.lock().current = Arc::downgrade(&exchange);
         Box::pin(async move {
+            // Without a response, the client tries a new connection.
+            exchange.chain.as_ref().ok_or(io::Error::from(io::ErrorKind::ConnectionAborted))?;
             let mut response = request::handle(&exchange, request.map(Source::Http1)).await;
             if exchange.peer.is_closing() && !response.status().is_informational() {
                 response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
-            Ok::<_, Infallible>(response)
+            Ok::<_, io::Error>(response)
         })
     });
     let io = TokioIo::new(Watched { stream, peer: peer.clone(), head: (0, None) });
@@ -74,13 +75,13 @@ pub(super) async fn serve(
     if matches!(&ended, Some(Err(error)) if error.is_parse()) {
         peer.stats.protocol_errors.increment();
     }
-    // There is none after an upgrade.
-    let Some(mut stream) = connection.into_parts().map(|parts| parts.io.into_inner().stream) else { return };
     let was_cut = match &ended {
         Some(Ok(())) => false,
         Some(Err(error)) => !error.is_parse(),
-        None => peer.activity.lock().open > 0,
+        None => peer.activity.lock().open > 0 || peer.is_blocked.load(Relaxed),
     };
+    // There is none after an upgrade.
+    let Some(mut stream) = connection.into_parts().map(|parts| parts.io.into_inner().stream) else { return };
     if !was_cut {
         let _ = Box::pin(timeout(LINGER, discard(&mut stream))).await;
     } else if let Io::Tcp(socket) = &stream.socket().io
@@ -134,7 +135,7 @@ impl AsyncRead for Watched {
 
 impl AsyncWrite for Watched {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, data)
+        self.as_mut().poll_write_vectored(cx, &[IoSlice::new(data)])
     }
 
     fn poll_write_vectored(
@@ -142,7 +143,9 @@ impl AsyncWrite for Watched {
         cx: &mut Context<'_>,
         data: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(cx, data)
+        let written = Pin::new(&mut self.stream).poll_write_vectored(cx, data);
+        self.peer.is_blocked.store(written.is_pending(), Relaxed);
+        written
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -150,7 +153,9 @@ impl AsyncWrite for Watched {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
+        let flushed = Pin::new(&mut self.stream).poll_flush(cx);
+        self.peer.is_blocked.store(flushed.is_pending(), Relaxed);
+        flushed
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

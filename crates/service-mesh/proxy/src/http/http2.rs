@@ -15,15 +15,23 @@ use proxy_core::admit::HEAD_BYTES_MAX;
 use std::{
     future::poll_fn,
     pin::{Pin, pin},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
     task::Poll,
 };
 use tokio::{sync::Semaphore, task::JoinSet};
 
-/// What a client in the mesh may send ahead on a connection. Its proxy shares the connection among many requests.
-const MESH_WINDOW: u32 = 16 << 20;
-/// The same at a gateway for clients outside the mesh.
-const EDGE_WINDOW: u32 = 1 << 20;
+/// What a client may send ahead.
+struct Windows {
+    stream: u32,
+    connection: u32,
+    /// h2 charges small DATA frames for their bookkeeping, and closes the connection beyond this.
+    small_frames: usize,
+}
+
+/// A proxy shares its connection among many clients, so stalled streams must leave room for the others. Circuit breakers bound their number.
+const MESH: Windows =
+    Windows { stream: STREAM_WINDOW, connection: STREAMS_MAX * STREAM_WINDOW, small_frames: 64 << 20 };
+const EDGE: Windows = Windows { stream: 256 << 10, connection: 4 << 20, small_frames: 4 << 20 };
 /// Response data that the built-in proxy queues for one HTTP/2 client.
 const QUEUE_BYTES_MAX: usize = 512 << 10;
 
@@ -33,10 +41,14 @@ pub(super) async fn serve(
     mut closing: Pin<&mut (dyn Future<Output = ()> + Send)>,
 ) {
     let limit = peer.edge.map_or(STREAMS_MAX, |edge| edge.streams.unwrap_or(u32::MAX >> 1));
+    let windows = if peer.edge.is_some() { EDGE } else { MESH };
+    // After a GOAWAY, h2 closes the connection itself once everything is sent.
+    peer.is_blocked.store(true, Relaxed);
     let mut settings = h2::server::Builder::new();
     settings
-        .initial_window_size(STREAM_WINDOW)
-        .initial_connection_window_size(if peer.edge.is_some() { EDGE_WINDOW } else { MESH_WINDOW })
+        .initial_window_size(windows.stream)
+        .initial_connection_window_size(windows.connection)
+        .data_frame_budget(windows.small_frames)
         .max_concurrent_streams(limit)
         .max_header_list_size(HEAD_BYTES_MAX as u32)
         .max_send_buffer_size(SEND_BUFFER_BYTES);
@@ -74,7 +86,15 @@ pub(super) async fn serve(
                 continue;
             }
             let exchange = Exchange::new(peer.clone(), !request.body().is_end_stream());
-            streams.spawn(answer(exchange, request, respond, queue.clone()));
+            if exchange.chain.is_none() {
+                respond.send_reset(Reason::REFUSED_STREAM);
+                continue;
+            }
+            let queue = queue.clone();
+            streams.spawn(async move {
+                answer(&exchange, request, respond, &queue).await;
+                exchange.abandon_request();
+            });
         }
         peer.poll_expired(cx, timer.as_mut())
     })
@@ -82,10 +102,10 @@ pub(super) async fn serve(
 }
 
 async fn answer(
-    exchange: Arc<Exchange>,
+    exchange: &Arc<Exchange>,
     request: Request<RecvStream>,
     mut respond: SendResponse<Chunk>,
-    queue: Arc<Semaphore>,
+    queue: &Arc<Semaphore>,
 ) {
     if request.headers().get(http::header::EXPECT).is_some_and(|value| value == "100-continue") {
         let mut go_on = Response::new(());
@@ -96,7 +116,7 @@ async fn answer(
         biased;
         // Dropping the request resets its upstream stream.
         _ = poll_fn(|cx| respond.poll_reset(cx)) => return,
-        response = request::handle(&exchange, request.map(Source::http2)) => response,
+        response = request::handle(exchange, request.map(Source::http2)) => response,
     };
     let (head, mut body) = response.into_parts();
     let is_empty = body.is_end_stream();
@@ -106,7 +126,7 @@ async fn answer(
     if !is_empty {
         let timeout = tokio::select! {
             biased;
-            _ = send_body(&mut body, &mut stream, Some(&queue)) => return,
+            _ = send_body(&mut body, &mut stream, Some(queue)) => return,
             // Also while the client keeps its window shut.
             timeout = exchange.expired(None) => timeout,
         };

@@ -44,7 +44,10 @@ pub(super) struct Peer {
     /// Its element of `x-forwarded-client-cert`, short and full.
     certificates: [OnceLock<Option<HeaderValue>>; 2],
     rng: Mutex<SmallRng>,
-    is_closing: AtomicBool,
+    /// When it was asked to close.
+    closing_since: OnceLock<Duration>,
+    /// A response may still be on its way although its request has ended.
+    pub(super) is_blocked: AtomicBool,
     /// Set by a request that was upgraded.
     pub(super) tunnel: Mutex<Option<Box<Tunnel>>>,
 }
@@ -73,7 +76,8 @@ impl Peer {
             chain: Mutex::new((u64::MAX, None)),
             certificates: Default::default(),
             rng: Mutex::new(client.shared.rng()),
-            is_closing: AtomicBool::new(false),
+            closing_since: OnceLock::new(),
+            is_blocked: AtomicBool::new(false),
             tunnel: Mutex::new(None),
             client,
         }
@@ -113,7 +117,7 @@ impl Peer {
     }
 
     pub(super) fn is_closing(&self) -> bool {
-        self.is_closing.load(Relaxed)
+        self.closing_since.get().is_some()
     }
 
     /// Resolves when the client should open a new connection: at a drain, or when the plans no longer serve this one.
@@ -121,7 +125,8 @@ impl Peer {
         loop {
             let is_drained = changes.borrow_and_update().iter().any(|how| how.covers(self.direction));
             if is_drained || self.chain(&self.shared().snapshot.load()).is_none() {
-                return self.is_closing.store(true, Relaxed);
+                self.closing_since.get_or_init(|| self.shared().now());
+                return;
             }
             if changes.changed().await.is_err() {
                 return pending().await;
@@ -132,17 +137,17 @@ impl Peer {
     /// When the connection is to be closed, if nothing happens until then.
     fn deadline(&self, now: Duration) -> Duration {
         let activity = self.activity.lock();
-        let (idle, recheck) = if self.is_closing() {
-            (DRAIN_IDLE_TIMEOUT, DRAIN_IDLE_TIMEOUT)
-        } else {
-            (IDLE_TIMEOUT, RECHECK)
+        let closing = self.closing_since.get().filter(|_| !self.is_blocked.load(Relaxed));
+        let (idle_end, recheck) = match closing {
+            Some(since) => (activity.idle_since.max(*since) + DRAIN_IDLE_TIMEOUT, DRAIN_IDLE_TIMEOUT),
+            None => (activity.idle_since + IDLE_TIMEOUT, RECHECK),
         };
         match (activity.open, activity.head_since) {
-            (0, Some(since)) if self.is_closing() && since == activity.idle_since => since + idle,
+            (0, Some(since)) if closing.is_some() && since == activity.idle_since => idle_end,
             (0, Some(since)) => since.saturating_add(
                 self.edge.map_or(HEAD_TIMEOUT, |edge| edge.headers_timeout.unwrap_or(IDLE_TIMEOUT)),
             ),
-            (0, None) => activity.idle_since + idle,
+            (0, None) => idle_end,
             _ => {
                 let current = activity.current.clone();
                 // The exchange takes the lock when it is dropped.

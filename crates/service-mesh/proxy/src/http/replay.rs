@@ -33,6 +33,8 @@ pub(crate) struct Tape {
     trailers: Option<HeaderMap>,
     reserved: Reserved,
     limit: usize,
+    /// Bytes that `Content-Length` still promises. An HTTP/1 upstream asks for nothing after them, not even the end.
+    promised: Option<u64>,
     /// A chunk has passed that was not recorded.
     has_gap: bool,
     is_broken: bool,
@@ -47,12 +49,19 @@ pub(crate) enum Replayable {
 }
 
 impl Replayable {
-    pub(super) fn new(source: Source, exchange: &Arc<Exchange>, limit: usize, on_end: Option<OnEnd>) -> Self {
+    pub(super) fn new(
+        source: Source,
+        promised: Option<u64>,
+        exchange: &Arc<Exchange>,
+        limit: usize,
+        on_end: Option<OnEnd>,
+    ) -> Self {
         if source.is_end() {
             on_end.into_iter().for_each(|on_end| on_end(Bytes::new(), None));
             return Self::Whole(Bytes::new());
         }
-        Self::Streamed(Arc::new(Mutex::new(Tape {
+        let tape = Arc::new(Mutex::new(Tape {
+            promised,
             source: Some((source, exchange.clone())),
             chunks: Vec::new(),
             trailers: None,
@@ -62,7 +71,12 @@ impl Replayable {
             is_broken: false,
             reader: (0, None),
             on_end,
-        })))
+        }));
+        exchange.state.lock().tape = Arc::downgrade(&tape);
+        if promised == Some(0) {
+            exchange.receive(0, true);
+        }
+        Self::Streamed(tape)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -112,6 +126,14 @@ impl Drop for Replayable {
 }
 
 impl Tape {
+    /// Stops reading from the client. The upstream's request breaks off, unless it has all its data.
+    pub(super) fn abandon(&mut self) {
+        if self.source.take().is_some() {
+            self.is_broken |= self.promised != Some(0);
+            self.reader.1.take().into_iter().for_each(Waker::wake);
+        }
+    }
+
     /// Takes the next chunk from the client; `None` at the end of the data.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Broken>> {
         let Some((source, exchange)) = &mut self.source else { return Poll::Ready(Ok(None)) };
@@ -133,7 +155,10 @@ impl Tape {
             None => None,
         };
         let is_last = data.is_none() || source.is_end();
-        exchange.receive(data.as_ref().map_or(0, Bytes::len), is_last);
+        let length = data.as_ref().map_or(0, Bytes::len);
+        self.promised = self.promised.map(|left| left.saturating_sub(length as u64));
+        let has_all_data = is_last || self.promised == Some(0);
+        exchange.receive(length, has_all_data);
         if let Some(data) = data.as_ref().filter(|_| !self.has_gap) {
             self.has_gap = !self.reserved.grow(data.len() + CHUNK_OVERHEAD, self.limit);
             match self.has_gap {
@@ -143,9 +168,9 @@ impl Tape {
         }
         if is_last {
             self.source = None;
-            if let Some(on_end) = self.on_end.take().filter(|_| !self.has_gap) {
-                on_end(self.chunks.concat().into(), Some(self.reserved.split()));
-            }
+        }
+        if let Some(on_end) = self.on_end.take_if(|_| has_all_data).filter(|_| !self.has_gap) {
+            on_end(self.chunks.concat().into(), Some(self.reserved.split()));
         }
         Poll::Ready(Ok(data))
     }
@@ -192,6 +217,7 @@ impl Body for RequestBody {
             Self::Reader { tape, id, at } => {
                 let tape = tape.lock();
                 tape.reader.0 == *id
+                    && !tape.is_broken
                     && *at >= tape.chunks.len()
                     && tape.source.is_none()
                     && tape.trailers.is_none()

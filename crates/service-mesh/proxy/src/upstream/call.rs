@@ -4,6 +4,7 @@ use super::{Cluster, Failure, Lease, host::Host, http2::Http2, pool::Link};
 use crate::{
     http::{Replayable, Source},
     shared::Shared,
+    snapshot::Snapshot,
     stream::Stream,
 };
 use bytes::Bytes;
@@ -50,6 +51,8 @@ pub(crate) struct Call<'a> {
     pub(crate) destination: Option<SocketAddr>,
     /// The authority becomes the endpoint's host name.
     pub(crate) rewrites_host: bool,
+    /// The plans that the route is from.
+    pub(crate) earlier: Option<Arc<Snapshot>>,
     /// Endpoints that are chosen only if there is no other.
     shunned: Vec<u64>,
     /// The last endpoint, and the member of a failover cluster that it belongs to.
@@ -65,7 +68,18 @@ struct Unreachable(Vec<(u64, u64)>);
 impl<'a> Call<'a> {
     pub(crate) fn new(shared: &'a Arc<Shared>, cluster: Arc<Cluster>, rng: SmallRng) -> Self {
         let (hash, destination, shunned, chosen, awaited) = Default::default();
-        Self { shared, cluster, rng, hash, destination, rewrites_host: false, shunned, chosen, awaited }
+        Self {
+            shared,
+            cluster,
+            rng,
+            hash,
+            destination,
+            rewrites_host: false,
+            earlier: None,
+            shunned,
+            chosen,
+            awaited,
+        }
     }
 
     pub(crate) fn host(&self) -> Option<&Host> {
@@ -107,12 +121,12 @@ impl<'a> Call<'a> {
                 Some((cluster.clone(), cluster.dialed(at)))
             }
             Discovery::Failover(names) => {
-                let snapshot = shared.snapshot.load_full();
+                let earlier = self.earlier.clone();
                 let (members, now) =
-                    (names.iter().filter_map(|name| snapshot.clusters.get(name)), shared.now());
+                    (names.iter().filter_map(|name| shared.cluster(name, earlier.as_deref())), shared.now());
                 let healthy = members.clone().filter(|member| member.has_available(now));
                 // The others may be in a panic.
-                Some(healthy.chain(members).find_map(|member| self.choose_in(member, failed))?)
+                Some(healthy.chain(members).find_map(|member| self.choose_in(&member, failed))?)
             }
             _ => {
                 if let Some(resolved) = cluster.resolved.as_ref().filter(|resolved| !resolved.initialized()) {
@@ -260,7 +274,7 @@ pub(crate) async fn fetch(
     url: &str,
     body: Option<(&'static str, Bytes)>,
 ) -> Result<Vec<u8>, String> {
-    let cluster = shared.snapshot.load().clusters.get(cluster).cloned().ok_or("its cluster is missing")?;
+    let cluster = shared.cluster(cluster, None).ok_or("its cluster is missing")?;
     let url: http::Uri = url.parse().map_err(|e| format!("invalid URL: {e}"))?;
     let authority =
         url.authority().and_then(|authority| authority.as_str().parse().ok()).ok_or("the URL has no host")?;

@@ -68,7 +68,9 @@ struct Members {
 impl Cluster {
     pub(crate) fn new(shared: &Arc<Shared>, plan: Box<plan::Cluster>, previous: Option<&Self>) -> Arc<Self> {
         let kind = |plan: &plan::Cluster| std::mem::discriminant(&plan.discovery);
-        let alike = previous.filter(|old| kind(&old.plan) == kind(&plan));
+        // While the agent lacks the endpoints of a cluster, it cannot know that they are host names.
+        let awaits_names = |old: &Self| old.resolved.is_some() && plan.discovery == Discovery::Catalog;
+        let alike = previous.filter(|old| kind(&old.plan) == kind(&plan) || awaits_names(old));
         let is_resolved = alike.and_then(|old| old.resolved.as_ref()).is_some_and(|done| done.initialized());
         let serial = shared.next_id();
         let cluster = Arc::new(Self {

@@ -15,7 +15,12 @@ use std::sync::{
     Arc,
     atomic::{AtomicUsize, Ordering::Relaxed},
 };
-use tokio::{task::JoinSet, time::timeout};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::UnixListener,
+    task::JoinSet,
+    time::timeout,
+};
 
 /// Serves `app`. It returns each request's body, at `/flaky` with 503 for every second one. Returns its count of requests.
 fn echo(rig: &Rig) -> Arc<AtomicUsize> {
@@ -125,4 +130,66 @@ async fn requests_share_the_allowed_connections_and_streams() {
         assert_eq!(all.join_all().await, [200; 40]);
         assert!(rig.stat("upstream_cx_active") <= 2 && rig.stat("upstream_cx_overflow") > 0);
     }
+}
+
+/// A listener with one route, an HTTP/2 client of it, and the socket of an application that the test plays itself.
+async fn scripted(
+    rig: &Rig,
+    mut forward: serde_json::Value,
+) -> (h2::client::SendRequest<Bytes>, UnixListener) {
+    forward["to"] = json!({ "Cluster": "app" });
+    rig.apply(json!([rig.cluster("app", json!({})), rig.listener("in", json!([forwarding(forward)]))])).await;
+    let (sender, connection) = h2::client::handshake(rig.connect("in").await).await.unwrap();
+    rig.tasks.spawn("client", async move { drop(connection.await) });
+    (sender, rig.listen("app"))
+}
+
+#[tokio::test]
+async fn the_timeout_starts_with_the_last_declared_byte() {
+    let rig = Rig::new();
+    let (mut sender, _silent) = scripted(&rig, json!({ "timeout": { "secs": 0, "nanos": 1 } })).await;
+    let request = Request::post("http://a/").header("content-length", 1).body(()).unwrap();
+    let (response, mut stream) = sender.send_request(request, false).unwrap();
+    stream.send_data(random(1), false).unwrap();
+    assert_eq!(timeout(PATIENCE, response).await.unwrap().unwrap().status(), 504);
+}
+
+#[tokio::test]
+async fn a_stalled_request_ends_with_its_response_and_looks_incomplete() {
+    let rig = Rig::new();
+    let (mut sender, application) = scripted(&rig, json!({})).await;
+    let (response, mut stream) =
+        sender.send_request(Request::post("http://a/").body(()).unwrap(), false).unwrap();
+    stream.send_data("part".into(), false).unwrap();
+    let (mut served, mut seen) = (application.accept().await.unwrap().0, Vec::new());
+    served.read_buf(&mut seen).await.unwrap();
+    served.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
+    assert_eq!(response.await.unwrap().status(), 204);
+    timeout(PATIENCE, served.read_to_end(&mut seen)).await.unwrap().unwrap();
+    assert!(seen.ends_with(b"part\r\n"), "{}", seen.escape_ascii());
+}
+
+#[tokio::test]
+async fn a_drain_waits_for_a_slow_download() {
+    let rig = Rig::new();
+    let ((_, application), body) = (scripted(&rig, json!({})).await, random(300 << 10));
+    let mut client = rig.connect("in").await;
+    client.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
+    let mut served = application.accept().await.unwrap().0;
+    served.read_u8().await.unwrap();
+    served
+        .write_all(
+            &[format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", body.len()).as_bytes(), &body]
+                .concat(),
+        )
+        .await
+        .unwrap();
+    rig.proxy.drain(proxy::Drain { inbound_only: false, stop_accepting: true });
+    tokio::time::pause();
+    // The end of the body waits in the proxy, unless the sockets hold more than they do by default.
+    let _ = timeout(std::time::Duration::from_secs(10), rig.proxy.idle()).await;
+    tokio::time::resume();
+    let mut received = Vec::new();
+    client.read_to_end(&mut received).await.unwrap();
+    assert!(received.ends_with(&body));
 }
