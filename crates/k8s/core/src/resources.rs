@@ -9,7 +9,6 @@ mod history;
 mod kinds;
 pub mod peering;
 pub mod plan;
-mod sample;
 pub(crate) mod shape;
 pub mod status;
 mod translate;

@@ -1,6 +1,6 @@
 //! `Registration` resources: external services in the catalog, and the ACL rules that terminating gateways need for them.
 
-use super::{REGISTRATION, Resource, Target, items, sample::TEXT, text, translate::validate};
+use super::{REGISTRATION, Resource, Target, items, shape::Shape, text, translate::validate};
 use crate::install::Install;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -45,27 +45,72 @@ impl Instance {
     }
 }
 
-/// A `spec` in which every field is set.
-pub(super) fn sample() -> Value {
-    let (map, locality) = (json!({ TEXT: "" }), json!({ "region": "", "zone": "" }));
-    let service = json!({
-        "id": "", "name": "", "namespace": "", "partition": "", "address": "", "port": 1, "socketPath": "",
-        "tags": [""], "meta": map, "enableTagOverride": true, "locality": locality,
-        "taggedAddresses": { TEXT: { "address": "", "port": 1 } }, "weights": { "passing": 1, "warning": 1 },
-    });
-    let definition = json!({
-        "http": "", "method": "", "header": { TEXT: [""] }, "body": "", "tlsServerName": "", "tlsSkipVerify": true,
-        "tcp": "", "tcpUseTLS": true, "udp": "", "grpc": "", "grpcUseTLS": true, "osService": "",
-        "intervalDuration": "", "timeoutDuration": "", "deregisterCriticalServiceAfterDuration": "",
-    });
-    let check = json!({
-        "node": "", "checkId": "", "name": "", "status": "", "notes": "", "output": "", "type": "", "exposedPort": 1,
-        "serviceId": "", "serviceName": "", "namespace": "", "partition": "", "definition": definition,
-    });
-    json!({
-        "datacenter": "", "partition": "", "id": "", "node": "", "address": "", "taggedAddresses": map, "nodeMeta": map,
-        "locality": locality, "skipNodeUpdate": true, "service": service, "check": check,
-    })
+/// The fields and types of the `spec`.
+pub(super) fn shape() -> Shape {
+    use Shape::{Boolean, Integer, Text};
+    let map = |item| Shape::Map(Box::new(item));
+    let texts = || Shape::List(Box::new(Text));
+    let locality = || ("locality", Shape::record(&["region", "zone"], []));
+    let service = Shape::record(
+        &["id", "name", "namespace", "partition", "address", "socketPath"],
+        [
+            ("port", Integer),
+            ("tags", texts()),
+            ("meta", map(Text)),
+            ("enableTagOverride", Boolean),
+            locality(),
+            ("taggedAddresses", map(Shape::record(&["address"], [("port", Integer)]))),
+            ("weights", Shape::record(&[], [("passing", Integer), ("warning", Integer)])),
+        ],
+    );
+    let definition = Shape::record(
+        &[
+            "http",
+            "method",
+            "body",
+            "tlsServerName",
+            "tcp",
+            "udp",
+            "grpc",
+            "osService",
+            "intervalDuration",
+            "timeoutDuration",
+            "deregisterCriticalServiceAfterDuration",
+        ],
+        [
+            ("header", map(texts())),
+            ("tlsSkipVerify", Boolean),
+            ("tcpUseTLS", Boolean),
+            ("grpcUseTLS", Boolean),
+        ],
+    );
+    let check = Shape::record(
+        &[
+            "node",
+            "checkId",
+            "name",
+            "status",
+            "notes",
+            "output",
+            "type",
+            "serviceId",
+            "serviceName",
+            "namespace",
+            "partition",
+        ],
+        [("exposedPort", Integer), ("definition", definition)],
+    );
+    Shape::record(
+        &["datacenter", "partition", "id", "node", "address"],
+        [
+            ("taggedAddresses", map(Text)),
+            ("nodeMeta", map(Text)),
+            locality(),
+            ("skipNodeUpdate", Boolean),
+            ("service", service),
+            ("check", check),
+        ],
+    )
 }
 
 /// The body of the catalog registration. Like the decoder of entries, the catalog's ignores the case of keys.

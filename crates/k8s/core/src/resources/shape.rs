@@ -1,9 +1,9 @@
 //! The fields and types of each kind's `spec`, derived from the field lists of the config entries.
 
-use super::{KINDS, Kind, REGISTRATION, external, sample};
-use serde_json::{Value, json};
+use super::{KINDS, Kind, REGISTRATION, external};
+use serde_json::Value;
 use std::{collections::BTreeMap, sync::LazyLock};
-use types::entry::EntryKind;
+use types::entry::{self, EntryKind, Field, IntentionPermission, RoutePolicy, Value as _};
 
 /// The keys of an entry that identify it or that the servers maintain.
 pub(super) const ENVELOPE: [&str; 8] =
@@ -26,47 +26,63 @@ pub(crate) enum Shape {
 impl Shape {
     /// The shape of a kind's `spec`. It is free if the servers have no such entry.
     pub(super) fn of(kind: &Kind) -> &'static Self {
-        static ALL: LazyLock<BTreeMap<&str, Shape>> = LazyLock::new(|| {
-            KINDS.iter().filter_map(|kind| Some((kind.kind, Shape::infer(&sample_spec(kind)?)))).collect()
-        });
+        static ALL: LazyLock<BTreeMap<&str, Shape>> =
+            LazyLock::new(|| KINDS.iter().filter_map(|kind| Some((kind.kind, spec(kind)?))).collect());
         ALL.get(kind.kind).unwrap_or(&Self::Free)
     }
 
     /// The shape of a RoutePolicyFilter's `spec`.
     pub(crate) fn route_policy_filter() -> &'static Self {
         static SHAPE: LazyLock<Shape> = LazyLock::new(|| {
-            let mut spec = sample::route_policy().unwrap_or_default();
-            spec["CaseInsensitive"] = json!(true);
-            spec["WithoutHeaders"] = json!([{ "Name": "", "Match": "", "Value": "" }]);
-            Shape::infer(&spec)
+            let header = Shape::record(&["name", "match", "value"], []);
+            Shape::declared(RoutePolicy::shape()).with([
+                ("access", Shape::declared(Vec::<IntentionPermission>::shape())),
+                ("caseInsensitive", Shape::Boolean),
+                ("withoutHeaders", Shape::List(Box::new(header))),
+            ])
         });
         &SHAPE
     }
 
-    fn infer(sample: &Value) -> Self {
-        match sample {
-            Value::Bool(_) => Self::Boolean,
-            Value::Number(number) if number.is_f64() => Self::Number,
-            Value::Number(number) if number.as_i64() != Some(sample::DURATION) => Self::Integer,
-            Value::Number(_) | Value::String(_) => Self::Text,
-            Value::Array(_) => Self::List(Box::new(Self::infer(&sample[0]))),
-            Value::Object(map) if map.contains_key(sample::TEXT) => {
-                Self::Map(Box::new(Self::infer(&sample[sample::TEXT])))
-            }
-            Value::Object(fields) if !fields.is_empty() => {
-                let mut shapes: BTreeMap<_, _> = fields
-                    .iter()
-                    .filter(|(name, _)| *name != "ParsedFromCheck")
-                    .map(|(name, value)| (camel_case(name), Self::infer(value)))
-                    .collect();
-                // Existing manifests spell this field in either way.
-                if fields.contains_key("UseSNI") {
-                    shapes.insert("UseSNI".to_owned(), Self::Boolean);
-                }
-                Self::Record(shapes)
-            }
-            Value::Object(_) | Value::Null => Self::Free,
+    /// A record of the strings `texts` and the fields `others`.
+    pub(super) fn record<const N: usize>(texts: &[&str], others: [(&str, Self); N]) -> Self {
+        Self::Record(texts.iter().map(|&name| (name.to_owned(), Self::Text)).collect()).with(others)
+    }
+
+    /// Adds fields to a record.
+    fn with<const N: usize>(mut self, added: [(&str, Self); N]) -> Self {
+        if let Self::Record(fields) = &mut self {
+            fields.extend(added.map(|(name, shape)| (name.to_owned(), shape)));
         }
+        self
+    }
+
+    /// How a manifest writes a value of a config entry.
+    fn declared(shape: entry::Shape) -> Self {
+        match shape {
+            entry::Shape::Text | entry::Shape::Nanos | entry::Shape::Span => Self::Text,
+            entry::Shape::Bool => Self::Boolean,
+            entry::Shape::Int | entry::Shape::Uint => Self::Integer,
+            entry::Shape::Number => Self::Number,
+            entry::Shape::Free => Self::Free,
+            entry::Shape::Optional(inner) => Self::declared(*inner),
+            entry::Shape::List(item) => Self::List(Box::new(Self::declared(*item))),
+            entry::Shape::Map(item) => Self::Map(Box::new(Self::declared(*item))),
+            entry::Shape::Record(_, fields) if fields.is_empty() => Self::Free,
+            entry::Shape::Record(_, fields) => Self::of_fields(fields),
+        }
+    }
+
+    fn of_fields(fields: Vec<Field>) -> Self {
+        let mut shapes = BTreeMap::new();
+        for field in fields.into_iter().filter(|field| !is_computed(field)) {
+            // Existing manifests spell this field in either way.
+            if field.name == "UseSNI" {
+                shapes.insert(field.name.to_owned(), Self::Boolean);
+            }
+            shapes.insert(camel_case(field.name), Self::declared(field.shape));
+        }
+        Self::Record(shapes)
     }
 
     /// Checks names and types, and calls `visit` with the path of each record. `null` counts as absent.
@@ -120,22 +136,28 @@ impl Shape {
     }
 }
 
-/// A `spec` in which every field is set.
-fn sample_spec(kind: &Kind) -> Option<Value> {
+/// The shape of a kind's `spec`, if the servers have such an entry.
+fn spec(kind: &Kind) -> Option<Shape> {
     if kind == REGISTRATION {
-        return Some(external::sample());
+        return Some(external::shape());
     }
     let entry = EntryKind::parse(kind.entry)?;
-    let mut spec = sample::of(entry)?;
-    spec.as_object_mut()?.retain(|key, _| !ENVELOPE.contains(&key.as_str()));
-    if entry == EntryKind::ServiceIntentions {
-        spec["Destination"] = json!({ "Name": "", "Namespace": "" });
-        let computed = |key: &str| key.starts_with("Legacy") || matches!(key, "Precedence" | "Type");
-        for source in ["/Sources/0", "/DryRunSources/0"] {
-            spec.pointer_mut(source)?.as_object_mut()?.retain(|key, _| !computed(key));
-        }
+    let mut fields = entry.shape().into_fields();
+    fields.retain(|field| !ENVELOPE.contains(&field.name));
+    let spec = Shape::of_fields(fields);
+    Some(if entry == EntryKind::ServiceIntentions {
+        spec.with([("destination", Shape::record(&["name", "namespace"], []))])
+    } else {
+        spec
+    })
+}
+
+/// Whether the servers set a field, so that a manifest may not.
+fn is_computed(field: &Field) -> bool {
+    match field.record {
+        "IntentionSource" => field.name.starts_with("Legacy") || matches!(field.name, "Precedence" | "Type"),
+        _ => field.name == "ParsedFromCheck",
     }
-    Some(spec)
 }
 
 /// Lowers the first word or initialism: `TLSMinVersion` becomes `tlsMinVersion`.
