@@ -1,7 +1,11 @@
-//! `bench proxy`: connections through two built-in sidecars, with mutual TLS between them, beside the same through two Envoys.
+//! `bench proxy`: traffic through two built-in sidecars with mutual TLS between them, beside the same through Envoy and HAProxy.
 //!
-//! All proxies are pinned to core 0, clients and the backend to core 1. CPU and memory are those of the sidecar that calls; both programs are
-//! configured by the same agent.
+//! All proxies are pinned to core 0, clients and the backend to core 1. One agent configures the built-in proxies and Envoy.
+//! The rows are `tcp`, `memory` and those of [`requests::ROWS`]; `--only` selects those that begin with one of its values.
+
+mod load;
+mod requests;
+mod sidecars;
 
 use crate::{
     cluster::{Agent, Plan},
@@ -12,7 +16,7 @@ use crate::{
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use std::{
-    path::Path,
+    path::{Path, PathBuf},
     process::{Command, Stdio},
     time::Duration,
 };
@@ -67,11 +71,40 @@ fn pair(program: &Path, agent: &Agent, backend: &Backend, name: &str, envoy: Opt
 }
 
 /// Runs the benchmark with the arguments after `proxy`.
-pub fn run(args: impl Iterator<Item = String>) -> Result<()> {
-    let options = Options::read(args)?;
+pub fn run(mut args: impl Iterator<Item = String>) -> Result<()> {
+    let (mut haproxy, mut only) = (None, String::new());
+    let mut common = vec!["--rounds".to_owned(), "5".to_owned()];
+    while let Some(flag) = args.next() {
+        let value = args.next().with_context(|| format!("{flag} needs a value"))?;
+        match flag.as_str() {
+            "--haproxy" => haproxy = Some(PathBuf::from(value)),
+            "--only" => only = value,
+            _ => common.extend([flag, value]),
+        }
+    }
+    let options = Options::read(common.into_iter()).context("proxy also takes --haproxy and --only")?;
+    let is_selected = |row: &str| only.split(',').any(|prefix| row.starts_with(prefix));
+    let rows = Vec::from_iter(requests::ROWS.into_iter().filter(|row| is_selected(row.name)));
+    ensure!(is_selected("tcp") || is_selected("memory") || !rows.is_empty(), "no row begins with {only}");
+    if is_selected("tcp") {
+        tcp(&options)?;
+    }
+    if is_selected("memory") || !rows.is_empty() {
+        requests::run(&options, haproxy, &rows, is_selected("memory"))?;
+    }
+    Ok(())
+}
+
+fn start_agent(options: &Options) -> Result<Agent> {
     let extra = json!({ "connect": { "enabled": true } });
     let agent = Agent::spawn(&options.ours, &Plan { extra, core: None, grpc: true, ..Plan::default() })?;
     agent.ready(Duration::from_secs(30))?;
+    Ok(agent)
+}
+
+/// CPU and memory are those of the calling sidecar.
+fn tcp(options: &Options) -> Result<()> {
+    let agent = start_agent(options)?;
     let backend = Backend::start(0)?;
     let built_in = pair(&options.ours, &agent, &backend, "built-in", None)?;
     let other =

@@ -1,0 +1,199 @@
+//! The HTTP/1.1, gRPC and memory rows. The programs alternate within each round, and each figure is the median of the rounds.
+
+use super::{
+    load::{self, Client, Outcome, Protocol, Row},
+    sidecars::{Mesh, Pair, Program},
+    start_agent,
+};
+use crate::{
+    cpu,
+    gateway::{Options, wait},
+};
+use anyhow::{Context, Result};
+use serde_json::Value;
+use std::{net::SocketAddr, path::PathBuf, time::Duration};
+use tokio::{runtime::Runtime, task::JoinSet};
+
+const fn row(name: &'static str, protocol: Protocol, bytes: usize, connections: usize) -> Row {
+    Row { name, protocol, bytes, connections }
+}
+
+/// Named by protocol, response size and number of connections.
+pub(super) const ROWS: [Row; 10] = [
+    row("http1-1k-c64", Protocol::Http1, 1 << 10, 64),
+    row("http1-1k-single", Protocol::Http1, 1 << 10, 1),
+    row("http1-1k-c1000", Protocol::Http1, 1 << 10, 1000),
+    row("http1-1m-c64", Protocol::Http1, 1 << 20, 64),
+    row("http1-1m-single", Protocol::Http1, 1 << 20, 1),
+    row("grpc-1k-c64", Protocol::Grpc, 1 << 10, 64),
+    row("grpc-1k-single", Protocol::Grpc, 1 << 10, 1),
+    row("grpc-1k-c1000", Protocol::Grpc, 1 << 10, 1000),
+    row("grpc-1m-c64", Protocol::Grpc, 1 << 20, 64),
+    row("grpc-1m-single", Protocol::Grpc, 1 << 20, 1),
+];
+const IDLE: Row = row("memory", Protocol::Http1, 1 << 10, 1000);
+const UPSTREAMS: u16 = 1000;
+const WARM_UP: Duration = Duration::from_millis(300);
+
+/// The values of one figure: for each program, one for each round.
+#[derive(Clone)]
+struct Figure(Vec<Vec<f64>>);
+
+impl Figure {
+    fn median(&self, program: usize) -> f64 {
+        let mut values = self.0[program].clone();
+        values.sort_by(f64::total_cmp);
+        values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
+    }
+}
+
+struct Bench<'a> {
+    options: &'a Options,
+    /// The built-in proxy, then Envoy if there is one.
+    programs: Vec<Program>,
+    mesh: Mesh,
+    runtime: Runtime,
+    backends: JoinSet<()>,
+}
+
+/// Prints the table of these rows.
+pub(super) fn run(options: &Options, haproxy: Option<PathBuf>, rows: &[Row], memory: bool) -> Result<()> {
+    let programs =
+        [Some(Program::BuiltIn), options.envoy.clone().map(Program::Envoy), haproxy.map(Program::HaProxy)];
+    let mut bench = Bench {
+        options,
+        programs: programs.into_iter().flatten().collect(),
+        mesh: Mesh::new(start_agent(options)?, &options.ours)?,
+        runtime: tokio::runtime::Builder::new_current_thread().enable_all().build()?,
+        backends: JoinSet::new(),
+    };
+    let names = Vec::from_iter(bench.programs.iter().map(Program::name));
+    println!(
+        "\n| row | figure | {} | built-in / Envoy |\n|{}",
+        names.join(" | "),
+        "---|".repeat(names.len() + 3)
+    );
+    for &row in rows {
+        bench.requests(row)?;
+    }
+    if memory {
+        bench.memory()?;
+    }
+    Ok(())
+}
+
+impl Bench<'_> {
+    fn figures<const N: usize>(&self) -> [Figure; N] {
+        std::array::from_fn(|_| Figure(vec![Vec::new(); self.programs.len()]))
+    }
+
+    fn print(&self, row: Row, name: &str, figure: &Figure) {
+        let cell = |value: f64, digits: usize| {
+            if value.is_finite() { format!("{value:.digits$}") } else { String::new() }
+        };
+        let cells = Vec::from_iter((0..self.programs.len()).map(|program| cell(figure.median(program), 1)));
+        let ratio = if self.options.envoy.is_some() { figure.median(0) / figure.median(1) } else { f64::NAN };
+        println!("| {} | {name} | {} | {} |", row.name, cells.join(" | "), cell(ratio, 2));
+    }
+
+    fn backend(&mut self, protocol: Protocol) -> Result<SocketAddr> {
+        let _context = self.runtime.enter();
+        load::backend(protocol, &mut self.backends)
+    }
+
+    /// Starts a pair, and waits until a request passes it.
+    fn pair(&mut self, program: usize, row: Row, backend: SocketAddr, more: &[Value]) -> Result<Pair> {
+        let pair = self.mesh.pair(&self.programs[program], row.protocol, backend, more)?;
+        wait(self.programs[program].name(), || {
+            self.runtime.block_on(Client::connect(pair.entrance, row)).is_ok()
+        })
+        .with_context(|| pair.log())?;
+        Ok(pair)
+    }
+
+    fn at_rate(&self, to: SocketAddr, row: Row, rate: f64) -> Result<Outcome> {
+        let clients = self.runtime.block_on(load::connect(to, row))?;
+        self.runtime.block_on(load::run(to, row, clients, self.options.length, Some(rate)))
+    }
+
+    /// Requests per second, microseconds of CPU per request, and errors.
+    fn saturate(&self, pair: &Pair, row: Row, length: Duration) -> Result<(f64, f64, usize)> {
+        let clients = self.runtime.block_on(load::connect(pair.entrance, row)).with_context(|| pair.log())?;
+        let (before, began) = (pair.cpu_time()?, std::time::Instant::now());
+        let outcome = self.runtime.block_on(load::run(pair.entrance, row, clients, length, None))?;
+        let (used, count) = (pair.cpu_time()?.saturating_sub(before), outcome.latencies.len() as f64);
+        Ok((count / began.elapsed().as_secs_f64(), used.as_secs_f64() * 1e6 / count, outcome.errors))
+    }
+
+    fn requests(&mut self, row: Row) -> Result<()> {
+        let backend = self.backend(row.protocol)?;
+        let pairs: Vec<_> = (0..self.programs.len())
+            .map(|program| self.pair(program, row, backend, &[]))
+            .collect::<Result<_>>()?;
+        let [mut rates, mut cpu, mut p50, mut p99] = self.figures();
+        let mut errors = Vec::new();
+        for pair in &pairs {
+            errors.push(self.saturate(pair, row, WARM_UP)?.2);
+        }
+        for _ in 0..self.options.rounds {
+            for (program, pair) in pairs.iter().enumerate() {
+                let (rate, micros, failed) = self.saturate(pair, row, self.options.length)?;
+                rates.0[program].push(rate);
+                cpu.0[program].push(micros);
+                errors[program] += failed;
+            }
+        }
+        // Half of Envoy's maximum, or of our own if there is no Envoy.
+        let rate = rates.median(usize::from(self.options.envoy.is_some())) / 2.0;
+        for _ in 0..self.options.rounds {
+            let direct = self.at_rate(backend, row, rate)?;
+            for (program, pair) in pairs.iter().enumerate() {
+                let outcome = self.at_rate(pair.entrance, row, rate)?;
+                p50.0[program].push(outcome.percentile(50) - direct.percentile(50));
+                p99.0[program].push(outcome.percentile(99) - direct.percentile(99));
+                errors[program] += outcome.errors;
+            }
+        }
+        self.print(row, "requests/s", &rates);
+        self.print(row, "CPU of both sidecars, µs/request", &cpu);
+        self.print(row, &format!("added p50 at {rate:.0}/s, µs"), &p50);
+        self.print(row, &format!("added p99 at {rate:.0}/s, µs"), &p99);
+        self.print(
+            row,
+            "errors in all rounds",
+            &Figure(errors.into_iter().map(|count| vec![count as f64]).collect()),
+        );
+        Ok(())
+    }
+
+    /// Of the calling sidecar, which is new in each round and has served one request.
+    fn memory(&mut self) -> Result<()> {
+        let backend = self.backend(IDLE.protocol)?;
+        let [mut rss, mut idle, mut per_connection, mut large] = self.figures();
+        for _ in 0..self.options.rounds {
+            for program in 0..self.programs.len() {
+                let pair = self.pair(program, IDLE, backend, &[])?;
+                let before = cpu::private_mib(pair.caller())?;
+                rss.0[program].push(cpu::rss_mib(pair.caller())?);
+                idle.0[program].push(before);
+                let clients = self.runtime.block_on(load::connect(pair.entrance, IDLE))?;
+                per_connection.0[program]
+                    .push((cpu::private_mib(pair.caller())? - before) * 1024.0 / clients.len() as f64);
+            }
+        }
+        self.print(IDLE, "idle RSS, MiB", &rss);
+        self.print(IDLE, "idle anonymous, MiB", &idle);
+        self.print(IDLE, "anonymous per idle connection, KiB", &per_connection);
+        let upstreams = self.mesh.unused_upstreams(UPSTREAMS)?;
+        for _ in 0..self.options.rounds {
+            for program in 0..self.programs.len() {
+                if !matches!(self.programs[program], Program::HaProxy(_)) {
+                    let pair = self.pair(program, IDLE, backend, &upstreams)?;
+                    large.0[program].push(cpu::private_mib(pair.caller())?);
+                }
+            }
+        }
+        self.print(IDLE, "anonymous with 1,000 upstreams, MiB", &large);
+        Ok(())
+    }
+}
