@@ -225,7 +225,7 @@ def access_policy_of_requests(dc: Datacenter) -> None:
     tokens(dc, port)
 
 
-@case()
+@case(envoy=("db",))
 def access_policy_of_connections(dc: Datacenter) -> None:
     """Envoy and the built-in proxy enforce the same conditions on a TCP service, here under default allow."""
     port = application("db")
@@ -248,8 +248,9 @@ def access_policy_of_connections(dc: Datacenter) -> None:
     entry = {"Kind": "service-intentions", "Name": "db", "DryRunSources": web(rule("allow", Hosts=["a"]))}
     assert "incompatible with L7" in dc.call("PUT", "/v1/config", entry).text
 
-    # The built-in proxy cannot see a host, so it denies the source.
+    # A condition on the host makes both decide for each request.
     dc.entry("service-defaults", "db", Protocol="http")
-    dc.entry("service-intentions", "db", Sources=web(rule("deny", Hosts=["admin"])))
-    caller.gets("db", {"127.0.1.2": 200})
-    caller.gets("small", {"127.0.1.1": 0})
+    for host, status in (("x", 403), ("admin", 200)):
+        dc.entry("service-intentions", "db", Sources=web(rule("deny", Hosts=[host])))
+        for proxy in ("db", "small"):
+            caller.gets(proxy, {"127.0.1.2": status})

@@ -189,7 +189,7 @@ def api_gateway_tcp_tls_overlapping_hosts(dc: Datacenter) -> None:
     overlapping(dc, "tcp")
 
 
-@case()
+@case(proxies="envoy")
 def api_gateway_lua(dc: Datacenter) -> None:
     port = free_port()
 

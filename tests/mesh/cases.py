@@ -8,7 +8,7 @@ import ctypes
 import shutil
 import subprocess
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TypeVar
 
 from datacenter import SYSTEM_PATH, Datacenter, Programs
@@ -29,9 +29,12 @@ class Case:
     datacenters: int
     more: str
     isolated: bool
+    proxies: str | None
+    envoy: tuple[str, ...]
 
     def run(self, programs: Programs, *, client: bool) -> None:
         """Runs it in datacenters of its own, whose proxies are configured by clients or servers."""
+        programs = replace(programs, proxies=self.proxies or programs.proxies, always_envoy=self.envoy)
         if not self.isolated:
             return self._run(programs, client, -1)
         # A network namespace belongs to a thread, and to the threads and processes that it starts.
@@ -62,12 +65,17 @@ Written = TypeVar("Written", bound=Body)
 CASES: dict[str, Case] = {}
 
 
-def case(datacenters: int = 1, more: str = "", *, isolated: bool = False) -> Callable[[Written], Written]:
-    """Enters a function in the table; `more` goes into the files of its agents. An `isolated` one gets a network of its own."""
+def case(
+    datacenters: int = 1, more: str = "", *, isolated: bool = False, proxies: str | None = None, envoy: tuple[str, ...] = ()
+) -> Callable[[Written], Written]:
+    """Enters a function in the table; `more` goes into the files of its agents. An `isolated` one gets a network of its own.
+
+    `proxies` overrides the run's choice of proxies, and those named in `envoy` are always Envoy.
+    """
 
     def enter(body: Written) -> Written:
         assert body.__name__ not in CASES
-        CASES[body.__name__] = Case(body, datacenters, more, isolated)
+        CASES[body.__name__] = Case(body, datacenters, more, isolated, proxies, envoy)
         return body
 
     return enter

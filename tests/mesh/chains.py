@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from cases import case
-from datacenter import ANY_TTL, Datacenter, Json, ask, free_port, upstream
+from datacenter import ANY_TTL, Datacenter, Json, ask, duration, free_port, upstream
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -31,7 +31,7 @@ def resolver_default_subset(dc: Datacenter) -> None:
     versions(dc, "s2", "v1", "v2")
     dc.service("s1", upstream("s2", port))
     dc.reaches(port, "s2-v2")
-    dc.shows("s1", '"v2.s2.default.dc1.internal.', '"connect_timeout": "7s"')
+    dc.shows("s1", '"v2.s2.default.dc1.internal.', '"connect_timeout": "7s"', plan=['"v2.s2.default.dc1.internal.', duration("connect_timeout", 7000)])
     assert dc.stats("s1", "cluster.v1") == {}
 
 
@@ -85,7 +85,8 @@ def resolver_failover_to_another_service(dc: Datacenter) -> None:
     dc.entry("service-resolver", "s2", Failover={"*": {"Service": "s3", "ServiceSubset": "v1"}})
     dc.service("s1", upstream("s2", port))
     dc.reaches(port, "s2")
-    dc.shows("s1", "failover-target~0~s2.default.dc1", "failover-target~1~s2.default.dc1")
+    targets = ["failover-target~0~s2.default.dc1", "failover-target~1~s2.default.dc1"]
+    dc.shows("s1", *targets, plan=targets)
     dc.stop("s2")
     dc.reaches(port, "s3-v1")
 
@@ -264,7 +265,7 @@ def resolver_balances_by_hash(dc: Datacenter) -> None:
     dc.entry("service-resolver", "s2", LoadBalancer=balance)
     dc.service("s1", upstream("s2", port))
     dc.reaches(port, "s2-v1")
-    dc.shows("s1", "RING_HASH", '"x-user"')
+    dc.shows("s1", "RING_HASH", '"x-user"', plan=["RingHash", '"x-user"'])
     served = [shares(port, 5, headers={"x-user": str(user)}) for user in range(20)]
     assert all(len(seen) == 1 for seen in served), served
     assert len({next(iter(seen)) for seen in served}) > 1, served

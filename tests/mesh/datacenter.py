@@ -1,10 +1,11 @@
-"""A datacenter of one server with real Envoys, judged by what reaches whom."""
+"""A datacenter of one server with real proxies, judged by what reaches whom."""
 
 from __future__ import annotations
 
 import contextlib
 import http.client
 import json
+import re
 import shutil
 import socket
 import ssl
@@ -18,7 +19,7 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, TypeVar
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
     from typing import Self
 
 Json = Any
@@ -32,13 +33,35 @@ SYSTEM_PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 
 ANY_TTL = {"Name": "none", "TTL": "1h", "Status": "passing"}
 
+PROXIES = {"envoy": (False,), "built-in": (True,), "mixed": (False, True), "mixed-reverse": (True, False)}
+"""For each choice of proxies, whether they are built in. The pattern repeats in the order in which they start."""
+
+
+def is_built_in(proxies: str, number: int) -> bool:
+    """Whether the proxy that starts as `number` is the built-in one."""
+    return PROXIES[proxies][number % len(PROXIES[proxies])]
+
+
+def rotation(number: int, seed: int) -> str:
+    """The choice of proxies for a case. Four consecutive seeds give it each choice once."""
+    return list(PROXIES)[(number + seed) % len(PROXIES)]
+
+
+def duration(name: str, milliseconds: int) -> str:
+    """A duration in the plan dump of a built-in proxy."""
+    return f'"{name}":{{"nanos":{milliseconds % 1000 * 1_000_000},"secs":{milliseconds // 1000}}}'
+
 
 @dataclass
 class Programs:
-    """What is tried."""
+    """The programs under test."""
 
     praetor: Path
     envoy: Path
+    proxies: str = "envoy"
+    """A key of `PROXIES`."""
+    always_envoy: tuple[str, ...] = ()
+    """The proxies that use a feature of Envoy alone."""
 
 
 @dataclass
@@ -131,13 +154,16 @@ def ask(
 
 
 class _Application(BaseHTTPRequestHandler):
-    """Says its name and what it was asked; `/status/503` answers with that status."""
+    """Says its name and what it was asked; `/status/503` answers with that status, and `/never` not at all."""
 
     protocol_version = "HTTP/1.1"
     name = ""
 
     def answer(self) -> None:
         self.rfile.read(int(self.headers.get("Content-Length") or 0))
+        if self.path == "/never":
+            self.rfile.read()
+            return
         asked = "".join(f"{name.lower()}: {value}\n" for name, value in self.headers.items())
         body = f"i am {self.name}\n{self.command} {self.path}\n{asked}".encode()
         status = int(self.path.removeprefix("/status/")[:3]) if self.path.startswith("/status/") else 200
@@ -188,6 +214,9 @@ class Datacenter:
         self.http, self.lan, self.wan, self.rpc, self.grpc = (free_port() for _ in range(5))
         self.running: dict[str, subprocess.Popen[bytes]] = {}
         self.admins: dict[str, int] = {}
+        self.built_in: dict[str, bool] = {}
+        """Whether each proxy is the built-in one. An entry that a case makes beforehand decides it."""
+        self.arguments: dict[str, tuple[str, ...]] = {}
         (self.dir / "server.hcl").write_text(
             f"""data_dir = "{self.dir}/server"
 datacenter = "{name}"
@@ -323,15 +352,24 @@ ports {{ http = {self.http} dns = -1 serf_lan = {lan} grpc = {self.grpc} grpc_tl
         return port
 
     def proxy(self, name: str, *args: str) -> None:
-        """Runs `connect envoy` until Envoy is ready."""
-        self.admins[name] = admin = free_port()
+        """Runs `connect envoy` until the proxy is ready."""
         programs = self.programs
+        chosen = is_built_in(programs.proxies, len(self.admins)) and name not in programs.always_envoy
+        kind = ["-built-in"] if self.built_in.setdefault(name, chosen) else ["-envoy-binary", str(programs.envoy)]
+        self.admins[name] = admin = free_port()
+        self.arguments[name] = args
         command = [str(programs.praetor), "connect", "envoy", "-admin-bind", f"127.0.0.1:{admin}"]
-        command += ["-envoy-binary", str(programs.envoy), *args, "--", "--concurrency", "1", "--log-level", "warning"]
+        command += [*kind, *args, "--", "--concurrency", "1", "--log-level", "warning"]
         # What is replaced is gone soon, with the connections that went through it.
         command += ["--drain-time-s", "1"]
         self.run(name, command, {"CONSUL_HTTP_ADDR": f"127.0.0.1:{self.http}"})
         self.until(f"{name} is ready", lambda: ask(admin, "/ready").status, lambda status: status == 200)
+
+    def restart(self, name: str) -> None:
+        """Stops a proxy with SIGTERM, and starts it again."""
+        self.running[name].terminate()
+        self.running[name].wait(PATIENCE)
+        self.proxy(name, *self.arguments[name])
 
     # What is seen
 
@@ -369,7 +407,7 @@ ports {{ http = {self.http} dns = -1 serf_lan = {lan} grpc = {self.grpc} grpc_tl
         self.until(f"{path} says {has}", lambda: ask(port, path).text, lambda text: has in text)
 
     def stats(self, proxy: str, begin: str) -> dict[str, int]:
-        """Counters of an Envoy whose names begin so."""
+        """Counters of a proxy whose names begin so."""
         text = ask(self.admins[proxy], f"/stats?filter=^{begin}&usedonly").text
         pairs = (line.rsplit(": ", 1) for line in text.splitlines() if ": " in line)
         return {name: int(value) for name, value in pairs if value.isdigit()}
@@ -377,6 +415,8 @@ ports {{ http = {self.http} dns = -1 serf_lan = {lan} grpc = {self.grpc} grpc_tl
     def uses_nothing_deprecated(self) -> None:
         """Fails if a running Envoy was given a field that it deprecates."""
         for proxy in self.admins.keys() & self.running.keys():
+            if self.built_in[proxy]:
+                continue
             used = self.stats(proxy, "runtime.deprecated_feature_use")
             assert not any(used.values()), f"{proxy}: {used}\n{self.logs()}"
 
@@ -390,12 +430,22 @@ ports {{ http = {self.http} dns = -1 serf_lan = {lan} grpc = {self.grpc} grpc_tl
         return sum(value for name, value in found.items() if name.endswith(end))
 
     def dump(self, proxy: str) -> str:
-        """All that an Envoy was configured with by the agent."""
+        """The configuration that a proxy has from the agent. That of a built-in proxy has sorted keys and no spaces."""
         sections = json.loads(ask(self.admins[proxy], "/config_dump?include_eds").text or "{}").get("configs", [])
-        # Its own file names everything that it could do.
+        if self.built_in[proxy]:
+            return json.dumps(sections, separators=(",", ":"), sort_keys=True)
+        # The bootstrap lists every extension that Envoy has.
         return json.dumps([part for part in sections if not part["@type"].endswith("BootstrapConfigDump")], indent=1)
 
-    def shows(self, proxy: str, *texts: str) -> None:
-        """Waits until the configuration of an Envoy has these texts."""
-        what = f"{proxy} has {texts}"
-        self.until(what, lambda: self.dump(proxy), lambda dump: all(text in dump for text in texts))
+    def shows(self, proxy: str, *texts: str, plan: Sequence[str] = ()) -> None:
+        """Waits until the configuration of an Envoy has `texts`, or that of a built-in proxy has those in `plan`."""
+        wanted = plan if self.built_in[proxy] else texts
+        assert wanted, f"nothing is expected of {proxy}"
+        # A number must not match the beginning of a longer one.
+        patterns = [re.escape(text) + (r"(?!\d)" if text[-1].isdigit() else "") for text in wanted]
+        self.until(f"{proxy} has {wanted}", lambda: self.dump(proxy), lambda dump: all(re.search(text, dump) for text in patterns))
+
+    def is_drained(self, proxy: str) -> bool:
+        """Whether no connection still uses a replaced listener. The built-in proxy applies changes to open connections."""
+        now = {} if self.built_in[proxy] else self.stats(proxy, "listener_manager.total_")
+        return not any(count for name, count in now.items() if name.endswith(("_warming", "_draining")))

@@ -8,7 +8,7 @@ from typing import Any
 
 from api_gateway import http_route, listener
 from cases import case
-from datacenter import Datacenter, Json, application, ask, free_port, upstream
+from datacenter import Datacenter, Json, application, ask, duration, free_port, upstream
 from gateways import external
 from inbound_policy import OUTSIDE, redirect, resolve, to
 
@@ -99,7 +99,8 @@ def by_subset(dc: Datacenter, port: int, gateway: int) -> None:
     dc.entry("service-resolver", "api", DefaultSubset="eu", Subsets=each, Policy=policy)
     for proxy, at in (("web", port), ("api", gateway)):
         only(dc, at, "near", "region")
-        dc.shows(proxy, '"connect_timeout": "9s"', '"keepalive_time": 61', '"slow_start_window": "0.001s"')
+        plan = [duration("connect_timeout", 9000), '"time_seconds":61', duration("duration", 1)]
+        dc.shows(proxy, '"connect_timeout": "9s"', '"keepalive_time": 61', '"slow_start_window": "0.001s"', plan=plan)
         assert {ask(at, "/status/500").status for _ in range(12)} == {500}
         assert answers(at).keys() == {"near", "region"}
         failed = ask(at, "/status/503").headers["x-application"]
@@ -133,7 +134,7 @@ def by_limits(dc: Datacenter, port: int, tcp: int, silent: socket.socket) -> Non
     """Limits hold at the caller, whose own settings win, and at a terminating gateway."""
     dc.entry("proxy-defaults", "global", Config={"protocol": "http"}, DestinationDefaults={"Limits": {"MaxConcurrentRequests": 1}})
     for proxy in ("web", "out"):
-        dc.shows(proxy, '"max_requests": 1')
+        dc.shows(proxy, '"max_requests": 1', plan=['"requests":1'])
     dc.until("the gateway is known", lambda: dc.stats("web", "cluster.slow.*membership_healthy"), lambda seen: any(seen.values()))
     held = hold(dc, port, silent)
     assert ask(port).status == 503
@@ -149,7 +150,7 @@ def by_limits(dc: Datacenter, port: int, tcp: int, silent: socket.socket) -> Non
         end.close()
 
     dc.entry("service-resolver", "db", Policy={"Limits": {"IdleTimeout": "200ms"}})
-    dc.shows("web", '"idle_timeout": "0.200s"')
+    dc.shows("web", '"idle_timeout": "0.200s"', plan=[duration("idle", 200)])
     dc.reaches(tcp, "db")
     with socket.create_connection(("127.0.0.1", tcp), 10) as idle:
         assert idle.recv(1) == b""

@@ -10,7 +10,15 @@ from http.server import ThreadingHTTPServer
 from access_policy import bearer, provider, token
 from api_gateway import certificate, has, listener, parents
 from cases import case
-from datacenter import Datacenter, Json, _Application, application, ask, free_port
+from datacenter import (
+    Datacenter,
+    Json,
+    _Application,
+    application,
+    ask,
+    duration,
+    free_port,
+)
 from gateway_policy import claim, rule, with_certificate
 
 ALLOW = {"Action": "allow"}
@@ -147,13 +155,13 @@ def limits(dc: Datacenter, port: int) -> None:
     """A client that never finishes its headers is cut off, and connections are limited."""
     dc.entry("api-gateway", "api", Listeners=[listener("one", port)])
     dc.entry("proxy-defaults", "global", Config={"protocol": "http", "envoy_gateway_request_headers_timeout_ms": 200})
-    dc.shows("api", '"request_headers_timeout": "0.200s"')
+    dc.shows("api", '"request_headers_timeout": "0.200s"', plan=[duration("headers_timeout", 200)])
     dc.reaches(port, "s1")
     with socket.create_connection(("127.0.0.1", port), 30) as slow:
         slow.sendall(b"GET / HTTP/1.1\r\nHost: x\r\n")
         assert slow.recv(12) == b"HTTP/1.1 408"
     dc.entry("proxy-defaults", "global", Config={"protocol": "http", "envoy_gateway_max_connections": 1})
-    dc.shows("api", '"max_connections": "1"')
+    dc.shows("api", '"max_connections": "1"', plan=['"edge":{"connections":1'])
     with socket.create_connection(("127.0.0.1", port), 30), socket.create_connection(("127.0.0.1", port), 30):
         dc.ends(port, 0)
     dc.reaches(port, "s1")

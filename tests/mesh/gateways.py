@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import socket
+import ssl
 from typing import Any
 
 from cases import case
 from chains import VERSIONS, far_gateway, http, versions
 from datacenter import ANY_TTL, Datacenter, Json, application, free_port, upstream
+from sidecars import connections_are_limited
 
 
 def listener(port: int, protocol: str, *services: Json, **more: Json) -> Json:
@@ -18,12 +21,14 @@ def listener(port: int, protocol: str, *services: Json, **more: Json) -> Json:
 def ingress_simple(dc: Datacenter) -> None:
     port = free_port()
     defaults = {"MaxConnections": 10, "MaxPendingRequests": 20, "MaxConcurrentRequests": 30}
-    own = {"Name": "s1", "MaxConnections": 100}
+    own = {"Name": "s1", "MaxConnections": 12}
     dc.entry("ingress-gateway", "in", Listeners=[listener(port, "tcp", own)], Defaults=defaults)
     dc.service("s1")
     dc.gateway("ingress", "in")
     dc.reaches(port, "s1")
-    dc.shows("in", '"max_connections": 100', '"max_pending_requests": 20', '"max_requests": 30')
+    plan = ['"connections":12', '"pending_requests":20', '"requests":30']
+    dc.shows("in", '"max_connections": 12', '"max_pending_requests": 20', '"max_requests": 30', plan=plan)
+    connections_are_limited(dc, port, 12)
 
 
 @case()
@@ -71,7 +76,7 @@ def ingress_to_many_services(dc: Datacenter) -> None:
     dc.reaches(some, "s1", host="a.other.example")
     dc.reaches(some, "s2", host="s2.ingress.consul")
     dc.ends(some, 404, host="s1.ingress.consul")
-    dc.shows("in", '"consecutive_5xx": 10')
+    dc.shows("in", '"consecutive_5xx": 10', plan=['"failures":10'])
     # A service that comes later is there by itself.
     dc.service("s3")
     dc.reaches(every, "s3", host="s3.ingress.consul")
@@ -229,19 +234,24 @@ def mesh_gateways_to_other_namespaces(one: Datacenter, two: Datacenter) -> None:
 
 @case()
 def ingress_with_many_hosts_ports_and_alpn(dc: Datacenter) -> None:
-    port = free_port()
+    port, rpc = free_port(), free_port()
     http(dc)
     dc.entry("service-defaults", "rpc", Protocol="grpc")
     dc.service("s1")
     hosts = [f"host-{number:03}.a-rather-long-domain.example" for number in range(999)]
     service = {"Name": "s1", "Hosts": [*hosts, f"{hosts[0]}:{port}", "shop.example:443"]}
-    listeners = [listener(port, "http", service), listener(free_port(), "grpc", {"Name": "rpc"})]
+    listeners = [listener(port, "http", service), listener(rpc, "grpc", {"Name": "rpc"})]
     dc.entry("ingress-gateway", "in", TLS={"Enabled": True}, Listeners=listeners)
     dc.gateway("ingress", "in")
     answer = dc.reaches(port, "s1", sni="shop.example", host="shop.example:443")
     assert all(host.encode() in answer.certificate for host in [*hosts, "shop.example"])
     assert hosts[0] not in answer.text, "the hosts are not forwarded with the client certificate"
-    dc.shows("in", '"h2"')
+    dc.shows("in", '"h2"', plan=['"h2"'])
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.set_alpn_protocols(["h2", "http/1.1"])
+    with context.wrap_socket(socket.create_connection(("127.0.0.1", rpc), 10)) as connection:
+        assert connection.selected_alpn_protocol() == "h2"
 
 
 @case()

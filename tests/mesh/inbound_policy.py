@@ -16,6 +16,7 @@ from datacenter import (
     Json,
     application,
     ask,
+    duration,
     free_port,
     upstream,
 )
@@ -68,7 +69,7 @@ def rate_limits(dc: Datacenter) -> None:
     dc.service("second", upstream("api", second))
     for port in (first, second):
         dc.reaches(port, "api", "/free")
-    dc.shows("api", '"timeout": "0s"')
+    dc.shows("api", '"timeout": "0s"', plan=[duration("timeout", 0)])
 
     # Denied requests take no tokens, the first matching path applies, and each limit has its own bucket.
     assert {ask(first, "/secret").status for _ in range(3 * BURST)} == {403}
@@ -80,7 +81,7 @@ def rate_limits(dc: Datacenter) -> None:
     assert shared.count(200) <= 1 + time.monotonic() - began, shared
 
     defaults(dc, "api", RateLimits={"InstanceLevel": {**SLOW, "PerCaller": True, "Routes": [FREE, *paths]}})
-    dc.shows("api", "max_dynamic_descriptors")
+    dc.shows("api", "max_dynamic_descriptors", plan=['"per_caller":true'])
     for path in ("/other", "/a"):
         began = time.monotonic()
         drain(first, path)

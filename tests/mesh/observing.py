@@ -77,7 +77,7 @@ def cluster(name: str, port: int, *, http2: bool = False) -> str:
     return json.dumps(made)
 
 
-@case()
+@case(proxies="envoy")
 def statsd(dc: Datacenter) -> None:
     heard = Datagrams()
     config = {"protocol": "http", "envoy_statsd_url": f"udp://127.0.0.1:{heard.port}", "envoy_stats_flush_interval": "1s"}
@@ -87,7 +87,7 @@ def statsd(dc: Datacenter) -> None:
     dc.until("counters arrive", lambda: heard.text, lambda text: "envoy.http.upstream.s2.default" in text)
 
 
-@case()
+@case(proxies="envoy")
 def dogstatsd(dc: Datacenter) -> None:
     heard = Datagrams()
     config = {
@@ -112,7 +112,7 @@ def stats_listener(dc: Datacenter) -> None:
     dc.ends(at, 404, "/quitquitquit", method="POST")
 
 
-@case()
+@case(proxies="envoy")
 def zipkin(dc: Datacenter) -> None:
     at, spans = collector()
     tracer = {
@@ -133,7 +133,7 @@ def zipkin(dc: Datacenter) -> None:
     dc.until("spans arrive", lambda: "".join(spans), lambda text: "known" in text and '"s1"' in text)
 
 
-@case()
+@case(envoy=("s2",))
 def extensions_with_fields_that_depend_on_the_version(dc: Datacenter) -> None:
     service = {"Target": {"URI": f"127.0.0.1:{application('authz')}"}}
     authz = {"HttpService": {**service, "PathPrefix": "check", "AuthorizationRequest": {"AllowedHeaders": [{"Prefix": "x-"}]}}}
@@ -147,7 +147,7 @@ def extensions_with_fields_that_depend_on_the_version(dc: Datacenter) -> None:
     dc.counts("s2", "cluster.local_otel_access_logging", "upstream_rq_total")
 
 
-@case()
+@case(proxies="envoy")
 def typed_escape_hatches_and_keys_in_any_case(dc: Datacenter) -> None:
     kind, stats = "type.googleapis.com/envoy", free_port()
     tracing = f"{kind}.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager.Tracing"
@@ -187,7 +187,7 @@ def access_logs(dc: Datacenter) -> None:
     assert {row["method"], row["response_code"]} == {"GET", 200}, row
 
 
-@case()
+@case(envoy=("s2",))
 def wasm(dc: Datacenter) -> None:
     module = dc.dir / "adds.wasm"
     module.write_bytes(header_adding_module("x-wasm", "ran"))
@@ -237,7 +237,8 @@ if grpc:
         dc.service("s2", port=greeter())
         dc.service("s1", upstream("s2", port))
         dc.until("a call is answered", lambda: greets(port), lambda said: said == "i am s2 hello")
-        dc.until("methods are counted", lambda: heard.text, lambda text: "test.Greeter" in text and "Greet" in text)
+        if not (dc.built_in["s1"] and dc.built_in["s2"]):
+            dc.until("methods are counted", lambda: heard.text, lambda text: "test.Greeter" in text and "Greet" in text)
         dc.entry("ingress-gateway", "in", Listeners=[listener(gate, "grpc", {"Name": "s2", "Hosts": ["s2.example"]})])
         dc.gateway("ingress", "in")
         dc.until("the gateway lets it in", lambda: greets(gate, "s2.example"), lambda said: said == "i am s2 hello")
@@ -280,7 +281,7 @@ if grpc:
         _servers.append(server)
         return port
 
-    @case()
+    @case(envoy=("in",))
     def ingress_with_certificates_by_sds(dc: Datacenter) -> None:
         port = free_port()
         made = {

@@ -14,7 +14,16 @@ import uuid
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from datacenter import ANY_TTL, PATIENCE, Answer, Json, Seen, application, ask
+from datacenter import (
+    ANY_TTL,
+    PATIENCE,
+    Answer,
+    Json,
+    Seen,
+    application,
+    ask,
+    is_built_in,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -80,9 +89,11 @@ class Network:
 class Cluster(Network):
     """One server, and the proxies and applications around it. Everything but the mesh gateways listens on loopback."""
 
-    def __init__(self, d: Deployment, name: str, program: str, wan: str) -> None:
+    def __init__(self, d: Deployment, name: str, program: str, wan: str, proxies: str) -> None:
         super().__init__(d, name, wan)
         self.program = program
+        self.proxies = proxies
+        self.always_envoy: set[str] = set()
         self.is_praetor = not d.run(f"{program} version").startswith("Consul")
         self.token, cluster_id = str(uuid.uuid4()), str(uuid.uuid4())
         self.trust_domain = f"{cluster_id}.consul"
@@ -231,8 +242,11 @@ class Cluster(Network):
         return env | {"CONSUL_HTTP_TOKEN": token} | ({} if partition == "default" else {"CONSUL_PARTITION": partition})
 
     def envoy(self, name: str, flags: str, token: str, partition: str) -> None:
+        """Runs `connect envoy`, with the built-in proxy if the cluster's choice of proxies says so."""
+        built_in = self.is_praetor and name not in self.always_envoy and is_built_in(self.proxies, len(self.admins))
+        kind = "-built-in" if built_in else "-ignore-envoy-compatibility"
         self.admins[name] = admin = next(self.ports)
-        command = f"{self.program} connect envoy -ignore-envoy-compatibility -admin-bind 127.0.0.1:{admin} {flags}"
+        command = f"{self.program} connect envoy {kind} -admin-bind 127.0.0.1:{admin} {flags}"
         options = "--concurrency 1 --log-level warning --drain-time-s 3 --drain-strategy immediate"
         # With a drain time, Consul leaves hot restart on, which allows only one Envoy per network.
         options += "" if self.is_praetor else " --disable-hot-restart"
@@ -242,7 +256,7 @@ class Cluster(Network):
         until(f"{self.name}/{name} is ready", lambda: self.ask(self.admins[name], "/ready"), lambda answer: answer.status == 200)
 
     def count(self, proxy: str, pattern: str) -> int:
-        """The sum of an Envoy's statistics whose names match."""
+        """The sum of a proxy's statistics whose names match."""
         text = self.ask(self.admins[proxy], f"/stats?usedonly&filter={pattern}").text
         return sum(int(value) for line in text.splitlines() if (value := line.rpartition(": ")[2]).isdigit())
 

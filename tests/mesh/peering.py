@@ -1,12 +1,15 @@
 """Traffic between peered clusters: `peering.py PRAETOR ENVOY ACCEPTOR DIALER`, as root.
 
-ACCEPTOR and DIALER are paths of Praetor or Consul. `west` dials `east`; both run Envoy, configured by a server in `east` and
-by a client agent in `west`. A third cluster, `edge`, runs Praetor's built-in proxy and gateway. It dials `east` and accepts `west`.
+ACCEPTOR and DIALER are paths of Praetor or Consul. `west` dials `east`; a server configures the proxies of `east`, and a client
+agent those of `west`. A third cluster, `edge`, runs `connect proxy` and `connect gateway`. It dials `east` and accepts `west`.
+
+`PRAETOR_PROXIES` chooses the proxies of `east` and `west` as `run.py --proxies` does; without it, they rotate. Consul always gets Envoy.
 """
 
 from __future__ import annotations
 
 import json
+import os
 import threading
 import time
 from collections import Counter
@@ -14,7 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
 
 import grpc
-from datacenter import Json, upstream
+from datacenter import Json, rotation, upstream
 from deployment import Deployment, isolated
 from peer_cluster import NEW_KEY, Cluster, served_by, until
 
@@ -44,12 +47,15 @@ def export(name: str, *peers: Cluster, **more: Json) -> Json:
 class Peers:
     """The three clusters, and the cases in the order in which they run."""
 
-    def __init__(self, d: Deployment) -> None:
+    def __init__(self, d: Deployment, proxies: str) -> None:
         self.d = d
         d.run("ip link add wan up type bridge")
-        self.east = Cluster(d, "east", "acceptor", "192.0.2.1")
-        self.west = Cluster(d, "west", "dialer", "192.0.2.2")
-        self.edge = Cluster(d, "edge", "praetor", "192.0.2.3")
+        self.east = Cluster(d, "east", "acceptor", "192.0.2.1", proxies)
+        # In a mixed run, the two gateways differ as well.
+        opposite = {"mixed": "mixed-reverse", "mixed-reverse": "mixed"}.get(proxies, proxies)
+        self.west = Cluster(d, "west", "dialer", "192.0.2.2", opposite)
+        self.edge = Cluster(d, "edge", "praetor", "192.0.2.3", proxies)
+        self.east.always_envoy.add("admin")  # It runs a Lua script.
         self.directions = [(self.west, self.east), (self.east, self.west)]
         self.east_exports: list[Json] = []
         self.grpc_servers: list[grpc.Server] = []
@@ -442,14 +448,16 @@ class Peers:
 
 
 def leaves(cluster: Cluster, proxy: str) -> set[str]:
-    """Serial numbers of an Envoy's certificates."""
+    """Serial numbers of a proxy's certificates."""
     contexts = json.loads(cluster.ask(cluster.admins[proxy], "/certs").text)["certificates"]
     return {certificate["serial_number"] for context in contexts for certificate in context["cert_chain"]}
 
 
 def main() -> None:
     with isolated("praetor", "envoy", "acceptor", "dialer") as d:
-        peers = Peers(d)
+        proxies = os.environ.get("PRAETOR_PROXIES") or rotation(0, int(os.environ.get("PRAETOR_SIM_FIRST_SEED") or 0))
+        print(f"PRAETOR_PROXIES={proxies}", flush=True)
+        peers = Peers(d, proxies)
         peers.set_up()
         for case, supported in peers.cases():
             started = time.monotonic()

@@ -63,7 +63,7 @@ def bootstrap_is_valid(dc: Datacenter) -> None:
     assert done.returncode == 0, done.stderr[-2000:]
 
 
-@case()
+@case(proxies="envoy")
 def random_entries_are_accepted_by_envoy(dc: Datacenter) -> None:
     seed = int(os.environ.get("PRAETOR_SEED") or random.randrange(2**32))
     print(f"random entries: PRAETOR_SEED={seed}", flush=True)

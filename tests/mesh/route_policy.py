@@ -11,7 +11,7 @@ from typing import Any
 
 from cases import case
 from chains import VERSIONS
-from datacenter import PATIENCE, Datacenter, Json, ask, free_port, upstream
+from datacenter import PATIENCE, Datacenter, Json, ask, duration, free_port, upstream
 from gateways import listener
 
 ORIGIN = "https://shop.example"
@@ -194,7 +194,7 @@ def changes_keep_connections(dc: Datacenter, port: int) -> None:
     dc.entry("service-router", "api", Routes=routes(abort=451), Unmatched=404)
     dc.until("the new fault applies", status, lambda seen: seen == 451)
     connection.close()
-    assert dc.stats("web", "listener_manager.listener_modified") == modified
+    assert dc.built_in["web"] or dc.stats("web", "listener_manager.listener_modified") == modified
 
 
 def delete_router(dc: Datacenter) -> None:
@@ -207,6 +207,8 @@ def delete_router(dc: Datacenter) -> None:
     dc.call("DELETE", "/v1/config/service-router/api")
 
     def is_drained(proxy: str) -> bool:
+        if dc.built_in[proxy]:
+            return "CalleeFault" not in dc.dump(proxy)
         now = listeners(proxy)
         pending = now.get("total_listeners_warming") or now.get("total_filter_chains_draining")
         return now.get("listener_modified", 0) > before[proxy] and not pending
@@ -218,16 +220,16 @@ def defaults(dc: Datacenter, port: int, v1: Backend) -> None:
     """`RouteDefaults` with a router and without, and the extension."""
     given = {"NumRetries": 3, "RetryOnStatusCodes": [409]}
     dc.entry("proxy-defaults", "global", Config={"protocol": "http"}, RouteDefaults=given)
-    dc.shows("web", '"num_retries": 3')
+    dc.shows("web", '"num_retries": 3', plan=['"retries":3'])
     before = v1.count("/plain/flaky")
     assert ask(port, "/plain/flaky").status == 409
     assert v1.count("/plain/flaky") - before == 4
     delete_router(dc)
     dc.ends(port, 200, "/abort")
     dc.entry("proxy-defaults", "global", Config={"protocol": "http"}, RouteDefaults={"RequestTimeout": "0.3s"})
-    dc.shows("web", '"timeout": "0.300s"')
+    dc.shows("web", '"timeout": "0.300s"', plan=[duration("timeout", 300)])
     assert ask(port, "/hang").status == 504
-    dc.shows("api-v1", '"timeout": "0s"')
+    dc.shows("api-v1", '"timeout": "0s"', plan=[duration("timeout", 0)])
 
     fault = {"Name": "praetor/fault", "Arguments": {"Abort": {"Status": 402}}}
     dc.entry("service-defaults", "api", Protocol="http", EnvoyExtensions=[fault])

@@ -2,8 +2,21 @@
 
 from __future__ import annotations
 
+import contextlib
+import select
+import socket
+
 from cases import case
-from datacenter import Datacenter, Json, application, ask, free_port, upstream
+from datacenter import (
+    PATIENCE,
+    Datacenter,
+    Json,
+    application,
+    ask,
+    duration,
+    free_port,
+    upstream,
+)
 
 
 def pair(dc: Datacenter, protocol: str = "tcp", upstreams: Json = None, proxy: Json = None) -> int:
@@ -16,15 +29,33 @@ def pair(dc: Datacenter, protocol: str = "tcp", upstreams: Json = None, proxy: J
     return port
 
 
+def connections_are_limited(dc: Datacenter, port: int, limit: int) -> None:
+    """A TCP upstream serves `limit` connections and closes the next."""
+    with contextlib.ExitStack() as held:
+
+        def hold() -> bytes:
+            connection = held.enter_context(socket.create_connection(("127.0.0.1", port), PATIENCE))
+            with contextlib.suppress(ConnectionError):
+                connection.sendall(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n")
+                return connection.recv(12)
+            return b""
+
+        # Earlier connections count until the proxy has seen them end.
+        for _ in range(limit):
+            dc.until("a connection within the limit works", hold, bool)
+        assert hold() == b""
+
+
 @case()
 def basic(dc: Datacenter) -> None:
     port = pair(dc)
     dc.reaches(port, "s2")
     certificates = ask(dc.admins["s1"], "/certs").text
     assert "/svc/s1" in certificates, certificates
-    dump = dc.dump("s2")
-    assert dump.count('"name": "envoy.filters.network.rbac"') == 1, "one filter decides who may"
-    assert "envoy.filters.http.rbac" not in dump
+    if not dc.built_in["s2"]:
+        dump = dc.dump("s2")
+        assert dump.count('"name": "envoy.filters.network.rbac"') == 1, "one filter decides who may"
+        assert "envoy.filters.http.rbac" not in dump
 
 
 @case()
@@ -42,7 +73,7 @@ def denied_connections(dc: Datacenter) -> None:
 def denied_requests(dc: Datacenter) -> None:
     port = pair(dc, "http", proxy={"Config": {"local_connect_timeout_ms": 1234}})
     dc.reaches(port, "s2")
-    dc.shows("s2", "envoy.filters.http.rbac", "1.234s")
+    dc.shows("s2", "envoy.filters.http.rbac", "1.234s", plan=['"Intentions"', duration("connect_timeout", 1234)])
     dc.intention("s1", "s2", "deny")
     dc.ends(port, 403)
 
@@ -59,7 +90,8 @@ def central_configuration(dc: Datacenter) -> None:
     for at, name in ((metrics, "s1"), (own, "s2")):
         dc.says(at, "/metrics", f'local_cluster="{name}"')
     # The upstream speaks HTTP because its own service says so.
-    dc.shows("s1", "upstream.s2.default.default.dc1", "http_connection_manager")
+    dc.shows("s1", "upstream.s2.default.default.dc1", "http_connection_manager", plan=["upstream.s2.default.default.dc1", '"Http":'])
+    dc.counts("s1", "http.upstream.s2", "downstream_rq_total")
 
 
 MATCHERS: list[tuple[Json, str, dict[str, str], str]] = [
@@ -140,7 +172,7 @@ def disguised_paths_pass_where_that_is_asked_for(dc: Datacenter) -> None:
         dc.reaches(port, "s2", path)
 
 
-@case()
+@case(envoy=("s2", "s3"))
 def scripts_know_who_calls(dc: Datacenter) -> None:
     text = """
         function envoy_on_request(r)
@@ -162,7 +194,7 @@ def scripts_know_who_calls(dc: Datacenter) -> None:
     assert "envoy.filters.http.lua" not in dc.dump("s3")
 
 
-@case()
+@case(envoy=("s1",))
 def properties_overridden(dc: Datacenter) -> None:
     def patch(kind: str, way: str, path: str, value: Json, *services: str) -> Json:
         chosen: Json = {"ResourceType": kind, "TrafficDirection": way}
@@ -200,14 +232,24 @@ def limits_of_an_upstream(dc: Datacenter) -> None:
     dc.reaches(port, "s2")
     wanted = ['"max_connections": 3', '"max_pending_requests": 4', '"max_requests": 5', '"interval": "22s"']
     wanted += ['"consecutive_5xx": 4', '"enforcing_consecutive_5xx": 99', '"max_ejection_percent": 51']
-    dc.shows("s1", *wanted, '"base_ejection_time": "11s"')
+    plan = ['"connections":3', '"pending_requests":4', '"requests":5', duration("interval", 22_000)]
+    plan += ['"failures":4', '"enforcing_failures":99', '"max_percent":51', duration("base_time", 11_000)]
+    dc.shows("s1", *wanted, '"base_ejection_time": "11s"', plan=plan)
+    # Three requests get a connection and four wait for one, so the eighth is refused.
+    with contextlib.ExitStack() as held:
+        callers = [held.enter_context(socket.create_connection(("127.0.0.1", port), PATIENCE)) for _ in range(8)]
+        for caller in callers:
+            caller.sendall(b"GET /never HTTP/1.1\r\nHost: x\r\n\r\n")
+        answered = select.select(callers, [], [], PATIENCE)[0]
+        assert {caller.recv(12) for caller in answered} == {b"HTTP/1.1 503"}
 
 
 @case()
 def limits_on_incoming_connections(dc: Datacenter) -> None:
     port = pair(dc, proxy={"Config": {"max_inbound_connections": 17, "balance_inbound_connections": "exact_balance"}})
     dc.reaches(port, "s2")
-    dc.shows("s2", '"max_connections": 17', '"max_connections": "17"', "exact_balance")
+    dc.shows("s2", '"max_connections": 17', '"max_connections": "17"', "exact_balance", plan=['"max_connections":17'])
+    connections_are_limited(dc, port, 17)
 
 
 @case()
@@ -227,12 +269,13 @@ def retries_and_timeouts_of_a_service(dc: Datacenter) -> None:
     settings = {"local_request_timeout_ms": 4321, "local_idle_timeout_ms": 8765}
     port = pair(dc, "http", proxy={"Config": settings})
     dc.reaches(port, "s2")
-    dc.shows("s2", '"timeout": "4.321s"', '"idle_timeout": "8.765s"')
+    dc.shows("s2", '"timeout": "4.321s"', '"idle_timeout": "8.765s"', plan=[duration("timeout", 4321), duration("idle_timeout", 8765)])
     dc.entry("service-resolver", "s2", RequestTimeout="6s")
-    dc.shows("s1", '"timeout": "6s"')
+    dc.shows("s1", '"timeout": "6s"', plan=[duration("timeout", 6000)])
+    assert ask(port, "/never").status == 504
 
 
-@case()
+@case(envoy=("s1", "s2"))
 def an_extension_that_cannot_work_is_left_out(dc: Datacenter) -> None:
     extension = {"Name": "builtin/aws/lambda", "Arguments": {"ARN": "no function"}}
     dc.entry("service-defaults", "s2", Protocol="http", EnvoyExtensions=[extension])

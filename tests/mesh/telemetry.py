@@ -131,9 +131,10 @@ def tracing_starts_without_a_restart(dc: Datacenter) -> None:
     never = {"Address": collector.url, "Sampling": 0}
     dc.entry("proxy-defaults", "global", Config=config, Tracing=never)
     sampled("00")
-    hatch = {"envoy_listener_tracing_json": '{"random_sampling": {"value": 100}}'}
-    dc.entry("proxy-defaults", "global", Config=config | hatch, Tracing=never)
-    sampled("01")
+    if not dc.built_in["in"]:
+        hatch = {"envoy_listener_tracing_json": '{"random_sampling": {"value": 100}}'}
+        dc.entry("proxy-defaults", "global", Config=config | hatch, Tracing=never)
+        sampled("01")
     dc.entry("proxy-defaults", "global", Config=config)
     dc.until("tracing ends", lambda: ask(entrance).text, lambda text: text.startswith("i am s1") and "traceparent" not in text)
     refused = dc.call("PUT", "/v1/config", {"Kind": "proxy-defaults", "Name": "global", "Tracing": {"Address": "collector"}})

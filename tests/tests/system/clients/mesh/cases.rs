@@ -5,11 +5,12 @@
 use super::*;
 
 #[test]
-fn every_case_works_with_envoy() -> Result<()> {
+fn every_case_works() -> Result<()> {
     let Some(envoy) = envoy() else { return Ok(()) };
     // Without an environment of its own it has no gRPC, and says which cases it leaves out.
     let mut command = clean_command(&python());
     command.args(["-B", concat!(env!("CARGO_MANIFEST_DIR"), "/mesh/run.py")]).arg(binary()?).arg(envoy);
+    command.args(["--proxies", "rotate"]);
     let out = command.stdin(Stdio::null()).output().context("python cannot be run")?;
     let said = [out.stdout, out.stderr].concat();
     let said = String::from_utf8_lossy(&said);
