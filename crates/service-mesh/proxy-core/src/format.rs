@@ -1,10 +1,6 @@
 //! Envoy's format strings, for access logs and header values. [`proxy_plan::OPERATORS`] lists what is expanded.
 
-use crate::{
-    connection::Connection,
-    head::{Head, joined},
-    reply::grpc_status,
-};
+use crate::{connection::Connection, head::Head, reply::grpc_status};
 use http::{HeaderMap, StatusCode, Version};
 use proxy_plan::{LogFormat, Str, access::HeaderLookup as _};
 use serde_json::Value as Json;
@@ -113,9 +109,11 @@ impl<'a> Facts<'a> {
         // `A?B` is the first of two headers that is present.
         let first = |get: &dyn Fn(&str) -> Option<Cow<'a, str>>| argument.splitn(2, '?').find_map(get);
         let found: Cow<'a, str> = match name {
-            "REQ" | "REQUEST_HEADER" => first(&|name| request?.header(name))?,
-            "RESP" | "RESPONSE_HEADER" => first(&|name| joined(response?.1, name))?,
-            "TRAILER" | "RESPONSE_TRAILER" => first(&|name| joined(trailers?, name))?,
+            "REQ" | "REQUEST_HEADER" => first(&|name| {
+                if name.starts_with(':') { request?.header(name) } else { value(&request?.headers, name) }
+            })?,
+            "RESP" | "RESPONSE_HEADER" => first(&|name| value(response?.1, name))?,
+            "TRAILER" | "RESPONSE_TRAILER" => first(&|name| value(trailers?, name))?,
             "STREAM_ID" => request?.header("x-request-id")?,
             "PROTOCOL" => match request?.version {
                 Version::HTTP_2 => "HTTP/2".into(),
@@ -167,6 +165,11 @@ impl<'a> Facts<'a> {
         let text = self.text(operator.name, operator.argument)?;
         Some(text[..text.floor_char_boundary(operator.length)].into())
     }
+}
+
+/// The first value of a header.
+fn value<'a>(headers: &'a HeaderMap, name: &str) -> Option<Cow<'a, str>> {
+    headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()))
 }
 
 fn time(unix_ms: u64, format: &str) -> Option<String> {

@@ -84,7 +84,18 @@ impl Expanded {
 
 /// The request for an upstream, framed anew. `None` if its authority cannot be sent in HTTP/2.
 pub fn upstream_request(head: &Head, http2: bool, has_body: bool) -> Option<Request<()>> {
-    let (mut out, mut headers) = (Request::new(()), head.headers.clone());
+    let mut out = Request::new(());
+    // Some HTTP/1 servers expect `Host` first.
+    let mut headers = match head.headers.keys().next() {
+        Some(first) if !http2 && first != header::HOST => {
+            let mut ordered = HeaderMap::with_capacity(head.headers.keys_len() + 2);
+            ordered.extend(head.headers.get(header::HOST).map(|host| (header::HOST, host.clone())));
+            let others = head.headers.iter().filter(|(name, _)| *name != header::HOST);
+            ordered.extend(others.map(|(name, value)| (name.clone(), value.clone())));
+            ordered
+        }
+        _ => head.headers.clone(),
+    };
     match head.length {
         Some(length) if headers.get_all(header::CONTENT_LENGTH).iter().count() != 1 => {
             headers.insert(header::CONTENT_LENGTH, length.into());

@@ -65,7 +65,8 @@ pub(crate) fn canonical(path: &str) -> Option<Cow<'_, str>> {
     let mut out = String::with_capacity(plain.len());
     let mut segments = plain.split('/').skip(1).peekable();
     while let Some(segment) = segments.next() {
-        match segment {
+        // Some applications ignore the parameters of a segment.
+        match segment.split(';').next().unwrap_or_default() {
             "." => {}
             ".." => out.truncate(out.rfind('/').unwrap_or(0)),
             _ => {
@@ -110,6 +111,7 @@ mod tests {
             (r"/a\..\b", "/b"),
             ("/../../a//../b", "/a/b"),
             ("/a/..", "/"),
+            ("/a;v/b/..;x/.;/c", "/a;v/c"),
             ("/%61dmin/%2f%20", "/admin/%2f%20"),
             ("/a/.../..b", "/a/.../..b"),
             ("/%%32%65", "/%252e"),

@@ -12,13 +12,10 @@ use proxy_core::connection::{PeerCertificate, Session};
 use proxy_plan::{ClientAuth, ClientTls, ServerTls, Str, Trust};
 use rustls::{
     ClientConfig, ProtocolVersion, ServerConfig, ServerConnection,
-    client::{Resumption, verify_server_name},
-    server::{
-        ClientHello, ParsedCertificate, ResolvesServerCert, WebPkiClientVerifier, danger::ClientCertVerifier,
-    },
+    client::Resumption,
+    server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier, danger::ClientCertVerifier},
     sign::{CertifiedKey, SingleCertAndKey},
 };
-use rustls_pki_types::ServerName;
 use std::sync::Arc;
 
 /// Sessions that the configuration of one cluster can resume.
@@ -70,18 +67,26 @@ impl Server {
             ClientAuth::Mesh(roots) | ClientAuth::Peer(roots, _) => {
                 trusting(verify::store(&secrets.roots(roots)?)?).build()
             }
-            ClientAuth::Ca { accept_untrusted: true, optional, .. } => {
-                Ok(Arc::new(verify::AnyClient { algorithms, optional: *optional }))
+            ClientAuth::Ca { roots, optional, accept_untrusted } => {
+                let pinned = secrets::certificates(roots)?;
+                trusting(verify::store(roots)?).build().map(|by_chain| {
+                    let (optional, accept_untrusted) = (*optional, *accept_untrusted);
+                    Arc::new(verify::EdgeClient { by_chain, pinned, optional, accept_untrusted, algorithms })
+                        as _
+                })
             }
-            ClientAuth::Ca { roots, optional: true, .. } => {
-                trusting(verify::store(roots)?).allow_unauthenticated().build()
-            }
-            ClientAuth::Ca { roots, .. } => trusting(verify::store(roots)?).build(),
         };
         let each = plan.certificates.iter().map(|certificate| secrets.certificate(certificate));
         let certificates = each.collect::<Result<Vec<_>, _>>()?;
-        let first = certificates.first().and_then(|own| CertFacts::read(own.cert.first()?).ok());
-        let own_uri = first.and_then(|facts| facts.uris.into_iter().next()).unwrap_or_default().into();
+        let facts = |own: &CertifiedKey| {
+            own.cert.first().and_then(|leaf| CertFacts::read(leaf).ok()).unwrap_or_default()
+        };
+        let own_uri = certificates
+            .first()
+            .and_then(|own| facts(own).uris.into_iter().next())
+            .unwrap_or_default()
+            .into();
+        let certificates = certificates.into_iter().map(|own| (facts(&own).server_names(), own)).collect();
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&params::versions(&plan.params))
             .map_err(|e| e.to_string())?
@@ -115,19 +120,18 @@ impl Server {
     }
 }
 
-/// Presents the first certificate that is valid for the SNI, or else the first.
+/// Presents the first certificate that has the SNI as a name, else as a wildcard, else the first of all.
 #[derive(Debug)]
-struct ByName(Vec<Arc<CertifiedKey>>);
+struct ByName(Vec<(Vec<String>, Arc<CertifiedKey>)>);
 
 impl ResolvesServerCert for ByName {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let name =
-            hello.server_name().filter(|_| self.0.len() > 1).and_then(|name| ServerName::try_from(name).ok());
-        let fits = |key: &&Arc<CertifiedKey>| {
-            let parsed = key.cert.first().and_then(|leaf| ParsedCertificate::try_from(leaf).ok());
-            parsed.zip(name.as_ref()).is_some_and(|(leaf, name)| verify_server_name(&leaf, name).is_ok())
+        let with = |name: String| self.0.iter().find(|(names, _)| names.contains(&name));
+        let named = |sni: &str| {
+            with(sni.to_ascii_lowercase())
+                .or_else(|| with(format!("*.{}", sni.split_once('.')?.1.to_ascii_lowercase())))
         };
-        self.0.iter().find(fits).or(self.0.first()).cloned()
+        hello.server_name().and_then(named).or(self.0.first()).map(|(_, key)| key.clone())
     }
 }
 

@@ -59,9 +59,7 @@ impl ServerCertVerifier for Upstream {
     ) -> Result<ServerCertVerified, Error> {
         let parsed = ParsedCertificate::try_from(leaf)?;
         let facts = CertFacts::read(leaf).map_err(|_e| CertificateError::BadEncoding)?;
-        let is_current =
-            (facts.not_before..=facts.not_after).contains(&now.as_secs().try_into().unwrap_or(i64::MAX));
-        if !(is_current && self.pinned.iter().any(|pinned| pinned[..] == leaf[..])) {
+        if !is_pinned(&self.pinned, leaf, now) {
             verify_server_cert_signed_by_trust_anchor(
                 &parsed,
                 &self.roots,
@@ -91,29 +89,43 @@ impl ServerCertVerifier for Upstream {
     tls::signature_methods!();
 }
 
-/// Accepts any client that holds the key of its certificate.
-#[derive(Debug)]
-pub(super) struct AnyClient {
-    pub(super) algorithms: WebPkiSupportedAlgorithms,
-    pub(super) optional: bool,
+/// Whether a certificate is itself trusted. Path validation refuses a self-signed one that is marked as a CA, which is OpenSSL's default.
+fn is_pinned(pinned: &[CertificateDer<'_>], leaf: &CertificateDer<'_>, now: UnixTime) -> bool {
+    let is_current = |facts: CertFacts| {
+        (facts.not_before..=facts.not_after).contains(&now.as_secs().try_into().unwrap_or(i64::MAX))
+    };
+    pinned.iter().any(|pinned| pinned[..] == leaf[..]) && CertFacts::read(leaf).is_ok_and(is_current)
 }
 
-impl ClientCertVerifier for AnyClient {
+/// Verifies clients outside the mesh.
+#[derive(Debug)]
+pub(super) struct EdgeClient {
+    pub(super) by_chain: Arc<dyn ClientCertVerifier>,
+    pub(super) pinned: Vec<CertificateDer<'static>>,
+    pub(super) optional: bool,
+    pub(super) accept_untrusted: bool,
+    pub(super) algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ClientCertVerifier for EdgeClient {
     fn client_auth_mandatory(&self) -> bool {
         !self.optional
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &[]
+        self.by_chain.root_hint_subjects()
     }
 
     fn verify_client_cert(
         &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: UnixTime,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        Ok(ClientCertVerified::assertion())
+        match self.accept_untrusted || is_pinned(&self.pinned, leaf, now) {
+            true => Ok(ClientCertVerified::assertion()),
+            false => self.by_chain.verify_client_cert(leaf, intermediates, now),
+        }
     }
     tls::signature_methods!();
 }
