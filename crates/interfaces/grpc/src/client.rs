@@ -4,7 +4,7 @@ use crate::{
     connection::{Keepalive, Spawner},
     receiver::{ReceiveError, Receiver, check_status},
 };
-use http::{Request, StatusCode, header};
+use http::{HeaderMap, Request, StatusCode, header};
 use hyper::{client::conn::http2, rt::Executor as _};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
@@ -49,10 +49,24 @@ impl Client {
     /// # Errors
     /// The connection failed, or the server refused the call at once.
     pub async fn call(&mut self, uri: &str, messages: Body) -> Result<Receiver, ReceiveError> {
+        self.call_with(uri, HeaderMap::new(), messages).await
+    }
+
+    /// [`Self::call`] with request metadata.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn call_with(
+        &mut self,
+        uri: &str,
+        metadata: HeaderMap,
+        messages: Body,
+    ) -> Result<Receiver, ReceiveError> {
         // A peering acceptor takes a client with a user agent for Consul, and sends it smaller messages.
         let request =
             Request::post(uri).header(header::CONTENT_TYPE, GRPC_CONTENT_TYPE).header(header::TE, "trailers");
-        let request = request.body(messages).map_err(transport)?;
+        let mut request = request.body(messages).map_err(transport)?;
+        request.headers_mut().extend(metadata);
         let response = self.requests.send_request(request).await.map_err(transport)?;
         check_status(response.headers())?;
         match response.status() {

@@ -1,0 +1,25 @@
+//! The parameters of an admin request. Pure.
+
+use percent_encoding::percent_decode_str;
+use std::borrow::Cow;
+
+/// A query string.
+#[derive(Clone, Copy)]
+pub(super) struct Query<'a>(pub(super) &'a str);
+
+impl<'a> Query<'a> {
+    /// Names and decoded values. A name alone has an empty value.
+    pub(super) fn pairs(self) -> impl Iterator<Item = (&'a str, Cow<'a, str>)> {
+        let pairs = self.0.split('&').filter(|pair| !pair.is_empty());
+        let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+        pairs.map(|(name, value)| (name, percent_decode_str(value).decode_utf8_lossy()))
+    }
+
+    pub(super) fn get(self, name: &str) -> Option<Cow<'a, str>> {
+        self.pairs().find(|(found, _)| *found == name).map(|(_, value)| value)
+    }
+
+    pub(super) fn has(self, name: &str) -> bool {
+        self.get(name).is_some()
+    }
+}

@@ -1,0 +1,117 @@
+//! What a command asks of the process.
+
+use crate::{Bootstrap, Tags, XdsSource};
+use proxy_plan::Resource;
+use serde_json::Value as Json;
+use std::{net::SocketAddr, num::NonZeroUsize, sync::Arc, time::Duration};
+use telemetry::LogConfig;
+
+/// Looks up a variable of the process's environment.
+pub type Environment = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
+
+/// The settings of one proxy process.
+pub struct Options {
+    /// The preferred source of plans.
+    pub xds: Option<XdsSource>,
+    /// The source without `xds`, or if that is unreachable at startup or belongs to an older agent.
+    pub http: Option<HttpSource>,
+    /// `None` serves no admin API, unless a static listener needs one.
+    pub admin: Option<AdminAddress>,
+    /// The labels of all metrics.
+    pub tags: Tags,
+    /// The listeners for metrics and readiness, and their clusters.
+    pub resources: Vec<Resource>,
+    /// Worker threads.
+    pub concurrency: NonZeroUsize,
+    /// How long open connections may last after SIGTERM.
+    pub drain_time: Duration,
+    /// What a failure at startup does.
+    pub start: Start,
+    /// The log's settings.
+    pub log: LogConfig,
+    /// Logged at startup.
+    pub warnings: Vec<String>,
+    /// For plans that name a variable.
+    pub environment: Environment,
+}
+
+/// Where the admin API listens.
+#[derive(Clone, Copy, Debug)]
+pub struct AdminAddress {
+    /// The address.
+    pub address: SocketAddr,
+    /// If false, a port that is in use is only a warning.
+    pub required: bool,
+}
+
+/// What happens if the agent refuses the proxy, or its first plans have no listener or one that cannot be bound.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Start {
+    /// The process exits with that error.
+    Strict,
+    /// It logs the error and retries, as Envoy does.
+    Patient,
+}
+
+/// The agent's HTTP API.
+pub struct HttpSource {
+    /// How to reach it.
+    pub settings: api_client::Settings,
+    /// The proxy to ask for.
+    pub who: Who,
+    /// A service definition that is registered while the proxy runs.
+    pub registration: Option<Json>,
+}
+
+/// How the HTTP API identifies a proxy.
+#[derive(Debug)]
+pub enum Who {
+    /// By its service ID on the agent.
+    Registered(String),
+    /// By its service ID on a catalog node that needs no agent.
+    OnNode {
+        /// The service ID.
+        id: String,
+        /// The node's name.
+        node: String,
+    },
+    /// By a service definition that is not registered.
+    Given(Json),
+}
+
+impl Options {
+    /// The most worker threads.
+    pub const CONCURRENCY_MAX: usize = 1024;
+
+    /// One worker, Envoy's drain time, and no source yet.
+    pub fn new(environment: Environment) -> Self {
+        Self {
+            xds: None,
+            http: None,
+            admin: None,
+            tags: Tags::default(),
+            resources: Vec::new(),
+            concurrency: NonZeroUsize::MIN,
+            drain_time: Duration::from_secs(30),
+            start: Start::Patient,
+            log: LogConfig::default(),
+            warnings: Vec::new(),
+            environment,
+        }
+    }
+
+    /// Takes the xDS server, the admin address, the tags and the static resources from a bootstrap.
+    pub fn set_bootstrap(&mut self, bootstrap: Bootstrap) {
+        self.xds = Some(bootstrap.xds);
+        self.admin = bootstrap.admin.map(|address| AdminAddress { address, required: true });
+        (self.tags, self.resources) = (bootstrap.tags, bootstrap.resources);
+        let ignored = bootstrap.ignored.iter();
+        self.warnings
+            .extend(ignored.map(|part| format!("the built-in proxy ignores {part} of the bootstrap")));
+    }
+
+    /// Uses one worker for each core.
+    pub fn use_all_cores(&mut self) {
+        self.concurrency = std::thread::available_parallelism().unwrap_or(NonZeroUsize::MIN);
+    }
+}

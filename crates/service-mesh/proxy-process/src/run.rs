@@ -1,0 +1,160 @@
+//! From the options to the end of the process. The calling thread applies plans and serves the admin API; workers serve connections.
+
+use crate::{
+    HttpSource, Options,
+    admin::{self, Admin},
+    plans::Plans,
+    source::{self, registration::Registration},
+    workers::Workers,
+};
+use api_client::{Client, ClientError, SetupError};
+use proxy::{Context, Drain, HostNetwork, Proxy};
+use runtime::{RngSeed, Shutdown, SystemClock, Tasks};
+use std::{future::pending, io, net::SocketAddr, sync::Arc, time::Duration};
+use telemetry::logs::{LogError, Logs};
+use thiserror::Error;
+use tokio::{
+    runtime::{Builder, Handle},
+    signal::unix::{Signal, SignalKind, signal},
+    time::{sleep, timeout},
+};
+
+/// How long the last access logs and spans may take.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Why the proxy could not start, or ended.
+#[derive(Debug, Error)]
+pub enum RunError {
+    /// Threads or signal handlers.
+    #[error("cannot start: {0}")]
+    System(#[from] io::Error),
+    /// The log.
+    #[error("cannot write logs: {0}")]
+    Log(#[from] LogError),
+    /// The settings of the HTTP client.
+    #[error(transparent)]
+    Client(#[from] SetupError),
+    /// The admin address cannot be bound.
+    #[error("cannot listen for the admin API on {0}: {1}")]
+    Admin(SocketAddr, io::Error),
+    /// The proxy's own registration.
+    #[error("Error registering the proxy: {0}")]
+    Register(ClientError),
+    /// The agent refused the first request for plans.
+    #[error(transparent)]
+    Refused(ClientError),
+    /// A listener of the first plans cannot be bound.
+    #[error("{0}")]
+    Listen(String),
+    /// The first plans have no listener, for these reasons.
+    #[error("There is nothing to do for this proxy. {0}")]
+    NothingToDo(String),
+    /// The options name no source.
+    #[error("the proxy has no agent to connect to")]
+    NoSource,
+    /// A task panicked.
+    #[error("the proxy failed; the log says why")]
+    Failed,
+}
+
+/// Runs the proxy until SIGTERM, SIGINT or `POST /quitquitquit`. Must not be called within a runtime.
+///
+/// # Errors
+/// [`RunError`]
+pub fn run(options: Options) -> Result<(), RunError> {
+    let logs = telemetry::logs::init(&options.log, Arc::new(SystemClock))?;
+    options.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    gateway::raise_open_files();
+    let control = Builder::new_current_thread().enable_all().build()?;
+    let workers = Workers::start(options.concurrency)?;
+    let outcome = control.block_on(Box::pin(serve(options, workers.handle.clone(), logs.clone())));
+    drop(workers);
+    control.shutdown_background();
+    logs.flush();
+    outcome
+}
+
+struct Signals([Signal; 2]);
+
+impl Signals {
+    fn new() -> io::Result<Self> {
+        Ok(Self([signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?]))
+    }
+
+    async fn next(&mut self) {
+        let [terminate, interrupt] = &mut self.0;
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+    }
+}
+
+async fn serve(mut options: Options, workers: Handle, logs: Logs) -> Result<(), RunError> {
+    let (tasks, mut signals) = (Tasks::new(Shutdown::new()), Signals::new()?);
+    let http = match options.http {
+        Some(HttpSource { settings, who, registration }) => {
+            Some((Client::new(settings, tasks.clone())?, who, registration))
+        }
+        None => None,
+    };
+    let listener = admin::bind(options.admin, &mut options.resources).await?;
+    let proxy = Proxy::new(Context {
+        tasks: tasks.clone(),
+        workers,
+        clock: Arc::new(SystemClock),
+        seed: RngSeed::from_os(),
+        network: Arc::new(HostNetwork),
+        hostname: rustix::system::uname().nodename().to_string_lossy().as_ref().into(),
+        environment: options.environment,
+    });
+    let plans = Plans::new(proxy.clone(), options.start, options.resources).await;
+    let admin = Arc::new(Admin::new(plans, logs, options.tags, options.concurrency));
+    if let Some(listener) = listener {
+        tasks.spawn_critical("admin", admin::serve(listener, admin.clone(), tasks.clone()));
+    }
+    let registration = http
+        .as_ref()
+        .and_then(|(client, _, definition)| Some(Registration { client, definition: definition.as_ref()? }));
+    if let Some(registration) = &registration {
+        registration.register().await.map_err(RunError::Register)?;
+    }
+    let heartbeat = async {
+        match &registration {
+            Some(registration) => registration.heartbeat().await,
+            None => pending().await,
+        }
+    };
+    let http = http.as_ref().map(|(client, who, _)| (client, who));
+    let mut follow = Box::pin(source::follow(&admin.plans, options.xds, http));
+    let outcome = tokio::select! {
+        () = signals.next() => Ok(()),
+        () = admin.quit.wait() => Ok(()),
+        () = tasks.shutdown().wait() => Err(RunError::Failed),
+        error = &mut follow => Err(error),
+        never = heartbeat => match never {},
+    };
+    admin.draining.trigger();
+    let end = async {
+        if let Some(registration) = &registration {
+            registration.deregister().await;
+        }
+        if outcome.is_ok() {
+            proxy.drain(Drain { inbound_only: false, stop_accepting: true });
+            // Intentions still apply to the open connections. Without its registration, the proxy would lose its plans.
+            tokio::select! {
+                () = proxy.idle() => {}
+                () = sleep(options.drain_time) => {}
+                () = admin.quit.wait() => {}
+                _ = follow, if registration.is_none() => {}
+            }
+        }
+    };
+    tokio::select! {
+        () = end => {}
+        () = signals.next() => {}
+    }
+    let _lost = timeout(FLUSH_TIMEOUT, proxy.flush()).await;
+    tasks.shutdown().trigger();
+    outcome
+}

@@ -1,0 +1,110 @@
+//! Plans from blocking queries of the HTTP API. Each response has all of them.
+
+use super::Retry;
+use crate::{RunError, Start, Who, legacy, plans::Plans, store::Encoded};
+use api_client::{Client, ClientError, Path};
+use bytes::Bytes;
+use http::Method;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    hash::{BuildHasher as _, RandomState},
+    time::Duration,
+};
+
+/// How long a query blocks.
+const WAIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = WAIT.saturating_add(Duration::from_secs(20));
+const RETRY_MAX: Duration = Duration::from_secs(10);
+
+#[derive(Deserialize)]
+struct Response {
+    /// An older agent sends Envoy's resources instead.
+    plan_format: Option<u32>,
+    #[serde(default)]
+    resources: BTreeMap<String, Versioned>,
+    refused: Option<BTreeSet<String>>,
+}
+
+#[derive(Deserialize)]
+struct Versioned {
+    version: String,
+    plan: Box<RawValue>,
+}
+
+/// Runs until the proxy cannot start.
+pub(super) async fn follow(plans: &Plans, client: &Client, who: &Who) -> RunError {
+    let (mut hash, mut retry, versions) = (None, Retry::new(RETRY_MAX), RandomState::new());
+    loop {
+        let is_strict = plans.start == Start::Strict && !plans.state().started;
+        let response = match query(client, who, hash.clone()).await {
+            Ok((new, body)) => decode(&body, &versions).map(|response| (new, response)),
+            Err(error @ ClientError::Status { .. }) if is_strict => return RunError::Refused(error),
+            Err(error) => {
+                retry.failed(plans, error.to_string()).await;
+                continue;
+            }
+        };
+        match response {
+            Ok((new, response)) => {
+                retry.succeeded(plans);
+                if let Err(error) = apply(plans, response, who).await {
+                    return error;
+                }
+                hash = new.or(hash);
+            }
+            // The error's own text may quote a key.
+            Err(error) => retry.failed(plans, format!("invalid response at column {}", error.column())).await,
+        }
+    }
+}
+
+/// The hash and the body of the next response.
+async fn query(
+    client: &Client,
+    who: &Who,
+    hash: Option<String>,
+) -> Result<(Option<String>, Bytes), ClientError> {
+    let mut query = client.tenancy();
+    query.extend([("plan", proxy_plan::FORMAT.to_string()), ("wait", format!("{}s", WAIT.as_secs()))]);
+    query.extend(hash.map(|hash| ("hash", hash)));
+    if let Who::OnNode { node, .. } = who {
+        query.push(("node-name", node.clone()));
+    }
+    let (method, path, body) = match who {
+        Who::Registered(id) | Who::OnNode { id, .. } => {
+            (Method::GET, Path::of("/v1/agent/connect/configuration/", id), String::new())
+        }
+        Who::Given(definition) => {
+            (Method::POST, "/v1/agent/connect/configuration".into(), definition.to_string())
+        }
+    };
+    let answer = client.call(method, path, &query, body, TIMEOUT).await?;
+    Ok((answer.hash.clone(), answer.ok()?))
+}
+
+/// Plans that are converted from an older agent's response get their hash as a version.
+fn decode(body: &[u8], versions: &RandomState) -> serde_json::Result<Response> {
+    let mut response: Response = serde_json::from_slice(body)?;
+    if response.plan_format.is_none() {
+        let converted = legacy::convert(&serde_json::from_slice(body)?);
+        response.refused.get_or_insert_default().extend(converted.problems);
+        for resource in converted.resources {
+            let plan = serde_json::value::to_raw_value(&resource)?;
+            let version = format!("{:016x}", versions.hash_one(plan.get()));
+            response.resources.insert(resource.key(), Versioned { version, plan });
+        }
+    }
+    Ok(response)
+}
+
+async fn apply(plans: &Plans, response: Response, who: &Who) -> Result<(), RunError> {
+    plans.report(response.refused.unwrap_or_default());
+    let all = response.resources.iter();
+    let all: Vec<_> = all
+        .map(|(key, one)| Encoded { key, version: &one.version, json: one.plan.get().as_bytes() })
+        .collect();
+    let removed = plans.state().store.missing_from(&all);
+    plans.apply(&all, &removed, !matches!(who, Who::Given(_))).await
+}

@@ -1,0 +1,51 @@
+//! The threads that serve connections.
+
+use std::{io, num::NonZeroUsize, thread};
+use tokio::{
+    runtime::{Builder, Handle, Runtime},
+    sync::oneshot,
+};
+
+const NAME: &str = "worker";
+
+/// Dropping it ends the workers with all their connections.
+pub(crate) struct Workers {
+    pub(crate) handle: Handle,
+    /// The runtime of several workers.
+    pool: Option<Runtime>,
+    /// A single worker runs until this is dropped.
+    _stop: Option<oneshot::Sender<()>>,
+}
+
+impl Workers {
+    /// A single worker gets the current-thread scheduler, which needs less synchronization.
+    pub(crate) fn start(count: NonZeroUsize) -> io::Result<Self> {
+        // With transparent huge pages, the first byte of each costs 2 MiB. A kernel that refuses does not have them.
+        #[cfg(target_os = "linux")]
+        let _ = rustix::thread::disable_transparent_huge_pages(true);
+        if count.get() > 1 {
+            let pool = Builder::new_multi_thread()
+                .worker_threads(count.get())
+                .thread_name(NAME)
+                .enable_all()
+                .build()?;
+            return Ok(Self { handle: pool.handle().clone(), pool: Some(pool), _stop: None });
+        }
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let (handle, (stop, stopped)) = (runtime.handle().clone(), oneshot::channel());
+        thread::Builder::new().name(NAME.to_owned()).spawn(move || {
+            let _dropped = runtime.block_on(stopped);
+            runtime.shutdown_background();
+        })?;
+        Ok(Self { handle, pool: None, _stop: Some(stop) })
+    }
+}
+
+impl Drop for Workers {
+    fn drop(&mut self) {
+        // A blocking name lookup must not delay the exit.
+        if let Some(pool) = self.pool.take() {
+            pool.shutdown_background();
+        }
+    }
+}
