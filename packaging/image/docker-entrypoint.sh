@@ -3,6 +3,7 @@
 #
 #   agent ARGS...        runs an agent with /consul/data and /consul/config
 #   SUBCOMMAND ARGS...   runs that subcommand
+#   -c FILE ARGS...      runs the built-in proxy with Envoy's command line, as Nomad passes it
 #   anything else        runs as given
 #
 # CONSUL_LOCAL_CONFIG is JSON for /consul/config/local.json. CONSUL_BIND_INTERFACE and CONSUL_CLIENT_INTERFACE name the network

@@ -1,6 +1,7 @@
 """A real Nomad runs `nomad setup consul` and a job with a sidecar: `nomad_job.py PRAETOR ENVOY NOMAD`, as root.
 
 The job's service and task log in with their workload identities. Bridge networking needs iptables and the CNI plugins.
+With PRAETOR in place of ENVOY, the job's sidecar is the built-in proxy, started by the image's entry point.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ ADDRESS = "192.0.2.1"
 ADMIN = {"CONSUL_HTTP_TOKEN": str(uuid.uuid4())}
 NOMAD_RULES = 'agent_prefix "" { policy = "read" } node_prefix "" { policy = "write" } service_prefix "" { policy = "write" }'
 UPSTREAM = 9191
+ENTRY_POINT = Path(__file__).resolve().parents[2] / "packaging/image/docker-entrypoint.sh"
 
 
 def start(d: Deployment) -> None:
@@ -54,7 +56,9 @@ def run_job(d: Deployment) -> None:
     """Runs the job, calls it through the mesh, and stops it."""
     d.run("nomad setup consul -y -jwks-url http://127.0.0.1:4646/.well-known/jwks.json", ADMIN)
     d.run("praetor kv put name api", ADMIN)
-    d.run(f"nomad job run -detach -var 'python={sys.executable}' '{FILES}/job.hcl'")
+    is_built_in = (d.dir / "bin/envoy").samefile(d.dir / "bin/praetor")
+    proxy = ENTRY_POINT if is_built_in else "envoy"
+    d.run(f"nomad job run -detach -var 'python={sys.executable}' -var 'proxy={proxy}' '{FILES}/job.hcl'")
     upstream = {"destination_name": "api", "local_bind_port": UPSTREAM}
     web = {"name": "web", "connect": {"sidecar_service": {"proxy": {"upstreams": [upstream]}}}}
     (d.dir / "web.json").write_text(json.dumps({"service": web | {"port": 8081}}))
@@ -62,6 +66,8 @@ def run_job(d: Deployment) -> None:
     d.run("praetor intention create web api", ADMIN)
     d.start("web", "praetor connect envoy -sidecar-for web -- --concurrency 1 -l warning", ADMIN)
     wait_for("web reaches the job", lambda: answers(UPSTREAM, "api"))
+    proxies = json.loads(ask(8500, "/v1/agent/connect/proxies", headers={"X-Consul-Token": ADMIN["CONSUL_HTTP_TOKEN"]}).text)
+    assert [one["BuiltIn"] for one in proxies] == [is_built_in] * 2, proxies
     assert logins(d) == ["api", "nomad-default-tasks"], logins(d)
     d.run("praetor intention delete web api", ADMIN)
     wait_for("the job's sidecar denies web", lambda: ask(UPSTREAM).status == 0)

@@ -2,6 +2,10 @@ variable "python" {
   type = string
 }
 
+variable "proxy" {
+  type = string
+}
+
 job "shop" {
   group "api" {
     network {
@@ -18,8 +22,8 @@ job "shop" {
         sidecar_task {
           driver = "raw_exec"
           config {
-            command = "envoy"
-            args    = ["-c", "${NOMAD_SECRETS_DIR}/envoy_bootstrap.json", "--concurrency", "1", "--disable-hot-restart"]
+            command = var.proxy
+            args    = ["-c", "${NOMAD_SECRETS_DIR}/envoy_bootstrap.json", "-l", "info", "--concurrency", "1", "--disable-hot-restart"]
 
             # The bootstrap file names the agent's socket relative to this directory.
             work_dir = "${NOMAD_ALLOC_DIR}/.."

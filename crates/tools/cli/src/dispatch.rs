@@ -3,7 +3,7 @@
 use crate::{
     Env, Local,
     commands::{
-        Command, Context, Failure, completion,
+        Command, Context, Failure, as_envoy, completion,
         help::top_help,
         table::{self, Entry},
     },
@@ -23,6 +23,9 @@ pub(crate) fn run(args: Vec<String>, env: &Env, io: &mut Io<'_>, local: &dyn Loc
     if let Some(candidates) = completion::respond(&args, env) {
         io.put(candidates.as_bytes());
         return 0;
+    }
+    if program == "envoy" || proxy_process::Arguments::is_envoys(&args) {
+        return as_envoy(&args, env, io);
     }
     let first = args.iter().position(|a| !a.starts_with('-')).unwrap_or(args.len());
     let (before, words) = args.split_at(first);

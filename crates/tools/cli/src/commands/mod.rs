@@ -45,6 +45,7 @@ mod validate;
 mod version;
 mod watch;
 
+pub(crate) use connect::built_in::as_envoy;
 pub(crate) use context::{Context, Failure, Outcome};
 
 use crate::flags::{Flag, Kind};

@@ -28,7 +28,7 @@ pub(crate) static COMMAND: Command = Command {
             -wan-address '{{ GetInterfaceIP \"eth0\" }}:9100'\n\n\
             Without -register, runs as the single mesh gateway registered with the agent.",
     flags: &[
-        Flag::new("mesh", Kind::Bool, "Run a mesh gateway, the only built-in kind."),
+        Flag::new("mesh", Kind::Bool, "Run a mesh gateway. `connect envoy` runs the other kinds."),
         Flag::new("register", Kind::Bool, "Register the gateway with the agent, and deregister it on exit."),
         Flag::new("service", Kind::Text, "Service name and ID. Default: mesh-gateway."),
         Flag::new(
@@ -110,8 +110,8 @@ fn options(session: &Context<'_, '_>, mesh: bool) -> Result<Options, String> {
         return Err("'-expose-servers' requires '-register'".to_owned());
     }
     if !mesh {
-        return Err("No gateway specified: -mesh is required, and mesh is the only kind that is built in. Other kinds run \
-                    in Envoy."
+        return Err("No gateway specified: -mesh is required. To run another kind, use `connect envoy -gateway`, \
+                    with Envoy or -built-in."
             .to_owned());
     }
     let interfaces = config::load::interfaces();

@@ -1,5 +1,6 @@
 //! `connect`: runs and inspects the service mesh.
 
+pub(super) mod built_in;
 pub(super) mod ca;
 pub(super) mod envoy;
 pub(super) mod explain;

@@ -1,20 +1,22 @@
 //! `connect proxy`: the built-in proxy of the mesh.
 
+use super::{built_in, envoy};
 use crate::{
     commands::{Command, Common, Context, Failure, NAMESPACE, Outcome},
     flags::{Flag, Kind},
 };
-use ::proxy::{Options, Who};
+use proxy_process::{Options, Start, Who};
 use serde_json::{Value as Json, json};
-use telemetry::{Level, LogConfig};
+use std::num::NonZeroUsize;
+use telemetry::logs::UnknownLevel;
 
 pub(crate) static COMMAND: Command = Command {
     path: "connect proxy",
     synopsis: "Run the built-in mesh proxy",
     usage: "[options]",
     about: "Proxies inbound and outbound mesh connections over mutual TLS, without Envoy.\n\
-            It receives the same configuration as Envoy but works at L4 only: anything\n\
-            that depends on HTTP requests is denied or omitted, and logged.\n\n\
+            It handles TCP, HTTP/1.1, HTTP/2 and gRPC, and runs a gateway if -proxy-id\n\
+            names one. `connect status` lists any setting that needs Envoy.\n\n\
             To run the sidecar of a registered service:\n\n    \
             praetor connect proxy -sidecar-for web\n\n\
             To reach an upstream as the unregistered service \"operator\":\n\n    \
@@ -25,7 +27,7 @@ pub(crate) static COMMAND: Command = Command {
             Kind::Text,
             "ID of the service to run the sidecar for. [CONNECT_SIDECAR_FOR]",
         ),
-        Flag::new("proxy-id", Kind::Text, "Service ID of the proxy. [CONNECT_PROXY_ID]"),
+        Flag::new("proxy-id", Kind::Text, "Service ID of the sidecar or gateway. [CONNECT_PROXY_ID]"),
         Flag::new(
             "node-name",
             Kind::Text,
@@ -46,6 +48,13 @@ pub(crate) static COMMAND: Command = Command {
         Flag::new("service-addr", Kind::Text, "Address of the local application, as host:port."),
         Flag::new("register", Kind::Bool, "Register the proxy while it runs. Requires -service and -listen."),
         Flag::new("register-id", Kind::Text, "Suffix of the registered service ID."),
+        Flag::new("admin-bind", Kind::Text, "Address of the admin API, as host:port. Default: none."),
+        Flag::new("concurrency", Kind::Uint, "Number of worker threads. Default: 1."),
+        Flag::new(
+            "grpc-addr",
+            Kind::Text,
+            "Follow the agent's xDS server at [https://]host:port or unix:///path instead of its HTTP API.",
+        ),
         Flag::new("pprof-addr", Kind::Text, "Ignored."),
         Flag::new("log-level", Kind::Text, "Log level: TRACE, DEBUG, INFO (default), WARN or ERR."),
         Flag::new("log-json", Kind::Bool, "Write logs as JSON lines."),
@@ -56,6 +65,7 @@ pub(crate) static COMMAND: Command = Command {
 
 fn run(session: &mut Context<'_, '_>) -> Outcome {
     session.at_most(0)?;
+    let mut options = options(session)?;
     let flags = &session.flags;
     let text = |name: &str| flags.text(name);
     let either = |flag: &str, var: &str| {
@@ -78,31 +88,59 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         if id.is_empty() && sidecar_for.is_empty() {
             return Err(Failure::with_help("One of -sidecar-for, -proxy-id or -service is needed"));
         }
-        if !node.is_empty() {
-            return serve(session, Who::OnNode { id, node }, None);
+        let client = session.client()?;
+        match envoy::find(session, &client, None) {
+            Ok(proxy) => {
+                let use_xds = !session.flags.text("grpc-addr").is_empty();
+                built_in::configure(session, &client, proxy, use_xds, &mut options)?;
+            }
+            // The proxy's token need not be allowed to read its node.
+            Err(failure) if !node.is_empty() => {
+                options
+                    .warnings
+                    .extend(failure.message.map(|why| format!("running without a bootstrap: {why}")));
+                options.http = Some(built_in::http(session, Who::OnNode { id, node }, None)?);
+            }
+            Err(failure) => return Err(failure),
         }
-        let id = super::envoy::sidecar(session)?;
-        return serve(session, Who::Registered(id), None);
+        return built_in::serve(options);
     }
+    if !text("grpc-addr").is_empty() {
+        return Err(Failure::new("-grpc-addr cannot be combined with -service"));
+    }
+    let service = text("service").to_owned();
+    options
+        .tags
+        .fixed
+        .extend(["local_cluster", "consul.source.service"].map(|tag| (tag.to_owned(), service.clone())));
     let registration = registration(session).map_err(Failure::new)?;
-    if session.flags.bool("register") {
-        let id = registration["ID"].as_str().unwrap_or_default().to_owned();
-        return serve(session, Who::Registered(id), Some(registration));
-    }
-    serve(session, Who::Given(registration), None)
+    let (who, registration) = match session.flags.bool("register") {
+        true => {
+            (Who::Registered(registration["ID"].as_str().unwrap_or_default().to_owned()), Some(registration))
+        }
+        false => (Who::Given(registration), None),
+    };
+    options.http = Some(built_in::http(session, who, registration)?);
+    built_in::serve(options)
 }
 
-/// Runs the proxy until it is told to end.
-pub(super) fn serve(session: &mut Context<'_, '_>, who: Who, registration: Option<Json>) -> Outcome {
-    let flags = &session.flags;
-    let level: Level = flags
-        .given("log-level")
-        .unwrap_or("INFO")
-        .parse()
-        .map_err(|e: telemetry::logs::UnknownLevel| Failure::new(format!("-log-level: {e}")))?;
-    let log = LogConfig { level, json: flags.bool("log-json"), ..LogConfig::default() };
-    let settings = session.settings()?;
-    ::proxy::run(Options { who, registration, log }, settings).map_err(Failure::new)
+/// The settings of the process that the flags give.
+fn options(session: &Context<'_, '_>) -> Result<Options, Failure> {
+    let (flags, mut options) = (&session.flags, built_in::defaults(session.env));
+    let level = flags.given("log-level").unwrap_or("INFO").parse();
+    options.log.level = level.map_err(|e: UnknownLevel| Failure::new(format!("-log-level: {e}")))?;
+    options.log.json = flags.bool("log-json");
+    options.start = Start::Strict;
+    options.admin = flags.given("admin-bind").map(|address| built_in::admin(address, true)).transpose()?;
+    if flags.given("concurrency").is_some() {
+        let count = flags
+            .number::<NonZeroUsize>("concurrency")
+            .filter(|count| count.get() <= Options::CONCURRENCY_MAX);
+        options.concurrency = count.ok_or_else(|| {
+            Failure::new(format!("-concurrency must be from 1 to {}", Options::CONCURRENCY_MAX))
+        })?;
+    }
+    Ok(options)
 }
 
 /// Host and port; without a host that of this machine alone.

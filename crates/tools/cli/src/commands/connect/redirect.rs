@@ -5,7 +5,7 @@ use crate::{
     flags::{Flag, Kind},
 };
 use api_client::{Path, blocking::Params};
-use mesh::redirect::{CHAINS, DEFAULT_OUTBOUND_PORT, Network, Plan};
+use mesh::redirect::{CHAINS, DEFAULT_OUTBOUND_PORT, Family, Network, Plan};
 use serde_json::Value as Json;
 use std::{
     collections::BTreeSet,
@@ -23,6 +23,7 @@ pub(crate) static COMMAND: Command = Command {
             rules replace those of an earlier run and last until a reboot, or until you\n\
             run:\n\n    \
             nft delete table ip consul_proxy\n\n\
+            Only IPv4 is redirected, unless you pass -ipv6. Its table is ip6 consul_proxy.\n\
             To keep SSH access, pass -exclude-inbound-port 22.",
     flags: &[
         Flag::new("proxy-uid", Kind::Text, "User ID of the proxy, whose traffic is not redirected."),
@@ -39,6 +40,11 @@ pub(crate) static COMMAND: Command = Command {
         Flag::new("exclude-outbound-port", Kind::List, "Outbound port to exclude. May be repeated."),
         Flag::new("exclude-outbound-cidr", Kind::List, "Destination network to exclude. May be repeated."),
         Flag::new("exclude-uid", Kind::List, "User ID whose traffic is excluded. May be repeated."),
+        Flag::new(
+            "ipv6",
+            Kind::Bool,
+            "Also redirect IPv6. The built-in proxy accepts these connections; with Envoy they are refused.",
+        ),
         Flag::new("netns", Kind::Text, "Path of the network namespace to install the rules in."),
         Flag::new("node-name", Kind::Text, "Ignored."),
     ],
@@ -96,6 +102,10 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
             .map(|text| network(text))
             .collect::<Result<_, _>>()?,
     };
+    let families: &[Family] = if flags.bool("ipv6") { &[Family::V4, Family::V6] } else { &[Family::V4] };
+    if let Some(network) = plan.networks.iter().find(|network| !families.contains(&network.family())) {
+        return Err(Failure::new(format!("-exclude-outbound-cidr {network} needs -ipv6")));
+    }
     if !id.is_empty() {
         let client = session.client()?;
         let proxy: Json = client
@@ -104,24 +114,29 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
             .map_err(Failure::request("failed to fetch proxy service from Consul Agent"))?;
         plan.read_registration(&proxy).map_err(Failure::new)?;
     }
-    install(&plan, session.flags.text("netns"))
+    install(&plan, families, session.flags.text("netns"))
         .map_err(|why| Failure::new(format!("Error setting up traffic redirection rules: {why}")))?;
     session.io.say("    Successfully applied traffic redirection rules");
     Ok(())
 }
 
 /// Installs the rules with nftables, or with iptables if `nft` is not installed.
-fn install(plan: &Plan, namespace: &str) -> Result<(), String> {
-    match run_tool(namespace, "nft", &["-f", "-"], &plan.nftables()) {
+fn install(plan: &Plan, families: &[Family], namespace: &str) -> Result<(), String> {
+    let script: String = families.iter().map(|family| plan.nftables(*family)).collect();
+    match run_tool(namespace, "nft", &["-f", "-"], &script) {
         Err(RunError::NotInstalled) => {}
         done => return done.map_err(|error| error.text("nft")),
     }
-    let restored = run_tool(namespace, "iptables-restore", &["--noflush"], &plan.iptables());
-    restored.map_err(|error| error.text("nft or iptables-restore"))?;
-    for (from, to) in CHAINS {
-        let jump = |what| run_tool(namespace, "iptables", &["-t", "nat", what, from, "-j", to], "");
-        if jump("-C").is_err() {
-            jump("-A").map_err(|error| error.text("iptables"))?;
+    for family in families {
+        let program = format!("{}tables", family.name());
+        let restored =
+            run_tool(namespace, &format!("{program}-restore"), &["--noflush"], &plan.iptables(*family));
+        restored.map_err(|error| error.text(&format!("nft or {program}-restore")))?;
+        for (from, to) in CHAINS {
+            let jump = |what| run_tool(namespace, &program, &["-t", "nat", what, from, "-j", to], "");
+            if jump("-C").is_err() {
+                jump("-A").map_err(|error| error.text(&program))?;
+            }
         }
     }
     Ok(())

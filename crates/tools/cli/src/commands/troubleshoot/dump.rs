@@ -1,4 +1,6 @@
-//! What an Envoy says of itself on its admin port, as far as it tells why a call does not arrive.
+//! The parts of a proxy's admin API that explain why a call fails.
+
+mod plans;
 
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -94,6 +96,7 @@ impl Dump {
                         routes.insert(text(route, "name"), route);
                     }
                 }
+                "ConfigDump" => plans::read(part, &mut out),
                 _ => {}
             }
             let parts = part.as_object().into_iter().flatten().filter_map(|(_, list)| list.as_array());

@@ -1,4 +1,4 @@
-//! `troubleshoot`: why a call does not arrive, asked of the Envoy beside an application.
+//! `troubleshoot`: asks an application's proxy why a call fails.
 
 mod dump;
 
@@ -19,14 +19,14 @@ use tokio::{net::TcpStream, task::JoinSet, time::timeout};
 const ADMIN: Flag = Flag::new(
     "envoy-admin-endpoint",
     Kind::Text,
-    "Address of Envoy's admin API. Default: localhost:19000. [ENVOY_ADMIN_ENDPOINT]",
+    "Address of the proxy's admin API. Default: localhost:19000. [ENVOY_ADMIN_ENDPOINT]",
 );
 
 pub(super) static UPSTREAMS: Command = Command {
     path: "troubleshoot upstreams",
     synopsis: "List the upstreams of a proxy",
     usage: "[options]",
-    about: "Lists the local Envoy's upstreams: explicit upstreams by name, and transparent\n\
+    about: "Lists the local proxy's upstreams: explicit upstreams by name, and transparent\n\
             proxy upstreams by IP address. Pass either to `troubleshoot proxy`.",
     flags: &[ADMIN],
     common: Common::Server,
@@ -37,7 +37,7 @@ pub(super) static PROXY: Command = Command {
     path: "troubleshoot proxy",
     synopsis: "Diagnose why a proxy cannot reach an upstream",
     usage: "[options]",
-    about: "Checks that the local Envoy has certificates, a listener, routes, a cluster\n\
+    about: "Checks that the local proxy has certificates, a listener, routes, a cluster\n\
             and a healthy endpoint for an upstream. See also `connect explain`, which\n\
             queries the agent instead and also checks intentions.",
     flags: &[
@@ -68,7 +68,7 @@ fn given(session: &Context<'_, '_>, flag: &str, variable: &str) -> String {
     flag.or_else(|| session.env.get(variable)).unwrap_or_default().to_owned()
 }
 
-/// The admin port of an Envoy.
+/// The admin API of Envoy or the built-in proxy.
 pub(super) struct Admin {
     client: Client,
     at: String,
@@ -89,7 +89,7 @@ impl Admin {
 
     pub(super) fn get(&self, path: &str, query: Params) -> Result<Json, Failure> {
         let answer = self.client.get(path, query).and_then(|answer| answer.json());
-        answer.map_err(|e| Failure::new(format!("Envoy's admin port {} does not answer: {e}", self.at)))
+        answer.map_err(|e| Failure::new(format!("The proxy's admin port {} does not answer: {e}", self.at)))
     }
 
     fn dump(&self) -> Result<Dump, Failure> {

@@ -2,11 +2,11 @@
 
 mod pipe;
 
+use super::built_in;
 use crate::{
     commands::{Command, Common, Context, Failure, Outcome},
     flags::{Flag, Kind},
 };
-use ::proxy::Who;
 use api_client::Path;
 use api_client::blocking::{Client, Params};
 use gateway_process::{Plan, Registration};
@@ -28,6 +28,8 @@ const KINDS: [(&str, &str); 4] = [
 ];
 /// Defaults for Envoy's options. A replaced listener keeps its connections, under its old rules, until it has drained.
 const DRAINING: [(&str, &str); 2] = [("--drain-time-s", "30"), ("--drain-strategy", "immediate")];
+/// Envoy's admin address unless `-admin-bind` is set.
+pub(super) const ADMIN: &str = "localhost:19000";
 /// Where the configuration is served if nobody says otherwise.
 const GRPC_PORT: u16 = 8502;
 
@@ -40,7 +42,11 @@ pub(crate) static COMMAND: Command = Command {
             Envoy, which receives the rest of its configuration and all updates from the\n\
             agent.\n\n    \
             praetor connect envoy -sidecar-for web\n\n\
-            With -bootstrap, prints the bootstrap configuration and exits.",
+            If there is no envoy on the PATH, or with -built-in, runs the built-in proxy\n\
+            instead. It follows --concurrency, --log-level and --drain-time-s.\n\n\
+            With -bootstrap, prints the bootstrap configuration and exits. The built-in\n\
+            proxy can run from that file too, with Envoy's command line:\n\n    \
+            praetor -c bootstrap.json -l info --concurrency 1",
     flags: &[
         Flag::new(
             "sidecar-for",
@@ -82,13 +88,14 @@ pub(crate) static COMMAND: Command = Command {
             Kind::Text,
             "Deregister the gateway after it has been unreachable this long. Default: 6h.",
         ),
-        Flag::new("admin-bind", Kind::Text, "Address of Envoy's admin API. Default: localhost:19000."),
+        Flag::new("admin-bind", Kind::Text, "Address of the proxy's admin API. Default: localhost:19000."),
         Flag::new(
             "admin-access-log-path",
             Kind::Text,
             "Access log of the admin API. Deprecated: set AccessLogs in proxy-defaults.",
         ),
         Flag::new("bootstrap", Kind::Bool, "Print the bootstrap configuration instead of running Envoy."),
+        Flag::new("built-in", Kind::Bool, "Run the built-in proxy even if Envoy is installed."),
         Flag::new("envoy-binary", Kind::Text, "Path of the Envoy binary. Default: envoy on the PATH."),
         Flag::new("envoy-version", Kind::Text, "With -bootstrap: avoid fields that Envoy deprecates."),
         Flag::new(
@@ -126,10 +133,10 @@ pub(crate) static COMMAND: Command = Command {
 /// A registered proxy, as the API shows it.
 #[derive(Clone, Default, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-struct Registered {
-    kind: String,
+pub(super) struct Registered {
+    pub(super) kind: String,
     #[serde(rename = "ID")]
-    id: String,
+    pub(super) id: String,
     service: String,
     address: String,
     port: i64,
@@ -183,28 +190,33 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         return pipe::run(rest).map_err(|e| Failure::new(e.to_string()));
     }
     let kind = gateway_kind(session)?;
-    if kind == Some("mesh-gateway") && !session.flags.bool("bootstrap") && !has_envoy(session) {
-        // Who names a program wants that one.
-        if session.flags.given("envoy-binary").is_none() && session.flags.text("proxy-id").is_empty() {
+    let flags = &session.flags;
+    let (is_forced, names_envoy) = (flags.bool("built-in"), flags.given("envoy-binary").is_some());
+    if is_forced && names_envoy {
+        return Err(Failure::new("-built-in cannot be combined with -envoy-binary"));
+    }
+    let is_built_in = !flags.bool("bootstrap") && (is_forced || !names_envoy && !has_envoy(session));
+    if is_built_in && !is_forced {
+        if kind == Some("mesh-gateway") && flags.text("proxy-id").is_empty() {
             session.io.warn("There is no envoy on the PATH: running the built-in mesh gateway.");
             return super::gateway::serve(session, true);
         }
-    }
-    if kind.is_none() && !session.flags.bool("bootstrap") && !has_envoy(session) {
-        let is_own =
-            session.flags.given("envoy-binary").is_none() && session.flags.text("node-name").is_empty();
-        if is_own {
-            let id = sidecar(session)?;
-            session.io.warn("There is no envoy on the PATH: running the built-in proxy, which sees nothing of HTTP requests.");
-            return super::proxy::serve(session, Who::Registered(id), None);
-        }
+        session.io.warn("There is no envoy on the PATH: running the built-in proxy.");
     }
     let client = session.client()?;
     if session.flags.bool("register") {
         register(session, &client, kind)?;
     }
     let proxy = find(session, &client, kind)?;
-    let document = document(session, &client, proxy)?;
+    if is_built_in {
+        return built_in::instead_of_envoy(session, &client, proxy);
+    }
+    let about = about(&client);
+    let xds = xds(session, &about)?;
+    let document = document(session, &client, proxy, &about, xds)?;
+    if session.settings()?.token().expose().is_empty() && about["DebugConfig"]["ACLsEnabled"] == true {
+        session.io.warn("No ACL token was provided to Envoy. Because the ACL system is enabled, pass a suitable token to the command.");
+    }
     let text = serde_json::to_string_pretty(&document).map_err(|e| Failure::new(e.to_string()))?;
     if session.flags.bool("bootstrap") {
         session.io.say(text);
@@ -295,14 +307,8 @@ fn register(session: &mut Context<'_, '_>, client: &Client, kind: Option<&'stati
     Ok(())
 }
 
-/// Id of the sidecar that flags and environment mean.
-pub(super) fn sidecar(session: &mut Context<'_, '_>) -> Result<String, Failure> {
-    let client = session.client()?;
-    Ok(find(session, &client, None)?.id)
-}
-
 /// The proxy that flags and environment mean.
-fn find(
+pub(super) fn find(
     session: &Context<'_, '_>,
     client: &Client,
     kind: Option<&'static str>,
@@ -383,8 +389,22 @@ fn find(
     }
 }
 
-/// What Envoy is started with.
-fn document(session: &mut Context<'_, '_>, client: &Client, proxy: Registered) -> Result<Json, Failure> {
+/// The agent's description of itself, or null if the token may not read it.
+pub(super) fn about(client: &Client) -> Json {
+    client.get("/v1/agent/self", Params::new()).and_then(|answer| answer.json()).unwrap_or_default()
+}
+
+/// An xDS server, and the PEM of its CAs if it uses TLS.
+pub(super) type Xds = (XdsAddress, Option<String>);
+
+/// Envoy's bootstrap configuration.
+pub(super) fn document(
+    session: &mut Context<'_, '_>,
+    client: &Client,
+    proxy: Registered,
+    about: &Json,
+    (xds, ca_pem): Xds,
+) -> Result<Json, Failure> {
     let service = match proxy.kind.as_str() {
         "connect-proxy" => proxy.proxy.destination_service_name.clone(),
         _ if KINDS.iter().any(|(_, kind)| *kind == proxy.kind) => proxy.service.clone(),
@@ -406,15 +426,7 @@ fn document(session: &mut Context<'_, '_>, client: &Client, proxy: Registered) -
     }
     overlay(&mut config, proxy.proxy.config.clone().unwrap_or_default());
     tag_version(&mut config, proxy.meta["version"].as_str().unwrap_or_default());
-    // The token of a service may not ask; then flags or defaults say where the agent serves proxies.
-    let about: Json =
-        client.get("/v1/agent/self", Params::new()).and_then(|answer| answer.json()).unwrap_or_default();
-    let (xds, secure) = xds(session, &about)?;
-    let settings = session.settings()?;
-    let token = settings.token().expose().to_owned();
-    if token.is_empty() && about["DebugConfig"]["ACLsEnabled"] == Json::Bool(true) {
-        session.io.warn("No ACL token was provided to Envoy. Because the ACL system is enabled, pass a suitable token to the command.");
-    }
+    let token = session.settings()?.token().expose().to_owned();
     let old_log = session.flags.text("admin-access-log-path").to_owned();
     if !old_log.is_empty() {
         session.io.warn(
@@ -423,7 +435,7 @@ fn document(session: &mut Context<'_, '_>, client: &Client, proxy: Registered) -
         );
     }
     let flags = &session.flags;
-    let admin = flags.given("admin-bind").unwrap_or("localhost:19000");
+    let admin = flags.given("admin-bind").unwrap_or(ADMIN);
     let admin = resolve(admin).map_err(|e| Failure::new(format!("Invalid admin bind address: {e}")))?;
     let env = session.env;
     let or_default = |text: &String| if text.is_empty() { "default".to_owned() } else { text.clone() };
@@ -440,7 +452,7 @@ fn document(session: &mut Context<'_, '_>, client: &Client, proxy: Registered) -
         admin,
         admin_log: if old_log.is_empty() { "/dev/null" } else { &old_log },
         logs: logs.into_record(),
-        ca_pem: if secure { Some(authorities(session)?) } else { None },
+        ca_pem,
         xds,
         token: &token,
         config: Settings::of(Some(Json::Object(config))),
@@ -454,8 +466,8 @@ fn document(session: &mut Context<'_, '_>, client: &Client, proxy: Registered) -
     bootstrap.document().map_err(Failure::new)
 }
 
-/// Where the agent serves the configuration, and whether with TLS.
-fn xds(session: &mut Context<'_, '_>, about: &Json) -> Result<(XdsAddress, bool), Failure> {
+/// The xDS server that flags, the environment or the agent name.
+pub(super) fn xds(session: &mut Context<'_, '_>, about: &Json) -> Result<Xds, Failure> {
     let given = session.flags.given("grpc-addr").or_else(|| session.env.get("CONSUL_GRPC_ADDR"));
     let text = match given.filter(|text| !text.is_empty()) {
         Some(text) => text.to_owned(),
@@ -481,7 +493,7 @@ fn xds(session: &mut Context<'_, '_>, about: &Json) -> Result<(XdsAddress, bool)
         }
     };
     if let Some(path) = text.strip_prefix("unix://") {
-        return Ok((XdsAddress::Socket(path.to_owned()), false));
+        return Ok((XdsAddress::Socket(path.to_owned()), None));
     }
     let (secure, rest) = match text.split_once("://") {
         Some((scheme, rest)) => (scheme.eq_ignore_ascii_case("https"), rest),
@@ -489,11 +501,12 @@ fn xds(session: &mut Context<'_, '_>, about: &Json) -> Result<(XdsAddress, bool)
     };
     let tls_port = about["xDS"]["Ports"]["TLS"].as_i64().filter(|port| *port > 0);
     let at = resolve(rest).map_err(|e| Failure::new(format!("Invalid grpc address {text:?}: {e}")))?;
-    Ok((XdsAddress::Port(at), secure || tls_port == Some(i64::from(at.port()))))
+    let secure = secure || tls_port == Some(i64::from(at.port()));
+    Ok((XdsAddress::Port(at), secure.then(|| authorities(session)).transpose()?))
 }
 
 /// One address of a host and port.
-fn resolve(text: &str) -> Result<SocketAddr, String> {
+pub(super) fn resolve(text: &str) -> Result<SocketAddr, String> {
     let found: Vec<SocketAddr> = text.to_socket_addrs().map_err(|e| format!("{text:?}: {e}"))?.collect();
     // Most listen on IPv4 alone.
     let first = found.iter().find(|at| at.is_ipv4()).or_else(|| found.first());

@@ -210,7 +210,7 @@ fn is_exported(
     Some(targets::is_exported(&all, service, kind, consumer))
 }
 
-/// The shadow counters of the Envoy that `-envoy-admin-endpoint` names.
+/// The shadow counters of the proxy that `-envoy-admin-endpoint` names.
 pub(super) fn dry_run_counts(session: &Context<'_, '_>) -> Step {
     let Some(at) = session.flags.given("envoy-admin-endpoint") else {
         return Step::good(
@@ -221,7 +221,7 @@ pub(super) fn dry_run_counts(session: &Context<'_, '_>) -> Step {
     let query = Params::new().with("format", "json").with("filter", "shadow_");
     match Admin::new(session).and_then(|admin| admin.get("/stats", query)) {
         Ok(stats) => dry_run::counts(&stats, at),
-        Err(_) => Step::warning(dry_run::ABOUT, format!("cannot read the statistics of Envoy at {at}")),
+        Err(_) => Step::warning(dry_run::ABOUT, format!("cannot read the statistics of the proxy at {at}")),
     }
 }
 

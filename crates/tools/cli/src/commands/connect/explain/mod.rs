@@ -41,7 +41,7 @@ pub(crate) static COMMAND: Command = Command {
         Flag::new(
             "envoy-admin-endpoint",
             Kind::Text,
-            "Admin address of DESTINATION's Envoy, for the counts of a dry run.",
+            "Admin address of DESTINATION's proxy, for the counts of a dry run.",
         ),
     ],
     common: Common::ServerTenancy,

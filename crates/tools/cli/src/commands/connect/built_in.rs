@@ -1,0 +1,157 @@
+//! Starts the built-in proxy: for `connect proxy`, for `connect envoy`, and from Envoy's own command line.
+
+use super::envoy::{self, Registered, Xds};
+use crate::{
+    Env,
+    commands::{Context, Failure, Outcome},
+    io::Io,
+};
+use api_client::blocking::Client;
+use mesh::bootstrap::XdsAddress;
+use proxy_process::{AdminAddress, Arguments, Bootstrap, HttpSource, Options, Start, Who};
+use serde_json::Value as Json;
+use std::sync::Arc;
+
+const USAGE: &str = "Usage: -c BOOTSTRAP [-l LEVEL] [--concurrency N] [--drain-time-s SECONDS] [--mode validate]\n\n\
+    Runs Praetor's built-in proxy from a file that `connect envoy -bootstrap` wrote.";
+
+pub(super) fn defaults(env: &Env) -> Options {
+    let env = env.clone();
+    Options::new(Arc::new(move |name| env.get(name).map(str::to_owned)))
+}
+
+pub(super) fn admin(address: &str, required: bool) -> Result<AdminAddress, Failure> {
+    let address =
+        envoy::resolve(address).map_err(|e| Failure::new(format!("Invalid admin bind address: {e}")))?;
+    Ok(AdminAddress { address, required })
+}
+
+pub(super) fn http(
+    session: &mut Context<'_, '_>,
+    who: Who,
+    registration: Option<Json>,
+) -> Result<HttpSource, Failure> {
+    Ok(HttpSource { settings: session.settings()?, who, registration })
+}
+
+/// Runs the proxy until it is told to exit.
+pub(super) fn serve(options: Options) -> Outcome {
+    proxy_process::run(options).map_err(|e| Failure::new(e.to_string()))
+}
+
+/// `connect envoy` without Envoy.
+pub(super) fn instead_of_envoy(session: &mut Context<'_, '_>, client: &Client, proxy: Registered) -> Outcome {
+    let (flags, mut options) = (&session.flags, defaults(session.env));
+    let given = flags.given("admin-bind");
+    options.admin = Some(admin(given.unwrap_or(envoy::ADMIN), given.is_some())?);
+    if proxy.kind != "connect-proxy" {
+        options.use_all_cores();
+    } else if !flags.bool("built-in") {
+        options.start = Start::Strict;
+    }
+    Arguments::parse(&flags.args).map_err(|e| Failure::new(e.to_string()))?.apply(&mut options);
+    configure(session, client, proxy, true, &mut options)?;
+    serve(options)
+}
+
+/// Sets the sources of a registered proxy, and what its bootstrap says about metrics and readiness.
+///
+/// The proxy needs only the HTTP API, so a problem with xDS or the bootstrap is a warning.
+pub(super) fn configure(
+    session: &mut Context<'_, '_>,
+    client: &Client,
+    proxy: Registered,
+    use_xds: bool,
+    options: &mut Options,
+) -> Outcome {
+    let who = match (proxy.id.clone(), session.flags.text("node-name")) {
+        (id, "") => Who::Registered(id),
+        (id, node) => Who::OnNode { id, node: node.to_owned() },
+    };
+    options.http = Some(http(session, who, None)?);
+    // A gateway has no listeners until it has a config entry.
+    if proxy.kind.ends_with("-gateway") {
+        options.start = Start::Patient;
+    }
+    let about = envoy::about(client);
+    let xds = if use_xds { xds(session, &about, &mut options.warnings) } else { None };
+    let (has_xds, admin) = (xds.is_some(), options.admin);
+    let xds = xds.unwrap_or((XdsAddress::Socket("unused".to_owned()), None));
+    let document =
+        envoy::document(session, client, proxy, &about, xds).map_err(|f| f.message.unwrap_or_default());
+    match document.and_then(|document| Bootstrap::read(&document).map_err(|e| e.to_string())) {
+        Ok(bootstrap) => options.set_bootstrap(bootstrap),
+        Err(why) => options.warnings.push(format!("running without a bootstrap: {why}")),
+    }
+    (options.xds, options.admin) = (options.xds.take().filter(|_| has_xds), admin);
+    Ok(())
+}
+
+/// The xDS server, if it is known. Envoy's guess of `localhost` could be another agent than that of the HTTP API.
+fn xds(session: &mut Context<'_, '_>, about: &Json, warnings: &mut Vec<String>) -> Option<Xds> {
+    let given =
+        |flag, variable| session.flags.given(flag).or_else(|| session.env.get(variable)).unwrap_or_default();
+    let has_port = ["Plaintext", "TLS"].iter().any(|kind| about["xDS"]["Ports"][kind].as_i64() > Some(0));
+    let is_discovered = has_port && is_localhost(given("http-addr", "CONSUL_HTTP_ADDR"));
+    if given("grpc-addr", "CONSUL_GRPC_ADDR").is_empty() && !is_discovered {
+        return None;
+    }
+    let warn =
+        |failure: Failure| warnings.extend(failure.message.map(|why| format!("using the HTTP API: {why}")));
+    envoy::xds(session, about).map_err(warn).ok()
+}
+
+fn is_localhost(http_address: &str) -> bool {
+    let rest = http_address.split_once("://").map_or(http_address, |(_, rest)| rest);
+    http_address.starts_with("unix://")
+        || matches!(rest.split(':').next(), Some("" | "localhost" | "127.0.0.1"))
+}
+
+/// Runs Envoy's command line, and returns the exit code.
+pub(crate) fn as_envoy(words: &[String], env: &Env, io: &mut Io<'_>) -> i32 {
+    let outcome = match words.first().map(String::as_str) {
+        Some("-h" | "-help" | "--help") => {
+            io.say(USAGE);
+            Ok(())
+        }
+        Some("--version") => {
+            io.say(concat!("Praetor's built-in proxy ", env!("CARGO_PKG_VERSION")));
+            Ok(())
+        }
+        _ => from_file(words, env, io),
+    };
+    let Err(failure) = outcome else { return 0 };
+    failure.message.into_iter().for_each(|message| io.warn(message));
+    failure.code
+}
+
+fn from_file(words: &[String], env: &Env, io: &mut Io<'_>) -> Outcome {
+    let arguments = Arguments::parse(words).map_err(|e| Failure::new(format!("{e}\n\n{USAGE}")))?;
+    let path = arguments.config_path.as_deref().ok_or_else(|| Failure::new(USAGE))?;
+    let text = crate::text::text_file(path).map_err(|e| Failure::new(e.to_string()))?;
+    let bootstrap =
+        Bootstrap::parse(&text).map_err(|e| Failure::new(format!("Invalid bootstrap {path}: {e}")))?;
+    if arguments.validate {
+        io.say(format!("configuration '{path}' OK"));
+        return Ok(());
+    }
+    let mut options = defaults(env);
+    options.set_bootstrap(bootstrap);
+    arguments.apply(&mut options);
+    serve(options)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_localhost;
+
+    #[test]
+    fn only_a_local_agents_grpc_port_is_at_localhost() {
+        for local in ["", "localhost:8500", "https://127.0.0.1:8501", "unix:///run/agent.sock"] {
+            assert!(is_localhost(local), "{local}");
+        }
+        for remote in ["10.0.0.1:8500", "http://127.0.0.2:8500", "localhost.example:8500", "[fd00::1]:8500"] {
+            assert!(!is_localhost(remote), "{remote}");
+        }
+    }
+}

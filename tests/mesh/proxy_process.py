@@ -1,0 +1,256 @@
+"""The process around the built-in proxy: `proxy_process.py PRAETOR`, as root.
+
+It covers the sources of plans, Envoy's command line, the admin API, draining, and the transparent proxy over IPv6.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import http.server
+import json
+import os
+import signal
+import socket
+import threading
+import urllib.request
+import uuid
+from pathlib import Path
+
+from datacenter import Json, ask
+from deployment import TIMEOUT, Deployment, answers, isolated, wait_for
+
+TOKEN = str(uuid.uuid4())
+AGENT = f"""
+server = true
+bootstrap = true
+bind_addr = "127.0.0.1"
+ports {{ grpc_tls = 8503 dns = -1 }}
+acl {{ enabled = true default_policy = "deny" tokens {{ initial_management = "{TOKEN}" }} }}
+tls {{ grpc {{ cert_file = "dc1-server-consul-0.pem" key_file = "dc1-server-consul-0-key.pem" }} }}
+"""
+TRUST = "-grpc-ca-file consul-agent-ca.pem"
+UPSTREAM, METRICS, WEB_ADMIN, API_ADMIN = 9191, 9102, 19001, 19002
+
+
+def put(path: str, body: Json) -> None:
+    answer = ask(8500, f"/v1/{path}", method="PUT", headers={"X-Consul-Token": TOKEN}, body=json.dumps(body).encode())
+    assert answer.status == 200, answer.text
+
+
+def register(name: str, port: int, application: int = 8080, address: str = "", **proxy: Json) -> None:
+    check = {"Name": "passes", "TCP": "127.0.0.1:8500", "Interval": "1s", "Status": "passing"}
+    sidecar = {"Address": address, "Port": port, "Proxy": proxy, "Checks": [check]}
+    put("agent/service/register", {"Name": name, "Port": application, "Connect": {"SidecarService": sidecar}})
+
+
+def intend(action: str) -> None:
+    put("config", {"Kind": "service-intentions", "Name": "api", "Sources": [{"Name": "*", "Action": action}]})
+
+
+def log(d: Deployment, name: str) -> str:
+    return (d.dir / f"{name}.log").read_text()
+
+
+def stat(admin: int, name: str) -> str:
+    return ask(admin, f"/stats?filter={name}$").text.rpartition(": ")[2].strip()
+
+
+def start_agent(d: Deployment) -> None:
+    d.start("agent", "praetor agent -node one -data-dir data -config-file agent.hcl")
+    wait_for("the agent has a CA", lambda: d.run("praetor connect ca get-config"))
+
+
+def set_up(d: Deployment) -> None:
+    d.env["CONSUL_HTTP_TOKEN"] = TOKEN
+    (d.dir / "agent.hcl").write_text(AGENT)
+    (d.dir / "www").mkdir()
+    (d.dir / "www/index.html").write_text("i am api\n")
+    # A request for this file lasts until somebody opens it for writing.
+    os.mkfifo(d.dir / "www/slow")
+    for command in ["ca create", "cert create -server", "ca create -domain other"]:
+        d.run(f"praetor tls {command}")
+    start_agent(d)
+    d.start("application", "python3 -m http.server -b 127.0.0.1 -d www 8080")
+    put("config", {"Kind": "service-defaults", "Name": "api", "Protocol": "http"})
+    intend("allow")
+    register("api", 21001)
+    upstreams = [{"DestinationName": "api", "LocalBindPort": UPSTREAM}]
+    register("web", 21002, Upstreams=upstreams, Config={"envoy_prometheus_bind_addr": f"127.0.0.1:{METRICS}"})
+
+
+def check_xds(d: Deployment) -> None:
+    """Both proxies use xDS over TLS. One has nothing but a bootstrap file, so it cannot fall back."""
+    bootstrap = d.run(f"praetor connect envoy -bootstrap -sidecar-for api -admin-bind 127.0.0.1:{API_ADMIN} {TRUST}")
+    (d.dir / "api.json").write_text(bootstrap)
+    assert "OK" in d.run("praetor --mode validate -c api.json")
+    d.start("api", "praetor -c api.json -l info --concurrency 2 --disable-hot-restart --base-id 1", {"CONSUL_HTTP_TOKEN": ""})
+    d.start("web", f"praetor connect envoy -built-in -sidecar-for web -admin-bind 127.0.0.1:{WEB_ADMIN} {TRUST}")
+    wait_for("web reaches api", lambda: answers(UPSTREAM, "api"))
+    assert "ignores Envoy's option --base-id" in log(d, "api")
+    assert "HTTP API" not in log(d, "web")
+    d.kill("agent")
+    wait_for("api notices the outage", lambda: stat(API_ADMIN, "connected_state") == "0")
+    assert answers(UPSTREAM, "api")
+    assert ask(API_ADMIN, "/ready").text == "LIVE\n"
+    start_agent(d)
+    intend("deny")
+    wait_for("api follows the restarted agent", lambda: ask(UPSTREAM).status == 403)
+    intend("allow")
+    wait_for("web reaches api again", lambda: answers(UPSTREAM, "api"))
+
+
+def check_admin(d: Deployment) -> None:
+    series = [line for line in ask(METRICS, "/metrics").text.splitlines() if line.startswith("envoy_cluster_upstream_rq_xx")]
+    labels = ['consul_source_service="web"', 'consul_destination_service="api"', 'envoy_response_code_class="2"']
+    assert any(all(label in line for label in labels) and not line.endswith(" 0") for line in series), series
+    assert ask(METRICS, "/config_dump").status == 404
+    dump = ask(WEB_ADMIN, "/config_dump").text
+    assert "BEGIN CERTIFICATE" in dump
+    assert "PRIVATE KEY" not in dump
+    assert TOKEN not in dump
+    assert ask(WEB_ADMIN, "/quitquitquit").status == 405
+    assert "proxy: debug" in ask(WEB_ADMIN, "/logging?level=debug", method="POST").text
+    endpoint = f"-envoy-admin-endpoint 127.0.0.1:{WEB_ADMIN}"
+    assert "\n  api\n" in d.run(f"praetor troubleshoot upstreams {endpoint}")
+    diagnosis = d.run(f"praetor troubleshoot proxy -upstream-envoy-id api {endpoint}")
+    assert all(text in diagnosis for text in ["Certificates are valid", "Upstream resources are valid"]), diagnosis
+
+
+def check_untrusted_agent(d: Deployment) -> None:
+    register("wary", 21003)
+    flags = "-sidecar-for wary -admin-bind 127.0.0.1:19003 -grpc-ca-file other-agent-ca.pem"
+    (d.dir / "wary.json").write_text(d.run(f"praetor connect envoy -bootstrap {flags}"))
+    d.start("wary", "praetor -c wary.json")
+    wait_for("a certificate of another CA is refused", lambda: "invalid peer certificate" in log(d, "wary"))
+    assert ask(19003, "/ready").status == 503
+    assert ask(19003, "/quitquitquit", method="POST").status == 200
+    assert d.processes["wary"].wait(TIMEOUT) == 0
+
+
+def check_busy_port(d: Deployment) -> None:
+    """`connect proxy` exits. In place of Envoy, the proxy reports the listener and retries."""
+    register("late", 21004)
+    with socket.create_server(("0.0.0.0", 21004)):
+        assert "21004" in d.run("praetor connect proxy -sidecar-for late", fails=True)
+        d.start("late", f"praetor connect envoy -built-in -sidecar-for late -admin-bind 127.0.0.1:19004 {TRUST}")
+        wait_for("the agent shows the NACK", lambda: "cannot bind" in proxies())
+        assert ask(19004, "/ready").status == 503
+    wait_for("the proxy binds the port", lambda: ask(19004, "/ready").status == 200)
+    wait_for("the NACK is withdrawn", lambda: "cannot bind" not in proxies())
+
+
+def proxies() -> str:
+    return ask(8500, "/v1/agent/connect/proxies", headers={"X-Consul-Token": TOKEN}).text
+
+
+def check_fallback(d: Deployment) -> None:
+    """Without Envoy, sidecars need neither a reachable gRPC port nor an admin port of their own."""
+    for number, (name, flags) in enumerate([("first", "-grpc-addr 127.0.0.1:1"), ("second", "")]):
+        register(name, 21010 + number, Upstreams=[{"DestinationName": "api", "LocalBindPort": 9200 + number}])
+        d.start(name, f"praetor connect envoy -sidecar-for {name} {flags}")
+        wait_for(f"{name} reaches api", lambda: answers(9200 + number, "api"))  # noqa: B023
+        assert "using the HTTP API" in log(d, name)
+    assert "no admin API" in log(d, "second")
+    listener = {"Port": 9300, "Protocol": "http", "Services": [{"Name": "api", "Hosts": ["x"]}]}
+    d.start("ingress", "praetor connect envoy -gateway ingress -register -service edge -address 127.0.0.1:9301")
+    wait_for("a gateway without listeners is ready", lambda: ask(9301, "/ready").status == 200)
+    put("config", {"Kind": "ingress-gateway", "Name": "edge", "Listeners": [listener]})
+    wait_for("the gateway reaches api", lambda: answers(9300, "api"))
+
+
+class OlderAgent(http.server.BaseHTTPRequestHandler):
+    """Passes on requests without the parameter that an agent of release 0.1 does not know."""
+
+    def do_GET(self) -> None:
+        url = f"http://127.0.0.1:8500{self.path.replace('plan=1', 'unknown=1')}"
+        request = urllib.request.Request(url, headers={"X-Consul-Token": TOKEN})
+        # After an error status, or at the end of the test, the connection is just closed.
+        with contextlib.suppress(OSError), urllib.request.urlopen(request) as response:
+            body = response.read()
+            self.send_response(200)
+            self.send_header("X-Consul-ContentHash", response.headers.get("X-Consul-ContentHash", ""))
+            self.send_header("Content-Length", str(len(body)))
+            self.end_headers()
+            self.wfile.write(body)
+
+    def log_message(self, *_: object) -> None:
+        pass
+
+
+def check_older_agent(d: Deployment) -> None:
+    threading.Thread(target=http.server.ThreadingHTTPServer(("127.0.0.1", 8400), OlderAgent).serve_forever, daemon=True).start()
+    register("db", 21006)
+    register("job", 21007, Upstreams=[{"DestinationName": "db", "LocalBindPort": 9400}])
+    d.run("praetor intention create job db")
+    for name in ["db", "job"]:
+        d.start(name, f"praetor connect proxy -http-addr 127.0.0.1:8400 -sidecar-for {name}")
+    wait_for("proxies of an older agent carry TCP", lambda: answers(9400, "api"))
+    d.run("praetor intention delete job db")
+    wait_for("they follow its intentions", lambda: ask(9400).status == 0)
+
+
+def check_ipv6(d: Deployment, tool: str) -> None:
+    """Redirects this namespace with one tool. `far` is another host."""
+    directory = d.dir / tool
+    directory.mkdir()
+    for program in Path("/usr/sbin").glob(f"{tool}*"):
+        (directory / program.name).symlink_to(program)
+    redirect = f"env PATH={directory} bin/praetor connect redirect-traffic -proxy-id clear-sidecar-proxy -proxy-uid 0"
+    assert "needs -ipv6" in d.run(f"{redirect} -exclude-outbound-cidr fd00::3", fails=True)
+    d.run(f"{redirect} -ipv6 -exclude-outbound-cidr fd00::3")
+    curl = "setpriv --reuid 1000 curl -fsS -m 5"
+    wait_for(f"{tool}: a call to an instance gets mTLS", lambda: d.run(f"{curl} [fd00::4]:21008") == "i am api")
+    before = int(stat(19005, "original-destination.upstream_cx_total") or 0)
+    for address in ["fd00::2", "fd00::3"]:
+        assert d.run(f"{curl} [{address}]:8081") == "i am api"
+    assert int(stat(19005, "original-destination.upstream_cx_total")) == before + 1, "only one is excluded"
+    assert "(7)" not in d.run("nsenter --net=/run/netns/far curl -sS -m 5 [fd00::1]:8082", fails=True), "it needs mTLS"
+
+
+def check_transparent_proxy(d: Deployment) -> None:
+    d.run("mount -t tmpfs tmpfs /run")
+    for command in [
+        "netns add far",
+        "link add near up type veth peer name eth0 netns far",
+        "-n far link set eth0 up",
+        "address add fd00::1/64 dev near nodad",
+        "address add fd00::4/64 dev near nodad",
+        "-n far address add fd00::2/64 dev eth0 nodad",
+        "-n far address add fd00::3/64 dev eth0 nodad",
+    ]:
+        d.run(f"ip {command}")
+    d.start("far", "nsenter --net=/run/netns/far python3 -m http.server -b :: -d www 8081")
+    d.start("near", "python3 -m http.server -b :: -d www 8082")
+    wait_for("both hosts serve", lambda: d.run("curl -fsS [fd00::2]:8081") and d.run("curl -fsS [fd00::1]:8082"))
+    register("direct", 21008, address="fd00::4", TransparentProxy={"DialedDirectly": True})
+    d.run("praetor intention create clear direct")
+    d.start("direct", "praetor connect proxy -sidecar-for direct")
+    register("clear", 21005, 8082, Mode="transparent")
+    d.start("clear", "praetor connect proxy -sidecar-for clear -admin-bind 127.0.0.1:19005")
+    check_ipv6(d, "nft")
+    d.run("nft flush ruleset")
+    check_ipv6(d, "ip")
+
+
+def check_drain(d: Deployment) -> None:
+    """After SIGTERM a request in progress completes, and the proxy exits long before its drain time ends."""
+    d.start("slow", f"curl -fsS 127.0.0.1:{UPSTREAM}/slow")
+    wait_for("a request is in progress", lambda: stat(API_ADMIN, "public_listener.downstream_rq_active") == "1")
+    d.processes["web"].send_signal(signal.SIGTERM)
+    wait_for("web drains", lambda: ask(WEB_ADMIN, "/ready").text == "DRAINING\n" and ask(UPSTREAM).status == 0)
+    (d.dir / "www/slow").write_text("")
+    assert d.processes["slow"].wait(TIMEOUT) == 0
+    assert d.processes["web"].wait(20) == 0
+
+
+if __name__ == "__main__":
+    with isolated("praetor") as deployment:
+        set_up(deployment)
+        check_xds(deployment)
+        check_admin(deployment)
+        check_untrusted_agent(deployment)
+        check_busy_port(deployment)
+        check_fallback(deployment)
+        check_older_agent(deployment)
+        check_drain(deployment)
+        check_transparent_proxy(deployment)
