@@ -39,7 +39,7 @@ operations:
   GET /v1/catalog/services:
     id: catalog_services
     summary: List service names
-    acl: filtered by service:read
+    acl: filtered by service:read and node:read
     with: [filter, node-meta, peer, cached]
     responses:
       "200": string[]{} | The tags of each service, by its name.
@@ -55,7 +55,7 @@ operations:
   GET /v1/catalog/connect/{service}:
     id: catalog_connect
     summary: List the instances that accept mesh connections for a service
-    acl: filtered by service:read and node:read
+    acl: filtered by service:read on both the service and its proxy, and by node:read
     with: [tag, filter, near, node-meta, peer, merge-central-config, cached]
     params: *service
     responses:

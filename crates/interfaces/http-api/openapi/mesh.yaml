@@ -67,7 +67,7 @@ operations:
     id: mesh_proxy_configuration
     summary: Read the configuration of a registered proxy
     about: The built-in proxy uses it. For an unknown proxy, it waits 10 s and then answers 500. Not in Consul.
-    acl: service:write on the proxy
+    acl: service:write on the service that the proxy represents. Without service:read on the proxy and node:read on its node, the proxy is unknown
     blocking: hash
     params:
       id: string | The proxy's instance ID.
@@ -79,7 +79,7 @@ operations:
     id: mesh_unregistered_proxy_configuration
     summary: Compute the configuration of a proxy that is not registered
     about: The body needs the kind `connect-proxy` and `Proxy.DestinationServiceName`. Not in Consul.
-    acl: service:write on the proxy
+    acl: service:write on the service that the proxy represents
     blocking: hash
     params:
       plan: *plan

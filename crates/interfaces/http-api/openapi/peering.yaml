@@ -62,7 +62,7 @@ operations:
   GET /v1/imported-services:
     id: peering_imported_services
     summary: List the services that peers and other partitions export to a partition
-    acl: mesh:read, or filtered by service:read
+    acl: filtered, unless the token has mesh:read, service:write on any service, or service:read on all services
     blocking: index
     scope: [dc, partition]
     with: [filter, consistency]

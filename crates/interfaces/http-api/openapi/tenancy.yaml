@@ -5,7 +5,7 @@ operations:
   GET /v1/partitions:
     id: tenancy_list_partitions
     summary: List partitions
-    acl: filtered by operator:read, or by any permission in each
+    acl: filtered by operator:read in each, or by any permission in its default namespace
     responses:
       "200": Partition[] | The partitions.
   PUT /v1/partition:
@@ -18,7 +18,7 @@ operations:
   GET /v1/partition/{name}:
     id: tenancy_get_partition
     summary: Read a partition
-    acl: operator:read, or any permission in it
+    acl: operator:read in that partition, or any permission in its default namespace
     params: &partition_name
       name: string | Its name.
     responses:
