@@ -28,6 +28,8 @@ global:
   imageK8S: null
   # Another image for sidecars and gateways.
   imageConsulDataplane: null
+  # The proxy of sidecars and gateways: envoy, built-in, or auto, which is Envoy if the image has it.
+  meshProxy: auto
   imagePullPolicy: IfNotPresent
   # For the chart's own pods, as in [{name: registry}].
   imagePullSecrets: []
@@ -410,7 +412,7 @@ connectInject:
     defaultPrometheusScrapePort: 20200
     defaultPrometheusScrapePath: /metrics
   sidecarProxy:
-    # Envoy's worker threads.
+    # The proxy's worker threads.
     concurrency: 2
     resources:
       requests: {memory: null, cpu: null}

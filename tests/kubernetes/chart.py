@@ -329,6 +329,18 @@ def only_the_gateway_api_needs_secrets_in_all_namespaces() -> None:
 
 
 @test
+def a_gateways_annotation_overrides_the_mesh_proxy() -> None:
+    def chosen(value: str, **gateway: Json) -> Json:
+        release = Rendered(SECURE, {"global": {"meshProxy": value}, "meshGateway": {"enabled": True, **gateway}})
+        (container,) = release.get("Deployment", "mesh-gateway")["spec"]["template"]["spec"]["containers"]
+        equal(release.file("k8s-config", "config.json")["values"]["global"]["meshProxy"], value)
+        return json.loads(container["env"][-1]["value"]).get("meshProxy")
+
+    equal([chosen("auto"), chosen("built-in")], [None, "built-in"])
+    equal(chosen("built-in", annotations="consul.hashicorp.com/mesh-proxy: envoy"), "envoy")
+
+
+@test
 def misspelt_keys_and_wrong_types_are_refused() -> None:
     misspelt = {"server.replica": 3, "global.tls.enable": True, "conectInject.enabled": True, "ingressGateways.gateways": [{"name": "a", "servce": {}}]}
     refused(misspelt, "replica", "enable", "conectInject", "servce")

@@ -189,7 +189,7 @@ def check_uses_the_configuration_of_the_release(release: Release) -> None:
 
 
 @scenario
-def proxy_commands_read_envoy(release: Release) -> None:
+def proxy_commands_read_the_proxy(release: Release) -> None:
     cluster = release.cluster
     with cluster.namespace("commands-proxy") as ns:
         crashing = pod(
@@ -222,8 +222,9 @@ def proxy_commands_read_envoy(release: Release) -> None:
         )
 
         raw = proxy("read", "web", "-output", "raw")
+        is_envoy = "BootstrapConfigDump" in raw
         expect(
-            "BootstrapConfigDump" in raw and "PRIVATE KEY" not in raw,
+            (is_envoy or "praetor.plan.ConfigDump" in raw) and "PRIVATE KEY" not in raw,
             "the raw dump is incomplete or has a private key",
         )
         tokens = release.api.get(f"/v1/acl/tokens?ns={release.consul_namespace(ns)}")
@@ -236,14 +237,13 @@ def proxy_commands_read_envoy(release: Release) -> None:
         )
 
         expect("server.live: 1" in proxy("stats", "web"), "the statistics are missing")
+        logger = "rbac" if is_envoy else "proxy"
         expect(
-            re.search(
-                r"\brbac: debug", proxy("log", "web", "-update-level", "rbac:debug")
-            ),
+            re.search(rf"\b{logger}: debug", proxy("log", "web", "-update-level", f"{logger}:debug")),
             "the level did not change",
         )
         expect(
-            re.search(r"\brbac: info", proxy("log", "web", "-reset")),
+            re.search(rf"\b{logger}: info", proxy("log", "web", "-reset")),
             "the level was not reset",
         )
 

@@ -10,7 +10,7 @@ import threading
 from collections.abc import Iterator
 from pathlib import Path
 
-from harness import Api, Cluster, Failure, execute, until
+from harness import Api, Cluster, execute, until
 
 
 class Outside:
@@ -57,10 +57,11 @@ class Outside:
         until("the outside server leads", lambda: self.api.get("/v1/status/leader"))
 
     def envoy(self, name: str, *args: str) -> None:
-        """Starts Envoy as a sidecar or gateway."""
+        """Starts a sidecar or gateway: Envoy, or the built-in proxy if the tests have none."""
         admin = f"{self.address}:{next(self.admin_ports)}"
-        binary = str(self.cluster.programs.envoy)
-        self.start(name, "connect", "envoy", "-envoy-binary", binary, "-admin-bind", admin, *args, "--", "--concurrency", "1")
+        binary = self.cluster.programs.envoy
+        proxy = f"-envoy-binary={binary}" if binary else "-built-in"
+        self.start(name, "connect", "envoy", proxy, "-admin-bind", admin, *args, "--", "--concurrency", "1")
 
     def mesh_gateway(self, *args: str) -> None:
         """Starts and registers a mesh gateway."""
@@ -92,8 +93,6 @@ class Outside:
 @contextlib.contextmanager
 def outside(cluster: Cluster) -> Iterator[Outside]:
     """An `Outside` whose log tails are printed after a failure."""
-    if not cluster.programs.envoy:
-        raise Failure("this test needs --envoy")
     with contextlib.ExitStack() as stack:
         machine = Outside(cluster, stack)
         try:

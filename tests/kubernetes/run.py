@@ -150,7 +150,7 @@ def arguments() -> argparse.Namespace:
     """Parses the command line."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--binaries", type=Path, help="directory of praetor and praetor-k8s; default: a release build")
-    parser.add_argument("--envoy", type=Path, help="the Envoy binary for the image and for proxies outside the cluster")
+    parser.add_argument("--envoy", type=Path, help="the Envoy binary for the image and for proxies outside the cluster; default: the built-in proxy")
     parser.add_argument("--old-chart", type=Path, help=f"the chart of an earlier release, for the test {UPGRADE}")
     parser.add_argument("--old-binaries", type=Path, help="directory of that release's praetor and praetor-k8s")
     parser.add_argument("--quick", action="store_true", help=f"only {', '.join(QUICK)}, without slow scenarios")
@@ -172,8 +172,6 @@ def arguments() -> argparse.Namespace:
         parser.error("--installed needs --binaries")
     if args.load:
         return args
-    if not (args.envoy or args.installed):
-        parser.error("the tests need --envoy")
     if (UPGRADE in args.names or args.old_chart or args.old_binaries) and not (args.old_chart and args.old_binaries):
         parser.error(f"the test {UPGRADE} needs --old-chart and --old-binaries")
     if CONFORMANCE.keys() & args.names or args.only or args.suite_flags:

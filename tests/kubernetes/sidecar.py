@@ -1,6 +1,7 @@
 """`connect-init` and `sidecar` without a cluster: `sidecar.py PRAETOR PRAETOR-K8S ENVOY`, as root.
 
 Each pod is a network namespace on a bridge. The server has ACLs and TLS, and this script plays the controller.
+With PRAETOR in place of ENVOY, all pods run the built-in proxy.
 """
 
 from __future__ import annotations
@@ -99,6 +100,7 @@ class Pod:
             "login": {"method": "pods"},
             "bearerTokenFile": f"{name}.jwt",
             "readyPort": 21000,
+            "meshProxy": "built-in" if sys.argv[1] == sys.argv[3] else "auto",
             "concurrency": 1,
             "envoyArgs": ["-l", "warn"],
         } | settings
@@ -347,8 +349,8 @@ def check_traffic(d: Deployment, web: Pod, api: Pod) -> None:
     assert api.status("", 20400) == "200", "an exposed path"
     assert d.run("curl -fsS -m 5 [fd00::12]:20400") == "hello", "an exposed path at the primary address"
     assert api.get("[::1]:8080") == "hello"
-    for address in [api.ip, "[fd00::12]"]:
-        d.run(f"curl -sS -m 5 {address}:8080", fails=True)
+    d.run(f"curl -sS -m 5 {api.ip}:8080", fails=True)
+    assert "(7)" in d.run("curl -sS -m 5 [fd00::12]:8080", fails=True), "inbound IPv6 is refused"
     assert d.run("curl -fsS -m 5 [fd00::12]:21000/ready") == "LIVE"
     assert "(7)" in web.run("curl -sS -m 5 [fd00::12]:21000/ready", fails=True), "outbound IPv6 is refused"
     assert api.get("[fd00::11]:21000/ready") == "LIVE", "an excluded IPv6 destination"
@@ -441,9 +443,10 @@ def check_gateways(d: Deployment) -> None:
     for pod in others:
         pod.terminate()
     assert [pod.exit_status() for pod in others] == [0, 0, 0]
+    crashed.settings["meshProxy"] = "envoy"
     crashed.start_sidecar(without_envoy(d))
     assert crashed.exit_status() == 1
-    assert "a gateway needs Envoy" in crashed.log()
+    assert "this image has no envoy" in crashed.log()
 
 
 def check_replaced_ca(d: Deployment) -> None:
@@ -504,13 +507,15 @@ def start_built_in_proxies(d: Deployment) -> tuple[Pod, Pod]:
     db.register()
     client.register(Upstreams=[{"DestinationName": "db", "LocalBindPort": 5432}])
     db.start_application()
-    for pod in [db, client]:
-        pod.start_sidecar(without_envoy(d))
+    db.settings["meshProxy"], client.settings["meshProxy"] = "auto", "built-in"
+    db.start_sidecar(without_envoy(d))
+    client.start_sidecar()
     wait_for(
         "the built-in proxies carry a request",
         lambda: client.get("127.0.0.1:5432") == "hello",
     )
     assert db.status() == client.status() == "200"
+    assert all('"praetor/' in pod.get("127.0.0.1:19000/server_info") for pod in [db, client])
     return db, client
 
 

@@ -1,6 +1,5 @@
 //! What runs in mesh pods and gateway pods: `connect-init` and `sidecar`. Neither uses the Kubernetes API.
 
-mod api_relay;
 mod ca;
 mod child;
 mod dial;
@@ -125,7 +124,7 @@ async fn supervise(sidecar: &Arc<Sidecar>) -> Result<()> {
         dns::start(sidecar).await?;
         let proxy = registration::wait(&sidecar.pod).await?;
         dual_stack::start(&sidecar.pod, &proxy).await?;
-        Child::start(sidecar, &proxy).await.map(|child| (proxy, child))
+        Child::start(sidecar, &proxy).map(|child| (proxy, child))
     };
     let (proxy, mut child) = tokio::select! {
         biased;
@@ -134,11 +133,10 @@ async fn supervise(sidecar: &Arc<Sidecar>) -> Result<()> {
     };
     let monitor = sidecar.monitor.get_or_init(|| child.monitor.clone());
     sidecar.application_port.get_or_init(|| proxy.application_port());
-    let fixed_token = child.fixed_token.clone();
     let stop = tokio::select! {
         stop = stop => stop?,
         error = child.exited() => return Err(error),
-        change = registration::watch(sidecar, &proxy, fixed_token) => {
+        change = registration::watch(sidecar, &proxy) => {
             child.stop().await;
             bail!("{change}; exiting so that the kubelet restarts the container");
         }

@@ -30,7 +30,7 @@
 {{- define "consul.foreignGlobals" -}}
 {{- $known := list "enabled" "name" "datacenter" "domain" "logLevel" "logJSON" "image" "imageK8S" "imageConsulDataplane" "imagePullPolicy"
       "imagePullSecrets" "extraLabels" "recursors" "enableConsulNamespaces" "adminPartitions" "gossipEncryption" "tls" "acls"
-      "federation" "metrics" "openshift" "peering" -}}
+      "federation" "metrics" "openshift" "peering" "meshProxy" -}}
 {{- $ignored := .Files.Lines "ignored.txt" -}}
 {{- $foreign := list -}}
 {{- range keys .Values.global | sortAlpha -}}

@@ -28,6 +28,13 @@
 {{- $sidecar := dict "servers" $d.servers "partition" $d.partition "namespace" .consulNamespace "readyPort" 21000
       "log" (include "consul.log" (dict "root" $ "logLevel" .logLevel) | fromJson)
       "lifecycle" (dict "shutdownGraceSeconds" (max 0 (sub $grace 2))) }}
+{{- $given := include "consul.map" (dict "root" $ "value" .annotations) | fromJson }}
+{{- $proxy := get $given "consul.hashicorp.com/mesh-proxy" | default $g.meshProxy | default "auto" | toString }}
+{{- if not (has $proxy (list "auto" "envoy" "built-in")) }}
+  {{- fail (printf "the annotation consul.hashicorp.com/mesh-proxy of gateway %s must be auto, envoy or built-in" .name) }}
+{{- end }}
+{{- /* An earlier image refuses the field. */}}
+{{- if ne $proxy "auto" }}{{ $_ := set $sidecar "meshProxy" $proxy }}{{ end }}
 {{- if $d.acls }}{{ $_ := set $sidecar "login" (dict "method" (printf "%s-k8s-component-auth-method" $d.full)) }}{{ end }}
 {{- if and $g.metrics.enabled $g.metrics.enableGatewayMetrics }}
   {{- $_ := set $sidecar "metrics" (dict "port" 20200 "path" "/metrics") }}

@@ -15,7 +15,7 @@ use std::{
 };
 
 const HELP: &str = "usage: cargo xtask image [--envoy FILE] [--binaries DIR] [--tag NAME:TAG] [--out DIR]
-  --envoy     the Envoy binary to include; without it, sidecars use the built-in TCP proxy
+  --envoy     the Envoy binary to include; without it, sidecars and gateways use the built-in proxy
   --binaries  a directory with prebuilt praetor and praetor-k8s; by default both are built in release mode
   --tag       the image's name; by default praetor:<version>, which the chart uses
   --out       where praetor-image.tar goes; target/package by default";

@@ -30,7 +30,7 @@ use crate::{
     annotations::{Invalid, MANAGED_BY, MANAGER, key},
     install::{Install, Log, NamespaceMapping, Servers},
     registration::Workload,
-    sidecar::Settings,
+    sidecar::{MeshProxy, Settings},
     upstreams::{self, Upstream},
 };
 use containers::Proxy;
@@ -176,6 +176,7 @@ impl Injector {
             namespace: identity::namespace(self, target.namespace)?,
             login: identity::login(self),
             log: self.log.clone(),
+            mesh_proxy: mesh_proxy(&reader, &self.values)?,
             concurrency: Some(
                 reader
                     .annotations
@@ -279,6 +280,13 @@ fn insert(before: &Pod, pod: &mut Pod, mut insertions: Vec<Insertion>) -> Result
         }
     }
     Ok(patch)
+}
+
+fn mesh_proxy(reader: &Reader<'_>, values: &Values) -> Result<MeshProxy, Invalid> {
+    const NAME: &str = "mesh-proxy";
+    let Some(text) = reader.annotations.text(NAME) else { return Ok(values.mesh_proxy) };
+    serde_json::from_value(text.into())
+        .map_err(|_unknown| Invalid::new(NAME, format_args!("{text:?} is not auto, envoy or built-in")))
 }
 
 fn envoy_args(reader: &Reader<'_>, values: &Values) -> Result<Vec<String>, Invalid> {

@@ -32,7 +32,7 @@ pub const CA_BUNDLE_KEY: &str = "ca.pem";
 pub const UID: u32 = 5995;
 /// The user of the init container if it needs no privileges. Pods run their own init containers as this user to bypass the proxy.
 pub const INIT_UID: u32 = 5996;
-/// Envoy's admin port, on loopback. The proxy at position `i` of a multi-port pod adds `i`.
+/// The proxy's admin port, on loopback. The proxy at position `i` of a multi-port pod adds `i`.
 pub const ADMIN_PORT: u16 = 19000;
 /// The public listener. The proxy at position `i` of a multi-port pod adds `i`.
 pub const INBOUND_PORT: u16 = 20000;
@@ -62,9 +62,12 @@ pub struct Settings {
     pub service: Option<String>,
     /// In a multi-port pod, the position of that service.
     pub position: u16,
-    /// Envoy's worker threads. The default is 2.
+    /// Which proxy to run.
+    #[serde(skip_serializing_if = "MeshProxy::is_auto")]
+    pub mesh_proxy: MeshProxy,
+    /// The proxy's worker threads. The default is 2.
     pub concurrency: Option<u16>,
-    /// More arguments for Envoy.
+    /// More arguments for the proxy, in Envoy's syntax.
     pub envoy_args: Vec<String>,
     /// Traffic redirection, applied by the init container.
     pub redirect: Option<Redirect>,
@@ -89,6 +92,28 @@ impl Settings {
     pub fn open_ports(&self) -> impl Iterator<Item = u16> {
         let metrics = self.metrics.as_ref().map(|metrics| metrics.port);
         self.ready_port.into_iter().chain(metrics)
+    }
+}
+
+/// The proxy of a sidecar or gateway: the chart value `global.meshProxy`, or a pod's annotation `mesh-proxy`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum MeshProxy {
+    /// Envoy if the image has it, otherwise the built-in proxy.
+    #[default]
+    Auto,
+    /// Envoy. The container fails if the image lacks it.
+    Envoy,
+    /// The built-in proxy.
+    BuiltIn,
+}
+
+impl MeshProxy {
+    /// The path of the chart value.
+    pub const VALUE: &str = "global.meshProxy";
+
+    fn is_auto(&self) -> bool {
+        *self == Self::Auto
     }
 }
 

@@ -1,4 +1,4 @@
-//! Requests to the admin ports of Envoy and the sidecar, which listen on the pod's loopback, through a port-forward.
+//! Requests to the admin ports of the proxy and the sidecar, which listen on the pod's loopback, through a port-forward.
 
 use super::cluster::{Cluster, TIMEOUT};
 use crate::exchange::send;
@@ -23,21 +23,25 @@ impl Admin<'_> {
     /// The proxy's configuration with its endpoints and without credentials.
     pub(super) async fn config_dump(&self) -> Result<Value> {
         let body = self.request(Method::GET, "/config_dump?include_eds").await?;
-        let mut dump = serde_json::from_str(&body).context("decoding Envoy's configuration")?;
+        let mut dump = serde_json::from_str(&body).context("decoding the proxy's configuration")?;
         envoy::redact(&mut dump);
         Ok(dump)
     }
 
     pub(super) async fn request(&self, method: Method, path: &str) -> Result<String> {
         let silence = format!(
-            "no response from Envoy's admin port {} in pod {}; the sidecar has not started Envoy yet, or runs the built-in \
-             proxy because its image has no Envoy",
+            "no response from the admin port {} in pod {}; the sidecar has not started its proxy yet, or runs the built-in \
+             proxy of release 0.1, which has no admin port",
             self.port,
             self.pod.name_any()
         );
         let (status, body) = self.exchange(method, path, silence).await?;
         let body = String::from_utf8_lossy(&body).into_owned();
-        ensure!(status.is_success(), "Envoy responded {status}: {}", body.lines().next().unwrap_or_default());
+        ensure!(
+            status.is_success(),
+            "the proxy responded {status}: {}",
+            body.lines().next().unwrap_or_default()
+        );
         Ok(body)
     }
 

@@ -43,14 +43,14 @@ enum Command {
         #[arg(short, long, value_enum, default_value = "table")]
         output: Format,
     },
-    /// Show a pod's Envoy configuration, without tokens and private keys
+    /// Show the configuration of a pod's proxy, without tokens and private keys
     Read(Read),
-    /// Show a pod's Envoy statistics
+    /// Show the statistics of a pod's proxy
     Stats {
         /// The pod
         pod: String,
     },
-    /// Show or change a pod's Envoy log levels
+    /// Show or change the log levels of a pod's proxy
     Log {
         /// The pod
         pod: String,
@@ -91,7 +91,7 @@ struct Read {
     /// Only clusters, endpoints and listeners with this port
     #[arg(long)]
     port: Option<u16>,
-    /// The output format; raw is Envoy's whole config dump
+    /// The output format; raw is the proxy's whole config dump
     #[arg(short, long, value_enum, default_value = "table")]
     output: ReadFormat,
 }

@@ -1,13 +1,13 @@
-//! The proxy process: Envoy, or the built-in proxy in an image without Envoy.
+//! The proxy process: Envoy or the built-in proxy. Both take the same command line and bootstrap, and serve the same admin API.
 
 use super::{
-    Sidecar, api_relay,
-    pod::{self, Pod, variable},
+    Sidecar,
+    pod::{self, variable},
     xds,
 };
 use anyhow::{Context as _, Error, Result, anyhow, bail};
 use k8s_core::sidecar::{
-    MetricsTls,
+    MeshProxy, MetricsTls,
     drain::{ENVOY_STATS, Traffic},
     envoy,
     proxy::Proxy,
@@ -17,7 +17,6 @@ use outbound::{Client, Environment, Request};
 use rustix::process::{Pid, Signal, kill_process};
 use std::{net::SocketAddr, process::Stdio, sync::Arc, time::Duration};
 use tokio::{process::Command, time::timeout};
-use types::SecretToken;
 
 /// How long the proxy may take to exit after SIGTERM.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -29,27 +28,19 @@ const RESPONSE_BYTES_MAX: usize = 64 << 20;
 pub(super) struct Child {
     process: tokio::process::Child,
     pub(super) monitor: Monitor,
-    /// The token of a proxy that cannot take another one.
-    pub(super) fixed_token: Option<SecretToken>,
 }
 
 impl Child {
-    pub(super) async fn start(sidecar: &Arc<Sidecar>, proxy: &Proxy) -> Result<Self> {
-        let (pod, path) = (&sidecar.pod, variable("PATH").unwrap_or_default());
-        let has_envoy = std::env::split_paths(&path).any(|directory| directory.join("envoy").is_file());
-        let (mut command, monitor, fixed_token) = if has_envoy {
-            let admin = envoy::admin_address(&pod.settings);
-            let public_port = proxy.inbound_port().filter(|_| !proxy.is_gateway());
-            (envoy_command(sidecar, proxy)?, Monitor::Envoy { admin, public_port }, None)
-        } else {
-            let token = pod.consul.token().await?;
-            let monitor = Monitor::BuiltIn { ports: proxy.listener_ports() };
-            (built_in_command(pod, proxy, &token)?, monitor, Some(token))
+    pub(super) fn start(sidecar: &Arc<Sidecar>, proxy: &Proxy) -> Result<Self> {
+        let monitor = Monitor {
+            admin: envoy::admin_address(&sidecar.pod.settings),
+            public_port: proxy.inbound_port().filter(|_| !proxy.is_gateway()),
         };
+        let mut command = command(sidecar, proxy)?;
         let process = command.stdin(Stdio::null()).kill_on_drop(true).spawn();
         let process =
             process.with_context(|| format!("running {}", command.as_std().get_program().display()))?;
-        Ok(Self { process, monitor, fixed_token })
+        Ok(Self { process, monitor })
     }
 
     /// Waits for the proxy to exit by itself, which is always a failure. Cancel safe.
@@ -69,7 +60,23 @@ impl Child {
     }
 }
 
-fn envoy_command(sidecar: &Arc<Sidecar>, proxy: &Proxy) -> Result<Command> {
+/// The name of the proxy's program.
+fn program(choice: MeshProxy) -> Result<&'static str> {
+    let path = variable("PATH").unwrap_or_default();
+    let has_envoy = std::env::split_paths(&path).any(|directory| directory.join("envoy").is_file());
+    match (choice, has_envoy) {
+        (MeshProxy::Auto | MeshProxy::Envoy, true) => Ok("envoy"),
+        (MeshProxy::Envoy, false) => bail!(
+            "global.meshProxy or the annotation mesh-proxy is envoy, but this image has no envoy on its PATH"
+        ),
+        (MeshProxy::Auto, false) | (MeshProxy::BuiltIn, _) => {
+            tracing::info!("running the built-in proxy");
+            Ok("praetor")
+        }
+    }
+}
+
+fn command(sidecar: &Arc<Sidecar>, proxy: &Proxy) -> Result<Command> {
     let settings = &sidecar.pod.settings;
     let directory = sidecar.pod.private_directory()?;
     let (socket, file) = (format!("{directory}/xds.sock"), format!("{directory}/bootstrap.json"));
@@ -79,7 +86,7 @@ fn envoy_command(sidecar: &Arc<Sidecar>, proxy: &Proxy) -> Result<Command> {
         .map_err(|e| anyhow!("invalid proxy configuration: {e}"))?;
     std::fs::write(&file, format!("{bootstrap:#}")).with_context(|| format!("writing {file}"))?;
     xds::start(sidecar, &socket)?;
-    let mut command = Command::new("envoy");
+    let mut command = Command::new(program(settings.mesh_proxy)?);
     // Envoy's AWS filters would otherwise ask the node's metadata service for credentials.
     command.args(envoy::arguments(settings, &file)).env("AWS_EC2_METADATA_DISABLED", "true");
     Ok(command)
@@ -101,68 +108,32 @@ fn scraper_cas(tls: &MetricsTls) -> Result<String> {
     files.iter().map(|file| Ok(pod::read(file)? + "\n")).collect()
 }
 
-fn built_in_command(pod: &Pod, proxy: &Proxy, token: &SecretToken) -> Result<Command> {
-    if let Some(feature) = proxy.needs_envoy() {
-        bail!("{feature} needs Envoy, but this image has no envoy on its PATH");
-    }
-    tracing::warn!("this image has no Envoy: running the built-in proxy, which handles only TCP");
-    let settings = &pod.settings;
-    if settings.metrics.is_some() || !settings.envoy_args.is_empty() {
-        tracing::warn!("the built-in proxy serves no metrics and ignores Envoy's arguments");
-    }
-    let socket = format!("{}/api.sock", pod.private_directory()?);
-    api_relay::start(pod, &socket)?;
-    let mut command = Command::new("praetor");
-    command.args(["connect", "proxy", "-proxy-id", proxy.id(), "-node-name", &proxy.node]);
-    command.args(["-log-level", &settings.log.level]).args(settings.log.json.then_some("-log-json"));
-    command.envs([
-        ("CONSUL_HTTP_ADDR", format!("unix://{socket}").as_str()),
-        ("CONSUL_HTTP_TOKEN", token.expose()),
-        ("CONSUL_NAMESPACE", &settings.namespace),
-        ("CONSUL_PARTITION", &settings.partition),
-    ]);
-    Ok(command)
-}
-
-/// Observes the running proxy.
+/// Observes the running proxy through its admin API.
 #[derive(Clone)]
-pub(super) enum Monitor {
-    /// Through Envoy's admin API. A gateway has no public port: its listeners depend on config entries, and all take clients.
-    Envoy { admin: SocketAddr, public_port: Option<u16> },
-    /// Through the kernel's socket tables, at the ports of its listeners.
-    BuiltIn { ports: Vec<u16> },
+pub(super) struct Monitor {
+    admin: SocketAddr,
+    /// A gateway has none: its listeners depend on config entries, and all take clients.
+    public_port: Option<u16>,
 }
 
 impl Monitor {
     /// Whether the proxy has its configuration and accepts connections.
     pub(super) async fn is_ready(&self) -> bool {
-        match self {
-            Self::Envoy { admin, public_port } => {
-                let is_live = fetch("GET", *admin, "/ready").await.is_ok();
-                let Some(port) = public_port.filter(|_| is_live) else { return is_live };
-                // Envoy is also live after rejecting its listeners.
-                let listeners = fetch("GET", *admin, "/listeners").await.unwrap_or_default();
-                listeners.lines().any(|listener| listener.ends_with(&format!(":{port}")))
-            }
-            Self::BuiltIn { ports } => {
-                let sockets = sockets().await;
-                ports.iter().all(|port| sockets.is_listening(*port))
-            }
-        }
+        let is_live = fetch("GET", self.admin, "/ready").await.is_ok();
+        let Some(port) = self.public_port.filter(|_| is_live) else { return is_live };
+        // A proxy is also live after rejecting its listeners.
+        let listeners = fetch("GET", self.admin, "/listeners").await.unwrap_or_default();
+        listeners.lines().any(|listener| listener.ends_with(&format!(":{port}")))
     }
 
-    /// Makes Envoy ask HTTP clients to close their connections. It still accepts new ones, from clients that are late.
+    /// Makes the proxy ask HTTP clients to close their connections. It still accepts new ones, from clients that are late.
     pub(super) async fn drain_listeners(&self) -> Result<(), String> {
-        let Self::Envoy { admin, public_port } = self else { return Ok(()) };
-        let only = if public_port.is_some() { "&inboundonly" } else { "" };
-        fetch("POST", *admin, &format!("/drain_listeners?graceful&skip_exit{only}")).await.map(drop)
+        let only = if self.public_port.is_some() { "&inboundonly" } else { "" };
+        fetch("POST", self.admin, &format!("/drain_listeners?graceful&skip_exit{only}")).await.map(drop)
     }
 
     pub(super) async fn traffic(&self) -> Result<Traffic, String> {
-        match self {
-            Self::Envoy { admin, .. } => Ok(Traffic::from_envoy(&fetch("GET", *admin, ENVOY_STATS).await?)),
-            Self::BuiltIn { ports } => Ok(Traffic { active: sockets().await.accepted(ports), total: 0 }),
-        }
+        Ok(Traffic::from_envoy(&fetch("GET", self.admin, ENVOY_STATS).await?))
     }
 }
 

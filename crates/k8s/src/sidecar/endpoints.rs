@@ -147,7 +147,7 @@ async fn is_ready(sidecar: &Sidecar) -> bool {
     }
 }
 
-/// Envoy's metrics, then the application's. Envoy's are served even if the application is down.
+/// The proxy's metrics, then the application's. The proxy's are served even if the application is down.
 async fn metrics(sidecar: &Sidecar, merge: &MergedMetrics, query: Option<&str>) -> Reply {
     let path = format!("/stats/prometheus?{}", query.unwrap_or_default());
     let (envoy, application) = tokio::join!(
@@ -156,7 +156,9 @@ async fn metrics(sidecar: &Sidecar, merge: &MergedMetrics, query: Option<&str>) 
     );
     let envoy = match envoy {
         Ok(text) => text,
-        Err(error) => return (StatusCode::BAD_GATEWAY, format!("reading Envoy's metrics failed: {error}\n")),
+        Err(error) => {
+            return (StatusCode::BAD_GATEWAY, format!("reading the proxy's metrics failed: {error}\n"));
+        }
     };
     let application =
         application.inspect_err(|e| tracing::warn!("reading the application's metrics failed: {e}"));

@@ -10,7 +10,6 @@ use poll::{Pace, Poller};
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
-use types::SecretToken;
 
 /// `wait` is also the time after which a missing registration is worth a warning.
 const PACE: Pace = Pace {
@@ -61,9 +60,7 @@ pub(super) async fn wait(pod: &Pod) -> Result<Proxy> {
 }
 
 /// Keeps the token valid: reading the registration logs in again if the token is gone. Returns a change that needs a new proxy.
-///
-/// `fixed_token` is the token of a proxy that cannot take another one.
-pub(super) async fn watch(sidecar: &Sidecar, proxy: &Proxy, fixed_token: Option<SecretToken>) -> String {
+pub(super) async fn watch(sidecar: &Sidecar, proxy: &Proxy) -> String {
     let pod = &sidecar.pod;
     let mut token = pod.consul.token().await.ok();
     loop {
@@ -81,9 +78,6 @@ pub(super) async fn watch(sidecar: &Sidecar, proxy: &Proxy, fixed_token: Option<
             Err(error) => tracing::warn!("checking the registration failed: {}", explain(&error)),
         }
         let Ok(current) = pod.consul.token().await else { continue };
-        if fixed_token.as_ref().is_some_and(|fixed| *fixed != current) {
-            return "the proxy's ACL token was deleted or has expired".to_owned();
-        }
         if token.replace(current.clone()).is_some_and(|old| old != current) {
             tracing::info!("the ACL token was deleted or has expired; logged in again");
             // An open xDS stream still carries the old token.

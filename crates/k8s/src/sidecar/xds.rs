@@ -1,7 +1,7 @@
-//! Relays Envoy's xDS stream from a Unix socket to a server.
+//! Relays the proxy's xDS stream from a Unix socket to a server.
 //!
-//! Envoy's bootstrap is fixed at startup. With the relay it holds neither a token nor a server address, so both can change
-//! while Envoy keeps its connections, and its admin API has no token to show.
+//! The proxy's bootstrap is fixed at startup. With the relay it holds neither a token nor a server address, so both can change
+//! while it keeps its connections, and its admin API has no token to show.
 
 use super::{Sidecar, grpc::Executor, listen};
 use anyhow::Result;
@@ -23,7 +23,7 @@ pub(super) fn start(sidecar: &Arc<Sidecar>, socket: &str) -> Result<()> {
         let connection = builder.serve_connection(TokioIo::new(stream), relay);
         Box::pin(async move {
             if let Err(error) = connection.await {
-                tracing::debug!("Envoy's connection failed: {error}");
+                tracing::debug!("the proxy's connection failed: {error}");
             }
         })
     })

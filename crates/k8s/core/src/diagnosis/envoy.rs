@@ -1,4 +1,6 @@
-//! Summarises Envoy's `/config_dump?include_eds`, and removes credentials from it.
+//! Summarises a proxy's `/config_dump?include_eds`, and removes credentials from it.
+
+mod plans;
 
 use super::{items, text};
 use serde::Serialize;
@@ -35,8 +37,16 @@ pub struct Cluster {
     /// Its discovery type.
     #[serde(rename = "type")]
     pub kind: String,
-    /// When Envoy last changed it.
+    /// When the proxy last changed it.
     pub last_updated: String,
+}
+
+impl Cluster {
+    /// Without its endpoints.
+    fn new(fqdn: &str, kind: &str, last_updated: String) -> Self {
+        let name = fqdn.split('.').next().unwrap_or_default().to_owned();
+        Self { name, fqdn: fqdn.to_owned(), endpoints: Vec::new(), kind: kind.to_owned(), last_updated }
+    }
 }
 
 /// An endpoint.
@@ -53,7 +63,7 @@ pub struct Endpoint {
 }
 
 /// A listener.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Listener {
     /// Its name.
@@ -64,9 +74,9 @@ pub struct Listener {
     pub direction: String,
     /// Its filter chains.
     pub filter_chains: Vec<FilterChain>,
-    /// When Envoy last changed it.
+    /// When the proxy last changed it.
     pub last_updated: String,
-    /// Why Envoy rejected its latest version.
+    /// Why the proxy rejected its latest version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rejected: Option<String>,
 }
@@ -79,6 +89,12 @@ pub struct FilterChain {
     pub matches: String,
     /// Its filters, each with its destination.
     pub filters: Vec<String>,
+}
+
+impl FilterChain {
+    fn new(criteria: &[String], filters: Vec<String>) -> Self {
+        Self { matches: if criteria.is_empty() { "any".to_owned() } else { criteria.join(", ") }, filters }
+    }
 }
 
 /// An HTTP route.
@@ -103,7 +119,7 @@ pub struct Secret {
     pub name: String,
     /// `static`, `active` or `warming`.
     pub status: &'static str,
-    /// When Envoy last changed it.
+    /// When the proxy last changed it.
     pub last_updated: String,
 }
 
@@ -134,23 +150,17 @@ impl Summary {
                 });
             }
         }
-        let mut addresses = HashMap::<_, Vec<_>>::new();
-        for endpoint in &summary.endpoints {
-            addresses.entry(endpoint.cluster.as_str()).or_default().push(endpoint.address.clone());
-        }
         for entry in ["static_clusters", "dynamic_active_clusters", "dynamic_warming_clusters"]
             .into_iter()
             .flat_map(entries)
         {
             let (cluster, fqdn) = (&entry["cluster"], text(&entry["cluster"]["name"]));
             let kind = cluster["type"].as_str().or(cluster["cluster_type"]["name"].as_str());
-            summary.clusters.push(Cluster {
-                name: fqdn.split('.').next().unwrap_or_default().to_owned(),
-                fqdn: fqdn.to_owned(),
-                endpoints: addresses.get(fqdn).cloned().unwrap_or_default(),
-                kind: kind.unwrap_or("STATIC").to_owned(),
-                last_updated: text(&entry["last_updated"]).to_owned(),
-            });
+            summary.clusters.push(Cluster::new(
+                fqdn,
+                kind.unwrap_or("STATIC"),
+                text(&entry["last_updated"]).to_owned(),
+            ));
         }
         summary
             .listeners
@@ -181,6 +191,14 @@ impl Summary {
                 last_updated: text(&entry["last_updated"]).to_owned(),
             }));
         }
+        items(&dump["configs"]).for_each(|part| plans::add(&mut summary, part));
+        let mut addresses = HashMap::<_, Vec<_>>::new();
+        for endpoint in &summary.endpoints {
+            addresses.entry(endpoint.cluster.as_str()).or_default().push(endpoint.address.clone());
+        }
+        for cluster in &mut summary.clusters {
+            cluster.endpoints = addresses.get(cluster.fqdn.as_str()).cloned().unwrap_or_default();
+        }
         summary
     }
 
@@ -198,7 +216,7 @@ impl Summary {
         self.listeners.retain(|listener| at(&listener.address));
     }
 
-    /// The ports of the listeners that carry traffic, without Envoy's own for metrics and readiness.
+    /// The ports of the listeners that carry traffic, without the proxy's own for metrics and readiness.
     pub fn listener_ports(&self) -> BTreeSet<u16> {
         let traffic = self.listeners.iter().filter(|listener| !listener.name.starts_with("envoy_"));
         traffic.filter_map(|listener| port(&listener.address)).collect()
@@ -247,8 +265,7 @@ fn filter_chain(chain: &Value) -> FilterChain {
             (None, None) => name.to_owned(),
         }
     });
-    let matches = if matches.is_empty() { "any".to_owned() } else { matches.join(", ") };
-    FilterChain { matches, filters: filters.collect() }
+    FilterChain::new(&matches, filters.collect())
 }
 
 fn route(config: &Value, host: &Value, route: &Value) -> Route {
@@ -287,10 +304,14 @@ pub fn redact(value: &mut Value) {
         Value::Array(items) => items.iter_mut().for_each(redact),
         Value::Object(fields) => {
             let header = fields.get("key").and_then(Value::as_str).is_some_and(is_credential);
+            let plan_header = fields.get("name").and_then(Value::as_str).is_some_and(is_credential);
             for (name, field) in fields {
                 let literal = field.is_string()
                     || ["inline_string", "inline_bytes"].iter().any(|f| field.get(f).is_some());
-                if (header && name != "key") || (literal && is_credential(name)) {
+                if (header && name != "key")
+                    || (plan_header && name == "value" && field.is_string())
+                    || (literal && is_credential(name))
+                {
                     *field = REDACTED.into();
                 } else {
                     redact(field);

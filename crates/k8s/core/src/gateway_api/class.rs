@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     install::{Install, Login, MeshNamespaces, NamespaceMapping, Servers},
-    sidecar::{CA_BUNDLE_DIR, CA_BUNDLE_KEY, Settings},
+    sidecar::{CA_BUNDLE_DIR, CA_BUNDLE_KEY, MeshProxy, Settings},
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -128,6 +128,7 @@ impl Release {
                 partition: install.partition.clone(),
                 login,
                 log: install.log.clone(),
+                mesh_proxy: install.section(MeshProxy::VALUE)?,
                 ..Settings::default()
             },
             ca_bundle,

@@ -42,6 +42,7 @@ pub(super) const KNOWN: &[&str] = &[
     "kubernetes-service",
     "merged-metrics-port",
     "mesh-gateway-container-port",
+    "mesh-proxy",
     "prometheus-ca-file",
     "prometheus-ca-path",
     "prometheus-cert-file",

@@ -451,6 +451,7 @@ fn annotations_override_chart_values() {
         ("consul-sidecar-user-volume", r#"[{"name": "certs", "secret": {"secretName": "certs"}}]"#),
         ("consul-sidecar-user-volume-mount", r#"[{"name": "certs", "mountPath": "/certs"}]"#),
         ("connect-inject-mount-volume", "app"),
+        ("mesh-proxy", "built-in"),
     ])
     .values(json!({
         "envoyExtraArgs": "-l debug",
@@ -459,6 +460,7 @@ fn annotations_override_chart_values() {
     .admitted();
     let (sidecar, settings) = (out.container(SIDECAR), out.settings(SIDECAR));
     assert_eq!(sidecar["resources"], json!({ "limits": { "cpu": "0.5", "memory": "1Gi" } }));
+    assert_eq!(settings.mesh_proxy, MeshProxy::BuiltIn);
     assert_eq!(settings.envoy_args, ["--service-zone", "a b"]);
     assert_eq!((settings.concurrency, settings.lifecycle.drain_listeners), (Some(4), false));
     assert_eq!(sidecar["startupProbe"]["failureThreshold"], 45);
@@ -503,6 +505,7 @@ fn a_bad_annotation_is_refused_by_key_and_item() {
         ("sidecar-proxy-cpu-limit", "1 core", "1 core"),
         ("sidecar-proxy-memory-request", "Mi", "Mi"),
         ("consul-envoy-proxy-concurrency", "-1", "-1"),
+        ("mesh-proxy", "builtin", "built-in"),
         ("envoy-extra-args", "-l 'debug", "quote"),
         ("consul-sidecar-user-volume", r#"[{"name": "a", "configmap": {}}]"#, "/configmap"),
         ("consul-sidecar-user-volume-mount", r#"[{"name": "a"}]"#, "/mountPath"),

@@ -1,6 +1,6 @@
 //! The chart values that set the defaults of injection.
 
-use crate::install::Install;
+use crate::{install::Install, sidecar::MeshProxy};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -25,6 +25,9 @@ pub(super) struct Values {
     /// From the section `dns`.
     #[serde(skip)]
     pub(super) consul_dns: bool,
+    /// From the section `global`.
+    #[serde(skip)]
+    pub(super) mesh_proxy: MeshProxy,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -151,6 +154,7 @@ impl Values {
         overlay(&mut section, &install.values["connectInject"], "connectInject")?;
         let mut values = Self::deserialize(section).map_err(|e| format!("chart value connectInject: {e}"))?;
         values.consul_dns = switch("dns.enabled", true)? && switch("dns.enableRedirection", true)?;
+        values.mesh_proxy = install.section(MeshProxy::VALUE)?;
         if shlex::split(&values.envoy_extra_args).is_none() {
             return Err("chart value connectInject.envoyExtraArgs: a quote is not closed".to_owned());
         }

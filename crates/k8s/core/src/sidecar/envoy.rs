@@ -1,4 +1,4 @@
-//! Envoy's bootstrap configuration and command line in a pod.
+//! Envoy's bootstrap configuration and command line in a pod. The built-in proxy takes the same.
 
 use super::{ADMIN_PORT, Settings, proxy::Proxy};
 use mesh::bootstrap::{Bootstrap, Prometheus, XdsAddress};

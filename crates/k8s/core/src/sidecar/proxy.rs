@@ -93,26 +93,6 @@ impl Proxy {
     pub fn application_port(&self) -> Option<u16> {
         port(&self.registration["Proxy"]["LocalServicePort"])
     }
-
-    /// The ports of the public listener and of the explicit upstreams.
-    pub fn listener_ports(&self) -> Vec<u16> {
-        let upstreams = self.registration["Proxy"]["Upstreams"].as_array().into_iter().flatten();
-        upstreams.filter_map(|upstream| port(&upstream["LocalBindPort"])).chain(self.inbound_port()).collect()
-    }
-
-    /// The feature of this registration that the built-in proxy lacks, and how to do without it.
-    pub fn needs_envoy(&self) -> Option<&'static str> {
-        let proxy = &self.registration["Proxy"];
-        if self.is_gateway() {
-            Some("a gateway")
-        } else if proxy["Mode"] == "transparent" {
-            Some("transparent proxy (turn it off with consul.hashicorp.com/transparent-proxy: \"false\")")
-        } else if proxy["Expose"]["Paths"].as_array().is_some_and(|paths| !paths.is_empty()) {
-            Some("an exposed HTTP path")
-        } else {
-            None
-        }
-    }
 }
 
 #[cfg(test)]
@@ -140,18 +120,5 @@ mod tests {
         assert_eq!(find("c", None), None);
         assert_eq!(Proxy::find(&listing, "g", None).unwrap().service(), "edge");
         assert!(Proxy::find(&Value::Null, "a", None).is_none());
-    }
-
-    #[test]
-    fn the_built_in_proxy_runs_only_plain_sidecars() {
-        let proxy = |registration| Proxy { node: String::new(), datacenter: String::new(), registration };
-        assert_eq!(proxy(sidecar("web", "a", 1)).needs_envoy(), None);
-        for registration in [
-            json!({ "Kind": "mesh-gateway" }),
-            json!({ "Proxy": { "Mode": "transparent" } }),
-            json!({ "Proxy": { "Expose": { "Paths": [{}] } } }),
-        ] {
-            assert!(proxy(registration).needs_envoy().is_some());
-        }
     }
 }

@@ -11,6 +11,8 @@ const INBOUND: &str = CHAINS[1].1;
 const OUTPUT_REDIRECT: &str = "CONSUL_PROXY_REDIRECT";
 const INBOUND_REDIRECT: &str = "CONSUL_PROXY_IN_REDIRECT";
 const DNS_REDIRECT: &str = "CONSUL_DNS_REDIRECT";
+/// Nothing can listen on it.
+const CLOSED_PORT: u16 = 0;
 
 /// The first and last port of a range.
 type Ports = (u16, u16);
@@ -126,7 +128,7 @@ impl Rules {
 
     /// The input for `iptables-restore --noflush`.
     pub fn ipv4(&self) -> String {
-        let mut rules = self.inbound();
+        let mut rules = self.inbound(self.inbound_port);
         if self.dns {
             for protocol in ["udp", "tcp"] {
                 let query = format!("-d 127.0.0.1/32 -p {protocol} --dport 53");
@@ -135,18 +137,21 @@ impl Rules {
                 rules.push(format!("{DNS_REDIRECT} {query} -j DNAT --to-destination {}", dns::ADDRESS));
             }
         }
-        rules.extend(self.outbound("127.0.0.0/8", IpAddr::is_ipv4));
+        rules.extend(self.outbound("127.0.0.0/8", IpAddr::is_ipv4, self.outbound_port));
         script(&[INBOUND, INBOUND_REDIRECT, OUTPUT, OUTPUT_REDIRECT, DNS_REDIRECT], &rules)
     }
 
-    /// The input for `ip6tables-restore --noflush`. The proxy listens only on IPv4, so a redirected connection is refused at
-    /// once, and a dual-stack client goes on to IPv4.
+    /// The input for `ip6tables-restore --noflush`. A connection is refused at once, so that a dual-stack client goes on to IPv4.
+    ///
+    /// The built-in proxy would accept it. But only the IPv4 addresses of pods and Services are registered, so it would pass a call to a
+    /// mesh service through in plaintext.
     pub fn ipv6(&self) -> String {
-        let rules = [self.inbound(), self.outbound("::1/128", IpAddr::is_ipv6)].concat();
+        let rules =
+            [self.inbound(CLOSED_PORT), self.outbound("::1/128", IpAddr::is_ipv6, CLOSED_PORT)].concat();
         script(&[INBOUND, INBOUND_REDIRECT, OUTPUT, OUTPUT_REDIRECT], &rules)
     }
 
-    fn outbound(&self, loopback: &str, in_family: fn(&IpAddr) -> bool) -> Vec<String> {
+    fn outbound(&self, loopback: &str, in_family: fn(&IpAddr) -> bool, port: u16) -> Vec<String> {
         let Exclusions { outbound, networks, users, .. } = &self.excluded;
         let users = users.iter().map(|user| format!("-m owner --uid-owner {user}"));
         let networks = networks.iter().filter(|network| in_family(&network.addr()));
@@ -157,19 +162,19 @@ impl Rules {
             .map(|matched| format!("{OUTPUT} {matched} -j RETURN"))
             .chain([
                 format!("{OUTPUT} -j {OUTPUT_REDIRECT}"),
-                format!("{OUTPUT_REDIRECT} -p tcp -j REDIRECT --to-ports {}", self.outbound_port),
+                format!("{OUTPUT_REDIRECT} -p tcp -j REDIRECT --to-ports {port}"),
                 format!("OUTPUT -p tcp -j {OUTPUT}"),
             ])
             .collect()
     }
 
-    fn inbound(&self) -> Vec<String> {
+    fn inbound(&self, port: u16) -> Vec<String> {
         let excluded = self.excluded.inbound.iter().map(match_ports);
         excluded
             .map(|matched| format!("{INBOUND} {matched} -j RETURN"))
             .chain([
                 format!("{INBOUND} -p tcp -j {INBOUND_REDIRECT}"),
-                format!("{INBOUND_REDIRECT} -p tcp -j REDIRECT --to-ports {}", self.inbound_port),
+                format!("{INBOUND_REDIRECT} -p tcp -j REDIRECT --to-ports {port}"),
                 format!("PREROUTING -p tcp -j {INBOUND}"),
             ])
             .collect()

@@ -1,6 +1,5 @@
 //! The TCP sockets of a pod, from `/proc/net/tcp` and `/proc/net/tcp6`.
 
-const ESTABLISHED: &str = "01";
 const LISTEN: &str = "0A";
 
 /// The concatenated text of both tables.
@@ -10,7 +9,7 @@ pub struct Sockets(pub String);
 impl Sockets {
     /// Whether any socket listens on the port.
     pub fn is_listening(&self, port: u16) -> bool {
-        self.local_ports(LISTEN).any(|local| local == port)
+        self.listeners().any(|(_, local)| local == port)
     }
 
     /// Whether the port has listeners, none of which accepts a connection to 127.0.0.1.
@@ -22,26 +21,16 @@ impl Sockets {
         let accepts = |address: &str| {
             address.bytes().all(|digit| digit == b'0') || address == loopback || address == mapped
         };
-        self.is_listening(port)
-            && !self.local(LISTEN).any(|(address, local)| local == port && accepts(address))
+        self.is_listening(port) && !self.listeners().any(|(address, local)| local == port && accepts(address))
     }
 
-    /// The number of open connections that were accepted on these ports.
-    pub fn accepted(&self, ports: &[u16]) -> u64 {
-        self.local_ports(ESTABLISHED).filter(|local| ports.contains(local)).count() as u64
-    }
-
-    fn local_ports(&self, state: &str) -> impl Iterator<Item = u16> {
-        self.local(state).map(|(_, port)| port)
-    }
-
-    /// The local address and port of each socket in this state.
-    fn local(&self, state: &str) -> impl Iterator<Item = (&str, u16)> {
-        self.0.lines().filter_map(move |line| {
+    /// The local address and port of each listening socket.
+    fn listeners(&self) -> impl Iterator<Item = (&str, u16)> {
+        self.0.lines().filter_map(|line| {
             let mut columns = line.split_whitespace();
             let (address, port) = columns.nth(1)?.split_once(':')?;
             let port = u16::from_str_radix(port, 16).ok()?;
-            (columns.nth(1) == Some(state)).then_some((address, port))
+            (columns.nth(1) == Some(LISTEN)).then_some((address, port))
         })
     }
 }
@@ -74,6 +63,5 @@ mod tests {
                 .to_owned(),
         );
         assert!(sockets.is_listening(8080) && !sockets.is_listening(20000));
-        assert_eq!(sockets.accepted(&[8080, 20000]), 1);
     }
 }
