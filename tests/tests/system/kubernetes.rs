@@ -1,10 +1,11 @@
 //! The chart, the image and the control plane on a real Kubernetes node, which `tests/kubernetes/run.py` starts.
 
+use crate::deployments::either_proxy;
 use anyhow::{Context, Result, ensure};
 use harness::process::{
     binary, clean_command, downloading_command, k8s_binary, packaging_environment, xtask_binary,
 };
-use harness::tools::{envoy, has_ipv6, installed, python, skipped};
+use harness::tools::{has_ipv6, installed, python, skipped};
 use std::{
     path::{Path, PathBuf},
     process::{Command, Stdio},
@@ -36,10 +37,10 @@ fn annotated_pods_join_the_mesh_after_helm_install() -> Result<()> {
     if !["curl", "iptables", "jq", "readelf", "strip"].iter().all(|tool| installed(tool, "--version")) {
         return Ok(());
     }
-    let Some(envoy) = envoy() else { return Ok(()) };
+    let Some(proxy) = either_proxy()? else { return Ok(()) };
     passes(downloading_command(&file("lab")).arg("fetch"))?;
     // The image takes both binaries from one directory.
-    binary()?;
+    let envoy = (proxy != binary()?).then_some([Path::new("--envoy"), &proxy]);
     let k8s = k8s_binary()?;
     let binaries = k8s.parent().context("praetor-k8s has no directory")?;
     passes(
@@ -47,8 +48,7 @@ fn annotated_pods_join_the_mesh_after_helm_install() -> Result<()> {
             .env("PRAETOR_TEST_XTASK", xtask_binary()?)
             .envs(packaging_environment())
             .arg("--quick")
-            .arg("--envoy")
-            .arg(envoy)
+            .args(envoy.into_iter().flatten())
             .arg("--binaries")
             .arg(binaries),
     )
@@ -66,10 +66,10 @@ fn the_sidecar_works_in_a_network_namespace() -> Result<()> {
     if !has_ipv6() || !tools.iter().all(|(tool, argument)| installed(tool, argument)) {
         return Ok(());
     }
-    let Some(envoy) = envoy() else { return Ok(()) };
+    let Some(proxy) = either_proxy()? else { return Ok(()) };
     if !Command::new(python()).args(["-c", "import google.protobuf, grpc"]).output()?.status.success() {
         skipped("sidecar.py needs the Python packages grpcio and protobuf");
         return Ok(());
     }
-    passes(script("sidecar.py").arg(binary()?).arg(k8s_binary()?).arg(envoy))
+    passes(script("sidecar.py").arg(binary()?).arg(k8s_binary()?).arg(proxy))
 }

@@ -251,11 +251,11 @@ fn connections_need_no_envoy() -> Result<()> {
     mesh.refuses(ports[1], "/", 0)?;
     mesh.reaches(ports[0], "/", "x", "db")?;
 
-    // Who is allowed some requests only is not let in by a proxy that sees none.
     mesh.config(json!({ "Kind": "service-defaults", "Name": "db", "Protocol": "http" }))?;
-    let some = json!([{ "Action": "allow", "HTTP": { "PathPrefix": "/open" } }]);
+    let some = json!([{ "Action": "deny", "HTTP": { "PathPrefix": "/closed" } }]);
     mesh.put("/v1/connect/intentions/exact?source=web&destination=db", &json!({ "Permissions": some }))?;
-    mesh.refuses(ports[0], "/open", 0)?;
+    mesh.refuses(ports[0], "/closed", 403)?;
+    mesh.reaches(ports[0], "/open", "x", "db")?;
 
     // Who asks for the configuration of a proxy that is not there hears so.
     let path = "/v1/agent/connect/configuration/nope?wait=1s";

@@ -39,7 +39,8 @@ fn run(mut mesh: Mesh, default: bool, random: &mut ChaCha8Rng) -> Result<()> {
     }
     let (http, tcp) = (behind_envoy(&mut mesh, "api")?, behind_envoy(&mut mesh, "db")?);
     let built_in = register(&mesh, "api-2", "api")?;
-    mesh.built_in_of("shop", "api-2", &["-sidecar-for", "api-2"])?;
+    let admin = free_ports(1)?[0];
+    mesh.built_in_of("shop", "api-2", &["-sidecar-for", "api-2", "-admin-bind", &local(admin).to_string()])?;
     let callers =
         CALLERS.map(|service| Caller::new(&mesh, service)).into_iter().collect::<Result<Vec<_>>>()?;
     for round in 0..ROUNDS {
@@ -51,23 +52,25 @@ fn run(mut mesh: Mesh, default: bool, random: &mut ChaCha8Rng) -> Result<()> {
         api["Sources"].as_array_mut().context("no sources")?.extend(markers);
         [&any, &db, &api].into_iter().try_for_each(|entry| mesh.config(entry.clone()))?;
         applied(&mesh, &marker)?;
+        mesh.until(&marker, || get(admin, "/config_dump", "x").1.contains(&marker), |found| *found)?;
         for caller in &callers {
             let service = caller.service;
             for request in (0..REQUESTS).map(|_| model::request(random)) {
                 let expected =
                     if model::allows([&api, &any], default, service, Some(&request)) { 200 } else { 403 };
-                let status = caller.send(http, &request)?;
+                let status = [caller.send(http, &request)?, caller.send(built_in, &request)?];
                 ensure!(
-                    status == expected,
-                    "round {round}: {status}, expected {expected}, for {service:?} {request:?}\n{api}\n{any}"
+                    status == [expected; 2],
+                    "round {round}: {status:?} from Envoy and the built-in proxy, expected {expected}, for {service:?} {request:?}\n{api}\n{any}"
                 );
             }
-            for (name, entry, port) in [("db", &db, tcp), ("api", &api, built_in)] {
+            for (name, entry, port) in [("db", &db, Some(tcp)), ("api", &api, None)] {
                 let expected = model::allows([entry, &any], default, service, None);
                 let what =
                     format!("round {round}: {service:?} may connect to {name}: {expected}\n{entry}\n{any}\n");
                 let answers = reported(&mesh, service, name)?;
                 ensure!(answers == [expected; 2], "{what}check and authorize say {answers:?}");
+                let Some(port) = port else { continue };
                 mesh.until(
                     &what,
                     || caller.send(port, &plain("/", None)),
