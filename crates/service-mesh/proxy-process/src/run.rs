@@ -62,6 +62,8 @@ pub enum RunError {
 /// # Errors
 /// [`RunError`]
 pub fn run(options: Options) -> Result<(), RunError> {
+    // Where the kernel uses huge pages by default, the first byte of each would cost 2 MiB.
+    let _unsupported = rustix::thread::disable_transparent_huge_pages(true);
     let logs = telemetry::logs::init(&options.log, Arc::new(SystemClock))?;
     options.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     gateway::raise_open_files();
