@@ -104,6 +104,10 @@ pub fn upstream_request(head: &Head, http2: bool, has_body: bool) -> Option<Requ
         None if has_body && !http2 => {
             drop(headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked")));
         }
+        // Strict servers answer 411 without it.
+        None if !http2 && matches!(head.method.as_str(), "POST" | "PUT" | "PATCH") => {
+            headers.insert(header::CONTENT_LENGTH, 0.into());
+        }
         _ => {}
     }
     if head.accepts_trailers || http2 && head.is_grpc() {

@@ -107,8 +107,11 @@ pub(crate) async fn bind(
 
 pub(crate) async fn serve(listener: TcpListener, admin: Arc<Admin>, tasks: Tasks) {
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let mut is_failing = false;
     while let Ok(slot) = slots.clone().acquire_owned().await {
-        match listener.accept().await {
+        let accepted = listener.accept().await;
+        let was_failing = std::mem::replace(&mut is_failing, accepted.is_err());
+        match accepted {
             Ok((stream, _)) => {
                 let admin = admin.clone();
                 tasks.spawn("admin connection", async move {
@@ -117,7 +120,9 @@ pub(crate) async fn serve(listener: TcpListener, admin: Arc<Admin>, tasks: Tasks
                 });
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot accept an admin connection");
+                if !was_failing {
+                    tracing::warn!(%error, "cannot accept an admin connection");
+                }
                 sleep(ACCEPT_PAUSE).await;
             }
         }

@@ -15,5 +15,6 @@ pub(crate) use {
     cluster::Cluster,
     failure::Failure,
     host::Slot,
+    http1::UntilRead,
     pool::Lease,
 };

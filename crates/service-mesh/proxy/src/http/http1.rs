@@ -38,6 +38,9 @@ use tokio::{
 /// How long the rest of a request is discarded after an early response. Closing at once would reset the connection, and the client
 /// could lose the response.
 const LINGER: Duration = Duration::from_secs(1);
+/// hyper cannot respond to a request whose head is incomplete.
+const HEAD_TIMED_OUT: &[u8] =
+    b"HTTP/1.1 408 Request Timeout\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
 
 pub(super) async fn serve(
     peer: &Arc<Peer>,
@@ -81,9 +84,12 @@ pub(super) async fn serve(
         None => peer.activity.lock().open > 0 || peer.is_blocked.load(Relaxed),
     };
     // There is none after an upgrade.
-    let Some(mut stream) = connection.into_parts().map(|parts| parts.io.into_inner().stream) else { return };
+    let Some(parts) = connection.into_parts() else { return };
+    let Watched { mut stream, head: (received, _), .. } = parts.io.into_inner();
     if !was_cut {
-        let _ = Box::pin(timeout(LINGER, discard(&mut stream))).await;
+        let is_late = ended.is_none() && received > 0 && peer.activity.lock().head_since.is_some();
+        let _ =
+            Box::pin(timeout(LINGER, close(&mut stream, if is_late { HEAD_TIMED_OUT } else { b"" }))).await;
     } else if let Io::Tcp(socket) = &stream.socket().io
         && is_http10.load(Relaxed)
     {
@@ -92,7 +98,9 @@ pub(super) async fn serve(
     }
 }
 
-async fn discard(stream: &mut Stream) -> io::Result<()> {
+/// Sends the last bytes, and discards what the client still sends.
+async fn close(stream: &mut Stream, last: &[u8]) -> io::Result<()> {
+    stream.write_all(last).await?;
     let _ = stream.shutdown().await;
     while stream.read(&mut [0; 8 << 10]).await? > 0 {}
     Ok(())

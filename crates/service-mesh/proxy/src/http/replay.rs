@@ -32,7 +32,8 @@ pub(crate) struct Tape {
     chunks: Vec<Bytes>,
     trailers: Option<HeaderMap>,
     reserved: Reserved,
-    limit: usize,
+    /// Bytes of data that may still be recorded.
+    room: usize,
     /// Bytes that `Content-Length` still promises. An HTTP/1 upstream asks for nothing after them, not even the end.
     promised: Option<u64>,
     /// A chunk has passed that was not recorded.
@@ -66,7 +67,7 @@ impl Replayable {
             chunks: Vec::new(),
             trailers: None,
             reserved: exchange.shared().bodies.account(),
-            limit,
+            room: limit,
             has_gap: false,
             is_broken: false,
             reader: (0, None),
@@ -120,7 +121,7 @@ impl Drop for Replayable {
         // No try follows, so only a mirror needs the rest.
         if let Self::Streamed(tape) = self {
             let mut tape = tape.lock();
-            tape.limit = if tape.on_end.is_some() { tape.limit } else { 0 };
+            tape.room = if tape.on_end.is_some() { tape.room } else { 0 };
         }
     }
 }
@@ -160,7 +161,9 @@ impl Tape {
         let has_all_data = is_last || self.promised == Some(0);
         exchange.receive(length, has_all_data);
         if let Some(data) = data.as_ref().filter(|_| !self.has_gap) {
-            self.has_gap = !self.reserved.grow(data.len() + CHUNK_OVERHEAD, self.limit);
+            self.has_gap = data.len() > self.room
+                || !self.reserved.grow(data.len() + CHUNK_OVERHEAD, 2 * REPLAY_BYTES_MAX);
+            self.room = self.room.saturating_sub(data.len());
             match self.has_gap {
                 true => drop((std::mem::take(&mut self.chunks), self.reserved.split())),
                 false => self.chunks.push(data.clone()),

@@ -1,7 +1,12 @@
 //! A connection after its upgrade to WebSocket.
 
 use super::{exchange::Exchange, http1::Watched, peer::Peer};
-use crate::{shared::Drain, stream::Stream, tcp, upstream::Lease};
+use crate::{
+    shared::Drain,
+    stream::Stream,
+    tcp,
+    upstream::{Lease, UntilRead},
+};
 use bytes::Bytes;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
@@ -40,9 +45,9 @@ impl Tunnel {
         };
         let forward = async {
             let client = client.await.ok()?.downcast::<TokioIo<Watched>>().ok()?;
-            let upstream = upstream.await.ok()?.downcast::<TokioIo<Stream>>().ok()?;
+            let upstream = upstream.await.ok()?.downcast::<TokioIo<UntilRead>>().ok()?;
             let client = with_unread(client.io.into_inner().stream, &client.read_buf);
-            let upstream = with_unread(upstream.io.into_inner(), &upstream.read_buf);
+            let upstream = with_unread(upstream.io.into_inner().0, &upstream.read_buf);
             let (received, sent) = (|n| exchange.receive(n, false), |n| exchange.send(n));
             tcp::forward(shared, client, upstream, [&received, &sent]).await.ok()
         };

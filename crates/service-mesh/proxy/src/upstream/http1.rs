@@ -8,12 +8,19 @@ use super::{
 use crate::{
     http::{BUFFER_BYTES, RequestBody, Source},
     shared::Shared,
+    stream::Stream,
 };
 use http::{Request, Response};
 use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper_util::rt::TokioIo;
 use proxy_core::admit::{HEAD_BYTES_MAX, HEADER_FIELDS_MAX};
-use std::net::SocketAddr;
+use std::{
+    io::{self, ErrorKind, IoSlice},
+    net::SocketAddr,
+    pin::Pin,
+    task::{Context, Poll},
+};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 pub(super) struct Http1 {
     sender: SendRequest<RequestBody>,
@@ -36,7 +43,8 @@ impl Http1 {
         let handshake = Builder::new()
             .max_header_size(HEAD_BYTES_MAX)
             .max_buf_size(BUFFER_BYTES)
-            .handshake(TokioIo::new(stream));
+            .allow_obsolete_multiline_headers_in_responses(true)
+            .handshake(TokioIo::new(UntilRead(stream)));
         let (sender, connection) = handshake.await.map_err(|e| Failure::Connect(e.to_string().into()))?;
         // Requests report the connection's error.
         shared.spawn("upstream connection", async move { drop(connection.with_upgrades().await) });
@@ -69,5 +77,55 @@ impl Http1 {
                 _ => Failure::Reset,
             }),
         }
+    }
+}
+
+/// Reports a closed connection only to its reader. A server may respond and close before it has the whole request, and hyper would
+/// drop that response at the first failed write.
+pub(crate) struct UntilRead(pub(crate) Stream);
+
+fn unless_closed<T>(result: Poll<io::Result<T>>, discarded: impl FnOnce() -> T) -> Poll<io::Result<T>> {
+    match result {
+        Poll::Ready(Err(e)) if matches!(e.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset) => {
+            Poll::Ready(Ok(discarded()))
+        }
+        other => other,
+    }
+}
+
+impl AsyncRead for UntilRead {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_read(cx, buffer)
+    }
+}
+
+impl AsyncWrite for UntilRead {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[IoSlice::new(data)])
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        data: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.0).poll_write_vectored(cx, data);
+        unless_closed(written, || data.iter().map(|part| part.len()).sum())
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.0.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        unless_closed(Pin::new(&mut self.0).poll_flush(cx), || ())
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(cx)
     }
 }

@@ -22,7 +22,7 @@ use std::{
     pin::Pin,
     sync::{
         Arc, Weak,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     task::Poll,
     time::Duration,
@@ -32,8 +32,10 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// Streams that a connection takes before its peer's settings arrive.
+/// Requests that may wait for a connection's first settings.
 const ASSUMED_STREAMS: usize = 100;
+/// Requests that are sent before those settings. Some servers send them only after the first request.
+const EARLY_STREAMS: usize = 1;
 /// Large enough that stalled clients, each of which holds one stream's window, leave room for the others.
 const CONNECTION_WINDOW: u32 = STREAMS_MAX * STREAM_WINDOW;
 /// gRPC servers close a connection that pings more often than every five minutes without traffic.
@@ -49,10 +51,33 @@ struct Established {
 #[derive(Default)]
 pub(super) struct Http2 {
     state: SetOnce<Result<Established, Failure>>,
+    /// Set when the peer's limit of streams is known, or the connection has ended.
+    settled: Arc<SetOnce<()>>,
     pub(super) streams: Gauge,
+    responses: AtomicU64,
+    /// One more than the number of responses when a cancelled request last asked for a ping.
+    doubted_at: AtomicU64,
     closed: AtomicBool,
     /// Asks for a ping now.
     doubt: Arc<Notify>,
+}
+
+/// A request without a response so far. Clients with short deadlines cancel before any timeout of the proxy reveals a silent peer.
+struct Awaited<'a> {
+    connection: &'a Http2,
+    responses: u64,
+}
+
+impl Drop for Awaited<'_> {
+    fn drop(&mut self) {
+        let Self { connection, responses } = *self;
+        // Once for each silence, because gRPC servers count pings between their responses.
+        if connection.responses.load(Relaxed) == responses
+            && connection.doubted_at.swap(responses + 1, Relaxed) <= responses
+        {
+            connection.doubt();
+        }
+    }
 }
 
 impl Http2 {
@@ -76,8 +101,15 @@ impl Http2 {
         self.closed.load(Relaxed)
     }
 
-    pub(super) fn is_established(&self) -> bool {
-        matches!(self.state.get(), Some(Ok(_)))
+    pub(super) fn is_settled(&self) -> bool {
+        self.settled.initialized()
+    }
+
+    /// Waits for the peer's limit. If too many streams are reserved, gives one up and returns false.
+    pub(super) async fn keep_stream(&self) -> bool {
+        self.settled.wait().await;
+        self.streams.lower();
+        self.reserve(None)
     }
 
     pub(super) async fn established(&self) -> Result<(), Failure> {
@@ -91,7 +123,7 @@ impl Http2 {
     /// Takes a stream, if the peer and the plan allow another.
     pub(super) fn reserve(&self, limit: Option<u32>) -> bool {
         let of_peer = match self.state.get() {
-            Some(Ok(established)) => established.sender.current_max_send_streams(),
+            Some(Ok(established)) if self.is_settled() => established.sender.current_max_send_streams(),
             _ => ASSUMED_STREAMS,
         };
         self.streams.raise_below((of_peer as u64).min(limit.unwrap_or(STREAMS_MAX).into()))
@@ -128,7 +160,14 @@ impl Http2 {
             }
             Pin::new(&mut response).poll(cx).map_err(|error| self.failure(&error))
         });
-        let response = response.await?;
+        let awaited = Awaited { connection: self, responses: self.responses.load(Relaxed) };
+        let response = response.await;
+        if response.is_err() {
+            std::mem::forget(awaited);
+        } else if self.responses.fetch_add(1, Relaxed) == 0 {
+            let _ = self.settled.set(());
+        }
+        let response = response?;
         if let Some(sending) = sending {
             // It ends with either stream, and must not wait for the client to read the response.
             shared.spawn("request body", async move {
@@ -165,7 +204,7 @@ async fn run(
         settings
             .initial_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
-            .initial_max_send_streams(ASSUMED_STREAMS)
+            .initial_max_send_streams(EARLY_STREAMS)
             .max_header_list_size(HEAD_BYTES_MAX as u32)
             .max_send_buffer_size(SEND_BUFFER_BYTES)
             .max_concurrent_reset_streams(STREAMS_MAX as usize)
@@ -182,15 +221,23 @@ async fn run(
             return drop(this.state.set(Err(failure)));
         }
     };
-    let (pings, doubt) = (connection.ping_pong(), this.doubt.clone());
+    let (pings, doubt, settled) = (connection.ping_pong(), this.doubt.clone(), this.settled.clone());
     drop((this.state.set(Ok(established)), this));
+    let driven = poll_fn(|cx| {
+        let ended = Pin::new(&mut connection).poll(cx);
+        if !settled.initialized() && connection.max_concurrent_send_streams() != EARLY_STREAMS {
+            let _ = settled.set(());
+        }
+        ended
+    });
     tokio::select! {
         biased;
         // Streams report the connection's error.
-        _ = &mut connection => {}
+        _ = driven => {}
         () = unanswered(pings, &doubt) => {}
     }
     owner.upgrade().iter().for_each(|this| this.closed.store(true, Relaxed));
+    let _ = settled.set(());
 }
 
 /// Resolves when a ping gets no answer.

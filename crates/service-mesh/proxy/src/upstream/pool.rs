@@ -118,7 +118,7 @@ impl Lease {
         };
         let mut lease = Self { cluster: cluster.clone(), host: host.clone(), link, is_counted: false };
         match &lease.link {
-            Some(Link::Http2(connection)) if !connection.is_established() => {
+            Some(Link::Http2(connection)) if !connection.is_settled() => {
                 Box::pin(lease.wait(shared, http2)).await?;
             }
             None => Box::pin(lease.wait(shared, http2)).await?,
@@ -143,7 +143,19 @@ impl Lease {
             cluster.stats.pending_overflows.increment();
             return Err(Failure::Overflow);
         };
-        while link.is_none() {
+        let mut is_first = false;
+        loop {
+            match link {
+                Some(Link::Http1(_)) => return Ok(()),
+                Some(Link::Http2(connection)) => {
+                    connection.established().await?;
+                    if is_first || connection.keep_stream().await {
+                        return Ok(());
+                    }
+                    *link = None;
+                }
+                None => {}
+            }
             let mut freed = pin!(host.load.freed.notified());
             freed.as_mut().enable();
             let slot = {
@@ -154,7 +166,7 @@ impl Lease {
                         let connection = Http2::connect(shared, cluster, host, slot);
                         pool.shared
                             .push((connection.clone(), Age { requests: 1, ..Age::new(cluster, shared) }));
-                        *link = Some(Link::Http2(connection));
+                        (*link, is_first) = (Some(Link::Http2(connection)), true);
                         // Others may use it too.
                         host.load.freed.notify_waiters();
                         None
@@ -168,7 +180,6 @@ impl Lease {
                 None => {}
             }
         }
-        if let Some(Link::Http2(connection)) = link { connection.established().await } else { Ok(()) }
     }
 
     /// Returns an HTTP/1 connection to the pool after a complete response. It is reused only once its request has been sent too.

@@ -82,7 +82,7 @@ async fn a_body_arrives_whole_in_every_version_and_is_retried_only_within_the_li
             rig.listener("in", json!([chain]))
         ]))
         .await;
-        for (size, status, tries) in [(0, 200, 2), (1, 200, 2), (900 << 10, 200, 2), (3 << 20, 503, 1)] {
+        for (size, status, tries) in [(0, 200, 2), (1, 200, 2), (1 << 20, 200, 2), ((1 << 20) + 1, 503, 1)] {
             let body = random(size);
             let (found, echoed) = post(&rig, http2, "/flaky", &body).await;
             assert_eq!(

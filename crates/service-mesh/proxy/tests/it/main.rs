@@ -6,3 +6,4 @@ mod bodies;
 mod generated;
 mod mutual_tls;
 mod rig;
+mod upstreams;
