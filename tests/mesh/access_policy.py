@@ -120,7 +120,9 @@ def conditions(dc: Datacenter, port: int, application_port: int) -> None:
         return {"headers": {"X-Forwarded-For": addresses}}
 
     allowed = ("a.example", "A.Example:8080", "a.example.", "api.internal")
-    denied = ("example", "a.example.org", "ADMIN.example:80", "admin.example.", "x@admin.example", "a.example:x")
+    denied = ("example", "a.example.org", "ADMIN.example:80", "admin.example.")
+    for host in ("x@admin.example", "a.example:x"):
+        assert ask(port, "/host", host=host).status in (400, 403), host
     statuses(
         port,
         *((200, "/host", {"host": host}) for host in allowed),

@@ -6,9 +6,12 @@
 from __future__ import annotations
 
 import os
+import posixpath
 import random
+import re
 from dataclasses import dataclass
 from functools import partial
+from urllib.parse import unquote
 
 from cases import case
 from datacenter import Datacenter, Json, ask, free_port, upstream
@@ -50,6 +53,11 @@ class Sample:
     fields: Fields
     is_http2: bool
 
+    def may_be_only_slashes(self) -> bool:
+        """With `MergeSlashes`, Envoy turns such a path into `//`, and the built-in proxy into `/`."""
+        path = re.sub(";[^/]*", "", unquote(self.target.partition("?")[0]).replace("\\", "/"))
+        return not posixpath.normpath(path).strip("/")
+
 
 class Traffic(Generator):
     """Entries and requests from one small vocabulary, so that rules often match."""
@@ -61,8 +69,8 @@ class Traffic(Generator):
         regex = self.pick("/a.*", "/[ab]+", ".*/b", "/(a|admin)/[^/]*", ".*%2[fF].*")
         return self.pick({"PathPrefix": self.prefix()}, {"PathPrefix": self.prefix()}, {"PathExact": self.prefix()}, {"PathRegex": regex})
 
-    def header_match(self, *more: Json) -> Json:
-        value = self.pick("a", "b", "a,b")
+    def header_match(self, values: tuple[str, ...], *more: Json) -> Json:
+        value = self.pick(*values)
         how = self.pick({"Present": True}, {"Exact": value}, {"Prefix": value}, {"Suffix": value}, {"Regex": "a.*"}, *more)
         return {"Name": self.pick(*NAMES), **how} | self.mostly({}, {"Invert": True})
 
@@ -74,7 +82,7 @@ class Traffic(Generator):
 
         def route() -> Json:
             query = {"Name": "q"} | self.pick({"Present": True}, {"Exact": "a"}, {"Regex": "a.+"})
-            extra = self.pick({}, {}, {"Header": [self.header_match()]}, {"QueryParam": [query]}, {"Methods": ["GET", "PUT"]}, {"CaseInsensitive": True})
+            extra = self.pick({}, {}, {"Header": [self.header_match(("a", "b", "a,b"))]}, {"QueryParam": [query]}, {"Methods": ["GET", "PUT"]}, {"CaseInsensitive": True})
             match = (self.path_match() if self.random.random() < 0.7 else {"PathPrefix": "/"}) | extra
             rewrite = {} if "PathRegex" in match else self.some(PrefixRewrite=self.pick("/", "/b", "/new/"))
             return self.pick(False, True), {"HTTP": match}, rewrite | self.some(RequestHeaders=changes())
@@ -83,7 +91,8 @@ class Traffic(Generator):
 
     def permissions(self) -> list[Json]:
         def permission() -> Json:
-            header = self.header_match({"Contains": "b"}, {"Exact": "A", "IgnoreCase": True})
+            # No value has a comma: in intentions, only the built-in proxy also matches the joined values of a repeated header.
+            header = self.header_match(("a", "b"), {"Contains": "b"}, {"Exact": "A", "IgnoreCase": True})
             http = self.pick(self.path_match(), self.path_match(), {"Header": [header]}, self.path_match() | {"Methods": ["POST", "GET"]})
             return {"Action": self.pick("deny", "deny", "allow"), "HTTP": http} | self.mostly({}, {"Hosts": [self.pick("a.test", "*.test")]})
 
@@ -196,7 +205,7 @@ def difference(envoy: dict[str, Json], built_in: dict[str, Json]) -> dict[str, J
 
 @case(proxies="mixed")
 def both_proxies_agree(dc: Datacenter) -> None:
-    seed = int(os.environ.get("PRAETOR_SEED") or random.randrange(2**32))
+    seed = int(os.environ.get("PRAETOR_SEED") or os.environ.get("PRAETOR_SIM_FIRST_SEED") or random.randrange(2**32))
     print(f"differential: PRAETOR_SEED={seed}", flush=True)
     make = Traffic(seed, [], [])
     dc.entry("proxy-defaults", "global", Config={"protocol": "http"})
@@ -213,6 +222,8 @@ def both_proxies_agree(dc: Datacenter) -> None:
         differences = []
         for _ in range(REQUESTS):
             sample = make.request()
+            if normalization["MergeSlashes"] and sample.may_be_only_slashes():
+                continue
             envoy, built_in = (pair.send(sample) for pair in pairs)
             forwarded += "application" in envoy
             if envoy != built_in:

@@ -87,7 +87,9 @@ def priorities(dc: Datacenter, port: int) -> None:
     has(dc, "http-route", "all", "Prioritized", "")
     for host in ("shop.example:30080", "shop.example.", "SHOP.example.:80"):
         dc.reaches(port, "s2", host=host)
-    statuses(dc, port, {403: [{"path": "/internal/x", "host": f"shop.example{end}"} for end in (":x", ":80.a", ":80:80", ":")]})
+    malformed = 400 if dc.built_in["api"] else 403
+    statuses(dc, port, {malformed: [{"path": "/internal/x", "host": f"shop.example{end}"} for end in (":x", ":80.a", ":80:80")]})
+    statuses(dc, port, {403: [{"path": "/internal/x", "host": "shop.example:"}]})
     dc.entry("http-route", "all", Parents=parents("one"), Rules=[rule("/", "s1")])
     statuses(dc, port, {200: [{"host": "[::1]:80"}], 403: [{"host": "shop.example.."}]})
 

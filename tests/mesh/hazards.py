@@ -48,6 +48,7 @@ PERMISSIONS = [
     {"Action": "deny", "HTTP": {"PathPrefix": "/secret"}},
     {"Action": "deny", "Hosts": ["admin.test"]},
     {"Action": "deny", "HTTP": {"Header": [{"Name": "x-role", "Exact": "a,b"}]}},
+    {"Action": "deny", "HTTP": {"Header": [{"Name": "x-role", "Exact": "admin"}]}},
     {"Action": "deny", "HTTP": {"PathPrefix": "/badge", "Header": [{"Name": "x-badge", "Present": True, "Invert": True}]}},
     {"Action": "allow", "HTTP": {"PathPrefix": "/"}},
 ]
@@ -83,8 +84,8 @@ class Site:
         dc.service("web", *upstreams, proxy={"Mode": "transparent", "TransparentProxy": {"OutboundListenerPort": self.transparent}})
         secure = listener("secure", self.secure, certificates=("a", "b"))
         dc.entry("api-gateway", "api", Listeners=[listener("plain", gateway), secure])
-        for section in ("plain", "secure"):
-            http_route(dc, section, section, "app")
+        http_route(dc, "plain", "plain", "app")
+        http_route(dc, "secure", "secure", "app", hostnames=("a.test",))
         dc.gateway("api", "api")
         dc.gateway("terminating", "out")
 
@@ -354,8 +355,9 @@ def hosts(site: Site, at: Entrance) -> None:
 
 
 def repeated_headers(site: Site, at: Entrance) -> None:
-    site.refuses(at, {403}, "X-Role: a", "X-Role: b")
-    site.refuses2(at, {403}, [("x-role", "a"), ("x-role", "b")])
+    for values in (("a", "b"), ("admin", "b"), ("a", "admin")):
+        site.refuses(at, {403}, *(f"X-Role: {value}" for value in values))
+        site.refuses2(at, {403}, [("x-role", value) for value in values])
     assert ",".join(site.forwards(at, "X-Role: b", "X-Role: a").values("x-role")) == "b,a"
     assert site.forwards2(at, [("cookie", "a=1"), ("cookie", "b=2")]).values("cookie") == ["a=1; b=2"]
     assert not site.forwards(at, "x_role: a").values("x_role")
@@ -421,8 +423,10 @@ def buffering(site: Site, at: Entrance) -> None:
 
 
 def trailers_and_interim_responses(site: Site, at: Entrance) -> None:
-    assert site.forwards(at, CHUNKED, "Trailer: x-sum", body=chunks(b"a", "x-sum: 7")).trailers == [("x-sum", "7")]
-    assert at.exchange(head("/trailers", "TE: trailers", "Connection: TE, close")).endswith(b"x-sum: 7\r\n\r\n")
+    # HTTP/1.1 trailers are dropped, as in Envoy, and the message stays whole.
+    request = site.forwards(at, CHUNKED, "Trailer: x-sum", body=chunks(b"a", "x-sum: 7"))
+    assert (request.body, request.trailers, request.complete) == (b"a", [], True), request
+    assert at.exchange(head("/trailers", "TE: trailers", "Connection: TE, close")).endswith(b"\r\n0\r\n\r\n")
     assert statuses(at.exchange(head("/early-hints", CLOSE)))[-1] == 200
     assert statuses(at.exchange(head("/", method="HEAD") + LAST)) == [200, 200]
     target = site.unique()
@@ -437,7 +441,7 @@ def trailers_and_interim_responses(site: Site, at: Entrance) -> None:
 def limits_of_a_gateway(site: Site) -> None:
     target = site.unique("/never")
     with Http2(site.gateway) as client:
-        assert client.settings[raw.MAX_CONCURRENT_STREAMS] == 100 and client.settings.get(raw.INITIAL_WINDOW_SIZE, 0) <= 65536, client.settings
+        assert client.settings[raw.MAX_CONCURRENT_STREAMS] == 100 and client.settings[raw.INITIAL_WINDOW_SIZE] == 256 << 10, client.settings
         client.send(b"".join(header_frames(stream, pseudo(target)) for stream in range(1, 202, 2)))
         assert client.outcome(201) == raw.Outcome()
     assert len(site.received(target)) <= 100
@@ -479,6 +483,7 @@ def misdirected_requests(site: Site) -> None:
     at = Entrance("", site.secure, unverified(), "a.test")
     site.forwards(at, host="A.test:443")
     site.refuses(at, {421}, host="b.test")
+    site.refuses(at, {404}, host="c.test")
 
 
 def removed_roots(site: Site) -> None:

@@ -144,14 +144,13 @@ def named_ports(one: Datacenter, two: Datacenter) -> None:
     one.entry("service-intentions", "api", Sources=[{"Name": "web", "Action": "deny"}])
     one.ends(default, 403)
 
-    # A sidecar that cannot serve the port refuses it.
+    # `connect proxy` serves named ports too.
     one.entry("service-intentions", "api", Sources=[{"Name": "web", "Action": "allow"}])
     one.reaches(admin, "api:Admin")
     one.stop("api")
     one.run("api-built-in", [*command[:-1], "api"], {"CONSUL_HTTP_ADDR": f"127.0.0.1:{one.http}"})
     one.reaches(plain, "api:http")
-    answer = ask(admin)
-    assert answer.status == 503, answer
+    one.reaches(admin, "api:Admin")
 
 
 def resolve(name: str) -> str | None:

@@ -297,6 +297,19 @@ mod tests {
     }
 
     #[test]
+    fn repeating_a_header_evades_no_condition() {
+        let holds = |value: &str, invert: bool| {
+            let condition = json!({ "Header": { "name": "X-A", "value": { "Exact": [value, false] }, "invert": invert } });
+            let condition: proxy_plan::access::Condition = serde_json::from_value(condition).unwrap();
+            let head = head("GET /", &[("x-a", "1"), ("x-a", "2")]);
+            condition.holds(None, Some(&Request { headers: &head, ..Default::default() })).unwrap()
+        };
+        for (value, matches) in [("1", true), ("2", true), ("1,2", true), ("3", false)] {
+            assert_eq!((holds(value, false), holds(value, true)), (matches, !matches), "{value}");
+        }
+    }
+
+    #[test]
     fn only_a_gateways_element_names_a_forwarded_caller() {
         assert_eq!(forwarded_id("By=g;Hash=0a;URI=web,By=x"), Some("web"));
         for header in

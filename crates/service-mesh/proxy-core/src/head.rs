@@ -76,6 +76,14 @@ impl HeaderLookup for Head {
             _ => return None,
         }))
     }
+
+    fn repeated(&self, name: &str) -> Vec<Cow<'_, str>> {
+        let values = self.headers.get_all(name);
+        match values.iter().nth(1) {
+            Some(_) => values.iter().map(|value| String::from_utf8_lossy(value.as_bytes())).collect(),
+            None => Vec::new(),
+        }
+    }
 }
 
 /// A header's value; empty if it is missing or not ASCII.

@@ -27,7 +27,7 @@ pub enum Condition {
     Path(Text),
     /// The method is one of these.
     Method(Vec<Str>),
-    /// A header.
+    /// A header. A repeated one matches if one of its values does, or all of them joined, because applications read it either way.
     Header {
         /// Its name.
         name: Str,
@@ -68,6 +68,11 @@ pub enum Text {
 pub trait HeaderLookup {
     /// The values of a header, joined by commas. The name ignores case.
     fn header(&self, name: &str) -> Option<Cow<'_, str>>;
+
+    /// Each value of a header that occurs more than once; otherwise nothing.
+    fn repeated(&self, _name: &str) -> Vec<Cow<'_, str>> {
+        Vec::new()
+    }
 }
 
 impl<const N: usize> HeaderLookup for [(&str, &str); N] {
@@ -125,7 +130,11 @@ impl Condition {
             Self::Header { name, value, invert } => match (request?.headers.header(name), value) {
                 (found, None) => found.is_some() != *invert,
                 (None, Some(_)) => false,
-                (Some(found), Some(text)) => text.matches(&found)? != *invert,
+                (Some(found), Some(text)) => {
+                    let each = request?.headers.repeated(name);
+                    (text.matches(&found)? || each.iter().any(|one| text.matches(one) == Some(true)))
+                        != *invert
+                }
             },
             Self::Host(pattern) => {
                 let authority = authority()?;
