@@ -14,6 +14,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// A batch of this size is written at once.
 const BATCH_BYTES: usize = 48 << 10;
+/// A frame of this size is not copied into a batch.
+const DIRECT_BYTES: usize = 32 << 10;
 
 /// h2 decodes all that it can read before any stream runs, so the task yields after this much.
 const TURN_BYTES: usize = 128 << 10;
@@ -86,6 +88,12 @@ impl AsyncWrite for Corked {
             ready!(self.poll_send(cx))?;
         }
         let length: usize = data.iter().map(|part| part.len()).sum();
+        if length >= DIRECT_BYTES {
+            ready!(self.poll_send(cx))?;
+            let written = ready!(Pin::new(&mut self.stream).poll_write_vectored(cx, data))?;
+            self.is_dirty = true;
+            return Poll::Ready(Ok(written));
+        }
         let room = if self.batch.is_empty() { 4 << 10 } else { 0 };
         let wanted =
             if length >= 16 << 10 { BATCH_BYTES + length - self.batch.len() } else { length.max(room) };
@@ -99,7 +107,7 @@ impl AsyncWrite for Corked {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if !self.batch.is_empty() && !std::mem::replace(&mut self.is_scheduled, true) {
+        if (self.is_dirty || !self.batch.is_empty()) && !std::mem::replace(&mut self.is_scheduled, true) {
             cx.waker().wake_by_ref();
         }
         Poll::Ready(Ok(()))

@@ -1,7 +1,7 @@
 //! Serves an HTTP/2 connection. Each stream is a task that the connection owns.
 
 use super::{
-    Chunk, Corked, SEND_BUFFER_BYTES, STREAM_WINDOW, STREAMS_MAX,
+    Chunk, Corked, FRAME_BYTES_MAX, SEND_BUFFER_BYTES, STREAM_WINDOW, STREAMS_MAX,
     body::Source,
     exchange::Exchange,
     peer::{Peer, poll_closing},
@@ -53,6 +53,7 @@ pub(super) async fn serve(
         .max_header_list_size(HEAD_BYTES_MAX as u32)
         .max_send_buffer_size(SEND_BUFFER_BYTES);
     if peer.edge.is_none() {
+        settings.max_frame_size(FRAME_BYTES_MAX);
         // A proxy cancels many requests at once when its own clients go.
         settings
             .max_pending_accept_reset_streams(STREAMS_MAX as usize)

@@ -6,8 +6,8 @@ use super::{
 };
 use crate::{
     http::{
-        Chunk, Corked, RequestBody, SEND_BUFFER_BYTES, STREAM_WINDOW, STREAMS_MAX, SendError, Source,
-        send_body,
+        Chunk, Corked, FRAME_BYTES_MAX, RequestBody, SEND_BUFFER_BYTES, STREAM_WINDOW, STREAMS_MAX,
+        SendError, Source, send_body,
     },
     shared::Shared,
     stats::Gauge,
@@ -206,6 +206,7 @@ async fn run(
             .initial_connection_window_size(CONNECTION_WINDOW)
             .initial_max_send_streams(EARLY_STREAMS)
             .max_header_list_size(HEAD_BYTES_MAX as u32)
+            .max_frame_size(FRAME_BYTES_MAX)
             .max_send_buffer_size(SEND_BUFFER_BYTES)
             .max_concurrent_reset_streams(STREAMS_MAX as usize)
             .enable_push(false);
