@@ -88,15 +88,10 @@ impl MeshPort for Agent {
                 ProxySource::Node(node) => (node.into(), None),
                 ProxySource::Given(given) => (own(), Some(Arc::from(given))),
             };
-            let proxy = mesh::Proxy {
-                node,
-                id,
-                tenancy,
-                version: None,
-                tracer: Str::default(),
-                given,
-                kind: plan_format.map_or(ProxyKind::TcpOnly, |format| ProxyKind::planned(format, false)),
-            };
+            // Only a proxy without a registration has no bootstrap.
+            let kind =
+                plan_format.map_or(ProxyKind::TcpOnly, |format| ProxyKind::planned(format, given.is_none()));
+            let proxy = mesh::Proxy { node, id, tenancy, version: None, tracer: Str::default(), given, kind };
             Ok(xds.resources(token, proxy, &known, wait).await?)
         })
     }

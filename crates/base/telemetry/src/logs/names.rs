@@ -22,6 +22,7 @@ const NAMES: &[(&str, &str)] = &[
     ("gateway", "agent.gateway"),
     ("gateway_process", "agent.gateway"),
     ("proxy", "agent.proxy"),
+    ("proxy_process", "agent.proxy"),
     ("praetor_k8s", "k8s"),
     ("grpc", "agent.envoy.xds"),
     ("xds", "agent.envoy.xds"),
