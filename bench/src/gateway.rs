@@ -31,7 +31,8 @@ const STREAMS: usize = 4;
 const BLOCK: usize = 256 << 10;
 /// Size of a message there and back.
 const MESSAGE: usize = 64;
-const START_LIMIT: Duration = Duration::from_secs(30);
+/// An Envoy with 1,000 upstreams takes longest.
+const START_LIMIT: Duration = Duration::from_secs(120);
 
 /// What was asked for after `gateway`.
 pub struct Options {
