@@ -1,10 +1,9 @@
 #!/bin/sh
-# Runs two versions of an API behind an Envoy ingress gateway, with L7 routing and traffic splitting.
+# Runs two versions of an API behind an ingress gateway, with L7 routing and traffic splitting.
 # Usage: canary.sh up|down
 # Data, logs and PID files go to ./canary. PRAETOR and ENVOY override the binaries. The applications are Python's web server.
 set -eu
 praetor=${PRAETOR:-praetor}
-envoy=${ENVOY:-envoy}
 dir=$PWD/canary
 
 start() {
@@ -45,10 +44,10 @@ up)
   done
   for version in 1 2; do
     start "envoy-$version" "$praetor" connect envoy -sidecar-for "api-$version" \
-      -admin-bind "127.0.0.1:1950$version" -envoy-binary "$envoy"
+      -admin-bind "127.0.0.1:1950$version" ${ENVOY:+-envoy-binary "$ENVOY"}
   done
   start ingress "$praetor" connect envoy -gateway=ingress -register -service web -address 127.0.0.1:8443 \
-    -admin-bind 127.0.0.1:19500 -envoy-binary "$envoy"
+    -admin-bind 127.0.0.1:19500 ${ENVOY:+-envoy-binary "$ENVOY"}
   # An instance gets no traffic until its proxy's health check passes. The check runs every 10 s.
   until_it_works healthy api-1
   until_it_works healthy api-2

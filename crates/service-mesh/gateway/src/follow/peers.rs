@@ -5,7 +5,7 @@ use crate::route::{Export, Peering, Place, Target};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What the operator can do about an exported HTTP service.
-pub(crate) const HTTP_REMEDY: &str = "the built-in gateway does not terminate TLS, which exported HTTP and gRPC services need; \
+pub(crate) const HTTP_REMEDY: &str = "`connect gateway` does not terminate TLS, which exported HTTP and gRPC services need; \
     replace it with `praetor connect envoy -gateway=mesh`, or set the service's protocol to tcp";
 
 /// A read for cluster peering.
