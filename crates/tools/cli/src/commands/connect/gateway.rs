@@ -110,9 +110,11 @@ fn options(session: &Context<'_, '_>, mesh: bool) -> Result<Options, String> {
         return Err("'-expose-servers' requires '-register'".to_owned());
     }
     if !mesh {
-        return Err("No gateway specified: -mesh is required. To run another kind, use `connect envoy -gateway`, \
+        return Err(
+            "No gateway specified: -mesh is required. To run another kind, use `connect envoy -gateway`, \
                     with Envoy or -built-in."
-            .to_owned());
+                .to_owned(),
+        );
     }
     let interfaces = config::load::interfaces();
     let text = |name: &str| flags.text(name).to_owned();
