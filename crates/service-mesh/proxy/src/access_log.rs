@@ -1,6 +1,6 @@
 //! Writes access logs beside the workers, so that a slow disk or pipe delays no request.
 
-use crate::{shared::Shared, stats::GlobalStats};
+use crate::{common::Common, stats::GlobalStats};
 use parking_lot::Mutex;
 use proxy_plan::LogSink;
 use std::{
@@ -65,10 +65,10 @@ fn write(sink: &LogSink, lines: &[u8]) -> io::Result<()> {
     }
 }
 
-pub(crate) async fn write_continuously(shared: Arc<Shared>) {
+pub(crate) async fn write_continuously(common: Arc<Common>) {
     loop {
-        shared.logs.filled.notified().await;
-        shared.logs.flush().await;
+        common.logs.filled.notified().await;
+        common.logs.flush().await;
         tokio::time::sleep(BATCH_DELAY).await;
     }
 }

@@ -2,9 +2,10 @@
 
 use crate::{
     budget::Reserved,
+    client::Client,
     network,
     shared::Shared,
-    snapshot::{Chain, Listener, Snapshot},
+    snapshot::{Chain, Listener},
     stream::{Io, Socket, Stream},
     tls,
 };
@@ -23,39 +24,6 @@ use tokio_rustls::LazyConfigAcceptor;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest request line by which the built-in proxy recognizes HTTP.
 const INSPECTED_BYTES_MAX: usize = 16 << 10;
-
-/// An accepted connection.
-pub(crate) struct Client {
-    pub(crate) shared: Arc<Shared>,
-    pub(crate) facts: Connection,
-    /// The address of its listener.
-    address: Str,
-}
-
-impl Client {
-    /// The chain that the connection would get now, if that would accept its handshake.
-    pub(crate) fn chain(&self, snapshot: &Snapshot) -> Option<Chain> {
-        let chain = snapshot.by_address.get(&self.address)?.select(&self.facts)?;
-        let wanted = chain.plan().tls.as_ref().map(|tls| &tls.clients);
-        (wanted == self.facts.session.as_ref().map(|session| &session.auth)).then_some(chain)
-    }
-
-    pub(crate) fn has_listener(&self, snapshot: &Snapshot) -> bool {
-        snapshot.by_address.contains_key(&self.address)
-    }
-
-    pub(crate) fn is_allowed_by(&self, chain: &plan::Chain) -> bool {
-        chain.access.as_ref().is_none_or(|guard| guard.rules.allows(self.facts.caller(), None))
-    }
-
-    /// Writes a line about the connection to the access log of its chain.
-    pub(crate) fn log(&self, chain: &Chain, record: &Record) {
-        if let Some((sink, line)) = chain.log() {
-            let facts = Facts::new(&self.facts, record, &self.shared.context.hostname);
-            self.shared.logs.push(sink, &line.write(&facts), &self.shared.stats.global);
-        }
-    }
-}
 
 pub(crate) async fn serve(
     shared: Arc<Shared>,

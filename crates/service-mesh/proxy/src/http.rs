@@ -7,20 +7,23 @@ mod forward;
 mod frames;
 mod http1;
 mod http2;
+mod limits;
 mod peer;
 mod replay;
 mod request;
+mod source;
 mod tunnel;
 
 pub(crate) use {
-    body::Source,
     corked::Corked,
     frames::{Chunk, SendError, send_body},
+    limits::{BUFFER_BYTES, FRAME_BYTES_MAX, SEND_BUFFER_BYTES, STREAM_WINDOW, STREAMS_MAX},
     replay::{Replayable, RequestBody},
+    source::Source,
 };
 
 use crate::{
-    connection::Client,
+    client::Client,
     shared::Drain,
     snapshot::{Chain, ChainStats},
     stream::Stream,
@@ -29,17 +32,6 @@ use peer::Peer;
 use proxy_core::connection::HTTP2_PREFACE;
 use std::{io, pin::pin, sync::Arc};
 use tokio::{io::AsyncReadExt as _, sync::watch};
-
-/// What an HTTP/1 connection of the built-in proxy buffers in each direction.
-pub(crate) const BUFFER_BYTES: usize = 128 << 10;
-/// What the other end may send ahead on an HTTP/2 stream.
-pub(crate) const STREAM_WINDOW: u32 = 512 << 10;
-/// Largest HTTP/2 frame that a built-in sidecar accepts. Each frame costs a read and a wakeup.
-pub(crate) const FRAME_BYTES_MAX: u32 = 64 << 10;
-/// What an HTTP/2 stream queues for its connection.
-pub(crate) const SEND_BUFFER_BYTES: usize = 128 << 10;
-/// Streams of an HTTP/2 connection to or from a built-in sidecar.
-pub(crate) const STREAMS_MAX: u32 = 1024;
 
 pub(crate) async fn serve(
     client: Client,

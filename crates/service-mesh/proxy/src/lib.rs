@@ -5,6 +5,8 @@
 
 mod access_log;
 mod budget;
+mod client;
+mod common;
 mod connection;
 mod http;
 mod key_sets;
@@ -22,9 +24,10 @@ mod tls;
 mod upstream;
 
 pub use self::{
+    common::Context,
     listen::BindError,
     network::{HostNetwork, Network},
     proxy::Proxy,
-    shared::{Context, Drain},
+    shared::Drain,
     upstream::HostStatus,
 };

@@ -1,9 +1,10 @@
 //! The handle of a proxy.
 
 use crate::{
+    common::Context,
     key_sets::KeyRegistry,
     listen::{BindError, Sockets},
-    shared::{Context, Drain, Shared},
+    shared::{Drain, Shared},
     snapshot, spans,
     stats::{Scope, Value, Visitor},
     upstream::HostStatus,
@@ -31,8 +32,8 @@ impl Proxy {
             Self { shared: Arc::new(Shared::new(context)), sockets: Arc::default(), keys: Arc::default() };
         let shared = &proxy.shared;
         shared.spawn("maintenance", proxy.clone().maintain());
-        shared.spawn("access logs", crate::access_log::write_continuously(shared.clone()));
-        shared.spawn("spans", spans::export_continuously(shared.clone()));
+        shared.spawn("access logs", crate::access_log::write_continuously(Arc::clone(shared)));
+        shared.spawn("spans", spans::export::continuously(shared.clone()));
         proxy
     }
 
@@ -125,6 +126,6 @@ impl Proxy {
     /// Writes the buffered access logs and exports the buffered spans.
     pub async fn flush(&self) {
         self.shared.logs.flush().await;
-        spans::export(&self.shared).await;
+        spans::export::flush(&self.shared).await;
     }
 }

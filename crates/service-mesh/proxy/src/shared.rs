@@ -1,63 +1,14 @@
-//! What all parts of one proxy share.
+//! What the connections of one proxy share: its current plans, and whether it drains.
 
 use crate::{
-    access_log::AccessLogs, budget::Budget, network::Network, snapshot::Snapshot, spans::Spans,
-    stats::Registry, tls::Secrets, upstream::Cluster,
+    common::{Common, Context},
+    snapshot::Snapshot,
+    upstream::Cluster,
 };
 use arc_swap::ArcSwap;
-use parking_lot::Mutex;
-use proxy_plan::{Direction, Str};
-use rand::{
-    SeedableRng as _,
-    rngs::{SmallRng, StdRng},
-};
-use runtime::{RngSeed, Tasks, WallClock};
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
-    time::Duration,
-};
-use tokio::{
-    runtime::Handle,
-    sync::watch,
-    time::{Instant, Sleep},
-};
-
-/// Downstream connections of the built-in proxy.
-const CONNECTIONS_MAX: usize = 65_536;
-/// HTTP requests in progress at the built-in proxy.
-const REQUESTS_MAX: usize = 32_768;
-/// Bytes of all request heads at the built-in proxy, beyond the first 8 KiB of each.
-const HEADS_BYTES_MAX: usize = 64 << 20;
-/// Bytes of all bodies that the built-in proxy holds for retries, mirrors and the gRPC bridge.
-const BODIES_BYTES_MAX: usize = 64 << 20;
-/// Pipes for `splice`. Further tunnels copy their bytes.
-const PIPES: usize = 1024;
-/// A timer that is set further ahead is set again then.
-const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
-
-/// Reads a variable of the environment.
-pub(crate) type Environment = dyn Fn(&str) -> Option<String> + Send + Sync;
-
-/// What a proxy needs from its process.
-pub struct Context {
-    /// Owns its tasks. Their shutdown closes all connections.
-    pub tasks: Tasks,
-    /// The runtime of its connections. Updates, lookups and exports run on the runtime that creates the proxy.
-    pub workers: Handle,
-    /// For logs, spans and tokens.
-    pub clock: Arc<dyn WallClock>,
-    /// For balancers, faults and request IDs.
-    pub seed: RngSeed,
-    /// Makes its sockets.
-    pub network: Arc<dyn Network>,
-    /// For `%HOSTNAME%`.
-    pub hostname: Str,
-    /// For certificates that a plan takes from the environment.
-    pub environment: Arc<Environment>,
-}
+use proxy_plan::Direction;
+use std::{ops::Deref, sync::Arc};
+use tokio::sync::watch;
 
 /// How a proxy prepares to exit. HTTP clients are asked to close their connections.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -75,22 +26,10 @@ impl Drain {
 }
 
 pub(crate) struct Shared {
-    pub(crate) context: Context,
     pub(crate) snapshot: ArcSwap<Snapshot>,
     /// The drains so far. It also changes with the listeners and routes.
     pub(crate) changes: watch::Sender<Vec<Drain>>,
-    pub(crate) secrets: Secrets,
-    pub(crate) stats: Registry,
-    pub(crate) logs: AccessLogs,
-    pub(crate) spans: Spans,
-    pub(crate) connections: Arc<Budget>,
-    pub(crate) requests: Arc<Budget>,
-    pub(crate) heads: Arc<Budget>,
-    pub(crate) bodies: Arc<Budget>,
-    pub(crate) pipes: gateway::Pipes,
-    start: Instant,
-    ids: AtomicU64,
-    rng: Mutex<StdRng>,
+    common: Arc<Common>,
 }
 
 impl Shared {
@@ -98,63 +37,20 @@ impl Shared {
         Self {
             snapshot: ArcSwap::default(),
             changes: watch::Sender::default(),
-            secrets: Secrets::new(context.environment.clone()),
-            stats: Registry::default(),
-            logs: AccessLogs::default(),
-            spans: Spans::default(),
-            connections: Budget::new(CONNECTIONS_MAX),
-            requests: Budget::new(REQUESTS_MAX),
-            heads: Budget::new(HEADS_BYTES_MAX),
-            bodies: Budget::new(BODIES_BYTES_MAX),
-            pipes: gateway::Pipes::new(PIPES),
-            start: Instant::now(),
-            ids: AtomicU64::new(1),
-            rng: Mutex::new(StdRng::from_rng(&mut context.seed.fork("proxy"))),
-            context,
+            common: Arc::new(Common::new(context)),
         }
-    }
-
-    /// Monotonic time since the start. [`Duration::MAX`] stands for never.
-    pub(crate) fn now(&self) -> Duration {
-        self.start.elapsed()
-    }
-
-    pub(crate) fn instant(&self, at: Duration) -> Instant {
-        self.start + if at < YEAR { at } else { at.min(self.now() + YEAR) }
-    }
-
-    pub(crate) fn sleep_until(&self, at: Duration) -> Sleep {
-        tokio::time::sleep_until(self.instant(at))
     }
 
     /// The cluster of this name, or else the one in an earlier snapshot.
     pub(crate) fn cluster(&self, name: &str, earlier: Option<&Snapshot>) -> Option<Arc<Cluster>> {
         self.snapshot.load().clusters.get(name).or_else(|| earlier?.clusters.get(name)).cloned()
     }
-
-    /// A number that this proxy has not used.
-    pub(crate) fn next_id(&self) -> u64 {
-        self.ids.fetch_add(1, Relaxed)
-    }
-
-    pub(crate) fn rng(&self) -> SmallRng {
-        SmallRng::from_rng(&mut *self.rng.lock())
-    }
-
-    /// Runs a task on the current runtime until it ends or the proxy shuts down.
-    pub(crate) fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        let (stop, task) = (self.context.tasks.shutdown().child(), Box::pin(task));
-        self.context.tasks.spawn(name, async move {
-            tokio::select! {
-                biased;
-                () = task => {}
-                () = stop.wait() => {}
-            }
-        });
-    }
 }
 
-/// A limit in which zero means none.
-pub(crate) fn unless_zero(limit: Duration) -> Duration {
-    if limit.is_zero() { Duration::MAX } else { limit }
+impl Deref for Shared {
+    type Target = Arc<Common>;
+
+    fn deref(&self) -> &Arc<Common> {
+        &self.common
+    }
 }

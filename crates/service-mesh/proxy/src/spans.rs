@@ -1,23 +1,20 @@
-//! Exports spans by OTLP, with the names and attributes that Envoy gives them.
+//! Buffers spans for OTLP, with the names and attributes that Envoy gives them.
 
+pub(crate) mod export;
 mod otlp;
 
-use crate::{shared::Shared, upstream::fetch};
+use crate::common::Common;
 use parking_lot::Mutex;
 use prost::Message as _;
 use proxy_core::{
     format::{Facts, expand},
     trace::Span,
 };
-use proxy_plan::{Collector, Tracing};
-use std::{sync::Arc, time::Duration};
-use tokio::{sync::Notify, time::timeout};
+use proxy_plan::Tracing;
+use tokio::sync::Notify;
 
 /// Bytes of spans that the built-in proxy buffers. It drops and counts further ones.
 const SPAN_BUFFER_BYTES_MAX: usize = 3 << 20;
-/// How long spans are collected before they are sent.
-const BATCH_DELAY: Duration = Duration::from_millis(250);
-const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
 const ATTRIBUTES: [(&str, &str); 11] = [
     ("component", "proxy"),
     ("guid:x-request-id", "%REQ(X-REQUEST-ID)%"),
@@ -53,7 +50,7 @@ fn attribute(key: &str, value: &str) -> otlp::KeyValue {
 }
 
 /// Buffers the span of a finished request.
-pub(crate) fn record(shared: &Shared, plan: &Tracing, span: Span, is_outbound: bool, facts: &Facts<'_>) {
+pub(crate) fn record(common: &Common, plan: &Tracing, span: Span, is_outbound: bool, facts: &Facts<'_>) {
     let mut attributes = ATTRIBUTES.map(|(key, format)| attribute(key, &expand(format, facts, "-"))).to_vec();
     attributes.extend(facts.record.cluster.iter().map(|cluster| attribute("upstream_cluster", cluster)));
     attributes.extend(plan.tags.iter().map(|(key, value)| attribute(key, value)));
@@ -73,9 +70,9 @@ pub(crate) fn record(shared: &Shared, plan: &Tracing, span: Span, is_outbound: b
         status: failed.then_some(otlp::Status { code: otlp::ERROR }),
     }
     .encode_to_vec();
-    let mut batches = shared.spans.batches.lock();
+    let mut batches = common.spans.batches.lock();
     if batches.iter().map(|batch| batch.bytes).sum::<usize>() > SPAN_BUFFER_BYTES_MAX {
-        return shared.stats.global.spans_dropped.increment();
+        return common.stats.global.spans_dropped.increment();
     }
     let is_for = |own: &Tracing| {
         (&own.cluster, &own.collector, &own.service) == (&plan.cluster, &plan.collector, &plan.service)
@@ -87,48 +84,7 @@ pub(crate) fn record(shared: &Shared, plan: &Tracing, span: Span, is_outbound: b
         }
         None => {
             batches.push(Batch { plan: plan.clone(), bytes: encoded.len(), spans: vec![encoded] });
-            shared.spans.filled.notify_one();
+            common.spans.filled.notify_one();
         }
-    }
-}
-
-/// Sends the buffered spans. Returns why some were lost.
-pub(crate) async fn export(shared: &Arc<Shared>) -> Option<String> {
-    let (batches, mut error) = (std::mem::take(&mut *shared.spans.batches.lock()), None);
-    for Batch { plan, spans, .. } in batches {
-        let (count, resource) =
-            (spans.len(), otlp::Resource { attributes: vec![attribute("service.name", &plan.service)] });
-        let all =
-            otlp::ResourceSpans { resource: Some(resource), scope_spans: vec![otlp::ScopeSpans { spans }] };
-        let message = otlp::ExportRequest { resource_spans: vec![all] }.encode_to_vec();
-        let (url, body) = match &plan.collector {
-            Collector::Http(url) => (url.to_string(), ("application/x-protobuf", message.into())),
-            Collector::Grpc(authority) => {
-                let framed = [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat();
-                (format!("http://{authority}{}", otlp::GRPC_PATH), ("application/grpc", framed.into()))
-            }
-        };
-        let sent = timeout(EXPORT_TIMEOUT, fetch(shared, &plan.cluster, &url, Some(body))).await;
-        match sent.unwrap_or_else(|_| Err("timeout".to_owned())) {
-            Ok(_) => shared.stats.global.spans_sent.add(count),
-            Err(why) => {
-                shared.stats.global.spans_dropped.add(count);
-                error = Some(why);
-            }
-        }
-    }
-    error
-}
-
-pub(crate) async fn export_continuously(shared: Arc<Shared>) {
-    let mut is_failing = false;
-    loop {
-        shared.spans.filled.notified().await;
-        tokio::time::sleep(BATCH_DELAY).await;
-        let error = Box::pin(export(&shared)).await;
-        if let Some(why) = error.as_ref().filter(|_| !is_failing) {
-            tracing::warn!("cannot export spans: {why}");
-        }
-        is_failing = error.is_some();
     }
 }

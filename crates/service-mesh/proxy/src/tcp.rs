@@ -1,9 +1,10 @@
 //! Forwards TCP connections and upgraded HTTP connections.
 
 use crate::{
-    connection::Client,
+    client::Client,
+    common::unless_zero,
     relay::relay,
-    shared::{Drain, Shared, unless_zero},
+    shared::{Drain, Shared},
     snapshot::{Chain, ChainStats},
     stats::{Counter, TcpStats},
     stream::{Io, Stream, Transport},

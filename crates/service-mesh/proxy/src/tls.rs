@@ -4,7 +4,7 @@ mod params;
 mod secrets;
 mod verify;
 
-pub(crate) use secrets::Secrets;
+pub(crate) use secrets::{Environment, Secrets};
 
 use connect_ca::CertFacts;
 use parking_lot::Mutex;

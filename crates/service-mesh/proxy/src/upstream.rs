@@ -8,13 +8,14 @@ mod host;
 mod http1;
 mod http2;
 mod pool;
+mod slot;
 
 pub use cluster::HostStatus;
 pub(crate) use {
     call::{Answer, Call, fetch},
     cluster::Cluster,
     failure::Failure,
-    host::Slot,
     http1::UntilRead,
     pool::Lease,
+    slot::Slot,
 };

@@ -1,9 +1,13 @@
 //! One request and its response: progress, timeouts, and what is counted and logged at the end.
 
-use super::{peer::Peer, replay::Tape};
+use super::{
+    peer::Peer,
+    replay::{Owner, Tape},
+};
 use crate::{
     budget::Reserved,
-    shared::{Shared, unless_zero},
+    common::unless_zero,
+    shared::Shared,
     snapshot::{Chain, Snapshot, Table},
     spans,
     stats::ClusterStats,
@@ -67,7 +71,7 @@ pub(super) struct State {
     pub(super) reserved: [Option<Reserved>; 2],
     /// The plans that its route is from, until it is forwarded.
     pub(super) snapshot: Option<Arc<Snapshot>>,
-    pub(super) tape: Weak<Mutex<Tape>>,
+    tape: Weak<Mutex<Tape>>,
 }
 
 #[derive(Default)]
@@ -219,6 +223,22 @@ impl Exchange {
                 (at, _) => self.shared().sleep_until(at).await,
             }
         }
+    }
+}
+
+impl Owner for Exchange {
+    fn adopt(&self, tape: Weak<Mutex<Tape>>) -> Reserved {
+        self.state.lock().tape = tape;
+        self.shared().bodies.account()
+    }
+
+    fn arrived(&self, bytes: usize, is_last: bool) {
+        self.receive(bytes, is_last);
+    }
+
+    fn clean(&self, mut trailers: HeaderMap) -> Option<HeaderMap> {
+        self.peer.arrival(self.chain.as_ref()?)?.clean_trailers(&mut trailers);
+        (!trailers.is_empty()).then_some(trailers)
     }
 }
 

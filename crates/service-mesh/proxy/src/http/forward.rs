@@ -1,9 +1,9 @@
 //! Sends a request to its cluster, with retries and mirrors.
 
 use super::{
-    body::Source,
     exchange::{Exchange, Timeout},
     replay::{OnEnd, REPLAY_BYTES_MAX, RESEND_BYTES, Replayable},
+    source::Source,
 };
 use crate::{
     shared::Shared,

@@ -1,6 +1,6 @@
 //! Sends a body on an HTTP/2 stream.
 
-use super::body::Broken;
+use super::source::Broken;
 use bytes::{Buf, Bytes};
 use h2::SendStream;
 use hyper::body::Body;

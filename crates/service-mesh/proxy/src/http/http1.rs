@@ -2,10 +2,10 @@
 
 use super::{
     BUFFER_BYTES,
-    body::Source,
     exchange::Exchange,
     peer::{Peer, poll_closing},
     request::{self, FREE_HEAD_BYTES},
+    source::Source,
 };
 use crate::{
     budget::Reserved,

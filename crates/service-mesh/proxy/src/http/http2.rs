@@ -2,10 +2,10 @@
 
 use super::{
     Chunk, Corked, FRAME_BYTES_MAX, SEND_BUFFER_BYTES, STREAM_WINDOW, STREAMS_MAX,
-    body::Source,
     exchange::Exchange,
     peer::{Peer, poll_closing},
     request, send_body,
+    source::Source,
 };
 use crate::stream::Stream;
 use h2::{Reason, RecvStream, server::SendResponse};

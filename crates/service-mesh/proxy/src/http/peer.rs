@@ -2,7 +2,7 @@
 
 use super::{exchange::Exchange, tunnel::Tunnel};
 use crate::{
-    connection::Client,
+    client::Client,
     shared::{Drain, Shared},
     snapshot::{Chain, Snapshot},
     stats::HttpStats,

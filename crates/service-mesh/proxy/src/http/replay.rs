@@ -1,9 +1,6 @@
 //! The body of a request. It streams to the upstream, and is recorded on the way so that it can be sent again.
 
-use super::{
-    body::{Broken, Next, Source},
-    exchange::Exchange,
-};
+use super::source::{Broken, Next, Source};
 use crate::budget::Reserved;
 use bytes::Bytes;
 use h2::Reason;
@@ -12,7 +9,7 @@ use hyper::body::{Body, Frame};
 use parking_lot::Mutex;
 use std::{
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, Weak},
     task::{Context, Poll, Waker, ready},
 };
 
@@ -26,9 +23,19 @@ const CHUNK_OVERHEAD: usize = 64;
 /// Receives the complete body, with its part of the budget.
 pub(super) type OnEnd = Box<dyn FnOnce(Bytes, Option<Reserved>) + Send>;
 
+/// The request that a body belongs to.
+pub(super) trait Owner: Send + Sync {
+    /// Gives it the means to abandon the body. Returns the budget of the recording.
+    fn adopt(&self, tape: Weak<Mutex<Tape>>) -> Reserved;
+    /// Counts bytes from the client.
+    fn arrived(&self, bytes: usize, is_last: bool);
+    /// The trailers that may be forwarded.
+    fn clean(&self, trailers: HeaderMap) -> Option<HeaderMap>;
+}
+
 pub(crate) struct Tape {
     /// `None` once the body has ended.
-    source: Option<(Source, Arc<Exchange>)>,
+    source: Option<(Source, Arc<dyn Owner>)>,
     chunks: Vec<Bytes>,
     trailers: Option<HeaderMap>,
     reserved: Reserved,
@@ -53,7 +60,7 @@ impl Replayable {
     pub(super) fn new(
         source: Source,
         promised: Option<u64>,
-        exchange: &Arc<Exchange>,
+        owner: &Arc<impl Owner + 'static>,
         limit: usize,
         on_end: Option<OnEnd>,
     ) -> Self {
@@ -61,21 +68,22 @@ impl Replayable {
             on_end.into_iter().for_each(|on_end| on_end(Bytes::new(), None));
             return Self::Whole(Bytes::new());
         }
-        let tape = Arc::new(Mutex::new(Tape {
-            promised,
-            source: Some((source, exchange.clone())),
-            chunks: Vec::new(),
-            trailers: None,
-            reserved: exchange.shared().bodies.account(),
-            room: limit,
-            has_gap: false,
-            is_broken: false,
-            reader: (0, None),
-            on_end,
-        }));
-        exchange.state.lock().tape = Arc::downgrade(&tape);
+        let tape = Arc::new_cyclic(|tape| {
+            Mutex::new(Tape {
+                promised,
+                source: Some((source, owner.clone())),
+                chunks: Vec::new(),
+                trailers: None,
+                reserved: owner.adopt(tape.clone()),
+                room: limit,
+                has_gap: false,
+                is_broken: false,
+                reader: (0, None),
+                on_end,
+            })
+        });
         if promised == Some(0) {
-            exchange.receive(0, true);
+            owner.arrived(0, true);
         }
         Self::Streamed(tape)
     }
@@ -137,7 +145,7 @@ impl Tape {
 
     /// Takes the next chunk from the client; `None` at the end of the data.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Broken>> {
-        let Some((source, exchange)) = &mut self.source else { return Poll::Ready(Ok(None)) };
+        let Some((source, owner)) = &mut self.source else { return Poll::Ready(Ok(None)) };
         let Poll::Ready(frame) = source.poll(cx) else {
             self.reader.1 = Some(cx.waker().clone());
             return Poll::Pending;
@@ -145,12 +153,7 @@ impl Tape {
         let data = match frame.transpose().inspect_err(|_| self.is_broken = true)?.map(Frame::into_data) {
             Some(Ok(data)) => Some(data),
             Some(Err(frame)) => {
-                let arrival = exchange.chain.as_ref().and_then(|chain| exchange.peer.arrival(chain));
-                self.trailers = frame.into_trailers().ok().zip(arrival).map(|(mut trailers, arrival)| {
-                    arrival.clean_trailers(&mut trailers);
-                    trailers
-                });
-                self.trailers.take_if(|trailers| trailers.is_empty());
+                self.trailers = frame.into_trailers().ok().and_then(|trailers| owner.clean(trailers));
                 None
             }
             None => None,
@@ -159,7 +162,7 @@ impl Tape {
         let length = data.as_ref().map_or(0, Bytes::len);
         self.promised = self.promised.map(|left| left.saturating_sub(length as u64));
         let has_all_data = is_last || self.promised == Some(0);
-        exchange.receive(length, has_all_data);
+        owner.arrived(length, has_all_data);
         if let Some(data) = data.as_ref().filter(|_| !self.has_gap) {
             self.has_gap = data.len() > self.room
                 || !self.reserved.grow(data.len() + CHUNK_OVERHEAD, 2 * REPLAY_BYTES_MAX);

@@ -1,9 +1,10 @@
 //! One request, from its parsed head to the head of its response.
 
 use super::{
-    body::{Content, ResponseBody, Source},
+    body::{Content, ResponseBody},
     exchange::Exchange,
     forward::{self, Forwarded},
+    source::Source,
     tunnel::Tunnel,
 };
 use crate::{snapshot::Chain, upstream::Answer};

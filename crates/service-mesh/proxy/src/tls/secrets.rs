@@ -1,6 +1,5 @@
 //! Certificates and keys, from plans and from files that may change.
 
-use crate::shared::Environment;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use parking_lot::Mutex;
 use proxy_plan::{Certificate, KeyPair, Secret, SecretValue, Source, Str};
@@ -14,6 +13,9 @@ use std::{
         atomic::{AtomicU64, Ordering::SeqCst},
     },
 };
+
+/// Reads a variable of the environment.
+pub(crate) type Environment = dyn Fn(&str) -> Option<String> + Send + Sync;
 
 /// Largest file with certificates or keys that the built-in proxy reads.
 const FILE_BYTES_MAX: u64 = 16 << 20;

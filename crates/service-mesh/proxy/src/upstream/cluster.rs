@@ -2,7 +2,7 @@
 
 use super::{dns, host::Host};
 use crate::{
-    shared::Shared,
+    common::Common,
     stats::{ClusterStats, Scope, Value, Visitor},
     tls::Cached,
 };
@@ -59,6 +59,8 @@ pub(crate) struct Cluster {
 #[derive(Default)]
 struct Members {
     balancer: Balancer<Arc<Host>>,
+    /// The serial number of the latest plan with these endpoints.
+    owner: u64,
     /// What the agent sent.
     groups: Option<Vec<Group>>,
     /// The original destinations in use.
@@ -66,13 +68,13 @@ struct Members {
 }
 
 impl Cluster {
-    pub(crate) fn new(shared: &Arc<Shared>, plan: Box<plan::Cluster>, previous: Option<&Self>) -> Arc<Self> {
+    pub(crate) fn new(common: &Arc<Common>, plan: Box<plan::Cluster>, previous: Option<&Self>) -> Arc<Self> {
         let kind = |plan: &plan::Cluster| std::mem::discriminant(&plan.discovery);
         // While the agent lacks the endpoints of a cluster, it cannot know that they are host names.
         let awaits_names = |old: &Self| old.resolved.is_some() && plan.discovery == Discovery::Catalog;
         let alike = previous.filter(|old| kind(&old.plan) == kind(&plan) || awaits_names(old));
         let is_resolved = alike.and_then(|old| old.resolved.as_ref()).is_some_and(|done| done.initialized());
-        let serial = shared.next_id();
+        let serial = common.next_id();
         let cluster = Arc::new(Self {
             serial,
             stats: previous.map(|old| old.stats.clone()).unwrap_or_default(),
@@ -83,6 +85,7 @@ impl Cluster {
                 .then(|| SetOnce::new_with(is_resolved.then_some(())).into()),
             plan,
         });
+        cluster.members.lock().owner = serial;
         cluster.members.lock().balancer.invalidate();
         match &cluster.plan.discovery {
             Discovery::Static(address) => {
@@ -91,17 +94,22 @@ impl Cluster {
                     .members
                     .lock()
                     .balancer
-                    .replace([(Host::new(address.clone(), None), placement)], shared.now());
+                    .replace([(Host::new(address.clone(), None), placement)], common.now());
             }
             Discovery::Dns { groups, .. } => {
                 // Health must not wait for a lookup.
                 let known = cluster.addresses_by_name();
-                cluster.place(groups, shared.now(), |endpoint| dns::addresses(endpoint, &known));
-                shared.spawn("dns", dns::follow(shared.clone(), Arc::downgrade(&cluster), known));
+                cluster.place(groups, common.now(), |endpoint| dns::addresses(endpoint, &known));
+                common.spawn("dns", dns::follow(common.clone(), Arc::downgrade(&cluster), known));
             }
             _ => {}
         }
         cluster
+    }
+
+    /// Whether a later plan shares its endpoints, which it must then not overwrite.
+    pub(super) fn is_replaced(&self) -> bool {
+        self.members.lock().owner != self.serial
     }
 
     fn addresses_by_name(&self) -> dns::Known {
@@ -152,8 +160,8 @@ impl Cluster {
     }
 
     /// Identifies the TLS settings, certificate and roots of a new connection.
-    pub(super) fn epoch(&self, shared: &Shared) -> (u64, u64) {
-        (self.epoch, if self.plan.tls.is_some() { shared.secrets.generation() } else { 0 })
+    pub(super) fn epoch(&self, common: &Common) -> (u64, u64) {
+        (self.epoch, if self.plan.tls.is_some() { common.secrets.generation() } else { 0 })
     }
 
     pub(super) fn has_available(&self, now: Duration) -> bool {
@@ -173,7 +181,7 @@ impl Cluster {
     /// Feeds outlier detection.
     pub(super) fn observe(
         &self,
-        shared: &Shared,
+        common: &Common,
         host: &Host,
         observation: Observation,
         rng: &mut dyn RngCore,
@@ -185,14 +193,14 @@ impl Cluster {
         if !host.streaks.lock().record(plan, observation, rng) {
             return;
         }
-        match self.members.lock().balancer.eject(host.key, plan, shared.now()) {
+        match self.members.lock().balancer.eject(host.key, plan, common.now()) {
             true => self.stats.ejections.increment(),
             false => self.stats.ejection_overflows.increment(),
         }
     }
 
     /// Closes the pooled connections that are past their limits.
-    pub(crate) fn sweep(&self, shared: &Shared) {
+    pub(crate) fn sweep(&self, common: &Common) {
         let hosts: Vec<_> = {
             let mut members = self.members.lock();
             members.dialed.retain(|_, host| Arc::strong_count(host) > 1 || host.load.connections.get() > 0);
@@ -200,7 +208,7 @@ impl Cluster {
                 members.balancer.members().iter().map(|member| &member.host).chain(members.dialed.values());
             all.filter(|host| host.load.connections.get() > 0).cloned().collect()
         };
-        hosts.iter().for_each(|host| host.pool.lock().sweep(self, shared));
+        hosts.iter().for_each(|host| host.pool.lock().sweep(self, common));
     }
 
     pub(crate) fn hosts(&self, now: Duration) -> Vec<HostStatus> {

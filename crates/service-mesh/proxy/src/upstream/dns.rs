@@ -1,7 +1,7 @@
 //! Resolves the host names of a cluster's endpoints.
 
 use super::Cluster;
-use crate::shared::Shared;
+use crate::common::Common;
 use proxy_plan::{Discovery, Endpoint, Str};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,7 +23,7 @@ pub(super) fn addresses(endpoint: &Endpoint, known: &Known) -> Vec<Str> {
 }
 
 /// Keeps the addresses of a cluster current until it is replaced. A failed lookup keeps the previous ones.
-pub(super) async fn follow(shared: Arc<Shared>, cluster: Weak<Cluster>, mut known: Known) {
+pub(super) async fn follow(common: Arc<Common>, cluster: Weak<Cluster>, mut known: Known) {
     let mut failing = BTreeSet::new();
     while let Some(cluster) = cluster.upgrade() {
         let Discovery::Dns { groups, all, .. } = &cluster.plan.discovery else { return };
@@ -41,18 +41,15 @@ pub(super) async fn follow(shared: Arc<Shared>, cluster: Weak<Cluster>, mut know
                 Err(_) => {}
             }
         }
-        // A later plan shares the endpoints, and must not have them overwritten.
-        let snapshot = shared.snapshot.load_full();
-        let is_replaced =
-            snapshot.clusters.get(&cluster.plan.name).is_some_and(|now| now.serial > cluster.serial);
+        let is_replaced = cluster.is_replaced();
         if !is_replaced {
-            cluster.place(groups, shared.now(), |endpoint| addresses(endpoint, &known));
+            cluster.place(groups, common.now(), |endpoint| addresses(endpoint, &known));
         }
         cluster.resolved.iter().for_each(|resolved| drop(resolved.set(())));
         if is_replaced {
             return;
         }
-        drop((cluster, snapshot));
+        drop(cluster);
         tokio::time::sleep(REFRESH_INTERVAL).await;
     }
 }

@@ -1,10 +1,14 @@
 //! One endpoint of a cluster.
 
-use super::{Cluster, Failure, pool::Pool};
+use super::{
+    Cluster, Failure,
+    pool::Pool,
+    slot::{Load, Slot},
+};
 use crate::{
+    common::Common,
     network,
-    shared::Shared,
-    stats::{ClusterStats, Counter, Gauge},
+    stats::Counter,
     stream::{Socket, Stream},
     tls,
 };
@@ -13,7 +17,6 @@ use proxy_core::{balance, eject::Streaks};
 use proxy_plan::{Address, Str, defaults};
 use rustls_pki_types::ServerName;
 use std::{io, net::Ipv4Addr, sync::Arc};
-use tokio::sync::Notify;
 use tokio_rustls::TlsConnector;
 
 pub(crate) struct Host {
@@ -30,50 +33,12 @@ pub(crate) struct Host {
     pub(super) connect_failures: Counter,
 }
 
-/// The part of an endpoint that its connections hold. They do not hold the pool, which closes them when the endpoint is removed.
-#[derive(Default)]
-pub(super) struct Load {
-    pub(super) connections: Gauge,
-    /// Requests and TCP connections.
-    pub(super) active: Gauge,
-    pub(super) total: Counter,
-    /// Wakes a request that waits for a connection.
-    pub(super) freed: Notify,
-}
-
 impl balance::Host for Host {
     fn key(&self) -> u64 {
         self.key
     }
     fn active(&self) -> u64 {
         self.load.active.get()
-    }
-}
-
-/// Counts an upstream connection until it is dropped.
-pub(crate) struct Slot {
-    stats: Arc<ClusterStats>,
-    load: Arc<Load>,
-    is_tcp: bool,
-}
-
-impl Slot {
-    pub(crate) fn count(&self, received: usize, sent: usize) {
-        match sent {
-            0 => self.stats.received.add(received),
-            _ => self.stats.sent.add(sent),
-        }
-    }
-}
-
-impl Drop for Slot {
-    fn drop(&mut self) {
-        self.stats.open.lower();
-        self.load.connections.lower();
-        if self.is_tcp {
-            self.load.active.lower();
-        }
-        self.load.freed.notify_one();
     }
 }
 
@@ -116,7 +81,7 @@ impl Host {
     /// Connects, including the TLS handshake.
     pub(super) async fn connect(
         &self,
-        shared: &Shared,
+        common: &Common,
         cluster: &Cluster,
         slot: Slot,
     ) -> Result<Stream, Failure> {
@@ -126,7 +91,7 @@ impl Host {
             .connect_timeout
             .filter(|limit| !limit.is_zero())
             .unwrap_or(defaults::CONNECT_TIMEOUT);
-        let why = match tokio::time::timeout(limit, self.open(shared, cluster, slot)).await {
+        let why = match tokio::time::timeout(limit, self.open(common, cluster, slot)).await {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => format!("{}: {error}", self.name),
             Err(_elapsed) => {
@@ -139,11 +104,11 @@ impl Host {
         Err(Failure::Connect(why.into()))
     }
 
-    async fn open(&self, shared: &Shared, cluster: &Cluster, slot: Slot) -> io::Result<Stream> {
-        let io = network::connect(&*shared.context.network, &self.address, cluster.plan.keepalive).await?;
+    async fn open(&self, common: &Common, cluster: &Cluster, slot: Slot) -> io::Result<Stream> {
+        let io = network::connect(&*common.context.network, &self.address, cluster.plan.keepalive).await?;
         let socket = Socket::new(io, Some(slot));
         let Some(plan) = &cluster.plan.tls else { return Ok(Stream::plain(socket)) };
-        let config = cluster.tls.get(&shared.secrets, || tls::client(plan, &shared.secrets));
+        let config = cluster.tls.get(&common.secrets, || tls::client(plan, &common.secrets));
         let config = config.map_err(|why| io::Error::other(why.to_string()))?;
         // No SNI is sent for an address.
         let name = ServerName::try_from(plan.sni.to_string()).unwrap_or(Ipv4Addr::UNSPECIFIED.into());

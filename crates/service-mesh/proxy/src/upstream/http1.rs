@@ -1,13 +1,9 @@
 //! An HTTP/1.1 connection to an endpoint.
 
-use super::{
-    Cluster, Failure,
-    host::{Host, Slot},
-    pool::Age,
-};
+use super::{Cluster, Failure, host::Host, pool::Age, slot::Slot};
 use crate::{
+    common::Common,
     http::{BUFFER_BYTES, RequestBody, Source},
-    shared::Shared,
     stream::Stream,
 };
 use http::{Request, Response};
@@ -30,13 +26,13 @@ pub(super) struct Http1 {
 
 impl Http1 {
     pub(super) async fn connect(
-        shared: &Shared,
+        common: &Common,
         cluster: &Cluster,
         host: &Host,
         slot: Slot,
     ) -> Result<Self, Failure> {
-        let age = Age::new(cluster, shared);
-        let stream = host.connect(shared, cluster, slot).await?;
+        let age = Age::new(cluster, common);
+        let stream = host.connect(common, cluster, slot).await?;
         let local = stream.socket().local_address();
         // hyper's own limit is the same, and setting it would cost an allocation for each response.
         const { assert!(HEADER_FIELDS_MAX == 100) };
@@ -47,7 +43,7 @@ impl Http1 {
             .handshake(TokioIo::new(UntilRead(stream)));
         let (sender, connection) = handshake.await.map_err(|e| Failure::Connect(e.to_string().into()))?;
         // Requests report the connection's error.
-        shared.spawn("upstream connection", async move { drop(connection.with_upgrades().await) });
+        common.spawn("upstream connection", async move { drop(connection.with_upgrades().await) });
         Ok(Self { sender, age, local })
     }
 

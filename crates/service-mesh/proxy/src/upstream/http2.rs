@@ -1,15 +1,12 @@
 //! An HTTP/2 connection to an endpoint.
 
-use super::{
-    Cluster, Failure,
-    host::{Host, Slot},
-};
+use super::{Cluster, Failure, host::Host, slot::Slot};
 use crate::{
+    common::Common,
     http::{
         Chunk, Corked, FRAME_BYTES_MAX, RequestBody, SEND_BUFFER_BYTES, STREAM_WINDOW, STREAMS_MAX,
         SendError, Source, send_body,
     },
-    shared::Shared,
     stats::Gauge,
 };
 use h2::{Ping, PingPong, Reason, client::SendRequest};
@@ -83,16 +80,16 @@ impl Drop for Awaited<'_> {
 impl Http2 {
     /// Starts to connect, with one stream reserved. The attempt outlives the request that began it.
     pub(super) fn connect(
-        shared: &Arc<Shared>,
+        common: &Arc<Common>,
         cluster: &Arc<Cluster>,
         host: &Arc<Host>,
         slot: Slot,
     ) -> Arc<Self> {
         let this = Arc::new(Self::default());
         this.streams.raise();
-        shared.spawn(
+        common.spawn(
             "upstream connection",
-            run(Arc::downgrade(&this), (shared.clone(), cluster.clone(), host.clone()), slot),
+            run(Arc::downgrade(&this), (common.clone(), cluster.clone(), host.clone()), slot),
         );
         this
     }
@@ -136,7 +133,7 @@ impl Http2 {
 
     pub(super) async fn send(
         &self,
-        shared: &Shared,
+        common: &Common,
         request: Request<RequestBody>,
     ) -> Result<Response<Source>, Failure> {
         let Some(Ok(Established { sender, .. })) = self.state.get() else { return Err(Failure::Reset) };
@@ -170,7 +167,7 @@ impl Http2 {
         let response = response?;
         if let Some(sending) = sending {
             // It ends with either stream, and must not wait for the client to read the response.
-            shared.spawn("request body", async move {
+            common.spawn("request body", async move {
                 let _ = sending.await;
             });
         }
@@ -194,11 +191,11 @@ impl Http2 {
 /// Connects, and drives the connection until its last handle and stream are gone.
 async fn run(
     owner: Weak<Http2>,
-    (shared, cluster, host): (Arc<Shared>, Arc<Cluster>, Arc<Host>),
+    (common, cluster, host): (Arc<Common>, Arc<Cluster>, Arc<Host>),
     slot: Slot,
 ) {
     let connected = Box::pin(async move {
-        let stream = host.connect(&shared, &cluster, slot).await?;
+        let stream = host.connect(&common, &cluster, slot).await?;
         let local = stream.socket().local_address();
         let mut settings = h2::client::Builder::new();
         settings

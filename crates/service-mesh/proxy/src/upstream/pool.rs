@@ -1,7 +1,7 @@
 //! The HTTP connections to one endpoint, and the cluster's limits on requests.
 
 use super::{Cluster, Failure, host::Host, http1::Http1, http2::Http2};
-use crate::shared::{Shared, unless_zero};
+use crate::common::{Common, unless_zero};
 use proxy_plan::{Discovery, defaults};
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -19,15 +19,15 @@ pub(super) struct Age {
 }
 
 impl Age {
-    pub(super) fn new(cluster: &Cluster, shared: &Shared) -> Self {
-        let now = shared.now();
-        Self { epoch: cluster.epoch(shared), opened: now, used: now, requests: 0 }
+    pub(super) fn new(cluster: &Cluster, common: &Common) -> Self {
+        let now = common.now();
+        Self { epoch: cluster.epoch(common), opened: now, used: now, requests: 0 }
     }
 
     fn is_usable(
         &self,
         cluster: &Cluster,
-        shared: &Shared,
+        common: &Common,
         now: Duration,
         default_idle: Option<Duration>,
     ) -> bool {
@@ -35,7 +35,7 @@ impl Age {
         let is_within = |since: Duration, limit: Option<Duration>| {
             now.saturating_sub(since) < unless_zero(limit.unwrap_or_default())
         };
-        self.epoch == cluster.epoch(shared)
+        self.epoch == cluster.epoch(common)
             && limits.requests.is_none_or(|most| self.requests < most)
             && is_within(self.opened, limits.lifetime.total)
             && default_idle.is_none_or(|idle| is_within(self.used, limits.lifetime.idle.or(Some(idle))))
@@ -46,40 +46,41 @@ impl Age {
 pub(super) struct Pool {
     /// The newest is last.
     idle: Vec<Http1>,
-    shared: Vec<(Arc<Http2>, Age)>,
+    multiplexed: Vec<(Arc<Http2>, Age)>,
 }
 
-fn is_reusable(connection: &Http1, cluster: &Cluster, shared: &Shared, now: Duration) -> bool {
+fn is_reusable(connection: &Http1, cluster: &Cluster, common: &Common, now: Duration) -> bool {
     let idle = if matches!(cluster.plan.discovery, Discovery::Static(_)) { APPLICATION_IDLE } else { IDLE };
-    connection.is_ready() && connection.age.is_usable(cluster, shared, now, Some(idle))
+    connection.is_ready() && connection.age.is_usable(cluster, common, now, Some(idle))
 }
 
 impl Pool {
-    pub(super) fn sweep(&mut self, cluster: &Cluster, shared: &Shared) {
-        let now = shared.now();
-        self.idle.retain(|connection| is_reusable(connection, cluster, shared, now));
-        self.retire(cluster, shared, now);
+    pub(super) fn sweep(&mut self, cluster: &Cluster, common: &Common) {
+        let now = common.now();
+        self.idle.retain(|connection| is_reusable(connection, cluster, common, now));
+        self.retire(cluster, common, now);
     }
 
     /// Drops the HTTP/2 connections that take no more requests. Each closes after its last stream.
-    fn retire(&mut self, cluster: &Cluster, shared: &Shared, now: Duration) {
-        self.shared.retain_mut(|(connection, age)| {
+    fn retire(&mut self, cluster: &Cluster, common: &Common, now: Duration) {
+        self.multiplexed.retain_mut(|(connection, age)| {
             let is_idle = connection.streams.get() == 0;
             age.used = if is_idle { age.used } else { now };
-            !connection.is_closed() && age.is_usable(cluster, shared, now, is_idle.then_some(IDLE))
+            !connection.is_closed() && age.is_usable(cluster, common, now, is_idle.then_some(IDLE))
         });
     }
 
-    fn take(&mut self, cluster: &Cluster, shared: &Shared, http2: bool, now: Duration) -> Option<Link> {
+    fn take(&mut self, cluster: &Cluster, common: &Common, http2: bool, now: Duration) -> Option<Link> {
         if !http2 {
             let mut newest_first = std::iter::from_fn(|| self.idle.pop());
             return newest_first
-                .find(|connection| is_reusable(connection, cluster, shared, now))
+                .find(|connection| is_reusable(connection, cluster, common, now))
                 .map(Link::Http1);
         }
-        self.retire(cluster, shared, now);
+        self.retire(cluster, common, now);
         let limit = cluster.plan.pool.streams;
-        let (connection, age) = self.shared.iter_mut().find(|(connection, _)| connection.reserve(limit))?;
+        let (connection, age) =
+            self.multiplexed.iter_mut().find(|(connection, _)| connection.reserve(limit))?;
         (age.requests, age.used) = (age.requests.saturating_add(1), now);
         Some(Link::Http2(connection.clone()))
     }
@@ -101,7 +102,7 @@ pub(crate) struct Lease {
 impl Lease {
     /// Takes a pooled connection, opens one, or waits for one. `fresh` asks for an HTTP/1 connection that was not idle.
     pub(super) async fn new(
-        shared: &Arc<Shared>,
+        common: &Arc<Common>,
         cluster: &Arc<Cluster>,
         host: &Arc<Host>,
         http2: bool,
@@ -114,19 +115,19 @@ impl Lease {
                 // The others were idle for longer.
                 pool.idle.clear();
             }
-            pool.take(cluster, shared, http2, shared.now())
+            pool.take(cluster, common, http2, common.now())
         };
         let mut lease = Self { cluster: cluster.clone(), host: host.clone(), link, is_counted: false };
         match &lease.link {
             Some(Link::Http2(connection)) if !connection.is_settled() => {
-                Box::pin(lease.wait(shared, http2)).await?;
+                Box::pin(lease.wait(common, http2)).await?;
             }
-            None => Box::pin(lease.wait(shared, http2)).await?,
+            None => Box::pin(lease.wait(common, http2)).await?,
             Some(_) => {}
         }
         if !stats.active.raise_below(limit.into()) {
             stats.pending_overflows.increment();
-            lease.release(shared);
+            lease.release(common);
             return Err(Failure::Overflow);
         }
         lease.is_counted = true;
@@ -136,7 +137,7 @@ impl Lease {
         Ok(lease)
     }
 
-    async fn wait(&mut self, shared: &Arc<Shared>, http2: bool) -> Result<(), Failure> {
+    async fn wait(&mut self, common: &Arc<Common>, http2: bool) -> Result<(), Failure> {
         let Self { cluster, host, link, .. } = self;
         let limit = cluster.breakers().pending_requests.unwrap_or(defaults::BREAKER);
         let Some(_pending) = cluster.stats.pending.hold(limit.into()) else {
@@ -160,12 +161,12 @@ impl Lease {
             freed.as_mut().enable();
             let slot = {
                 let mut pool = host.pool.lock();
-                *link = pool.take(cluster, shared, http2, shared.now());
+                *link = pool.take(cluster, common, http2, common.now());
                 match link.is_none().then(|| host.slot(cluster, false)).flatten() {
                     Some(slot) if http2 => {
-                        let connection = Http2::connect(shared, cluster, host, slot);
-                        pool.shared
-                            .push((connection.clone(), Age { requests: 1, ..Age::new(cluster, shared) }));
+                        let connection = Http2::connect(common, cluster, host, slot);
+                        pool.multiplexed
+                            .push((connection.clone(), Age { requests: 1, ..Age::new(cluster, common) }));
                         (*link, is_first) = (Some(Link::Http2(connection)), true);
                         // Others may use it too.
                         host.load.freed.notify_waiters();
@@ -175,7 +176,7 @@ impl Lease {
                 }
             };
             match slot {
-                Some(slot) => *link = Some(Link::Http1(Http1::connect(shared, cluster, host, slot).await?)),
+                Some(slot) => *link = Some(Link::Http1(Http1::connect(common, cluster, host, slot).await?)),
                 None if link.is_none() => freed.await,
                 None => {}
             }
@@ -183,21 +184,21 @@ impl Lease {
     }
 
     /// Returns an HTTP/1 connection to the pool after a complete response. It is reused only once its request has been sent too.
-    pub(crate) fn release(mut self, shared: &Arc<Shared>) {
+    pub(crate) fn release(mut self, common: &Arc<Common>) {
         let Some(Link::Http1(mut connection)) = self.link.take_if(|link| matches!(link, Link::Http1(_)))
         else {
             return;
         };
-        let put = |host: &Host, shared: &Shared, mut connection: Http1| {
-            connection.age.used = shared.now();
+        let put = |host: &Host, common: &Common, mut connection: Http1| {
+            connection.age.used = common.now();
             host.pool.lock().idle.push(connection);
             host.load.freed.notify_one();
         };
         if connection.is_ready() {
-            put(&self.host, shared, connection);
+            put(&self.host, common, connection);
         } else if !connection.is_closed() {
-            let (host, owner) = (self.host.clone(), shared.clone());
-            shared.spawn("upstream connection", async move {
+            let (host, owner) = (self.host.clone(), common.clone());
+            common.spawn("upstream connection", async move {
                 if connection.ready().await {
                     put(&host, &owner, connection);
                 }

@@ -1,0 +1,97 @@
+//! Bodies as they arrive.
+
+use crate::budget::Reserved;
+use bytes::Bytes;
+use h2::{Reason, RecvStream};
+use http::HeaderMap;
+use hyper::body::{Body as _, Frame, Incoming};
+use std::{
+    fmt,
+    future::poll_fn,
+    pin::Pin,
+    task::{Context, Poll, ready},
+};
+
+/// A body broke off. It holds the reason with which to reset an HTTP/2 stream.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Broken(pub(crate) Reason);
+
+impl fmt::Display for Broken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the body is incomplete")
+    }
+}
+
+impl std::error::Error for Broken {}
+
+impl From<h2::Error> for Broken {
+    fn from(error: h2::Error) -> Self {
+        // Other reasons could pass for success, or invite a retry.
+        let is_passed_on = |reason: &Reason| [Reason::CANCEL, Reason::ENHANCE_YOUR_CALM].contains(reason);
+        Self(
+            error
+                .reason()
+                .filter(|_| error.is_reset())
+                .filter(is_passed_on)
+                .unwrap_or(Reason::INTERNAL_ERROR),
+        )
+    }
+}
+
+pub(super) type Next = Poll<Option<Result<Frame<Bytes>, Broken>>>;
+
+/// An incoming body.
+pub(crate) enum Source {
+    Http1(Incoming),
+    /// With whether its data has ended.
+    Http2(RecvStream, bool),
+}
+
+impl Source {
+    pub(crate) fn http2(stream: RecvStream) -> Self {
+        Self::Http2(stream, false)
+    }
+
+    pub(super) fn is_end(&self) -> bool {
+        match self {
+            Self::Http1(body) => body.is_end_stream(),
+            Self::Http2(stream, _) => stream.is_end_stream(),
+        }
+    }
+
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Next {
+        Poll::Ready(match self {
+            Self::Http1(body) => match ready!(Pin::new(body).poll_frame(cx)) {
+                // HTTP/1 trailers are dropped, as in Envoy.
+                Some(Ok(frame)) => frame.is_data().then_some(Ok(frame)),
+                Some(Err(_)) => Some(Err(Broken(Reason::INTERNAL_ERROR))),
+                None => None,
+            },
+            Self::Http2(stream, has_ended) => {
+                if !*has_ended && let Some(data) = ready!(stream.poll_data(cx)?) {
+                    // The next chunk is asked for only when this one is on its way, so the window bounds what waits here.
+                    let _ = stream.flow_control().release_capacity(data.len());
+                    return Poll::Ready(Some(Ok(Frame::data(data))));
+                }
+                *has_ended = true;
+                ready!(stream.poll_trailers(cx))?.map(|trailers| Ok(Frame::trailers(trailers)))
+            }
+        })
+    }
+
+    /// Reads all of it; `None` if it breaks off, or does not fit the limit or the budget.
+    pub(crate) async fn collect(
+        &mut self,
+        reserved: &mut Reserved,
+        limit: usize,
+    ) -> Option<(Vec<u8>, HeaderMap)> {
+        let mut all = Vec::new();
+        while let Some(frame) = poll_fn(|cx| self.poll(cx)).await {
+            match frame.ok()?.into_data() {
+                Ok(data) => all.extend_from_slice(reserved.grow(data.len(), limit).then_some(&data)?),
+                Err(frame) => return Some((all, frame.into_trailers().ok()?)),
+            }
+        }
+        Some((all, HeaderMap::new()))
+    }
+}

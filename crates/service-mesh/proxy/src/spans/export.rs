@@ -1,0 +1,53 @@
+//! Sends the buffered spans to their collectors.
+
+use super::{Batch, attribute, otlp};
+use crate::{shared::Shared, upstream::fetch};
+use prost::Message as _;
+use proxy_plan::Collector;
+use std::{sync::Arc, time::Duration};
+use tokio::time::timeout;
+
+/// How long spans are collected before they are sent.
+const BATCH_DELAY: Duration = Duration::from_millis(250);
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Sends the buffered spans. Returns why some were lost.
+pub(crate) async fn flush(shared: &Arc<Shared>) -> Option<String> {
+    let (batches, mut error) = (std::mem::take(&mut *shared.spans.batches.lock()), None);
+    for Batch { plan, spans, .. } in batches {
+        let (count, resource) =
+            (spans.len(), otlp::Resource { attributes: vec![attribute("service.name", &plan.service)] });
+        let all =
+            otlp::ResourceSpans { resource: Some(resource), scope_spans: vec![otlp::ScopeSpans { spans }] };
+        let message = otlp::ExportRequest { resource_spans: vec![all] }.encode_to_vec();
+        let (url, body) = match &plan.collector {
+            Collector::Http(url) => (url.to_string(), ("application/x-protobuf", message.into())),
+            Collector::Grpc(authority) => {
+                let framed = [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat();
+                (format!("http://{authority}{}", otlp::GRPC_PATH), ("application/grpc", framed.into()))
+            }
+        };
+        let sent = timeout(EXPORT_TIMEOUT, fetch(shared, &plan.cluster, &url, Some(body))).await;
+        match sent.unwrap_or_else(|_| Err("timeout".to_owned())) {
+            Ok(_) => shared.stats.global.spans_sent.add(count),
+            Err(why) => {
+                shared.stats.global.spans_dropped.add(count);
+                error = Some(why);
+            }
+        }
+    }
+    error
+}
+
+pub(crate) async fn continuously(shared: Arc<Shared>) {
+    let mut is_failing = false;
+    loop {
+        shared.spans.filled.notified().await;
+        tokio::time::sleep(BATCH_DELAY).await;
+        let error = Box::pin(flush(&shared)).await;
+        if let Some(why) = error.as_ref().filter(|_| !is_failing) {
+            tracing::warn!("cannot export spans: {why}");
+        }
+        is_failing = error.is_some();
+    }
+}
