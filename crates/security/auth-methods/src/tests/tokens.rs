@@ -137,7 +137,7 @@ fn keys_count_for_what_they_say_of_themselves() {
     {
         assert!(!signed(&token, &with(field, value)), "{field} {value}");
     }
-    assert_eq!(Key::of_document(&json!({})).unwrap_err(), "it has no list \"keys\"");
+    assert_eq!(Key::of_document(&json!({})).unwrap_err().to_string(), "it has no list \"keys\"");
 }
 
 #[test]
