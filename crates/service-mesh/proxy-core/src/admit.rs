@@ -8,7 +8,9 @@ use crate::{
     reply::Reply,
 };
 use http::{
-    HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version, header, request::Parts, uri::Authority,
+    HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version, header,
+    request::Parts,
+    uri::{Authority, PathAndQuery},
 };
 use proxy_plan::{
     EscapedSlashes, FAULT_HEADER, Filter, ForwardCert, ForwardedFor, Http, Normalization, Underscores, XFCC,
@@ -196,10 +198,11 @@ fn validate(Parts { method, uri, version, mut headers, .. }: Parts) -> Result<He
     let target = uri.path_and_query().filter(|target| target.path().starts_with('/'));
     let target =
         target.ok_or_else(|| Reply::new(StatusCode::NOT_FOUND, "", "NR", "absolute_path_rejected"))?;
-    // The path of `http://host?query` is implied.
-    let target = match target.as_str().starts_with('/') {
-        true => target.clone(),
-        false => format!("/?{}", target.query().unwrap_or_default()).parse().map_err(|_e| invalid_path())?,
+    // The path of `http://host` and `http://host?query` is implied. The first only looks like `/`, and would be sent empty.
+    let target = match target.as_str() {
+        "/" => PathAndQuery::from_static("/"),
+        query if query.starts_with('?') => format!("/{query}").parse().map_err(|_e| invalid_path())?,
+        _ => target.clone(),
     };
     let length = length(&headers)?;
     let websocket = is_websocket(&method, version, &headers, length)?;

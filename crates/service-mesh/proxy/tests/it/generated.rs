@@ -42,7 +42,8 @@ fn generate(rng: &mut SmallRng) -> Vec<u8> {
     for _ in 0..rng.random_range(1..4) {
         let (segments, headers) = (rng.random_range(0..5), rng.random_range(0..3));
         let path: String = (0..segments).map(|_| *SEGMENTS.choose(rng).unwrap()).collect();
-        let start = ["GET /", "POST /", "POST /", "HEAD /", "GET http://a/"].choose(rng).unwrap();
+        let start =
+            ["GET /", "POST /", "POST /", "HEAD /", "GET http://a/", "GET http://a"].choose(rng).unwrap();
         let (framing, body) = match rng.random_range(0..4) {
             0 => (format!("Content-Length: {}\r\n", HIDDEN.len()), HIDDEN.to_owned()),
             1 => {
