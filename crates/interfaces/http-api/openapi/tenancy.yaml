@@ -5,7 +5,7 @@ operations:
   GET /v1/partitions:
     id: tenancy_list_partitions
     summary: List partitions
-    acl: filtered by operator:read in each, or by any permission in its default namespace
+    acl: filtered by operator:read in the default partition or in each, or by any permission in its default namespace
     responses:
       "200": Partition[] | The partitions.
   PUT /v1/partition:
@@ -18,7 +18,7 @@ operations:
   GET /v1/partition/{name}:
     id: tenancy_get_partition
     summary: Read a partition
-    acl: operator:read in that partition, or any permission in its default namespace
+    acl: operator:read in the default partition or in that one, or any permission in its default namespace
     params: &partition_name
       name: string | Its name.
     responses:

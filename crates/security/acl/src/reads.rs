@@ -246,7 +246,10 @@ pub(crate) fn sees_query(caller: &Caller, query: &PreparedQuery) -> bool {
 
 pub(crate) fn sees_partition(caller: &Caller, name: &str) -> bool {
     let tenancy = Tenancy::new(name, "");
-    caller.rights.allows(Resource::Operator, Level::Read, &tenancy, None)
+    // The operators of the default partition create and delete the others.
+    [&tenancy, &Tenancy::default()]
+        .iter()
+        .any(|of| caller.rights.allows(Resource::Operator, Level::Read, of, None))
         || caller.rights.sees_namespace(&tenancy)
 }
 

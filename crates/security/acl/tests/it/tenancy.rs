@@ -16,7 +16,7 @@ use types::{
     entry::ServiceRef,
     peering::PeeringQuery,
     query::{Query, QueryResult, ServiceLookup},
-    record::NodeService,
+    record::{NodeService, Partition},
 };
 
 fn policy(tenancy: &Tenancy, rules: &str) -> AclPolicy {
@@ -138,6 +138,25 @@ fn imported_rows_need_a_service_or_all_reads_in_any_namespace_of_the_partition()
             matches!(result, QueryResult::ServiceHealth(found) if found.len() == rows),
             "{partition} {rules}"
         );
+    }
+}
+
+#[test]
+fn only_operators_of_the_default_partition_see_the_others() {
+    let (mut store, ctx) = (Store::new(), ApplyCtx { index: 1, proposed_at_ms: 0 });
+    for name in ["other", "team"] {
+        let row = Partition { name: name.into(), ..Partition::default() };
+        store.apply(&ctx, &Command::PartitionSet(row.into()), &mut ChangeSet::new());
+    }
+    for (partition, rules, expected) in [
+        ("", r#"operator = "read""#, "default other team"),
+        ("team", r#"operator = "write""#, "team"),
+        ("", r#"mesh = "write""#, "default"),
+    ] {
+        let query = Query::Partitions { name: None };
+        let (result, ..) = reads::run(&store, &query, &[], &caller(partition, "", rules)).unwrap();
+        let QueryResult::Partitions(rows) = result else { panic!("{result:?}") };
+        assert_eq!(Vec::from_iter(rows.iter().map(|row| row.name.as_str())).join(" "), expected, "{rules}");
     }
 }
 
