@@ -69,8 +69,9 @@ class Traffic(Generator):
         regex = self.pick("/a.*", "/[ab]+", ".*/b", "/(a|admin)/[^/]*", ".*%2[fF].*")
         return self.pick({"PathPrefix": self.prefix()}, {"PathPrefix": self.prefix()}, {"PathExact": self.prefix()}, {"PathRegex": regex})
 
-    def header_match(self, values: tuple[str, ...], *more: Json) -> Json:
-        value = self.pick(*values)
+    def header_match(self, *more: Json) -> Json:
+        # No value has a comma, because only the built-in proxy also matches the joined values of a repeated header.
+        value = self.pick("a", "b")
         how = self.pick({"Present": True}, {"Exact": value}, {"Prefix": value}, {"Suffix": value}, {"Regex": "a.*"}, *more)
         return {"Name": self.pick(*NAMES), **how} | self.mostly({}, {"Invert": True})
 
@@ -82,7 +83,7 @@ class Traffic(Generator):
 
         def route() -> Json:
             query = {"Name": "q"} | self.pick({"Present": True}, {"Exact": "a"}, {"Regex": "a.+"})
-            extra = self.pick({}, {}, {"Header": [self.header_match(("a", "b", "a,b"))]}, {"QueryParam": [query]}, {"Methods": ["GET", "PUT"]}, {"CaseInsensitive": True})
+            extra = self.pick({}, {}, {"Header": [self.header_match()]}, {"QueryParam": [query]}, {"Methods": ["GET", "PUT"]}, {"CaseInsensitive": True})
             match = (self.path_match() if self.random.random() < 0.7 else {"PathPrefix": "/"}) | extra
             rewrite = {} if "PathRegex" in match else self.some(PrefixRewrite=self.pick("/", "/b", "/new/"))
             return self.pick(False, True), {"HTTP": match}, rewrite | self.some(RequestHeaders=changes())
@@ -91,8 +92,7 @@ class Traffic(Generator):
 
     def permissions(self) -> list[Json]:
         def permission() -> Json:
-            # No value has a comma: in intentions, only the built-in proxy also matches the joined values of a repeated header.
-            header = self.header_match(("a", "b"), {"Contains": "b"}, {"Exact": "A", "IgnoreCase": True})
+            header = self.header_match({"Contains": "b"}, {"Exact": "A", "IgnoreCase": True})
             http = self.pick(self.path_match(), self.path_match(), {"Header": [header]}, self.path_match() | {"Methods": ["POST", "GET"]})
             return {"Action": self.pick("deny", "deny", "allow"), "HTTP": http} | self.mostly({}, {"Hosts": [self.pick("a.test", "*.test")]})
 

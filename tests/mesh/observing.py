@@ -237,7 +237,7 @@ if grpc:
         dc.service("s2", port=greeter())
         dc.service("s1", upstream("s2", port))
         dc.until("a call is answered", lambda: greets(port), lambda said: said == "i am s2 hello")
-        if not (dc.built_in["s1"] and dc.built_in["s2"]):
+        if not dc.built_in["s1"]:
             dc.until("methods are counted", lambda: heard.text, lambda text: "test.Greeter" in text and "Greet" in text)
         dc.entry("ingress-gateway", "in", Listeners=[listener(gate, "grpc", {"Name": "s2", "Hosts": ["s2.example"]})])
         dc.gateway("ingress", "in")

@@ -5,7 +5,10 @@ use crate::{
     rate_limit::Limiters,
 };
 use proxy_plan::{NamedMatch, PathMatch, RouteMatch, RouteTable, Str, ValueMatch, access::HeaderLookup as _};
-use std::collections::{BTreeSet, HashMap};
+use std::{
+    borrow::Cow,
+    collections::{BTreeSet, HashMap},
+};
 
 /// The positions of a virtual host in its table, and of a route in that.
 pub type Position = (usize, usize);
@@ -79,18 +82,23 @@ pub fn is_match(wanted: &RouteMatch, head: &Head) -> bool {
         PathMatch::Regex(pattern) => pattern.is_match(path),
     };
     path_matches
-        && wanted.headers.iter().all(|header| holds(header, head.header(&header.name).as_deref()))
-        && wanted.query.iter().all(|parameter| holds(parameter, head.parameter(&parameter.name)))
+        && wanted
+            .headers
+            .iter()
+            .all(|header| holds(header, head.header(&header.name).as_deref(), &head.repeated(&header.name)))
+        && wanted.query.iter().all(|parameter| holds(parameter, head.parameter(&parameter.name), &[]))
 }
 
-fn holds(wanted: &NamedMatch, found: Option<&str>) -> bool {
-    match (&wanted.value, found) {
-        (ValueMatch::Present, found) => found.is_some() != wanted.invert,
-        (_, None) => false,
-        (ValueMatch::Text(text), Some(found)) => text.matches(found) == Some(!wanted.invert),
-        (ValueMatch::OneOf(values), Some(found)) => {
-            values.iter().any(|value| value == found) != wanted.invert
+/// As in intentions, a repeated header matches by its joined values or by one of `each`.
+fn holds(wanted: &NamedMatch, found: Option<&str>, each: &[Cow<'_, str>]) -> bool {
+    let mut all = found.into_iter().chain(each.iter().map(|one| &**one));
+    match &wanted.value {
+        ValueMatch::Present => found.is_some() != wanted.invert,
+        _ if found.is_none() => false,
+        ValueMatch::Text(text) => {
+            all.try_fold(false, |any, one| Some(any || text.matches(one)?)) == Some(!wanted.invert)
         }
+        ValueMatch::OneOf(values) => all.any(|one| values.iter().any(|value| value == one)) != wanted.invert,
     }
 }
 
@@ -109,12 +117,14 @@ mod tests {
     }
 
     #[test]
-    fn repeated_headers_are_joined_and_a_missing_one_has_no_value() {
+    fn repeated_headers_match_joined_or_singly_and_a_missing_one_has_no_value() {
         let request = head("GET /A?q=1&q=2&r", &[("x", "a"), ("x", "b")]);
         let exact = |name, value, invert| json!([{ "name": name, "value": { "Text": { "Exact": [value, false] } }, "invert": invert }]);
         for (wanted, expected) in [
             (json!({ "headers": exact("X", "a,b", false) }), true),
-            (json!({ "headers": exact("x", "a", false) }), false),
+            (json!({ "headers": exact("x", "b", false) }), true),
+            (json!({ "headers": exact("x", "b", true) }), false),
+            (json!({ "headers": exact("x", "c", true) }), true),
             (json!({ "headers": exact("y", "a", true) }), false),
             (json!({ "headers": [{ "name": "y", "invert": true }], "query": [{ "name": "r" }] }), true),
             (json!({ "query": exact("q", "2", false) }), false),
