@@ -216,6 +216,10 @@ fn validate(Parts { method, uri, version, mut headers, .. }: Parts) -> Result<He
     if headers.get_all(header::COOKIE).iter().nth(1).is_some() {
         join(&mut headers, header::COOKIE, b"; ");
     }
+    // The client's address counts from the end of the whole list, so no rule may match one field of it alone.
+    if headers.get_all(FORWARDED_FOR).iter().nth(1).is_some() {
+        join(&mut headers, FORWARDED_FOR, b",");
+    }
     Ok(Head { method, target, version, headers, length, websocket, accepts_trailers })
 }
 
@@ -376,6 +380,15 @@ mod tests {
             let refused = admit(json!({}), target, headers).map(drop).map_err(|reply| reply.status.as_u16());
             assert_eq!(refused, Err(status), "{target} {headers:?}");
         }
+    }
+
+    #[test]
+    fn repeated_forwarded_for_fields_become_one_list() {
+        let head = crate::testing::head(
+            "GET /",
+            &[("x-forwarded-for", "192.0.2.1"), ("x-forwarded-for", "unknown")],
+        );
+        assert_eq!(Vec::from_iter(head.headers.get_all("x-forwarded-for")), ["192.0.2.1,unknown"]);
     }
 
     #[test]
