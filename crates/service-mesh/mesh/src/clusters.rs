@@ -267,6 +267,15 @@ impl Clusters<'_> {
         self.inputs.instances(datacenter, health(target, PeerName::default()), &target.instances.filter)
     }
 
+    /// The instances of the targets in this datacenter, as far as they are known.
+    pub(crate) fn local_rows(&self, chain: &Chain) -> impl Iterator<Item = Arc<QueryResult>> {
+        chain.targets.values().filter(|target| self.is_local(target)).filter_map(|target| self.rows(target))
+    }
+
+    fn is_local(&self, target: &Target) -> bool {
+        target.datacenter == self.around.datacenter && target.peer.is_empty()
+    }
+
     /// Adds a passthrough cluster for each local target with instances that may be dialed by their IP (`DialedDirectly`). Returns the
     /// clusters with those IPs. The IP of `caller` is left out, because a connection to it would reach the application, not the proxy.
     pub(crate) fn add_direct(
@@ -276,8 +285,7 @@ impl Clusters<'_> {
         caller: &Proxy,
     ) -> Vec<(String, BTreeSet<IpAddr>)> {
         let mut ways = Vec::new();
-        let near = |target: &&Target| target.datacenter == self.around.datacenter && target.peer.is_empty();
-        for target in chain.targets.values().filter(near) {
+        for target in chain.targets.values().filter(|target| self.is_local(target)) {
             let Some(found) = self.rows(target) else { continue };
             let QueryResult::ServiceHealth(rows) = &*found else { continue };
             // The IP of a terminating gateway stands for no single instance.
@@ -346,7 +354,7 @@ impl Clusters<'_> {
         let query = Query::KindHealth { tenancy: partition, kind: ServiceKind::MeshGateway };
         let rows = self.inputs.read_in(datacenter, query, &Str::default())?;
         let QueryResult::ServiceHealth(rows) = &*rows else { return None };
-        // A gateway without a healthy instance behind it is no help: another target has to be tried.
+        // A gateway to a target without healthy instances must not prevent failover.
         let reachable = direct.iter().any(|e| e.healthy);
         let mut through = endpoints::of_rows(rows, from, false);
         through.iter_mut().for_each(|gateway| gateway.healthy &= reachable);

@@ -57,3 +57,4 @@ pub use pool::ResourcePool;
 pub use proxy_plan::access;
 pub use resources::{Resource, Resources};
 pub use session::{Heard, Request, Response, Session};
+pub use transparent::ipv6_tag;

@@ -1,8 +1,10 @@
 //! The outbound listener of a transparent proxy, to which the application's connections are redirected.
 
 mod allowed;
+mod dual_stack;
 
 pub(crate) use allowed::Intentions;
+pub use dual_stack::ipv6_tag;
 
 use crate::{
     clusters::is_dialed_directly,
@@ -16,6 +18,7 @@ use crate::{
     upstream::{Upstreams, named, owner},
 };
 use allowed::{has_cluster_ip, services_of};
+use dual_stack::Counterparts;
 use proxy_plan::{
     Chain as FilterChain, ChainMatch, Direction, Discovery, Handler, Listener, defaults::CONNECT_TIMEOUT,
 };
@@ -80,7 +83,7 @@ impl Upstreams<'_> {
             ..Overrides::default()
         };
         let (mut chains, mut direct) = (Vec::new(), BTreeSet::new());
-        let mut by_port = Vec::new();
+        let (mut by_port, mut instances) = (Vec::new(), Vec::new());
         let near = names.iter().map(|name| (tenancy, name));
         let far = intentions.allowed_elsewhere(inputs, source);
         for (of, name) in near.chain(far.iter().map(|(of, name)| (of, name))) {
@@ -97,6 +100,7 @@ impl Upstreams<'_> {
                         || is_dialed_directly(proxy)
                         || chain.targets.values().any(|t| t.dialed_directly))
                 {
+                    instances.extend(self.clusters.local_rows(&chain));
                     chains.extend(self.direct_chains(out, &chain, caller, &mut direct));
                 }
                 continue;
@@ -110,12 +114,14 @@ impl Upstreams<'_> {
             }
             let called =
                 Called { owner: of, service: name, datacenter: &Str::default(), overrides: &overrides };
+            instances.extend(self.clusters.sidecars(called));
             for chain in self.add_ports(out, called, addresses, &settings) {
                 if chain.matches.port.is_some() { &mut by_port } else { &mut chains }.push(chain);
             }
             let made = match self.clusters.chain(of, name, &Str::default(), &overrides) {
                 Some(Ok(chain)) => {
                     self.clusters.add_all(out, &chain, &settings);
+                    instances.extend(self.clusters.local_rows(&chain));
                     chains.extend(self.direct_chains(out, &chain, caller, &mut direct));
                     self.handler(out, &named(name, of, tenancy, &[]), &chain)
                 }
@@ -129,6 +135,14 @@ impl Upstreams<'_> {
         }
         let imported = self.add_all_imported(out, proxy).into_iter().filter(|(ip, _)| direct.insert(*ip));
         chains.extend(imported.map(|(ip, handler)| dialed(vec![ip], None, handler)));
+        let has_ports = !by_port.is_empty();
+        chains.splice(0..0, by_port);
+        // Envoy accepts no redirected IPv6 connections.
+        if out.is_planned() {
+            let mut counterparts = Counterparts::default();
+            instances.iter().for_each(|rows| counterparts.read(rows));
+            counterparts.extend(&mut chains);
+        }
         let port =
             proxy.transparent_proxy.as_ref().map(|t| t.outbound_listener_port).filter(|port| *port > 0);
         let port = port.unwrap_or(PORT);
@@ -147,9 +161,7 @@ impl Upstreams<'_> {
             listener.default_chain = Some(Box::new(http::chain(handler)));
         }
         // A chain for one service's port would otherwise hide all other services from connections to that port.
-        listener.address_first =
-            self.add_destinations(out, &intentions, own, &mut listener) || !by_port.is_empty();
-        listener.chains.splice(0..0, by_port);
+        listener.address_first = self.add_destinations(out, &intentions, own, &mut listener) || has_ports;
         // Envoy rejects a listener without any chain.
         if listener.all_chains().next().is_some() {
             out.add_listener_at("127.0.0.1", port, listener);

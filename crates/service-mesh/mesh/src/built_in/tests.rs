@@ -195,6 +195,69 @@ fn a_closed_upstream_of_a_transparent_proxy_does_not_pass_through() {
     }
 }
 
+/// A service, an address, and pairs of an IPv4 and an IPv6 address.
+type Registered<'a> = (&'a str, &'a str, &'a [(&'a str, &'a str)]);
+
+/// A transparent proxy of `web`.
+fn dual_stack(kind: ProxyKind, entries: &[Json], sidecars: &[Registered<'_>]) -> Resources {
+    let mut world = World { kind: Some(kind), virtual_services: vec!["api", "db"], ..world("http", entries) };
+    for (service, address, pairs) in sidecars {
+        let tagged: Json =
+            pairs.iter().map(|(v4, v6)| (crate::ipv6_tag(v4), json!({ "Address": v6 }))).collect();
+        world.register(json!({
+            "Service": "sidecar", "Kind": "connect-proxy", "Address": address, "Port": 20000, "TaggedAddresses": tagged,
+            "Proxy": { "DestinationServiceName": service, "TransparentProxy": { "DialedDirectly": *service == "db" } },
+        }));
+    }
+    let proxy = json!({ "DestinationServiceName": "web", "Mode": "transparent" });
+    world.configure("connect-proxy", proxy).resources.unwrap()
+}
+
+/// The addresses of each chain of the outbound listener.
+fn dialed(resources: &Resources) -> Vec<String> {
+    let listener = listeners(resources).into_iter().find(|l| l.name.starts_with("outbound")).unwrap();
+    let shown = |chain: &Chain| {
+        let closed = (chain.handler == Handler::Close).then(|| "closed".to_owned());
+        Vec::from_iter(chain.matches.addresses.iter().map(ToString::to_string).chain(closed)).join(" ")
+    };
+    listener.chains.iter().map(shown).collect()
+}
+
+#[test]
+fn an_ipv6_address_leads_where_its_ipv4_counterpart_leads() {
+    let api = [("240.0.0.1", "fd00::a"), ("10.0.0.1", "fd00::1"), ("240.0.0.2", "invalid")];
+    let db = [("240.0.0.2", "fd00::b"), ("10.0.0.2", "fd00::2")];
+    let sidecars = [("api", "10.0.0.1", &api[..]), ("db", "10.0.0.2", &db[..])];
+    assert_eq!(
+        dialed(&dual_stack(PLANNED, &[], &sidecars)),
+        ["240.0.0.1 fd00::a", "10.0.0.2 fd00::2", "240.0.0.2 fd00::b"]
+    );
+    let without = sidecars.map(|(service, address, _)| (service, address, &[][..]));
+    let envoy = |sidecars| dual_stack(ProxyKind::Envoy, &[], sidecars).version();
+    assert_eq!(envoy(&sidecars), envoy(&without));
+}
+
+#[test]
+fn a_service_without_instances_gets_its_ipv6_address_from_its_targets() {
+    let redirect = json!({ "Kind": "service-resolver", "Name": "api", "Redirect": { "Service": "next" } });
+    let resources = dual_stack(PLANNED, &[redirect], &[("next", "10.0.0.1", &[("240.0.0.1", "fd00::a")])]);
+    assert_eq!(dialed(&resources), ["240.0.0.1 fd00::a", "240.0.0.2"]);
+}
+
+#[test]
+fn a_service_cannot_take_the_ipv6_address_of_another() {
+    let api = [("240.0.0.1", "fd00::b"), ("240.0.0.1", "fd00::2")];
+    let sidecars = [
+        ("api", "10.0.0.1", &api[..1]),
+        ("api", "10.0.0.3", &api[1..]),
+        ("db", "fd00::2", &[("240.0.0.2", "fd00::b")][..]),
+    ];
+    assert_eq!(
+        dialed(&dual_stack(PLANNED, &[], &sidecars)),
+        ["240.0.0.1", "fd00::2", "240.0.0.2", "fd00::b closed"]
+    );
+}
+
 #[test]
 fn a_closed_chain_of_a_gateway_keeps_its_server_name() {
     let resources =

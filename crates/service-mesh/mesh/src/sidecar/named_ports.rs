@@ -100,7 +100,7 @@ impl Clusters<'_> {
         Some(by_dialed_number(sidecars).remove(&number.into()).unwrap_or_default())
     }
 
-    fn sidecars(&self, called: Called<'_>) -> Option<Arc<QueryResult>> {
+    pub(crate) fn sidecars(&self, called: Called<'_>) -> Option<Arc<QueryResult>> {
         let remote = Some(called.datacenter).filter(|dc| !dc.is_empty() && **dc != self.around.datacenter);
         let query = Query::ServiceHealth {
             tenancy: called.owner.clone(),
