@@ -25,7 +25,7 @@ from grpc_client import create_auth_method, jwt
 
 MANAGEMENT = str(uuid.uuid4())
 ADMIN = {"CONSUL_HTTP_TOKEN": MANAGEMENT}
-NODE_IP, CLUSTER_IP = "10.1.0.1", "10.2.0.7"
+NODE_IP, CLUSTER_IP, CLUSTER_IPV6 = "10.1.0.1", "10.2.0.7", "fd02::7"
 SERVER_CONFIG = f"""
 server = true
 bootstrap_expect = 1
@@ -72,6 +72,8 @@ class Pod:
         self, d: Deployment, name: str, number: int, account: str = "", **settings: Json
     ) -> None:
         self.d, self.name, self.ip = d, name, f"10.1.0.{number}"
+        # The IPv6 counterparts of its IPv4 addresses.
+        self.ipv6 = {self.ip: f"fd00::{number}"}
         self.shared = d.dir / f"{name}-shared"
         self.shared.mkdir()
         self.shared.chmod(0o1777)
@@ -86,6 +88,7 @@ class Pod:
             f"addr add {self.ip}/24 dev eth0",
             f"addr add fd00::{number}/64 dev eth0 nodad",
             f"route add default via {NODE_IP}",
+            "route add default via fd00::1",
         ]:
             d.run(f"ip -n {name} {command}")
         servers = {
@@ -148,6 +151,7 @@ class Pod:
             )
             proxy |= {"DestinationServiceName": self.name, "LocalServicePort": 8080}
             service["Service"] += "-sidecar-proxy"
+            service["TaggedAddresses"] = {f"ipv6:{ipv4}": {"Address": ipv6} for ipv4, ipv6 in self.ipv6.items()}
         http(
             self.d,
             "catalog/register",
@@ -267,7 +271,8 @@ def check_init(d: Deployment, web: Pod, api: Pod) -> None:
         "Path": "/",
         "Protocol": "http",
     }
-    api.register(Mode="transparent", Expose={"Paths": [probe]})
+    api.ipv6[CLUSTER_IP] = CLUSTER_IPV6
+    api.register(Mode="transparent", Expose={"Paths": [probe]}, TransparentProxy={"DialedDirectly": True})
     http(
         d, "internal/service-virtual-ip", {"Service": "api", "ManualVIPs": [CLUSTER_IP]}
     )
@@ -307,6 +312,7 @@ def check_redirection_after_failures(d: Deployment) -> None:
     wait_for("the plugin does not run", lambda: "not chained" in (d.dir / "cni.log").read_text())
     (d.dir / "node-root").symlink_to("/")
     check_interrupted_init(d, pod, 5996)
+    assert ("--to-ports 15001" in pod.run("ip6tables -t nat -S", 0)) == (pod.settings["meshProxy"] == "built-in")
     wait_for("the plugin is chained", lambda: "praetor-cni" in network.read_text())
     d.kill("cni")
 
@@ -350,15 +356,27 @@ def check_traffic(d: Deployment, web: Pod, api: Pod) -> None:
     assert d.run("curl -fsS -m 5 [fd00::12]:20400") == "hello", "an exposed path at the primary address"
     assert api.get("[::1]:8080") == "hello"
     d.run(f"curl -sS -m 5 {api.ip}:8080", fails=True)
-    assert "(7)" in d.run("curl -sS -m 5 [fd00::12]:8080", fails=True), "inbound IPv6 is refused"
     assert d.run("curl -fsS -m 5 [fd00::12]:21000/ready") == "LIVE"
-    assert "(7)" in web.run("curl -sS -m 5 [fd00::12]:21000/ready", fails=True), "outbound IPv6 is refused"
     assert api.get("[fd00::11]:21000/ready") == "LIVE", "an excluded IPv6 destination"
     for path in ["config_dump", "graceful_shutdown"]:
         assert web.status(path) == "404"
     secret = http(d, f"acl/token/{web.tokens()[0]}")["SecretID"]
     assert secret not in web.get("127.0.0.1:19000/config_dump") + web.log()
     web.run(f"ls {web.shared}/sidecar-0", fails=True)
+
+
+def check_ipv6(d: Deployment, web: Pod, api: Pod) -> None:
+    """The built-in proxy treats IPv6 like IPv4. With Envoy, it is refused."""
+    is_refused = web.settings["meshProxy"] != "built-in"
+    assert ("(7)" in d.run("curl -sS -m 5 [fd00::12]:8080", fails=True)) == is_refused, "inbound, without mTLS"
+    if is_refused:
+        for url in [f"[{CLUSTER_IPV6}]", "[fd00::12]:21000/ready"]:
+            assert "(7)" in web.run(f"curl -sS -m 5 {url}", fails=True)
+        return
+    assert web.get(f"[{CLUSTER_IPV6}]") == web.get("[fd00::12]:8080") == "hello"
+    assert api.get("[fd00::12]:8080") == "hello", "its own address"
+    d.start("outside", "python3 -m http.server -b fd00::1 -d www 8081")
+    wait_for("web reaches a server outside the mesh", lambda: web.get("[fd00::1]:8081") == "hello")
 
 
 def check_probes(d: Deployment, web: Pod, api: Pod) -> None:
@@ -403,6 +421,8 @@ def check_new_token(d: Deployment, web: Pod, api: Pod) -> None:
         lambda: "RBAC" in web.run(f"curl -s {CLUSTER_IP}"),
     )
     assert len(api.tokens()) == 1
+    if web.settings["meshProxy"] == "built-in":
+        assert all("RBAC" in web.run(f"curl -s {url}") for url in [f"[{CLUSTER_IPV6}]", "[fd00::12]:8080"])
 
 
 def replace_server(d: Deployment, web: Pod) -> None:
@@ -604,6 +624,7 @@ def main(d: Deployment) -> None:
     api.start_sidecar()
     check_reasons_for_waiting(d)
     check_traffic(d, web, api)
+    check_ipv6(d, web, api)
     check_probes(d, web, api)
     check_dns(web, api)
     check_metrics(d, web, api)

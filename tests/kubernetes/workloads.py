@@ -295,6 +295,7 @@ def dual_stack(cluster: Cluster) -> Iterator[None]:
     before = cluster.run(LAB, "node", "cat", file).stdout
     config = json.loads(before)
     config["plugins"][0]["ipam"]["ranges"].append([{"subnet": "fd12:3456:789a::/64"}])
+    config["plugins"][0]["ipam"]["routes"].append({"dst": "::/0"})
     write(json.dumps(config))
     try:
         yield
@@ -302,20 +303,74 @@ def dual_stack(cluster: Cluster) -> Iterator[None]:
         write(before)
 
 
+def ipv6(here: Space, name: str) -> str:
+    """Port 8080 at the IPv6 address of a dual-stack pod."""
+    return f"[{stored(here, name)['status']['podIPs'][1]['ip']}]:8080"
+
+
 @slow_scenario
-def ipv6_does_not_bypass_the_mesh(release: Release) -> None:
-    """In a dual-stack pod, IPv6 is refused in both directions unless it is excluded, and IPv4 works."""
+def envoy_refuses_ipv6(release: Release) -> None:
+    """In a dual-stack pod with Envoy, IPv6 is refused in both directions unless it is excluded, and IPv4 works."""
+    if not release.cluster.programs.envoy:
+        return
     with dual_stack(release.cluster), space(release, "ipv6", "web") as here:
         pods = {"plain": {"connect-inject": "false"}, "web": {}, "excluded": {"transparent-proxy-exclude-outbound-cidrs": "::/0"}}
         here.apply(*(pod(name, template("web", server(), annotations=annotations)) for name, annotations in pods.items()))
         ready(here, *pods)
-        ips = {name: [one["ip"] for one in stored(here, name)["status"]["podIPs"]] for name in pods}
-        expect(all(len(own) == 2 for own in ips.values()), f"not every pod has two addresses: {ips}")
-        reaches(here, "excluded", f"[{ips['plain'][1]}]:8080", "plain")
-        reaches(here, "web", f"{ips['plain'][0]}:8080", "plain")
+        reaches(here, "excluded", ipv6(here, "plain"), "plain")
+        reaches(here, "web", f"{stored(here, 'plain')['status']['podIP']}:8080", "plain")
         for caller, callee in (("web", "plain"), ("plain", "web")):
-            got = call(here, caller, f"[{ips[callee][1]}]:8080")
+            got = call(here, caller, ipv6(here, callee))
             expect("Connection refused" in got, f"{caller} got {got!r} from {callee} over IPv6")
+
+
+@slow_scenario
+def the_built_in_proxy_carries_ipv6(release: Release) -> None:
+    """Cluster IPs, pod addresses, intentions, permissive mode and `meshDestinationsOnly` work over IPv6 as over IPv4."""
+    with dual_stack(release.cluster), space(release, "dual", "api", "web") as here:
+        built_in = {"mesh-proxy": "built-in"}
+        script = f"{SERVE}; mkdir /tmp/admin; echo admin >/tmp/admin/index.html; httpd -p 9300 -h /tmp/admin; {IDLE}"
+        app = container(script, ports=[{"name": "http", "containerPort": 8080}, {"name": "admin", "containerPort": 9300}])
+        defaults = {"protocol": "http", "transparentProxy": {"dialedDirectly": True}}
+        here.apply(
+            service("api", 8080, 9300, ipFamilyPolicy="RequireDualStack", ipFamilies=["IPv6", "IPv4"]),
+            service("alias", 8080, ipFamilyPolicy="RequireDualStack", selector={"app": "api"}),
+            resource("ServiceDefaults", "api", defaults),
+            allow("api", "web"),
+            pod("api-0", template("api", app, annotations=built_in | {"connect-service-port": "http,admin"})),
+            pod("web", template("web", server(), annotations=built_in)),
+            pod("plain", template("web", server(), annotations={"connect-inject": "false"})),
+        )
+        ready(here, "api-0", "web", "plain")
+        api, alias = (release.cluster.get(here.name, "service", name)["spec"]["clusterIPs"] for name in ("api", "alias"))
+        addresses = [f"[{api[0]}]:8080", f"[{alias[1]}]:8080", ipv6(here, "api-0")]
+        for address in addresses:
+            reaches(here, "web", address, "api-0")
+        reaches(here, "web", f"[{api[0]}]:9300", "admin")
+        reaches(here, "web", ipv6(here, "plain"), "plain")
+        got = call(here, "plain", ipv6(here, "api-0"))
+        expect("wget: " in got and "refused" not in got, f"a caller without mTLS got {got!r}")
+
+        route = {"match": {"http": {"pathPrefix": "/routed"}}, "destination": {"prefixRewrite": "/admin/"}}
+        denied = {"action": "deny", "http": {"pathExact": "/index.html"}}
+        sources = [{"name": "web", "permissions": [denied, {"action": "allow", "http": {"pathPrefix": "/"}}]}]
+        here.apply(
+            resource("ServiceRouter", "api", {"routes": [route]}),
+            resource("ServiceIntentions", "api", {"destination": {"name": "api"}, "sources": sources}),
+        )
+        reaches(here, "web", f"{addresses[0]}/routed", "admin")
+        for address in addresses:
+            reaches(here, "web", f"{address}/index.html", "wget: server returned error: HTTP/1.1 403 Forbidden")
+
+        mesh = {"Kind": "mesh", "AllowEnablingPermissiveMutualTLS": True, "TransparentProxy": {"MeshDestinationsOnly": True}}
+        release.api.put("/v1/config", mesh)
+        try:
+            until("the passthrough is closed", lambda: "wget: " in call(here, "web", ipv6(here, "plain")))
+            reaches(here, "web", addresses[0], "api-0")
+            here.apply(resource("ServiceDefaults", "api", defaults | {"mutualTLSMode": "permissive"}))
+            reaches(here, "plain", ipv6(here, "api-0"), "api-0")
+        finally:
+            release.api.delete("/v1/config/mesh/mesh")
 
 
 @slow_scenario

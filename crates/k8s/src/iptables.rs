@@ -22,9 +22,9 @@ pub(crate) async fn install(rules: &Rules) -> Result<Outcome> {
     let warning = match redirect::ipv6_scope(&addresses) {
         Some(Ipv6Scope::Global) => {
             install_ipv6(rules).await.context("IPv6 connections would bypass the proxy")?;
-            let warning = "the mesh uses IPv4, so TCP over IPv6 is refused; to reach an IPv6 destination, list it in \
-                consul.hashicorp.com/transparent-proxy-exclude-outbound-cidrs";
-            Some(warning.to_owned())
+            let warning = "TCP over IPv6 is refused, because it needs the built-in proxy and a registered IPv6 address; \
+                to reach an IPv6 destination, list it in consul.hashicorp.com/transparent-proxy-exclude-outbound-cidrs";
+            rules.refuses_ipv6().then(|| warning.to_owned())
         }
         Some(Ipv6Scope::Link) => (install_ipv6(rules).await.err())
             .map(|error| format!("connections to the link-local IPv6 address bypass the proxy: {error:#}")),

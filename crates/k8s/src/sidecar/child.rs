@@ -5,7 +5,7 @@ use super::{
     pod::{self, variable},
     xds,
 };
-use anyhow::{Context as _, Error, Result, anyhow, bail};
+use anyhow::{Context as _, Error, Result, anyhow, bail, ensure};
 use k8s_core::sidecar::{
     MeshProxy, MetricsTls,
     drain::{ENVOY_STATS, Traffic},
@@ -60,20 +60,27 @@ impl Child {
     }
 }
 
+fn has_envoy() -> bool {
+    let path = variable("PATH").unwrap_or_default();
+    std::env::split_paths(&path).any(|directory| directory.join("envoy").is_file())
+}
+
+/// Whether a sidecar of this image runs the built-in proxy.
+pub(super) fn is_built_in(choice: MeshProxy) -> bool {
+    choice == MeshProxy::BuiltIn || choice == MeshProxy::Auto && !has_envoy()
+}
+
 /// The name of the proxy's program.
 fn program(choice: MeshProxy) -> Result<&'static str> {
-    let path = variable("PATH").unwrap_or_default();
-    let has_envoy = std::env::split_paths(&path).any(|directory| directory.join("envoy").is_file());
-    match (choice, has_envoy) {
-        (MeshProxy::Auto | MeshProxy::Envoy, true) => Ok("envoy"),
-        (MeshProxy::Envoy, false) => bail!(
-            "global.meshProxy or the annotation mesh-proxy is envoy, but this image has no envoy on its PATH"
-        ),
-        (MeshProxy::Auto, false) | (MeshProxy::BuiltIn, _) => {
-            tracing::info!("running the built-in proxy");
-            Ok("praetor")
-        }
+    if is_built_in(choice) {
+        tracing::info!("running the built-in proxy");
+        return Ok("praetor");
     }
+    ensure!(
+        has_envoy(),
+        "global.meshProxy or the annotation mesh-proxy is envoy, but this image has no envoy on its PATH"
+    );
+    Ok("envoy")
 }
 
 fn command(sidecar: &Arc<Sidecar>, proxy: &Proxy) -> Result<Command> {

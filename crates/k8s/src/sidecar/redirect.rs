@@ -1,6 +1,9 @@
 //! Redirects the pod's traffic, with `iptables-restore` or through the CNI agent.
 
-use super::pod::{Pod, variable};
+use super::{
+    child,
+    pod::{Pod, variable},
+};
 use crate::{cni, iptables};
 use anyhow::{Error, Result, ensure};
 use k8s_core::{
@@ -37,7 +40,9 @@ impl Redirection {
              consul.hashicorp.com/transparent-proxy: \"false\""
         );
         let api_server = variable("KUBERNETES_SERVICE_HOST").and_then(|host| host.parse().ok());
-        let rules = Rules::new(self.0, &pod.settings, proxy, api_server).map_err(Error::msg)?;
+        // The init container has the sidecar's image.
+        let is_built_in = child::is_built_in(pod.settings.mesh_proxy);
+        let rules = Rules::new(self.0, &pod.settings, proxy, api_server, is_built_in).map_err(Error::msg)?;
         // The record comes first: a run that finds rules cannot tell which registration they were made from.
         pod.record_redirection(&rules.report())?;
         let outcome = match pod.settings.cni {

@@ -152,9 +152,13 @@ impl KubeService {
         })
     }
 
-    /// The cluster IP for the mesh, which uses IPv4. A dual-stack Service may have it in either place.
+    /// The cluster IP that can be a virtual IP. A dual-stack Service may have it in either place.
     pub(super) fn ipv4(&self) -> Option<&Str> {
         self.cluster_ips.iter().find(|ip| !ip.contains(':'))
+    }
+
+    pub(super) fn ipv6(&self) -> Option<&Str> {
+        self.cluster_ips.iter().find(|ip| ip.contains(':'))
     }
 
     /// Whether it selects every pod that `other` selects.

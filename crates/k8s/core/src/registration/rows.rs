@@ -263,6 +263,9 @@ impl Cluster {
                 }
             }
         }
+        if pod.transparent {
+            sidecar.tagged_addresses.extend(self.ipv6_addresses(pod));
+        }
         let application = self.row(pod, registration, &id, name, service, application);
         let (id, name) = (format!("{id}-sidecar-proxy"), format!("{name}-sidecar-proxy"));
         let mut sidecar = self.row(pod, registration, &id, &name, service, sidecar);
@@ -272,6 +275,19 @@ impl Cluster {
             sidecar.service.meta.insert(EXPOSED_PORTS_META.into(), list.into());
         }
         registration.instances.extend([application, sidecar]);
+    }
+
+    /// The IPv6 counterparts of the pod's address and of its Services' cluster IPs. Each leads into the mesh if the IPv4 address does.
+    fn ipv6_addresses(&self, pod: &Workload) -> Vec<(Str, TaggedAddress)> {
+        let services =
+            self.selecting(pod).into_iter().filter_map(|service| service.ipv4().zip(service.ipv6()));
+        let own = pod.ipv6.as_ref().map(|ipv6| (&pod.ip, ipv6));
+        services
+            .chain(own)
+            .map(|(ipv4, ipv6)| {
+                (mesh::ipv6_tag(ipv4).into(), TaggedAddress { address: ipv6.clone(), port: 0 })
+            })
+            .collect()
     }
 
     fn upstream(&self, upstream: &Upstream) -> UpstreamRow {

@@ -612,6 +612,39 @@ fn a_redirected_pod_is_registered_with_its_ipv4_address() {
 }
 
 #[test]
+fn a_redirected_sidecar_is_registered_with_the_ipv6_counterparts_of_its_addresses() {
+    let services = [
+        ("web", json!(["fd01::1", "10.2.0.1"])),
+        ("alias", json!(["10.2.0.2", "fd01::2"])),
+        ("six", json!(["fd01::3"])),
+    ];
+    let services = services.map(|(name, ips)| {
+        let mut service = service(name, "ClusterIP", ips[0].as_str().unwrap());
+        service["spec"]["clusterIPs"] = ips;
+        service
+    });
+    let pairs = |transparent: &str, ips: &[&str], row: usize| {
+        let mut pod = pod("p", json!({ "transparent-proxy-status": transparent }));
+        pod["status"]["podIP"] = json!(ips[0]);
+        pod["status"]["podIPs"] = ips.iter().map(|ip| json!({ "ip": ip })).collect();
+        let rows = register(&install(), &pod, &services).unwrap().json();
+        let tagged = rows[row].0["TaggedAddresses"].as_object().into_iter().flatten();
+        let mut pairs = Vec::from_iter(tagged.filter_map(|(tag, to)| {
+            Some(format!("{}={}", tag.strip_prefix("ipv6:")?, to["Address"].as_str()?))
+        }));
+        pairs.sort();
+        pairs.join(" ")
+    };
+    for ips in [["fd00::1", "10.1.0.1"], ["10.1.0.1", "fd00::1"]] {
+        assert_eq!(pairs("enabled", &ips, 1), "10.1.0.1=fd00::1 10.2.0.1=fd01::1 10.2.0.2=fd01::2");
+        assert_eq!(pairs("enabled", &ips, 0) + &pairs("", &ips, 1), "");
+    }
+    for ip in ["fd00::1", "10.1.0.1"] {
+        assert_eq!(pairs("enabled", &[ip], 1), "10.2.0.1=fd01::1 10.2.0.2=fd01::2");
+    }
+}
+
+#[test]
 fn a_further_service_leads_into_the_mesh_only_if_it_means_the_same() {
     let (web, alias) = (targeting("web", "10.2.0.9", 8080), targeting("alias", "10.2.0.2", 8080));
     let mut replicas = alias.clone();

@@ -72,6 +72,8 @@ pub struct Workload {
     pub(super) node: Str,
     pub(super) host_ip: Str,
     pub(super) ip: Str,
+    /// The IPv6 address of a dual-stack pod that is registered with its IPv4 one.
+    pub(super) ipv6: Option<Str>,
     pub(super) health: Health,
     pub(super) service_account: Str,
     /// The services of a multi-port pod whose token it mounts from a Secret.
@@ -118,11 +120,15 @@ impl Workload {
         let transparent = annotations.text("transparent-proxy-status") == Some("enabled");
         let settings =
             sidecar_variable(pod, sidecar::VARIABLE).and_then(|text| serde_json::from_str(text).ok());
+        let ip = status.map(|status| address(status, transparent)).unwrap_or_default();
+        let mut others = status.iter().flat_map(|status| status.pod_ips.iter().flatten());
+        let ipv6 = others.find(|other| other.ip != ip && other.ip.contains(':'));
         Ok(Self {
             labels: labels.map(|(key, value)| (Str::new(key), Str::new(value))).collect(),
             node: spec.map(|spec| text(&spec.node_name)).unwrap_or_default(),
             host_ip: status.map(|status| text(&status.host_ip)).unwrap_or_default(),
-            ip: status.map(|status| address(status, transparent)).unwrap_or_default(),
+            ip,
+            ipv6: ipv6.map(|other| Str::new(&other.ip)),
             health: health(pod),
             service_account: Str::new(service_account.filter(|name| !name.is_empty()).unwrap_or(DEFAULT)),
             token_secrets: token_secrets(pod, &names),

@@ -76,6 +76,12 @@ impl Proxy {
         text(&self.registration["Address"]).parse().ok()
     }
 
+    /// Whether an IPv6 address is registered beside that one. An earlier controller registers none, nor those of Services.
+    pub fn is_dual_stack(&self) -> bool {
+        let tag = mesh::ipv6_tag(text(&self.registration["Address"]));
+        self.registration["TaggedAddresses"][tag].is_object()
+    }
+
     /// The listener ports of the exposed paths, unless the registration binds them to an IPv6 address.
     pub fn exposed_ipv4_ports(&self) -> Vec<u16> {
         let proxy = &self.registration["Proxy"];

@@ -94,10 +94,14 @@ pub struct Rules {
     inbound_port: u16,
     outbound_port: u16,
     dns: bool,
+    /// Whether IPv6 connections go to the proxy instead of being refused.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    ipv6: bool,
 }
 
 impl Rules {
-    /// Also excludes the proxy's own traffic and ports, the ports that Services expose, and the Kubernetes API server.
+    /// Also excludes the proxy's own traffic and ports, the ports that Services expose, and the Kubernetes API server. Only the built-in
+    /// proxy gets IPv6 connections, and only if IPv6 addresses are registered: it would otherwise pass calls to mesh services through.
     ///
     /// # Errors
     /// The registration has no inbound port, or invalid exposed ports.
@@ -106,6 +110,7 @@ impl Rules {
         settings: &Settings,
         proxy: &Proxy,
         api_server: Option<IpAddr>,
+        is_built_in: bool,
     ) -> Result<Self, String> {
         let mut plan = Plan { outbound: DEFAULT_OUTBOUND_PORT, ..Plan::default() };
         plan.read_registration(&proxy.registration)?;
@@ -118,7 +123,13 @@ impl Rules {
         excluded.networks.extend(api_server.map(IpNet::from));
         excluded.users.extend([UID, INIT_UID]);
         let dns = settings.dns_domain.is_some();
-        Ok(Self { excluded, exposed, inbound_port: plan.inbound, outbound_port: plan.outbound, dns })
+        let ipv6 = is_built_in && proxy.is_dual_stack();
+        Ok(Self { excluded, exposed, inbound_port: plan.inbound, outbound_port: plan.outbound, dns, ipv6 })
+    }
+
+    /// Whether IPv6 connections are refused unless they are excluded.
+    pub fn refuses_ipv6(&self) -> bool {
+        !self.ipv6
     }
 
     /// What the rules take from the registration, which can change after they are installed.
@@ -141,13 +152,11 @@ impl Rules {
         script(&[INBOUND, INBOUND_REDIRECT, OUTPUT, OUTPUT_REDIRECT, DNS_REDIRECT], &rules)
     }
 
-    /// The input for `ip6tables-restore --noflush`. A connection is refused at once, so that a dual-stack client goes on to IPv4.
-    ///
-    /// The built-in proxy would accept it. But only the IPv4 addresses of pods and Services are registered, so it would pass a call to a
-    /// mesh service through in plaintext.
+    /// The input for `ip6tables-restore --noflush`. A refusal is immediate, so that a dual-stack client falls back to IPv4.
     pub fn ipv6(&self) -> String {
-        let rules =
-            [self.inbound(CLOSED_PORT), self.outbound("::1/128", IpAddr::is_ipv6, CLOSED_PORT)].concat();
+        let [inbound, outbound] =
+            if self.ipv6 { [self.inbound_port, self.outbound_port] } else { [CLOSED_PORT; 2] };
+        let rules = [self.inbound(inbound), self.outbound("::1/128", IpAddr::is_ipv6, outbound)].concat();
         script(&[INBOUND, INBOUND_REDIRECT, OUTPUT, OUTPUT_REDIRECT], &rules)
     }
 
@@ -240,7 +249,8 @@ mod tests {
         let proxy = Proxy { node: String::new(), datacenter: String::new(), registration };
         let settings = json!({ "readyPort": 21000 });
         let settings: Settings = serde_json::from_value(settings).unwrap();
-        let rules = Rules::new(excluded.unwrap(), &settings, &proxy, "10.96.0.1".parse().ok()).unwrap();
+        let rules =
+            Rules::new(excluded.unwrap(), &settings, &proxy, "10.96.0.1".parse().ok(), false).unwrap();
         assert_eq!(rules.report().exposed_ports, [80, 443].into());
         let (ipv4, ipv6) = (rules.ipv4(), rules.ipv6());
         let received: Rules = serde_json::from_value(json!(rules)).unwrap();
@@ -265,6 +275,22 @@ mod tests {
         assert!(ipv6.contains(&format!("-A OUTPUT -p tcp -j {OUTPUT}")));
         assert!(!ipv4.contains("fd00") && !ipv4.contains("DNAT") && !ipv6.contains("10.1.0.0"));
         assert!(is_applied(&ipv4) && is_applied(&ipv6) && !is_applied(&script(&[INBOUND], &[])));
+    }
+
+    #[test]
+    fn ipv6_goes_only_to_a_built_in_proxy_whose_ipv6_address_is_registered() {
+        let ports = |is_built_in: bool, tag: &str| {
+            let registration = json!({ "Address": "10.1.0.1", "Port": 20000, "TaggedAddresses": { tag: { "Address": "fd00::1" } } });
+            let proxy = Proxy { node: String::new(), datacenter: String::new(), registration };
+            let rules =
+                Rules::new(exclusions(json!({})).unwrap(), &Settings::default(), &proxy, None, is_built_in);
+            let script = serde_json::from_value::<Rules>(json!(rules.unwrap())).unwrap().ipv6();
+            Vec::from_iter(script.lines().filter_map(|line| Some(line.split_once("--to-ports ")?.1)))
+                .join(" ")
+        };
+        assert_eq!(ports(true, "ipv6:10.1.0.1"), "20000 15001");
+        assert_eq!(ports(false, "ipv6:10.1.0.1"), "0 0");
+        assert_eq!(ports(true, "ipv6:10.2.0.1"), "0 0");
     }
 
     #[test]
