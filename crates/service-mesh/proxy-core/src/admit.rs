@@ -60,14 +60,14 @@ impl Arrival<'_> {
     /// It is ambiguous, too large or not supported, or its path is to be redirected.
     pub fn admit(&self, parts: Parts, rng: &mut dyn RngCore) -> Result<Admitted, Reply> {
         let mut head = validate(parts)?;
-        normalize_host(&mut head, &self.http.normalize);
-        normalize_path(&mut head, &self.http.normalize)?;
         let has_underscore = |name: &HeaderName| name.as_str().contains('_');
         if self.http.normalize.underscores == Some(Underscores::RejectRequest)
             && head.headers.keys().any(has_underscore)
         {
             return Err(Reply::bad_request("http1.unexpected_underscore"));
         }
+        normalize_host(&mut head, &self.http.normalize);
+        normalize_path(&mut head, &self.http.normalize)?;
         self.remove_untrusted(&mut head.headers);
         self.forward_certificate(&mut head.headers);
         let client = self.forward_address(&mut head.headers);
@@ -148,8 +148,10 @@ fn append(headers: &mut HeaderMap, name: HeaderName, value: HeaderValue) {
     }
 }
 
+/// Makes a header one field. Empty fields are dropped, as in Envoy, so that both count the same hops.
 fn join(headers: &mut HeaderMap, name: HeaderName, separator: &[u8]) {
-    let values: Vec<&[u8]> = headers.get_all(&name).iter().map(HeaderValue::as_bytes).collect();
+    let values = headers.get_all(&name).into_iter().map(HeaderValue::as_bytes);
+    let values: Vec<&[u8]> = values.filter(|value| !value.is_empty()).collect();
     if let Ok(one) = HeaderValue::from_bytes(&values.join(separator)) {
         headers.insert(name, one);
     }
@@ -386,7 +388,7 @@ mod tests {
     fn repeated_forwarded_for_fields_become_one_list() {
         let head = crate::testing::head(
             "GET /",
-            &[("x-forwarded-for", "192.0.2.1"), ("x-forwarded-for", "unknown")],
+            &["192.0.2.1", "", "unknown"].map(|value| ("x-forwarded-for", value)),
         );
         assert_eq!(Vec::from_iter(head.headers.get_all("x-forwarded-for")), ["192.0.2.1,unknown"]);
     }

@@ -76,12 +76,11 @@ fn locations(provider: &Provider) -> (Vec<(&str, &str)>, Vec<&str>) {
     (headers.collect(), provider.parameters.iter().map(Str::as_str).collect())
 }
 
-/// What follows the prefix in a header, up to the first character that no token has.
+/// All that follows the prefix in a header. Text after a token makes it malformed, because the application may read another one there.
 fn after<'a>(value: &'a HeaderValue, prefix: &str) -> Option<&'a str> {
     // A value that is not text may still hold a token for the application, so it counts as a malformed one.
     let Ok(value) = value.to_str() else { return Some("") };
-    let rest = value.split_once(prefix)?.1.trim_start();
-    rest.split(|c: char| !prefix.is_empty() && !c.is_ascii_alphanumeric() && !"-_.=".contains(c)).next()
+    Some(value.split_once(prefix)?.1.trim_start())
 }
 
 /// The tokens that a request has for a provider.
@@ -89,7 +88,11 @@ pub fn find<'a>(provider: &'a Provider, head: &'a Head) -> Vec<&'a str> {
     let (headers, parameters) = locations(provider);
     let mut out = Vec::new();
     for (name, prefix) in headers {
-        out.extend(head.headers.get_all(name).iter().filter_map(|value| after(value, prefix)));
+        let values = head.headers.get_all(name);
+        // `Authorization` must not be repeated. Envoy joins the fields into a malformed token.
+        let is_ambiguous = values.iter().nth(1).is_some() && name.eq_ignore_ascii_case("authorization");
+        let tokens = values.iter().filter_map(|value| after(value, prefix));
+        out.extend(tokens.map(|token| if is_ambiguous { "" } else { token }));
     }
     out.extend(head.parameters().filter(|(name, _)| parameters.contains(name)).map(|(_, value)| value));
     out.extend(provider.cookies.iter().flat_map(|name| head.cookies(name)));
@@ -242,6 +245,11 @@ mod tests {
         assert!(!verify_at(0, &key, "GET /", &[]).unwrap().headers.contains_key("x-user"));
         assert_eq!(verify_at(1061, &key, "GET /", &[header]).err(), Some(401));
         assert_eq!(verify_at(0, &key, "GET /?access_token=a.b.c", &[header]).err(), Some(401));
+        let list = format!("{bearer}, Bearer a.b.c");
+        for ambiguous in [&[("authorization", list.as_str())][..], &[header, ("authorization", "Basic YTpi")]]
+        {
+            assert_eq!(verify_at(0, &key, "GET /", ambiguous).err(), Some(401));
+        }
         let unsigned =
             format!("GET /?access_token=eyJhbGciOiJub25lIn0.{}.", TOKEN.split('.').nth(1).unwrap());
         assert_eq!(verify_at(0, &key, &unsigned, &[]).err(), Some(401));
