@@ -4,7 +4,10 @@ use crate::{
     head::{Head, split_port},
     rate_limit::Limiters,
 };
-use proxy_plan::{NamedMatch, PathMatch, RouteMatch, RouteTable, Str, ValueMatch, access::HeaderLookup as _};
+use proxy_plan::{
+    NamedMatch, PathMatch, RouteMatch, RouteTable, Str, ValueMatch,
+    access::{HeaderLookup, header_matches},
+};
 use std::{
     borrow::Cow,
     collections::{BTreeSet, HashMap},
@@ -82,24 +85,27 @@ pub fn is_match(wanted: &RouteMatch, head: &Head) -> bool {
         PathMatch::Regex(pattern) => pattern.is_match(path),
     };
     path_matches
-        && wanted
-            .headers
-            .iter()
-            .all(|header| holds(header, head.header(&header.name).as_deref(), &head.repeated(&header.name)))
-        && wanted.query.iter().all(|parameter| holds(parameter, head.parameter(&parameter.name), &[]))
+        && wanted.headers.iter().all(|header| holds(header, head))
+        && wanted.query.iter().all(|parameter| holds(parameter, &Parameters(head)))
 }
 
-/// As in intentions, a repeated header matches by its joined values or by one of `each`.
-fn holds(wanted: &NamedMatch, found: Option<&str>, each: &[Cow<'_, str>]) -> bool {
-    let mut all = found.into_iter().chain(each.iter().map(|one| &**one));
-    match &wanted.value {
-        ValueMatch::Present => found.is_some() != wanted.invert,
-        _ if found.is_none() => false,
-        ValueMatch::Text(text) => {
-            all.try_fold(false, |any, one| Some(any || text.matches(one)?)) == Some(!wanted.invert)
-        }
-        ValueMatch::OneOf(values) => all.any(|one| values.iter().any(|value| value == one)) != wanted.invert,
+/// The first value of each query parameter.
+struct Parameters<'a>(&'a Head);
+
+impl HeaderLookup for Parameters<'_> {
+    fn header(&self, name: &str) -> Option<Cow<'_, str>> {
+        self.0.parameter(name).map(Cow::Borrowed)
     }
+}
+
+fn holds(wanted: &NamedMatch, fields: &dyn HeaderLookup) -> bool {
+    let test = |found: &str| match &wanted.value {
+        ValueMatch::Present => Some(true),
+        ValueMatch::Text(text) => text.matches(found),
+        ValueMatch::OneOf(values) => Some(values.iter().any(|value| value == found)),
+    };
+    let test = (wanted.value != ValueMatch::Present).then_some(test);
+    header_matches(fields, &wanted.name, test, wanted.invert) == Some(true)
 }
 
 #[cfg(test)]

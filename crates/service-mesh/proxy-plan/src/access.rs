@@ -4,7 +4,7 @@
 
 mod condition;
 
-pub use condition::{Condition, HeaderLookup, Request, Text};
+pub use condition::{Condition, HeaderLookup, Request, Text, header_matches};
 
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
@@ -29,7 +29,7 @@ pub struct Access {
 pub struct Rule {
     /// The callers that it applies to.
     pub source: Source,
-    /// What they may do.
+    /// Its action or permissions.
     pub decision: Decision,
 }
 
@@ -73,7 +73,7 @@ pub struct Gateways {
     pub partition: Str,
 }
 
-/// What a source may do.
+/// The action or the permissions of an intention.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum Decision {

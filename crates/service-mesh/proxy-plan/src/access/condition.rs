@@ -27,7 +27,7 @@ pub enum Condition {
     Path(Text),
     /// The method is one of these.
     Method(Vec<Str>),
-    /// A header. A repeated one matches if one of its values does, or all of them joined, because applications read it either way.
+    /// A header, as in [`header_matches`].
     Header {
         /// Its name.
         name: Str,
@@ -81,6 +81,25 @@ impl<const N: usize> HeaderLookup for [(&str, &str); N] {
     }
 }
 
+/// Whether a header passes `test`, or without one is present. `None` if the test cannot be evaluated.
+///
+/// A repeated header passes if one of its values does, or all of them joined, because applications read it either way. `invert`
+/// inverts the result, except that a missing header never matches a test.
+pub fn header_matches(
+    headers: &dyn HeaderLookup,
+    name: &str,
+    test: Option<impl Fn(&str) -> Option<bool>>,
+    invert: bool,
+) -> Option<bool> {
+    Some(match (headers.header(name), test) {
+        (found, None) => found.is_some() != invert,
+        (None, Some(_)) => false,
+        (Some(joined), Some(test)) => {
+            (test(&joined)? || headers.repeated(name).iter().any(|one| test(one) == Some(true))) != invert
+        }
+    })
+}
+
 /// What is known about an HTTP request.
 #[derive(Clone, Copy)]
 pub struct Request<'a> {
@@ -127,15 +146,10 @@ impl Condition {
             Self::Method(methods) => {
                 request?.headers.header(":method").is_some_and(|m| methods.iter().any(|one| *one == *m))
             }
-            Self::Header { name, value, invert } => match (request?.headers.header(name), value) {
-                (found, None) => found.is_some() != *invert,
-                (None, Some(_)) => false,
-                (Some(found), Some(text)) => {
-                    let each = request?.headers.repeated(name);
-                    (text.matches(&found)? || each.iter().any(|one| text.matches(one) == Some(true)))
-                        != *invert
-                }
-            },
+            Self::Header { name, value, invert } => {
+                let test = value.as_ref().map(|text| |found: &str| text.matches(found));
+                header_matches(request?.headers, name, test, *invert)?
+            }
             Self::Host(pattern) => {
                 let authority = authority()?;
                 let host = authority.split(':').next().unwrap_or_default();
