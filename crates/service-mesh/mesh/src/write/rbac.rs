@@ -13,7 +13,7 @@ use crate::{
 };
 use condition::{Condition, PERMISSIONS, PRINCIPALS, object};
 use first_match::{Rule, first_match};
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net};
 use proxy_plan::{
     Guard, XFCC,
     access::{self, Access, Decision, Gateways, Permission, Services, Source, Text},
@@ -119,18 +119,13 @@ impl Writer {
     fn condition(self, condition: &access::Condition) -> Condition {
         use access::Condition as Plan;
         let header = |name: &str, regex: &str| json!({ "header": { "name": name, "string_match": { "safe_regex": { "regex": regex } } } });
-        let range =
-            |n: &IpNet| json!({ "address_prefix": n.addr().to_string(), "prefix_len": n.prefix_len() });
         Condition::matcher(match condition {
             Plan::Constant(value) => return Condition::Constant(*value),
             Plan::All(all) => return Condition::all(all.iter().map(|c| self.condition(c))),
             Plan::Any(any) => return Condition::any(any.iter().map(|c| self.condition(c))),
             Plan::Not(inner) => return !self.condition(inner),
             Plan::Address(network) => json!({ "direct_remote_ip": range(network) }),
-            Plan::ClientAddress(network) => {
-                let forms = std::iter::once(*network).chain(mapped(network));
-                return Condition::any(forms.map(|n| Condition::matcher(json!({ "remote_ip": range(&n) }))));
-            }
+            Plan::ClientAddress(network) => return client_address(*network),
             Plan::Path(path) => json!({ "url_path": { "path": string_match(path) } }),
             Plan::Method(methods) => header(":method", &methods.join("|")),
             Plan::Header { name, value, invert } => json!({ "header": some(json!({
@@ -160,10 +155,23 @@ impl Writer {
     }
 }
 
-/// An IPv4 network in the mapped form that a dual-stack proxy writes into `X-Forwarded-For`. Envoy reads that as IPv6.
-fn mapped(network: &IpNet) -> Option<IpNet> {
-    let IpNet::V4(network) = network else { return None };
-    IpNet::new(network.addr().to_ipv6_mapped().into(), network.prefix_len() + 96).ok()
+fn range(network: &IpNet) -> Json {
+    json!({ "address_prefix": network.addr().to_string(), "prefix_len": network.prefix_len() })
+}
+
+/// Clients in a network. A dual-stack proxy writes IPv4 addresses into `X-Forwarded-For` in their mapped form, which Envoy reads as
+/// IPv6. They belong to IPv4 networks, and to no IPv6 network.
+fn client_address(network: IpNet) -> Condition {
+    let within = |network: IpNet| Condition::matcher(json!({ "remote_ip": range(&network) }));
+    let mapped = |v4: Ipv4Net| IpNet::new_assert(v4.addr().to_ipv6_mapped().into(), v4.prefix_len() + 96);
+    let all_mapped = mapped(Ipv4Net::default());
+    match network {
+        IpNet::V4(v4) => Condition::any([network, mapped(v4)].map(within)),
+        IpNet::V6(_) if network.contains(&all_mapped) => {
+            Condition::all([within(network), !within(all_mapped)])
+        }
+        IpNet::V6(_) => within(network),
+    }
 }
 
 /// The callers that each rule decides, since policies have no order: its source, minus the narrower sources before it.

@@ -23,7 +23,7 @@ fn fields(choices: Vec<(&'static str, Json)>) -> impl Strategy<Value = Json> {
 }
 
 fn conditions(http: bool) -> impl Strategy<Value = Json> {
-    let networks = json!([["10.0.0.0/8"], ["10.1.2.3", "2001:db8::/32"], ["0.0.0.0/0"]]);
+    let networks = json!([["10.0.0.0/8"], ["10.1.2.3", "2001:db8::/32"], ["0.0.0.0/0"], ["::/0"]]);
     let mut choices = vec![
         ("IPs", networks.clone()),
         ("Ports", json!([[80], [81, 82]])),
@@ -98,7 +98,7 @@ proptest! {
     fn the_plan_and_the_rules_agree(
         entry in entry(), default in any::<bool>(), trusted_hops in 0..2u32, port in option::of(80..82u16),
         calls in vec((
-            select(vec!["10.1.2.3", "10.9.9.9", "192.0.2.1", "2001:db8::1"]), option::of(select(vec!["10.1.2.3", "192.0.2.1"])),
+            select(vec!["10.1.2.3", "10.9.9.9", "192.0.2.1", "2001:db8::1"]), option::of(select(vec!["10.1.2.3", "192.0.2.1", "::ffff:10.1.2.3"])),
             select(&PATHS[..]), select(vec!["GET", "PUT"]), select(vec![("x-a", "1"), ("x-a", "2"), ("x-b", "1")]),
             select(vec!["A.example:80", "a.example.", "b", "x.example", "b@a.example", "[::1]:80"]),
             option::of(select(vec![json!("x"), json!(["y", "x"]), json!(["y"])])),
