@@ -21,6 +21,9 @@ use serde_json::{Value as Json, json};
 const HIDDEN_PARENT: &str = r"(?i).*(?:/|%2f|%5c)(?:\.|%2e){2}(?:(?:/|%2f|%5c|;|%3b).*)?";
 /// Matches a host without a final dot, or an IPv6 address, and an optional port.
 const PLAIN_AUTHORITY: &str = r"(?:[^:\[\]]*[^:.\[\]]|\[[0-9A-Fa-f:.]+\])?(?::[0-9]{1,5})?";
+/// Headers in which Envoy describes a request to the application. It removes a client's own only with `use_remote_address`, if at all.
+const ENVOY_HEADERS: [&str; 3] =
+    ["x-envoy-original-path", "x-envoy-original-host", "x-envoy-external-address"];
 /// The HTTP/2 window of a client outside the mesh, in bytes.
 const EDGE_WINDOW: u32 = 1 << 20;
 
@@ -60,7 +63,7 @@ impl Writer {
             }
         }
         normalize(&mut out, plan.normalize);
-        edge.into_iter().for_each(|edge| protect_edge(&mut out, edge));
+        edge.into_iter().for_each(|edge| protect_edge(&mut out, edge, &plan.filters));
         let message = "network.http_connection_manager.v3.HttpConnectionManager";
         filter("envoy.filters.network.http_connection_manager", message, some(out))
     }
@@ -186,15 +189,21 @@ fn normalize(manager: &mut Json, plan: Normalization) {
     }
 }
 
-fn protect_edge(manager: &mut Json, edge: Edge) {
+fn protect_edge(manager: &mut Json, edge: Edge, filters: &[Filter]) {
     manager["http2_protocol_options"] = json!({
         "max_concurrent_streams": edge.streams.unwrap_or(u32::MAX).min(i32::MAX.cast_unsigned()),
         "initial_stream_window_size": EDGE_WINDOW,
         "initial_connection_window_size": EDGE_WINDOW,
     });
+    // Filters run after the route is chosen, so a forged claim header could otherwise select one.
+    let claims = filters.iter().flat_map(|filter| match filter {
+        Filter::Jwt(jwt) => &jwt.claim_headers[..],
+        _ => &[],
+    });
+    let untrusted = [FAULT_HEADER].into_iter().chain(ENVOY_HEADERS).chain(claims.map(types::Str::as_str));
     let remove = typed(
         "envoy.extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation",
-        json!({ "mutations": [{ "remove": FAULT_HEADER }] }),
+        json!({ "mutations": untrusted.map(|name| json!({ "remove": name })).collect::<Json>() }),
     );
     manager["early_header_mutation_extensions"] =
         json!([{ "name": "envoy.http.early_header_mutation.header_mutation", "typed_config": remove }]);
