@@ -80,7 +80,7 @@ pub struct Resources {
     of: BTreeMap<(Kind, Str), Arc<Resource>>,
     /// What could not be made, and why: see [`Self::keep`].
     pub refused: Vec<(Kind, Str, String)>,
-    /// Who may come in through a listener, by its name.
+    /// The name of each listener with a digest of its access rules.
     guards: Vec<(Str, Str)>,
     /// The same of resources that could not be made.
     unmade: BTreeMap<(Kind, Str), Str>,

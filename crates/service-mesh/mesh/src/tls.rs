@@ -128,11 +128,11 @@ impl Identity<'_> {
 
     fn downstream(&self, alpn: &[&str], clients: ClientAuth) -> Box<ServerTls> {
         let params = mesh_params(self.tls.and_then(|tls| tls.incoming.as_ref()));
-        Box::new(ServerTls { clients, ..self.to_strangers(params, Vec::new(), alpn) })
+        Box::new(ServerTls { clients, ..self.anonymous_server(params, Vec::new(), alpn) })
     }
 
-    /// For connections from outside the mesh, whose clients show no certificate. Without `certificates`, the leaf is presented.
-    pub(crate) fn to_strangers(
+    /// For connections from outside the mesh, whose clients present no certificate. Without `certificates`, the leaf is presented.
+    pub(crate) fn anonymous_server(
         &self,
         params: TlsParams,
         mut certificates: Vec<Certificate>,
@@ -154,7 +154,7 @@ impl Identity<'_> {
         self.upstream(sni, ROOTS.into(), ids)
     }
 
-    /// The same for a service of a peer, which only that peer's CA can vouch for.
+    /// The same for a service of a peer, whose certificate must chain to that peer's roots.
     pub(crate) fn outgoing_to(
         &self,
         out: &mut Resources,

@@ -71,7 +71,7 @@ impl<'a> Upstreams<'a> {
     }
 }
 
-/// Who owns an upstream, by the owner of the proxy.
+/// The tenancy of an upstream, which defaults to that of the proxy.
 pub(crate) fn owner(upstream: &Upstream, proxy: &Tenancy) -> Tenancy {
     proxy.named(&upstream.destination_partition, &upstream.destination_namespace)
 }

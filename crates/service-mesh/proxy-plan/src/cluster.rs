@@ -129,7 +129,7 @@ sparse_plans! {
         pub local_failures: Option<u32>,
         /// Of the endpoints that may be ejected at once.
         pub max_percent: Option<u32>,
-        /// A policy lists all rules, so Envoy's ejection by success rate is off. Without `max_percent`, one endpoint may always go.
+        /// A policy lists all rules, so Envoy's ejection by success rate is off. Without `max_percent`, one endpoint may always be ejected.
         pub by_policy: bool,
     }
 

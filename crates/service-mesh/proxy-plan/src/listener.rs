@@ -13,7 +13,7 @@ plans! {
         Unix(Str, Option<u32>),
     }
 
-    /// Which way connections go, as the application sees it.
+    /// The traffic direction, relative to the application.
     #[derive(Copy)]
     #[allow(missing_docs, reason = "self-explanatory")]
     pub enum Direction {

@@ -20,7 +20,7 @@ plans! {
     pub struct AccessLog {
         /// Where it goes.
         pub sink: LogSink,
-        /// What a line says.
+        /// The format of a line.
         pub format: LogFormat,
     }
 

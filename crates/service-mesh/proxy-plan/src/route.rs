@@ -151,7 +151,7 @@ sparse_plans! {
         pub routes: Vec<Route>,
         /// Applied after those of the route.
         pub headers: Headers,
-        /// Who may call the service.
+        /// The intentions of the service.
         pub intentions: Option<Box<Guard>>,
         /// For routes without their own. They share it.
         pub rate_limit: Option<RateLimit>,

@@ -57,7 +57,7 @@ plans! {
     pub enum Certificate {
         /// The name of a secret.
         Secret(Str),
-        /// Given in place.
+        /// An inline certificate and key.
         Pair(KeyPair),
         /// The cluster of an SDS server, and the name of a resource there. Only Envoy can fetch it.
         Sds(Str, Str),
@@ -91,7 +91,7 @@ plans! {
             /// Also those with an untrusted one.
             accept_untrusted: bool,
         },
-        /// All. None is asked for a certificate.
+        /// Any client. No certificate is requested.
         #[default]
         Anonymous,
     }

@@ -5,7 +5,7 @@ use crate::{extensions::Side, kind::Kind, resources::Resources, settings::Settin
 use serde_json::Value as Json;
 use types::{Str, record::NodeService};
 
-/// Keys of a proxy's `Config` that have no effect on who is admitted.
+/// Keys of a proxy's `Config` that do not control access.
 const IGNORED_KEYS: [&str; 9] = [
     "envoy_listener_tracing_json",
     "envoy_tracing_json",

@@ -297,7 +297,7 @@ pub(super) fn ext_authz(
     let common = json!({
         "stat_prefix": if config.text("StatPrefix").is_empty() { "response" } else { config.text("StatPrefix") },
         "grpc_service": grpc_service,
-        // Who is not needed may be away.
+        // The server of an optional extension may be unavailable.
         "failure_mode_allow": !required,
         "include_peer_certificate": value("IncludePeerCertificate"),
         "transport_api_version": "V3",

@@ -9,6 +9,8 @@ mod connections;
 mod external;
 mod referenced;
 mod requests;
+#[cfg(test)]
+mod tests;
 
 use super::{binds, edge};
 use crate::{
@@ -92,6 +94,7 @@ pub(crate) fn api_gateway(
     for merged in ports.values() {
         let Some(listener) = merged.iter().min_by_key(|l| l.tls.certificates.is_empty()) else { continue };
         let port = Port { listener, merged };
+        port.report_ignored_tls(&mut out);
         if listener.tls.redirect_from != 0 {
             gateway.add(&mut out, listener.tls.redirect_from.into(), &addresses, &gateway.redirect(listener));
         }
@@ -129,6 +132,23 @@ struct Port<'a> {
     merged: &'a [&'a ApiGatewayListener],
 }
 
+impl Port<'_> {
+    /// Reports the listeners whose TLS versions or cipher suites differ from those that apply.
+    fn report_ignored_tls(&self, out: &mut Resources) {
+        let params = |l: &ApiGatewayListener| {
+            tls::params(&l.tls.min_version, &l.tls.max_version, &l.tls.cipher_suites)
+        };
+        let applied = params(self.listener);
+        for other in self.merged.iter().filter(|l| !l.tls.certificates.is_empty() && params(l) != applied) {
+            let why = format!(
+                "it shares the port of listener {}, whose TLS versions and cipher suites apply",
+                self.listener.name
+            );
+            out.report(Kind::Listener, &other.name, why);
+        }
+    }
+}
+
 /// What serves a listener: the first part of its name, its handler, and the protocol for ALPN.
 type Serving = (String, Handler, &'static str);
 
@@ -155,12 +175,12 @@ struct Added<'a> {
 impl Gateway<'_> {
     /// Whether any listener or route admits only some clients.
     fn authenticates(&self) -> bool {
-        let demands = |l: &ApiGatewayListener| {
+        let restricts = |l: &ApiGatewayListener| {
             !l.tls.client_ca.is_empty()
                 || !l.access.is_empty()
                 || override_jwt(l).or(default_jwt(l)).is_some()
         };
-        self.body.listeners.iter().any(demands)
+        self.body.listeners.iter().any(restricts)
             || self.referenced.http_routes().any(|(_, route, _)| route.rules.iter().any(requests::denies))
     }
 
@@ -219,7 +239,7 @@ impl Gateway<'_> {
         }
         let chain = |certificates: Vec<Certificate>| {
             let params = tls::params(&tls.min_version, &tls.max_version, &tls.cipher_suites);
-            let mut server = self.clusters.identity.to_strangers(params, certificates, alpn(protocol));
+            let mut server = self.clusters.identity.anonymous_server(params, certificates, alpn(protocol));
             if !tls.client_ca.is_empty() {
                 // Not in a secret, so that a change of the CAs also drains the connections that they admitted.
                 server.clients = ClientAuth::Ca {

@@ -85,12 +85,12 @@ pub(crate) fn ingress(
     if let Some(why) = left_out {
         out.report(Kind::Secret, &name, why);
     }
-    // The port of a place is that of each listener.
+    // Each listener has its own port, so those of the bind addresses are ignored.
     let addresses: BTreeSet<String> =
         binds(service, &settings).into_iter().map(|(_, address, _)| address).collect();
     for listener in &body.listeners {
-        let behind = gateway.behind(listener, &mut out);
-        addresses.iter().for_each(|address| gateway.add(&mut out, listener, &behind, address));
+        let backends = gateway.backends(listener, &mut out);
+        addresses.iter().for_each(|address| gateway.add(&mut out, listener, &backends, address));
     }
     Some(out)
 }
@@ -112,7 +112,7 @@ struct Gateway<'a> {
     clusters: Clusters<'a>,
     caller: Caller<'a>,
     edge: Edge,
-    /// What clients outside the mesh are shown.
+    /// The certificate for clients outside the mesh.
     public: &'a Identity<'a>,
     body: &'a IngressGateway,
     exposed: &'a [GatewayService],
@@ -121,7 +121,7 @@ struct Gateway<'a> {
 }
 
 /// A service behind a listener.
-struct Behind {
+struct Backend {
     service: Arc<IngressService>,
     chain: Chain,
 }
@@ -156,7 +156,7 @@ fn limits(service: &IngressService, defaults: Option<&IngressDefaults>) -> Setti
 
 impl Gateway<'_> {
     /// Services of a listener whose chains are known, with their clusters.
-    fn behind(&self, listener: &IngressListener, out: &mut Resources) -> Vec<Behind> {
+    fn backends(&self, listener: &IngressListener, out: &mut Resources) -> Vec<Backend> {
         let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
         for service in &listener.services {
             let names: Vec<ServiceRef> = match service.name.as_str() {
@@ -181,13 +181,13 @@ impl Gateway<'_> {
                 let overrides = Overrides { protocol: listener.protocol.clone(), ..Overrides::default() };
                 match self.clusters.chain(&owner, &name, &Str::default(), &overrides) {
                     Some(Ok(chain)) => {
-                        // Of all services, those are meant that speak what the listener does.
+                        // The wildcard covers only the services with the listener's protocol.
                         if service.name == "*" && !chain.customized.is_empty() {
                             continue;
                         }
                         self.clusters.add_all(out, &chain, &limits(service, self.body.defaults.as_ref()));
                         seen.insert(key);
-                        found.push(Behind { service: Arc::new(named), chain });
+                        found.push(Backend { service: Arc::new(named), chain });
                     }
                     Some(Err(text)) => out.refused.push((Kind::Cluster, name.name, text)),
                     None => {}
@@ -197,21 +197,21 @@ impl Gateway<'_> {
         found
     }
 
-    fn add(&self, out: &mut Resources, listener: &IngressListener, behind: &[Behind], address: &str) {
+    fn add(&self, out: &mut Resources, listener: &IngressListener, backends: &[Backend], address: &str) {
         let port = listener.port;
         let is_http = sees_requests(&listener.protocol);
-        let name = match behind.first() {
+        let name = match backends.first() {
             Some(first) if !is_http => format!("{}:{address}:{port}", first.service.name.name),
-            // Nothing can be said about where connections go.
+            // A TCP listener needs its service's chain.
             None if !is_http => return,
             _ => format!("{}:{address}:{port}", listener.protocol),
         };
         let tls = self.tls(listener);
-        let own_sds = |b: &Behind| service_sds(self.body, listener, &b.service);
+        let own_sds = |b: &Backend| service_sds(self.body, listener, &b.service);
         let mut chains = Vec::new();
         if is_http {
             let mut taken = BTreeSet::from([Str::new_static("*")]);
-            for (special, sds) in behind.iter().filter_map(|b| Some((b, own_sds(b)?))) {
+            for (special, sds) in backends.iter().filter_map(|b| Some((b, own_sds(b)?))) {
                 let route = format!("{port}_{}", special.service.name);
                 let hosts = special.service.hosts.iter().map(|host| fold(without_port(host)));
                 let hosts: Vec<Str> = hosts.filter(|host| taken.insert(host.clone())).collect();
@@ -226,12 +226,12 @@ impl Gateway<'_> {
                     ..http::chain(self.handler(out, &route, listener, &[special]))
                 });
             }
-            let others: Vec<&Behind> = behind.iter().filter(|b| own_sds(b).is_none()).collect();
+            let others: Vec<&Backend> = backends.iter().filter(|b| own_sds(b).is_none()).collect();
             chains.push(FilterChain {
                 tls,
                 ..http::chain(self.handler(out, &port.to_string(), listener, &others))
             });
-        } else if let Some(first) = behind.first() {
+        } else if let Some(first) = backends.first() {
             let Some(Node::Resolver(resolver)) = first.chain.nodes.get(&first.chain.start) else { return };
             let owner = &first.chain.tenancy;
             let host =
@@ -250,9 +250,9 @@ impl Gateway<'_> {
         out: &mut Resources,
         name: &str,
         listener: &IngressListener,
-        behind: &[&Behind],
+        backends: &[&Backend],
     ) -> Handler {
-        let hosts = self.virtual_hosts(out, listener.port, behind);
+        let hosts = self.virtual_hosts(out, listener.port, backends);
         let filters = routes::filters(hosts.iter().flat_map(|host| &host.routes));
         let routes = out.add_routes(routes::table(name, hosts));
         let mut http =
@@ -263,15 +263,15 @@ impl Gateway<'_> {
     }
 
     /// A virtual host for each service.
-    fn virtual_hosts(&self, out: &mut Resources, port: i64, behind: &[&Behind]) -> Vec<VirtualHost> {
+    fn virtual_hosts(&self, out: &mut Resources, port: i64, backends: &[&Backend]) -> Vec<VirtualHost> {
         // Envoy rejects a domain that occurs twice. Configured hosts go before those that only add the listener's port.
         let mut taken = BTreeSet::new();
-        let configured: Vec<Vec<String>> = behind
+        let configured: Vec<Vec<String>> = backends
             .iter()
             .map(|b| self.hosts(b).into_iter().filter(|host| taken.insert(fold(host))).collect())
             .collect();
         let mut virtual_hosts = Vec::new();
-        for (Behind { service, chain }, hosts) in behind.iter().zip(configured) {
+        for (Backend { service, chain }, hosts) in backends.iter().zip(configured) {
             let mut domains = Vec::new();
             for host in hosts {
                 let with_port =
@@ -299,9 +299,9 @@ impl Gateway<'_> {
     }
 
     /// The hosts by which clients ask for a service.
-    fn hosts(&self, behind: &Behind) -> Vec<String> {
-        let service = &behind.service;
-        let (own, tenancy) = (self.clusters.tenancy, &behind.chain.tenancy);
+    fn hosts(&self, backend: &Backend) -> Vec<String> {
+        let service = &backend.service;
+        let (own, tenancy) = (self.clusters.tenancy, &backend.chain.tenancy);
         let owner = match (tenancy.partition() == own.partition(), tenancy.namespace()) {
             (true, "default") => String::new(),
             (true, namespace) => format!("{namespace}."),
@@ -332,6 +332,6 @@ impl Gateway<'_> {
         let params = tls::params(&given.min_version, &given.max_version, &given.cipher_suites);
         let certificates =
             Vec::from_iter(sds.map(|sds| Certificate::Sds(sds.cluster_name, sds.cert_resource)));
-        Box::new(self.public.to_strangers(params, certificates, alpn(&listener.protocol)))
+        Box::new(self.public.anonymous_server(params, certificates, alpn(&listener.protocol)))
     }
 }

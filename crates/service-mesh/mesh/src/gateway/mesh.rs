@@ -75,21 +75,21 @@ pub(crate) fn mesh_gateway(
     if traced.is_some() {
         out.observe(service, &settings, asks, traced);
     }
-    let mut ways = gateway.to_datacenters(&mut out, states, service, exposes);
-    ways.extend(gateway.to_partitions(&mut out, tenancy));
+    let mut routes = gateway.to_datacenters(&mut out, states, service, exposes);
+    routes.extend(gateway.to_partitions(&mut out, tenancy));
     if let Some(servers) = servers {
         let servers = servers?;
         let QueryResult::ServiceHealth(rows) = &*servers else { return None };
         let any = format!("server.{}.{}", fold(&around.datacenter), gateway.domain());
         let mut all = Vec::new();
         for row in rows {
-            // Who is no leader today may be one tomorrow: each is offered, whatever its checks say.
-            let mut place = endpoints::of_rows(std::slice::from_ref(row), From::Inside, false);
-            place.iter_mut().for_each(|p| (p.healthy, p.weight) = (true, 1));
+            // Any server may become the leader, so health checks are ignored.
+            let mut server = endpoints::of_rows(std::slice::from_ref(row), From::Inside, false);
+            server.iter_mut().for_each(|p| (p.healthy, p.weight) = (true, 1));
             let name = format!("{}.{any}", fold(&row.node.name));
-            gateway.add(&mut out, &name, place.clone(), false);
-            ways.push(Way { pattern: name.clone(), cluster: name, stat: "local_server" });
-            all.extend(place);
+            gateway.add(&mut out, &name, server.clone(), false);
+            routes.push(SniRoute { pattern: name.clone(), cluster: name, stat: "local_server" });
+            all.extend(server);
         }
         gateway.add(&mut out, &any, all, false);
     }
@@ -103,8 +103,8 @@ pub(crate) fn mesh_gateway(
     }
     let mesh = mesh_entry.as_deref().and_then(mesh);
     if mesh.and_then(|mesh| mesh.peering.as_ref()).is_some_and(|peering| peering.peer_through_mesh_gateways) {
-        ways.extend(gateway.to_own_servers(&mut out));
-        ways.extend(gateway.to_peer_servers(&mut out, &scope));
+        routes.extend(gateway.to_own_servers(&mut out));
+        routes.extend(gateway.to_peer_servers(&mut out, &scope));
     }
     let mut exported = BTreeMap::new();
     // Without the mesh entry, its TLS settings would be missing.
@@ -113,7 +113,7 @@ pub(crate) fn mesh_gateway(
         gateway.add_imports(&mut out, &scope, &peers);
     }
     for bind in binds(service, &settings) {
-        let others = ways.iter().map(|way| gateway.chain(way, &bind.0));
+        let others = routes.iter().map(|route| gateway.chain(route, &bind.0));
         let chains = exported.values().cloned().chain(others).collect();
         let stat_prefix = format!("mesh_gateway_local.{}", bind.0);
         add_by_server_name(&mut out, &bind, chains, &stat_prefix, gateway.logs);
@@ -170,7 +170,7 @@ fn keepalive(settings: &Settings) -> Option<Keepalive> {
 }
 
 /// Connections for these server names go to this cluster.
-struct Way {
+struct SniRoute {
     pattern: String,
     cluster: String,
     /// What they are, in the names of metrics.
@@ -212,8 +212,8 @@ impl Gateway<'_> {
         states: &[std::sync::Arc<FederationState>],
         own: &NodeService,
         exposes: bool,
-    ) -> Vec<Way> {
-        let mut ways = Vec::new();
+    ) -> Vec<SniRoute> {
+        let mut routes = Vec::new();
         let here = fold(&self.around.datacenter);
         for state in states.iter().filter(|state| state.key() != here) {
             let datacenter = state.key();
@@ -229,28 +229,28 @@ impl Gateway<'_> {
                 .collect();
             let services = format!("{datacenter}.internal.{}", self.trust_domain);
             self.add(out, &services, endpoints::of_rows(&rows, From::Outside, false), true);
-            ways.push(Way { pattern: format!("*.{services}"), cluster: services, stat: "remote" });
+            routes.push(SniRoute { pattern: format!("*.{services}"), cluster: services, stat: "remote" });
             if !exposes {
                 continue;
             }
-            // A gateway that does not say so may be an old one; it is better than none.
-            let says = |row: &types::record::CheckServiceNode| {
+            // Prefer the gateways that expose servers. Older ones may lack that metadata.
+            let exposes_servers = |row: &types::record::CheckServiceNode| {
                 row.service.meta.as_ref().and_then(|m| m.get(FEDERATION)).is_some_and(|v| v == "1")
             };
-            let willing: Vec<_> = rows.iter().filter(|row| says(row)).cloned().collect();
-            let willing = if willing.is_empty() { rows } else { willing };
+            let preferred: Vec<_> = rows.iter().filter(|row| exposes_servers(row)).cloned().collect();
+            let preferred = if preferred.is_empty() { rows } else { preferred };
             let servers = format!("server.{datacenter}.{}", self.domain());
-            self.add(out, &servers, endpoints::of_rows(&willing, From::Outside, false), true);
-            ways.push(Way { pattern: format!("*.{servers}"), cluster: servers, stat: "remote" });
+            self.add(out, &servers, endpoints::of_rows(&preferred, From::Outside, false), true);
+            routes.push(SniRoute { pattern: format!("*.{servers}"), cluster: servers, stat: "remote" });
         }
-        ways
+        routes
     }
 
     /// Adds the gateways of other partitions of this datacenter, for the services there. What is not known yet holds up nothing.
-    fn to_partitions(&self, out: &mut Resources, own: &Tenancy) -> Vec<Way> {
+    fn to_partitions(&self, out: &mut Resources, own: &Tenancy) -> Vec<SniRoute> {
         let partitions = self.inputs.read(Query::Partitions { name: None });
         let Some(QueryResult::Partitions(partitions)) = partitions.as_deref() else { return Vec::new() };
-        let mut ways = Vec::new();
+        let mut routes = Vec::new();
         for partition in partitions.iter().filter(|p| *p.name != *own.partition()) {
             let tenancy = Tenancy::new(&partition.name, "");
             let gateways = self.inputs.read(Query::KindHealth { tenancy, kind: ServiceKind::MeshGateway });
@@ -261,9 +261,9 @@ impl Gateway<'_> {
             let name =
                 partition_name(&partition.name, &self.around.datacenter, self.trust_domain).to_lowercase();
             self.add(out, &name, endpoints::of_rows(rows, From::Outside, false), true);
-            ways.push(Way { pattern: format!("*.{name}"), cluster: name, stat: "remote" });
+            routes.push(SniRoute { pattern: format!("*.{name}"), cluster: name, stat: "remote" });
         }
-        ways
+        routes
     }
 
     /// Adds the services of a namespace; `None` while its names are not known.
@@ -336,22 +336,22 @@ impl Gateway<'_> {
         }
     }
 
-    fn chain(&self, way: &Way, bind: &str) -> Chain {
+    fn chain(&self, route: &SniRoute, bind: &str) -> Chain {
         // Names of metrics hold what the connection is for, not the whole name.
-        let what = match way.stat {
+        let what = match route.stat {
             "local_server" => fold(&self.around.datacenter).to_string(),
             _ => {
-                let name = way.cluster.strip_prefix("server.").unwrap_or(&way.cluster);
+                let name = route.cluster.strip_prefix("server.").unwrap_or(&route.cluster);
                 name.split('.').next().unwrap_or_default().to_owned()
             }
         };
-        let stat_prefix = match way.stat {
-            "remote_peering_servers" => format!("mesh_gateway_{}.{}", way.stat, way.cluster),
+        let stat_prefix = match route.stat {
+            "remote_peering_servers" => format!("mesh_gateway_{}.{}", route.stat, route.cluster),
             stat => format!("mesh_gateway_{stat}.{bind}.{what}"),
         };
         Chain {
-            matches: http::server_names([&way.pattern]),
-            ..http::chain(tcp_proxy(&stat_prefix, &way.cluster, self.logs))
+            matches: http::server_names([&route.pattern]),
+            ..http::chain(tcp_proxy(&stat_prefix, &route.cluster, self.logs))
         }
     }
 }

@@ -110,7 +110,7 @@ struct Gateway<'a> {
 /// What all filter chains of a service have in common.
 struct Origin<'a> {
     row: &'a GatewayService,
-    /// Who owns the service.
+    /// The tenancy of the service.
     tenancy: &'a Tenancy,
     protocol: &'a str,
     guard: &'a Guard,

@@ -21,6 +21,8 @@ pub(crate) struct World {
     pub(crate) default_allow: bool,
     /// Peering queries get no answer.
     pub(crate) old_servers: bool,
+    /// Lists of this namespace's entries get no answer.
+    pub(crate) pending_namespace: Option<&'static str>,
     /// `None` is Envoy.
     pub(crate) kind: Option<ProxyKind>,
     pub(crate) bundles: Vec<TrustBundle>,
@@ -157,6 +159,9 @@ impl World {
                 QueryResult::CaRoots(CaRoots { trust_domain, roots, ..CaRoots::default() })
             }
             Query::ConfigEntry { kind, .. } => QueryResult::ConfigEntry(self.entries(Some(*kind)).pop()),
+            Query::ConfigEntries { tenancy, .. } if self.pending_namespace == Some(tenancy.namespace()) => {
+                return None;
+            }
             Query::ConfigEntries { kind, .. } => QueryResult::ConfigEntries(self.entries(*kind)),
             Query::Intentions { .. } => {
                 QueryResult::ConfigEntries(self.entries(Some(EntryKind::ServiceIntentions)))

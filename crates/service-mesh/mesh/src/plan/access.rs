@@ -85,11 +85,11 @@ pub(crate) fn of_gateway(
     };
     // A provider that cannot verify tokens would keep a denial from matching, and an exclusion from an allow.
     let unknown = |jwt: &IntentionJwt| jwt.providers.iter().any(|p| !issuers.contains_key(&fold(&p.name)));
-    let in_doubt = |p: &IntentionPermission| match p.action == "allow" {
+    let is_unverifiable = |p: &IntentionPermission| match p.action == "allow" {
         true => p.not.iter().flat_map(|not| &not.jwt).any(unknown),
         false => p.jwt.iter().any(unknown),
     };
-    let plan = |p: &IntentionPermission| match in_doubt(p) {
+    let plan = |p: &IntentionPermission| match is_unverifiable(p) {
         true => {
             let not = p.not.iter().filter(|not| not.jwt.is_none()).cloned().collect();
             permission(&IntentionPermission { action: "deny".into(), jwt: None, not, ..p.clone() })
@@ -161,7 +161,7 @@ impl Planner<'_> {
         Gateways { trust_domain: trust_domain.into(), partition: self.tenancy.partition().into() }
     }
 
-    /// What must be denied although the default allows: a mesh gateway's calls for anyone who is not known to be a consumer.
+    /// What must be denied although the default allows: a mesh gateway's requests from callers that are not known consumers.
     ///
     /// Where callers cannot be told apart, the gateway's own check of the export suffices unless an intention restricts a peer.
     fn unidentified(&self, intentions: &[Intention<'_>]) -> Option<Source> {
@@ -216,22 +216,22 @@ impl Planner<'_> {
         }
     }
 
-    /// `helps` says whether a match helps the caller. What is in doubt then does not match, and otherwise does.
+    /// `permits` is whether a match leads to an allow. A condition that cannot be evaluated then does not match, and otherwise does.
     fn conditions(
         &self,
         c: &IntentionConditions,
         http: Option<&IntentionHttp>,
-        helps: bool,
+        permits: bool,
     ) -> Vec<Condition> {
-        let in_doubt = || Condition::Constant(!helps);
+        let fail_closed = || Condition::Constant(!permits);
         let within = |list: &[Str], address: fn(IpNet) -> Condition| {
-            let each = list.iter().map(|text| network(text).map_or_else(in_doubt, address));
+            let each = list.iter().map(|text| network(text).map_or_else(fail_closed, address));
             (!list.is_empty()).then(|| Condition::Any(each.collect()))
         };
-        let mut out = http.map(|http| request(http, helps)).unwrap_or_default();
+        let mut out = http.map(|http| request(http, permits)).unwrap_or_default();
         out.extend(within(&c.ips, Condition::Address));
         // A condition counts only if it is `certain` to be evaluated as it was meant.
-        let guarded = |condition: Condition, certain: Condition| match helps {
+        let guarded = |condition: Condition, certain: Condition| match permits {
             true => Condition::All(vec![condition, certain]),
             false => Condition::Any(vec![condition, !certain]),
         };
@@ -244,7 +244,7 @@ impl Planner<'_> {
         });
         if !c.ports.is_empty() {
             let listed = |port: u16| Condition::Constant(c.ports.contains(&port.into()));
-            out.push(self.chain.port.map_or_else(in_doubt, listed));
+            out.push(self.chain.port.map_or_else(fail_closed, listed));
         }
         if !c.hosts.is_empty() {
             let listed = Condition::Any(c.hosts.iter().cloned().map(Condition::Host).collect());
@@ -306,7 +306,7 @@ pub(crate) fn token(issuers: &Issuers, jwt: &IntentionJwt) -> Condition {
     Condition::Any(each.collect())
 }
 
-fn request(http: &IntentionHttp, helps: bool) -> Vec<Condition> {
+fn request(http: &IntentionHttp, permits: bool) -> Vec<Condition> {
     let given = |text: &Str| (!text.is_empty()).then(|| text.clone());
     let path = (given(&http.path_exact).map(|path| Text::Exact(path, false)))
         .or_else(|| given(&http.path_prefix).map(|path| Text::Prefix(path, false)))
@@ -314,13 +314,13 @@ fn request(http: &IntentionHttp, helps: bool) -> Vec<Condition> {
     let methods = (!http.methods.is_empty()).then(|| Condition::Method(http.methods.clone()));
     path.map(Condition::Path)
         .into_iter()
-        .chain(http.header.iter().map(|h| header(h, helps)))
+        .chain(http.header.iter().map(|h| header(h, permits)))
         .chain(methods)
         .collect()
 }
 
-/// An inverted value matches a missing header only where that does not help the caller.
-fn header(h: &IntentionHeaderMatch, helps: bool) -> Condition {
+/// An inverted value matches a missing header only where that leads to a deny.
+fn header(h: &IntentionHeaderMatch, permits: bool) -> Condition {
     let text =
         |text: &Str, how: fn(Str, bool) -> Text| (!text.is_empty()).then(|| how(text.clone(), h.ignore_case));
     let value = text(&h.exact, Text::Exact)
@@ -330,6 +330,6 @@ fn header(h: &IntentionHeaderMatch, helps: bool) -> Condition {
         .or_else(|| text(&h.regex, |regex, _| Text::Regex(regex.into())));
     // Proxies store `Host` under its HTTP/2 name.
     let name = if h.name.eq_ignore_ascii_case("host") { ":authority".into() } else { h.name.clone() };
-    let condition = Condition::Header { name, value, invert: h.invert && helps };
-    if h.invert && !helps { !condition } else { condition }
+    let condition = Condition::Header { name, value, invert: h.invert && permits };
+    if h.invert && !permits { !condition } else { condition }
 }

@@ -16,17 +16,17 @@ const CERTIFICATES: [EntryKind; 2] = [EntryKind::InlineCertificate, EntryKind::F
 pub(super) struct Referenced(Vec<Arc<ConfigEntry>>);
 
 impl Referenced {
-    /// `None` until the gateway's own namespace is known. Other namespaces delay nothing.
+    /// `None` until all of them are known: without a route of another namespace, a wider one would take its requests, and skip its access rules.
     pub(super) fn read(inputs: &Inputs<'_>, own: &Tenancy, gateway: &Str) -> Option<Self> {
-        let entry = |kind| match inputs
-            .read(Query::ConfigEntry { tenancy: own.clone(), kind, name: gateway.clone() })
-            .as_deref()
-        {
-            Some(QueryResult::ConfigEntry(entry)) => entry.clone(),
-            _ => None,
-        };
+        // All are requested at once.
+        let here = ROUTES.into_iter().chain(CERTIFICATES).map(|kind| inputs.entries(own, kind));
+        let mut results: Vec<_> = here.collect();
+        let entries = [EntryKind::ApiGateway, EntryKind::BoundApiGateway].map(|kind| {
+            inputs.read(Query::ConfigEntry { tenancy: own.clone(), kind, name: gateway.clone() })
+        });
         let mut others = BTreeSet::new();
-        for found in [EntryKind::ApiGateway, EntryKind::BoundApiGateway].into_iter().filter_map(entry) {
+        for result in entries {
+            let QueryResult::ConfigEntry(Some(found)) = result.as_deref()? else { continue };
             let (references, kinds): (Vec<_>, _) = match &found.body {
                 EntryBody::ApiGateway(body) => {
                     let of_listeners = body.listeners.iter().flat_map(|l| &l.tls.certificates);
@@ -40,11 +40,8 @@ impl Referenced {
             let owners = references.into_iter().map(|r| r.owner(own)).filter(|owner| owner != own);
             others.extend(owners.flat_map(|owner| kinds.map(|kind| (owner.clone(), kind))));
         }
-        // All are requested at once.
-        let here: Vec<_> =
-            ROUTES.into_iter().chain(CERTIFICATES).map(|kind| inputs.entries(own, kind)).collect();
-        let others: Vec<_> = others.iter().filter_map(|(owner, kind)| inputs.entries(owner, *kind)).collect();
-        let results = here.into_iter().collect::<Option<Vec<_>>>()?.into_iter().chain(others);
+        results.extend(others.iter().map(|(owner, kind)| inputs.entries(owner, *kind)));
+        let results = results.into_iter().collect::<Option<Vec<_>>>()?.into_iter();
         let rows = results.flat_map(|result| match &*result {
             QueryResult::ConfigEntries(rows) => rows.clone(),
             _ => Vec::new(),

@@ -1,6 +1,6 @@
 //! What a mesh gateway passes through by server name for cluster peering: calls to imported services, and the servers' streams.
 
-use super::{Gateway, Way, health};
+use super::{Gateway, SniRoute, health};
 use crate::{
     endpoints::{self, Endpoint, From},
     imports::{Import, dialable},
@@ -33,7 +33,7 @@ impl Gateway<'_> {
     }
 
     /// Adds the local servers, for peers that dial.
-    pub(super) fn to_own_servers(&self, out: &mut Resources) -> Option<Way> {
+    pub(super) fn to_own_servers(&self, out: &mut Resources) -> Option<SniRoute> {
         let found = self.inputs.read(health(&Tenancy::default(), SERVER_SERVICE, ServiceLookup::Plain))?;
         let QueryResult::ServiceHealth(rows) = &*found else { return None };
         let servers =
@@ -46,11 +46,11 @@ impl Gateway<'_> {
             });
         let name = format!("server.{}.peering.{}", fold(&self.around.datacenter), self.trust_domain);
         self.add(out, &name, servers.collect(), false);
-        Some(Way { pattern: name.clone(), cluster: name, stat: "local_peering_server" })
+        Some(SniRoute { pattern: name.clone(), cluster: name, stat: "local_peering_server" })
     }
 
     /// Adds the servers of the peers that the local servers dial.
-    pub(super) fn to_peer_servers(&self, out: &mut Resources, partition: &Tenancy) -> Vec<Way> {
+    pub(super) fn to_peer_servers(&self, out: &mut Resources, partition: &Tenancy) -> Vec<SniRoute> {
         let mut servers = BTreeMap::<String, Vec<Endpoint>>::new();
         for peering in self.peerings(partition).iter().filter(|p| p.is_dialer() && p.is_live()) {
             let name = peering.peer_server_name.to_ascii_lowercase();
@@ -61,11 +61,11 @@ impl Gateway<'_> {
                 out.report(Kind::Cluster, &peering.name, why.to_owned());
             }
         }
-        let ways = servers.into_iter().map(|(name, found)| {
+        let routes = servers.into_iter().map(|(name, found)| {
             self.add_peer(out, &name, dialable(found));
-            Way { pattern: name.clone(), cluster: name, stat: "remote_peering_servers" }
+            SniRoute { pattern: name.clone(), cluster: name, stat: "remote_peering_servers" }
         });
-        ways.collect()
+        routes.collect()
     }
 
     /// The peerings of a partition. The default partition, which holds the servers, carries those of all.
