@@ -1,7 +1,7 @@
 //! Many requests at a time, for programs that run on: connections are kept and used again.
 
 use crate::{
-    ClientError, Path, Settings, SetupError, StreamError,
+    ClientError, Path, Settings, SetupError, StreamError, TokenFileError,
     connect::{Dialer, Failure},
     redirect::{Ask, HOPS_MAX, Place},
     request::{ask, authorize, circle, network, parameter, sent_on},
@@ -16,6 +16,7 @@ use hyper::{
 use hyper_util::rt::TokioIo;
 use runtime::Tasks;
 use std::{fmt::Display, sync::Mutex, time::Duration};
+use types::SecretToken;
 
 /// Connections that are kept for the next request.
 const IDLE_MAX: usize = 64;
@@ -74,6 +75,19 @@ impl Client {
     /// The agent's address as it was given.
     pub fn shown(&self) -> &str {
         &self.dialer.settings.shown
+    }
+
+    /// The token that requests carry, empty for none.
+    pub fn token(&self) -> SecretToken {
+        self.dialer.settings.token()
+    }
+
+    /// Reads the token file again, if the token came from one. Returns whether the token changed.
+    ///
+    /// # Errors
+    /// The file has no usable token. The previous one stays in use.
+    pub fn reload_token(&self) -> Result<bool, TokenFileError> {
+        self.dialer.settings.token.reload()
     }
 
     /// The namespace and partition that were given, as parameters.

@@ -48,8 +48,9 @@ pub(crate) fn authorize(
     headers: &mut HeaderMap,
 ) -> Result<(), header::InvalidHeaderValue> {
     headers.insert(header::HOST, ask.place.authority().parse()?);
-    if !s.token.is_empty() {
-        let mut token: header::HeaderValue = s.token.expose().parse()?;
+    let secret = s.token();
+    if !secret.is_empty() {
+        let mut token: header::HeaderValue = secret.expose().parse()?;
         token.set_sensitive(true);
         headers.insert("x-consul-token", token);
     }

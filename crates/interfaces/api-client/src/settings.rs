@@ -1,6 +1,6 @@
 //! Flags and environment into connection settings.
 
-use crate::{address::Address, setup_error::SetupError, text::text_file};
+use crate::{address::Address, setup_error::SetupError, token::Token};
 use std::path::PathBuf;
 use tls::HostAuthorities;
 use types::SecretToken;
@@ -20,7 +20,7 @@ pub struct Settings {
     pub(crate) client_cert: Option<PathBuf>,
     pub(crate) client_key: Option<PathBuf>,
     pub(crate) server_name: Option<String>,
-    pub(crate) token: SecretToken,
+    pub(crate) token: Token,
     pub(crate) basic_auth: Option<SecretToken>,
     pub(crate) namespace: String,
     pub(crate) partition: String,
@@ -76,13 +76,13 @@ impl Settings {
 
 impl Settings {
     /// The token that requests carry, empty for none.
-    pub fn token(&self) -> &SecretToken {
-        &self.token
+    pub fn token(&self) -> SecretToken {
+        self.token.get()
     }
 
     /// Whether requests carry nothing that another must not see.
     pub(crate) fn is_anonymous(&self) -> bool {
-        self.token.is_empty() && self.basic_auth.is_none()
+        self.token.is_absent() && self.basic_auth.is_none()
     }
 }
 
@@ -90,22 +90,18 @@ impl Settings {
 fn token<'a>(
     flag: &dyn Fn(&str) -> Option<&'a str>,
     env: &dyn Fn(&str) -> Option<&'a str>,
-) -> Result<SecretToken, SetupError> {
-    let given = |v: Option<&str>| v.filter(|t| !t.is_empty()).map(str::to_owned);
-    let from_file = |path: String| {
-        let text = text_file(&path).map_err(|error| SetupError::TokenFile { path, error })?;
-        Ok(SecretToken::new(text.trim()))
-    };
+) -> Result<Token, SetupError> {
+    let given = |value: Option<&'a str>| value.filter(|value| !value.is_empty());
     if let Some(path) = given(flag("token-file")) {
-        return from_file(path);
+        return Token::from_file(path);
     }
     if let Some(token) = given(flag("token")) {
-        return Ok(SecretToken::new(token));
+        return Ok(Token::fixed(token));
     }
     if let Some(path) = given(env("CONSUL_HTTP_TOKEN_FILE")) {
-        return from_file(path);
+        return Token::from_file(path);
     }
-    Ok(given(env("CONSUL_HTTP_TOKEN")).map_or_else(SecretToken::default, SecretToken::new))
+    Ok(Token::fixed(env("CONSUL_HTTP_TOKEN").unwrap_or_default()))
 }
 
 /// The spellings of a boolean that Go has.

@@ -62,7 +62,7 @@ impl Child {
 
 fn has_envoy() -> bool {
     let path = variable("PATH").unwrap_or_default();
-    std::env::split_paths(&path).any(|directory| directory.join("envoy").is_file())
+    api_client::program::exists("envoy", &path)
 }
 
 /// Whether a sidecar of this image runs the built-in proxy.
