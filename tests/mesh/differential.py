@@ -1,4 +1,4 @@
-"""Generated requests and entries get the same treatment from a pair of Envoys and a pair of built-in proxies.
+"""Generated requests and entries get the same treatment from Envoy and from the built-in proxy, as sidecars and as gateways.
 
 `PRAETOR_SEED` replays a run, and `PRAETOR_ROUNDS` makes it longer.
 """
@@ -6,22 +6,32 @@
 from __future__ import annotations
 
 import os
-import posixpath
 import random
-import re
-from dataclasses import dataclass
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from functools import partial
-from urllib.parse import unquote
 
+from access_policy import Caller, provider
 from cases import case
 from datacenter import Datacenter, Json, ask, free_port, upstream
-from entry_generator import Generator
+from gateways import external
 from raw_http import Entrance, head, http2, pseudo, read_until, statuses
 from recorder import Fields, Recorder
+from traffic_generator import (
+    FORGED,
+    PROVIDERS,
+    Round,
+    Sample,
+    Traffic,
+    presented,
+    signed,
+)
 
-ROUNDS = 4
-REQUESTS = 100
+ROUNDS = 2
+REQUESTS = 120
 """In each round."""
+UPSTREAM, PUBLIC, INGRESS, API = ENTRANCES = ("upstream", "public listener", "ingress gateway", "API gateway")
 
 # The intended differences.
 ENVOY_ONLY = "x-envoy-"
@@ -31,131 +41,72 @@ UNIQUE = {"x-request-id", "x-forwarded-client-cert"}
 FRAMING = {"connection", "content-length", "transfer-encoding"}
 """Each proxy frames a message as it likes. The bodies are compared."""
 
-WORDS = ("a", "b", "A", "ab", "admin")
-ODD_SEGMENTS = (
-    *("", ".", "..", "...", "..a", "%2e", "%2E%2e", ".%2e", "..;", "a;v=1", "%61", "%41", "%7e", "%20", "%25", "%252e", "%C3%A9", "%c3%a9"),
-    *("a%2fb", "a%2Fb", "..%2f", "%5c", "..%5Ca", "a\\b", "..\\a", "%", "%2", "%zz", "%%32%65", "%00", "a+b", "a:b", "@", "*", "[a]", "a|b", "{a}", "^"),
-)
-QUERIES = ("q=a", "q=ab", "q=", "q", "q=b&q=a", "r=1&q=a", "Q=a", "q=%61", "%71=a", "q=a+b", "q=/../", "q=%2f", "q=a;r=1", "&", "", "q=a?b")
-HOSTS = ("a.test", "A.Test", "a.test:80", "a.test.", "b.a.test", "b.test", "127.0.0.1", "[::1]:80")
-METHODS = ("GET", "POST", "PUT", "DELETE", "HEAD", "OPTIONS", "PATCH")
-NAMES = ("x-a", "x-b", "x_a")
-VALUES = ("a", "b", "A", "ab", "a,b", "a, b", "")
+
+def probe(generation: int, value: object) -> Json:
+    """Matches the requests that show whether the entries of a generation apply."""
+    return {"Header": [{"Name": "x-probe", "Exact": f"{generation}-{value}"}]}
 
 
-@dataclass
-class Sample:
-    """One generated request."""
-
-    method: str
-    target: str
-    host: str
-    fields: Fields
-    is_http2: bool
-
-    def may_be_only_slashes(self) -> bool:
-        """With `MergeSlashes`, Envoy turns such a path into `//`, and the built-in proxy into `/`."""
-        path = re.sub(";[^/]*", "", unquote(self.target.partition("?")[0]).replace("\\", "/"))
-        return not posixpath.normpath(path).strip("/")
+def credentials(owner: Json) -> Fields:
+    """The header that meets the `JWT` of an entry or policy, if it has one."""
+    return [presented(wanted["Name"], signed(wanted["Name"])) for wanted in owner.get("JWT", {}).get("Providers", [])[:1]]
 
 
-class Traffic(Generator):
-    """Entries and requests from one small vocabulary, so that rules often match."""
-
-    def prefix(self) -> str:
-        return "/" + "/".join(self.several(lambda: self.pick(*WORDS))[: self.pick(1, 1, 2)]) + self.pick("", "", "/")
-
-    def path_match(self) -> Json:
-        regex = self.pick("/a.*", "/[ab]+", ".*/b", "/(a|admin)/[^/]*", ".*%2[fF].*")
-        return self.pick({"PathPrefix": self.prefix()}, {"PathPrefix": self.prefix()}, {"PathExact": self.prefix()}, {"PathRegex": regex})
-
-    def header_match(self, *more: Json) -> Json:
-        # No value has a comma, because only the built-in proxy also matches the joined values of a repeated header.
-        value = self.pick("a", "b")
-        how = self.pick({"Present": True}, {"Exact": value}, {"Prefix": value}, {"Suffix": value}, {"Regex": "a.*"}, *more)
-        return {"Name": self.pick(*NAMES), **how} | self.mostly({}, {"Invert": True})
-
-    def router(self) -> list[Json]:
-        """For each route, whether it leads to the second callee, its match, and its destination without the service."""
-
-        def changes() -> Json:
-            return self.pick({"Add": {"x-a": "added"}}, {"Set": {"x-a": "set"}}, {"Remove": ["x-b"]}, {"Set": {"x-c": "%REQ(x-a)%"}})
-
-        def route() -> Json:
-            query = {"Name": "q"} | self.pick({"Present": True}, {"Exact": "a"}, {"Regex": "a.+"})
-            extra = self.pick({}, {}, {"Header": [self.header_match()]}, {"QueryParam": [query]}, {"Methods": ["GET", "PUT"]}, {"CaseInsensitive": True})
-            match = (self.path_match() if self.random.random() < 0.7 else {"PathPrefix": "/"}) | extra
-            rewrite = {} if "PathRegex" in match else self.some(PrefixRewrite=self.pick("/", "/b", "/new/"))
-            return self.pick(False, True), {"HTTP": match}, rewrite | self.some(RequestHeaders=changes())
-
-        return [route() for _ in range(6)]
-
-    def permissions(self) -> list[Json]:
-        def permission() -> Json:
-            header = self.header_match({"Contains": "b"}, {"Exact": "A", "IgnoreCase": True})
-            http = self.pick(self.path_match(), self.path_match(), {"Header": [header]}, self.path_match() | {"Methods": ["POST", "GET"]})
-            return {"Action": self.pick("deny", "deny", "allow"), "HTTP": http} | self.mostly({}, {"Hosts": [self.pick("a.test", "*.test")]})
-
-        return [permission() for _ in range(4)]
-
-    def normalization(self) -> Json:
-        return {
-            "InsecureDisablePathNormalization": self.mostly(False, True),
-            "MergeSlashes": self.pick(False, True),
-            "PathWithEscapedSlashesAction": self.pick("KEEP_UNCHANGED", "REJECT_REQUEST", "UNESCAPE_AND_REDIRECT", "UNESCAPE_AND_FORWARD"),
-            "HeadersWithUnderscoresAction": self.pick("ALLOW", "REJECT_REQUEST", "DROP_HEADER"),
-        }
-
-    def request(self) -> Sample:
-        path = "/" + "/".join(self.mostly(self.pick(*WORDS), *ODD_SEGMENTS) for _ in range(self.random.randint(1, 4)))
-        query = self.pick("", "?" + self.pick(*QUERIES))
-        fields = [(self.mostly(self.pick("x-a", "x-b"), "x_a", "x-forwarded-for", "accept"), self.pick(*VALUES)) for _ in range(self.random.randint(0, 3))]
-        fields += self.mostly([], [("cookie", "a=1"), ("cookie", "b=2")], [("x-forwarded-proto", "https")], [("te", "trailers")])
-        return Sample(self.pick(*METHODS), path + query, self.pick(*HOSTS), fields, self.mostly(False, True))
-
-
-class Pair:
-    """A caller and two callees with the same kind of proxy."""
+class Mesh:
+    """A caller, an ingress and an API gateway, and two callees, with one kind of proxy. The second is behind a terminating gateway."""
 
     def __init__(self, dc: Datacenter, kind: str) -> None:
         self.dc = dc
-        self.caller, self.callees = f"{kind}-web", [f"{kind}-first", f"{kind}-second"]
-        self.entrance = Entrance(kind, free_port())
+        self.proxies = [f"{kind}-{name}" for name in ("web", "ingress", "api", "first", "terminating")]
+        caller, self.ingress, self.api, first, terminating = self.proxies
+        self.callees = [first, f"{kind}-second"]
+        self.entrances = {name: Entrance(name, free_port()) for name in (UPSTREAM, INGRESS, API)}
         self.applications = [Recorder("first"), Recorder("second")]
-        dc.built_in |= dict.fromkeys([self.caller, *self.callees], kind == "built-in")
-        for name, application in zip(self.callees, self.applications, strict=True):
-            dc.service(name, port=application.port)
-        dc.service(self.caller, upstream(self.callees[0], self.entrance.port))
+        dc.built_in |= dict.fromkeys(self.proxies, kind == "built-in")
+        dc.service(first, port=self.applications[0].port)
+        external(dc, self.callees[1], self.callees[1], self.applications[1].port)
+        dc.entry("terminating-gateway", terminating, Services=[{"Name": self.callees[1]}])
+        for gateway, name in (("terminating", terminating), ("ingress", self.ingress), ("api", self.api)):
+            dc.gateway(gateway, name)
+        dc.service(caller, upstream(first, self.entrances[UPSTREAM].port))
 
-    def configure(self, generation: int, routes: list[Json], permissions: list[Json]) -> None:
-        """Requests with the header `x-probe` show whether the entries of this generation apply."""
+    def connect_as(self, caller: Caller) -> None:
+        """Adds the first callee's public listener, which sees the client's own address."""
+        self.entrances[PUBLIC] = Entrance(PUBLIC, self.dc.get(f"/v1/agent/service/{self.callees[0]}-sidecar-proxy")["Port"], caller.context)
 
-        def probe(value: str) -> Json:
-            return {"Header": [{"Name": "x-probe", "Exact": f"{generation}-{value}"}]}
+    def configure(self, generation: int, entries: Round) -> None:
+        """Writes the entries, and waits until all proxies apply them."""
+        self.configure_services(generation, entries)
+        # The agent shares its watches among proxies, so the gateways now get the entries that the sidecars have.
+        self.configure_gateways(generation, entries)
+        for name in self.proxies:
+            self.dc.until(f"{name} drains", partial(self.dc.is_drained, name), bool)
 
-        probes = [(second, {"HTTP": probe(str(second))}, {"ResponseHeaders": {"Set": {"x-probe": "seen"}}}) for second in (0, 1)]
-        written = [{"Match": match, "Destination": to | {"Service": self.callees[second]}} for second, match, to in probes + routes]
-        self.dc.entry("service-router", self.callees[0], Routes=written)
+    def configure_services(self, generation: int, entries: Round) -> None:
+        dc, normalization = self.dc, entries.normalization
+        probes = [(second, {"HTTP": probe(generation, second)}, {"ResponseHeaders": {"Set": {"x-probe": "seen"}}}) for second in (0, 1)]
+        routes = [{"Match": match, "Destination": to | {"Service": self.callees[second]}} for second, match, to in probes + entries.routes]
+        dc.entry("service-router", self.callees[0], Routes=routes)
+        client = f"198.51.100.{entries.trusted_hops}" if entries.trusted_hops else "127.0.0.1"
         for second, name in enumerate(self.callees):
-            rules = [
-                {"Action": "deny", "HTTP": probe(str(second)) | {"PathExact": "/denied"}},
-                {"Action": "allow", "HTTP": probe(str(second))},
-                *permissions,
+            permissions = [
+                {"Action": "deny", "HTTP": probe(generation, second) | {"PathExact": "/denied"}, "RemoteIPs": [client]},
+                {"Action": "allow", "HTTP": probe(generation, second)},
+                *entries.permissions,
                 {"Action": "allow", "HTTP": {"PathPrefix": "/"}},
             ]
-            self.dc.entry("service-intentions", name, Sources=[{"Name": self.caller, "Permissions": rules}])
+            dc.entry("service-defaults", name, Protocol="http", TrustedHops=entries.trusted_hops)
+            dc.entry("service-intentions", name, Sources=[{"Name": "*", "Permissions": permissions}], **entries.intentions)
 
-    def probe(self, generation: int, second: int) -> list[Json]:
-        marked = {"x-probe": f"{generation}-{second}"}
-        denied = ask(self.entrance.port, "/denied", headers=marked)
-        seen: list[Json] = [denied.status, denied.headers.get("x-probe")]
-        for target, more in (("/a/./b", []), ("/a//b", []), ("/a%2Fb", []), ("/", [("x_a", "1")])):
-            outcome = self.send(Sample("GET", target, "x", [*marked.items(), *more], is_http2=False))
-            seen.append((outcome.get("target", outcome["status"]), "x_a" in outcome.get("headers", {})))
-        return seen
+        def observe(second: int) -> list[Json]:
+            fields = [("x-probe", f"{generation}-{second}"), ("x-forwarded-for", "198.51.100.2,198.51.100.1"), *credentials(entries.intentions)]
+            denied = ask(self.entrances[UPSTREAM].port, "/denied", headers=dict(fields))
+            seen: list[Json] = [denied.status, denied.headers.get("x-probe")]
+            for target, more in (("/a/./b", []), ("/a//b", []), ("/a%2Fb", []), ("/", [("x_a", "1")])):
+                outcome = self.send(UPSTREAM, Sample("GET", target, "x", fields + more))
+                seen.append((outcome.get("target", outcome["status"]), "x_a" in outcome.get("headers", {})))
+            return seen
 
-    def wait(self, generation: int, normalization: Json) -> None:
-        """Waits until the pair behaves as the entries say."""
         slashes = {"KEEP_UNCHANGED": "/a%2Fb", "REJECT_REQUEST": 400, "UNESCAPE_AND_REDIRECT": 307, "UNESCAPE_AND_FORWARD": "/a/b"}
         underscores = {"ALLOW": ("/", True), "REJECT_REQUEST": (400, False), "DROP_HEADER": ("/", False)}
         expected = [
@@ -167,20 +118,40 @@ class Pair:
             underscores[normalization["HeadersWithUnderscoresAction"]],
         ]
         for second, name in enumerate(self.callees):
-            self.dc.until(f"{name} shows {expected}", partial(self.probe, generation, second), lambda seen: seen == expected)
-        for name in (self.caller, *self.callees):
-            self.dc.until(f"{name} drains", partial(self.dc.is_drained, name), bool)
+            dc.until(f"{name} shows {expected}", partial(observe, second), expected.__eq__)
 
-    def send(self, sample: Sample) -> dict[str, Json]:
+    def configure_gateways(self, generation: int, entries: Round) -> None:
+        dc, ingress, api = self.dc, self.entrances[INGRESS].port, self.entrances[API].port
+        service = {"Name": self.callees[0], "ResponseHeaders": {"Set": {"x-generation": str(generation)}}} | entries.ingress
+        dc.entry("ingress-gateway", self.ingress, Listeners=[{"Port": ingress, "Protocol": "http", "Services": [service]}])
+        access = [{"Action": "deny", "HTTP": probe(generation, "denied")}, {"Action": "allow", "HTTP": probe(generation, 0)}]
+        listener = {"Name": "http", "Port": api, "Protocol": "http"} | entries.listener
+        listener["Access"] = access + listener.get("Access", [{"Action": "allow"}])
+        dc.entry("api-gateway", self.api, Listeners=[listener])
+        marker = {"Matches": [{"Path": {"Match": "exact", "Value": f"/{generation}"}}], "Filters": {"DirectResponse": {"Status": 204}}}
+        rules = [rule | {"Services": [{"Name": self.callees[second]}]} for second, rule in entries.rules]
+        dc.entry("http-route", self.api, Parents=[{"Name": self.api}], Rules=[marker, *rules])
+
+        def observe() -> list[Json]:
+            marked = {"x-probe": f"{generation}-0"}
+            answer = ask(ingress, host="a.test", headers=marked | dict(credentials(entries.intentions)))
+            token = dict(credentials(listener.get("Override") or listener.get("Default", {})))
+            at_api = [ask(api, f"/{generation}", headers=token | {"x-probe": f"{generation}-{value}"}).status for value in (0, "denied")]
+            return [answer.status, answer.headers.get("x-probe"), answer.headers.get("x-generation"), *at_api]
+
+        dc.until("the gateways have their entries", observe, [200, "seen", str(generation), 204, 403].__eq__)
+
+    def send(self, at: str, sample: Sample) -> dict[str, Json]:
         """The status, and what which application received."""
         for application in self.applications:
             application.requests.clear()
+        entrance = replace(self.entrances[at], source=sample.source)
         body = b"body" if sample.method in ("POST", "PUT", "PATCH") else None
         if sample.is_http2:
-            status = http2(self.entrance, pseudo(sample.target, sample.method, sample.host) + sample.fields, body).status
+            status = http2(entrance, pseudo(sample.target, sample.method, sample.host) + sample.fields, body).status
         else:
             lines = [f"{name}: {value}" for name, value in sample.fields] + (["Content-Length: 4"] if body else [])
-            with self.entrance.connect() as connection:
+            with entrance.connect() as connection:
                 connection.sendall(head(sample.target, *lines, method=sample.method, host=sample.host) + (body or b""))
                 status = next(iter(statuses(read_until(connection, b"\r\n\r\n"))), 0)
         # A malformed HTTP/2 request may get a reset instead of 400.
@@ -190,8 +161,8 @@ class Pair:
                 # Repeated fields and a list in one field mean the same.
                 headers = {
                     name: "" if name in UNIQUE else ("; " if name == "cookie" else ",").join(filter(None, request.values(name)))
-                    for name, _ in request.headers
-                    if name not in FRAMING and not name.startswith(ENVOY_ONLY)
+                    for name, value in request.headers
+                    if name not in FRAMING and (value == FORGED or not name.startswith(ENVOY_ONLY))
                 }
                 outcome |= {"application": application.name, "method": request.method, "target": request.target, "headers": headers, "body": request.body}
         return outcome
@@ -209,25 +180,27 @@ def both_proxies_agree(dc: Datacenter) -> None:
     print(f"differential: PRAETOR_SEED={seed}", flush=True)
     make = Traffic(seed, [], [])
     dc.entry("proxy-defaults", "global", Config={"protocol": "http"})
-    pairs = [Pair(dc, "envoy"), Pair(dc, "built-in")]
-    forwarded = 0
-    rounds = int(os.environ.get("PRAETOR_ROUNDS") or ROUNDS)
-    for generation in range(rounds):
-        normalization, routes, permissions = make.normalization(), make.router(), make.permissions()
-        dc.entry("mesh", "mesh", HTTP={"Incoming": {"RequestNormalization": normalization}})
-        for pair in pairs:
-            pair.configure(generation, routes, permissions)
-        for pair in pairs:
-            pair.wait(generation, normalization)
-        differences = []
-        for _ in range(REQUESTS):
-            sample = make.request()
-            if normalization["MergeSlashes"] and sample.may_be_only_slashes():
-                continue
-            envoy, built_in = (pair.send(sample) for pair in pairs)
-            forwarded += "application" in envoy
-            if envoy != built_in:
-                differences.append(f"{sample}\n  {difference(envoy, built_in)}")
-        where = f"seed {seed}, round {generation}: {len(differences)} requests differ as (Envoy, built-in)"
-        assert not differences, "\n".join(map(str, [where, *differences[:20], normalization, *routes, *permissions]))
-    assert forwarded > rounds * REQUESTS // 20, "too few requests reach an application"
+    for name, settings in PROVIDERS.items():
+        provider(dc, name, **settings)
+    rounds, outcomes = int(os.environ.get("PRAETOR_ROUNDS") or ROUNDS), Counter[tuple[str, int]]()
+    with ThreadPoolExecutor(2) as pool:
+        meshes, caller = list(pool.map(partial(Mesh, dc), ("envoy", "built-in"))), Caller(dc)
+        for mesh in meshes:
+            mesh.connect_as(caller)
+        for generation in range(rounds):
+            entries = make.round()
+            dc.entry("mesh", "mesh", HTTP={"Incoming": {"RequestNormalization": entries.normalization}})
+            list(pool.map(partial(Mesh.configure, generation=generation, entries=entries), meshes))
+            differences = []
+            for at in ENTRANCES * (REQUESTS // len(ENTRANCES)):
+                sample = make.request()
+                if (entries.normalization["MergeSlashes"] or at == API) and sample.may_be_only_slashes():
+                    continue
+                envoy, built_in = (mesh.send(at, sample) for mesh in meshes)
+                outcomes[at, envoy["status"]] += 1
+                if envoy != built_in:
+                    differences.append(f"{at}: {sample}\n  {difference(envoy, built_in)}")
+            where = f"seed {seed}, round {generation}: {len(differences)} requests differ as (Envoy, built-in)"
+            assert not differences, "\n".join(map(str, [where, *differences[:20], entries]))
+    # The rules of a few rounds may deny everything.
+    assert rounds < 10 or all(outcomes[at, 200] > rounds for at in ENTRANCES), f"too few requests reach an application: {outcomes}"

@@ -49,7 +49,9 @@ def access(dc: Datacenter, port: int) -> None:
     provider(dc, "idp", Forwarding={"HeaderName": "x-user"})
     gateway({"Action": "deny", "Hosts": ["staff.example"], "Not": [{"IPs": [OFFICE]}]}, ALLOW)
     admins = [{**ALLOW, "JWT": token("idp", claim("role", "admin"))}, {**ALLOW, "HTTP": {"Methods": ["get"]}}]
-    dc.entry("http-route", "all", Parents=parents("one"), Rules=[rule("/", "s1"), rule("/admin", "s1", Access=admins)])
+    # A claim header that a client sends selects no route.
+    by_claim = rule("/", "s2", match={"Headers": [{"Name": "x-user", "Match": "present"}]})
+    dc.entry("http-route", "all", Parents=parents("one"), Rules=[rule("/", "s1"), rule("/admin", "s1", Access=admins), by_claim])
     admin, user = ({"path": "/admin", "method": "PUT", "headers": bearer("idp", role=role)} for role in ("admin", "user"))
     staff = [{"host": host, "source": OUTSIDE} for host in ("staff.example", "STAFF.example.:8080")]
     statuses(
@@ -60,9 +62,10 @@ def access(dc: Datacenter, port: int) -> None:
             403: [*staff, user, {**user, "path": "//admin"}, {**admin, **staff[0]}, {**staff[0], **forwarded(OFFICE)}],
         },
     )
-    assert "forged" not in ask(port, headers={"x-user": "forged", "x-praetor-fault": "forged"}).text
+    untrusted = ("x-user", "x-praetor-fault", "x-envoy-original-path", "x-envoy-original-host", "x-envoy-external-address")
+    assert "forged" not in dc.reaches(port, "s1", headers=dict.fromkeys(untrusted, "forged")).text
 
-    gateway({"Action": "deny", "RemoteIPs": ["203.0.113.0/24"]}, ALLOW, TrustedHops=1)
+    gateway({**ALLOW, "RemoteIPs": ["::/0"]}, {"Action": "deny", "RemoteIPs": ["203.0.113.0/24"]}, ALLOW, TrustedHops=1)
     unreadable = ["203.0.113.7:5", "198.51.100.1:5", "[2001:db8::7]:5", "unknown", "192.0.2.01", "1::2::3", "\xff, 203.0.113.7:5"]
     denied = ["203.0.113.7", "10.0.0.1, 203.0.113.7", "::ffff:203.0.113.7", *unreadable]
     allowed = ["198.51.100.1", "2001:db8::7", "::1", "2001:db8:0:0:0:0:0:7", "203.0.113.7:5, 198.51.100.1"]

@@ -47,6 +47,7 @@ SECRET = head("/secret")
 PERMISSIONS = [
     {"Action": "deny", "HTTP": {"PathPrefix": "/secret"}},
     {"Action": "deny", "Hosts": ["admin.test"]},
+    {"Action": "deny", "RemoteIPs": ["203.0.113.0/24"]},
     {"Action": "deny", "HTTP": {"Header": [{"Name": "x-role", "Exact": "a,b"}]}},
     {"Action": "deny", "HTTP": {"Header": [{"Name": "x-role", "Exact": "admin"}]}},
     {"Action": "deny", "HTTP": {"PathPrefix": "/badge", "Header": [{"Name": "x-badge", "Present": True, "Invert": True}]}},
@@ -67,6 +68,7 @@ class Site:
         incoming = {"MergeSlashes": True, "PathWithEscapedSlashesAction": "UNESCAPE_AND_FORWARD", "HeadersWithUnderscoresAction": "DROP_HEADER"}
         dc.entry("mesh", "mesh", HTTP={"Incoming": {"RequestNormalization": incoming}})
         dc.entry("service-defaults", "db", Protocol="tcp")
+        dc.entry("service-defaults", "app", Protocol="http", TrustedHops=1)
         self.intentions(Permissions=PERMISSIONS)
         routes = [
             {"Match": {"HTTP": {"PathPrefix": "/files"}}, "Destination": {"PrefixRewrite": "/static/"}},
@@ -363,6 +365,16 @@ def repeated_headers(site: Site, at: Entrance) -> None:
     assert not site.forwards(at, "x_role: a").values("x_role")
 
 
+def repeated_forwarded_for(site: Site) -> None:
+    """The client is the last entry of all fields together, and an unreadable one matches every denial by `RemoteIPs`."""
+    for at in (site.inbound, site.outbound, site.gateway):
+        for values in (("198.51.100.1", "203.0.113.7"), ("198.51.100.1", "203.0.113.7:5"), ("198.51.100.1", "unknown"), ("203.0.113.7", "")):
+            site.refuses(at, {403}, *(f"X-Forwarded-For: {value}" for value in values))
+            site.refuses2(at, {403}, [("x-forwarded-for", value) for value in values])
+        request = site.forwards(at, "X-Forwarded-For: 203.0.113.7", "X-Forwarded-For: 198.51.100.1")
+        assert request.values("x-forwarded-for") == ["203.0.113.7,198.51.100.1"], request
+
+
 def header_sizes(site: Site, at: Entrance) -> None:
     large, oversized = "a" * (50 << 10), "a" * (70 << 10)
     assert site.forwards(at, f"X-Large: {large}").values("x-large") == [large]
@@ -540,7 +552,17 @@ AT_EVERY_LISTENER = [
     buffering,
     trailers_and_interim_responses,
 ]
-ONCE = [limits_of_a_gateway, slow_clients, requests_past_a_limit, misdirected_requests, removed_roots, loops, later_denials, nothing_denied_arrived]
+ONCE = [
+    repeated_forwarded_for,
+    limits_of_a_gateway,
+    slow_clients,
+    requests_past_a_limit,
+    misdirected_requests,
+    removed_roots,
+    loops,
+    later_denials,
+    nothing_denied_arrived,
+]
 
 
 @case(proxies="built-in")

@@ -34,9 +34,11 @@ class Entrance:
     port: int
     tls: ssl.SSLContext | None = None
     sni: str | None = None
+    source: str | None = None
+    """The client's loopback address."""
 
     def connect(self) -> socket.socket:
-        connection = socket.create_connection(("127.0.0.1", self.port), TIMEOUT)
+        connection = socket.create_connection(("127.0.0.1", self.port), TIMEOUT, None if self.source is None else (self.source, 0))
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         return self.tls.wrap_socket(connection, server_hostname=self.sni) if self.tls else connection
 
