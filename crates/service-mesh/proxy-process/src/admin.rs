@@ -32,7 +32,7 @@ use tokio::{
 
 /// The static cluster that leads to the admin API.
 const CLUSTER: &str = "self_admin";
-/// Further clients wait in the kernel's queue.
+/// Further connections wait in the listen backlog.
 const CONNECTIONS_MAX: usize = 32;
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);

@@ -5,7 +5,7 @@ use std::{num::NonZeroUsize, time::Duration};
 use telemetry::Level;
 use thiserror::Error;
 
-/// The options of Envoy that the built-in proxy follows.
+/// The options of Envoy that the built-in proxy supports.
 #[derive(Default, PartialEq, Eq, Debug)]
 pub struct Arguments {
     /// The path of the bootstrap file.
@@ -35,7 +35,7 @@ pub enum ArgumentError {
 
 impl Arguments {
     /// Whether a command line is Envoy's: it names a bootstrap file, and starts with an option.
-    pub fn is_envoys(words: &[String]) -> bool {
+    pub fn is_envoy_command(words: &[String]) -> bool {
         words.first().is_some_and(|first| first.starts_with('-'))
             && words.iter().any(|word| matches!(split(word).0, "-c" | "--config-path"))
     }
@@ -73,7 +73,7 @@ impl Arguments {
                     _ => return Err(invalid()),
                 },
                 "--log-format" if needed()?.starts_with('{') => out.json = true,
-                // The proxy always behaves as these say.
+                // These describe what the proxy always does.
                 "--disable-hot-restart" => {}
                 "--drain-strategy" if needed()? == "immediate" => {}
                 _ => out.ignored.push(option.to_owned()),
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn other_options_are_reported_and_take_their_values_along() {
+    fn other_options_are_reported_with_their_values() {
         let line = "--base-id 7 --cpuset-threads --drain-strategy gradual --drain-time-s 1";
         let read = Arguments::parse(&words(line)).unwrap();
         assert_eq!(read.ignored, ["--base-id", "--cpuset-threads", "--drain-strategy"]);
@@ -141,9 +141,9 @@ mod tests {
 
     #[test]
     fn subcommands_are_not_envoys_command_line() {
-        assert!(Arguments::is_envoys(&words("-l info -c b.json")));
+        assert!(Arguments::is_envoy_command(&words("-l info -c b.json")));
         for other in ["lock x sh -c true", "-version", "--help"] {
-            assert!(!Arguments::is_envoys(&words(other)), "{other}");
+            assert!(!Arguments::is_envoy_command(&words(other)), "{other}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The parts of Envoy's bootstrap file that the built-in proxy follows.
+//! The parts of Envoy's bootstrap file that the built-in proxy supports.
 
 mod listeners;
 
@@ -17,11 +17,11 @@ pub struct Bootstrap {
     pub(crate) admin: Option<SocketAddr>,
     pub(crate) tags: Tags,
     pub(crate) resources: Vec<Resource>,
-    /// The parts that only Envoy follows.
+    /// The parts that only Envoy supports.
     pub(crate) ignored: Vec<String>,
 }
 
-/// An xDS server, and how the proxy introduces itself to it.
+/// An xDS server, and the node and token that the proxy sends to it.
 #[derive(Debug)]
 pub struct XdsSource {
     /// The proxy's service ID.
@@ -52,7 +52,7 @@ pub enum BootstrapError {
     /// A necessary part is missing or invalid.
     #[error("it has no valid {0}")]
     Missing(&'static str),
-    /// A part that restricts access cannot be followed.
+    /// A part that restricts access is unsupported.
     #[error("{0} needs Envoy")]
     Unsupported(String),
     /// A file that it names cannot be read.
@@ -72,7 +72,7 @@ impl Bootstrap {
     /// Reads a bootstrap, and the CA files that it names.
     ///
     /// # Errors
-    /// It lacks the node or the agent's cluster, or has TLS settings that cannot be followed.
+    /// It lacks the node or the agent's cluster, or has unsupported TLS settings.
     pub fn read(document: &Json) -> Result<Self, BootstrapError> {
         let admin = match address(document, "admin.address") {
             None => None,

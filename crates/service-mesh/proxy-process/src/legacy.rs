@@ -69,7 +69,7 @@ fn listener(
     };
     let mut chains = vec![chain(local, leaf, ClientAuth::Mesh(LOCAL_ROOTS.into()))?];
     for value in of_peers {
-        // Without its chain, a peer's clients meet the local roots and are refused. Local clients are unaffected.
+        // Without its chain, a peer's clients fail verification against the local roots. Local clients are unaffected.
         let names = list(value, "filter_chain_match.server_names").iter().filter_map(Json::as_str);
         let matches = ChainMatch { server_names: names.map(Into::into).collect(), ..ChainMatch::default() };
         match peer(value).and_then(|clients| chain(value, leaf, clients)) {

@@ -16,5 +16,5 @@ mod workers;
 
 pub use arguments::{ArgumentError, Arguments};
 pub use bootstrap::{Bootstrap, BootstrapError, Tags, XdsSource};
-pub use options::{AdminAddress, Environment, HttpSource, Options, Start, Who};
+pub use options::{AdminAddress, Environment, HttpSource, Options, ProxyIdentity, Startup};
 pub use run::{RunError, run};

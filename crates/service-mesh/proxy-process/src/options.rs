@@ -1,4 +1,4 @@
-//! What a command asks of the process.
+//! The settings that a command passes to the process.
 
 use crate::{Bootstrap, Tags, XdsSource};
 use proxy_plan::Resource;
@@ -25,8 +25,8 @@ pub struct Options {
     pub concurrency: NonZeroUsize,
     /// How long open connections may last after SIGTERM.
     pub drain_time: Duration,
-    /// What a failure at startup does.
-    pub start: Start,
+    /// How failures at startup are handled.
+    pub startup: Startup,
     /// The log's settings.
     pub log: LogConfig,
     /// Logged at startup.
@@ -46,26 +46,26 @@ pub struct AdminAddress {
 
 /// What happens if the agent refuses the proxy, or its first plans have no listener or one that cannot be bound.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Start {
+pub enum Startup {
     /// The process exits with that error.
-    Strict,
+    FailFast,
     /// It logs the error and retries, as Envoy does.
-    Patient,
+    Retry,
 }
 
 /// The agent's HTTP API.
 pub struct HttpSource {
-    /// How to reach it.
+    /// The address, TLS settings and token.
     pub settings: api_client::Settings,
-    /// The proxy to ask for.
-    pub who: Who,
+    /// The proxy whose plans are requested.
+    pub identity: ProxyIdentity,
     /// A service definition that is registered while the proxy runs.
     pub registration: Option<Json>,
 }
 
 /// How the HTTP API identifies a proxy.
 #[derive(Debug)]
-pub enum Who {
+pub enum ProxyIdentity {
     /// By its service ID on the agent.
     Registered(String),
     /// By its service ID on a catalog node that needs no agent.
@@ -76,7 +76,7 @@ pub enum Who {
         node: String,
     },
     /// By a service definition that is not registered.
-    Given(Json),
+    Unregistered(Json),
 }
 
 impl Options {
@@ -93,7 +93,7 @@ impl Options {
             resources: Vec::new(),
             concurrency: NonZeroUsize::MIN,
             drain_time: Duration::from_secs(30),
-            start: Start::Patient,
+            startup: Startup::Retry,
             log: LogConfig::default(),
             warnings: Vec::new(),
             environment,

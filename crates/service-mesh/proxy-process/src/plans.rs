@@ -1,7 +1,7 @@
-//! Hands the responses of a source to the proxy, and keeps what the admin API reports about them.
+//! Applies the responses of a source to the proxy, and keeps their status for the admin API.
 
 use crate::{
-    RunError, Start,
+    RunError, Startup,
     store::{Encoded, Store},
 };
 use parking_lot::{Mutex, MutexGuard};
@@ -16,7 +16,7 @@ const PROBLEMS_MAX: usize = 20;
 /// The proxy and its plans.
 pub(crate) struct Plans {
     pub(crate) proxy: Proxy,
-    pub(crate) start: Start,
+    pub(crate) startup: Startup,
     state: Mutex<State>,
 }
 
@@ -25,7 +25,7 @@ pub(crate) struct State {
     pub(crate) store: Store,
     /// What the agent left out of the plans, and why.
     pub(crate) refused: BTreeSet<String>,
-    /// Whether a source answers.
+    /// Whether a source is connected.
     pub(crate) connected: bool,
     /// Rejected listeners and routes, and failed binds.
     pub(crate) listeners_rejected: u64,
@@ -39,23 +39,23 @@ pub(crate) struct State {
 
 impl Plans {
     /// Applies the static resources. A port that is in use is not fatal: all proxies of a host may share a central setting.
-    pub(crate) async fn new(proxy: Proxy, start: Start, resources: Vec<Resource>) -> Self {
+    pub(crate) async fn new(proxy: Proxy, startup: Startup, resources: Vec<Resource>) -> Self {
         let store = Store::new(resources.iter().map(Resource::key).collect());
         for error in proxy.apply(Update { changed: resources, removed: Vec::new() }).await {
             tracing::warn!("{error}");
         }
-        Self { proxy, start, state: Mutex::new(State { store, ..State::default() }) }
+        Self { proxy, startup, state: Mutex::new(State { store, ..State::default() }) }
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock()
     }
 
-    /// Logs the new ones among the agent's reports.
+    /// Stores the agent's reports, and logs the new ones.
     pub(crate) fn report(&self, refused: BTreeSet<String>) {
         let mut state = self.state();
         for problem in refused.difference(&state.refused) {
-            tracing::warn!("not done here: {problem}");
+            tracing::warn!("omitted from the configuration: {problem}");
         }
         state.refused = refused;
     }
@@ -63,7 +63,7 @@ impl Plans {
     /// Applies one response. `is_registered` is false for a proxy that only its flags describe.
     ///
     /// # Errors
-    /// With [`Start::Strict`], the first response is unusable.
+    /// With [`Startup::FailFast`], the first response is unusable.
     pub(crate) async fn apply(
         &self,
         changed: &[Encoded<'_>],
@@ -77,7 +77,7 @@ impl Plans {
         state.listeners_rejected += failed.len() as u64;
         let is_first = !std::mem::replace(&mut state.started, true);
         let listeners = || Vec::from_iter(state.store.listeners()).join(", ");
-        if is_first && self.start == Start::Strict {
+        if is_first && self.startup == Startup::FailFast {
             if let Some(error) = failed.first() {
                 return Err(RunError::Listen(error.to_string()));
             }
@@ -89,7 +89,7 @@ impl Plans {
         }
         failed.iter().for_each(|error| tracing::error!("{error}"));
         if is_first {
-            tracing::info!(listeners = listeners(), "the proxy serves");
+            tracing::info!(listeners = listeners(), "the proxy is serving");
         }
         state.ready |= failed.is_empty() && is_first;
         Ok(())

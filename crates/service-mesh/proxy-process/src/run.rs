@@ -1,10 +1,10 @@
-//! From the options to the end of the process. The calling thread applies plans and serves the admin API; workers serve connections.
+//! Startup and shutdown. The calling thread applies plans and serves the admin API; workers serve connections.
 
 use crate::{
     HttpSource, Options,
     admin::{self, Admin},
     plans::Plans,
-    source::{self, registration::Registration},
+    source::{self, agent::Agent, registration::Registration},
     workers::Workers,
 };
 use api_client::{Client, ClientError, SetupError};
@@ -53,7 +53,7 @@ pub enum RunError {
     #[error("the proxy has no agent to connect to")]
     NoSource,
     /// A task panicked.
-    #[error("the proxy failed; the log says why")]
+    #[error("the proxy failed; see the log")]
     Failed,
 }
 
@@ -95,8 +95,8 @@ impl Signals {
 async fn serve(mut options: Options, workers: Handle, logs: Logs) -> Result<(), RunError> {
     let (tasks, mut signals) = (Tasks::new(Shutdown::new()), Signals::new()?);
     let http = match options.http {
-        Some(HttpSource { settings, who, registration }) => {
-            Some((Client::new(settings, tasks.clone())?, who, registration))
+        Some(HttpSource { settings, identity, registration }) => {
+            Some((Agent::new(Client::new(settings, tasks.clone())?), identity, registration))
         }
         None => None,
     };
@@ -110,14 +110,14 @@ async fn serve(mut options: Options, workers: Handle, logs: Logs) -> Result<(), 
         hostname: rustix::system::uname().nodename().to_string_lossy().as_ref().into(),
         environment: options.environment,
     });
-    let plans = Plans::new(proxy.clone(), options.start, options.resources).await;
+    let plans = Plans::new(proxy.clone(), options.startup, options.resources).await;
     let admin = Arc::new(Admin::new(plans, logs, options.tags, options.concurrency));
     if let Some(listener) = listener {
         tasks.spawn_critical("admin", admin::serve(listener, admin.clone(), tasks.clone()));
     }
     let registration = http
         .as_ref()
-        .and_then(|(client, _, definition)| Some(Registration { client, definition: definition.as_ref()? }));
+        .and_then(|(agent, _, definition)| Some(Registration { agent, definition: definition.as_ref()? }));
     if let Some(registration) = &registration {
         registration.register().await.map_err(RunError::Register)?;
     }
@@ -127,7 +127,7 @@ async fn serve(mut options: Options, workers: Handle, logs: Logs) -> Result<(), 
             None => pending().await,
         }
     };
-    let http = http.as_ref().map(|(client, who, _)| (client, who));
+    let http = http.as_ref().map(|(agent, identity, _)| (agent, identity));
     let mut follow = Box::pin(source::follow(&admin.plans, options.xds, http));
     let outcome = tokio::select! {
         () = signals.next() => Ok(()),

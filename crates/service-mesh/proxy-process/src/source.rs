@@ -1,28 +1,33 @@
-//! Follows the agent's plans, over xDS or the HTTP API. The last plans stay in force while neither answers.
+//! Follows the agent's plans, over xDS or the HTTP API. The last plans stay in force while neither is reachable.
 
+pub(crate) mod agent;
 mod dial;
 mod http;
 pub(crate) mod registration;
 mod xds;
 
-use crate::{RunError, Who, XdsSource, plans::Plans};
-use api_client::Client;
+use crate::{ProxyIdentity, RunError, XdsSource, plans::Plans};
+use agent::Agent;
 use std::time::Duration;
 
 /// Runs until the proxy cannot start.
-pub(crate) async fn follow(plans: &Plans, xds: Option<XdsSource>, http: Option<(&Client, &Who)>) -> RunError {
+pub(crate) async fn follow(
+    plans: &Plans,
+    xds: Option<XdsSource>,
+    http: Option<(&Agent, &ProxyIdentity)>,
+) -> RunError {
     if let Some(source) = xds
-        && let Err(error) = xds::follow(plans, &source, http.is_some()).await
+        && let Err(error) = xds::follow(plans, &source, http.map(|(agent, _)| agent)).await
     {
         return error;
     }
     match http {
-        Some((client, who)) => http::follow(plans, client, who).await,
+        Some((agent, identity)) => http::follow(plans, agent, identity).await,
         None => RunError::NoSource,
     }
 }
 
-/// Pauses between failed attempts, and logs an outage once.
+/// Backs off between failed attempts, and logs an outage once.
 struct Retry {
     pause: Duration,
     max: Duration,
@@ -41,17 +46,17 @@ impl Retry {
         plans.state().connected = true;
         self.pause = Self::FIRST;
         if self.logged.take().is_some() {
-            tracing::info!("the agent answers again");
+            tracing::info!("reconnected to the agent");
         }
     }
 
     async fn failed(&mut self, plans: &Plans, error: String) {
         plans.state().connected = false;
         if self.logged.as_ref() != Some(&error) {
-            tracing::warn!(%error, "the agent gives no configuration; the last one goes on");
+            tracing::warn!(%error, "cannot get the configuration from the agent; keeping the last one");
             self.logged = Some(error);
         }
-        // The proxies of a restarted server should not all return at once.
+        // Jitter spreads the reconnections after a server restart.
         tokio::time::sleep(self.pause.mul_f64(rand::random_range(0.5..1.0))).await;
         self.pause = (self.pause * 2).min(self.max);
     }

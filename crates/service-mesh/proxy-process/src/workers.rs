@@ -20,9 +20,6 @@ pub(crate) struct Workers {
 impl Workers {
     /// A single worker gets the current-thread scheduler, which needs less synchronization.
     pub(crate) fn start(count: NonZeroUsize) -> io::Result<Self> {
-        // With transparent huge pages, the first byte of each costs 2 MiB. A kernel that refuses does not have them.
-        #[cfg(target_os = "linux")]
-        let _ = rustix::thread::disable_transparent_huge_pages(true);
         if count.get() > 1 {
             let pool = Builder::new_multi_thread()
                 .worker_threads(count.get())

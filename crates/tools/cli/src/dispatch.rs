@@ -24,7 +24,7 @@ pub(crate) fn run(args: Vec<String>, env: &Env, io: &mut Io<'_>, local: &dyn Loc
         io.put(candidates.as_bytes());
         return 0;
     }
-    if program == "envoy" || proxy_process::Arguments::is_envoys(&args) {
+    if program == "envoy" || proxy_process::Arguments::is_envoy_command(&args) {
         return as_envoy(&args, env, io);
     }
     let first = args.iter().position(|a| !a.starts_with('-')).unwrap_or(args.len());

@@ -1,8 +1,8 @@
 //! Plans from blocking queries of the HTTP API. Each response has all of them.
 
-use super::Retry;
-use crate::{RunError, Start, Who, legacy, plans::Plans, store::Encoded};
-use api_client::{Client, ClientError, Path};
+use super::{Retry, agent::Agent};
+use crate::{ProxyIdentity, RunError, Startup, legacy, plans::Plans, store::Encoded};
+use api_client::{ClientError, Path};
 use bytes::Bytes;
 use http::Method;
 use serde::Deserialize;
@@ -12,11 +12,14 @@ use std::{
     hash::{BuildHasher as _, RandomState},
     time::Duration,
 };
+use tokio::time::Instant;
 
 /// How long a query blocks.
 const WAIT: Duration = Duration::from_secs(60);
 const TIMEOUT: Duration = WAIT.saturating_add(Duration::from_secs(20));
 const RETRY_MAX: Duration = Duration::from_secs(10);
+/// How long a proxy that fails fast waits for its registration, which may be made at the same time.
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Deserialize)]
 struct Response {
@@ -34,13 +37,19 @@ struct Versioned {
 }
 
 /// Runs until the proxy cannot start.
-pub(super) async fn follow(plans: &Plans, client: &Client, who: &Who) -> RunError {
+pub(super) async fn follow(plans: &Plans, agent: &Agent, identity: &ProxyIdentity) -> RunError {
     let (mut hash, mut retry, versions) = (None, Retry::new(RETRY_MAX), RandomState::new());
+    tracing::info!(address = agent.client.shown(), "configuration source: HTTP API");
+    let begun = Instant::now();
     loop {
-        let is_strict = plans.start == Start::Strict && !plans.state().started;
-        let response = match query(client, who, hash.clone()).await {
+        let fails_fast = plans.startup == Startup::FailFast && !plans.state().started;
+        let response = match query(agent, identity, hash.clone()).await {
             Ok((new, body)) => decode(&body, &versions).map(|response| (new, response)),
-            Err(error @ ClientError::Status { .. }) if is_strict => return RunError::Refused(error),
+            Err(error @ ClientError::Status { status, .. })
+                if fails_fast && (status != 404 || begun.elapsed() >= REGISTRATION_TIMEOUT) =>
+            {
+                return RunError::Refused(error);
+            }
             Err(error) => {
                 retry.failed(plans, error.to_string()).await;
                 continue;
@@ -49,7 +58,7 @@ pub(super) async fn follow(plans: &Plans, client: &Client, who: &Who) -> RunErro
         match response {
             Ok((new, response)) => {
                 retry.succeeded(plans);
-                if let Err(error) = apply(plans, response, who).await {
+                if let Err(error) = apply(plans, response, identity).await {
                     return error;
                 }
                 hash = new.or(hash);
@@ -62,25 +71,24 @@ pub(super) async fn follow(plans: &Plans, client: &Client, who: &Who) -> RunErro
 
 /// The hash and the body of the next response.
 async fn query(
-    client: &Client,
-    who: &Who,
+    agent: &Agent,
+    identity: &ProxyIdentity,
     hash: Option<String>,
 ) -> Result<(Option<String>, Bytes), ClientError> {
-    let mut query = client.tenancy();
-    query.extend([("plan", proxy_plan::FORMAT.to_string()), ("wait", format!("{}s", WAIT.as_secs()))]);
+    let mut query = vec![("plan", proxy_plan::FORMAT.to_string()), ("wait", format!("{}s", WAIT.as_secs()))];
     query.extend(hash.map(|hash| ("hash", hash)));
-    if let Who::OnNode { node, .. } = who {
+    if let ProxyIdentity::OnNode { node, .. } = identity {
         query.push(("node-name", node.clone()));
     }
-    let (method, path, body) = match who {
-        Who::Registered(id) | Who::OnNode { id, .. } => {
+    let (method, path, body) = match identity {
+        ProxyIdentity::Registered(id) | ProxyIdentity::OnNode { id, .. } => {
             (Method::GET, Path::of("/v1/agent/connect/configuration/", id), String::new())
         }
-        Who::Given(definition) => {
+        ProxyIdentity::Unregistered(definition) => {
             (Method::POST, "/v1/agent/connect/configuration".into(), definition.to_string())
         }
     };
-    let answer = client.call(method, path, &query, body, TIMEOUT).await?;
+    let answer = agent.call(method, path, query, body, TIMEOUT).await?;
     Ok((answer.hash.clone(), answer.ok()?))
 }
 
@@ -99,12 +107,12 @@ fn decode(body: &[u8], versions: &RandomState) -> serde_json::Result<Response> {
     Ok(response)
 }
 
-async fn apply(plans: &Plans, response: Response, who: &Who) -> Result<(), RunError> {
+async fn apply(plans: &Plans, response: Response, identity: &ProxyIdentity) -> Result<(), RunError> {
     plans.report(response.refused.unwrap_or_default());
     let all = response.resources.iter();
     let all: Vec<_> = all
         .map(|(key, one)| Encoded { key, version: &one.version, json: one.plan.get().as_bytes() })
         .collect();
     let removed = plans.state().store.missing_from(&all);
-    plans.apply(&all, &removed, !matches!(who, Who::Given(_))).await
+    plans.apply(&all, &removed, !matches!(identity, ProxyIdentity::Unregistered(_))).await
 }

@@ -1,6 +1,7 @@
 //! Keeps a proxy registered with the agent while it runs.
 
-use api_client::{Client, ClientError, Path};
+use super::agent::Agent;
+use api_client::{ClientError, Path};
 use http::Method;
 use serde_json::Value as Json;
 use std::time::Duration;
@@ -9,9 +10,9 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// A third of the TTL of the proxy's check.
 const HEARTBEAT: Duration = Duration::from_secs(10);
 
-/// A service definition and the agent that gets it.
+/// A service definition and the agent to register it with.
 pub(crate) struct Registration<'a> {
-    pub(crate) client: &'a Client,
+    pub(crate) agent: &'a Agent,
     pub(crate) definition: &'a Json,
 }
 
@@ -21,7 +22,7 @@ impl Registration<'_> {
     }
 
     async fn put(&self, path: Path, body: String) -> Result<(), ClientError> {
-        self.client.call(Method::PUT, path, &self.client.tenancy(), body, TIMEOUT).await?.ok().map(drop)
+        self.agent.call(Method::PUT, path, Vec::new(), body, TIMEOUT).await?.ok().map(drop)
     }
 
     pub(crate) async fn register(&self) -> Result<(), ClientError> {
@@ -32,7 +33,7 @@ impl Registration<'_> {
         if let Err(error) =
             self.put(Path::of("/v1/agent/service/deregister/", self.id()), String::new()).await
         {
-            tracing::warn!(%error, "cannot deregister; the agent will see that the proxy is gone");
+            tracing::warn!(%error, "cannot deregister the proxy; its check will expire");
         }
     }
 
@@ -43,7 +44,7 @@ impl Registration<'_> {
             if let Err(ClientError::Status { status: 404, .. }) = self.put(check, String::new()).await
                 && let Err(error) = self.register().await
             {
-                tracing::warn!(%error, "the agent has lost the proxy, and cannot register it");
+                tracing::warn!(%error, "cannot restore the proxy's registration");
             }
             tokio::time::sleep(HEARTBEAT).await;
         }

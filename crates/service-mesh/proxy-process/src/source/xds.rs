@@ -1,7 +1,7 @@
 //! Plans from an incremental xDS stream.
 
-use super::{Retry, dial};
-use crate::{RunError, Start, XdsSource, plans::Plans, store::Encoded};
+use super::{Retry, agent::Agent, dial};
+use crate::{RunError, Startup, XdsSource, plans::Plans, store::Encoded};
 use grpc::{Client, Keepalive, ReceiveError, Receiver, Sender};
 use http::{HeaderMap, HeaderValue};
 use prost::Message as _;
@@ -13,6 +13,7 @@ use proxy_plan::{
 use std::{collections::BTreeSet, time::Duration};
 use thiserror::Error;
 use tokio::time::{sleep, timeout};
+use types::SecretToken;
 
 const METHOD: &str =
     "local_agent/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
@@ -24,8 +25,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const KEEPALIVE: Keepalive =
     Keepalive { interval: Duration::from_secs(30), timeout: Duration::from_secs(20) };
 const RETRY_MAX: Duration = Duration::from_secs(3);
-/// How often a NACK is reviewed, since a listener may be bound later.
-const REVIEW: Duration = Duration::from_secs(1);
+/// How often a NACK is checked, since a listener may be bound later, and the token file while a stream has had no response.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The first response has all plans.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
@@ -52,19 +53,20 @@ impl From<ReceiveError> for End {
     }
 }
 
-/// Returns `Ok` only if `has_http` and the HTTP API should take over.
-pub(super) async fn follow(plans: &Plans, source: &XdsSource, has_http: bool) -> Result<(), RunError> {
+/// Returns `Ok` only if the HTTP API of `agent` should take over.
+pub(super) async fn follow(plans: &Plans, source: &XdsSource, agent: Option<&Agent>) -> Result<(), RunError> {
+    tracing::info!(address = %source.address, "configuration source: xDS");
     let mut retry = Retry::new(RETRY_MAX);
     loop {
-        let Err(end) = stream(plans, source, &mut retry).await else { continue };
+        let Err(end) = stream(plans, source, agent, &mut retry).await else { continue };
         let is_starting = !plans.state().started;
         let use_http = match end {
             End::Fatal(error) => return Err(error),
             End::OlderAgent => true,
             End::Transport(_) => is_starting,
-            End::Status(_) => is_starting && plans.start == Start::Strict,
+            End::Status(_) => is_starting && plans.startup == Startup::FailFast,
         };
-        if use_http && has_http {
+        if use_http && agent.is_some() {
             tracing::warn!(address = %source.address, error = %end, "xDS is unavailable; using the HTTP API");
             return Ok(());
         }
@@ -72,16 +74,25 @@ pub(super) async fn follow(plans: &Plans, source: &XdsSource, has_http: bool) ->
     }
 }
 
-/// Returns `Ok` if the last NACK no longer holds. A response can be answered only once, so it takes a new stream to withdraw it.
-async fn stream(plans: &Plans, source: &XdsSource, retry: &mut Retry) -> Result<(), End> {
-    let opened = timeout(CONNECT_TIMEOUT, open(plans, source)).await;
-    let (_connection, requests, mut responses) =
-        opened.map_err(|_elapsed| End::Transport(format!("{} does not answer", source.address)))??;
+/// Returns `Ok` if a new stream is needed: for a new token, or to withdraw a NACK, since a response can be answered only once.
+async fn stream(
+    plans: &Plans,
+    source: &XdsSource,
+    agent: Option<&Agent>,
+    retry: &mut Retry,
+) -> Result<(), End> {
+    let current_token = || agent.map_or_else(|| source.token.clone(), Agent::current_token);
+    let token = current_token();
+    let opened = timeout(CONNECT_TIMEOUT, open(plans, source, &token)).await;
+    let (_connection, requests, mut responses) = opened
+        .map_err(|_elapsed| End::Transport(format!("timed out connecting to {}", source.address)))??;
     let (mut is_first, mut is_nacked) = (true, false);
     loop {
         let received = tokio::select! {
             received = responses.next(RESPONSE_BYTES_MAX) => received?,
             () = recovered(plans), if is_nacked => return Ok(()),
+            // The agent sends neither plans nor an error to a token that cannot read the proxy.
+            () = token_changed(&token, current_token), if is_first => return Ok(()),
         };
         let bytes = received.ok_or_else(|| End::Transport("the agent ended the stream".to_owned()))?;
         let response = DeltaDiscoveryResponse::decode(bytes).map_err(|e| End::Transport(e.to_string()))?;
@@ -101,7 +112,13 @@ async fn stream(plans: &Plans, source: &XdsSource, retry: &mut Retry) -> Result<
 
 async fn recovered(plans: &Plans) {
     while plans.nack().is_some() {
-        sleep(REVIEW).await;
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn token_changed(used: &SecretToken, current: impl Fn() -> SecretToken) {
+    while current() == *used {
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -112,6 +129,7 @@ fn request(type_url: &str) -> DeltaDiscoveryRequest {
 async fn open(
     plans: &Plans,
     source: &XdsSource,
+    token: &SecretToken,
 ) -> Result<(Client, Sender<DeltaDiscoveryRequest>, Receiver), End> {
     let stream = dial::connect(&source.address, source.ca_pem.as_deref()).await;
     let stream = stream.map_err(|error| End::Transport(format!("{}: {error}", source.address)))?;
@@ -124,14 +142,14 @@ async fn open(
         .iter()
         .map(|(key, plan)| (key.to_string(), plan.version.to_string()))
         .collect();
-    let subscription =
-        DeltaDiscoveryRequest { node: Some(node(source)), initial_resource_versions, ..request(TYPE_URL) };
-    for request in [subscription, request(ENVOY_CLUSTER)] {
+    // An older agent stays silent if the first request has a type that it does not know.
+    let probe = DeltaDiscoveryRequest { node: Some(node(source)), ..request(ENVOY_CLUSTER) };
+    for request in [probe, DeltaDiscoveryRequest { initial_resource_versions, ..request(TYPE_URL) }] {
         requests.send(request).await.map_err(|_closed| End::Transport("cannot subscribe".to_owned()))?;
     }
     let mut metadata = HeaderMap::new();
-    if !source.token.expose().is_empty() {
-        let token = HeaderValue::from_str(source.token.expose());
+    if !token.expose().is_empty() {
+        let token = HeaderValue::from_str(token.expose());
         let mut token =
             token.map_err(|_invalid| End::Status("the token has invalid characters".to_owned()))?;
         token.set_sensitive(true);

@@ -8,7 +8,7 @@ use crate::{
 };
 use api_client::blocking::Client;
 use mesh::bootstrap::XdsAddress;
-use proxy_process::{AdminAddress, Arguments, Bootstrap, HttpSource, Options, Start, Who};
+use proxy_process::{AdminAddress, Arguments, Bootstrap, HttpSource, Options, ProxyIdentity, Startup};
 use serde_json::Value as Json;
 use std::sync::Arc;
 
@@ -28,33 +28,33 @@ pub(super) fn admin(address: &str, required: bool) -> Result<AdminAddress, Failu
 
 pub(super) fn http(
     session: &mut Context<'_, '_>,
-    who: Who,
+    identity: ProxyIdentity,
     registration: Option<Json>,
 ) -> Result<HttpSource, Failure> {
-    Ok(HttpSource { settings: session.settings()?, who, registration })
+    Ok(HttpSource { settings: session.settings()?, identity, registration })
 }
 
-/// Runs the proxy until it is told to exit.
+/// Runs the proxy until a signal or `/quitquitquit`.
 pub(super) fn serve(options: Options) -> Outcome {
     proxy_process::run(options).map_err(|e| Failure::new(e.to_string()))
 }
 
 /// `connect envoy` without Envoy.
-pub(super) fn instead_of_envoy(session: &mut Context<'_, '_>, client: &Client, proxy: Registered) -> Outcome {
+pub(super) fn replace_envoy(session: &mut Context<'_, '_>, client: &Client, proxy: Registered) -> Outcome {
     let (flags, mut options) = (&session.flags, defaults(session.env));
     let given = flags.given("admin-bind");
     options.admin = Some(admin(given.unwrap_or(envoy::ADMIN), given.is_some())?);
     if proxy.kind != "connect-proxy" {
         options.use_all_cores();
     } else if !flags.bool("built-in") {
-        options.start = Start::Strict;
+        options.startup = Startup::FailFast;
     }
     Arguments::parse(&flags.args).map_err(|e| Failure::new(e.to_string()))?.apply(&mut options);
     configure(session, client, proxy, true, &mut options)?;
     serve(options)
 }
 
-/// Sets the sources of a registered proxy, and what its bootstrap says about metrics and readiness.
+/// Sets the sources of a registered proxy, and its bootstrap's listeners for metrics and readiness.
 ///
 /// The proxy needs only the HTTP API, so a problem with xDS or the bootstrap is a warning.
 pub(super) fn configure(
@@ -64,41 +64,56 @@ pub(super) fn configure(
     use_xds: bool,
     options: &mut Options,
 ) -> Outcome {
-    let who = match (proxy.id.clone(), session.flags.text("node-name")) {
-        (id, "") => Who::Registered(id),
-        (id, node) => Who::OnNode { id, node: node.to_owned() },
+    let identity = match (proxy.id.clone(), session.flags.text("node-name")) {
+        (id, "") => ProxyIdentity::Registered(id),
+        (id, node) => ProxyIdentity::OnNode { id, node: node.to_owned() },
     };
-    options.http = Some(http(session, who, None)?);
+    options.http = Some(http(session, identity, None)?);
     // A gateway has no listeners until it has a config entry.
     if proxy.kind.ends_with("-gateway") {
-        options.start = Start::Patient;
+        options.startup = Startup::Retry;
     }
-    let about = envoy::about(client);
-    let xds = if use_xds { xds(session, &about, &mut options.warnings) } else { None };
+    let about = envoy::agent_self(client);
+    let warn = |failure: Failure| {
+        options.warnings.extend(failure.message.map(|why| format!("using the HTTP API: {why}")));
+    };
+    let xds = if use_xds { xds(session, &about).map_err(warn).ok() } else { None };
     let (has_xds, admin) = (xds.is_some(), options.admin);
     let xds = xds.unwrap_or((XdsAddress::Socket("unused".to_owned()), None));
     let document =
         envoy::document(session, client, proxy, &about, xds).map_err(|f| f.message.unwrap_or_default());
     match document.and_then(|document| Bootstrap::read(&document).map_err(|e| e.to_string())) {
         Ok(bootstrap) => options.set_bootstrap(bootstrap),
-        Err(why) => options.warnings.push(format!("running without a bootstrap: {why}")),
+        Err(why) => options.warnings.push(format!("using the HTTP API, without a bootstrap: {why}")),
     }
     (options.xds, options.admin) = (options.xds.take().filter(|_| has_xds), admin);
     Ok(())
 }
 
-/// The xDS server, if it is known. Envoy's guess of `localhost` could be another agent than that of the HTTP API.
-fn xds(session: &mut Context<'_, '_>, about: &Json, warnings: &mut Vec<String>) -> Option<Xds> {
+/// The xDS server, or why it is unknown. Envoy's guess of `localhost` could be another agent than that of the HTTP API.
+fn xds(session: &mut Context<'_, '_>, about: &Json) -> Result<Xds, Failure> {
     let given =
         |flag, variable| session.flags.given(flag).or_else(|| session.env.get(variable)).unwrap_or_default();
-    let has_port = ["Plaintext", "TLS"].iter().any(|kind| about["xDS"]["Ports"][kind].as_i64() > Some(0));
-    let is_discovered = has_port && is_localhost(given("http-addr", "CONSUL_HTTP_ADDR"));
-    if given("grpc-addr", "CONSUL_GRPC_ADDR").is_empty() && !is_discovered {
-        return None;
+    if given("grpc-addr", "CONSUL_GRPC_ADDR").is_empty()
+        && let Some(why) = discovery_problem(given("http-addr", "CONSUL_HTTP_ADDR"), about)
+    {
+        return Err(Failure::new(format!("-grpc-addr is not set, and {why}")));
     }
-    let warn =
-        |failure: Failure| warnings.extend(failure.message.map(|why| format!("using the HTTP API: {why}")));
-    envoy::xds(session, about).map_err(warn).ok()
+    envoy::xds(session, about)
+}
+
+/// Why `about`, the response of `/v1/agent/self`, does not give the gRPC address.
+fn discovery_problem(http_address: &str, about: &Json) -> Option<&'static str> {
+    let has_port = ["Plaintext", "TLS"].iter().any(|kind| about["xDS"]["Ports"][kind].as_i64() > Some(0));
+    if !is_localhost(http_address) {
+        Some("the agent is not on localhost")
+    } else if about.is_null() {
+        Some("the agent's gRPC port cannot be read, which needs agent:read")
+    } else if !has_port {
+        Some("the agent has no gRPC port")
+    } else {
+        None
+    }
 }
 
 fn is_localhost(http_address: &str) -> bool {
@@ -143,7 +158,21 @@ fn from_file(words: &[String], env: &Env, io: &mut Io<'_>) -> Outcome {
 
 #[cfg(test)]
 mod tests {
-    use super::is_localhost;
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn an_unknown_grpc_address_has_a_reason() {
+        let with_port = |port: i64| json!({ "xDS": { "Ports": { "Plaintext": port, "TLS": -1 } } });
+        assert_eq!(discovery_problem("", &with_port(8502)), None);
+        for (address, about, reason) in [
+            ("10.0.0.1:8500", with_port(8502), "not on localhost"),
+            ("", Json::Null, "agent:read"),
+            ("", with_port(-1), "no gRPC port"),
+        ] {
+            assert!(discovery_problem(address, &about).is_some_and(|why| why.contains(reason)), "{reason}");
+        }
+    }
 
     #[test]
     fn only_a_local_agents_grpc_port_is_at_localhost() {

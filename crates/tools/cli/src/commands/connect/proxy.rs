@@ -5,7 +5,7 @@ use crate::{
     commands::{Command, Common, Context, Failure, NAMESPACE, Outcome},
     flags::{Flag, Kind},
 };
-use proxy_process::{Options, Start, Who};
+use proxy_process::{Options, ProxyIdentity, Startup};
 use serde_json::{Value as Json, json};
 use std::num::NonZeroUsize;
 use telemetry::logs::UnknownLevel;
@@ -99,7 +99,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
                 options
                     .warnings
                     .extend(failure.message.map(|why| format!("running without a bootstrap: {why}")));
-                options.http = Some(built_in::http(session, Who::OnNode { id, node }, None)?);
+                options.http = Some(built_in::http(session, ProxyIdentity::OnNode { id, node }, None)?);
             }
             Err(failure) => return Err(failure),
         }
@@ -114,13 +114,14 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         .fixed
         .extend(["local_cluster", "consul.source.service"].map(|tag| (tag.to_owned(), service.clone())));
     let registration = registration(session).map_err(Failure::new)?;
-    let (who, registration) = match session.flags.bool("register") {
-        true => {
-            (Who::Registered(registration["ID"].as_str().unwrap_or_default().to_owned()), Some(registration))
-        }
-        false => (Who::Given(registration), None),
+    let (identity, registration) = match session.flags.bool("register") {
+        true => (
+            ProxyIdentity::Registered(registration["ID"].as_str().unwrap_or_default().to_owned()),
+            Some(registration),
+        ),
+        false => (ProxyIdentity::Unregistered(registration), None),
     };
-    options.http = Some(built_in::http(session, who, registration)?);
+    options.http = Some(built_in::http(session, identity, registration)?);
     built_in::serve(options)
 }
 
@@ -130,7 +131,7 @@ fn options(session: &Context<'_, '_>) -> Result<Options, Failure> {
     let level = flags.given("log-level").unwrap_or("INFO").parse();
     options.log.level = level.map_err(|e: UnknownLevel| Failure::new(format!("-log-level: {e}")))?;
     options.log.json = flags.bool("log-json");
-    options.start = Start::Strict;
+    options.startup = Startup::FailFast;
     options.admin = flags.given("admin-bind").map(|address| built_in::admin(address, true)).transpose()?;
     if flags.given("concurrency").is_some() {
         let count = flags

@@ -191,11 +191,11 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     }
     let kind = gateway_kind(session)?;
     let flags = &session.flags;
-    let (is_forced, names_envoy) = (flags.bool("built-in"), flags.given("envoy-binary").is_some());
-    if is_forced && names_envoy {
+    let (is_forced, has_binary_flag) = (flags.bool("built-in"), flags.given("envoy-binary").is_some());
+    if is_forced && has_binary_flag {
         return Err(Failure::new("-built-in cannot be combined with -envoy-binary"));
     }
-    let is_built_in = !flags.bool("bootstrap") && (is_forced || !names_envoy && !has_envoy(session));
+    let is_built_in = !flags.bool("bootstrap") && (is_forced || !has_binary_flag && !has_envoy(session));
     if is_built_in && !is_forced {
         if kind == Some("mesh-gateway") && flags.text("proxy-id").is_empty() {
             session.io.warn("There is no envoy on the PATH: running the built-in mesh gateway.");
@@ -209,9 +209,9 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     }
     let proxy = find(session, &client, kind)?;
     if is_built_in {
-        return built_in::instead_of_envoy(session, &client, proxy);
+        return built_in::replace_envoy(session, &client, proxy);
     }
-    let about = about(&client);
+    let about = agent_self(&client);
     let xds = xds(session, &about)?;
     let document = document(session, &client, proxy, &about, xds)?;
     if session.settings()?.token().expose().is_empty() && about["DebugConfig"]["ACLsEnabled"] == true {
@@ -389,8 +389,8 @@ pub(super) fn find(
     }
 }
 
-/// The agent's description of itself, or null if the token may not read it.
-pub(super) fn about(client: &Client) -> Json {
+/// The response of `/v1/agent/self`, or null if the token may not read it.
+pub(super) fn agent_self(client: &Client) -> Json {
     client.get("/v1/agent/self", Params::new()).and_then(|answer| answer.json()).unwrap_or_default()
 }
 
@@ -590,11 +590,7 @@ fn binary<'a>(session: &'a Context<'_, '_>) -> &'a str {
 
 /// Whether there is an Envoy to run.
 fn has_envoy(session: &Context<'_, '_>) -> bool {
-    let (binary, path) = (binary(session), session.env.get("PATH").unwrap_or_default());
-    match binary.contains('/') {
-        true => std::path::Path::new(binary).is_file(),
-        false => std::env::split_paths(path).any(|dir| dir.join(binary).is_file()),
-    }
+    api_client::program::exists(binary(session), session.env.get("PATH").unwrap_or_default())
 }
 
 /// Puts Envoy in the place of this process.

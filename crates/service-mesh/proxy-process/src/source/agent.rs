@@ -1,0 +1,53 @@
+//! The agent's HTTP API, with a token that follows its file.
+
+use api_client::{Answer, Client, ClientError, Path};
+use http::Method;
+use parking_lot::Mutex;
+use std::time::Duration;
+use types::SecretToken;
+
+/// A client that reads its token file again before each use.
+pub(crate) struct Agent {
+    pub(super) client: Client,
+    /// The problem with the token file that was logged last.
+    logged: Mutex<Option<String>>,
+}
+
+impl Agent {
+    pub(crate) fn new(client: Client) -> Self {
+        Self { client, logged: Mutex::default() }
+    }
+
+    /// The token in the file, or the previous one if the file is unusable.
+    pub(super) fn current_token(&self) -> SecretToken {
+        self.reload_token();
+        self.client.token()
+    }
+
+    /// One request in the proxy's namespace and partition.
+    pub(super) async fn call(
+        &self,
+        method: Method,
+        path: Path,
+        mut query: Vec<(&'static str, String)>,
+        body: String,
+        timeout: Duration,
+    ) -> Result<Answer, ClientError> {
+        self.reload_token();
+        query.extend(self.client.tenancy());
+        self.client.call(method, path, &query, body, timeout).await
+    }
+
+    fn reload_token(&self) {
+        let outcome = self.client.reload_token().map_err(|error| error.to_string());
+        let mut logged = self.logged.lock();
+        match &outcome {
+            Ok(true) => tracing::info!("read a new token from the token file"),
+            Err(error) if logged.as_ref() != Some(error) => {
+                tracing::warn!(%error, "cannot use the token file; keeping the previous token");
+            }
+            Ok(false) | Err(_) => {}
+        }
+        *logged = outcome.err();
+    }
+}
