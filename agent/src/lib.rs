@@ -26,7 +26,6 @@ mod listeners;
 pub mod local_commands;
 mod local_state;
 mod logins;
-mod memory;
 mod metering;
 mod monotonic_clock;
 mod peering;

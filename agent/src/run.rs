@@ -40,7 +40,8 @@ enum End {
 
 /// Runs the agent with the arguments after `agent`; answers the exit code.
 pub fn agent_command(args: Vec<String>) -> i32 {
-    crate::memory::no_huge_pages();
+    // Where the kernel uses huge pages by default, an idle agent would be twice its size.
+    let _unsupported = rustix::thread::disable_transparent_huge_pages(true);
     raise_open_files();
     let flags = match config::flags::parse(&args) {
         Ok(flags) => flags,

@@ -3,9 +3,9 @@
 use crate::agent::Agent;
 use acl::{Level, Permission, Resource};
 use checks::Key;
-use http_api::port::{MeshPort, MeshProxy, PortFuture, ProxyRequest, ProxySource};
+use http_api::port::{MeshPort, MeshProxy, PortError, PortFuture, ProxyRequest, ProxySource};
 use mesh::{ExposedChecks, ProxyKind};
-use rpc::Authority as _;
+use rpc::{Authority as _, Reader as _};
 use runtime::BoxFuture;
 use serde_json::Value;
 use std::{sync::Arc, time::Duration};
@@ -13,7 +13,9 @@ use tokio::sync::watch;
 use types::{
     RequestError, SecretToken, Str, Tenancy,
     ca::{CaRequest, CaUpdate, ServiceLeaf},
+    query::{Query, QueryOptions, QueryResult},
 };
+use xds::ResourcesError;
 
 impl xds::Agent for Agent {
     fn leaf<'a>(
@@ -54,6 +56,31 @@ impl xds::Agent for Agent {
         self.strict.clone()
     }
 
+    fn is_registered<'a>(
+        &'a self,
+        token: &'a SecretToken,
+        proxy: &'a mesh::Proxy,
+    ) -> BoxFuture<'a, Result<bool, RequestError>> {
+        Box::pin(async move {
+            let mesh::Proxy { node, id, tenancy, .. } = proxy;
+            let is_own_node = node.as_str() == self.base.config.load().node.name.as_str();
+            if is_own_node && let Some(local) = self.local.service(&Key::new(tenancy, id)) {
+                let caller = self.service.identify(token).await?;
+                return Ok(caller.may(Resource::Service, Level::Read, tenancy, &local.service)
+                    && caller.may(Resource::Node, Level::Read, &tenancy.node_scope(), node));
+            }
+            let query = Query::NodeServices {
+                tenancy: tenancy.clone(),
+                peer: Default::default(),
+                node: node.clone(),
+            };
+            let options = QueryOptions { token: token.clone(), ..QueryOptions::default() };
+            let found = self.service.query(query, options).await?.result;
+            Ok(matches!(found, QueryResult::NodeServices(Some((_, services)))
+                if services.iter().any(|service| service.id.as_str() == id.as_str())))
+        })
+    }
+
     fn may_speak_for<'a>(
         &'a self,
         token: &'a SecretToken,
@@ -92,7 +119,10 @@ impl MeshPort for Agent {
             let kind =
                 plan_format.map_or(ProxyKind::TcpOnly, |format| ProxyKind::planned(format, given.is_none()));
             let proxy = mesh::Proxy { node, id, tenancy, version: None, tracer: Str::default(), given, kind };
-            Ok(xds.resources(token, proxy, &known, wait).await?)
+            xds.resources(token, proxy, &known, wait).await.map_err(|error| match error {
+                ResourcesError::UnknownProxy(_) => PortError::NotFound(error.to_string().into()),
+                ResourcesError::Request(error) => error.into(),
+            })
         })
     }
 

@@ -15,11 +15,11 @@ mod stream;
 mod watches;
 mod wire;
 
-pub use server::{Xds, XdsConfig};
+pub use server::{ResourcesError, Xds, XdsConfig};
 pub use service::Ads;
 pub use status::{ProxyStatus, Refused};
 
-use mesh::ExposedChecks;
+use mesh::{ExposedChecks, Proxy};
 use runtime::BoxFuture;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
@@ -47,6 +47,13 @@ pub trait Agent: Send + Sync + 'static {
 
     /// Whether a server denies connections that no intention is about; then every agent does.
     fn strict(&self) -> watch::Receiver<bool>;
+
+    /// Whether the token can read the proxy's registration, in the catalog or on this agent before it is synced. The read is consistent.
+    fn is_registered<'a>(
+        &'a self,
+        token: &'a SecretToken,
+        proxy: &'a Proxy,
+    ) -> BoxFuture<'a, Result<bool, RequestError>>;
 
     /// Refuses who may not speak for a service.
     fn may_speak_for<'a>(

@@ -202,6 +202,21 @@ impl ProxySnapshot {
         }
     }
 
+    /// Whether all inputs are settled and none of them has the proxy's registration.
+    pub(crate) fn lacks_registration(&self) -> bool {
+        self.proxy.given.is_none()
+            && self.configured.service.is_none()
+            && self.answers.missing().next().is_none()
+    }
+
+    /// Asks the agent whether the token can read the registration, because a shared watch may lag behind a write.
+    ///
+    /// # Errors
+    /// The token is invalid, or the servers did not answer.
+    pub(crate) async fn is_registered(&self) -> Result<bool, RequestError> {
+        self.shared.agent.is_registered(&self.token, &self.proxy).await
+    }
+
     /// Leaf certificates that cannot be issued or were not renewed in time.
     pub(crate) fn certificate_problems(&self) -> Vec<Refused> {
         let now = i64::try_from(self.shared.clock.unix_ms() / 1000).unwrap_or(i64::MAX);

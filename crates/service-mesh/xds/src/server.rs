@@ -14,7 +14,8 @@ use rpc::Reader;
 use runtime::{Shutdown, Tasks, WallClock};
 use serde_json::{Map, Value, json};
 use std::{sync::Arc, time::Duration};
-use tokio::time::Instant;
+use thiserror::Error;
+use tokio::time::{Instant, timeout_at};
 use types::{RequestError, SecretToken, Str, Tenancy};
 
 /// How long a first configuration may take.
@@ -29,6 +30,17 @@ pub struct XdsConfig {
     pub node_name: Str,
     /// The default partition and namespace.
     pub tenancy: Tenancy,
+}
+
+/// Why [`Xds::resources`] has no configuration.
+#[derive(Debug, Error)]
+pub enum ResourcesError {
+    /// The proxy with this ID is not registered, or the token cannot read it. The two cases look the same.
+    #[error("there is no proxy {0:?}, or the token lacks service:read on it or node:read on its node")]
+    UnknownProxy(Str),
+    /// Any other failure.
+    #[error(transparent)]
+    Request(#[from] RequestError),
 }
 
 /// What streams share.
@@ -88,7 +100,7 @@ impl Xds {
         proxy: Proxy,
         known: &str,
         wait: Duration,
-    ) -> Result<(Str, Value), RequestError> {
+    ) -> Result<(Str, Value), ResourcesError> {
         let begun = Instant::now();
         let format = match proxy.kind {
             ProxyKind::Planned { format, .. } => Some(format),
@@ -97,10 +109,18 @@ impl Xds {
         let version_of = if format.is_some() { Resources::version_with_reports } else { Resources::version };
         let mut snapshot = ProxySnapshot::new(self.0.clone(), token, proxy);
         snapshot.update().await?;
-        let mut question = None;
+        let (mut question, mut is_checked) = (None, false);
         loop {
-            // A request for an unknown proxy fails early instead of blocking for all of `wait`.
             let end = begun + if snapshot.resources.is_some() { wait } else { FIRST_CONFIG_TIMEOUT };
+            if snapshot.resources.is_none() && snapshot.lacks_registration() && !is_checked {
+                is_checked = true;
+                match timeout_at(end, snapshot.is_registered()).await {
+                    Ok(Ok(false)) => return Err(ResourcesError::UnknownProxy(snapshot.proxy.id.clone())),
+                    Ok(Err(error @ RequestError::PermissionDenied(_))) => return Err(error.into()),
+                    // The watch may still deliver the registration.
+                    Ok(Ok(true) | Err(_)) | Err(_) => {}
+                }
+            }
             let over = Instant::now() >= end;
             let version = snapshot.resources.as_ref().map(version_of);
             if let (None, Some(version)) = (&question, &version) {
@@ -123,14 +143,14 @@ impl Xds {
             }
             if over {
                 let why = snapshot.configured.unfit.take();
-                let unknown =
-                    || format!("there is no proxy {:?}, or not all about it is known", snapshot.proxy.id);
-                return Err(RequestError::Refused(why.unwrap_or_else(unknown).into()));
+                let incomplete =
+                    || format!("the configuration of proxy {:?} is incomplete", snapshot.proxy.id);
+                return Err(RequestError::Refused(why.unwrap_or_else(incomplete).into()).into());
             }
             tokio::select! {
                 () = snapshot.changed() => {}
                 () = tokio::time::sleep_until(end) => continue,
-                () = self.0.shutdown.wait() => return Err(RequestError::ShuttingDown),
+                () = self.0.shutdown.wait() => return Err(RequestError::ShuttingDown.into()),
             }
             snapshot.follow().await?;
         }

@@ -30,7 +30,7 @@ pub struct ProxyStatus {
     pub node: Str,
     /// The service that it speaks for, `""` until it is registered.
     pub service: Str,
-    /// The version of Envoy or of the built-in proxy, as `1.36.2`, `""` where it does not say.
+    /// The version of Envoy or of the built-in proxy, as `1.36.2`, empty if it reports none.
     pub version: Str,
     /// It is no Envoy but the program's own.
     pub built_in: bool,
@@ -46,7 +46,7 @@ pub struct ProxyStatus {
     pub refused: Vec<Refused>,
 }
 
-/// All of them: by stream, and those that poll by tenancy, node and ID.
+/// The status of each proxy: streaming ones by stream, polling ones by tenancy, node and ID.
 #[derive(Default)]
 pub(crate) struct Statuses {
     streams: Mutex<BTreeMap<u64, ProxyStatus>>,

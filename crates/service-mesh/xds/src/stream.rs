@@ -36,7 +36,7 @@ enum Protocol {
 
 impl Protocol {
     /// `None` if the type is not served on this stream. A built-in proxy also asks for Envoy's clusters, to recognize an older agent.
-    fn hear(&mut self, type_url: &str, request: Request) -> Option<Heard> {
+    fn handle(&mut self, type_url: &str, request: Request) -> Option<Heard> {
         match self {
             Self::Envoy(session) => Some(session.hear(Kind::of_url(type_url)?, request)),
             Self::Plans(session) => (type_url == proxy_plan::TYPE_URL).then(|| session.hear(request)),
@@ -65,12 +65,14 @@ impl Protocol {
     }
 
     /// The responses that the proxy rejected.
-    fn refusals(&self) -> Vec<Refused> {
-        let whole =
+    fn rejections(&self) -> Vec<Refused> {
+        let rejection =
             |kind: &str, why: &Str| Refused { kind: kind.into(), name: Str::default(), why: why.clone() };
         match self {
-            Self::Envoy(session) => session.refusals().map(|(kind, why)| whole(kind.word(), why)).collect(),
-            Self::Plans(session) => Vec::from_iter(session.refusal().map(|why| whole("plan", why))),
+            Self::Envoy(session) => {
+                session.refusals().map(|(kind, why)| rejection(kind.word(), why)).collect()
+            }
+            Self::Plans(session) => Vec::from_iter(session.refusal().map(|why| rejection("plan", why))),
         }
     }
 }
@@ -137,8 +139,8 @@ impl Stream<'_> {
                 node.ok_or_else(|| Status::invalid_argument("the first request has to say who asks"))?;
             self.begin(&node)?;
         }
-        match self.session.hear(&type_url, request) {
-            None => tracing::debug!(%type_url, "a proxy asks for something that it is not configured with"),
+        match self.session.handle(&type_url, request) {
+            None => tracing::debug!(%type_url, "a proxy requested a resource type that is not served"),
             Some(Heard::Refused(why)) => {
                 let proxy = self.snapshot.as_ref().map_or("", |snapshot| snapshot.proxy.id.as_str());
                 match Kind::of_url(&type_url) {
@@ -147,7 +149,7 @@ impl Stream<'_> {
                         ?kind,
                         "a proxy refused a part of its configuration and keeps the old one: {why}"
                     ),
-                    None => tracing::warn!(proxy, "a proxy refused some of its plans: {why}"),
+                    None => tracing::warn!(proxy, "a proxy rejected some of its plans: {why}"),
                 }
             }
             Some(Heard::Subscribed | Heard::Taken | Heard::Late) => {}
@@ -239,7 +241,7 @@ impl Stream<'_> {
             s.service = now.service;
             s.current = now.current && self.session.is_current();
             s.resources = now.resources;
-            s.refused = [self.session.refusals(), now.refused].concat();
+            s.refused = [self.session.rejections(), now.refused].concat();
         });
     }
 }
@@ -247,7 +249,7 @@ impl Stream<'_> {
 /// What follows about a proxy from its configuration.
 pub(crate) fn status(snapshot: &ProxySnapshot) -> ProxyStatus {
     let resources = snapshot.resources.as_ref();
-    let count = |kind: Kind| (word(kind), resources.map_or(0, |r| r.of_kind(kind).count()));
+    let count = |kind: Kind| (kind_name(kind), resources.map_or(0, |r| r.of_kind(kind).count()));
     let left_out = resources.into_iter().flat_map(|r| &r.refused);
     let certificates = snapshot.certificate_problems();
     ProxyStatus {
@@ -258,13 +260,13 @@ pub(crate) fn status(snapshot: &ProxySnapshot) -> ProxyStatus {
         current: !snapshot.is_stale && certificates.is_empty(),
         resources: Kind::ALL.into_iter().map(count).filter(|(_, n)| *n > 0).collect(),
         refused: left_out
-            .map(|(kind, name, why)| Refused { kind: word(*kind), name: name.clone(), why: why.into() })
+            .map(|(kind, name, why)| Refused { kind: kind_name(*kind), name: name.clone(), why: why.into() })
             .chain(certificates)
             .collect(),
         ..ProxyStatus::default()
     }
 }
 
-fn word(kind: Kind) -> Str {
+fn kind_name(kind: Kind) -> Str {
     Str::new_static(kind.word())
 }

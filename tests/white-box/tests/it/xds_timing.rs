@@ -104,6 +104,14 @@ impl xds::Agent for SlowAgent {
         watch::channel(false).1
     }
 
+    fn is_registered<'a>(
+        &'a self,
+        _: &'a SecretToken,
+        _: &'a Proxy,
+    ) -> BoxFuture<'a, Result<bool, RequestError>> {
+        Box::pin(async { Ok(true) })
+    }
+
     fn may_speak_for<'a>(
         &'a self,
         _: &'a SecretToken,

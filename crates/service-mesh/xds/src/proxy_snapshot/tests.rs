@@ -42,6 +42,13 @@ impl Agent for NoHosts {
     fn strict(&self) -> watch::Receiver<bool> {
         watch::channel(false).1
     }
+    fn is_registered<'a>(
+        &'a self,
+        _: &'a SecretToken,
+        _: &'a Proxy,
+    ) -> BoxFuture<'a, Result<bool, RequestError>> {
+        Box::pin(async { Ok(true) })
+    }
     fn may_speak_for<'a>(
         &'a self,
         _: &'a SecretToken,

@@ -7,6 +7,7 @@ mod owners;
 mod page;
 mod refusals;
 mod services;
+mod tokens;
 
 use super::agent::PATIENCE;
 use crate::files::Alone;

@@ -259,7 +259,7 @@ fn connections_need_no_envoy() -> Result<()> {
 
     // Who asks for the configuration of a proxy that is not there hears so.
     let path = "/v1/agent/connect/configuration/nope?wait=1s";
-    let unknown = |answer: &Answer| answer.status == 500 && answer.body.contains("there is no proxy");
+    let unknown = |answer: &Answer| answer.status == 404 && answer.body.contains("there is no proxy");
     ensure!(unknown(&call(mesh.http, "GET", path, "", "")), "an unknown proxy is not told of");
     Ok(())
 }
