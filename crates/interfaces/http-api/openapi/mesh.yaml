@@ -66,7 +66,7 @@ operations:
   GET /v1/agent/connect/configuration/{id}:
     id: mesh_proxy_configuration
     summary: Read the configuration of a registered proxy
-    about: The built-in proxy uses it. For an unknown proxy, it waits 10 s and then answers 500. Not in Consul.
+    about: The built-in proxy uses it. If its first configuration is incomplete after 10 s, the answer is 500. Not in Consul.
     acl: service:write on the service that the proxy represents. Without service:read on the proxy and node:read on its node, the proxy is unknown
     blocking: hash
     params:
@@ -75,6 +75,7 @@ operations:
       plan: &plan integer | The highest plan format that the proxy executes, at least 1. Without it, the answer has Envoy's resources for TCP.
     responses:
       "200": &resources ProxyResources | The resources.
+      "404": text/plain | The proxy is not registered, or the token cannot read it.
   POST /v1/agent/connect/configuration:
     id: mesh_unregistered_proxy_configuration
     summary: Compute the configuration of a proxy that is not registered

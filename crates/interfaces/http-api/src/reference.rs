@@ -3,6 +3,7 @@
 //! `openapi/README.md` describes the format of those files.
 
 mod document;
+mod entry_fields;
 mod operation;
 mod page;
 mod schema;
@@ -33,6 +34,22 @@ fn every_route_is_described() {
 #[should_panic(expected = "POST /v1/kv/{key} has no route")]
 fn an_operation_needs_a_route() {
     operation::find("POST /v1/kv/{key}");
+}
+
+#[test]
+fn config_entry_fields_have_the_manuals_descriptions() {
+    let sources = Sources::read();
+    let schemas = schema::used_by(&sources, &document::paths(&sources));
+    let about = |record: &str, field: &str| &schemas[record]["properties"][field]["description"];
+    assert_eq!(
+        about("ServiceDefaultsEntry", "MutualTLSMode"),
+        "`permissive` also accepts plaintext. Default: `strict`."
+    );
+    assert_eq!(about("ServiceDefaultsEntry", "MeshGateway"), "Whether calls pass through mesh gateways.");
+    assert_eq!(
+        about("EntryPassiveHealthCheck", "Interval"),
+        "Time between evaluations. Default: `10s`. A duration. Responses have nanoseconds."
+    );
 }
 
 #[test]

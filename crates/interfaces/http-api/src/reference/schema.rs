@@ -1,6 +1,9 @@
 //! JSON schemas, from the type notation of the sources and from the shapes of config entries.
 
-use super::source::{Member, Sources, Typed};
+use super::{
+    entry_fields,
+    source::{Member, Sources, Typed},
+};
 use serde_json::{Map, Value, json};
 use types::entry::{EntryKind, Field, Shape};
 
@@ -76,8 +79,16 @@ fn add(all: &mut Map<String, Value>, name: &str, schema: &Value) {
     assert!(earlier.is_none_or(|earlier| earlier == *schema), "two schemas are named {name}");
 }
 
-fn properties(all: &mut Map<String, Value>, fields: &[Field]) -> Map<String, Value> {
-    fields.iter().map(|field| (field.name.to_owned(), of_shape(all, &field.shape))).collect()
+fn properties(all: &mut Map<String, Value>, record: &str, fields: &[Field]) -> Map<String, Value> {
+    let property = |field: &Field| {
+        let (mut schema, text) = (of_shape(all, &field.shape), entry_fields::description(record, field));
+        schema["description"] = match schema["description"].as_str() {
+            Some(of_type) => json!(format!("{text} {of_type}")),
+            None => json!(text),
+        };
+        (field.name.to_owned(), schema)
+    };
+    fields.iter().map(property).collect()
 }
 
 fn of_shape(all: &mut Map<String, Value>, shape: &Shape) -> Value {
@@ -96,8 +107,10 @@ fn of_shape(all: &mut Map<String, Value>, shape: &Shape) -> Value {
         Shape::List(inner) => nullable(list(&of_shape(all, inner))),
         Shape::Map(inner) => nullable(map(&of_shape(all, inner))),
         Shape::Record(name, fields) => {
-            let (name, schema) =
-                (format!("Entry{name}"), json!({ "type": "object", "properties": properties(all, fields) }));
+            let (name, schema) = (
+                format!("Entry{name}"),
+                json!({ "type": "object", "properties": properties(all, name, fields) }),
+            );
             add(all, &name, &schema);
             reference(&name)
         }
@@ -113,7 +126,8 @@ fn add_entries(all: &mut Map<String, Value>) {
         schema["description"] =
             json!(format!("A `{word}` config entry. See reference/config-entries/{word}.md in the manual."));
         schema["properties"]["Kind"]["enum"] = json!([word]);
-        for (name, field) in properties(all, &kind.shape().into_fields()) {
+        let Shape::Record(record, fields) = kind.shape() else { panic!("{word} is not a record") };
+        for (name, field) in properties(all, record, &fields) {
             schema["properties"][name] = field;
         }
         let name = format!("{kind:?}Entry");
