@@ -191,6 +191,9 @@ fn an_api_gateway_lists_its_own_routes_and_no_keys() -> Result<()> {
         let seen = get(server, &format!("/v1/config/{kind}"), &edge)?;
         ensure!(seen[0]["Name"] == "edge" && seen[1].is_null(), "{seen}");
         ensure!(get(server, &format!("/v1/config/{kind}"), &reader)? == json!([]), "{kind}");
+        // As in Consul, a read by name needs mesh:read.
+        let denied = ask(server, "GET", &format!("/v1/config/{kind}/edge"), "", &edge);
+        ensure!(denied.status == 403 && denied.body.contains("mesh:read"), "{denied:?}");
     }
     ensure!(get(server, "/v1/config/inline-certificate", &edge)? == json!([]));
     Ok(())
