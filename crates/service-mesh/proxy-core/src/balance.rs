@@ -91,7 +91,7 @@ impl<H> Member<H> {
 
 /// What a choice depends on besides the cluster.
 #[derive(Clone, Copy, Default)]
-pub struct Wish<'a> {
+pub struct Criteria<'a> {
     /// For a hash balancer.
     pub hash: Option<u64>,
     /// Keys of endpoints that must not be chosen.
@@ -214,23 +214,23 @@ impl<H: Host> Balancer<H> {
     pub fn choose(
         &mut self,
         plan: &Cluster,
-        wish: Wish<'_>,
+        criteria: Criteria<'_>,
         now: Duration,
         rng: &mut dyn RngCore,
     ) -> Option<&H> {
-        if now >= self.valid_until || !wish.avoid.is_empty() {
-            self.refresh(plan, now, wish.avoid);
+        if now >= self.valid_until || !criteria.avoid.is_empty() {
+            self.refresh(plan, now, criteria.avoid);
         }
         let (count, &(last, total)) = (self.candidates.len(), self.candidates.last()?);
         let by_weight =
             |part: f64| self.candidates.partition_point(|(_, sum)| *sum <= part * total).min(count - 1);
         let host = |at: usize| &self.members[self.candidates[at].0].host;
-        let at = match (plan.balancer, wish.hash) {
+        let at = match (plan.balancer, criteria.hash) {
             _ if count == 1 => return Some(&self.members[last].host),
             (None | Some(Policy::RoundRobin), _) => {
                 // A retry must not shift the turns of first tries.
-                let turn = if wish.avoid.is_empty() { self.turn } else { rng.next_u64() };
-                self.turn = self.turn.wrapping_add(wish.avoid.is_empty().into());
+                let turn = if criteria.avoid.is_empty() { self.turn } else { rng.next_u64() };
+                self.turn = self.turn.wrapping_add(criteria.avoid.is_empty().into());
                 // Multiples of the golden ratio spread evenly over any interval.
                 let weighted = || by_weight(fraction(turn.wrapping_mul(0x9e37_79b9_7f4a_7c15)));
                 if self.is_uniform { (turn % count as u64) as usize } else { weighted() }
@@ -282,8 +282,8 @@ mod tests {
     fn tenths(balancer: &mut Balancer<usize>, cluster: Json, seconds: u64) -> Vec<u32> {
         let (cluster, mut rng, mut counts) = (plan(cluster), rng(), vec![200; balancer.members.len()]);
         for n in 0..4000 {
-            let wish = Wish { hash: Some(mix(n)), avoid: &[] };
-            if let Some(host) = balancer.choose(&cluster, wish, Duration::from_secs(seconds), &mut rng) {
+            let criteria = Criteria { hash: Some(mix(n)), avoid: &[] };
+            if let Some(host) = balancer.choose(&cluster, criteria, Duration::from_secs(seconds), &mut rng) {
                 counts[*host] += 1;
             }
         }
@@ -340,7 +340,9 @@ mod tests {
         let (cluster, mut three) = (plan(json!({ "balancer": "Maglev" })), balancer(&[PLAIN; 3]));
         for hash in 0..100 {
             let mut choose = |avoid: &[u64]| {
-                *three.choose(&cluster, Wish { hash: Some(hash), avoid }, Duration::ZERO, &mut rng()).unwrap()
+                *three
+                    .choose(&cluster, Criteria { hash: Some(hash), avoid }, Duration::ZERO, &mut rng())
+                    .unwrap()
             };
             let (before, after) = (choose(&[]), choose(&[2.key()]));
             assert!(after != 2 && (before == after || before == 2));

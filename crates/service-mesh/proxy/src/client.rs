@@ -38,8 +38,8 @@ impl Client {
     /// Writes a line about the connection to the access log of its chain.
     pub(crate) fn log(&self, chain: &Chain, record: &Record) {
         if let Some((sink, line)) = chain.log() {
-            let facts = Facts::new(&self.facts, record, &self.shared.context.hostname);
-            self.shared.logs.push(sink, &line.write(&facts), &self.shared.stats.global);
+            let facts = Facts::new(&self.facts, record, &self.shared.common.context.hostname);
+            self.shared.common.logs.push(sink, &line.write(&facts), &self.shared.common.stats.global);
         }
     }
 }

@@ -80,10 +80,10 @@ async fn select(
     io: Io,
     remote: Option<SocketAddr>,
 ) -> Option<(Client, Chain, Socket)> {
-    let (plan, start_ms) = (&listener.plan, shared.context.clock.unix_ms());
+    let (plan, start_ms) = (&listener.plan, shared.common.context.clock.unix_ms());
     let local = network::destination(&io, plan.original_destination);
     let mut facts = Connection {
-        id: shared.next_id(),
+        id: shared.common.next_id(),
         listener: plan.name.clone(),
         remote,
         local,
@@ -105,9 +105,12 @@ async fn select(
                 details: "filter_chain_not_found",
                 ..Record::default()
             };
-            let line =
-                LogLine::new(&log.format).write(&Facts::new(&facts, &record, &shared.context.hostname));
-            shared.logs.push(&log.sink, &line, &shared.stats.global);
+            let line = LogLine::new(&log.format).write(&Facts::new(
+                &facts,
+                &record,
+                &shared.common.context.hostname,
+            ));
+            shared.common.logs.push(&log.sink, &line, &shared.common.stats.global);
         }
         return None;
     };
@@ -160,7 +163,7 @@ async fn handshake(
     socket: Socket,
 ) -> io::Result<Stream> {
     let start = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;
-    let secrets = &client.shared.secrets;
+    let secrets = &client.shared.common.secrets;
     let server = chain.state().tls.get(secrets, || tls::Server::new(plan, secrets));
     let server = server.map_err(|why| io::Error::other(why.to_string()))?;
     let config = server.config_for(&start.client_hello());
@@ -171,7 +174,7 @@ async fn handshake(
         facts.server_name.take().or_else(|| tls.server_name().map(|name| name.to_ascii_lowercase().into()));
     facts.session = Some(Box::new(server.session(plan, tls)));
     if matches!(plan.clients, ClientAuth::Mesh(_) | ClientAuth::Peer(..)) && facts.identity().is_none() {
-        return Err(io::Error::other("the certificate has no identity that its CA may vouch for"));
+        return Err(io::Error::other("the certificate has no identity in its CA's trust domain"));
     }
     Ok(Stream::tls(stream))
 }
@@ -179,7 +182,7 @@ async fn handshake(
 /// Applies the rules of a chain to a new connection.
 fn authorize(client: &Client, chain: &Chain) -> bool {
     let Some(guard) = &chain.plan().access else { return true };
-    let (global, allowed) = (&client.shared.stats.global, client.is_allowed_by(chain.plan()));
+    let (global, allowed) = (&client.shared.common.stats.global, client.is_allowed_by(chain.plan()));
     let decisions =
         if chain.listener.plan.edge.is_some() { &global.listener_access } else { &global.intentions };
     decisions.count(false, allowed);
@@ -189,7 +192,7 @@ fn authorize(client: &Client, chain: &Chain) -> bool {
             tracing::info!(listener = %client.facts.listener, "a connection was refused: {caller} is not allowed");
         }
         let (start_ms, details) =
-            (client.shared.context.clock.unix_ms(), "rbac_access_denied_matched_policy[none]");
+            (client.shared.common.context.clock.unix_ms(), "rbac_access_denied_matched_policy[none]");
         client.log(chain, &Record { start_ms, details, duration: Some(Duration::ZERO), ..Record::default() });
     }
     allowed

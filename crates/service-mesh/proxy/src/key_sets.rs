@@ -29,13 +29,13 @@ impl KeySource {
     pub(crate) fn get(&self, shared: &Shared) -> Option<Arc<KeySet>> {
         let Keys::Local(source) = &self.plan else {
             let (keys, expiry) = self.remote.borrow().clone()?;
-            return keys.filter(|_| shared.now() < expiry);
+            return keys.filter(|_| shared.common.now() < expiry);
         };
         let read = || {
-            let keys = KeySet::read(shared.secrets.read(source)?.as_bytes());
+            let keys = KeySet::read(shared.common.secrets.read(source)?.as_bytes());
             keys.ok_or_else(|| format!("the JWKS ({source:?}) has no usable key"))
         };
-        self.local.get(&shared.secrets, read).ok()
+        self.local.get(&shared.common.secrets, read).ok()
     }
 
     pub(crate) fn is_pending(&self) -> bool {
@@ -77,7 +77,7 @@ impl KeyRegistry {
     pub(crate) fn start(&mut self, shared: &Arc<Shared>) {
         self.new
             .drain(..)
-            .for_each(|(source, server)| shared.spawn("jwks", follow(shared.clone(), source, server)));
+            .for_each(|(source, server)| shared.common.spawn("jwks", follow(shared.clone(), source, server)));
     }
 }
 
@@ -96,7 +96,7 @@ async fn follow(shared: Arc<Shared>, source: Weak<KeySource>, server: RemoteKeys
             Ok(keys) => {
                 *state = Some((
                     Some(Arc::new(keys)),
-                    shared.now().saturating_add(lifetime).saturating_add(server.timeout),
+                    shared.common.now().saturating_add(lifetime).saturating_add(server.timeout),
                 ));
             }
             Err(_) => drop(state.get_or_insert_default()),
@@ -116,7 +116,7 @@ async fn fetch_with_retries(shared: &Arc<Shared>, server: &RemoteKeys) -> Result
         if keys.is_ok() || tried >= retries {
             return keys;
         }
-        sleep(retry::pause(back_off, REFETCH_PAUSE, tried, &mut shared.rng())).await;
+        sleep(retry::pause(back_off, REFETCH_PAUSE, tried, &mut shared.common.rng())).await;
         tried += 1;
     }
 }

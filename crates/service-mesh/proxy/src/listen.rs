@@ -100,9 +100,9 @@ impl Sockets {
 }
 
 fn open(shared: &Arc<Shared>, listener: &Listener) -> io::Result<Open> {
-    let _workers = shared.context.workers.enter();
+    let _workers = shared.common.context.workers.enter();
     let (network, address, dual_stack) =
-        (&*shared.context.network, listener.plan.address.clone(), listener.plan.dual_stack);
+        (&*shared.common.context.network, listener.plan.address.clone(), listener.plan.dual_stack);
     let mut sockets = vec![Bound::new(network, &address, false)?];
     if let Address::Tcp(host, port) = &address
         && let Some(ip) = host.parse::<Ipv4Addr>().ok().filter(|_| dual_stack)
@@ -120,7 +120,7 @@ fn open(shared: &Arc<Shared>, listener: &Listener) -> io::Result<Open> {
     let closed = sockets.into_iter().map(|bound| {
         let (done, closed) = oneshot::channel();
         let task = accept(shared.clone(), listener.address.clone(), bound, stop.clone(), done);
-        shared.spawn("listener", task);
+        shared.common.spawn("listener", task);
         closed
     });
     Ok(Open { closed: closed.collect(), address, dual_stack, stop })
@@ -130,9 +130,11 @@ async fn accept(shared: Arc<Shared>, address: Str, bound: Bound, stop: Shutdown,
     let serve = |(io, from): (Io, Option<SocketAddr>)| {
         let Some(listener) = shared.snapshot.load().by_address.get(&address).cloned() else { return };
         listener.stats.connections.increment();
-        match shared.connections.take(1) {
+        match shared.common.connections.take(1) {
             Some(permit) => {
-                shared.spawn("connection", connection::serve(shared.clone(), listener, io, from, permit));
+                shared
+                    .common
+                    .spawn("connection", connection::serve(shared.clone(), listener, io, from, permit));
             }
             None => listener.stats.overflows.increment(),
         }

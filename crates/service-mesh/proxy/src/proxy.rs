@@ -31,9 +31,9 @@ impl Proxy {
         let proxy =
             Self { shared: Arc::new(Shared::new(context)), sockets: Arc::default(), keys: Arc::default() };
         let shared = &proxy.shared;
-        shared.spawn("maintenance", proxy.clone().maintain());
-        shared.spawn("access logs", crate::access_log::write_continuously(Arc::clone(shared)));
-        shared.spawn("spans", spans::export::continuously(shared.clone()));
+        shared.common.spawn("maintenance", proxy.clone().maintain());
+        shared.common.spawn("access logs", crate::access_log::write_continuously(shared.common.clone()));
+        shared.common.spawn("spans", spans::export::continuously(shared.clone()));
         proxy
     }
 
@@ -45,8 +45,8 @@ impl Proxy {
                 .load_full()
                 .clusters
                 .values()
-                .for_each(|cluster| cluster.sweep(&self.shared));
-            self.shared.secrets.reload();
+                .for_each(|cluster| cluster.sweep(&self.shared.common));
+            self.shared.common.secrets.reload();
             if self.unbound() > 0 {
                 self.sockets.reconcile(&self.shared).await;
             }
@@ -58,7 +58,7 @@ impl Proxy {
     pub async fn apply(&self, update: Update) -> Vec<BindError> {
         if snapshot::update(&self.shared, update, &mut self.keys.lock()) {
             self.shared.changes.send_modify(|_| {});
-            self.shared.stats.prune();
+            self.shared.common.stats.prune();
         }
         self.sockets.reconcile(&self.shared).await
     }
@@ -66,7 +66,7 @@ impl Proxy {
     /// The plans in force. They include private keys.
     pub fn plans(&self) -> Vec<Resource> {
         let snapshot = self.shared.snapshot.load_full();
-        let mut all: Vec<_> = self.shared.secrets.all().into_iter().map(Resource::Secret).collect();
+        let mut all: Vec<_> = self.shared.common.secrets.all().into_iter().map(Resource::Secret).collect();
         all.extend(snapshot.listeners.values().map(|listener| Resource::Listener(listener.plan.clone())));
         all.extend(snapshot.tables.values().map(|table| Resource::Routes(table.plan.clone())));
         all.extend(snapshot.clusters.values().map(|cluster| Resource::Cluster(cluster.plan.clone())));
@@ -91,7 +91,7 @@ impl Proxy {
 
     /// The endpoints of all clusters.
     pub fn hosts(&self) -> Vec<HostStatus> {
-        let (snapshot, now) = (self.shared.snapshot.load_full(), self.shared.now());
+        let (snapshot, now) = (self.shared.snapshot.load_full(), self.shared.common.now());
         let mut all: Vec<_> = snapshot.clusters.values().flat_map(|cluster| cluster.hosts(now)).collect();
         all.sort_by(|a, b| (&a.cluster, &a.address).cmp(&(&b.cluster, &b.address)));
         all
@@ -99,9 +99,13 @@ impl Proxy {
 
     /// Visits all metrics.
     pub fn stats(&self, each: &mut Visitor<'_>) {
-        let (snapshot, now) = (self.shared.snapshot.load_full(), self.shared.now());
-        self.shared.stats.visit(each);
-        each(Scope::Global, "server.total_connections", Value::Gauge(self.shared.connections.used() as u64));
+        let (snapshot, now) = (self.shared.snapshot.load_full(), self.shared.common.now());
+        self.shared.common.stats.visit(each);
+        each(
+            Scope::Global,
+            "server.total_connections",
+            Value::Gauge(self.shared.common.connections.used() as u64),
+        );
         snapshot.listeners.values().for_each(|one| one.stats.visit(Scope::Listener(&one.plan.address), each));
         snapshot.clusters.values().for_each(|cluster| cluster.visit_stats(now, each));
     }
@@ -114,18 +118,18 @@ impl Proxy {
             is_new
         });
         let this = self.clone();
-        self.shared.spawn("drain", async move { drop(this.sockets.reconcile(&this.shared).await) });
+        self.shared.common.spawn("drain", async move { drop(this.sockets.reconcile(&this.shared).await) });
     }
 
     /// Waits until drained listeners are closed and no client is connected.
     pub async fn idle(&self) {
         self.sockets.reconcile(&self.shared).await;
-        self.shared.connections.unused().await;
+        self.shared.common.connections.unused().await;
     }
 
     /// Writes the buffered access logs and exports the buffered spans.
     pub async fn flush(&self) {
-        self.shared.logs.flush().await;
+        self.shared.common.logs.flush().await;
         spans::export::flush(&self.shared).await;
     }
 }

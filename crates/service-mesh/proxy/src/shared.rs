@@ -7,7 +7,7 @@ use crate::{
 };
 use arc_swap::ArcSwap;
 use proxy_plan::Direction;
-use std::{ops::Deref, sync::Arc};
+use std::sync::Arc;
 use tokio::sync::watch;
 
 /// How a proxy prepares to exit. HTTP clients are asked to close their connections.
@@ -29,7 +29,7 @@ pub(crate) struct Shared {
     pub(crate) snapshot: ArcSwap<Snapshot>,
     /// The drains so far. It also changes with the listeners and routes.
     pub(crate) changes: watch::Sender<Vec<Drain>>,
-    common: Arc<Common>,
+    pub(crate) common: Arc<Common>,
 }
 
 impl Shared {
@@ -44,13 +44,5 @@ impl Shared {
     /// The cluster of this name, or else the one in an earlier snapshot.
     pub(crate) fn cluster(&self, name: &str, earlier: Option<&Snapshot>) -> Option<Arc<Cluster>> {
         self.snapshot.load().clusters.get(name).or_else(|| earlier?.clusters.get(name)).cloned()
-    }
-}
-
-impl Deref for Shared {
-    type Target = Arc<Common>;
-
-    fn deref(&self) -> &Arc<Common> {
-        &self.common
     }
 }

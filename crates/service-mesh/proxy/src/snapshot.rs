@@ -83,8 +83,8 @@ impl Listener {
             ChainState {
                 stats: match &chain.handler {
                     Handler::Close => ChainStats::None,
-                    Handler::Tcp(tcp) => ChainStats::Tcp(shared.stats.tcp(&tcp.stat_prefix)),
-                    Handler::Http(http) => ChainStats::Http(shared.stats.http(&http.stat_prefix)),
+                    Handler::Tcp(tcp) => ChainStats::Tcp(shared.common.stats.tcp(&tcp.stat_prefix)),
+                    Handler::Http(http) => ChainStats::Http(shared.common.stats.http(&http.stat_prefix)),
                 },
                 open: same.map(|(_, state)| state.open.clone()).unwrap_or_default(),
                 tls: Cached::default(),
@@ -167,13 +167,13 @@ pub(crate) fn update(shared: &Arc<Shared>, update: Update, keys: &mut KeyRegistr
     }
     for resource in update.changed {
         match resource {
-            Resource::Secret(secret) => shared.secrets.set(secret),
+            Resource::Secret(secret) => shared.common.secrets.set(secret),
             Resource::Endpoints(found) => endpoints.push(found),
             Resource::Cluster(plan) => {
                 let old = previous.clusters.get(&plan.name);
                 if old.is_none_or(|old| old.plan != plan) {
                     next.clusters
-                        .insert(plan.name.clone(), Cluster::new(shared, plan, old.map(|old| &**old)));
+                        .insert(plan.name.clone(), Cluster::new(&shared.common, plan, old.map(|old| &**old)));
                 }
             }
             Resource::Routes(plan) => {
@@ -194,7 +194,7 @@ pub(crate) fn update(shared: &Arc<Shared>, update: Update, keys: &mut KeyRegistr
     }
     for found in endpoints {
         if let Some(cluster) = next.clusters.get(&found.cluster) {
-            cluster.set_endpoints(found.groups, shared.now());
+            cluster.set_endpoints(found.groups, shared.common.now());
         }
     }
     let listeners_changed = !Arc::ptr_eq(&next.listeners, &previous.listeners);
@@ -204,7 +204,7 @@ pub(crate) fn update(shared: &Arc<Shared>, update: Update, keys: &mut KeyRegistr
         next.generation += 1;
     }
     shared.snapshot.store(Arc::new(next));
-    removed().filter(|(kind, _)| *kind == "secret").for_each(|(_, name)| shared.secrets.remove(name));
+    removed().filter(|(kind, _)| *kind == "secret").for_each(|(_, name)| shared.common.secrets.remove(name));
     keys.start(shared);
     listeners_changed || routes_changed
 }

@@ -26,8 +26,10 @@ pub(crate) async fn serve(
         return;
     };
     let (shared, stats, lifetime) = (&client.shared, stats.clone(), plan.lifetime);
-    let (start, mut record) =
-        (shared.now(), Record { start_ms: shared.context.clock.unix_ms(), ..Record::default() });
+    let (start, mut record) = (
+        shared.common.now(),
+        Record { start_ms: shared.common.context.clock.unix_ms(), ..Record::default() },
+    );
     stats.connections.increment();
     let upstream = Box::pin(connect(client, plan, &stats, &mut record)).await;
     let is_guarded =
@@ -73,7 +75,7 @@ pub(crate) async fn serve(
         (record.received, record.sent) = (received.get(), sent.get());
     }
     if let Some(chain) = logged {
-        record.duration = Some(shared.now() - start);
+        record.duration = Some(shared.common.now() - start);
         client.log(&chain, &record);
     }
 }
@@ -88,7 +90,7 @@ async fn connect(client: &Client, plan: &Tcp, stats: &TcpStats, record: &mut Rec
         return None;
     };
     record.cluster = Some(cluster.plan.name.clone());
-    let mut call = Call::new(shared, cluster, shared.rng());
+    let mut call = Call::new(shared, cluster, shared.common.rng());
     call.destination = client.facts.local;
     let connected = call.connect().await;
     (record.attempts, record.host) = (1, call.host().map(|host| host.name.clone()));
@@ -150,7 +152,7 @@ pub(crate) async fn forward(
             to_client(n);
             slot.count(n, 0);
         };
-        return Box::pin(gateway::carry(near, to, &sent, &received, &shared.pipes)).await;
+        return Box::pin(gateway::carry(near, to, &sent, &received, &shared.common.pipes)).await;
     }
     relay(&mut client.into_endpoint(), &mut upstream.into_endpoint(), counts).await
 }

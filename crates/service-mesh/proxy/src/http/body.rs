@@ -40,7 +40,7 @@ impl ResponseBody {
         if let Content::Upstream(_, lease, _) =
             std::mem::replace(&mut self.content, Content::Whole(Bytes::new()))
         {
-            lease.release(self.exchange.shared());
+            lease.release(&self.exchange.shared().common);
         }
     }
 }

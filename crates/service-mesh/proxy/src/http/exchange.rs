@@ -2,7 +2,7 @@
 
 use super::{
     peer::Peer,
-    replay::{Owner, Tape},
+    replay::{Owner, Recording},
 };
 use crate::{
     budget::Reserved,
@@ -35,7 +35,7 @@ pub(super) enum Timeout {
 }
 
 impl Timeout {
-    /// Envoy's answer. Whether the request is complete tells who is late.
+    /// Envoy's response: 504 if the request is complete, and otherwise 408.
     pub(super) fn reply(self, is_received: bool) -> Reply {
         let status = if is_received { StatusCode::GATEWAY_TIMEOUT } else { StatusCode::REQUEST_TIMEOUT };
         match self {
@@ -71,7 +71,7 @@ pub(super) struct State {
     pub(super) reserved: [Option<Reserved>; 2],
     /// The plans that its route is from, until it is forwarded.
     pub(super) snapshot: Option<Arc<Snapshot>>,
-    tape: Weak<Mutex<Tape>>,
+    recording: Weak<Mutex<Recording>>,
 }
 
 #[derive(Default)]
@@ -85,7 +85,7 @@ pub(super) struct Details {
 impl Exchange {
     pub(super) fn new(peer: Arc<Peer>, has_body: bool) -> Arc<Self> {
         let shared = peer.shared();
-        let (start, snapshot) = (shared.now(), shared.snapshot.load_full());
+        let (start, snapshot) = (shared.common.now(), shared.snapshot.load_full());
         let chain = peer.chain(&snapshot);
         let table = chain.as_ref().and_then(|chain| chain.table(&snapshot));
         let http = chain.as_ref().and_then(|chain| chain.plan().http());
@@ -96,7 +96,7 @@ impl Exchange {
         (activity.open, activity.head_since) = (activity.open + 1, None);
         drop(activity);
         let state = State {
-            record: Record { start_ms: shared.context.clock.unix_ms(), ..Record::default() },
+            record: Record { start_ms: shared.common.context.clock.unix_ms(), ..Record::default() },
             progress: start,
             received: (!has_body).then_some(start),
             timeout: Duration::MAX,
@@ -107,7 +107,7 @@ impl Exchange {
             details: is_observed.then(Box::default),
             reserved: [None, None],
             snapshot: Some(snapshot),
-            tape: Weak::new(),
+            recording: Weak::new(),
         };
         Arc::new(Self { peer, chain, table, start, state: Mutex::new(state) })
     }
@@ -118,7 +118,7 @@ impl Exchange {
 
     /// Starts the timeouts of a route, and returns the time.
     pub(super) fn forward(&self, plan: &Forward) -> Duration {
-        let (now, mut state) = (self.shared().now(), self.state.lock());
+        let (now, mut state) = (self.shared().common.now(), self.state.lock());
         state.timeout = unless_zero(plan.timeout.unwrap_or(defaults::REQUEST_TIMEOUT));
         state.idle_timeout = unless_zero(plan.idle_timeout.unwrap_or(defaults::STREAM_IDLE_TIMEOUT));
         (state.progress, state.received) = (now, state.received.map(|_| now));
@@ -135,7 +135,7 @@ impl Exchange {
 
     /// Counts bytes from the client.
     pub(super) fn receive(&self, bytes: usize, is_last: bool) {
-        let (now, mut state) = (self.shared().now(), self.state.lock());
+        let (now, mut state) = (self.shared().common.now(), self.state.lock());
         state.record.received += bytes as u64;
         (state.progress, state.received) = (now, state.received.or(is_last.then_some(now)));
         state.record.request_duration = is_last.then(|| now - self.start);
@@ -143,7 +143,7 @@ impl Exchange {
 
     /// Counts bytes to the client.
     pub(super) fn send(&self, bytes: usize) {
-        let (now, mut state) = (self.shared().now(), self.state.lock());
+        let (now, mut state) = (self.shared().common.now(), self.state.lock());
         state.record.sent += bytes as u64;
         state.progress = now;
     }
@@ -151,7 +151,7 @@ impl Exchange {
     /// Notes the head of the response. After an upgrade, or a local reply, only the idle timeout is left.
     pub(super) fn respond(&self, status: StatusCode, headers: &HeaderMap) {
         self.peer.stats.responses.count(status);
-        let (now, mut state) = (self.shared().now(), self.state.lock());
+        let (now, mut state) = (self.shared().common.now(), self.state.lock());
         (state.status, state.progress, state.snapshot) = (Some(status), now, None);
         match state.cluster {
             Some(_) if !status.is_informational() => {}
@@ -172,8 +172,8 @@ impl Exchange {
 
     /// Ends a request whose response is over. Nothing else would time it out.
     pub(super) fn abandon_request(&self) {
-        let tape = self.state.lock().tape.upgrade();
-        tape.iter().for_each(|tape| tape.lock().abandon());
+        let recording = self.state.lock().recording.upgrade();
+        recording.iter().for_each(|recording| recording.lock().abandon());
     }
 
     /// The next timeout. While the request is incomplete, that is the earliest time at which it could pass.
@@ -217,19 +217,19 @@ impl Exchange {
     /// Resolves at the first timeout. `per_try` is the start of a try and its limit.
     pub(super) async fn expired(&self, per_try: Option<(Duration, Duration)>) -> Timeout {
         loop {
-            let now = self.shared().now();
+            let now = self.shared().common.now();
             match self.deadline(now, per_try) {
                 (at, timeout) if at <= now => return timeout,
-                (at, _) => self.shared().sleep_until(at).await,
+                (at, _) => self.shared().common.sleep_until(at).await,
             }
         }
     }
 }
 
 impl Owner for Exchange {
-    fn adopt(&self, tape: Weak<Mutex<Tape>>) -> Reserved {
-        self.state.lock().tape = tape;
-        self.shared().bodies.account()
+    fn adopt(&self, recording: Weak<Mutex<Recording>>) -> Reserved {
+        self.state.lock().recording = recording;
+        self.shared().common.bodies.account()
     }
 
     fn arrived(&self, bytes: usize, is_last: bool) {
@@ -245,7 +245,7 @@ impl Owner for Exchange {
 impl Drop for Exchange {
     fn drop(&mut self) {
         let (peer, state) = (&self.peer, self.state.get_mut());
-        let (shared, now) = (peer.shared(), peer.shared().now());
+        let (shared, now) = (peer.shared(), peer.shared().common.now());
         peer.stats.active.lower();
         peer.stats.responses.time(now - self.start);
         if let Some((cluster, received)) =
@@ -266,14 +266,14 @@ impl Drop for Exchange {
             request: details.request.as_ref(),
             response: state.status.map(|status| (status, &details.response)),
             trailers: details.trailers.as_ref(),
-            ..Facts::new(&peer.client.facts, &state.record, &shared.context.hostname)
+            ..Facts::new(&peer.client.facts, &state.record, &shared.common.context.hostname)
         };
         if let Some((sink, line)) = chain.log() {
-            shared.logs.push(sink, &line.write(&facts), &shared.stats.global);
+            shared.common.logs.push(sink, &line.write(&facts), &shared.common.stats.global);
         }
         let tracing = chain.plan().http().and_then(|http| http.tracing.as_ref());
         if let Some((plan, span)) = tracing.zip(details.span.filter(|span| span.sampled)) {
-            spans::record(shared, plan, span, peer.direction == Some(Direction::Outbound), &facts);
+            spans::record(&shared.common, plan, span, peer.direction == Some(Direction::Outbound), &facts);
         }
     }
 }

@@ -130,7 +130,7 @@ pub(super) async fn forward(
         if let Some(timeout) = Box::pin(back_off(exchange, policy, &mut call, retries)).await {
             break Err(Unanswered::TimedOut(timeout));
         }
-        (retries, try_start) = (retries + 1, shared.now());
+        (retries, try_start) = (retries + 1, shared.common.now());
     };
     let is_received = exchange.is_received();
     let mut state = exchange.state.lock();
@@ -138,7 +138,7 @@ pub(super) async fn forward(
     let reply = match result {
         Ok(mut answer) => {
             stats.responses.count(answer.head.status);
-            answer.head.headers.insert(SERVICE_TIME, milliseconds(shared.now() - start).into());
+            answer.head.headers.insert(SERVICE_TIME, milliseconds(shared.common.now() - start).into());
             (state.record.details, state.record.local, state.cluster) =
                 ("via_upstream", answer.local, Some(stats.clone()));
             return Ok(answer);
@@ -157,7 +157,7 @@ pub(super) async fn forward(
 /// Pauses before a retry, unless a timeout comes first.
 async fn back_off(exchange: &Exchange, policy: &Retry, call: &mut Call<'_>, retries: u32) -> Option<Timeout> {
     if policy.other_hosts {
-        call.shun();
+        call.avoid_last_host();
     }
     tokio::select! {
         () = sleep(retry::pause(policy.back_off, defaults::RETRY_BACK_OFF, retries, &mut call.rng)) => None,
@@ -185,7 +185,7 @@ fn mirrors(
             let mirror = async move {
                 let stats = cluster.stats.clone();
                 let mut answer =
-                    Call::new(&owner, cluster, owner.rng()).send(&request.0, &request.1).await.ok()?;
+                    Call::new(&owner, cluster, owner.common.rng()).send(&request.0, &request.1).await.ok()?;
                 stats.responses.count(answer.head.status);
                 while poll_fn(|cx| answer.body.poll(cx))
                     .await
@@ -193,10 +193,10 @@ fn mirrors(
                     .ok()?
                     .is_some_and(|frame| frame.is_data())
                 {}
-                answer.lease.release(&owner);
+                answer.lease.release(&owner.common);
                 Some(())
             };
-            shared.spawn("mirror", async move {
+            shared.common.spawn("mirror", async move {
                 let _ = timeout(limit, mirror).await;
             });
         }
@@ -205,14 +205,14 @@ fn mirrors(
 
 /// Buffers a gRPC response for an HTTP/1 client, and moves its status from the trailers to the head.
 pub(super) async fn bridge(exchange: &Exchange, mut answer: Answer) -> Result<(Parts, Bytes), Reply> {
-    let mut reserved = exchange.shared().bodies.account();
+    let mut reserved = exchange.shared().common.bodies.account();
     let (body, mut trailers) = tokio::select! {
         read = answer.body.collect(&mut reserved, BRIDGED_BYTES_MAX) => read.ok_or_else(|| {
             Reply::new(StatusCode::INTERNAL_SERVER_ERROR, "the response is incomplete or too large", "UC", "response_payload_too_large")
         })?,
         timeout = exchange.expired(None) => return Err(timeout.reply(exchange.is_received())),
     };
-    answer.lease.release(exchange.shared());
+    answer.lease.release(&exchange.shared().common);
     exchange.state.lock().reserved[1] = Some(reserved);
     let mut head = answer.head;
     if trailers.contains_key(GRPC_STATUS) && grpc_status(&trailers) != Some(0) {

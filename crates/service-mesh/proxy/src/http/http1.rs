@@ -130,11 +130,11 @@ impl AsyncRead for Watched {
         }
         ready!(read)?;
         if activity.open == 0 {
-            activity.head_since.get_or_insert_with(|| shared.now());
+            activity.head_since.get_or_insert_with(|| shared.common.now());
             this.head.0 += buffer.filled().len() - before;
             if let Some(excess @ 1..) = this.head.0.checked_sub(FREE_HEAD_BYTES) {
                 this.head.1 = None;
-                this.head.1 = Some(shared.heads.take(excess).ok_or(io::ErrorKind::OutOfMemory)?);
+                this.head.1 = Some(shared.common.heads.take(excess).ok_or(io::ErrorKind::OutOfMemory)?);
             }
         }
         Poll::Ready(Ok(()))

@@ -62,14 +62,14 @@ pub(super) async fn serve(
     // The preface has arrived, so this does not wait.
     let Ok(mut connection) = settings.handshake::<_, Chunk>(Corked::new(stream)).await else { return };
     let (mut streams, queue) = (JoinSet::new(), Arc::new(Semaphore::new(QUEUE_BYTES_MAX)));
-    let (mut timer, mut has_said_goodbye) = (pin!(peer.timer()), false);
+    let (mut timer, mut has_sent_goaway) = (pin!(peer.timer()), false);
     poll_fn(|cx| {
         while let Poll::Ready(Some(ended)) = streams.poll_join_next(cx) {
             if let Some(panic) = ended.err().and_then(|error| error.try_into_panic().ok()) {
                 std::panic::resume_unwind(panic);
             }
         }
-        if poll_closing(peer, cx, closing.as_mut()) && !std::mem::replace(&mut has_said_goodbye, true) {
+        if poll_closing(peer, cx, closing.as_mut()) && !std::mem::replace(&mut has_sent_goaway, true) {
             connection.graceful_shutdown();
         }
         while let Poll::Ready(next) = connection.poll_accept(cx) {
@@ -109,9 +109,9 @@ async fn answer(
     queue: &Arc<Semaphore>,
 ) {
     if request.headers().get(http::header::EXPECT).is_some_and(|value| value == "100-continue") {
-        let mut go_on = Response::new(());
-        *go_on.status_mut() = http::StatusCode::CONTINUE;
-        let _ = respond.send_informational(go_on);
+        let mut interim = Response::new(());
+        *interim.status_mut() = http::StatusCode::CONTINUE;
+        let _ = respond.send_informational(interim);
     }
     let response = tokio::select! {
         biased;

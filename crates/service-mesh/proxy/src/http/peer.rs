@@ -46,7 +46,7 @@ pub(super) struct Peer {
     rng: Mutex<SmallRng>,
     /// When it was asked to close.
     closing_since: OnceLock<Duration>,
-    /// A response may still be on its way although its request has ended.
+    /// A response may still be unsent although its request has ended.
     pub(super) is_blocked: AtomicBool,
     /// Set by a request that was upgraded.
     pub(super) tunnel: Mutex<Option<Box<Tunnel>>>,
@@ -65,7 +65,7 @@ pub(super) struct Activity {
 
 impl Peer {
     pub(super) fn new(client: Client, chain: Chain, stats: Arc<HttpStats>) -> Self {
-        let (now, plan) = (client.shared.now(), &chain.listener.plan);
+        let (now, plan) = (client.shared.common.now(), &chain.listener.plan);
         // The application may open a connection long before it uses it.
         let head_since = plan.edge.map(|_| now);
         Self {
@@ -75,7 +75,7 @@ impl Peer {
             activity: Mutex::new(Activity { open: 0, idle_since: now, head_since, current: Weak::new() }),
             chain: Mutex::new((u64::MAX, None)),
             certificates: Default::default(),
-            rng: Mutex::new(client.shared.rng()),
+            rng: Mutex::new(client.shared.common.rng()),
             closing_since: OnceLock::new(),
             is_blocked: AtomicBool::new(false),
             tunnel: Mutex::new(None),
@@ -125,7 +125,7 @@ impl Peer {
         loop {
             let is_drained = changes.borrow_and_update().iter().any(|how| how.covers(self.direction));
             if is_drained || self.chain(&self.shared().snapshot.load()).is_none() {
-                self.closing_since.get_or_init(|| self.shared().now());
+                self.closing_since.get_or_init(|| self.shared().common.now());
                 return;
             }
             if changes.changed().await.is_err() {
@@ -162,12 +162,12 @@ impl Peer {
 
     /// Whether the deadline has passed. The timer moves only when it would be late, so most requests do not touch it.
     pub(super) fn poll_expired(&self, cx: &mut Context<'_>, mut timer: Pin<&mut Sleep>) -> Poll<()> {
-        let (shared, now) = (self.shared(), self.shared().now());
+        let (shared, now) = (self.shared(), self.shared().common.now());
         let deadline = self.deadline(now);
         if deadline <= now {
             return Poll::Ready(());
         }
-        let at = shared.instant(deadline);
+        let at = shared.common.instant(deadline);
         if at < timer.deadline() || timer.is_elapsed() {
             timer.as_mut().reset(at);
         }
@@ -178,7 +178,7 @@ impl Peer {
     }
 
     pub(super) fn timer(&self) -> Sleep {
-        self.shared().sleep_until(Duration::MAX)
+        self.shared().common.sleep_until(Duration::MAX)
     }
 
     pub(super) async fn expired(&self) {

@@ -1,4 +1,4 @@
-//! The body of a request. It streams to the upstream, and is recorded on the way so that it can be sent again.
+//! The body of a request. It streams to the upstream, and is recorded so that it can be sent again.
 
 use super::source::{Broken, Next, Source};
 use crate::budget::Reserved;
@@ -26,14 +26,14 @@ pub(super) type OnEnd = Box<dyn FnOnce(Bytes, Option<Reserved>) + Send>;
 /// The request that a body belongs to.
 pub(super) trait Owner: Send + Sync {
     /// Gives it the means to abandon the body. Returns the budget of the recording.
-    fn adopt(&self, tape: Weak<Mutex<Tape>>) -> Reserved;
+    fn adopt(&self, recording: Weak<Mutex<Recording>>) -> Reserved;
     /// Counts bytes from the client.
     fn arrived(&self, bytes: usize, is_last: bool);
     /// The trailers that may be forwarded.
     fn clean(&self, trailers: HeaderMap) -> Option<HeaderMap>;
 }
 
-pub(crate) struct Tape {
+pub(crate) struct Recording {
     /// `None` once the body has ended.
     source: Option<(Source, Arc<dyn Owner>)>,
     chunks: Vec<Bytes>,
@@ -46,14 +46,14 @@ pub(crate) struct Tape {
     /// A chunk has passed that was not recorded.
     has_gap: bool,
     is_broken: bool,
-    /// The number of the only reader that may go on, and its waker.
+    /// The number of the only reader that may continue, and its waker.
     reader: (u32, Option<Waker>),
     on_end: Option<OnEnd>,
 }
 
 pub(crate) enum Replayable {
     Whole(Bytes),
-    Streamed(Arc<Mutex<Tape>>),
+    Streamed(Arc<Mutex<Recording>>),
 }
 
 impl Replayable {
@@ -68,13 +68,13 @@ impl Replayable {
             on_end.into_iter().for_each(|on_end| on_end(Bytes::new(), None));
             return Self::Whole(Bytes::new());
         }
-        let tape = Arc::new_cyclic(|tape| {
-            Mutex::new(Tape {
+        let recording = Arc::new_cyclic(|recording| {
+            Mutex::new(Recording {
                 promised,
                 source: Some((source, owner.clone())),
                 chunks: Vec::new(),
                 trailers: None,
-                reserved: owner.adopt(tape.clone()),
+                reserved: owner.adopt(recording.clone()),
                 room: limit,
                 has_gap: false,
                 is_broken: false,
@@ -85,7 +85,7 @@ impl Replayable {
         if promised == Some(0) {
             owner.arrived(0, true);
         }
-        Self::Streamed(tape)
+        Self::Streamed(recording)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -94,19 +94,19 @@ impl Replayable {
 
     /// Whether everything that has arrived can be sent again.
     pub(crate) fn is_complete_so_far(&self) -> bool {
-        let Self::Streamed(tape) = self else { return true };
-        let tape = tape.lock();
-        !tape.has_gap && !tape.is_broken
+        let Self::Streamed(recording) = self else { return true };
+        let recording = recording.lock();
+        !recording.has_gap && !recording.is_broken
     }
 
     /// Breaks off the current reader, so that nothing more is taken from the client. Returns [`Self::is_complete_so_far`].
     pub(super) fn rewind(&self) -> bool {
-        let Self::Streamed(tape) = self else { return true };
-        let mut tape = tape.lock();
-        let can_replay = !tape.has_gap && !tape.is_broken;
+        let Self::Streamed(recording) = self else { return true };
+        let mut recording = recording.lock();
+        let can_replay = !recording.has_gap && !recording.is_broken;
         if can_replay {
-            tape.reader.0 += 1;
-            tape.reader.1.take().into_iter().for_each(Waker::wake);
+            recording.reader.0 += 1;
+            recording.reader.1.take().into_iter().for_each(Waker::wake);
         }
         can_replay
     }
@@ -115,9 +115,9 @@ impl Replayable {
     pub(crate) fn reader(&self) -> Option<RequestBody> {
         match self {
             Self::Whole(bytes) => Some(RequestBody::Whole(bytes.clone())),
-            Self::Streamed(tape) => self.rewind().then(|| RequestBody::Reader {
-                tape: tape.clone(),
-                id: tape.lock().reader.0,
+            Self::Streamed(recording) => self.rewind().then(|| RequestBody::Reader {
+                recording: recording.clone(),
+                id: recording.lock().reader.0,
                 at: 0,
             }),
         }
@@ -127,14 +127,14 @@ impl Replayable {
 impl Drop for Replayable {
     fn drop(&mut self) {
         // No try follows, so only a mirror needs the rest.
-        if let Self::Streamed(tape) = self {
-            let mut tape = tape.lock();
-            tape.room = if tape.on_end.is_some() { tape.room } else { 0 };
+        if let Self::Streamed(recording) = self {
+            let mut recording = recording.lock();
+            recording.room = if recording.on_end.is_some() { recording.room } else { 0 };
         }
     }
 }
 
-impl Tape {
+impl Recording {
     /// Stops reading from the client. The upstream's request breaks off, unless it has all its data.
     pub(super) fn abandon(&mut self) {
         if self.source.take().is_some() {
@@ -185,7 +185,7 @@ impl Tape {
 /// The body of one try.
 pub(crate) enum RequestBody {
     Whole(Bytes),
-    Reader { tape: Arc<Mutex<Tape>>, id: u32, at: usize },
+    Reader { recording: Arc<Mutex<Recording>>, id: u32, at: usize },
 }
 
 impl Body for RequestBody {
@@ -193,24 +193,24 @@ impl Body for RequestBody {
     type Error = Broken;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Next {
-        let (tape, id, at) = match &mut *self {
+        let (recording, id, at) = match &mut *self {
             Self::Whole(bytes) => {
                 return Poll::Ready((!bytes.is_empty()).then(|| Ok(Frame::data(std::mem::take(bytes)))));
             }
-            Self::Reader { tape, id, at } => (tape, *id, at),
+            Self::Reader { recording, id, at } => (recording, *id, at),
         };
-        let mut tape = tape.lock();
-        if tape.reader.0 != id || tape.is_broken {
+        let mut recording = recording.lock();
+        if recording.reader.0 != id || recording.is_broken {
             return Poll::Ready(Some(Err(Broken(Reason::CANCEL))));
         }
-        let data = match tape.chunks.get(*at) {
+        let data = match recording.chunks.get(*at) {
             Some(recorded) => Some(recorded.clone()),
-            None => ready!(tape.poll(cx))?,
+            None => ready!(recording.poll(cx))?,
         };
         *at += 1;
         let Some(data) = data else {
-            let trailers = tape.trailers.clone();
-            drop(tape);
+            let trailers = recording.trailers.clone();
+            drop(recording);
             *self = Self::Whole(Bytes::new());
             return Poll::Ready(trailers.map(|trailers| Ok(Frame::trailers(trailers))));
         };
@@ -220,13 +220,13 @@ impl Body for RequestBody {
     fn is_end_stream(&self) -> bool {
         match self {
             Self::Whole(bytes) => bytes.is_empty(),
-            Self::Reader { tape, id, at } => {
-                let tape = tape.lock();
-                tape.reader.0 == *id
-                    && !tape.is_broken
-                    && *at >= tape.chunks.len()
-                    && tape.source.is_none()
-                    && tape.trailers.is_none()
+            Self::Reader { recording, id, at } => {
+                let recording = recording.lock();
+                recording.reader.0 == *id
+                    && !recording.is_broken
+                    && *at >= recording.chunks.len()
+                    && recording.source.is_none()
+                    && recording.trailers.is_none()
             }
         }
     }

@@ -70,8 +70,8 @@ fn admit<'a>(
     let shared = exchange.shared();
     let size = parts.headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum::<usize>()
         + parts.uri.path_and_query().map_or(0, |target| target.as_str().len());
-    let excess = size.checked_sub(FREE_HEAD_BYTES).map(|excess| shared.heads.take(excess));
-    let (Some(counted), None | Some(Some(_))) = (shared.requests.take(1), &excess) else {
+    let excess = size.checked_sub(FREE_HEAD_BYTES).map(|excess| shared.common.heads.take(excess));
+    let (Some(counted), None | Some(Some(_))) = (shared.common.requests.take(1), &excess) else {
         exchange.peer.stats.overloads.increment();
         return Err(Reply::unavailable("the proxy is overloaded", "OM", "overload"));
     };
@@ -109,13 +109,13 @@ fn decide(
         Event::DryRun(allowed) => stats.access.count(true, allowed),
         Event::Token(true) => stats.tokens_allowed.increment(),
         Event::Token(false) => stats.tokens_denied.increment(),
-        Event::RateLimit(true) => shared.stats.global.within_rate.increment(),
-        Event::RateLimit(false) => shared.stats.global.rate_limited.increment(),
+        Event::RateLimit(true) => shared.common.stats.global.within_rate.increment(),
+        Event::RateLimit(false) => shared.common.stats.global.rate_limited.increment(),
         Event::Delay => stats.delays.increment(),
         Event::Abort => stats.aborts.increment(),
     };
     let keys = |wanted: &Keys| chain.state().keys.iter().find(|source| source.plan == *wanted)?.get(shared);
-    let unix_seconds = || shared.context.clock.unix_ms() / 1000;
+    let unix_seconds = || shared.common.context.clock.unix_ms() / 1000;
     let mut environment =
         Environment { now: exchange.start, unix_seconds: &unix_seconds, rng, keys: &keys, count: &count };
     let mut decision = rules.decide(request, &mut environment);
@@ -270,7 +270,7 @@ fn expand(
     if changes.add.is_empty() && changes.remove.is_empty() {
         return Expanded::default();
     }
-    let (state, hostname) = (exchange.state.lock(), &exchange.shared().context.hostname);
+    let (state, hostname) = (exchange.state.lock(), &exchange.shared().common.context.hostname);
     let facts = Facts::new(&exchange.peer.client.facts, &state.record, hostname);
     Expanded::new(changes, &Facts { request: Some(request), response, ..facts })
 }

@@ -69,7 +69,7 @@ impl Source {
             },
             Self::Http2(stream, has_ended) => {
                 if !*has_ended && let Some(data) = ready!(stream.poll_data(cx)?) {
-                    // The next chunk is asked for only when this one is on its way, so the window bounds what waits here.
+                    // The next chunk is polled only after this one was forwarded, so the window bounds the buffered data.
                     let _ = stream.flow_control().release_capacity(data.len());
                     return Poll::Ready(Some(Ok(Frame::data(data))));
                 }

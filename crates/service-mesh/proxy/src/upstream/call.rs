@@ -1,4 +1,4 @@
-//! One request or TCP connection on its way to an endpoint of a cluster.
+//! One request or TCP connection to an endpoint of a cluster.
 
 use super::{Cluster, Failure, Lease, host::Host, http2::Http2, pool::Link};
 use crate::{
@@ -10,7 +10,7 @@ use crate::{
 use bytes::Bytes;
 use http::{HeaderMap, Method, Version, response::Parts};
 use proxy_core::{
-    balance::Wish,
+    balance::Criteria,
     eject::Observation,
     head::Head,
     headers::{accept_response, upstream_request},
@@ -54,7 +54,7 @@ pub(crate) struct Call<'a> {
     /// The plans that the route is from.
     pub(crate) earlier: Option<Arc<Snapshot>>,
     /// Endpoints that are chosen only if there is no other.
-    shunned: Vec<u64>,
+    avoided: Vec<u64>,
     /// The last endpoint, and the member of a failover cluster that it belongs to.
     chosen: Option<(Arc<Cluster>, Arc<Host>)>,
     /// The HTTP/2 connection on which a response is awaited.
@@ -67,7 +67,7 @@ struct Unreachable(Vec<(u64, u64)>);
 
 impl<'a> Call<'a> {
     pub(crate) fn new(shared: &'a Arc<Shared>, cluster: Arc<Cluster>, rng: SmallRng) -> Self {
-        let (hash, destination, shunned, chosen, awaited) = Default::default();
+        let (hash, destination, avoided, chosen, awaited) = Default::default();
         Self {
             shared,
             cluster,
@@ -76,7 +76,7 @@ impl<'a> Call<'a> {
             destination,
             rewrites_host: false,
             earlier: None,
-            shunned,
+            avoided,
             chosen,
             awaited,
         }
@@ -87,19 +87,19 @@ impl<'a> Call<'a> {
     }
 
     /// Makes later tries prefer other endpoints than the last.
-    pub(crate) fn shun(&mut self) {
-        self.shunned.extend(self.chosen.as_ref().map(|(_, host)| host.key));
+    pub(crate) fn avoid_last_host(&mut self) {
+        self.avoided.extend(self.chosen.as_ref().map(|(_, host)| host.key));
     }
 
     /// Counts a try that was abandoned against its endpoint.
     pub(crate) fn timed_out(&mut self) {
-        self.awaited.upgrade().iter().for_each(|connection| connection.doubt());
+        self.awaited.upgrade().iter().for_each(|connection| connection.request_ping());
         self.observe(Observation::LocalFailure);
     }
 
     fn observe(&mut self, observation: Observation) {
         if let Some((cluster, host)) = &self.chosen {
-            cluster.observe(self.shared, host, observation, &mut self.rng);
+            cluster.observe(&self.shared.common, host, observation, &mut self.rng);
         }
     }
 
@@ -122,8 +122,10 @@ impl<'a> Call<'a> {
             }
             Discovery::Failover(names) => {
                 let earlier = self.earlier.clone();
-                let (members, now) =
-                    (names.iter().filter_map(|name| shared.cluster(name, earlier.as_deref())), shared.now());
+                let (members, now) = (
+                    names.iter().filter_map(|name| shared.cluster(name, earlier.as_deref())),
+                    shared.common.now(),
+                );
                 let healthy = members.clone().filter(|member| member.has_available(now));
                 // The others may be in a panic.
                 Some(healthy.chain(members).find_map(|member| self.choose_in(&member, failed))?)
@@ -147,9 +149,9 @@ impl<'a> Call<'a> {
         let own = failed.0.iter().filter(|(serial, _)| *serial == cluster.serial);
         let mut avoid: Vec<u64> = own.map(|(_, host)| *host).collect();
         let required = Some(avoid.len()).filter(|count| *count < CONNECT_ATTEMPTS)?;
-        avoid.extend(&self.shunned);
-        let (hash, now) = (self.hash, self.shared.now());
-        let mut choose = |avoid| cluster.choose(Wish { hash, avoid }, now, &mut self.rng);
+        avoid.extend(&self.avoided);
+        let (hash, now) = (self.hash, self.shared.common.now());
+        let mut choose = |avoid| cluster.choose(Criteria { hash, avoid }, now, &mut self.rng);
         let host =
             choose(&avoid).or_else(|| (required < avoid.len()).then(|| choose(&avoid[..required]))?)?;
         Some((cluster.clone(), host))
@@ -167,7 +169,7 @@ impl<'a> Call<'a> {
         let (mut failed, mut last) = (Unreachable::default(), None);
         while let Some((cluster, host)) = self.choose(&failed).await {
             let slot = host.slot(&cluster, true).ok_or(Failure::Overflow)?;
-            let connected = host.connect(self.shared, &cluster, slot).await;
+            let connected = host.connect(&self.shared.common, &cluster, slot).await;
             self.observe(if connected.is_ok() {
                 Observation::Status(200)
             } else {
@@ -238,7 +240,7 @@ impl<'a> Call<'a> {
                 UpstreamProtocol::Http2 => true,
                 UpstreamProtocol::Downstream => head.version == Version::HTTP_2,
             };
-        let mut lease = Lease::new(self.shared, cluster, host, http2, fresh).await?;
+        let mut lease = Lease::new(&self.shared.common, cluster, host, http2, fresh).await?;
         let request = {
             let mut head = Cow::Borrowed(head);
             if let Some(name) = host.hostname.as_ref().filter(|_| self.rewrites_host) {
@@ -251,7 +253,7 @@ impl<'a> Call<'a> {
             Some(Link::Http1(connection)) => (connection.send(request).await?, connection.local),
             Some(Link::Http2(connection)) => {
                 self.awaited = Arc::downgrade(connection);
-                (connection.send(self.shared, request).await?, connection.local())
+                (connection.send(&self.shared.common, request).await?, connection.local())
             }
             None => return Err(Failure::Reset),
         };
@@ -295,11 +297,13 @@ pub(crate) async fn fetch(
         accepts_trailers: false,
     };
     let body = Replayable::Whole(body.map(|(_, bytes)| bytes).unwrap_or_default());
-    let mut answer =
-        Call::new(shared, cluster, shared.rng()).send(&head, &body).await.map_err(|e| e.to_string())?;
-    let read = answer.body.collect(&mut shared.bodies.account(), FETCHED_BYTES_MAX).await;
+    let mut answer = Call::new(shared, cluster, shared.common.rng())
+        .send(&head, &body)
+        .await
+        .map_err(|e| e.to_string())?;
+    let read = answer.body.collect(&mut shared.common.bodies.account(), FETCHED_BYTES_MAX).await;
     let (bytes, trailers) = read.ok_or("the response is incomplete or too large")?;
-    answer.lease.release(shared);
+    answer.lease.release(&shared.common);
     match proxy_core::reply::grpc_status(&trailers).or(proxy_core::reply::grpc_status(&answer.head.headers)) {
         Some(code @ 1..) => Err(format!("gRPC status {code}")),
         _ if !answer.head.status.is_success() => Err(format!("HTTP status {}", answer.head.status)),

@@ -8,7 +8,7 @@ use crate::{
 };
 use parking_lot::Mutex;
 use proxy_core::{
-    balance::{Balancer, Member, Placement, Wish},
+    balance::{Balancer, Criteria, Member, Placement},
     eject::Observation,
 };
 use proxy_plan::{self as plan, Address, Breakers, Discovery, Endpoint, Endpoints, Group, Str};
@@ -168,8 +168,13 @@ impl Cluster {
         self.members.lock().balancer.has_available(now)
     }
 
-    pub(super) fn choose(&self, wish: Wish<'_>, now: Duration, rng: &mut dyn RngCore) -> Option<Arc<Host>> {
-        self.members.lock().balancer.choose(&self.plan, wish, now, rng).cloned()
+    pub(super) fn choose(
+        &self,
+        criteria: Criteria<'_>,
+        now: Duration,
+        rng: &mut dyn RngCore,
+    ) -> Option<Arc<Host>> {
+        self.members.lock().balancer.choose(&self.plan, criteria, now, rng).cloned()
     }
 
     /// The endpoint for an original destination.

@@ -53,10 +53,10 @@ pub(super) struct Http2 {
     pub(super) streams: Gauge,
     responses: AtomicU64,
     /// One more than the number of responses when a cancelled request last asked for a ping.
-    doubted_at: AtomicU64,
+    ping_requested_at: AtomicU64,
     closed: AtomicBool,
-    /// Asks for a ping now.
-    doubt: Arc<Notify>,
+    /// Wakes the task that sends pings.
+    ping_requested: Arc<Notify>,
 }
 
 /// A request without a response so far. Clients with short deadlines cancel before any timeout of the proxy reveals a silent peer.
@@ -70,9 +70,9 @@ impl Drop for Awaited<'_> {
         let Self { connection, responses } = *self;
         // Once for each silence, because gRPC servers count pings between their responses.
         if connection.responses.load(Relaxed) == responses
-            && connection.doubted_at.swap(responses + 1, Relaxed) <= responses
+            && connection.ping_requested_at.swap(responses + 1, Relaxed) <= responses
         {
-            connection.doubt();
+            connection.request_ping();
         }
     }
 }
@@ -126,9 +126,9 @@ impl Http2 {
         self.streams.raise_below((of_peer as u64).min(limit.unwrap_or(STREAMS_MAX).into()))
     }
 
-    /// Checks by a ping whether the peer is still there.
-    pub(super) fn doubt(&self) {
-        self.doubt.notify_one();
+    /// Checks with a ping that the peer is alive.
+    pub(super) fn request_ping(&self) {
+        self.ping_requested.notify_one();
     }
 
     pub(super) async fn send(
@@ -219,7 +219,8 @@ async fn run(
             return drop(this.state.set(Err(failure)));
         }
     };
-    let (pings, doubt, settled) = (connection.ping_pong(), this.doubt.clone(), this.settled.clone());
+    let (pings, ping_requested, settled) =
+        (connection.ping_pong(), this.ping_requested.clone(), this.settled.clone());
     drop((this.state.set(Ok(established)), this));
     let driven = poll_fn(|cx| {
         let ended = Pin::new(&mut connection).poll(cx);
@@ -232,17 +233,17 @@ async fn run(
         biased;
         // Streams report the connection's error.
         _ = driven => {}
-        () = unanswered(pings, &doubt) => {}
+        () = unanswered(pings, &ping_requested) => {}
     }
     owner.upgrade().iter().for_each(|this| this.closed.store(true, Relaxed));
     let _ = settled.set(());
 }
 
 /// Resolves when a ping gets no answer.
-async fn unanswered(pings: Option<PingPong>, doubt: &Notify) {
+async fn unanswered(pings: Option<PingPong>, ping_requested: &Notify) {
     let Some(mut pings) = pings else { return std::future::pending().await };
     loop {
-        let _ = timeout(PING_INTERVAL, doubt.notified()).await;
+        let _ = timeout(PING_INTERVAL, ping_requested.notified()).await;
         if timeout(PING_TIMEOUT, pings.ping(Ping::opaque())).await.is_err() {
             return;
         }

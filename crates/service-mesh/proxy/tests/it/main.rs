@@ -6,4 +6,5 @@ mod bodies;
 mod generated;
 mod mutual_tls;
 mod rig;
+mod spans;
 mod upstreams;
