@@ -3,6 +3,7 @@
 //! Data moves in batches of many TLS records, with one read and one write system call per batch. The buffers belong to the worker thread, so
 //! an idle connection holds none. A stalled direction keeps the unsent rest of one batch and reads nothing until that is written.
 
+use crate::tls::RECORD_BYTES;
 use gateway::Count;
 use rustls::{Connection, SupportedCipherSuite};
 use std::{
@@ -20,8 +21,6 @@ const BATCH_BYTES_MAX: usize = 254 << 10;
 const OVERHEAD_BYTES: usize = 1 << 10;
 /// Bytes forwarded before the task yields to other connections.
 const YIELD_BYTES: usize = 512 << 10;
-/// Plaintext in a full TLS record.
-const RECORD_BYTES: usize = 16 << 10;
 /// Records of a TLS 1.2 key that are left to the handshake and to alerts.
 const RECORDS_RESERVED: u64 = 16;
 

@@ -18,6 +18,11 @@ use rustls::{
 };
 use std::sync::Arc;
 
+/// Plaintext in a full record. With its overhead it fits an allocation of 16 KiB. Records of a whole number of pages would also each be copied
+/// to an address five bytes past the source's page offset, which is the slowest case of `rep movsb` on AMD Zen 3.
+pub(crate) const RECORD_BYTES: usize = (16 << 10) - 64;
+/// The same for rustls, which counts the record's header.
+const FRAGMENT_SIZE: Option<usize> = Some(RECORD_BYTES + 5);
 /// Sessions that the configuration of one cluster can resume.
 const CLIENT_SESSIONS: usize = 16;
 
@@ -94,6 +99,7 @@ impl Server {
             .with_cert_resolver(Arc::new(ByName(certificates)));
         // Envoy connects with TLS 1.2 and lists AES-GCM first.
         config.ignore_client_order = true;
+        config.max_fragment_size = FRAGMENT_SIZE;
         let without_alpn = Arc::new(config.clone());
         config.alpn_protocols = plan.alpn.iter().map(|name| name.as_bytes().to_vec()).collect();
         Ok(Self { config: Arc::new(config), without_alpn, own_uri })
@@ -157,6 +163,7 @@ pub(crate) fn client(plan: &ClientTls, secrets: &Secrets) -> Result<ClientConfig
         None => builder.with_no_client_auth(),
     };
     config.alpn_protocols = plan.alpn.iter().map(|name| name.as_bytes().to_vec()).collect();
+    config.max_fragment_size = FRAGMENT_SIZE;
     config.resumption = Resumption::in_memory_sessions(CLIENT_SESSIONS);
     Ok(config)
 }
