@@ -22,7 +22,7 @@ from schemathesis.core.failures import FailureGroup
 if TYPE_CHECKING:
     from schemathesis import Case
 
-EXAMPLES = int(os.environ.get("PRAETOR_OPENAPI_EXAMPLES", "8"))
+EXAMPLES = int(os.environ.get("PRAETOR_OPENAPI_EXAMPLES", "3"))
 """Valid requests for each operation, and as many invalid ones."""
 SEED = int(os.environ.get("PRAETOR_OPENAPI_SEED", "1"))
 

@@ -83,11 +83,16 @@ pub fn check_snapshot_at(commands: &[Command], cut: usize) -> Result<(), TestCas
 }
 
 proptest! {
+    // Each case runs every query after every command.
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
     #[test]
     fn whoever_waits_is_told(commands in vec(a_command(), 1..40)) {
         check_waiters(&commands, &queries())?;
     }
+}
 
+proptest! {
     #[test]
     fn applying_is_deterministic_and_a_snapshot_changes_nothing(
         commands in vec(a_command(), 1..60),

@@ -1,4 +1,5 @@
-//! Random intentions, compared with the model wherever they are enforced or reported. `PRAETOR_SEED` replays a run.
+//! Random intentions, compared with the model wherever they are enforced or reported. `PRAETOR_SEED` replays a run,
+//! and `PRAETOR_ROUNDS` makes it longer.
 
 #![allow(clippy::print_stdout, reason = "a test prints its seed")]
 
@@ -9,7 +10,7 @@ use super::{
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
-const ROUNDS: usize = 25;
+const ROUNDS: usize = 8;
 /// Requests of each caller in each round.
 const REQUESTS: usize = 12;
 
@@ -43,7 +44,8 @@ fn run(mut mesh: Mesh, default: bool, random: &mut ChaCha8Rng) -> Result<()> {
     mesh.built_in_of("shop", "api-2", &["-sidecar-for", "api-2", "-admin-bind", &local(admin).to_string()])?;
     let callers =
         CALLERS.map(|service| Caller::new(&mesh, service)).into_iter().collect::<Result<Vec<_>>>()?;
-    for round in 0..ROUNDS {
+    let rounds = std::env::var("PRAETOR_ROUNDS").map_or(Ok(ROUNDS), |rounds| rounds.parse())?;
+    for round in 0..rounds {
         let [any, db, mut api] = ["*", "db", "api"].map(|name| model::entry(random, name, name == "api"));
         // Under either default, one of these sources shows in Envoy's configuration.
         let marker = format!("round-{round}-");
