@@ -325,13 +325,40 @@ impl Gateway<'_> {
     }
 
     fn context(&self, listener: &IngressListener, sds: Option<GatewaySds>) -> Box<ServerTls> {
-        let versions = listener.tls.as_ref().filter(|t| {
-            !t.min_version.is_empty() || !t.max_version.is_empty() || !t.cipher_suites.is_empty()
-        });
-        let given = versions.unwrap_or(&self.body.tls);
-        let params = tls::params(&given.min_version, &given.max_version, &given.cipher_suites);
+        // Each setting is inherited separately, so that a listener's cipher suites do not lift the gateway's minimum version.
+        let (gateway, own) = (&self.body.tls, listener.tls.as_ref());
+        let params = tls::params(
+            &own.filter(|own| !own.min_version.is_empty()).unwrap_or(gateway).min_version,
+            &own.filter(|own| !own.max_version.is_empty()).unwrap_or(gateway).max_version,
+            &own.filter(|own| !own.cipher_suites.is_empty()).unwrap_or(gateway).cipher_suites,
+        );
         let certificates =
             Vec::from_iter(sds.map(|sds| Certificate::Sds(sds.cluster_name, sds.cert_resource)));
         Box::new(self.public.anonymous_server(params, certificates, alpn(&listener.protocol)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Kind, peers::world::World};
+    use serde_json::json;
+
+    #[test]
+    fn a_listener_inherits_the_tls_settings_that_it_leaves_out() {
+        let tls = json!({ "Enabled": true, "TLSMaxVersion": "TLSv1_3" });
+        let listeners =
+            json!([{ "Port": 443, "Protocol": "tcp", "Services": [{ "Name": "db" }], "TLS": tls }]);
+        let tls = json!({ "Enabled": true, "TLSMinVersion": "TLSv1_2", "TLSMaxVersion": "TLSv1_2" });
+        let mut world = World::default();
+        world.write(json!({ "Kind": "ingress-gateway", "Name": "p", "TLS": tls, "Listeners": listeners }));
+        let resources = world.proxy("ingress-gateway", json!({}));
+        let params = resources.of_kind(Kind::Listener).map(|(_, listener)| {
+            let context =
+                &listener.to_json(Kind::Listener)["filter_chains"][0]["transport_socket"]["typed_config"];
+            context["common_tls_context"]["tls_params"].clone()
+        });
+        let expected =
+            json!({ "tls_minimum_protocol_version": "TLSv1_2", "tls_maximum_protocol_version": "TLSv1_3" });
+        assert_eq!(Vec::from_iter(params), [expected]);
     }
 }
