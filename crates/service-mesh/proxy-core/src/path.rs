@@ -50,7 +50,7 @@ pub(crate) fn canonical(path: &str) -> Option<Cow<'_, str>> {
                 at += 2;
                 // A stray `%` must not join decoded digits into a new escape, as in `%%32%65`.
                 let from = plain.len().saturating_sub(3);
-                let stray = plain[from..].find('%').map(|found| from + found);
+                let stray = plain[from..].rfind('%').map(|found| from + found);
                 if let Some(stray) = stray.filter(|_| decoded.is_ascii_hexdigit())
                     && plain.as_bytes()[stray + 1..].iter().all(u8::is_ascii_hexdigit)
                 {
@@ -115,6 +115,7 @@ mod tests {
             ("/%61dmin/%2f%20", "/admin/%2f%20"),
             ("/a/.../..b", "/a/.../..b"),
             ("/%%32%65", "/%252e"),
+            ("/%%%361", "/%%2561"),
             ("/é\"", "/%C3%A9%22"),
         ] {
             assert_eq!(canonical(given).as_deref(), Some(expected), "{given}");
