@@ -175,7 +175,9 @@ impl Mesh {
 }
 
 fn start_haproxy(haproxy: &Path, dir: &Path, name: &str, section: &str) -> Result<Process> {
-    const COMMON: &str = "global\nnbthread 1\nmaxconn 2100\ndefaults\nmode http\nhttp-reuse always\n\
+    // By default it closes upstream connections once they take a quarter of its descriptors, and then makes a handshake for each request.
+    const COMMON: &str = "global\nnbthread 1\nmaxconn 2100\ntune.pool-low-fd-ratio 90\ntune.pool-high-fd-ratio 90\n\
+                          defaults\nmode http\nhttp-reuse always\n\
                           timeout connect 5s\ntimeout client 1h\ntimeout server 1h\nlisten sidecar\n";
     fs::write(dir.join(name), [COMMON, section].concat())?;
     spawn(cpu::pinned(0, haproxy).args(["-db", "-f", name]).current_dir(dir), dir)
