@@ -64,6 +64,8 @@ def denied_connections(dc: Datacenter) -> None:
     dc.reaches(port, "s2")
     dc.intention("s1", "s2", "deny")
     dc.ends(port, 0)
+    # That connection may have been open when the intention arrived. Only a new one is counted.
+    assert ask(port).status == 0
     dc.counts("s2", "connect_authz.rbac.denied", "denied")
     dc.without_intention("s1", "s2")
     dc.reaches(port, "s2")
