@@ -164,7 +164,7 @@ impl Store {
         let nodes = catalog.nodes.iter().filter(|(s, _)| holds(s)).map(|(_, t)| t.rows.len());
         let services = catalog.services.iter().filter(|(s, _)| holds(s)).map(|(_, t)| t.groups.len());
         let peerings = self.peerings().filter(|p| owner(&Tenancy::new(&p.partition, "")));
-        let keys = self.kv.iter().filter(|(s, _)| owner(&s.tenancy)).map(|(_, t)| t.len());
+        let keys = self.kv.iter().filter(|(s, _)| owner(&s.tenancy)).map(|(_, t)| t.entries().len());
         let sessions = self.sessions.iter().filter(|(s, _)| owner(&s.tenancy)).map(|(_, t)| t.rows().len());
         let entries = self.entries.iter().filter(|(s, _)| owner(&s.tenancy));
         let entries = entries.map(|(_, t)| t.list(None).count());

@@ -63,26 +63,22 @@ pub(crate) struct Rows<K, V, F> {
     record: F,
 }
 
-impl<K: Ord + Clone, V: Clone, R, F: Fn(&K, &V) -> R> Rows<K, V, F> {
+impl<K: Ord + Clone, V: Clone, F: Fn(&K, &V) -> Record> Rows<K, V, F> {
     pub(crate) fn new(rows: &OrdMap<K, V>, record: F) -> Self {
         Self { rows: rows.clone(), after: None, record }
     }
 }
 
-impl<K, V, R, F> Part for Rows<K, V, F>
+impl<K, V, F> Part for Rows<K, V, F>
 where
     K: Ord + Clone + Send + Sync,
     V: Clone + Send + Sync,
-    R: Into<Option<Record>>,
-    F: Fn(&K, &V) -> R + Send,
+    F: Fn(&K, &V) -> Record + Send,
 {
     fn write(&mut self, out: &mut Sink) -> bool {
         let from = self.after.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
         for (key, value) in self.rows.range::<_, K>((from, Bound::Unbounded)) {
-            match (self.record)(key, value).into() {
-                Some(record) => out.put(&record),
-                None => out.failed = true,
-            }
+            out.put(&(self.record)(key, value));
             if out.is_full() {
                 self.after = Some(key.clone());
                 return true;
@@ -116,11 +112,11 @@ impl Parts {
     pub(crate) fn head(&mut self, record: Record) {
         self.heads.push(record);
     }
-    /// Rows of a table. A key whose record is `None` fails the snapshot.
-    pub(crate) fn rows<K, V, R: Into<Option<Record>> + 'static>(
+    /// Rows of a table.
+    pub(crate) fn rows<K, V>(
         &mut self,
         rows: &OrdMap<K, V>,
-        record: impl Fn(&K, &V) -> R + Send + 'static,
+        record: impl Fn(&K, &V) -> Record + Send + 'static,
     ) where
         K: Ord + Clone + Send + Sync + 'static,
         V: Clone + Send + Sync + 'static,

@@ -63,12 +63,11 @@ impl Put<'_> {
 
 /// Entries and the marks that deleted ones leave.
 ///
-/// Entries are in a hash map, and lists follow an ordered map of their keys. Overwriting a key therefore copies the shared nodes of
-/// only one map, which halves its cost.
+/// Reads of one key, the hottest path of all, go to a hash map; whatever is listed comes from the ordered one.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct KvTable {
     by_key: GenericHashMap<ByKey, (), FixedHash, DefaultSharedPtr>,
-    ordered: OrdMap<Str, ()>,
+    entries: OrdMap<Str, Arc<KvEntry>>,
     /// Key to index of its deletion.
     tombstones: OrdMap<Str, u64>,
     /// The same by age.
@@ -97,7 +96,7 @@ impl PartialEq for KvTable {
     fn eq(&self, other: &Self) -> bool {
         // The other maps are derived from these.
         (self.index, self.reaped, self.expiries_index) == (other.index, other.reaped, other.expiries_index)
-            && self.list("").eq(other.list(""))
+            && self.entries == other.entries
             && self.tombstones == other.tombstones
             && self.delays == other.delays
             && self.expiries == other.expiries
@@ -159,7 +158,7 @@ impl KvTable {
     }
     /// How many entries there are.
     pub fn len(&self) -> usize {
-        self.ordered.len()
+        self.entries.len()
     }
     /// Index of one key: its entry's, else that of the table.
     pub fn key_index(&self, key: &str) -> u64 {
@@ -167,12 +166,11 @@ impl KvTable {
     }
     /// Entries under a prefix, in order.
     pub fn list<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a Arc<KvEntry>> {
-        self.keys_under(prefix).filter_map(|key| self.get(key))
+        self.range(prefix).take_while(move |(k, _)| k.starts_with(prefix)).map(|(_, e)| e)
     }
 
-    fn keys_under<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a Str> {
-        let from = self.ordered.range::<_, str>((Bound::Included(prefix), Bound::Unbounded));
-        from.map(|(key, ())| key).take_while(move |key| key.starts_with(prefix))
+    fn range<'a>(&'a self, from: &str) -> impl Iterator<Item = (&'a Str, &'a Arc<KvEntry>)> {
+        self.entries.range::<_, str>((Bound::Included(from), Bound::Unbounded))
     }
 
     /// Answers [`types::query::Query::KvGet`].
@@ -243,7 +241,7 @@ impl KvTable {
                 CommandResponse::Bool(matches)
             }
             KvOp::DeleteTree { prefix } => {
-                let keys: Vec<Str> = self.keys_under(prefix).cloned().collect();
+                let keys: Vec<Str> = self.list(prefix).map(|e| e.key.clone()).collect();
                 for key in keys {
                     self.delete(ctx.index, tenancy, &key, changes);
                 }
@@ -333,10 +331,6 @@ impl KvTable {
     /// Stores an entry, unless it is there already but for its indexes.
     fn write(&mut self, index: u64, mut entry: KvEntry, changes: &mut ChangeSet) {
         let old = self.get(&entry.key);
-        // Both maps share the text of the key.
-        if let Some(old) = old {
-            entry.key = old.key.clone();
-        }
         if old.is_some_and(|o| {
             o.lock_index == entry.lock_index
                 && o.flags == entry.flags
@@ -378,7 +372,7 @@ impl KvTable {
         if let Some(holder) = &found.0.session {
             self.held.remove(&(holder.clone(), key.clone()));
         }
-        self.ordered.remove(key.as_str());
+        self.entries.remove(key.as_str());
         self.bury(key.clone(), index);
         self.index = index;
         changes.touch_key(tenancy, key);
@@ -426,9 +420,8 @@ impl KvTable {
             self.held.insert((holder.clone(), entry.key.clone()));
         }
         // Inserting under an equal key replaces the key too: the entry that is found is the new one.
-        if self.by_key.insert(ByKey(entry.clone()), ()).is_none() {
-            self.ordered.insert(entry.key.clone(), ());
-        }
+        self.by_key.insert(ByKey(entry.clone()), ());
+        self.entries.insert(entry.key.clone(), entry.clone());
         self.record_in_block(&entry.key, entry.index.modify);
     }
     /// Puts a tombstone in.
@@ -468,10 +461,7 @@ impl KvTable {
         if faults::on(Fault::SnapshotMissingTable) {
             return;
         }
-        let by_key = self.by_key.clone();
-        parts.rows(&self.ordered, move |key, ()| {
-            by_key.get_key_value(key.as_str()).map(|(entry, ())| Record::Kv(entry.0.clone()))
-        });
+        parts.rows(&self.entries, |_, entry| Record::Kv(entry.clone()));
         let owner = tenancy();
         parts.rows(&self.tombstones, move |key, index| Record::Tombstone {
             tenancy: owner.clone(),
@@ -498,5 +488,9 @@ impl KvTable {
     /// Sets what rows do not tell.
     pub fn set_indexes(&mut self, index: u64, reaped: u64) {
         (self.index, self.reaped) = (index, reaped);
+    }
+    /// Entries in order of their keys.
+    pub fn entries(&self) -> &OrdMap<Str, Arc<KvEntry>> {
+        &self.entries
     }
 }

@@ -9,7 +9,7 @@ use std::{hash::BuildHasher as _, ops::Bound};
 use types::Str;
 
 /// Average number of keys in a block.
-const BLOCK_KEYS: u64 = 128;
+const BLOCK_KEYS: u64 = 256;
 
 /// A key up to and including the first separator after the prefix.
 pub(super) fn cut<'a>(key: &'a str, prefix: &str, separator: &str) -> &'a str {
@@ -49,8 +49,8 @@ impl KvTable {
     /// Keys under a prefix, cut after the first separator beyond it, each once.
     pub(super) fn keys(&self, prefix: &str, separator: &str) -> Vec<Str> {
         let mut out = Vec::<Str>::new();
-        let mut rest = starting_at(&self.ordered, prefix);
-        while let Some((key, ())) = rest.next().filter(|(key, ())| key.starts_with(prefix)) {
+        let mut rest = starting_at(&self.entries, prefix);
+        while let Some((key, _)) = rest.next().filter(|(key, _)| key.starts_with(prefix)) {
             let cut = cut(key, prefix, separator);
             if out.last().is_none_or(|last| last != cut) {
                 out.push(if cut.len() == key.len() { key.clone() } else { Str::new(cut) });
@@ -59,7 +59,7 @@ impl KvTable {
             // A second key in the same folder: skip the others.
             let end = format!("{cut}{}", char::MAX);
             if key.as_str() < end.as_str() {
-                rest = starting_at(&self.ordered, &end);
+                rest = starting_at(&self.entries, &end);
             }
         }
         out
@@ -69,10 +69,9 @@ impl KvTable {
     fn scan_block(&self, from: &str, prefix: &str) -> Option<u64> {
         let end = starting_at(&self.blocks, from).map(|(key, _)| key).find(|key| *key != from);
         let inside = |key: &Str| key.starts_with(prefix) && end.is_none_or(|end| key < end);
-        let written = starting_at(&self.ordered, from).take_while(|(key, ())| inside(key));
+        let written = starting_at(&self.entries, from).take_while(|(key, _)| inside(key));
         let deleted = starting_at(&self.tombstones, from).take_while(|(key, _)| inside(key));
-        let written = written.filter_map(|(key, ())| self.get(key)).map(|entry| entry.index.modify);
-        written.chain(deleted.map(|(_, index)| *index)).max()
+        written.map(|(_, entry)| entry.index.modify).chain(deleted.map(|(_, index)| *index)).max()
     }
 
     /// Records an entry or tombstone that was just stored.
