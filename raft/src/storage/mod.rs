@@ -26,6 +26,10 @@ pub trait File: Send + Sync {
     }
     /// Makes sure that `len` bytes are really allocated and zero, so that later syncs touch no metadata.
     fn preallocate(&self, len: u64) -> io::Result<()>;
+    /// As [`Self::preallocate`], but slower, so that it hardly delays the syncs of other files.
+    fn preallocate_in_steps(&self, len: u64) -> io::Result<()> {
+        self.preallocate(len)
+    }
     /// As [`Self::preallocate`], but it may leave the blocks unwritten, so that later syncs also write metadata.
     fn reserve(&self, len: u64) -> io::Result<()> {
         self.preallocate(len)

@@ -16,6 +16,31 @@ pub struct OsFiles;
 /// Zeros are written in pieces of this size. Linux sizes the folios of the page cache by the write that creates them, and every
 /// later write and sync visits each block of its folio.
 const ZEROS: usize = 16 << 10;
+/// Zeros between two syncs. A commit on the same disk waits for the sync that is in progress.
+const ZEROS_UNSYNCED_MAX: u64 = 512 << 10;
+
+/// Writes `len` zeros, with a sync after each `step` bytes and at the end.
+fn zero(file: &fs::File, len: u64, step: u64) -> io::Result<()> {
+    // Reserving first makes a full disk fail at once. Whatever else the system says against it (a file system or a
+    // container without this call) changes nothing: the zeros that follow take the room, and tell what is wrong.
+    if let Err(e @ (Errno::NOSPC | Errno::DQUOT | Errno::FBIG | Errno::IO)) =
+        rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, len)
+    {
+        return Err(e.into());
+    }
+    // They also turn reserved extents into written ones, without which every later sync would have to journal that change.
+    let zeros = vec![0; ZEROS];
+    let mut at = 0;
+    while at < len {
+        let n = (len - at).min(ZEROS as u64);
+        file.write_all_at(&zeros[..n as usize], at)?;
+        at += n;
+        if at.is_multiple_of(step) && at < len {
+            file.sync_data()?;
+        }
+    }
+    file.sync_all()
+}
 
 impl File for fs::File {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
@@ -40,22 +65,10 @@ impl File for fs::File {
         self.metadata().map(|m| m.len())
     }
     fn preallocate(&self, len: u64) -> io::Result<()> {
-        // Reserving first makes a full disk fail at once. Whatever else the system says against it (a file system or a
-        // container without this call) changes nothing: the zeros that follow take the room, and tell what is wrong.
-        if let Err(e @ (Errno::NOSPC | Errno::DQUOT | Errno::FBIG | Errno::IO)) =
-            rustix::fs::fallocate(self, rustix::fs::FallocateFlags::empty(), 0, len)
-        {
-            return Err(e.into());
-        }
-        // They also turn reserved extents into written ones, without which every later sync would have to journal that change.
-        let zeros = vec![0; ZEROS];
-        let mut at = 0;
-        while at < len {
-            let n = (len - at).min(ZEROS as u64);
-            self.write_all_at(&zeros[..n as usize], at)?;
-            at += n;
-        }
-        self.sync_all()
+        zero(self, len, u64::MAX)
+    }
+    fn preallocate_in_steps(&self, len: u64) -> io::Result<()> {
+        zero(self, len, ZEROS_UNSYNCED_MAX)
     }
     fn evict(&self) {
         // Only a hint: without it the kernel evicts the pages when it needs them.

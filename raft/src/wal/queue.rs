@@ -12,7 +12,7 @@ use std::{
     io,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -26,6 +26,8 @@ struct Queue {
     ops: Mutex<(VecDeque<Op>, bool)>,
     ready: Condvar,
     notify: Notify,
+    /// Set before the last flush.
+    closing: AtomicBool,
 }
 
 impl Queue {
@@ -40,9 +42,14 @@ impl Queue {
         Ok(())
     }
     fn close(&self) {
+        self.closing.store(true, Ordering::Release);
         self.ops.lock().1 = true;
         self.ready.notify_one();
         self.notify.notify_one();
+    }
+    /// Whether the writer is to delete a segment. After the last flush it may not, because the log may be opened again at once.
+    fn deletes(&self, writer: &Writer) -> bool {
+        writer.has_obsolete() && !self.closing.load(Ordering::Acquire)
     }
     /// Everything that waits, up to the size of a batch.
     fn take(ops: &mut VecDeque<Op>) -> Vec<Op> {
@@ -127,6 +134,7 @@ impl Wal {
                 let mut writer = writer.lock();
                 let staged = writer.write([op]);
                 writer.commit(staged);
+                while writer.remove_obsolete() {}
             }
         }
     }
@@ -175,6 +183,9 @@ impl Wal {
     }
     /// Writes everything, then takes no more.
     pub async fn close(&self) {
+        if let Way::Queue(queue) = &self.way {
+            queue.closing.store(true, Ordering::Release);
+        }
         if let Err(e) = self.flush().await {
             tracing::debug!(error = %e, "closing the Raft log");
         }
@@ -207,18 +218,24 @@ fn run_thread(queue: &Queue, mut writer: Writer, segments: &Arc<Segments>) {
     }
     let mut asked = None;
     loop {
-        let batch = {
+        let (batch, closed) = {
             let mut ops = queue.ops.lock();
-            while ops.0.is_empty() && !ops.1 {
+            while ops.0.is_empty() && !ops.1 && !queue.deletes(&writer) {
                 queue.ready.wait(&mut ops);
             }
-            Queue::take(&mut ops.0)
+            (Queue::take(&mut ops.0), ops.1)
         };
-        if batch.is_empty() {
+        if batch.is_empty() && closed {
             return;
         }
-        let staged = writer.write(batch);
-        writer.commit(staged);
+        if !batch.is_empty() {
+            let staged = writer.write(batch);
+            writer.commit(staged);
+        }
+        // One segment between two batches: a purge after a restore frees gigabytes.
+        if queue.deletes(&writer) {
+            writer.remove_obsolete();
+        }
         // While the channel is full, the request is repeated after each batch.
         if let Some((segment, fill)) = writer.wants_spare()
             && asked < Some((segment, fill))
@@ -246,5 +263,6 @@ async fn run_task(queue: Arc<Queue>, mut writer: Writer, delay: Duration) {
         let staged = writer.write(batch);
         tokio::time::sleep(delay).await;
         writer.commit(staged);
+        while writer.remove_obsolete() {}
     }
 }

@@ -133,16 +133,21 @@ impl Segments {
         let mut ready = self.spare.lock();
         if *ready < Some(fill) {
             *ready = None;
-            *ready = Some(self.make_spare(self.size, fill)?);
+            *ready = Some(self.make_spare(self.size, fill, File::preallocate_in_steps)?);
         }
         Ok(())
     }
 
-    fn make_spare(&self, len: u64, fill: Fill) -> io::Result<Fill> {
+    fn make_spare(
+        &self,
+        len: u64,
+        fill: Fill,
+        zero: impl Fn(&(dyn File + 'static), u64) -> io::Result<()>,
+    ) -> io::Result<Fill> {
         let file = self.files.create(&self.dir.join(SPARE))?;
         match fill {
             Fill::Reserved => file.reserve(len)?,
-            Fill::Zeroed => file.preallocate(len)?,
+            Fill::Zeroed => zero(&*file, len)?,
         }
         Ok(fill)
     }
@@ -161,7 +166,7 @@ impl Segments {
         let mut ready = self.spare.lock();
         let fill = match ready.take().filter(|_| room <= self.size) {
             Some(prepared) => prepared,
-            None => self.make_spare(room.max(self.size), fill)?,
+            None => self.make_spare(room.max(self.size), fill, File::preallocate)?,
         };
         let file = self.files.open(&from)?;
         file.write_at(&self.header(segment), 0)?;
@@ -177,18 +182,19 @@ impl Segments {
         self.open.read().get(&segment).cloned()
     }
 
-    /// Deletes segments before `first`, oldest first, so that a crash on the way leaves no gap.
+    /// Deletes the oldest segment if it is before `first`, and returns whether it was. A crash between two calls leaves no gap.
     ///
     /// # Errors
     /// The disk fails; what is left is read again at the next start.
-    pub fn remove_before(&self, first: u64) -> io::Result<()> {
-        let old: Vec<u64> = self.open.read().range(..first).map(|(n, _)| *n).collect();
-        for segment in &old {
-            self.files.remove(&self.path(*segment))?;
-            self.files.sync_dir(&self.dir)?;
-            self.open.write().remove(segment);
-        }
-        Ok(())
+    pub fn remove_oldest_before(&self, first: u64) -> io::Result<bool> {
+        let oldest = self.open.read().keys().next().copied();
+        let Some(segment) = oldest.filter(|segment| *segment < first) else { return Ok(false) };
+        self.files.remove(&self.path(segment))?;
+        self.files.sync_dir(&self.dir)?;
+        // Closing frees the blocks, which takes long, so it happens outside the lock.
+        let file = self.open.write().remove(&segment);
+        drop(file);
+        Ok(true)
     }
 
     /// Reads an entry's bytes and checks them.

@@ -1,16 +1,18 @@
 //! Recovery after every way a write can be cut short, and refusal of damage.
 
 use super::{
-    Fill, NewEntry, Position, Recovered, Segments, VoteRecord, recover,
+    Fill, NewEntry, Position, Recovered, Segments, VoteRecord, Wal, recover,
     writer::{Op, RESERVED_FRAMES_MAX, Wanted, Writer},
 };
 use crate::{
     ServerId, StartError,
-    storage::{MemFiles, OsFiles},
+    storage::{Driver, MemFiles, OsFiles},
 };
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use proptest::prelude::*;
 use rand::{Rng, SeedableRng, rngs::SmallRng};
+use runtime::{Shutdown, Tasks};
 use std::{
     path::PathBuf,
     sync::{
@@ -62,6 +64,7 @@ impl Log {
         });
         let staged = self.writer.write(ops);
         self.writer.commit(staged);
+        while self.writer.remove_obsolete() {}
         acked.load(Ordering::Relaxed) == n
     }
     fn append(&mut self, term: u64, indexes: std::ops::Range<u64>, len: usize) -> bool {
@@ -159,6 +162,32 @@ fn large_frames_get_reserved_segments_and_small_ones_move_on_to_a_zeroed_one() {
     let found = recover(&open(), usize::MAX, |_| Ok(())).unwrap();
     let written = (0..).zip(lengths).map(|(index, len)| Some(data(1, index, len)));
     assert!(found.torn == 0 && found.entries.into_iter().map(|e| e.data).eq(written));
+}
+
+#[tokio::test]
+async fn the_writer_thread_commits_between_the_deletions_of_a_purge() {
+    let files = MemFiles::new();
+    let mut log = Log::open(&files);
+    assert!((0..40).all(|index| log.append(1, index..index + 1, 3000)));
+    let (segments, found) = open(&files).unwrap();
+    let (counted, counts) = std::sync::mpsc::channel();
+    let (resume, paused) = std::sync::mpsc::channel::<()>();
+    let (listed, paused) = (segments.clone(), parking_lot::Mutex::new(paused));
+    // Holds the thread in each commit until the next operation is queued.
+    let placed = move |_: &[_]| {
+        let _ = counted.send(listed.list().unwrap().len());
+        let _ = paused.lock().recv();
+    };
+    let wal = Wal::start(segments, &found, &Driver::Thread, Box::new(placed), &Tasks::new(Shutdown::new()))
+        .unwrap();
+    assert!(wal.purge(Position { term: 1, index: 29 }).now_or_never().is_none());
+    let seen = [(); 35].map(|()| {
+        let count = counts.recv().unwrap();
+        assert!(wal.flush().now_or_never().is_none());
+        resume.send(()).unwrap();
+        count
+    });
+    assert!(seen.into_iter().eq((10..=40).rev().chain([10; 4])), "{seen:?}");
 }
 
 #[test]

@@ -87,6 +87,8 @@ pub struct Writer {
     last_index: u64,
     /// Full segments and the last index that they may hold.
     sealed: VecDeque<(u64, u64)>,
+    /// Segments before this one are purged, and some of them may still exist.
+    obsolete_before: Option<u64>,
     builder: Builder,
     wanted: Wanted,
     /// Operations taken so far.
@@ -113,6 +115,7 @@ impl Writer {
             purged: found.purged,
             last_index: found.entries.back().map_or(0, |e| e.pos.index),
             sealed: found.last_index_of.clone(),
+            obsolete_before: None,
             builder: Builder::default(),
             wanted,
             taken: 0,
@@ -253,7 +256,7 @@ impl Writer {
         }
     }
 
-    /// Syncs a written batch, tells everyone, and deletes segments that it made superfluous.
+    /// Syncs a written batch, and tells everyone. Segments that it has purged are left to [`Self::remove_obsolete`].
     pub fn commit(&mut self, staged: Result<Staged, (io::Error, Staged)>) {
         let (mut staged, result) = match staged {
             Ok(staged) => (staged, Ok(())),
@@ -278,18 +281,31 @@ impl Writer {
             });
         }
         if staged.purged && result.is_ok() {
-            self.remove_old();
+            self.mark_obsolete();
         }
     }
 
-    fn remove_old(&mut self) {
+    fn mark_obsolete(&mut self) {
         let Some(purged) = self.purged else { return };
         while self.sealed.front().is_some_and(|(_, last)| *last <= purged.index) {
             self.sealed.pop_front();
         }
-        let first = self.sealed.front().map_or(self.segment, |(segment, _)| *segment);
-        if let Err(e) = self.segments.remove_before(first) {
-            tracing::warn!(error = %e, "an old segment of the Raft log could not be deleted");
-        }
+        self.obsolete_before = Some(self.sealed.front().map_or(self.segment, |(segment, _)| *segment));
+    }
+
+    /// Whether [`Self::remove_obsolete`] may have work.
+    pub fn has_obsolete(&self) -> bool {
+        self.obsolete_before.is_some()
+    }
+
+    /// Deletes one purged segment, which takes milliseconds. Returns whether to call it again.
+    pub fn remove_obsolete(&mut self) -> bool {
+        self.obsolete_before = self.obsolete_before.filter(|first| {
+            self.segments.remove_oldest_before(*first).unwrap_or_else(|e| {
+                tracing::warn!(error = %e, "an old segment of the Raft log could not be deleted");
+                false
+            })
+        });
+        self.has_obsolete()
     }
 }
