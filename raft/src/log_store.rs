@@ -30,6 +30,7 @@ const BLANK: u8 = 0;
 const NORMAL: u8 = 1;
 pub(crate) const MEMBERSHIP: u8 = 2;
 
+/// One entry. The log has hundreds of thousands, so it holds the encoded payload, which is smaller than an [`Entry`].
 struct Slot {
     term: u64,
     kind: u8,
@@ -38,7 +39,7 @@ struct Slot {
     len: u32,
     stamp: u64,
     /// In memory. Certainly there until `place` is known.
-    entry: Option<Entry>,
+    data: Option<Bytes>,
     place: Option<Place>,
 }
 
@@ -117,10 +118,12 @@ impl Index {
         };
         index.evicted = index.first;
         for RecoveredEntry { pos, kind, format, data, place } in std::mem::take(&mut found.entries) {
-            let entry = data.map(|d| decode(pos, kind, d)).transpose()?;
-            index.cached_bytes += if entry.is_some() { place.len as usize } else { 0 };
+            if let Some(data) = &data {
+                decode(pos, kind, data.clone())?;
+                index.cached_bytes += place.len as usize;
+            }
             let (len, place) = (place.len, Some(place));
-            index.slots.push_back(Slot { term: pos.term, kind, format, len, stamp: 0, entry, place });
+            index.slots.push_back(Slot { term: pos.term, kind, format, len, stamp: 0, data, place });
         }
         // Saved in order, it cannot be ahead of the log; should it be, nothing beyond the purge point is certain.
         if index.committed > index.last() {
@@ -148,13 +151,12 @@ impl Index {
         self.slots.get(index.checked_sub(self.first)? as usize)
     }
 
-    fn push(&mut self, entry: Entry, kind: u8, data: Bytes) -> NewEntry {
+    fn push(&mut self, pos: Position, kind: u8, data: Bytes) -> NewEntry {
         if self.slots.is_empty() {
-            self.first = entry.log_id.index;
+            self.first = pos.index;
             self.evicted = self.first;
         }
         self.stamp += 1;
-        let pos = position(&entry.log_id);
         self.cached_bytes += data.len();
         self.slots.push_back(Slot {
             term: pos.term,
@@ -162,7 +164,7 @@ impl Index {
             format: of_message(&data),
             len: data.len() as u32,
             stamp: self.stamp,
-            entry: Some(entry),
+            data: Some(data.clone()),
             place: None,
         });
         NewEntry { pos, kind, data, stamp: self.stamp }
@@ -180,7 +182,7 @@ impl Index {
         while self.cached_bytes > self.cache_bytes {
             let at = self.evicted.saturating_sub(self.first) as usize;
             let Some(slot) = self.slots.get_mut(at).filter(|s| s.place.is_some()) else { break };
-            if slot.entry.take().is_some() {
+            if slot.data.take().is_some() {
                 self.cached_bytes -= slot.len as usize;
             }
             self.evicted = self.first + at as u64 + 1;
@@ -189,7 +191,7 @@ impl Index {
 
     fn truncate(&mut self, from: u64) {
         while !self.slots.is_empty() && self.first + self.slots.len() as u64 > from {
-            if let Some(slot) = self.slots.pop_back().filter(|s| s.entry.is_some()) {
+            if let Some(slot) = self.slots.pop_back().filter(|s| s.data.is_some()) {
                 self.cached_bytes -= slot.len as usize;
             }
         }
@@ -198,7 +200,7 @@ impl Index {
 
     fn purge(&mut self, upto: LogId) {
         while !self.slots.is_empty() && self.first <= upto.index {
-            if let Some(slot) = self.slots.pop_front().filter(|s| s.entry.is_some()) {
+            if let Some(slot) = self.slots.pop_front().filter(|s| s.data.is_some()) {
                 self.cached_bytes -= slot.len as usize;
             }
             self.first += 1;
@@ -268,8 +270,8 @@ impl LogStore {
                     break;
                 }
                 let pos = Position { term: slot.term, index: i };
-                match (&slot.entry, &slot.place) {
-                    (Some(entry), _) => entries.push(entry.clone()),
+                match (&slot.data, &slot.place) {
+                    (Some(data), _) => entries.push(decode(pos, slot.kind, data.clone())?),
                     (None, Some(place)) => {
                         missing.push((entries.len(), pos, slot.kind, *place));
                         entries.push(Entry { log_id: log_id(pos), payload: EntryPayload::Blank });
@@ -412,11 +414,11 @@ impl RaftLogStorage<C> for LogStore {
         let mut encoded = Vec::new();
         for entry in entries {
             let (kind, data) = encode(&entry.payload)?;
-            encoded.push((entry, kind, data));
+            encoded.push((position(&entry.log_id), kind, data));
         }
         let new = {
             let mut index = self.index.write();
-            encoded.into_iter().map(|(entry, kind, data)| index.push(entry, kind, data)).collect()
+            encoded.into_iter().map(|(pos, kind, data)| index.push(pos, kind, data)).collect()
         };
         self.wal.append(new, Box::new(move |result| callback.io_completed(result)));
         Ok(())
