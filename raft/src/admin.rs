@@ -21,6 +21,8 @@ use tokio::time::{Instant, timeout};
 const CHANGE_LIMIT: Duration = Duration::from_secs(30);
 /// Longest time that a snapshot may take.
 const SNAPSHOT_LIMIT: Duration = Duration::from_secs(600);
+/// Time between two requests for it.
+const SNAPSHOT_RETRY: Duration = Duration::from_millis(100);
 
 type Change = ChangeMembers<ServerId, Peer>;
 
@@ -180,11 +182,16 @@ impl Shared {
         if let Some(why) = self.newer.stopped() {
             return Err(AdminError::Refused(why.to_owned()));
         }
-        let mut metrics = self.raft.metrics();
-        let wanted = index(metrics.borrow_watched().last_applied.as_ref());
+        let wanted = index(self.raft.metrics().borrow_watched().last_applied.as_ref());
         if wanted == 0 {
             return Err(AdminError::Refused("there is nothing to snapshot yet".into()));
         }
+        self.snapshot_up_to(wanted).await
+    }
+
+    /// Builds a snapshot unless one covers the applied index `wanted`, and returns its index.
+    pub(crate) async fn snapshot_up_to(&self, wanted: u64) -> Result<u64, AdminError> {
+        let mut metrics = self.raft.metrics();
         let done = async {
             loop {
                 let (have, running) = {
@@ -195,10 +202,14 @@ impl Shared {
                     return Ok(have);
                 }
                 running.map_err(|e| AdminError::Stopped(e.to_string()))?;
-                // Asked for again after each change: a build that was under way covers less than what is wanted.
+                // Asked for repeatedly: a build that was under way covers less than what is wanted.
                 self.published.force_snapshot.store(true, Ordering::Release);
                 self.raft.trigger().snapshot().await.map_err(|e| AdminError::Stopped(e.to_string()))?;
-                metrics.changed().await.map_err(|e| AdminError::Stopped(e.to_string()))?;
+                // The request itself changes the metrics.
+                let built = metrics.wait_until(|m| index(m.snapshot.as_ref()) > have);
+                if let Ok(Err(e)) = timeout(SNAPSHOT_RETRY, built).await {
+                    return Err(AdminError::Stopped(e.to_string()));
+                }
             }
         };
         let result = timeout(SNAPSHOT_LIMIT, done).await;

@@ -4,7 +4,7 @@ use crate::{
     AdminError, BootstrapError, Membership, Observer, Peer, RaftConfig, RaftStatus, Role, ServerId,
     StartError, Transport,
     identity::Identity,
-    proposals, reads,
+    proposals, reads, restore_cleanup,
     shared::Shared,
     status,
     storage::Storage,
@@ -109,8 +109,12 @@ impl RaftHandle {
             let (tx, status_rx) = watch::channel(status);
             shared.tasks.spawn("raft-status", status::run(shared.clone(), tx));
             let handle = Self { shared, status: status_rx, reads, proposals };
-            let stalled = crate::stalled_restore::run(handle.clone(), handle.shared.stop.clone());
+            let stalled = restore_cleanup::discard_stalled(handle.clone(), handle.shared.stop.clone());
             handle.shared.tasks.spawn("raft-stalled-restore", stalled);
+            handle
+                .shared
+                .tasks
+                .spawn("raft-ended-restore", restore_cleanup::purge_ended(handle.shared.clone()));
             Ok(handle)
         })
     }
@@ -183,6 +187,9 @@ impl RaftHandle {
             let shared = &self.shared;
             if shared.server_metrics.borrow_watched().current_leader != Some(shared.id) {
                 return Err(RequestError::NotLeader);
+            }
+            if let Some(why) = shared.published.restores.refusal(&command, || self.state()) {
+                return Err(RequestError::Refused(why));
             }
             let Ok(_permit) = shared.proposals.try_acquire() else { return Err(RequestError::Overloaded) };
             let proposal = Proposal { proposed_at_ms: shared.clock.unix_ms(), command };

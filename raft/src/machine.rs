@@ -4,6 +4,7 @@ use crate::{
     Observer,
     log_store::LogStore,
     newer::Newer,
+    restores::Restores,
     snapshot::{SnapshotDir, SnapshotFile},
     stored_format::StoredFormat,
     type_config::{C, LogId, SnapshotMeta, StoredMembership, term},
@@ -46,6 +47,8 @@ pub struct Published {
     pub force_snapshot: AtomicBool,
     /// The format of this server's data.
     pub stored_format: StoredFormat,
+    /// The restores that were applied.
+    pub restores: Restores,
 }
 
 /// When snapshots are due.
@@ -92,6 +95,7 @@ impl Machine {
             store: arc_swap::ArcSwap::from_pointee(Store::new()),
             force_snapshot: AtomicBool::new(false),
             stored_format: StoredFormat::default(),
+            restores: Restores::default(),
         });
         let mut machine = Self {
             state: Applier::default(),
@@ -182,6 +186,7 @@ impl Machine {
                 let is_slow = matches!(proposal.command, Command::RestoreCommit { .. });
                 let response = if is_slow { without_blocking(apply) } else { apply() };
                 self.observer.applied(&proposal.command, begun.elapsed());
+                self.published.restores.applied(id.index, &proposal.command, self.state.is_restoring());
                 response
             }
         };

@@ -35,10 +35,14 @@ impl Observer for Alone {
 
 /// The only server of a cluster, whose log takes `sync` for a write.
 async fn leader(sync: Duration) -> RaftHandle {
+    leader_on(Storage { driver: Driver::Simulated { delay: sync / 2 }, ..Storage::memory() }).await
+}
+
+async fn leader_on(storage: Storage) -> RaftHandle {
     let (id, alone) = (ServerId(1), Arc::new(Alone));
     let server = RaftHandle::start_on(
         RaftConfig::new(id, Peer::default(), None),
-        Storage { driver: Driver::Simulated { delay: sync / 2 }, ..Storage::memory() },
+        storage,
         alone.clone(),
         alone,
         Arc::new(SystemClock),
@@ -89,5 +93,53 @@ async fn the_leader_discards_a_stalled_restore_but_not_a_slow_one() {
     }
     sleep(Duration::from_secs(150)).await;
     assert!(!server.state().is_restoring());
+    server.shutdown().await;
+}
+
+fn chunk(id: &str, at: u32, len: usize) -> Command {
+    Command::RestoreChunk { id: id.into(), at, data: vec![0; len].into() }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_replaces_another_only_after_a_silence() {
+    let server = leader(MS * 2).await;
+    let running = || server.state().restore_progress().map(|(id, bytes)| (id.to_string(), bytes));
+    // The agent may repeat its own first chunk.
+    for at in [0, 0, 1] {
+        server.propose(chunk("a", at, 1)).await.unwrap();
+        sleep(Duration::from_secs(29)).await;
+        let refused = server.propose(chunk("b", 0, 5)).await.unwrap_err();
+        assert!(refused.to_string().contains("another restore is in progress"), "{refused}");
+    }
+    assert_eq!(running(), Some(("a".into(), 2)));
+    sleep(Duration::from_secs(2)).await;
+    server.propose(chunk("b", 0, 5)).await.unwrap();
+    server.propose(Command::discard_restore("a".into())).await.unwrap();
+    assert_eq!(running(), Some(("b".into(), 5)));
+    server.propose(Command::discard_restore("b".into())).await.unwrap();
+    server.propose(chunk("c", 0, 7)).await.unwrap();
+    assert_eq!(running(), Some(("c".into(), 7)));
+    server.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn ended_restores_leave_the_log_once_they_fill_a_segment() {
+    let storage = Storage::memory();
+    let server = leader_on(storage.clone()).await;
+    let segments = || {
+        let mut names = storage.files.list(&storage.dir.join("log")).unwrap();
+        names.retain(|name| name.contains(".wal"));
+        names.len()
+    };
+    for (id, chunks, purged) in [("small", 2, false), ("large", 40, true)] {
+        for at in 0..chunks {
+            server.propose(chunk(id, at, 1 << 20)).await.unwrap();
+        }
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!((server.status_now().snapshot, segments()), (0, if purged { 3 } else { 1 }));
+        let (end, _) = server.propose(Command::discard_restore(id.into())).await.unwrap();
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!((server.status_now().snapshot, segments()), (if purged { end } else { 0 }, 1));
+    }
     server.shutdown().await;
 }

@@ -439,6 +439,11 @@ pub enum EntryChange {
 }
 
 impl Command {
+    /// Discards the chunks of the restore `id`, and of no other. Servers of every release do so when they refuse a commit of no chunks.
+    pub fn discard_restore(id: Str) -> Self {
+        Self::RestoreCommit { id, chunks: 0 }
+    }
+
     /// Whether it writes a terminating gateway's entry, so that the leader proposes [`Self::EnableGatewayVips`] first.
     #[expect(clippy::wildcard_enum_match_arm, reason = "only configuration entry writes matter")]
     pub fn writes_terminating_gateway(&self) -> bool {

@@ -94,8 +94,8 @@ pub(crate) fn restore<'a>(ctx: &'a Ctx<'a>, body: Incoming) -> BoxFuture<'a, Res
             Ok(both) => both,
             Err(error) => {
                 if began.into_inner() {
-                    // Servers refuse a commit of no chunks and discard those of this restore. If it is lost, the leader does so later.
-                    let _refused = send(Command::RestoreCommit { id, chunks: 0 }).await;
+                    // If this is lost, the leader discards the chunks later.
+                    let _refused = send(Command::discard_restore(id)).await;
                 }
                 return Err(error);
             }

@@ -1,0 +1,51 @@
+//! Discards stalled restores, and purges the chunks of those that have ended.
+
+use crate::{RaftHandle, shared::Shared};
+use runtime::Shutdown;
+use std::{sync::Arc, time::Duration};
+use types::command::Command;
+
+/// A restore without a new chunk for this long is discarded within the same time again.
+const STALL_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Discards a restore whose agent has stopped sending. Its chunks would take memory and hold back snapshots until the leader changes.
+pub(crate) async fn discard_stalled(raft: RaftHandle, stop: Shutdown) {
+    let mut seen = None;
+    while tokio::time::timeout(STALL_TIMEOUT, stop.wait()).await.is_err() {
+        let before = std::mem::replace(&mut seen, raft.state().restore_progress());
+        if let Some((id, bytes)) = before.filter(|before| seen.as_ref() == Some(before)) {
+            // Only the leader's proposal is taken.
+            if raft.propose(Command::discard_restore(id)).await.is_ok() {
+                tracing::warn!(bytes, "discarded a restore that had stalled");
+            }
+        }
+    }
+}
+
+/// Replaces ended restores by a snapshot. They have too few entries to cause one, so every start would apply them again.
+pub(crate) async fn purge_ended(shared: Arc<Shared>) {
+    let mut wanted = shared.published.restores.purge.subscribe();
+    let purging = async {
+        let mut done = 0;
+        while let Ok(upto) = wanted.wait_for(|upto| *upto > done).await.map(|upto| *upto) {
+            done = upto;
+            if !shared.wait_applied(upto).await {
+                return;
+            }
+            // A snapshot would have to hold the chunks of a restore that has begun since.
+            let mut applied = shared.published.applied.subscribe();
+            while shared.published.store.load().is_restoring() && applied.changed().await.is_ok() {}
+            if let Err(error) = shared.snapshot_up_to(upto).await {
+                tracing::warn!(%error, "a restore stays in the Raft log until the next snapshot");
+            } else if shared.raft.trigger().purge_log(upto).await.is_err() {
+                return;
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        () = shared.stop.wait() => {}
+        () = shared.tasks.shutdown().wait() => {}
+        () = purging => {}
+    }
+}
