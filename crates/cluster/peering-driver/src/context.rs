@@ -113,7 +113,7 @@ impl Context {
 
     /// Subscribes to topics. Read the state afterwards, or a change may be missed.
     pub fn watch(&self, topics: impl IntoIterator<Item = Topic>) -> Changes {
-        Changes(self.deps.hub.subscribe(topics.into_iter().collect()))
+        Changes(self.deps.hub.subscribe(&Vec::from_iter(topics)))
     }
 
     /// Subscribes to the peerings and their secrets.

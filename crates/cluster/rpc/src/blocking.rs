@@ -64,13 +64,16 @@ pub async fn blocking_query(
     loop {
         let found = progress.look(hub, query, options, rights, &mut subscription)?;
         let Some(subscription) = &subscription else { return Ok(found) };
+        // Rows are read again at the deadline, so that a waiting query does not hold a copy. An absence takes no memory, and reading
+        // it again would report the index of an unrelated write.
+        let absence = is_absent(&found.result).then_some(found);
         loop {
             tokio::select! {
                 // Changes first: a confirmation may have brought some.
                 biased;
                 () = subscription.changed() => break,
                 () = tokio::time::sleep_until(deadline) => if std::mem::replace(&mut expired, true) {
-                    return Ok(found);
+                    return absence.map_or_else(|| read_shared(hub, query, options, rights), Ok);
                 },
                 () = doubted(&mut freshness) => {}
             }
@@ -79,6 +82,17 @@ pub async fn blocking_query(
             }
         }
     }
+}
+
+/// Runs the query on the published state, sharing the result with all that ask the same of this version.
+fn read_shared(
+    hub: &ViewHub,
+    query: &Query,
+    options: &QueryOptions,
+    rights: Rights<'_>,
+) -> Result<Arc<Found>, RequestError> {
+    let store = hub.load().clone();
+    hub.shared().run(&store, query, options, &rights(&store)?)
 }
 
 /// What a blocking query keeps between two looks at the state. Thousands wait at a time, so everything else stays out of its future.
@@ -135,7 +149,7 @@ impl Progress {
                 topics.extend(permission_topics(&caller));
                 topics.extend(exports::topics(&caller, query).iter().cloned());
             }
-            *subscription = Some(hub.subscribe(topics.clone()).ok_or(RequestError::Overloaded)?);
+            *subscription = Some(hub.subscribe(&topics).ok_or(RequestError::Overloaded)?);
             if version(&hub.load(), &topics) == version(&store, &topics)
                 && hub.invalidations() == invalidations
             {

@@ -36,15 +36,49 @@ pub struct ViewHub {
 struct Watchers {
     next: u64,
     count: usize,
-    by_topic: AHashMap<Topic, BTreeMap<u64, Arc<Notify>>>,
+    /// Subscriptions share the keys.
+    by_topic: AHashMap<Arc<Topic>, Waiting>,
     /// How many subscriptions watch prefixes of each length, by tenancy: a changed key looks up only these.
     prefix_lengths: AHashMap<Tenancy, BTreeMap<usize, usize>>,
+}
+
+/// The subscriptions of one topic, by ID. Most topics have one, and the first node of a B-tree has room for eleven.
+enum Waiting {
+    One(u64, Arc<Notify>),
+    Many(BTreeMap<u64, Arc<Notify>>),
+}
+
+impl Waiting {
+    fn insert(&mut self, id: u64, notify: Arc<Notify>) {
+        match self {
+            Self::One(first, its) => *self = Self::Many([(*first, its.clone()), (id, notify)].into()),
+            Self::Many(all) => drop(all.insert(id, notify)),
+        }
+    }
+
+    /// Returns whether no other subscription is left.
+    fn remove(&mut self, id: u64) -> bool {
+        match self {
+            Self::One(only, _) => *only == id,
+            Self::Many(all) => {
+                all.remove(&id);
+                all.is_empty()
+            }
+        }
+    }
+
+    fn wake(&self) {
+        match self {
+            Self::One(_, notify) => notify.notify_one(),
+            Self::Many(all) => all.values().for_each(|notify| notify.notify_one()),
+        }
+    }
 }
 
 /// A place among the watchers of some topics; given back on drop.
 pub struct Subscription {
     id: u64,
-    topics: smallvec::SmallVec<[Topic; 2]>,
+    topics: smallvec::SmallVec<[Arc<Topic>; 2]>,
     notify: Arc<Notify>,
     watchers: Weak<Mutex<Watchers>>,
 }
@@ -118,7 +152,7 @@ impl ViewHub {
         self.restores.fetch_add(1, Ordering::Release);
         self.replaced.send_replace(());
         self.applied.send_replace(index);
-        self.watchers.lock().by_topic.values().flat_map(|list| list.values()).for_each(|n| n.notify_one());
+        self.watchers.lock().by_topic.values().for_each(Waiting::wake);
     }
 
     /// Wakes the watchers of a topic for a change that is not in the state.
@@ -138,7 +172,7 @@ impl ViewHub {
     }
 
     /// Joins the watchers of `topics`; `None` when there are too many.
-    pub fn subscribe(&self, topics: smallvec::SmallVec<[Topic; 2]>) -> Option<Subscription> {
+    pub fn subscribe(&self, topics: &[Topic]) -> Option<Subscription> {
         let mut w = self.watchers.lock();
         if w.count >= WATCHERS_MAX {
             return None;
@@ -146,12 +180,7 @@ impl ViewHub {
         w.count += 1;
         w.next += 1;
         let (id, notify) = (w.next, Arc::new(Notify::new()));
-        for topic in &topics {
-            if let Some((tenancy, len)) = prefix_of(topic) {
-                *w.prefix_lengths.entry(tenancy).or_default().entry(len).or_default() += 1;
-            }
-            w.by_topic.entry(topic.clone()).or_default().insert(id, notify.clone());
-        }
+        let topics = topics.iter().map(|topic| w.join(topic, id, &notify)).collect();
         Some(Subscription { id, topics, notify, watchers: Arc::downgrade(&self.watchers) })
     }
 
@@ -176,10 +205,23 @@ fn prefix_of(topic: &Topic) -> Option<(Tenancy, usize)> {
 }
 
 impl Watchers {
+    /// Adds a subscription to a topic, and returns the shared key.
+    fn join(&mut self, topic: &Topic, id: u64, notify: &Arc<Notify>) -> Arc<Topic> {
+        if let Some((tenancy, len)) = prefix_of(topic) {
+            *self.prefix_lengths.entry(tenancy).or_default().entry(len).or_default() += 1;
+        }
+        let known = self.by_topic.get_key_value(topic).map(|(key, _)| key.clone());
+        let key = known.unwrap_or_else(|| Arc::new(topic.clone()));
+        self.by_topic
+            .entry(key.clone())
+            .and_modify(|waiting| waiting.insert(id, notify.clone()))
+            .or_insert_with(|| Waiting::One(id, notify.clone()));
+        key
+    }
+
     fn wake(&self, topic: &Topic) {
-        if let Some(list) = self.by_topic.get(topic) {
-            // The order in which waiters wake is of no consequence: each runs its query again.
-            list.values().for_each(|n| n.notify_one());
+        if let Some(waiting) = self.by_topic.get(topic) {
+            waiting.wake();
         }
     }
 
@@ -206,11 +248,8 @@ impl Drop for Subscription {
         let mut w = watchers.lock();
         w.count -= 1;
         for topic in &self.topics {
-            if let Some(list) = w.by_topic.get_mut(topic) {
-                list.remove(&self.id);
-                if list.is_empty() {
-                    w.by_topic.remove(topic);
-                }
+            if w.by_topic.get_mut(topic).is_some_and(|waiting| waiting.remove(self.id)) {
+                w.by_topic.remove(topic);
             }
             if let Some((tenancy, len)) = prefix_of(topic)
                 && let Some(lengths) = w.prefix_lengths.get_mut(&tenancy)

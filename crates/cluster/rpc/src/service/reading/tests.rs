@@ -96,6 +96,28 @@ async fn a_parked_read_is_small_and_gives_up_its_subscription() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn parked_reads_hold_no_rows_and_return_them_at_their_deadline() {
+    let (world, token) = (World::start().await, SecretToken::default());
+    let server = &world.dc1(0).service;
+    let (min_index, _) = server.submit(None, &token, put("k", 1)).await.unwrap();
+    let first = server.query(key("k"), of_dc1()).await.unwrap();
+    let QueryResult::Kv(Some(row)) = &first.result else { panic!("{first:?}") };
+    let (mut parked, mut references) = (Vec::new(), Vec::new());
+    for n in 0..3 {
+        // Reads of different versions do not share their result.
+        server.submit(None, &token, put("other", n)).await.unwrap();
+        let mut read = server.query(key("k"), QueryOptions { min_index, ..of_dc1() });
+        assert!(tokio::time::timeout(Duration::from_secs(1), &mut read).await.is_err());
+        parked.push(read);
+        references.push(Arc::strong_count(row));
+    }
+    assert_eq!(references, [references[0]; 3]);
+    for read in parked {
+        assert_eq!(read.await.unwrap(), first);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn reads_of_the_local_state_share_their_rows() {
     let (world, token) = (World::start().await, SecretToken::default());
     let server = &world.dc1(1).service;
