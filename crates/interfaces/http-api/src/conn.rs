@@ -13,7 +13,10 @@ use crate::{
     timer::PatientTimer,
     wire::Wire,
 };
-use futures_util::{FutureExt as _, future::Either};
+use futures_util::{
+    FutureExt as _,
+    future::{Either, Map},
+};
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use hyper::{
     body::{Body as _, Incoming},
@@ -69,6 +72,13 @@ fn guarded(handler: impl Future<Output = Outcome>) -> impl Future<Output = Outco
             Outcome::Response(closing(StatusCode::INTERNAL_SERVER_ERROR, "internal error"))
         })
     })
+}
+
+/// The response of a handler that has not completed.
+type Pending<'a> = Map<BoxFuture<'a, Outcome>, fn(Outcome) -> Response<ReplyBody>>;
+
+fn respond_with(handler: BoxFuture<'_, Outcome>) -> Pending<'_> {
+    handler.map(Outcome::into_response)
 }
 
 /// Serves requests on `io` until the client is gone or the agent ends.
@@ -224,7 +234,7 @@ impl<'a> Connection<'a> {
         mut request: Request<Incoming>,
         handover: &'s Mutex<Handover<'a>>,
         flushed: &'s AtomicBool,
-    ) -> Either<Ready<Response<ReplyBody>>, BoxFuture<'s, Response<ReplyBody>>> {
+    ) -> Either<Ready<Response<ReplyBody>>, Pending<'s>> {
         let mut state = handover.lock();
         state.release = None;
         if let Some(mut response) = state.woken.take() {
@@ -257,18 +267,18 @@ impl<'a> Connection<'a> {
             {
                 return Either::Left(ready(outcome.into_response()));
             }
-            return Either::Right(Box::pin(handler.map(Outcome::into_response)));
+            return Either::Right(respond_with(handler));
         };
         state.release = Some(Served::Parked(Parked { placeholder, handler }));
         flushed.store(false, Relaxed);
         // Hyper polls the handler until earlier responses are flushed, and writes a response that needs no waiting as usual.
-        Either::Right(Box::pin(poll_fn(move |cx| {
+        Either::Right(respond_with(Box::pin(poll_fn(move |cx| {
             let mut state = handover.lock();
             let Some(Served::Parked(parked)) = &mut state.release else { return Poll::Pending };
             let outcome = std::task::ready!(parked.handler.as_mut().poll(cx));
             state.release = None;
-            Poll::Ready(outcome.into_response())
-        })))
+            Poll::Ready(outcome)
+        }))))
     }
 
     /// Waits for the response of a parked request.
