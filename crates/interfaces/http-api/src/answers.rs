@@ -159,9 +159,11 @@ impl Answers {
         self.find(key).filter(|a| a.version == Some(version))
     }
 
-    /// A recent answer with this index.
-    pub(crate) fn get_index(&self, key: &AnswerKey<'_>, index: u64) -> Option<Arc<Answer>> {
-        self.find(key).filter(|a| a.meta.index == index && a.made.elapsed() < SHARED_FOR)
+    /// A recent answer that has the rows of a result with this `meta`.
+    pub(crate) fn get_same(&self, key: &AnswerKey<'_>, meta: QueryMeta) -> Option<Arc<Answer>> {
+        // A token's permissions can change while the index stays.
+        let sees_same = |a: &Answer| key.rights != 0 || !(a.meta.filtered_by_acls || meta.filtered_by_acls);
+        self.find(key).filter(|a| a.meta.index == meta.index && sees_same(a) && a.made.elapsed() < SHARED_FOR)
     }
 
     fn find(&self, key: &AnswerKey<'_>) -> Option<Arc<Answer>> {
@@ -221,8 +223,8 @@ mod tests {
         a.put(&key, Some(state(3)), meta, Bytes::from_static(b"[]"));
         assert!(a.get(&key, state(3)).is_some());
         assert!(a.get(&key, state(4)).is_none());
-        assert!(a.get_index(&key, 7).is_some());
-        assert!(a.get_index(&key, 8).is_none());
+        assert!(a.get_same(&key, meta).is_some());
+        assert!(a.get_same(&key, QueryMeta { index: 8, ..meta }).is_none());
         for other in [
             QueryOptions { near: "n".into(), ..Default::default() },
             QueryOptions { filter: Some("x".into()), ..Default::default() },
@@ -234,6 +236,23 @@ mod tests {
         }
         let waiting = QueryOptions { min_index: 5, max_wait: Some(SHARED_FOR), ..Default::default() };
         assert!(a.get(&AnswerKey { options: &waiting, ..key }, state(3)).is_some());
+    }
+
+    #[test]
+    fn filtered_rows_are_shared_only_between_known_permissions() {
+        let (a, q, o) = (Answers::new(1 << 20), nodes(), QueryOptions::default());
+        let meta = |filtered_by_acls| QueryMeta { filtered_by_acls, ..Default::default() };
+        for (rights, kept, asked, shared) in [
+            (0, false, false, true),
+            (0, false, true, false),
+            (0, true, false, false),
+            (0, true, true, false),
+            (1, true, true, true),
+        ] {
+            let key = AnswerKey { query: &q, options: &o, shape: Shape::Plain, rights };
+            a.put(&key, None, meta(kept), Bytes::from_static(b"[]"));
+            assert_eq!(a.get_same(&key, meta(asked)).is_some(), shared, "{rights}, {kept}, {asked}");
+        }
     }
 
     #[test]

@@ -218,7 +218,7 @@ fn already_encoded(server: &Shared, read: &Read, meta: QueryMeta, wants_gzip: bo
     if !read.keep || read.options.min_index == 0 {
         return None;
     }
-    let answer = server.answers.get_index(&read.key(meta.rights), meta.index)?;
+    let answer = server.answers.get_same(&read.key(meta.rights), meta)?;
     Some(Reply { meta: read.headers(meta), ..kept(read, &answer, wants_gzip) })
 }
 

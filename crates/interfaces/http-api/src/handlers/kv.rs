@@ -16,7 +16,7 @@ use types::{
     RequestError, Str,
     command::{Command, CommandResponse, KvOp},
     names::fold_id,
-    query::{Query, QueryResponse, QueryResult},
+    query::{Query, QueryOptions, QueryResponse, QueryResult},
 };
 
 /// Bounds of a key's time to live, milliseconds.
@@ -32,6 +32,9 @@ pub(crate) fn get(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
     options.near = Str::default();
     let tenancy = ctx.tenancy();
     let p = &ctx.params;
+    // One change may wake thousands of watchers, which then share the encoded response.
+    let read =
+        |query, options: QueryOptions| Read { keep: options.min_index > 0, ..Read::plain(query, options) };
     if p.has("keys") {
         let separator = match p.get("separator") {
             // A misspelling that clients rely on.
@@ -39,14 +42,16 @@ pub(crate) fn get(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
             s => s,
         };
         let query = Query::KvKeys { tenancy, prefix: Str::new(ctx.tail), separator: Str::new(separator) };
-        return Ok(Read { empty_is_missing: !ctx.tail.is_empty(), ..Read::plain(query, options) });
+        return Ok(Read { empty_is_missing: !ctx.tail.is_empty(), ..read(query, options) });
     }
     if p.has("recurse") {
-        return Ok(Read::plain(Query::KvList { tenancy, prefix: Str::new(ctx.tail) }, options));
+        return Ok(read(Query::KvList { tenancy, prefix: Str::new(ctx.tail) }, options));
     }
-    let key = Str::new(ctx.required_tail(NO_KEY)?);
-    let shape = if p.has("raw") { Shape::KvRaw } else { Shape::Plain };
-    Ok(Read { shape, ..Read::plain(Query::KvGet { tenancy, key }, options) })
+    let query = Query::KvGet { tenancy, key: Str::new(ctx.required_tail(NO_KEY)?) };
+    if p.has("raw") {
+        return Ok(Read { shape: Shape::KvRaw, ..Read::plain(query, options) });
+    }
+    Ok(read(query, options))
 }
 
 pub(crate) fn put<'a>(ctx: &'a Ctx<'a>, value: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {

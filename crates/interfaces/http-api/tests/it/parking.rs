@@ -105,7 +105,8 @@ fn variety() -> Vec<String> {
 
 #[tokio::test]
 async fn a_woken_response_is_the_one_that_hyper_writes() {
-    let s = Running::start(HttpConfig::default()).await;
+    // No cache, because the value changes while the index stays.
+    let s = Running::start(HttpConfig { answer_cache_bytes: 0, ..HttpConfig::default() }).await;
     let check = async || {
         for woken in woken_like_hyper(&s, &variety()).await {
             assert_eq!(woken.header("date"), Some(SERVER_DATE));

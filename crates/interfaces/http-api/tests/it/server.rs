@@ -338,6 +338,22 @@ async fn waiting_for_another_hash() {
 }
 
 #[tokio::test]
+async fn only_blocking_kv_reads_share_their_encoding() {
+    let s = server().await;
+    let read = async |value: &'static str, index, query: &str| {
+        *s.state.value.lock() = Some(value.into());
+        s.state.index.send_replace(index);
+        s.ask("GET", &format!("/v1/kv/a?{query}"), "").await.text().to_owned()
+    };
+    // A real store never changes a value without its index, so the old one shows that nothing was encoded.
+    assert!(read("one", 6, "index=5").await.contains("b25l"));
+    assert!(read("two", 6, "index=5").await.contains("b25l"));
+    assert_eq!(read("two", 6, "index=5&raw").await, "two");
+    assert!(read("two", 6, "").await.contains("dHdv"));
+    assert!(read("two", 7, "index=5").await.contains("dHdv"));
+}
+
+#[tokio::test]
 async fn blocked_reads_wake_and_share_their_answer() {
     let s = server().await;
     let path = "/v1/health/service/web?index=5&wait=5m";
