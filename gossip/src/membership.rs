@@ -292,9 +292,10 @@ impl Core {
     pub fn members(&self) -> Vec<Member> {
         self.roster.records().map(crate::roster::Record::member).collect()
     }
-    /// Turns `members`, which is [`Self::members`] as of version `since`, into the current list. It reuses unchanged entries.
-    pub fn refresh_members(&self, members: &mut Vec<Member>, since: u64) {
-        self.roster.refresh(members, since);
+    /// Turns `members`, which is [`Self::members`] as of version `since`, into the current list. It reuses unchanged entries, and
+    /// passes the old and the new form of the others to `changed`.
+    pub fn refresh_members(&self, members: &mut Vec<Member>, since: u64, changed: impl FnMut(&Member)) {
+        self.roster.refresh(members, since, changed);
     }
     /// Grows with each change of [`Self::members`].
     pub fn version(&self) -> u64 {

@@ -219,8 +219,9 @@ impl Roster {
         Ring(&self.nodes)
     }
 
-    /// Brings `members`, a list of version `since`, up to date. Only records that changed are decoded.
-    pub(crate) fn refresh(&self, members: &mut Vec<Member>, since: u64) {
+    /// Brings `members`, a list of version `since`, up to date. Only records that changed are decoded. `changed` gets each entry
+    /// that leaves the list, and each that enters it.
+    pub(crate) fn refresh(&self, members: &mut Vec<Member>, since: u64, mut changed: impl FnMut(&Member)) {
         let mut old = std::mem::replace(members, Vec::with_capacity(self.names.len())).into_iter().peekable();
         for record in self.names.values() {
             // Comparing names costs a cache miss for each member.
@@ -228,10 +229,18 @@ impl Roster {
                 members.extend(old.next());
                 continue;
             }
-            while old.next_if(|m| m.name < record.meta.name).is_some() {}
-            let unchanged = old.next_if(|m| m.name == record.meta.name).filter(|_| record.version <= since);
-            members.push(unchanged.unwrap_or_else(|| record.member()));
+            let name = &record.meta.name;
+            let is_outdated = |m: &Member| m.name < *name || m.name == *name && record.version > since;
+            while let Some(outdated) = old.next_if(is_outdated) {
+                changed(&outdated);
+            }
+            members.push(old.next_if(|m| m.name == *name).unwrap_or_else(|| {
+                let current = record.member();
+                changed(&current);
+                current
+            }));
         }
+        old.for_each(|removed| changed(&removed));
     }
 
     fn put_record(&mut self, record: Record) {

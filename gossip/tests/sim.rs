@@ -175,7 +175,10 @@ fn a_refreshed_list_follows_joins_tags_failures_and_reaping() {
     let mut sim = Sim::new(1, Timing::lan(), None);
     let (mut list, mut version) = (Vec::new(), 0);
     let mut check = |sim: &Sim, members: usize| {
-        sim.cores[0].refresh_members(&mut list, version);
+        let (before, mut changed) = (Vec::clone(&list), Vec::new());
+        sim.cores[0].refresh_members(&mut list, version, |member| changed.push(member.clone()));
+        let mut differing = before.iter().chain(&list).filter(|m| before.contains(m) != list.contains(m));
+        assert!(differing.all(|member| changed.contains(member)), "{before:?}, {list:?}, {changed:?}");
         version = sim.cores[0].version();
         assert_eq!((&list, list.len()), (&sim.cores[0].members(), members));
     };

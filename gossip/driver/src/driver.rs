@@ -73,8 +73,6 @@ struct State {
     /// Changes are not published before this.
     next_publish: Duration,
     events: VecDeque<MemberEvent>,
-    /// Changes since `published` that are known to leave the list of servers as it is.
-    client_changes: u64,
     next_refusal_log: Duration,
 }
 
@@ -148,7 +146,6 @@ impl Driver {
                 published: 0,
                 next_publish: Duration::ZERO,
                 events: VecDeque::new(),
-                client_changes: 0,
                 next_refusal_log: Duration::ZERO,
             }),
             origin,
@@ -223,7 +220,6 @@ impl Driver {
                 Output::Event(_) if self.config.participation == Participation::Observer => {}
                 Output::Event(event) => {
                     log_event(&self.config, &event);
-                    state.client_changes += u64::from(self.concerns_client(&event));
                     state.events.push_back(event);
                     if state.events.len() > self.config.events_max {
                         state.events.pop_front();
@@ -265,12 +261,6 @@ impl Driver {
         result
     }
 
-    /// Whether `event` stands for one change of the list, to a member that neither is nor was a server.
-    fn concerns_client(&self, event: &MemberEvent) -> bool {
-        let (MemberEvent::Join(member) | MemberEvent::Failed(member)) = event else { return false };
-        !is_server(member) && self.servers.lock().iter().all(|server| server.name != member.name)
-    }
-
     /// Sends a packet if the socket takes it without waiting. Leaving it to the sending task would often wake a second thread.
     fn send_at_once(&self, to: SocketAddr, packet: &[u8]) -> bool {
         let sends = self.config.participation != Participation::Observer && !self.shutdown().is_triggered();
@@ -303,11 +293,11 @@ impl Driver {
                 return;
             }
             let mut members = self.members.lock();
-            match Arc::get_mut(&mut members) {
-                Some(unshared) => state.core.refresh_members(unshared, state.published),
-                None => *members = Arc::new(state.core.members()),
-            }
-            if std::mem::take(&mut state.client_changes) != version - state.published {
+            let mut concerns_servers = false;
+            state.core.refresh_members(Arc::make_mut(&mut members), state.published, |changed| {
+                concerns_servers |= is_server(changed);
+            });
+            if concerns_servers {
                 *self.servers.lock() = Arc::new(members.iter().filter(|m| is_server(m)).cloned().collect());
             }
             if members.len() > PUBLISH_AT_ONCE_MAX {
