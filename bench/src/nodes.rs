@@ -110,8 +110,8 @@ impl Load {
     }
 
     /// Changes each subject in turn. Returns the median and the longest time from the write until the last watcher has the change.
-    async fn changes(&mut self, subjects: impl Iterator<Item = Subject>) -> Result<String> {
-        let mut times = Vec::new();
+    async fn changes(&mut self, server: &Server, subjects: impl Iterator<Item = Subject>) -> Result<String> {
+        let (mut times, queries) = (Vec::new(), self.clients.iter().flat_map(|c| c.subjects()).count());
         for subject in subjects {
             let (progress, writer) = (self.progress.clone(), self.clients[subject.writer()].clone());
             let (watchers, round) = (subject.watchers(self.clients.len()), progress.next_round());
@@ -120,8 +120,7 @@ impl Load {
                 writer.change(subject, round).await?;
                 progress.reached(watchers, LIMIT).await?;
                 let time = begun.elapsed();
-                // The watchers are still sending their next queries.
-                tokio::time::sleep(time).await;
+                server.waiting(queries, LIMIT).await?;
                 Ok(time.as_secs_f64() * 1e3)
             };
             times.push(self.during(change).await?);
@@ -176,13 +175,16 @@ async fn measure(server: &Server, nodes: usize, steady: Duration) -> Result<Vec<
 
     let groups = nodes / INSTANCES;
     let few = (0..SMALL_CHANGES).map(|n| Subject::Service { group: 1 + n % (groups - 1), slot: 0 });
-    rows.push(("ms until a failed check reaches 20 watchers: median; maximum", load.changes(few).await?));
+    rows.push((
+        "ms until a failed check reaches 20 watchers: median; maximum",
+        load.changes(server, few).await?,
+    ));
     for (subject, time, cost) in [
         (Subject::POPULAR, "ms until a failed check reaches all nodes: median; maximum", "CPU ms of that"),
         (Subject::Key, "ms until a KV write reaches all nodes: median; maximum", "CPU ms of that"),
     ] {
         let busy = cpu::cpu_time(pid)?;
-        rows.push((time, load.changes(std::iter::repeat_n(subject, LARGE_CHANGES)).await?));
+        rows.push((time, load.changes(server, std::iter::repeat_n(subject, LARGE_CHANGES)).await?));
         rows.push((cost, ((cpu::cpu_time(pid)? - busy).as_millis() / LARGE_CHANGES as u128).to_string()));
     }
     rows.push(("private memory after these changes, MiB", memory()?));

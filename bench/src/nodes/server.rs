@@ -5,16 +5,24 @@ use crate::{
     cluster::{Agent, Plan},
     http,
 };
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use runtime::SystemClock;
 use serde_json::{Value, json};
-use std::{net::SocketAddr, path::Path, process::Command, sync::Arc, time::Duration};
+use std::{
+    net::SocketAddr,
+    path::Path,
+    process::Command,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 use tempfile::TempDir;
 use tls::{Part, Settings, Tls};
 
 const MANAGEMENT_TOKEN: &str = "0de50000-0000-4000-8000-000000000001";
 /// Threads that create tokens.
 const WRITERS: usize = 16;
+/// Interval between two reads of the metrics.
+const POLL: Duration = Duration::from_millis(100);
 
 /// A running server.
 pub struct Server {
@@ -66,6 +74,24 @@ impl Server {
         };
         let client_tls = Arc::new(Tls::load(settings, Arc::new(SystemClock))?);
         Ok(Self { agent, rpc, client_tls, _certificates: dir })
+    }
+
+    /// Waits until at least `queries` blocking queries are parked.
+    pub async fn waiting(&self, queries: usize, limit: Duration) -> Result<()> {
+        let (at, end, mut polls) = (self.agent.http, Instant::now() + limit, tokio::time::interval(POLL));
+        loop {
+            polls.tick().await;
+            let metrics = move || http::json(at, &format!("/v1/agent/metrics?token={MANAGEMENT_TOKEN}"));
+            let metrics = tokio::task::spawn_blocking(metrics).await??;
+            let mut gauges = metrics["Gauges"].as_array().into_iter().flatten();
+            let gauge =
+                gauges.find(|g| g["Name"].as_str().is_some_and(|n| n.ends_with("rpc.queries_blocking")));
+            let parked = gauge.and_then(|g| g["Value"].as_f64()).context("no gauge of blocking queries")?;
+            if parked >= queries as f64 {
+                return Ok(());
+            }
+            ensure!(Instant::now() < end, "{parked} of {queries} queries are waiting");
+        }
     }
 }
 
