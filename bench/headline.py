@@ -73,7 +73,7 @@ def headlines(results: str, program: str) -> list[Row]:
     """Selects the headline rows that compare Praetor with `program`. Consul must have all of them."""
     table = [line.strip("| ").split(" | ") for line in results.splitlines() if line.startswith("| ")]
     column = COLUMNS[program]
-    measured = {(cells[0], cells[2]): cells for cells in table if cells[column + 1].endswith("x")}
+    measured = {(cells[0], cells[2]): cells for cells in table if len(cells) > column + 1 and cells[column + 1].endswith("x")}
     rows = []
     for scenario, figure, label, unit in HEADLINES:
         if cells := measured.get((scenario, figure)):
@@ -110,7 +110,7 @@ def summary(rows: list[Row]) -> str:
     for key, (label, (better, worse)) in SUMMARY.items():
         row = by_label[key]
         ours, theirs = (float(figure.split()[0].removesuffix("/s").replace(",", "")) for figure in (row.praetor, row.other))
-        behind = f"**{max(ours, theirs) / min(ours, theirs):.1f}x {worse}**"
+        behind = f"**{100 * (max(ours, theirs) / min(ours, theirs) - 1):.0f} % {worse}**"
         lines.append(f"| {label} | {f'{rounded(row.ratio)}x {better}' if row.ratio >= 1 else behind} |\n")
     return "".join(lines)
 
@@ -125,8 +125,8 @@ def replace_table(page: Path, header: str, body: str) -> None:
 
 def main() -> None:
     results = (ROOT / "bench/results/agent.md").read_text()
-    for program, output in (("Consul", results), ("etcd", (ROOT / "bench/results/earlier.md").read_text())):
-        rows = headlines(output, program)
+    for program in COLUMNS:
+        rows = headlines(results, program)
         body = "".join(f"| {row.label} | {row.praetor} | {row.other} | {rounded(row.ratio)}x |\n" for row in rows)
         replace_table(ROOT / "docs/reference/benchmarks.md", f"| Scenario | Praetor | {program} | Ratio |\n|---|--:|--:|--:|\n", body)
     replace_table(ROOT / "README.md", "| Scenario | Praetor is |\n|---|---|\n", summary(headlines(results, "Consul")))
