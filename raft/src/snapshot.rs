@@ -61,7 +61,7 @@ impl SnapshotDir {
         Ok(Self { files, dir })
     }
 
-    /// Forgets unfinished snapshots.
+    /// Removes unfinished snapshots, and syncs the name of one that was renamed just before a process crash.
     ///
     /// # Errors
     /// The disk fails.
@@ -71,7 +71,7 @@ impl SnapshotDir {
                 self.files.remove(&self.dir.join(name))?;
             }
         }
-        Ok(())
+        self.files.sync_dir(&self.dir)
     }
 
     fn path(&self, meta: &SnapshotMeta) -> PathBuf {

@@ -116,6 +116,10 @@ pub fn recover(
             what: format!("entries {expected} to {} are missing", first.pos.index - 1),
         });
     }
+    // After a process crash, the last frame may be only in the page cache, and Raft acknowledges what it finds in the log.
+    segments
+        .sync(state.segment)
+        .map_err(|source| StartError::Io { path: segments.path(state.segment), source })?;
     Ok(state)
 }
 

@@ -182,6 +182,16 @@ impl Segments {
         self.open.read().get(&segment).cloned()
     }
 
+    /// Syncs a segment and its directory entry, if it exists.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub fn sync(&self, segment: u64) -> io::Result<()> {
+        let Some(file) = self.file(segment) else { return Ok(()) };
+        file.sync()?;
+        self.files.sync_dir(&self.dir)
+    }
+
     /// Deletes the oldest segment if it is before `first`, and returns whether it was. A crash between two calls leaves no gap.
     ///
     /// # Errors
