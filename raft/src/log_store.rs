@@ -224,6 +224,13 @@ impl LogStore {
         index.slots.iter().skip(skipped).map(|slot| slot.format).fold(FIRST, u8::max)
     }
 
+    /// The indexes and lengths of the entries up to `upto` that have at least `len_min` bytes, oldest first.
+    pub fn large_entries(&self, upto: u64, len_min: usize) -> Vec<(u64, usize)> {
+        let index = self.index.read();
+        let lengths = index.slots.iter().map(|slot| slot.len as usize);
+        (index.first..=upto).zip(lengths).filter(|(_, len)| *len >= len_min).collect()
+    }
+
     /// Writes everything, then takes no more.
     pub async fn close(&self) {
         self.wal.close().await;

@@ -4,12 +4,11 @@ use crate::{
     Observer,
     log_store::LogStore,
     newer::Newer,
-    restores::Restores,
+    restores::{Restores, chunk_at},
     snapshot::{SnapshotDir, SnapshotFile},
     stored_format::StoredFormat,
     type_config::{C, LogId, SnapshotMeta, StoredMembership, term},
 };
-use bytes::Bytes;
 use catalog::{Applier, ApplyCtx, ChangeSet, Store};
 use futures_util::{Stream, StreamExt};
 use openraft::{
@@ -255,7 +254,8 @@ impl RaftStateMachine<C> for Machine {
         let forced = self.published.force_snapshot.swap(false, Ordering::AcqRel) || force;
         let snapshot = self.newest().and_then(|(meta, _)| meta.last_log_id).map_or(0, |id| id.index);
         let behind = crate::type_config::index(self.applied.as_ref()).saturating_sub(snapshot);
-        let recent = self.built_at.is_some_and(|at| at.elapsed() < self.rule.interval);
+        let awaits_purge = *self.published.restores.purge.borrow() > snapshot;
+        let recent = !awaits_purge && self.built_at.is_some_and(|at| at.elapsed() < self.rule.interval);
         // A snapshot would bring the chunks back into memory, and leave their loading to the commit.
         if (recent || self.state.is_restoring()) && !forced && behind < self.rule.entries {
             return None;
@@ -317,17 +317,6 @@ fn without_blocking<T>(work: impl FnOnce() -> T) -> T {
     } else {
         work()
     }
-}
-
-/// The chunk of a restore in the log entry at `index`.
-fn chunk_at(log: &LogStore, index: u64) -> io::Result<Bytes> {
-    if let Some(EntryPayload::Normal(data)) = log.entry(index)?.map(|entry| entry.payload)
-        && let Ok(Proposal { command: Command::RestoreChunk { data, .. }, .. }) =
-            types::codec::decode(&data.0)
-    {
-        return Ok(data);
-    }
-    Err(io::Error::other(format!("log entry {index} no longer holds its chunk")))
 }
 
 /// Writes one snapshot while the state machine goes on.

@@ -32,10 +32,8 @@ pub(crate) async fn purge_ended(shared: Arc<Shared>) {
             if !shared.wait_applied(upto).await {
                 return;
             }
-            // A snapshot would have to hold the chunks of a restore that has begun since.
-            let mut applied = shared.published.applied.subscribe();
-            while shared.published.store.load().is_restoring() && applied.changed().await.is_ok() {}
-            if let Err(error) = shared.snapshot_up_to(upto).await {
+            // Not forced: the snapshot waits for a restore that has begun since, whose chunks it would have to hold.
+            if let Err(error) = shared.snapshot_up_to(upto, || {}).await {
                 tracing::warn!(%error, "a restore stays in the Raft log until the next snapshot");
             } else if shared.raft.trigger().purge_log(upto).await.is_err() {
                 return;

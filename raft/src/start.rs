@@ -9,11 +9,12 @@ use crate::{
     newer::Newer,
     opened::{Opened, Ready},
     peer_log_state::PeerLogState,
+    restores,
     round_trips::RoundTrips,
     shared::Shared,
     status,
     storage::Storage,
-    type_config::{Raft, Runtime},
+    type_config::{Raft, Runtime, index},
 };
 use openraft::{Config, SnapshotPolicy};
 use rand::RngCore;
@@ -79,6 +80,7 @@ pub(crate) async fn start(
     };
     let Ready { log, snapshots, newest, pristine: pristine_start, disk_guard, identity } =
         opened.start(&config, &storage, &tasks).await?;
+    let covered = newest.as_ref().map_or(0, |(meta, ..)| index(meta.last_log_id.as_ref()));
     let newer = Arc::new(Newer::new(config.format));
     let rule = SnapshotRule {
         interval: config.snapshot_interval,
@@ -101,6 +103,9 @@ pub(crate) async fn start(
     // Set once, just made.
     let _ = handle.set(raft.clone());
     raft.runtime_config().elect(disk_guard.is_complete());
+    if let Some(upto) = restores::unpurged(&log, covered) {
+        raft.trigger().purge_log(upto).await.map_err(|e| StartError::Raft(e.to_string()))?;
+    }
     let server_metrics = raft.server_metrics();
     let shared = Shared {
         id: config.id,

@@ -5,6 +5,7 @@ use crate::{
     storage::Storage,
     type_config::{Data, Entry},
 };
+use bytes::Bytes;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use runtime::{Shutdown, Tasks};
 use types::{Tenancy, command::KvOp};
@@ -86,6 +87,22 @@ async fn a_snapshot_waits_for_a_restore_unless_it_is_forced_or_overdue() {
         pair.apply(chunk(0)).await;
     }
     assert!(pair.snapshot(false).await.is_some());
+}
+
+#[tokio::test]
+async fn the_snapshot_before_a_purge_ignores_the_interval_but_waits_for_another_restore() {
+    let mut pair = Pair::new().await;
+    pair.machine.rule.interval = Duration::MAX;
+    pair.apply(Command::Noop).await;
+    assert!(pair.snapshot(false).await.is_some());
+    pair.apply(Command::Noop).await;
+    assert!(pair.snapshot(false).await.is_none());
+    pair.machine.published.restores.purge.send_replace(pair.index);
+    pair.apply(chunk(0)).await;
+    assert!(pair.snapshot(false).await.is_none());
+    pair.apply(Command::RestoreAbort).await;
+    assert!(pair.snapshot(false).await.is_some());
+    assert!(pair.snapshot(false).await.is_none());
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     ServerId, StartError,
-    storage::{Driver, MemFiles, OsFiles},
+    storage::{Driver, MemFiles, Names, OsFiles, Tail},
 };
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -211,6 +211,40 @@ fn purging_deletes_segments_and_keeps_vote_and_purge_point() {
     let (_, found) = open(&files).unwrap();
     assert_eq!(positions(&found), [(5, 901), (5, 902)]);
     assert_eq!(found.purged, Some(Position { term: 5, index: 900 }));
+}
+
+/// What is found after a power failure that loses everything unsynced.
+fn after_power_loss(files: &MemFiles) -> Recovered {
+    open(&files.crash_as(Tail::Dropped, Names::Undone, &mut SmallRng::seed_from_u64(0))).unwrap().1
+}
+
+#[test]
+fn entries_found_after_a_process_crash_survive_a_power_failure() {
+    let files = MemFiles::new();
+    let mut log = Log::open(&files);
+    assert!(log.append(1, 0..2, 10));
+    assert!(log.writer.write([entries(1, 2..4, 10)]).is_ok());
+    assert_eq!(open(&files).unwrap().1.entries.len(), 4);
+    assert_eq!(after_power_loss(&files).entries.len(), 4);
+}
+
+#[test]
+fn an_interrupted_purge_resumes_once_the_last_segment_has_a_frame() {
+    let files = MemFiles::new();
+    let mut log = Log::open(&files);
+    assert!(log.run(vec![vote(2)]) && (0..5).all(|index| log.append(2, index..index + 1, 3000)));
+    let purged = Position { term: 2, index: 4 };
+    let staged = log.writer.write([Op::Purge(purged, Box::new(drop))]);
+    log.writer.commit(staged);
+    let (segments, found) = open(&files).unwrap();
+    segments.create(found.segment + 1, SIZE, Fill::Zeroed).unwrap();
+    let mut log = Log::open(&files);
+    assert!(log.run(vec![Op::Flush(Box::new(drop))]));
+    assert_eq!(segments.list().unwrap().len(), 6);
+    assert!(log.append(2, 5..6, 10));
+    assert_eq!(segments.list().unwrap().len(), 1);
+    let found = after_power_loss(&files);
+    assert_eq!((found.vote.unwrap().term, found.purged, positions(&found)), (2, Some(purged), vec![(2, 5)]));
 }
 
 #[test]

@@ -89,6 +89,8 @@ pub struct Writer {
     sealed: VecDeque<(u64, u64)>,
     /// Segments before this one are purged, and some of them may still exist.
     obsolete_before: Option<u64>,
+    /// Whether a restart may have interrupted the deletion of purged segments.
+    resumes_purge: bool,
     builder: Builder,
     wanted: Wanted,
     /// Operations taken so far.
@@ -116,6 +118,7 @@ impl Writer {
             last_index: found.entries.back().map_or(0, |e| e.pos.index),
             sealed: found.last_index_of.clone(),
             obsolete_before: None,
+            resumes_purge: found.purged.is_some(),
             builder: Builder::default(),
             wanted,
             taken: 0,
@@ -280,7 +283,9 @@ impl Writer {
                 Err(e) => Err(io::Error::new(e.kind(), e.to_string())),
             });
         }
-        if staged.purged && result.is_ok() {
+        // The current segment holds the vote and the purge point only once it has a frame.
+        if result.is_ok() && (staged.purged || (staged.dirty && self.resumes_purge)) {
+            self.resumes_purge = false;
             self.mark_obsolete();
         }
     }

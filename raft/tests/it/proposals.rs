@@ -5,7 +5,7 @@ use catalog::{ChangeSet, Store};
 use futures_util::future::join_all;
 use raft::{
     Observer, Peer, RaftConfig, RaftHandle, ServerId, Transport, TransportError,
-    storage::{Driver, Storage},
+    storage::{Driver, MemFiles, Storage},
 };
 use runtime::{BoxFuture, RngSeed, Shutdown, SystemClock, Tasks};
 use std::{sync::Arc, time::Duration};
@@ -50,7 +50,9 @@ async fn leader_on(storage: Storage) -> RaftHandle {
         Tasks::new(Shutdown::new()),
     );
     let server = server.await.unwrap();
-    server.bootstrap([(id, Peer::default())].into()).await.unwrap();
+    if !server.is_initialized() {
+        server.bootstrap([(id, Peer::default())].into()).await.unwrap();
+    }
     assert!(server.wait_applied(1).await);
     server
 }
@@ -122,15 +124,43 @@ async fn a_restore_replaces_another_only_after_a_silence() {
     server.shutdown().await;
 }
 
+fn segments_of(storage: &Storage) -> usize {
+    storage.files.list(&storage.dir.join("log")).unwrap().iter().filter(|name| name.contains(".wal")).count()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_at_any_point_completes_the_purge_of_a_restore() {
+    let on = |files: &MemFiles| Storage { files: Arc::new(files.clone()), ..Storage::memory() };
+    for steps in 0.. {
+        let files = MemFiles::new();
+        let server = leader_on(on(&files)).await;
+        for at in 0..17 {
+            server.propose(chunk("a", at, 1 << 20)).await.unwrap();
+        }
+        assert_eq!(segments_of(&on(&files)), 2);
+        // The write and the sync of the discard succeed.
+        files.die_after(steps + 2);
+        server.propose(Command::discard_restore("a".into())).await.unwrap();
+        sleep(Duration::from_secs(1)).await;
+        let was_interrupted = files.is_dead();
+        server.shutdown().await;
+        let storage = on(&files.copy());
+        let server = leader_on(storage.clone()).await;
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(segments_of(&storage), 1, "stopped after {steps} steps");
+        server.shutdown().await;
+        if !was_interrupted {
+            assert!(steps > 5);
+            return;
+        }
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn ended_restores_leave_the_log_once_they_fill_a_segment() {
     let storage = Storage::memory();
     let server = leader_on(storage.clone()).await;
-    let segments = || {
-        let mut names = storage.files.list(&storage.dir.join("log")).unwrap();
-        names.retain(|name| name.contains(".wal"));
-        names.len()
-    };
+    let segments = || segments_of(&storage);
     for (id, chunks, purged) in [("small", 2, false), ("large", 40, true)] {
         for at in 0..chunks {
             server.propose(chunk(id, at, 1 << 20)).await.unwrap();
