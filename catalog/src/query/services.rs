@@ -127,7 +127,10 @@ pub(crate) fn instances(
     node_meta: &[(Str, Str)],
 ) -> Vec<CheckServiceNode> {
     let groups = store.catalog.services.get(scope).into_iter().flat_map(|t| t.groups.values());
+    // The leader and the proxies watch the mesh gateways, so this runs after every change of the catalog.
+    let wants_gateways = kind.is_some_and(ServiceKind::is_gateway);
     groups
+        .filter(|g| !wants_gateways || g.labels.has_gateway())
         .flat_map(|g| g.instances.values())
         .filter(|i| kind.is_none_or(|kind| i.service.kind == *kind) && has_meta(&i.node, node_meta))
         .map(|i| CheckServiceNode {

@@ -5,7 +5,7 @@ use types::{
     Tenancy,
     command::Register,
     query::{Query, QueryResult},
-    record::HealthCheckDefinition,
+    record::{HealthCheckDefinition, ServiceKind},
 };
 
 #[test]
@@ -262,4 +262,26 @@ fn a_check_is_told_to_fail_since_it_passed_last() {
     assert_eq!(since("warning", 3_000), Some(("warning".to_owned(), 2_000)));
     assert_eq!(since("passing", 4_000), None);
     assert_eq!(since("critical", 5_000), Some(("critical".to_owned(), 5_000)));
+}
+
+#[test]
+fn gateways_are_found_among_other_instances_of_their_name() {
+    let mut w = World::default();
+    let of_kind = |kind| types::record::NodeService { kind, ..service("edge") };
+    let nodes = |w: &World| {
+        let query = Query::KindHealth { tenancy: Tenancy::default(), kind: ServiceKind::MeshGateway };
+        let (QueryResult::ServiceHealth(rows), _) = w.read(&query) else { panic!("another result") };
+        rows.iter().map(|row| row.node.name.to_string()).collect::<Vec<_>>()
+    };
+    w.ok(with(node("a", 1), service("edge")));
+    w.ok(with(node("b", 2), of_kind(ServiceKind::MeshGateway)));
+    w.ok(with(node("b", 2), types::record::NodeService { port: 9, ..of_kind(ServiceKind::MeshGateway) }));
+    w.ok(with(node("c", 3), of_kind(ServiceKind::IngressGateway)));
+    w.deregister("c", "", "");
+    assert_eq!(nodes(&w), ["b"]);
+    w.ok(with(node("a", 1), of_kind(ServiceKind::MeshGateway)));
+    w.ok(with(node("b", 2), service("edge")));
+    assert_eq!(nodes(&w), ["a"]);
+    w.deregister("a", "edge", "");
+    assert!(nodes(&w).is_empty());
 }

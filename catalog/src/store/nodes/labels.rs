@@ -1,4 +1,4 @@
-//! Names and tags of a group's instances, counted.
+//! Counts of the names, tags and gateways among a group's instances.
 
 use imbl::OrdMap;
 use types::{Str, record::NodeService};
@@ -18,17 +18,20 @@ pub(crate) struct Labels {
     /// Sorted; empty while `many` is in use.
     few: Vec<(Label, u32)>,
     many: Option<OrdMap<Label, u32>>,
+    /// Instances of any gateway kind.
+    gateways: u32,
 }
 
 impl PartialEq for Labels {
     fn eq(&self, other: &Self) -> bool {
-        self.counts().eq(other.counts())
+        self.gateways == other.gateways && self.counts().eq(other.counts())
     }
 }
 
 impl Labels {
     /// Counts an instance; whether a name or tag is new.
     pub fn add(&mut self, service: &NodeService) -> bool {
+        self.gateways += u32::from(service.kind.is_gateway());
         let mut new = false;
         for label in labels(service) {
             new |= self.adjust(label, 1) == 1;
@@ -38,11 +41,17 @@ impl Labels {
 
     /// Forgets an instance; whether a name or tag is gone.
     pub fn remove(&mut self, service: &NodeService) -> bool {
+        self.gateways = self.gateways.saturating_sub(service.kind.is_gateway().into());
         let mut gone = false;
         for label in labels(service) {
             gone |= self.adjust(label, -1) == 0;
         }
         gone
+    }
+
+    /// Whether any instance is a gateway.
+    pub fn has_gateway(&self) -> bool {
+        self.gateways > 0
     }
 
     /// Names and tags in order; a name (with `None`) comes before its tags.
