@@ -1,10 +1,42 @@
-//! The floor of a durable write.
+//! The disk of the agents' data: the floor of a durable write, and how to keep other I/O out of a measurement.
 
-use anyhow::Result;
-use std::{io::Write, os::unix::fs::FileExt, time::Instant};
+use anyhow::{Result, ensure};
+use rustix::fs::{MemfdFlags, memfd_create};
+use std::{
+    fs::File,
+    io::Write,
+    os::unix::fs::FileExt,
+    time::{Duration, Instant},
+};
 
 const SYNCS: usize = 201;
 const RECORD: [u8; 128] = [b'r'; 128];
+/// The disk is idle when no sync has taken `STALL` for `IDLE_FOR`.
+const STALL: Duration = Duration::from_millis(20);
+const IDLE_FOR: Duration = Duration::from_secs(8);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// A file that is never written to the disk, where its writeback would stall the syncs of an agent.
+pub fn memory_file() -> Result<File> {
+    Ok(memfd_create("bench", MemfdFlags::CLOEXEC)?.into())
+}
+
+/// Waits until the disk is idle. A virtual disk stalls for seconds after the gigabytes of an earlier run are deleted.
+pub fn wait_idle() -> Result<()> {
+    let file = tempfile::tempfile()?;
+    rustix::fs::syncfs(&file)?;
+    let (begin, mut stalled_at) = (Instant::now(), Instant::now());
+    while stalled_at.elapsed() < IDLE_FOR {
+        ensure!(begin.elapsed() < IDLE_TIMEOUT, "the disk is still busy after {IDLE_TIMEOUT:?}");
+        let sync = Instant::now();
+        file.write_all_at(&RECORD, 0)?;
+        file.sync_data()?;
+        if sync.elapsed() > STALL {
+            stalled_at = Instant::now();
+        }
+    }
+    Ok(())
+}
 
 /// Median microseconds of a small write and its `fdatasync`, on the disk of the agents' data. The file's blocks exist already, so no
 /// metadata changes.

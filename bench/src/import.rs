@@ -54,7 +54,7 @@ fn generate() -> Result<(File, u64)> {
     encode::write_str(&mut header, "LastIndex")?;
     encode::write_uint(&mut header, keys)?;
     let meta = archive::Meta::new(keys, 1, header.len() as u64 + keys * encoded.len() as u64, 0);
-    let mut archive = archive::SnapshotWriter::begin(BufWriter::new(tempfile::tempfile()?), &meta, 0)?;
+    let mut archive = archive::SnapshotWriter::begin(BufWriter::new(crate::disk::memory_file()?), &meta, 0)?;
     archive.put(&header)?;
     let mut rng = SmallRng::seed_from_u64(1);
     for n in 0..keys {

@@ -8,11 +8,20 @@ use crate::{
     targets::Target,
 };
 use anyhow::Result;
+use rand::{SeedableRng, rngs::SmallRng, seq::SliceRandom};
 use std::path::Path;
 
 /// Head of the table.
 pub const HEAD: &str = "| target | what | figure | ours | Consul | ratio | etcd | ratio | baseline | ratio | first |\n\
                         |---|---|---|---|---|---|---|---|---|---|---|";
+
+#[derive(Clone, Copy)]
+enum Program {
+    Ours,
+    Baseline,
+    Consul,
+    Etcd,
+}
 
 /// The figures of each round of one program.
 #[derive(Default)]
@@ -70,16 +79,28 @@ fn show(x: f64) -> String {
 /// Measures one target and prints its lines.
 pub fn run(target: &Target, options: &Options) -> Result<()> {
     let [mut ours, mut consul, mut etcd, mut baseline]: [Rounds; 4] = Default::default();
+    let mut order = [Program::Ours, Program::Baseline, Program::Consul, Program::Etcd];
+    let mut rng = SmallRng::seed_from_u64(1);
     for _ in 0..options.rounds {
-        ours.praetor(target, &options.ours, options);
-        if let Some(program) = &options.baseline {
-            baseline.praetor(target, program, options);
-        }
-        if let Some(program) = &options.consul {
-            consul.record(target, program, (target.run)(program, options));
-        }
-        if let Some((program, scenario)) = options.etcd.as_ref().zip(etcd::scenario(target.id)) {
-            etcd.record(target, program, etcd::run(program, scenario, options));
+        // In a fixed order, one program would always start while the disk is busy with the data of the same other one.
+        order.shuffle(&mut rng);
+        for next in order {
+            match (
+                next,
+                &options.baseline,
+                &options.consul,
+                options.etcd.as_ref().zip(etcd::scenario(target.id)),
+            ) {
+                (Program::Ours, ..) => ours.praetor(target, &options.ours, options),
+                (Program::Baseline, Some(program), ..) => baseline.praetor(target, program, options),
+                (Program::Consul, _, Some(program), _) => {
+                    consul.record(target, program, (target.run)(program, options));
+                }
+                (Program::Etcd, .., Some((program, scenario))) => {
+                    etcd.record(target, program, etcd::run(program, scenario, options));
+                }
+                _ => {}
+            }
         }
     }
     if options.callgrind {

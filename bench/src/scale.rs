@@ -2,7 +2,7 @@
 
 use crate::{
     cluster::{Agent, Plan, servers},
-    counts, cpu,
+    counts, cpu, disk,
     figure::{Figure, less, more},
     http,
     load::{self, Measured, Shape},
@@ -169,6 +169,7 @@ pub fn snapshot_json(program: &Path, _o: &Options) -> Result<Vec<Figure>> {
 fn save_and_restore(program: &Path, fill: fn(&mut SmallRng, &mut [u8])) -> Result<Vec<Figure>> {
     const VALUE: usize = 500 << 10;
     const VALUES: u64 = 2_000;
+    disk::wait_idle()?;
     let agent = alone(program, json!({}))?;
     let mut rng = SmallRng::seed_from_u64(1);
     let mut value = vec![0; VALUE];
@@ -177,7 +178,7 @@ fn save_and_restore(program: &Path, fill: fn(&mut SmallRng, &mut [u8])) -> Resul
         http::request("PUT", &format!("/v1/kv/large/{i}"), &value)
     })?;
     let rss_before = cpu::rss_mib(agent.pid())?;
-    let mut archive = tempfile::tempfile()?;
+    let mut archive = disk::memory_file()?;
     let small = |i: u64| http::request("PUT", &format!("/v1/kv/small/{}", i % 1_000), b"0123456789");
     let shape = Shape { connections: 8, length: LONG, total: u64::MAX, rate: 500.0 };
     // What the same load sees while nothing else goes on.
@@ -211,6 +212,9 @@ fn save_and_restore(program: &Path, fill: fn(&mut SmallRng, &mut [u8])) -> Resul
     let (restored, _, during_restore, restore_peak) = under_load(&mut || {
         http::stream(agent.http, "PUT", "/v1/snapshot", Some((&mut archive, bytes)), &mut std::io::sink())
     })?;
+    // Covers the Raft snapshot and the purge that follow a restore.
+    let settling = Shape { length: Duration::from_secs(12), ..shape };
+    let after_restore = load::tolerant(agent.http, settling, small, || true)?;
     let (status, last) = http::once(agent.http, "GET", &format!("/v1/kv/large/{}?raw", VALUES - 1), b"")?;
     ensure!(status == 200 && last == value, "the last value differs after the restore");
     Ok(vec![
@@ -221,7 +225,11 @@ fn save_and_restore(program: &Path, fill: fn(&mut SmallRng, &mut [u8])) -> Resul
         less("archive MiB", bytes as f64 / f64::from(1 << 20)),
         less("restore s", restored.as_secs_f64()),
         less("longest write ms during the restore", during_restore.max_us / 1e3),
-        less("writes that failed during either", (during_save.failed + during_restore.failed) as f64),
+        less("longest write ms in the 12 s after the restore", after_restore.max_us / 1e3),
+        less(
+            "writes that failed",
+            (during_save.failed + during_restore.failed + after_restore.failed) as f64,
+        ),
         less("RSS MiB before", rss_before),
         less("most RSS MiB during the save", save_peak),
         less("most RSS MiB during the restore", restore_peak),
