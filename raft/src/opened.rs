@@ -55,6 +55,8 @@ impl Opened {
         let understood = |found: &Recovered| found.is_understood(config.format, reaches, dir);
         let found = wal::recover(&segments, config.cache_bytes, understood)?;
         snapshots.tidy().map_err(io)?;
+        // After a process crash, the last change to the disk-loss marker or the identity may be only in the page cache.
+        storage.files.sync_dir(dir).map_err(io)?;
         if let Some(purged) = &found.purged
             && purged.index > reaches
         {
@@ -110,5 +112,35 @@ impl Opened {
             disk_guard,
             identity,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        Peer, ServerId,
+        storage::{Files, MemFiles, Names, Tail},
+    };
+    use rand::{SeedableRng, rngs::SmallRng};
+
+    #[test]
+    fn names_found_after_a_process_crash_survive_a_power_failure() {
+        let files = MemFiles::new();
+        let storage = Storage { files: Arc::new(files.clone()), ..Storage::memory() };
+        let snapshots = SnapshotDir::open(storage.files.clone(), storage.dir.join("snapshots")).unwrap();
+        let snapshot = snapshots.write(&SnapshotMeta::default(), Store::new()).unwrap().path;
+        let temporary = snapshot.with_extension("tmp");
+        files.rename(&snapshot, &temporary).unwrap();
+        files.sync_dir(snapshot.parent().unwrap()).unwrap();
+        // The process ends before it syncs either directory.
+        files.rename(&temporary, &snapshot).unwrap();
+        let marker = storage.dir.join("incomplete");
+        files.create(&marker).unwrap();
+
+        let found = Opened::find(&RaftConfig::new(ServerId(1), Peer::default(), None), &storage).unwrap();
+        assert!(found.newest.is_some() && !found.disk_guard.is_complete());
+        let left = files.crash_as(Tail::Dropped, Names::Undone, &mut SmallRng::seed_from_u64(0));
+        assert_eq!(left.paths(), [marker, snapshot]);
     }
 }
