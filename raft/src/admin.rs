@@ -186,14 +186,13 @@ impl Shared {
         if wanted == 0 {
             return Err(AdminError::Refused("there is nothing to snapshot yet".into()));
         }
-        let force = || self.published.force_snapshot.store(true, Ordering::Release);
-        let result = self.snapshot_up_to(wanted, force).await;
+        let result = self.snapshot_up_to(wanted, true).await;
         self.published.force_snapshot.store(false, Ordering::Release);
         result
     }
 
-    /// Builds a snapshot unless one covers the applied index `wanted`, and returns its index. Calls `prepare` before each request.
-    pub(crate) async fn snapshot_up_to(&self, wanted: u64, prepare: impl Fn()) -> Result<u64, AdminError> {
+    /// Builds a snapshot unless one covers the applied index `wanted`, and returns its index. A forced one does not wait for a restore.
+    pub(crate) async fn snapshot_up_to(&self, wanted: u64, is_forced: bool) -> Result<u64, AdminError> {
         let mut metrics = self.raft.metrics();
         let done = async {
             loop {
@@ -206,7 +205,7 @@ impl Shared {
                 }
                 running.map_err(|e| AdminError::Stopped(e.to_string()))?;
                 // Asked for repeatedly: a build that was under way covers less than what is wanted.
-                prepare();
+                self.published.force_snapshot.fetch_or(is_forced, Ordering::AcqRel);
                 self.raft.trigger().snapshot().await.map_err(|e| AdminError::Stopped(e.to_string()))?;
                 // The request itself changes the metrics.
                 let built = metrics.wait_until(|m| index(m.snapshot.as_ref()) > have);
@@ -215,8 +214,9 @@ impl Shared {
                 }
             }
         };
-        let result = timeout(SNAPSHOT_LIMIT, done).await;
-        result.unwrap_or_else(|_| Err(AdminError::Unknown("the snapshot is not finished yet".into())))
+        timeout(SNAPSHOT_LIMIT, done)
+            .await
+            .unwrap_or_else(|_| Err(AdminError::Unknown("the snapshot is not finished yet".into())))
     }
 }
 

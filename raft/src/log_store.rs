@@ -19,7 +19,10 @@ use std::{
     ops::{Bound, RangeBounds},
     sync::Arc,
 };
-use types::format::{FIRST, of_message};
+use types::{
+    command::Proposal,
+    format::{FIRST, of_message},
+};
 
 /// Bytes of entries that one read for replication answers at most, unless the first alone is larger.
 const READ_BYTES: usize = 1 << 20;
@@ -36,6 +39,8 @@ struct Slot {
     kind: u8,
     /// The format that its payload needs.
     format: u8,
+    /// Whether it is a chunk of a restore.
+    is_chunk: bool,
     len: u32,
     stamp: u64,
     /// In memory. Certainly there until `place` is known.
@@ -117,13 +122,23 @@ impl Index {
             ..Self::default()
         };
         index.evicted = index.first;
-        for RecoveredEntry { pos, kind, format, data, place } in std::mem::take(&mut found.entries) {
+        for RecoveredEntry { pos, kind, format, is_chunk, data, place } in std::mem::take(&mut found.entries)
+        {
             if let Some(data) = &data {
                 decode(pos, kind, data.clone())?;
                 index.cached_bytes += place.len as usize;
             }
-            let (len, place) = (place.len, Some(place));
-            index.slots.push_back(Slot { term: pos.term, kind, format, len, stamp: 0, data, place });
+            let (is_chunk, len, place) = (is_chunk && kind == NORMAL, place.len, Some(place));
+            index.slots.push_back(Slot {
+                term: pos.term,
+                kind,
+                format,
+                is_chunk,
+                len,
+                stamp: 0,
+                data,
+                place,
+            });
         }
         // Saved in order, it cannot be ahead of the log; should it be, nothing beyond the purge point is certain.
         if index.committed > index.last() {
@@ -162,6 +177,7 @@ impl Index {
             term: pos.term,
             kind,
             format: of_message(&data),
+            is_chunk: kind == NORMAL && Proposal::is_restore_chunk(&data),
             len: data.len() as u32,
             stamp: self.stamp,
             data: Some(data.clone()),
@@ -224,11 +240,11 @@ impl LogStore {
         index.slots.iter().skip(skipped).map(|slot| slot.format).fold(FIRST, u8::max)
     }
 
-    /// The indexes and lengths of the entries up to `upto` that have at least `len_min` bytes, oldest first.
-    pub fn large_entries(&self, upto: u64, len_min: usize) -> Vec<(u64, usize)> {
+    /// The restore chunks after the index `after`, up to `upto`: the index of the last one, and the bytes of all.
+    pub fn chunks(&self, after: u64, upto: u64) -> (u64, usize) {
         let index = self.index.read();
-        let lengths = index.slots.iter().map(|slot| slot.len as usize);
-        (index.first..=upto).zip(lengths).filter(|(_, len)| *len >= len_min).collect()
+        let chunks = (index.first..=upto).zip(&index.slots).filter(|(at, slot)| slot.is_chunk && *at > after);
+        chunks.fold((0, 0), |(_, bytes), (at, slot)| (at, bytes + slot.len as usize))
     }
 
     /// Writes everything, then takes no more.

@@ -113,6 +113,10 @@ impl Machine {
         };
         if let Some((meta, store, file)) = found {
             machine.replace(&meta, store, file);
+            // Otherwise the end of that restore schedules the purge.
+            if !machine.state.is_restoring() {
+                published.restores.resume(&machine.log, crate::type_config::index(meta.last_log_id.as_ref()));
+            }
         }
         (machine, published)
     }
@@ -185,7 +189,8 @@ impl Machine {
                 let is_slow = matches!(proposal.command, Command::RestoreCommit { .. });
                 let response = if is_slow { without_blocking(apply) } else { apply() };
                 self.observer.applied(&proposal.command, begun.elapsed());
-                self.published.restores.applied(id.index, &proposal.command, self.state.is_restoring());
+                let is_restoring = self.state.is_restoring();
+                self.published.restores.applied(&self.log, id.index, &proposal.command, is_restoring);
                 response
             }
         };

@@ -1,6 +1,7 @@
 //! Discards stalled restores, and purges the chunks of those that have ended.
 
-use crate::{RaftHandle, shared::Shared};
+use crate::{RaftHandle, shared::Shared, type_config::index};
+use openraft::async_runtime::watch::WatchReceiver;
 use runtime::Shutdown;
 use std::{sync::Arc, time::Duration};
 use types::command::Command;
@@ -29,11 +30,12 @@ pub(crate) async fn purge_ended(shared: Arc<Shared>) {
         let mut done = 0;
         while let Ok(upto) = wanted.wait_for(|upto| *upto > done).await.map(|upto| *upto) {
             done = upto;
-            if !shared.wait_applied(upto).await {
+            // Right after a start, the metrics show neither the applied index nor the snapshot yet.
+            if shared.raft.metrics().wait_until(|m| index(m.last_applied.as_ref()) >= upto).await.is_err() {
                 return;
             }
             // Not forced: the snapshot waits for a restore that has begun since, whose chunks it would have to hold.
-            if let Err(error) = shared.snapshot_up_to(upto, || {}).await {
+            if let Err(error) = shared.snapshot_up_to(upto, false).await {
                 tracing::warn!(%error, "a restore stays in the Raft log until the next snapshot");
             } else if shared.raft.trigger().purge_log(upto).await.is_err() {
                 return;

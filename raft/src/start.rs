@@ -9,12 +9,11 @@ use crate::{
     newer::Newer,
     opened::{Opened, Ready},
     peer_log_state::PeerLogState,
-    restores,
     round_trips::RoundTrips,
     shared::Shared,
     status,
     storage::Storage,
-    type_config::{Raft, Runtime, index},
+    type_config::{Raft, Runtime},
 };
 use openraft::{Config, SnapshotPolicy};
 use rand::RngCore;
@@ -80,7 +79,6 @@ pub(crate) async fn start(
     };
     let Ready { log, snapshots, newest, pristine: pristine_start, disk_guard, identity } =
         opened.start(&config, &storage, &tasks).await?;
-    let covered = newest.as_ref().map_or(0, |(meta, ..)| index(meta.last_log_id.as_ref()));
     let newer = Arc::new(Newer::new(config.format));
     let rule = SnapshotRule {
         interval: config.snapshot_interval,
@@ -103,9 +101,6 @@ pub(crate) async fn start(
     // Set once, just made.
     let _ = handle.set(raft.clone());
     raft.runtime_config().elect(disk_guard.is_complete());
-    if let Some(upto) = restores::unpurged(&log, covered) {
-        raft.trigger().purge_log(upto).await.map_err(|e| StartError::Raft(e.to_string()))?;
-    }
     let server_metrics = raft.server_metrics();
     let shared = Shared {
         id: config.id,

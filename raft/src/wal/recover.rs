@@ -8,6 +8,7 @@ use super::{
 use crate::StartError;
 use bytes::Bytes;
 use std::collections::VecDeque;
+use types::command::Proposal;
 
 /// An entry found on disk.
 pub struct RecoveredEntry {
@@ -17,6 +18,8 @@ pub struct RecoveredEntry {
     pub kind: u8,
     /// Format that it needs.
     pub format: u8,
+    /// Whether its data reads as a chunk of a restore.
+    pub is_chunk: bool,
     /// Its data, for the most recent entries.
     pub data: Option<Bytes>,
     /// Where the data is.
@@ -239,9 +242,10 @@ impl Recovered {
                 let place =
                     Place { segment, offset: offset as u64, len: data.len() as u32, crc: crc(&[data]) };
                 let format = types::format::of_message(data);
+                let is_chunk = Proposal::is_restore_chunk(data);
                 // A copy, so that one kept entry does not keep its whole segment.
                 let data = Some(Bytes::copy_from_slice(&bytes[offset..offset + data.len()]));
-                self.entries.push_back(RecoveredEntry { pos, kind, format, data, place });
+                self.entries.push_back(RecoveredEntry { pos, kind, format, is_chunk, data, place });
                 return Ok(Some((pos.index, place.len as usize)));
             }
         }

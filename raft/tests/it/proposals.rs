@@ -10,7 +10,10 @@ use raft::{
 use runtime::{BoxFuture, RngSeed, Shutdown, SystemClock, Tasks};
 use std::{sync::Arc, time::Duration};
 use tokio::time::sleep;
-use types::command::Command;
+use types::{
+    Tenancy,
+    command::{Command, KvOp},
+};
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -128,15 +131,24 @@ fn segments_of(storage: &Storage) -> usize {
     storage.files.list(&storage.dir.join("log")).unwrap().iter().filter(|name| name.contains(".wal")).count()
 }
 
+fn large_write() -> Command {
+    let op = KvOp::Set { key: "k".into(), value: vec![0; 1 << 20].into(), flags: 0 };
+    Command::Kv { tenancy: Tenancy::default(), op }
+}
+
+fn on(files: &MemFiles) -> Storage {
+    Storage { files: Arc::new(files.clone()), ..Storage::memory() }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_restart_at_any_point_completes_the_purge_of_a_restore() {
-    let on = |files: &MemFiles| Storage { files: Arc::new(files.clone()), ..Storage::memory() };
     for steps in 0.. {
         let files = MemFiles::new();
         let server = leader_on(on(&files)).await;
         for at in 0..17 {
             server.propose(chunk("a", at, 1 << 20)).await.unwrap();
         }
+        server.propose(large_write()).await.unwrap();
         assert_eq!(segments_of(&on(&files)), 2);
         // The write and the sync of the discard succeed.
         files.die_after(steps + 2);
@@ -171,5 +183,40 @@ async fn ended_restores_leave_the_log_once_they_fill_a_segment() {
         sleep(Duration::from_secs(1)).await;
         assert_eq!((server.status_now().snapshot, segments()), (if purged { end } else { 0 }, 1));
     }
+    server.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_is_purged_although_a_snapshot_and_a_restart_fell_into_it() {
+    let files = MemFiles::new();
+    let server = leader_on(on(&files)).await;
+    for at in 0..17 {
+        server.propose(chunk("a", at, 1 << 20)).await.unwrap();
+    }
+    let during = server.trigger_snapshot().await.unwrap();
+    server.shutdown().await;
+    let server = leader_on(on(&files)).await;
+    // The first entry of its new term.
+    assert!(server.wait_applied(during + 1).await);
+    let (end, _) = server.propose(Command::RestoreAbort).await.unwrap();
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!((server.status_now().snapshot, segments_of(&on(&files))), (end, 1));
+    server.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_writes_stay_in_the_log_after_a_restart() {
+    let files = MemFiles::new();
+    let server = leader_on(on(&files)).await;
+    for _ in 0..17 {
+        server.propose(large_write()).await.unwrap();
+    }
+    server.propose(chunk("a", 0, 1 << 20)).await.unwrap();
+    server.propose(Command::RestoreAbort).await.unwrap();
+    server.trigger_snapshot().await.unwrap();
+    server.shutdown().await;
+    let server = leader_on(on(&files)).await;
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(segments_of(&on(&files)), 2);
     server.shutdown().await;
 }

@@ -87,6 +87,11 @@ pub(crate) fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     if used == bytes.len() { Ok(value) } else { Err(CodecError::Trailing(bytes.len() - used)) }
 }
 
+/// Reads the first fields of a message and ignores the rest. They must have the same layout in every format.
+pub(crate) fn peek<T: DeserializeOwned>(message: &[u8]) -> Option<T> {
+    bincode::serde::decode_from_slice(message.get(1..)?, config()).ok().map(|(value, _)| value)
+}
+
 /// Appends `value` to `out` in the lowest format that holds it, but at least in `format`.
 ///
 /// # Errors

@@ -573,6 +573,13 @@ impl Proposal {
     pub fn encode(&self) -> Result<Vec<u8>, CodecError> {
         codec::encode_as(self.command.facts().format, self)
     }
+
+    /// Whether the encoded proposal is a [`Command::RestoreChunk`]. Reads only its first bytes.
+    pub fn is_restore_chunk(encoded: &[u8]) -> bool {
+        /// The position of the variant, which the released formats fix.
+        const RESTORE_CHUNK: u32 = 19;
+        codec::peek::<(u64, u32)>(encoded).is_some_and(|(_proposed_at_ms, variant)| variant == RESTORE_CHUNK)
+    }
 }
 
 /// What applying a command answers.

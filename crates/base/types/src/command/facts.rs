@@ -125,7 +125,12 @@ impl EntryKind {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Str, command::Command, format::SNAPSHOT_MAGIC, record::Partition};
+    use crate::{
+        Str,
+        command::{Command, Proposal},
+        format::{FORMAT, SNAPSHOT_MAGIC},
+        record::Partition,
+    };
     use bytes::Bytes;
 
     #[test]
@@ -151,5 +156,25 @@ mod tests {
         let nonsense =
             Command::RestoreChunk { id: "r".into(), at: 0, data: Bytes::from_static(b"PRAETOR\0") };
         assert_eq!(nonsense.facts().format, FIRST, "refused when it is applied");
+    }
+
+    #[test]
+    fn an_encoded_chunk_is_recognised_in_every_format() {
+        let is_chunk = |format, proposed_at_ms, command| {
+            let encoded = crate::codec::encode_as(format, &Proposal { proposed_at_ms, command }).unwrap();
+            Proposal::is_restore_chunk(&encoded)
+        };
+        for format in FIRST..=FORMAT {
+            for time in [0, 19, u64::MAX] {
+                assert!(is_chunk(
+                    format,
+                    time,
+                    Command::RestoreChunk { id: "r".into(), at: 1, data: "x".into() }
+                ));
+                assert!(!is_chunk(format, time, Command::discard_restore("r".into())));
+                assert!(!is_chunk(format, time, Command::Noop));
+            }
+        }
+        assert!(!Proposal::is_restore_chunk(&[]) && !Proposal::is_restore_chunk(&[1, 19]));
     }
 }
