@@ -168,9 +168,9 @@ impl RaftHandle {
                 Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {
                     Err(BootstrapError::AlreadyInitialized)
                 }
-                Err(RaftError::APIError(InitializeError::NotInMembers(_))) => {
-                    Err(BootstrapError::NotInMembers)
-                }
+                Err(RaftError::APIError(
+                    InitializeError::NotInMembers(_) | InitializeError::InvalidMembership(_),
+                )) => Err(BootstrapError::NotInMembers),
                 Err(RaftError::Fatal(e)) => Err(BootstrapError::Stopped(e.to_string())),
             }
         })

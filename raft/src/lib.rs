@@ -41,7 +41,6 @@ pub mod recovery;
 mod restore_cleanup;
 mod restores;
 mod round_trips;
-mod runtime;
 mod serve;
 mod shared;
 mod snapshot;

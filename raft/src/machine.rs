@@ -7,7 +7,7 @@ use crate::{
     restores::{Restores, chunk_at},
     snapshot::{SnapshotDir, SnapshotFile},
     stored_format::StoredFormat,
-    type_config::{C, LogId, SnapshotMeta, StoredMembership, term},
+    type_config::{C, LogId, Payload, SnapshotMeta, StoredMembership, term},
 };
 use catalog::{Applier, ApplyCtx, ChangeSet, Store};
 use futures_util::{Stream, StreamExt};
@@ -153,12 +153,7 @@ impl Machine {
     }
 
     /// `None` where this server stops: skipping an entry would make its state differ from that of the others.
-    fn apply_one(
-        &mut self,
-        id: LogId,
-        payload: EntryPayload<crate::type_config::Data, crate::ServerId, crate::Peer>,
-        changes: &mut ChangeSet,
-    ) -> Option<CommandResponse> {
+    fn apply_one(&mut self, id: LogId, payload: Payload, changes: &mut ChangeSet) -> Option<CommandResponse> {
         if self.newer.stopped().is_some() {
             return None;
         }

@@ -19,8 +19,8 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
     network::{RPCOption, stream_append_sequential},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+        TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 use parking_lot::Mutex;
@@ -165,13 +165,12 @@ impl Client {
     async fn compare(
         &self,
         vote: Vote,
-        (prev, last): (Option<LogId>, Option<LogId>),
-        answer: AppendEntriesResponse<C>,
-    ) -> Result<AppendEntriesResponse<C>, RPCError<C>> {
+        prev: Option<LogId>,
+        answer: AppendResult<C>,
+    ) -> Result<AppendResult<C>, RPCError<C>> {
         match &answer {
-            AppendEntriesResponse::Success => self.peer_logs.record(self.target, vote, last),
-            AppendEntriesResponse::PartialSuccess(upto) => self.peer_logs.record(self.target, vote, *upto),
-            AppendEntriesResponse::Conflict if self.peer_logs.acknowledged(self.target, vote, prev) => {
+            Ok(upto) => self.peer_logs.record(self.target, vote, *upto),
+            Err(AppendError::Conflict { .. }) if self.peer_logs.acknowledged(self.target, vote, prev) => {
                 let limit = self.vote_limit;
                 let told = self.caller.call(self.target, &self.peer, Request::Incomplete, limit).await;
                 if matches!(&told, Err(TransportError::Unsupported(_)))
@@ -188,7 +187,7 @@ impl Client {
                 // Not an answer to go by: it would be taken for a mistake of the protocol.
                 return Err(RPCError::Network(NetworkError::from_string("its log went back")));
             }
-            AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_) => {}
+            Err(_) => {}
         }
         Ok(answer)
     }
@@ -205,14 +204,15 @@ impl RaftNetworkV2<C> for Client {
         &mut self,
         rpc: AppendEntriesRequest<C>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<C>, RPCError<C>> {
+    ) -> Result<AppendResult<C>, RPCError<C>> {
         if has_gap(&rpc) {
             // The next attempt finds that the entries are gone, and sends a snapshot.
             return Err(RPCError::Network(NetworkError::from_string("the log was purged meanwhile")));
         }
         let (begun, entries) = (Instant::now(), rpc.entries.len());
         let vote = rpc.vote;
-        let ends = (rpc.prev_log_id, rpc.entries.last().map(|e| e.log_id).or(rpc.prev_log_id));
+        let prev = rpc.prev_log_id;
+        let last = rpc.entries.last().map(|e| e.log_id).or(prev);
         let request = Request::Append(rpc);
         let answer = if entries == 0 {
             self.heartbeat(request).await
@@ -222,10 +222,10 @@ impl RaftNetworkV2<C> for Client {
         match answer {
             Ok(Response::Append(r)) => {
                 self.caller.transport.replicated(self.target, entries, begun.elapsed());
-                self.compare(vote, ends, r).await
+                self.compare(vote, prev, r.result(prev, last).ok_or_else(unexpected)?).await
             }
             Ok(_) => Err(unexpected()),
-            Err(_) if self.silent.counts_as_yes(self.target) => Ok(AppendEntriesResponse::Success),
+            Err(_) if self.silent.counts_as_yes(self.target) => Ok(Ok(last)),
             Err(e) => Err(e),
         }
     }
@@ -234,7 +234,7 @@ impl RaftNetworkV2<C> for Client {
         &'s mut self,
         requests: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<C>, RPCError<C>>>, RPCError<C>>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<C>, RPCError<C>>>, RPCError<C>>>
     where
         S: Stream<Item = AppendEntriesRequest<C>> + Send + Unpin + 'static,
     {
@@ -248,7 +248,7 @@ impl RaftNetworkV2<C> for Client {
         _option: RPCOption,
     ) -> Result<VoteResponse<C>, RPCError<C>> {
         let yes = VoteResponse::new(rpc.vote, rpc.last_log_id, true);
-        match self.call(RPCTypes::Vote, Request::Vote(rpc), self.vote_limit).await {
+        match self.call(RPCTypes::Vote, Request::Vote(rpc.into()), self.vote_limit).await {
             Ok(Response::Vote(r)) => Ok(r),
             Ok(_) => Err(unexpected()),
             Err(_) if self.silent.counts_as_yes(self.target) => Ok(yes),
@@ -262,7 +262,7 @@ impl RaftNetworkV2<C> for Client {
         _option: RPCOption,
     ) -> Result<VoteResponse<C>, RPCError<C>> {
         let yes = VoteResponse::new(rpc.vote, rpc.last_log_id, true);
-        match self.call(RPCTypes::Vote, Request::PreVote(rpc), self.vote_limit).await {
+        match self.call(RPCTypes::Vote, Request::PreVote(rpc.into()), self.vote_limit).await {
             Ok(Response::Vote(r)) => Ok(r),
             Ok(_) => Err(unexpected()),
             Err(_) if self.silent.counts_as_yes(self.target) => Ok(yes),

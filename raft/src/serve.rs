@@ -10,7 +10,7 @@ use crate::{
 };
 use openraft::{
     async_runtime::watch::WatchReceiver,
-    raft::{SnapshotResponse, VoteResponse},
+    raft::{AppendError, SnapshotResponse, VoteResponse},
     storage::Snapshot,
     vote::RaftVote,
 };
@@ -62,16 +62,20 @@ impl Shared {
                 }
                 match self.raft.append_entries(rpc).await {
                     Ok(r) => {
-                        if !matches!(r, openraft::raft::AppendEntriesResponse::HigherVote(_)) {
+                        if !matches!(r, Err(AppendError::HigherVote(_))) {
                             self.heard_from(vote.leader_id().voted_for);
                         }
-                        Response::Append(r)
+                        Response::Append(r.into())
                     }
                     Err(e) => failed(&e),
                 }
             }
-            Request::Vote(rpc) => self.raft.vote(rpc).await.map_or_else(|e| failed(&e), Response::Vote),
+            Request::Vote(rpc) => {
+                let rpc = rpc.received(self.server_metrics.borrow_watched().vote);
+                self.raft.vote(rpc).await.map_or_else(|e| failed(&e), Response::Vote)
+            }
             Request::PreVote(rpc) => {
+                let rpc = rpc.received(self.server_metrics.borrow_watched().vote);
                 self.raft.pre_vote(rpc).await.map_or_else(|e| failed(&e), Response::Vote)
             }
             Request::TransferLeader(_) if self.newer.bars_from_leading() => {

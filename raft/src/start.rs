@@ -49,7 +49,9 @@ fn openraft_config(config: &RaftConfig, timing: &Timing) -> Result<Config, Start
         enable_pre_vote: Some(config.prevote),
         // A restarted leader stands for election like anyone else: only then is what it applied known to be everything.
         enable_leader_restore: Some(false),
-        backoff: "50ms 100ms 200ms ...500ms".into(),
+        backoff: Some("50ms 100ms 200ms ...500ms".into()),
+        // Enabled once the disk is known to be complete.
+        enable_elect: false,
         api_channel_size: Some(16_384),
         ..Config::default()
     }

@@ -3,12 +3,12 @@
 use crate::{
     Peer, ServerId,
     identity::Identity,
-    type_config::{C, SnapshotMeta, Vote},
+    type_config::{C, LogId, SnapshotMeta, Vote},
 };
 use bytes::Bytes;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteResponse,
 };
 use serde::{Deserialize, Serialize};
 
@@ -50,9 +50,9 @@ pub enum Request {
     /// Entries, or none for a heartbeat.
     Append(AppendEntriesRequest<C>),
     /// A vote.
-    Vote(VoteRequest<C>),
+    Vote(VoteRequest),
     /// Whether a vote would be given.
-    PreVote(VoteRequest<C>),
+    PreVote(VoteRequest),
     /// Stand for election now.
     TransferLeader(TransferLeaderRequest<C>),
     /// Part of a snapshot.
@@ -68,6 +68,67 @@ pub enum Request {
     Identify,
     /// The leader of `term` proposes an identity. Needs [`IDENTITY_FORMAT`].
     ProposeIdentity { term: u64, identity: Identity },
+}
+
+/// A request for a vote, in the layout of the first release.
+#[derive(Serialize, Deserialize)]
+pub struct VoteRequest {
+    pub vote: Vote,
+    pub last_log_id: Option<LogId>,
+    /// The leader of the previous term asked the candidate to take over.
+    pub leadership_transfer: bool,
+}
+
+impl From<openraft::raft::VoteRequest<C>> for VoteRequest {
+    fn from(rpc: openraft::raft::VoteRequest<C>) -> Self {
+        let leadership_transfer = rpc.leadership_transfer_from.is_some();
+        Self { vote: rpc.vote, last_log_id: rpc.last_log_id, leadership_transfer }
+    }
+}
+
+impl VoteRequest {
+    /// The request for a receiver whose vote is `own`. A transfer overrides only the lease of the term before the candidate's.
+    pub fn received(self, own: Vote) -> openraft::raft::VoteRequest<C> {
+        let follows = own.leader_id.term.checked_add(1) == Some(self.vote.leader_id.term);
+        let leadership_transfer_from = (self.leadership_transfer && follows).then_some(own);
+        openraft::raft::VoteRequest {
+            vote: self.vote,
+            last_log_id: self.last_log_id,
+            leadership_transfer_from,
+        }
+    }
+}
+
+/// The response to entries or a heartbeat, in the layout of the first release.
+#[derive(Serialize, Deserialize)]
+pub enum AppendEntriesResponse {
+    Success,
+    /// No release sends it.
+    PartialSuccess(Option<LogId>),
+    Conflict,
+    HigherVote(Vote),
+}
+
+impl From<AppendResult<C>> for AppendEntriesResponse {
+    fn from(result: AppendResult<C>) -> Self {
+        match result {
+            Ok(_) => Self::Success,
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
+        }
+    }
+}
+
+impl AppendEntriesResponse {
+    /// The result of a request with the entries after `prev` up to `last`. `None` if that request cannot have this response.
+    pub fn result(self, prev: Option<LogId>, last: Option<LogId>) -> Option<AppendResult<C>> {
+        match self {
+            Self::Success => Some(Ok(last)),
+            Self::PartialSuccess(upto) => (prev..=last).contains(&upto).then_some(Ok(upto)),
+            Self::Conflict => prev.map(|log_id| Err(AppendError::Conflict { log_id, hint: None })),
+            Self::HigherVote(vote) => Some(Err(AppendError::HigherVote(vote))),
+        }
+    }
 }
 
 /// Whether entries are missing between the point that a request builds on and its first one: the log was purged while it was
@@ -95,7 +156,7 @@ pub struct Chunk {
 /// An answer. Variants are only ever appended.
 #[derive(Serialize, Deserialize)]
 pub enum Response {
-    Append(AppendEntriesResponse<C>),
+    Append(AppendEntriesResponse),
     Vote(VoteResponse<C>),
     TransferLeader(TransferLeaderResponse<C>),
     /// Part received; go on at this offset.

@@ -38,8 +38,6 @@ const PURE: &[(&str, &[&str])] = &[
     ("exemplar", &["types"]),
     ("peering", &["types", "catalog", "connect-ca", "service-config"]),
     ("consul-snapshot", &["types", "acl", "api", "catalog", "connect-ca", "entries"]),
-    // They stand for libraries under openraft.
-    ("base2histogram", &[]),
 ];
 
 /// Shells, and what of ours each may name.
