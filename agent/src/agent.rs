@@ -78,6 +78,11 @@ impl Agent {
         &self.local
     }
 
+    /// The leaf certificates of services.
+    pub fn leaves(&self) -> &Arc<Leaves> {
+        &self.leaves
+    }
+
     /// Its own LAN gossip pool.
     pub fn gossip(&self) -> GossipHandle {
         self.gossip.members.pool()

@@ -1,10 +1,8 @@
-//! A whole datacenter on simulated time, network and disks: three servers and two client agents in one process, each the
-//! real agent but for its sockets, its clock and the files of its log.
+//! One or two datacenters on simulated time, network and disks. Each host runs the real agent but for its sockets, its clock and
+//! the files of its log.
 //!
-//! A seed decides everything that happens to them: partitions (whole, partial, one way), loss and delay, power failures that
-//! lose what was not synced, ends of processes, leadership handed over. Meanwhile applications write, read, block on queries
-//! and register services through every agent, in every third history with access control on. `check.rs` says what must hold.
-//! Three of four histories end with one of `situations.rs`.
+//! A seed chooses the datacenters and the kinds of faults (`shape.rs`), and then the faults (`nemesis.rs`) and the load (`load.rs`).
+//! `check.rs` has what must always hold, and `healing.rs` what must happen in the end. `history.rs` runs them.
 //!
 //! `PRAETOR_SIM_SEEDS` says how many histories are run (10), from `PRAETOR_SIM_FIRST_SEED` (1).
 //! `PRAETOR_SIM_SEED` runs a single one again, and
@@ -19,25 +17,44 @@ compile_error!(
 
 #[path = "sim/check.rs"]
 mod check;
+#[path = "sim/healing.rs"]
+mod healing;
+#[path = "sim/history.rs"]
+mod history;
+#[path = "sim/host.rs"]
+mod host;
+#[path = "sim/load.rs"]
+mod load;
+#[path = "sim/nemesis.rs"]
+mod nemesis;
 #[path = "sim/net.rs"]
 mod net;
+#[path = "sim/shape.rs"]
+mod shape;
 #[path = "sim/situations.rs"]
 mod situations;
 #[path = "sim/world.rs"]
 mod world;
 
+use check::{MARKS, Marks};
 use futures_util::future::LocalBoxFuture;
+use history::History;
+use parking_lot::Mutex;
+use shape::{Kind, Shape};
+
+/// From this many seeds on, a sweep must reach every mark.
+const SWEEP_SEEDS: u64 = 200;
 
 fn env(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-type Script = fn(u64) -> LocalBoxFuture<'static, world::History>;
+type Script = fn(u64) -> LocalBoxFuture<'static, History>;
 
-const FAULTS: Script = |seed| Box::pin(world::history(seed));
-const MOVES: Script = |seed| Box::pin(world::history_of_moves(seed));
+const FAULTS: Script = |seed| Box::pin(history::of_faults(seed));
+const MOVES: Script = |seed| Box::pin(history::of_moves(seed));
 
-fn history(script: Script, seed: u64) -> world::History {
+fn history(script: Script, seed: u64) -> History {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
@@ -47,36 +64,36 @@ fn history(script: Script, seed: u64) -> world::History {
     runtime.block_on(script(seed))
 }
 
-fn run(script: Script, seed: u64) {
-    let world::History { failures, trace, .. } = history(script, seed);
-    if env("PRAETOR_SIM_LOG").is_some() {
-        println!("seed {seed}:\n  {}", trace.join("\n  "));
-    }
-    assert!(
-        failures.is_empty(),
-        "seed {seed}:\n  {}\nwhat happened:\n  {}\nreplay with: PRAETOR_SIM_SEED={seed} cargo test -p praetor --test sim",
-        failures.join("\n  "),
-        trace.join("\n  ")
-    );
-}
-
-fn run_seeds(script: Script) {
-    match env("PRAETOR_SIM_SEED") {
-        Some(seed) => run(script, seed),
-        None => {
-            let first = env("PRAETOR_SIM_FIRST_SEED").unwrap_or(1);
-            let end = first + env("PRAETOR_SIM_SEEDS").unwrap_or(10);
-            // Histories differ in length, so each thread takes the next seed when it is free.
-            let seeds = parking_lot::Mutex::new(first..end);
-            std::thread::scope(|scope| {
-                for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
-                    scope.spawn(|| {
-                        std::iter::from_fn(|| seeds.lock().next()).for_each(|seed| run(script, seed));
-                    });
-                }
-            });
+/// Runs the seeds that the environment names, and returns how many they were and what they reached.
+fn sweep(script: Script) -> (u64, Marks) {
+    let first = env("PRAETOR_SIM_SEED").or(env("PRAETOR_SIM_FIRST_SEED")).unwrap_or(1);
+    let count = env("PRAETOR_SIM_SEED").map_or(env("PRAETOR_SIM_SEEDS").unwrap_or(10), |_| 1);
+    // Histories differ in length, so each thread takes the next seed when it is free.
+    let (seeds, marks, failed) =
+        (Mutex::new(first..first + count), Mutex::new(Marks::new()), Mutex::new(Vec::new()));
+    let run = |seed| {
+        let history = history(script, seed);
+        history.marks.iter().for_each(|(mark, n)| *marks.lock().entry(*mark).or_default() += n);
+        if env("PRAETOR_SIM_LOG").is_some() || (count == 1 && !history.failures.is_empty()) {
+            println!("seed {seed}:\n  {}", history.trace.join("\n  "));
         }
-    }
+        if let Some(failure) = history.failures.first() {
+            println!("seed {seed} failed: {failure}");
+            failed.lock().push(seed);
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(|| std::iter::from_fn(|| seeds.lock().next()).for_each(run));
+        }
+    });
+    let (marks, failed) = (marks.into_inner(), failed.into_inner());
+    println!("{count} seeds reached {marks:?}");
+    assert!(
+        failed.is_empty(),
+        "replay each of {failed:?} with: PRAETOR_SIM_SEED=N cargo test -p praetor --test sim"
+    );
+    (count, marks)
 }
 
 #[test]
@@ -85,17 +102,28 @@ fn a_datacenter_keeps_its_promises() {
     if let Ok(name) = std::env::var("PRAETOR_FAULT") {
         faults::arm(faults::Fault::of(&name).expect("a known fault"));
     }
-    run_seeds(FAULTS);
+    let (seeds, marks) = sweep(FAULTS);
+    let missed: Vec<_> = MARKS.iter().filter(|mark| !marks.contains_key(mark)).collect();
+    assert!(seeds < SWEEP_SEEDS || missed.is_empty(), "{seeds} seeds never reached {missed:?}");
 }
 
 #[test]
 fn servers_return_at_new_addresses() {
-    run_seeds(MOVES);
+    sweep(MOVES);
 }
 
 #[test]
 fn a_seed_decides_everything() {
-    let (first, second) = (history(FAULTS, 4), history(FAULTS, 4));
+    // Signatures have random lengths, which can change a history in which bytes take time or space.
+    let is_wide = |shape: Shape| {
+        shape.secondary_servers > 0
+            && shape.has_acls
+            && shape.kinds.len() >= 6
+            && !shape.has(Kind::SlowLinks)
+            && !shape.has(Kind::FullDisks)
+    };
+    let seed = (1..).find(|seed| is_wide(Shape::of(*seed))).expect("a seed");
+    let (first, second) = (history(FAULTS, seed), history(FAULTS, seed));
     assert!(first.operations.len() > 50, "{first:?}");
     let [first, second] = [first, second].map(|h| [h.trace, h.operations, h.failures].concat());
     assert_eq!(first.iter().zip(&second).find(|(a, b)| a != b), None, "the first lines that differ");

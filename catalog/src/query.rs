@@ -44,6 +44,13 @@ fn lowest_index(store: &Store, query: &Query) -> u64 {
     dropped.max(store.lineage.floor).max(1)
 }
 
+impl Store {
+    /// The latest end of a key's TTL or of a lock delay, in the time of proposals. It may have passed.
+    pub fn last_deadline(&self) -> Option<u64> {
+        self.kv.iter().filter_map(|(_, table)| table.last_deadline()).max()
+    }
+}
+
 /// Sessions with a time to live, and the keys whose time ends first.
 pub(crate) fn deadlines(store: &Store, keys_max: usize) -> (QueryResult, u64) {
     let sessions = store

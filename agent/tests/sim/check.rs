@@ -3,16 +3,35 @@
 use ahash::RandomState;
 use catalog::{Store, run_query};
 use parking_lot::Mutex;
-use raft::{RaftStatus, ServerId};
-use std::collections::BTreeMap;
+use raft::RaftStatus;
+use std::{
+    collections::BTreeMap,
+    hash::{BuildHasher, Hasher},
+};
 use tokio::time::Instant;
 use types::{
-    PeerName, Str, Tenancy, codec,
+    Str, Tenancy,
+    member::ClusterId,
     query::{Query, QueryResult},
 };
 
 /// The key that every write sets besides its own.
 pub const REGISTER: &str = "register";
+
+macro_rules! marks {
+    ($($name:ident)*) => {
+        /// A rare state. A sweep that never reaches one proves nothing about it.
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+        pub enum Mark { $($name,)* }
+        pub const MARKS: &[Mark] = &[$(Mark::$name,)*];
+    };
+}
+marks! {
+    LeaderChanged LeaderOnSlowDisk HungLeaderReplaced SnapshotInstalled UnknownOutcome RefusedForDisk StartRefused
+    StartedWithoutLog Recovered LeftOutServerExited NewServers Restored KeyExpired SessionsExpired LockDelayed
+    TokenDeletedInSecondary CaRotated LeafVerified
+}
+pub type Marks = BTreeMap<Mark, u64>;
 
 #[derive(Clone, Debug)]
 pub enum Done {
@@ -41,8 +60,15 @@ pub struct Journal(Mutex<Inner>);
 #[derive(Default)]
 struct Inner {
     failures: Vec<String>,
-    leaders: BTreeMap<u64, ServerId>,
-    digests: BTreeMap<u64, (ServerId, u64)>,
+    /// By datacenter and term.
+    leaders: BTreeMap<(&'static str, u64), String>,
+    clusters: BTreeMap<&'static str, ClusterId>,
+    /// By datacenter and index.
+    digests: BTreeMap<(&'static str, u64), (String, u64)>,
+    /// The tokens that a datacenter has had, and whether it has deleted each.
+    tokens: BTreeMap<(&'static str, Str), bool>,
+    delayed_locks: Vec<String>,
+    marks: Marks,
     events: Vec<Event>,
     trace: Vec<String>,
 }
@@ -58,22 +84,11 @@ pub fn get(store: &Store, key: &str) -> Option<(u64, u64, String)> {
     }
 }
 
-/// A number for the whole state: the bytes of its rows, in order.
+/// The hash of a snapshot of the state.
 fn digest(store: &Store) -> u64 {
-    let tenancy = Tenancy::default();
-    let mut rows = Vec::new();
-    let queries = [
-        Query::KvList { tenancy: tenancy.clone(), prefix: Str::default() },
-        Query::Nodes { tenancy: tenancy.clone(), peer: PeerName::default() },
-        Query::Services { tenancy: tenancy.clone(), peer: PeerName::default() },
-        Query::ChecksInState { tenancy, peer: PeerName::default(), state: Str::new("any") },
-        Query::CaRoots,
-        Query::Autopilot,
-    ];
-    for query in &queries {
-        rows.extend(codec::encode(&run_query(store, query, &[])).expect("rows are encoded to be sent"));
-    }
-    RandomState::with_seeds(1, 2, 3, 4).hash_one(rows)
+    let mut hasher = RandomState::with_seeds(1, 2, 3, 4).build_hasher();
+    catalog::snapshot::Writer::new(store.clone()).for_each(|chunk| hasher.write(&chunk));
+    hasher.finish()
 }
 
 impl Journal {
@@ -119,27 +134,82 @@ impl Journal {
         (inner.events.iter().filter(acked).count(), inner.events.iter().filter(read).count())
     }
 
-    /// One leader a term.
-    pub fn status(&self, id: ServerId, s: &RaftStatus) {
-        if s.is_leader() {
-            let other = *self.0.lock().leaders.entry(s.term).or_insert(id);
-            if other != id {
-                self.fail(format!("{other} and {id} both lead in term {}", s.term));
+    pub fn mark(&self, mark: Mark) {
+        *self.0.lock().marks.entry(mark).or_default() += 1;
+    }
+
+    pub fn marks(&self) -> Marks {
+        self.0.lock().marks.clone()
+    }
+
+    /// Records a key whose lock delay has begun.
+    pub fn delayed_lock(&self, key: &str) {
+        self.0.lock().delayed_locks.push(key.to_owned());
+    }
+
+    pub fn delayed_locks(&self) -> Vec<String> {
+        self.0.lock().delayed_locks.clone()
+    }
+
+    pub fn token_deleted(&self, datacenter: &'static str, accessor: &Str) {
+        self.0.lock().tokens.insert((datacenter, accessor.clone()), true);
+    }
+
+    /// Records a linearizable read of a token. Only its creator reads it, so the reads do not overlap.
+    pub fn token_read(&self, datacenter: &'static str, accessor: &Str, exists: bool) {
+        let key = (datacenter, accessor.clone());
+        let is_deleted = self.0.lock().tokens.get(&key).copied();
+        match (is_deleted, exists) {
+            (Some(true), true) => self.fail(format!("the deleted token {accessor} is back in {datacenter}")),
+            (None, true) => drop(self.0.lock().tokens.insert(key, false)),
+            (Some(false), false) => {
+                self.token_deleted(datacenter, accessor);
+                if datacenter == crate::host::SECONDARY {
+                    self.mark(Mark::TokenDeletedInSecondary);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// A datacenter is one cluster, with one leader a term.
+    pub fn status(
+        &self,
+        datacenter: &'static str,
+        name: &str,
+        status: &RaftStatus,
+        cluster: Option<ClusterId>,
+    ) {
+        if let Some(cluster) = cluster {
+            let first = *self.0.lock().clusters.entry(datacenter).or_insert(cluster);
+            if first != cluster {
+                return self.fail(format!("{name} belongs to a second cluster in {datacenter}"));
+            }
+        }
+        if status.is_leader() {
+            let other = self.0.lock().leaders.insert((datacenter, status.term), name.to_owned());
+            match other {
+                Some(other) if other != name => {
+                    self.fail(format!("{other} and {name} both lead in term {}", status.term));
+                }
+                None if status.term > 1 => self.mark(Mark::LeaderChanged),
+                _ => {}
             }
         }
     }
 
-    /// The index of one start of a server only grows, and no two servers have different states at one index.
-    pub fn look(&self, id: ServerId, last: &mut u64, store: &Store) {
+    /// The index of one run of a server only grows, and no two servers have different snapshots at one index.
+    pub fn look(&self, datacenter: &'static str, name: &str, last: &mut u64, store: &Store) {
         let index = store.index();
         if index < *last {
-            self.fail(format!("{id} went back from index {last} to {index}"));
+            self.fail(format!("{name} went back from index {last} to {index}"));
         }
         *last = index;
         let now = digest(store);
-        let (other, known) = *self.0.lock().digests.entry(index).or_insert((id, now));
+        let (other, known) =
+            self.0.lock().digests.entry((datacenter, index)).or_insert((name.to_owned(), now)).clone();
         if known != now {
-            self.fail(format!("{id} and {other} have different states at index {index}"));
+            self.fail(format!("{name} and {other} have different states at index {index}"));
         }
     }
 

@@ -1,4 +1,4 @@
-//! A network in memory, on tokio's clock: delay, loss, partitions that stall streams, hosts that die with or without a word.
+//! A network in memory, on tokio's clock: delay, loss, limited bandwidth, partitions that stall streams, and hosts that die with or without a word.
 
 use parking_lot::Mutex;
 use rand::{Rng, RngCore};
@@ -16,13 +16,15 @@ use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf, ReadHalf, WriteHalf},
     sync::{mpsc, watch},
     task::JoinSet,
-    time::{sleep, timeout},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 
 /// Bytes that one direction of a stream holds before its writer waits.
 const WINDOW: usize = 64 << 10;
 /// What a lost segment of a stream costs.
 const RETRANSMIT: Duration = Duration::from_millis(200);
+/// Bytes of a stream in one packet on a link with limited bandwidth.
+const SEGMENT: usize = 1500;
 
 type Packet = (Vec<u8>, SocketAddr);
 
@@ -39,6 +41,7 @@ pub enum Life {
 
 struct Host {
     epoch: u64,
+    lacks_descriptors: bool,
     life: watch::Sender<Life>,
     udp: BTreeMap<SocketAddr, mpsc::Sender<Packet>>,
     tcp: BTreeMap<SocketAddr, mpsc::Sender<(SimStream, SocketAddr)>>,
@@ -47,11 +50,23 @@ struct Host {
 struct State {
     rng: Box<dyn RngCore + Send>,
     hosts: BTreeMap<IpAddr, Host>,
-    cut: BTreeSet<(IpAddr, IpAddr)>,
+    /// A link occurs once for each fault that cuts it.
+    cut: Vec<(IpAddr, IpAddr)>,
+    paused: BTreeSet<IpAddr>,
+    /// Bits per second on each link of a host.
+    bandwidth: BTreeMap<IpAddr, u64>,
+    /// When each limited link has sent what it was given.
+    busy_until: BTreeMap<(IpAddr, IpAddr), Instant>,
     loss: f64,
     delay_max_ms: u64,
     next_port: u16,
     tasks: JoinSet<()>,
+}
+
+impl State {
+    fn are_running(&self, a: IpAddr, b: IpAddr) -> bool {
+        !self.paused.contains(&a) && !self.paused.contains(&b)
+    }
 }
 
 /// The wire between all hosts.
@@ -67,7 +82,10 @@ impl Net {
             state: Mutex::new(State {
                 rng: Box::new(rng),
                 hosts: BTreeMap::new(),
-                cut: BTreeSet::new(),
+                cut: Vec::new(),
+                paused: BTreeSet::new(),
+                bandwidth: BTreeMap::new(),
+                busy_until: BTreeMap::new(),
                 loss: 0.0,
                 delay_max_ms: 3,
                 next_port: 40_000,
@@ -79,8 +97,13 @@ impl Net {
 
     /// Connects a host; `epoch` tells this start of it from earlier ones.
     pub fn plug(self: &Arc<Self>, ip: IpAddr, epoch: u64) -> Card {
-        let host =
-            Host { epoch, life: watch::channel(Life::Up).0, udp: BTreeMap::new(), tcp: BTreeMap::new() };
+        let host = Host {
+            epoch,
+            lacks_descriptors: false,
+            life: watch::channel(Life::Up).0,
+            udp: BTreeMap::new(),
+            tcp: BTreeMap::new(),
+        };
         if let Some(old) = self.state.lock().hosts.insert(ip, host) {
             // The first packet of an old stream that reaches the new start is answered with a reset.
             old.life.send_replace(Life::Gone);
@@ -104,20 +127,86 @@ impl Net {
         s.delay_max_ms = delay_max_ms;
     }
 
-    /// Nothing that `from` sends reaches `to`.
-    pub fn cut(&self, from: IpAddr, to: IpAddr) {
-        self.state.lock().cut.insert((from, to));
+    pub fn calm(&self) {
+        self.weather(0.0, 3);
     }
 
-    /// Undoes every cut and the weather.
-    pub fn heal(&self) {
-        {
-            let mut s = self.state.lock();
-            s.cut.clear();
-            s.loss = 0.0;
-            s.delay_max_ms = 3;
-        }
+    fn change(&self, change: impl FnOnce(&mut State)) {
+        change(&mut self.state.lock());
         self.healed.send_modify(|n| *n += 1);
+    }
+
+    /// Nothing passes these links, each of which is one direction.
+    pub fn cut(&self, links: &[(IpAddr, IpAddr)]) {
+        self.change(|s| s.cut.extend(links));
+    }
+
+    /// Undoes one [`Self::cut`].
+    pub fn mend(&self, links: &[(IpAddr, IpAddr)]) {
+        self.change(|s| {
+            for link in links {
+                if let Some(at) = s.cut.iter().position(|cut| cut == link) {
+                    s.cut.swap_remove(at);
+                }
+            }
+        });
+    }
+
+    /// While a host is paused, all its traffic waits.
+    pub fn pause(&self, ip: IpAddr, is_paused: bool) {
+        self.change(|s| {
+            s.paused.remove(&ip);
+            s.paused.extend(is_paused.then_some(ip));
+        });
+    }
+
+    /// Limits the streams on each link of a host to `bits` per second.
+    pub fn limit(&self, ip: IpAddr, bits: Option<u64>) {
+        self.change(|s| {
+            s.bandwidth.remove(&ip);
+            s.bandwidth.extend(bits.map(|bits| (ip, bits)));
+        });
+    }
+
+    pub fn is_limited(&self) -> bool {
+        !self.state.lock().bandwidth.is_empty()
+    }
+
+    /// A process without file descriptors neither makes nor accepts connections.
+    pub fn exhaust(&self, ip: IpAddr, lacks_descriptors: bool) {
+        if let Some(host) = self.state.lock().hosts.get_mut(&ip) {
+            host.lacks_descriptors = lacks_descriptors;
+        }
+    }
+
+    /// Ends every fault of the network.
+    pub fn heal(&self) {
+        self.calm();
+        self.change(|s| {
+            s.cut.clear();
+            s.paused.clear();
+            s.bandwidth.clear();
+        });
+    }
+
+    fn bits(&self, from: IpAddr, to: IpAddr) -> Option<u64> {
+        let s = self.state.lock();
+        [from, to].iter().filter_map(|ip| s.bandwidth.get(ip)).min().copied()
+    }
+
+    /// Waits until a limited link has sent `bytes` more.
+    async fn transmit(&self, from: IpAddr, to: IpAddr, bytes: usize) {
+        let Some(bits) = self.bits(from, to) else { return };
+        // Rounded, so that the random lengths of signatures rarely change a history.
+        let takes = Duration::from_micros(bytes.next_multiple_of(SEGMENT / 3) as u64 * 8_000_000 / bits);
+        let now = Instant::now();
+        let sent = {
+            let mut s = self.state.lock();
+            let until = s.busy_until.entry((from, to)).or_insert(now);
+            *until = now.max(*until) + takes;
+            *until
+        };
+        sleep_until(sent).await;
     }
 
     /// The time that one packet takes, and whether it is lost.
@@ -133,15 +222,14 @@ impl Net {
         s.hosts.get(&ip).is_some_and(|h| h.epoch == epoch && *h.life.borrow() == Life::Up)
     }
 
-    /// A stream needs both directions: data one way, acknowledgements the other.
-    fn is_open(&self, a: IpAddr, b: IpAddr) -> bool {
-        let s = self.state.lock();
-        !s.cut.contains(&(a, b)) && !s.cut.contains(&(b, a))
+    /// Waits until a stream can flow. It needs both directions: data one way, acknowledgements the other.
+    async fn until_open(&self, a: IpAddr, b: IpAddr) {
+        self.until(|s| !s.cut.contains(&(a, b)) && !s.cut.contains(&(b, a)) && s.are_running(a, b)).await;
     }
 
-    async fn until_open(&self, a: IpAddr, b: IpAddr) {
+    async fn until(&self, holds: impl Fn(&State) -> bool) {
         let mut healed = self.healed.subscribe();
-        while !self.is_open(a, b) {
+        while !holds(&self.state.lock()) {
             if healed.changed().await.is_err() {
                 return;
             }
@@ -177,10 +265,12 @@ impl Net {
         let copy = async {
             let mut buf = vec![0; 16 << 10];
             loop {
-                let n = match read.read(&mut buf).await {
+                let max = if self.bits(from, to).is_some() { 4 * SEGMENT } else { buf.len() };
+                let n = match read.read(&mut buf[..max]).await {
                     Ok(0) | Err(_) => break,
                     Ok(n) => n,
                 };
+                self.transmit(from, to, n).await;
                 let (delay, lost) = self.travel();
                 sleep(if lost { delay + RETRANSMIT } else { delay }).await;
                 self.until_open(from, to).await;
@@ -220,6 +310,11 @@ impl Card {
     fn alive(&self) -> bool {
         self.net.is_up(self.ip, self.epoch)
     }
+
+    fn descriptor(&self) -> io::Result<()> {
+        let lacks = self.net.state.lock().hosts.get(&self.ip).is_some_and(|host| host.lacks_descriptors);
+        if lacks { Err(rustix::io::Errno::MFILE.into()) } else { Ok(()) }
+    }
 }
 
 async fn nothing<T>(limit: Duration) -> io::Result<T> {
@@ -236,7 +331,8 @@ impl runtime::Net for Card {
             if host.tcp.insert(addr, tx).is_some() {
                 return Err(io::ErrorKind::AddrInUse.into());
             }
-            Ok(Box::new(SimListener { addr, incoming: tokio::sync::Mutex::new(rx) }) as Box<dyn Listener>)
+            Ok(Box::new(SimListener { card: self.clone(), addr, incoming: tokio::sync::Mutex::new(rx) })
+                as Box<dyn Listener>)
         })
     }
 
@@ -247,6 +343,7 @@ impl runtime::Net for Card {
         limit: Duration,
     ) -> BoxFuture<'_, io::Result<Box<dyn Stream>>> {
         Box::pin(async move {
+            self.descriptor()?;
             let (delay, lost) = self.net.travel();
             if !self.alive() {
                 return nothing(limit).await;
@@ -296,6 +393,7 @@ impl runtime::Net for Card {
 }
 
 struct SimListener {
+    card: Card,
     addr: SocketAddr,
     incoming: tokio::sync::Mutex<mpsc::Receiver<(SimStream, SocketAddr)>>,
 }
@@ -303,6 +401,7 @@ struct SimListener {
 impl Listener for SimListener {
     fn accept(&self) -> BoxFuture<'_, io::Result<(Box<dyn Stream>, SocketAddr)>> {
         Box::pin(async move {
+            self.card.descriptor()?;
             match self.incoming.lock().await.recv().await {
                 Some((stream, from)) => Ok((Box::new(stream) as Box<dyn Stream>, from)),
                 // Its host is off; what waits here is ended by its owner.
@@ -330,6 +429,7 @@ impl Datagram for SimSocket {
             let (wire, packet, from) = (net.clone(), packet.to_vec(), self.addr);
             net.spawn(async move {
                 sleep(delay).await;
+                wire.until(|s| s.are_running(from.ip(), to.ip())).await;
                 let s = wire.state.lock();
                 if s.cut.contains(&(from.ip(), to.ip())) {
                     return;

@@ -1,14 +1,18 @@
 //! Situations that need a healthy cluster to start from. Most histories end with one of them.
 
 use crate::{
+    healing::{heal, health},
+    host::{HostClock, PRIMARY, ip},
+    load::set,
     net::Life,
-    world::{HOSTS, SERVERS, World, ip, name, recover, set, token},
+    world::World,
 };
 use futures_util::future::join_all;
 use praetor::Agent;
 use raft::storage::MemFiles;
 use rand::Rng;
 use rpc::{Reader as _, Writer as _};
+use runtime::Shutdown;
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 use types::{
@@ -20,16 +24,23 @@ use types::{
 const WATCH_BOUND: Duration = Duration::from_secs(15);
 const KEY: &str = "situation";
 /// The host of the other cluster's server.
-const NEIGHBOR: usize = 8;
+const NEIGHBOR: usize = 15;
+/// Each situation has three servers, and then two clients.
+const SERVERS: usize = 3;
+const HOSTS: usize = 5;
+
+fn agents(world: &World) -> Vec<Arc<Agent>> {
+    world.all().into_iter().filter_map(|at| world.agent(at)).collect()
+}
 
 /// Writes the key through `agent`, and returns the index once every running server has applied it.
 async fn write(world: &World, agent: &Agent, value: &str) -> Option<u64> {
-    let token = token(world.seed);
+    let token = world.token();
     let written = timeout(WATCH_BOUND, async {
         loop {
             match agent.service().submit(None, &token, set(KEY, value)).await {
                 Ok((index, _)) => {
-                    join_all(world.servers().iter().map(|server| server.wait_applied(index))).await;
+                    join_all(world.rafts(PRIMARY).iter().map(|server| server.wait_applied(index))).await;
                     return index;
                 }
                 Err(_) => sleep(Duration::from_millis(100)).await,
@@ -49,7 +60,7 @@ async fn read(
     consistency: Consistency,
     after: u64,
 ) -> Result<Option<String>, RequestError> {
-    let (max_wait, token) = (Some(Duration::from_secs(300)), token(world.seed));
+    let (max_wait, token) = (Some(Duration::from_secs(300)), world.token());
     let options = QueryOptions { consistency, min_index: after, max_wait, token, ..QueryOptions::default() };
     let answer =
         agent.service().query(Query::KvGet { tenancy: Tenancy::default(), key: KEY.into() }, options).await?;
@@ -59,7 +70,7 @@ async fn read(
 
 /// A server goes silent without closing its connections. The blocking queries on client agents see the next write.
 pub async fn silent_server(world: &Arc<World>, rng: &mut impl Rng) {
-    let (up, at) = (world.up(), rng.random_range(0..SERVERS));
+    let (up, at) = (agents(world), rng.random_range(0..SERVERS));
     let survivor = &up[(at + 1) % SERVERS];
     let Some(index) = write(world, survivor, "old").await else { return };
     let (quiet, modes) =
@@ -71,7 +82,9 @@ pub async fn silent_server(world: &Arc<World>, rng: &mut impl Rng) {
                 match timeout(quiet + WATCH_BOUND, read(world, agent, mode, index)).await {
                     Ok(Ok(Some(value))) if value == "new" => {}
                     other => {
-                        world.journal.fail(format!("a {mode:?} watcher on {} got {other:?}", name(client)));
+                        world
+                            .journal
+                            .fail(format!("a {mode:?} watcher on {} got {other:?}", world.name(client)));
                     }
                 }
             }
@@ -82,12 +95,12 @@ pub async fn silent_server(world: &Arc<World>, rng: &mut impl Rng) {
         write(world, survivor, "new").await
     };
     tokio::join!(join_all(watchers), silence);
-    recover(world).await;
+    heal(world).await;
 }
 
 /// All servers stop, and the first to return has an empty disk. A stale read gets the data or an error.
 pub async fn empty_restart(world: &Arc<World>, rng: &mut impl Rng) {
-    if write(world, &world.up()[0], "kept").await.is_none() {
+    if write(world, &agents(world)[0], "kept").await.is_none() {
         return;
     }
     // A stale read may miss the last moments before a crash, whose commit index was not on disk yet.
@@ -105,7 +118,7 @@ pub async fn empty_restart(world: &Arc<World>, rng: &mut impl Rng) {
         while Instant::now() < end {
             match read(world, &agent, Consistency::Stale, 0).await {
                 Ok(value) if value.as_deref() != Some("kept") => {
-                    return world.journal.fail(format!("a stale read on {} got {value:?}", name(host)));
+                    return world.journal.fail(format!("a stale read on {} got {value:?}", world.name(host)));
                 }
                 _ => sleep(Duration::from_millis(20)).await,
             }
@@ -113,7 +126,7 @@ pub async fn empty_restart(world: &Arc<World>, rng: &mut impl Rng) {
     });
     let others = async {
         sleep(others_return).await;
-        recover(world).await;
+        heal(world).await;
     };
     tokio::join!(join_all(readers), others);
 }
@@ -128,13 +141,13 @@ pub async fn new_addresses(world: &Arc<World>, rng: &mut impl Rng) {
         world.start(at).await;
         sleep(Duration::from_millis(rng.random_range(0..1000))).await;
     }
-    recover(world).await;
-    for (at, server) in world.up().iter().enumerate().take(SERVERS) {
-        let value = name(at);
+    heal(world).await;
+    for (at, server) in agents(world).iter().enumerate().take(SERVERS) {
+        let value = world.name(at);
         if write(world, server, &value).await.is_some() {
             let got = read(world, server, Consistency::Default, 0).await;
             if got != Ok(Some(value)) {
-                world.journal.fail(format!("a read on {} got {got:?}", name(at)));
+                world.journal.fail(format!("a read on {} got {got:?}", world.name(at)));
             }
         }
     }
@@ -146,7 +159,12 @@ pub async fn neighbor(world: &Arc<World>, rng: &mut impl Rng) {
         let settings = format!(
             "node_name = \"other-{at}\"\nnode_id = \"11111111-0000-0000-0000-{at:012x}\"\n{settings}"
         );
-        world.start_with(at, &settings, MemFiles::new()).await
+        let started =
+            world.start_with(at, &settings, MemFiles::new(), HostClock::new(world.since), Shutdown::new());
+        started
+            .await
+            .inspect_err(|error| world.journal.fail(format!("other-{at} does not start: {error}")))
+            .ok()
     };
     let Some(server) = other(NEIGHBOR, "server = true\nbootstrap = true".into()).await else { return };
     if let Some(raft) = server.raft() {
@@ -162,7 +180,7 @@ pub async fn neighbor(world: &Arc<World>, rng: &mut impl Rng) {
     let Some(client) = other(at, format!("retry_join = [\"{}\"]", ip(NEIGHBOR))).await else { return };
     // Long enough for every member to try the address.
     sleep(Duration::from_secs(45)).await;
-    let (ours, theirs) = (world.up(), [server, client]);
+    let (ours, theirs) = (agents(world), [server, client]);
     for _ in 0..4 {
         let pair = [&ours[rng.random_range(0..ours.len())], &theirs[rng.random_range(0..2)]];
         let from = rng.random_range(0..2);
@@ -188,5 +206,34 @@ pub async fn neighbor(world: &Arc<World>, rng: &mut impl Rng) {
     for agent in theirs {
         agent.stop().await;
     }
-    recover(world).await;
+    heal(world).await;
+}
+
+/// A client agent dies without a word: the catalog says so of it, and of nobody else.
+pub async fn silent_client(world: &Arc<World>, rng: &mut impl Rng) {
+    let at = rng.random_range(SERVERS..HOSTS);
+    world.crash(at, Life::Silent, rng);
+    let seen = timeout(Duration::from_secs(60), async {
+        loop {
+            if let Some(leader) = world.leader(PRIMARY) {
+                let status = |at| health(&leader.state(), &world.name(at));
+                if let Some(other) = (0..HOSTS).find(|o| *o != at && status(*o).as_deref() != Some("passing"))
+                {
+                    return Err(format!(
+                        "serfHealth of {} failed with {}",
+                        world.name(other),
+                        world.name(at)
+                    ));
+                }
+                if status(at).as_deref() == Some("critical") {
+                    return Ok(());
+                }
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
+    });
+    let late = |_| Err(format!("serfHealth of {} is not critical a minute after its end", world.name(at)));
+    if let Err(text) = seen.await.unwrap_or_else(late) {
+        world.journal.fail(text);
+    }
 }

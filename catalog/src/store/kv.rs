@@ -404,6 +404,11 @@ impl KvTable {
         self.by_expiry.iter()
     }
 
+    /// The latest end of a key's TTL or of a lock delay, including delays that have passed.
+    pub fn last_deadline(&self) -> Option<u64> {
+        [&self.by_expiry, &self.by_delay].into_iter().filter_map(|set| Some(set.get_max()?.0)).max()
+    }
+
     /// Forgets deletions up to an index.
     pub fn reap(&mut self, up_to: u64) {
         while let Some((at, key)) = self.by_age.get_min().filter(|(at, _)| *at <= up_to).cloned() {

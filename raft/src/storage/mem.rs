@@ -1,6 +1,6 @@
 //! Files in memory that know what a power cut would leave of them.
 
-use super::{File, Files};
+use super::{File, Files, Space};
 use parking_lot::Mutex;
 use rand::Rng;
 use std::{
@@ -8,10 +8,26 @@ use std::{
     io,
     path::{Path, PathBuf},
     sync::Arc,
+    time::Duration,
 };
 
 /// Smallest unit that a power cut leaves whole.
 const SECTOR: usize = 512;
+/// The unit in which files take space.
+const BLOCK: u64 = 4096;
+
+/// What is wrong with a simulated disk.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Conditions {
+    /// Bytes that all files may take together.
+    pub capacity: Option<u64>,
+    /// Every change fails.
+    pub is_read_only: bool,
+    /// Everything that needs a file descriptor fails, until the process ends.
+    pub lacks_descriptors: bool,
+    /// See [`Files::simulated_latency`].
+    pub latency: Duration,
+}
 
 /// What a power cut does to data that was written and not synced. Writes reach a disk in the order in which they were made.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -45,8 +61,7 @@ pub struct MemFiles(Arc<Mutex<Disk>>);
 struct Disk {
     /// Set by a crash or a test: every operation fails from then on.
     dead: bool,
-    /// Bytes that may still be written; `None` = no limit.
-    space: Option<u64>,
+    conditions: Conditions,
     /// How many mutating operations were done, and at which one to die.
     steps: u64,
     die_at: Option<u64>,
@@ -96,6 +111,9 @@ struct Content {
 impl Content {
     fn whole(bytes: Vec<u8>) -> Self {
         Self { current: bytes.clone(), durable: bytes, ..Self::default() }
+    }
+    fn len(&self) -> u64 {
+        self.allocated.max(self.current.len() as u64)
     }
     /// What a power cut leaves.
     fn after(&self, tail: Tail, rng: &mut impl Rng) -> Vec<u8> {
@@ -148,8 +166,37 @@ impl Disk {
             self.dead = true;
             return Err(died());
         }
+        if self.conditions.is_read_only {
+            return Err(io::ErrorKind::ReadOnlyFilesystem.into());
+        }
         self.steps += 1;
         Ok(())
+    }
+    fn descriptor(&self) -> io::Result<()> {
+        if self.conditions.lacks_descriptors { Err(rustix::io::Errno::MFILE.into()) } else { self.alive() }
+    }
+    fn used(&self) -> u64 {
+        self.names.values().map(|content| content.lock().len().next_multiple_of(BLOCK)).sum()
+    }
+    /// Fails if `content` cannot grow to `len` bytes.
+    fn allocate(&self, content: &Mutex<Content>, len: u64) -> io::Result<()> {
+        let Some(capacity) = self.conditions.capacity else { return Ok(()) };
+        let grows = len.next_multiple_of(BLOCK).saturating_sub(content.lock().len().next_multiple_of(BLOCK));
+        if grows > 0 && self.used() + grows > capacity {
+            Err(io::ErrorKind::StorageFull.into())
+        } else {
+            Ok(())
+        }
+    }
+    /// The disk that the next process finds, with these files.
+    fn next(&self, names: BTreeMap<PathBuf, Arc<Mutex<Content>>>) -> MemFiles {
+        let conditions = Conditions { lacks_descriptors: false, ..self.conditions };
+        MemFiles(Arc::new(Mutex::new(Self {
+            durable_names: names.clone(),
+            names,
+            conditions,
+            ..Self::default()
+        })))
     }
 }
 
@@ -206,10 +253,13 @@ impl MemFiles {
                 if zeros && (bytes.len() as u64) < content.allocated {
                     bytes.resize(content.allocated as usize, 0);
                 }
-                (path, Arc::new(Mutex::new(Content::whole(bytes))))
+                (
+                    path,
+                    Arc::new(Mutex::new(Content { allocated: content.allocated, ..Content::whole(bytes) })),
+                )
             })
             .collect();
-        Self(Arc::new(Mutex::new(Disk { durable_names: names.clone(), names, ..Disk::default() })))
+        disk.next(names)
     }
 
     /// The same files on a disk of their own, all of it synced.
@@ -219,15 +269,29 @@ impl MemFiles {
             .names
             .iter()
             .map(|(path, content)| {
-                (path.clone(), Arc::new(Mutex::new(Content::whole(content.lock().current.clone()))))
+                let content = content.lock();
+                let copy =
+                    Content { allocated: content.allocated, ..Content::whole(content.current.clone()) };
+                (path.clone(), Arc::new(Mutex::new(copy)))
             })
             .collect();
-        Self(Arc::new(Mutex::new(Disk { durable_names: names.clone(), names, ..Disk::default() })))
+        disk.next(names)
     }
 
     /// Lets only `bytes` more be allocated; further writes fail as on a full disk.
     pub fn limit_space(&self, bytes: u64) {
-        self.0.lock().space = Some(bytes);
+        let mut disk = self.0.lock();
+        disk.conditions.capacity = Some(disk.used().saturating_add(bytes));
+    }
+
+    /// What is wrong with this disk.
+    pub fn conditions(&self) -> Conditions {
+        self.0.lock().conditions
+    }
+
+    /// Changes what is wrong with this disk.
+    pub fn change(&self, change: impl FnOnce(&mut Conditions)) {
+        change(&mut self.0.lock().conditions);
     }
 
     /// Lets `steps` more operations succeed that change something, then fails for good.
@@ -280,11 +344,8 @@ impl File for MemFile {
     fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         let mut disk = self.disk.lock();
         disk.step()?;
+        disk.allocate(&self.content, offset + buf.len() as u64)?;
         let mut content = self.content.lock();
-        let grows = (offset + buf.len() as u64).saturating_sub(content.current.len() as u64);
-        if let Some(space) = &mut disk.space {
-            *space = space.checked_sub(grows).ok_or(io::ErrorKind::StorageFull)?;
-        }
         put(&mut content.current, offset, buf);
         content.pending.push((offset, buf.to_vec()));
         Ok(())
@@ -303,15 +364,13 @@ impl File for MemFile {
     }
     fn len(&self) -> io::Result<u64> {
         self.disk.lock().alive()?;
-        Ok(self.content.lock().current.len() as u64)
+        Ok(self.content.lock().len())
     }
     fn preallocate(&self, len: u64) -> io::Result<()> {
         // Nothing to gain in memory; only the space is accounted for.
         let mut disk = self.disk.lock();
         disk.step()?;
-        if let Some(space) = &mut disk.space {
-            *space = space.checked_sub(len).ok_or(io::ErrorKind::StorageFull)?;
-        }
+        disk.allocate(&self.content, len)?;
         let mut content = self.content.lock();
         content.allocated = content.allocated.max(len);
         Ok(())
@@ -324,18 +383,19 @@ impl Files for MemFiles {
     }
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
         let disk = self.0.lock();
-        disk.alive()?;
+        disk.descriptor()?;
         let in_dir = disk.names.keys().filter(|p| p.parent() == Some(dir));
         Ok(in_dir.filter_map(|p| Some(p.file_name()?.to_str()?.to_owned())).collect())
     }
     fn open(&self, path: &Path) -> io::Result<Arc<dyn File>> {
         let disk = self.0.lock();
-        disk.alive()?;
+        disk.descriptor()?;
         let content = disk.names.get(path).ok_or(io::ErrorKind::NotFound)?.clone();
         Ok(Arc::new(MemFile { disk: self.0.clone(), content }))
     }
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>> {
         let mut disk = self.0.lock();
+        disk.descriptor()?;
         disk.step()?;
         let content = Arc::new(Mutex::new(Content::default()));
         disk.names.insert(path.to_owned(), content.clone());
@@ -360,6 +420,7 @@ impl Files for MemFiles {
     }
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         let mut disk = self.0.lock();
+        disk.descriptor()?;
         disk.step()?;
         let Disk { journal, durable_names, .. } = &mut *disk;
         journal.retain(|change| {
@@ -370,5 +431,12 @@ impl Files for MemFiles {
             !synced
         });
         Ok(())
+    }
+    fn space(&self, _: &Path) -> Option<Space> {
+        let disk = self.0.lock();
+        disk.conditions.capacity.map(|total| Space { free: total.saturating_sub(disk.used()), total })
+    }
+    fn simulated_latency(&self) -> Duration {
+        self.conditions().latency
     }
 }

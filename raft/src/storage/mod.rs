@@ -5,7 +5,7 @@ mod mem;
 mod os;
 
 pub(crate) use held::HeldFiles;
-pub use mem::{MemFiles, Names, Tail};
+pub use mem::{Conditions, MemFiles, Names, Tail};
 pub use os::OsFiles;
 
 use std::{io, path::Path, sync::Arc, time::Duration};
@@ -54,6 +54,23 @@ pub trait Files: Send + Sync + 'static {
     fn remove(&self, path: &Path) -> io::Result<()>;
     /// Puts the names of a directory on disk.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
+    /// The size of the file system that holds `dir`, if it has a known one.
+    fn space(&self, _dir: &Path) -> Option<Space> {
+        None
+    }
+    /// How long [`Driver::Simulated`] waits for each sync, beyond its own delay.
+    fn simulated_latency(&self) -> Duration {
+        Duration::ZERO
+    }
+}
+
+/// The size of a file system, in bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Space {
+    /// What this process may still allocate.
+    pub free: u64,
+    /// The capacity.
+    pub total: u64,
 }
 
 /// Who executes the writes of the log.

@@ -1,6 +1,6 @@
 //! The real file system.
 
-use super::{File, Files};
+use super::{File, Files, Space};
 use rustix::io::Errno;
 use std::{
     fs, io,
@@ -123,5 +123,13 @@ impl Files for OsFiles {
     }
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         runtime::sync_dir(dir)
+    }
+    fn space(&self, dir: &Path) -> Option<Space> {
+        // Some network and FUSE file systems report no blocks at all.
+        let stats = rustix::fs::statvfs(dir).ok().filter(|stats| stats.f_blocks > 0)?;
+        // Root may also use the blocks that are reserved for it.
+        let free = if rustix::process::geteuid().is_root() { stats.f_bfree } else { stats.f_bavail };
+        let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
+        Some(Space { free: bytes(free), total: bytes(stats.f_blocks) })
     }
 }

@@ -110,7 +110,7 @@ impl Wal {
             }
             Driver::Simulated { delay } => {
                 let queue = Arc::new(Queue::default());
-                tasks.spawn("raft-wal", run_task(queue.clone(), writer, *delay));
+                tasks.spawn("raft-wal", run_task(queue.clone(), writer, segments.clone(), *delay));
                 Way::Queue(queue)
             }
         };
@@ -246,7 +246,7 @@ fn run_thread(queue: &Queue, mut writer: Writer, segments: &Arc<Segments>) {
     }
 }
 
-async fn run_task(queue: Arc<Queue>, mut writer: Writer, delay: Duration) {
+async fn run_task(queue: Arc<Queue>, mut writer: Writer, segments: Arc<Segments>, delay: Duration) {
     loop {
         let (batch, closed) = {
             let mut ops = queue.ops.lock();
@@ -262,6 +262,13 @@ async fn run_task(queue: Arc<Queue>, mut writer: Writer, delay: Duration) {
         tokio::time::sleep(delay).await;
         let staged = writer.write(batch);
         tokio::time::sleep(delay).await;
+        let since = tokio::time::Instant::now();
+        // The latency may fall meanwhile, as when a hung disk recovers.
+        while let Some(left) =
+            segments.files().simulated_latency().checked_sub(since.elapsed()).filter(|left| !left.is_zero())
+        {
+            tokio::time::sleep(left.min(Duration::from_millis(500))).await;
+        }
         writer.commit(staged);
         while writer.remove_obsolete() {}
     }

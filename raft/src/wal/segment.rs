@@ -51,6 +51,11 @@ impl Segments {
         &self.dir
     }
 
+    /// The file system of the segments.
+    pub fn files(&self) -> &dyn Files {
+        &*self.files
+    }
+
     /// Path of a segment.
     pub fn path(&self, segment: u64) -> PathBuf {
         self.dir.join(format!("{segment:016x}.wal"))

@@ -36,10 +36,26 @@ pub enum Fault {
     EmptyStaleRead,
     /// A blocking query stays on a server that has stopped responding.
     WatchOnSilentServer,
+    /// A server exits when it cannot write a Raft snapshot.
+    SnapshotErrorIsFatal,
+    /// Elections and replication ignore how slow disks and links are.
+    FixedRaftTimeouts,
+    /// Key TTLs and lock delays follow the leader's wall clock.
+    WallClockDeadlines,
+    /// A server that has lost the end of its log votes.
+    LostLogUnnoticed,
+    /// Servers that a recovery left out keep serving.
+    LeftOutServerServes,
+    /// Empty servers bootstrap without asking the others for data.
+    BootstrapBesideData,
+    /// A secondary datacenter does not replicate the deletion of tokens.
+    SecondaryKeepsTokens,
+    /// A CA rotation removes the previous root at once.
+    RotationDropsRoot,
 }
 
 impl Fault {
-    /// All of them.
+    /// Those that jepsen-lite finds with real processes.
     pub const ALL: [Self; 13] = [
         Self::AckBeforeFsync,
         Self::ReadWithoutQuorum,
@@ -54,6 +70,18 @@ impl Fault {
         Self::ForeignClusterAccepted,
         Self::EmptyStaleRead,
         Self::WatchOnSilentServer,
+    ];
+
+    /// Those that the simulation of agents finds.
+    pub const SIMULATED: [Self; 8] = [
+        Self::SnapshotErrorIsFatal,
+        Self::FixedRaftTimeouts,
+        Self::WallClockDeadlines,
+        Self::LostLogUnnoticed,
+        Self::LeftOutServerServes,
+        Self::BootstrapBesideData,
+        Self::SecondaryKeepsTokens,
+        Self::RotationDropsRoot,
     ];
 
     /// Its name, as in `PRAETOR_FAULT`.
@@ -72,12 +100,20 @@ impl Fault {
             Self::ForeignClusterAccepted => "foreign-cluster-accepted",
             Self::EmptyStaleRead => "empty-stale-read",
             Self::WatchOnSilentServer => "watch-on-silent-server",
+            Self::SnapshotErrorIsFatal => "snapshot-error-is-fatal",
+            Self::FixedRaftTimeouts => "fixed-raft-timeouts",
+            Self::WallClockDeadlines => "wall-clock-deadlines",
+            Self::LostLogUnnoticed => "lost-log-unnoticed",
+            Self::LeftOutServerServes => "left-out-server-serves",
+            Self::BootstrapBesideData => "bootstrap-beside-data",
+            Self::SecondaryKeepsTokens => "secondary-keeps-tokens",
+            Self::RotationDropsRoot => "rotation-drops-root",
         }
     }
 
     /// The fault of this name.
     pub fn of(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|f| f.name() == name)
+        Self::ALL.into_iter().chain(Self::SIMULATED).find(|f| f.name() == name)
     }
 }
 
@@ -116,7 +152,7 @@ mod tests {
 
     #[test]
     fn names_lead_back_to_their_fault() {
-        for fault in Fault::ALL {
+        for fault in Fault::ALL.into_iter().chain(Fault::SIMULATED) {
             assert_eq!(Fault::of(fault.name()), Some(fault));
             assert!(!on(fault));
         }

@@ -1,0 +1,157 @@
+//! The course of one history.
+
+use crate::{
+    check::{Mark, Marks},
+    healing::{self, await_that, heal},
+    host::PRIMARY,
+    load::{self, Application},
+    nemesis::{Nemesis, Turns},
+    shape::Shape,
+    situations,
+    world::World,
+};
+use catalog::run_query;
+use futures_util::future::join_all;
+use rand::{Rng, seq::SliceRandom};
+use runtime::{RngSeed, Shutdown, Tasks};
+use std::{sync::Arc, time::Duration};
+use tokio::time::{Instant, sleep};
+use types::{
+    Str,
+    command::CommandResponse,
+    query::{Query, QueryResult},
+    record::Session,
+};
+
+/// For how long new faults begin, simulated.
+const BUSY: Duration = Duration::from_secs(25);
+/// How long the applications go on after the faults.
+const CALM: Duration = Duration::from_secs(5);
+const APPLICATIONS: usize = 5;
+
+/// What one seed leads to.
+#[derive(PartialEq, Debug)]
+pub struct History {
+    /// What went wrong.
+    pub failures: Vec<String>,
+    /// What happened to the machines.
+    pub trace: Vec<String>,
+    /// What the applications did.
+    pub operations: Vec<String>,
+    /// The rare states that it reached.
+    pub marks: Marks,
+}
+
+async fn end(world: &World) -> History {
+    world.end().await;
+    let journal = &world.journal;
+    History {
+        failures: journal.failures(),
+        trace: journal.trace(),
+        operations: journal.operations(world.since),
+        marks: journal.marks(),
+    }
+}
+
+/// Runs a history without applications or faults, in which the servers change their addresses.
+pub async fn of_moves(seed: u64) -> History {
+    let (world, _logging) = World::new(seed, Shape { has_acls: seed.is_multiple_of(3), ..Shape::plain() });
+    heal(&world).await;
+    situations::new_addresses(&world, &mut RngSeed::fixed(seed).fork("events")).await;
+    end(&world).await
+}
+
+/// Runs the history of `seed`.
+pub async fn of_faults(seed: u64) -> History {
+    let root = RngSeed::fixed(seed);
+    let mut rng = root.fork("events");
+    let (world, _logging) = World::new(seed, Shape::of(seed));
+    let mut order = world.all();
+    order.shuffle(&mut rng);
+    for at in order {
+        world.start(at).await;
+        sleep(Duration::from_millis(rng.random_range(0..1000))).await;
+    }
+    let applications = Tasks::new(Shutdown::new());
+    for number in 0..APPLICATIONS {
+        let application =
+            Application::new(world.clone(), number, root.fork(&format!("application {number}")));
+        applications.spawn("application", application.run(applications.shutdown().clone()));
+    }
+    let (until, turns) = (Instant::now() + BUSY, Arc::<Turns>::default());
+    // Sometimes the faults begin while the cluster is still forming.
+    sleep(Duration::from_millis(rng.random_range(0..8000))).await;
+    join_all((0..world.shape.nemeses).map(|n| {
+        Nemesis { world: world.clone(), turns: turns.clone(), rng: root.fork(&format!("nemesis {n}")) }
+            .run(until)
+    }))
+    .await;
+
+    // After a failure, waiting for the cluster would only take time.
+    let is_sound = || world.journal.failures().is_empty();
+    if is_sound() {
+        healing::progress_while_slow(&world).await;
+    }
+    if is_sound() {
+        // The load rests meanwhile, because healing can take minutes.
+        drop(tokio::join!(world.load.write(), heal(&world)));
+        sleep(CALM).await;
+    }
+    applications.shutdown().trigger();
+    if is_sound() && !applications.join(Duration::from_secs(90)).await {
+        world.journal.fail("an application still waits for an answer".into());
+    }
+    if is_sound() {
+        heal(&world).await;
+        healing::converge(&world).await;
+        deadlines_pass(&world).await;
+    }
+    if is_sound() && world.servers(PRIMARY).len() == 3 && world.shape.secondary_servers == 0 {
+        match seed % 4 {
+            1 => situations::silent_server(&world, &mut rng).await,
+            2 => situations::empty_restart(&world, &mut rng).await,
+            3 => situations::neighbor(&world, &mut rng).await,
+            _ => situations::silent_client(&world, &mut rng).await,
+        }
+    }
+    if is_sound() {
+        match world.leader(PRIMARY) {
+            Some(leader) => world.journal.verify(&leader.state()),
+            None => world.journal.fail("no leader at the end".into()),
+        }
+        let (writes, reads) = world.journal.counts();
+        if writes < 20 || reads < 20 {
+            world.journal.fail(format!("only {writes} writes and {reads} reads succeeded"));
+        }
+        world.note(&format!("{writes} writes, {reads} reads"));
+    }
+    end(&world).await
+}
+
+/// Whatever the clocks did, the short TTLs of keys and sessions end, and so do the lock delays.
+async fn deadlines_pass(world: &World) {
+    let session = Str::new("last");
+    await_that(world, "a deadline does not pass", async || {
+        let Some(leader) = world.leader(PRIMARY) else { return Some("no leader".into()) };
+        let query = Query::Deadlines { keys_max: u32::MAX };
+        let QueryResult::Deadlines(left) = run_query(&leader.state(), &query, &[]).0 else {
+            panic!("no deadlines")
+        };
+        let key = left.keys.iter().map(|(_, key, _)| key).find(|key| key.starts_with("short"));
+        if let Some(name) = key.or(left.sessions.first().map(|session| &session.id)) {
+            return Some(format!("{name} still exists"));
+        }
+        let _ = leader.propose(load::create(Session { id: session.clone(), ..Session::default() })).await;
+        for key in world.journal.delayed_locks() {
+            if !matches!(
+                leader.propose(load::lock(&key, &session)).await,
+                Ok((_, CommandResponse::Bool(true)))
+            ) {
+                return Some(format!("{key} cannot be locked"));
+            }
+            world.journal.mark(Mark::SessionsExpired);
+        }
+        None
+    })
+    .await;
+}

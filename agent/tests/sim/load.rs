@@ -1,0 +1,407 @@
+//! The applications: they send commands of many kinds through every agent, and check the responses.
+
+use crate::{
+    check::{Done, Event, Mark, REGISTER},
+    host::PRIMARY,
+    shape::Kind,
+    world::World,
+};
+use praetor::Agent;
+use rand::{Rng, seq::IndexedRandom};
+use rand_chacha::ChaCha8Rng;
+use rpc::{Authority as _, Reader as _, Writer as _};
+use runtime::Shutdown;
+use serde_json::json;
+use std::{sync::Arc, time::Duration};
+use tokio::time::{Instant, sleep};
+use types::{
+    DatacenterName, Opaque, Outcome, RequestError, SecretToken, Str, Tenancy,
+    acl::{AclAnswer, AclCommand, AclPolicy, AclQuery, AclToken, TokenPurpose, TokenWrite},
+    ca::{CaRequest, CaUpdate},
+    command::{Command, CommandResponse, KvOp, Register},
+    definition::ServiceDefinition,
+    entry::EntryKind,
+    query::{Consistency, Query, QueryOptions, QueryResult},
+    record::Session,
+    txn::{KvVerb, TxnOp},
+};
+
+/// The TTL of keys that outlive a history.
+const LONG_TTL: Duration = Duration::from_secs(1800);
+/// Takes longer than 2 s on the slowest link.
+const LARGE_BYTES: usize = 300_000;
+
+pub fn set(key: &str, value: &str) -> Command {
+    kv(KvOp::Set { key: Str::new(key), value: value.to_owned().into(), flags: 0 })
+}
+
+fn kv(op: KvOp) -> Command {
+    Command::Kv { tenancy: Tenancy::default(), op }
+}
+
+fn txn_set(key: &str, value: &str) -> TxnOp {
+    TxnOp::Kv {
+        tenancy: Tenancy::default(),
+        verb: KvVerb::Set,
+        key: key.into(),
+        value: value.to_owned().into(),
+        flags: 0,
+        index: 0,
+        session: Str::default(),
+    }
+}
+
+pub fn lock(key: &str, session: &Str) -> Command {
+    kv(KvOp::Lock { key: key.into(), value: session.to_string().into(), flags: 0, session: session.clone() })
+}
+
+/// Creates `session` on a node that nobody takes away.
+pub fn create(session: Session) -> Command {
+    let node = Register { node: "locks".into(), address: "10.9.9.9".into(), ..Register::default() };
+    let session = Session { node: "locks".into(), ..session };
+    Command::Batch(vec![Command::Register(Box::new(node)), Command::SessionCreate(Box::new(session))])
+}
+
+fn destroy(id: &Str) -> Command {
+    Command::SessionDestroy { tenancy: Tenancy::default(), id: id.clone() }
+}
+
+pub struct Application {
+    world: Arc<World>,
+    number: usize,
+    rng: ChaCha8Rng,
+    sequence: u64,
+    /// The highest index that a read of the register has returned.
+    seen: u64,
+    /// The session that may hold the lock.
+    session: Option<Str>,
+    /// Its tokens, and whether each is known to be deleted.
+    tokens: Vec<(Str, bool)>,
+    /// Its keys with a TTL, and until when each must exist.
+    leases: Vec<(String, Instant)>,
+    leaf: Option<(String, i64)>,
+    has_rotated: bool,
+    last_large: Instant,
+}
+
+impl Application {
+    pub fn new(world: Arc<World>, number: usize, rng: ChaCha8Rng) -> Self {
+        let (tokens, leases, last_large) = (Vec::new(), Vec::new(), Instant::now());
+        Self {
+            world,
+            number,
+            rng,
+            sequence: 0,
+            seen: 0,
+            session: None,
+            tokens,
+            leases,
+            leaf: None,
+            has_rotated: false,
+            last_large,
+        }
+    }
+
+    /// Talks to agents, mostly to its own.
+    pub async fn run(mut self, end: Shutdown) {
+        let world = self.world.clone();
+        while !end.is_triggered() {
+            sleep(Duration::from_millis(self.rng.random_range(10..200))).await;
+            let _running = world.load.read().await;
+            let all = world.all();
+            let at = if self.rng.random() { self.number } else { self.rng.random_range(0..all.len()) };
+            let Some(agent) = world.agent(at % all.len()) else { continue };
+            self.sequence += 1;
+            let is_large_due = world.shape.has(Kind::SlowLinks) && self.last_large.elapsed().as_secs() >= 4;
+            match self.rng.random_range(0..20) {
+                _ if self.number == 0 && is_large_due => self.write_large(&agent).await,
+                0..=4 => self.write(&agent).await,
+                5..=9 => self.read(&agent).await,
+                10 => self.take_lock(&agent).await,
+                11 => self.change_service(&agent).await,
+                12 => self.write_lease(&agent).await,
+                13 => self.read_lease(&agent).await,
+                14 => self.delay_lock(&agent).await,
+                15 => self.change_entry(&agent).await,
+                16 if world.shape.has_acls => self.change_acls(&agent).await,
+                17 if world.shape.has_acls => self.read_deleted_token(&agent).await,
+                18 if world.shape.has_certificates => self.use_certificates(&agent).await,
+                _ => self.release_lock(&agent).await,
+            }
+        }
+    }
+
+    fn name(&self, prefix: &str) -> String {
+        format!("{prefix}/{}/{}", self.number, self.sequence)
+    }
+
+    fn uuid(&self, kind: u8) -> Str {
+        format!("{kind:08x}-0000-4000-8000-{:04x}{:08x}", self.number, self.sequence).into()
+    }
+
+    async fn submit(&self, agent: &Agent, command: Command) -> Result<(u64, CommandResponse), RequestError> {
+        let result = agent.service().submit(Some(PRIMARY), &self.world.token(), command).await;
+        match &result {
+            Err(error) if error.outcome() != Outcome::NotApplied => {
+                self.world.journal.mark(Mark::UnknownOutcome);
+            }
+            Err(RequestError::Refused(why)) if why.contains("disk") => {
+                self.world.journal.mark(Mark::RefusedForDisk);
+            }
+            _ => {}
+        }
+        result
+    }
+
+    fn options(&self, datacenter: &str) -> QueryOptions {
+        let (datacenter, token) = (Some(DatacenterName::new(datacenter)), self.world.token());
+        QueryOptions { datacenter, token, ..QueryOptions::default() }
+    }
+
+    fn record(&self, start: Instant, done: Done) {
+        self.world.journal.event(Event { start, end: Instant::now(), done });
+    }
+
+    async fn write(&mut self, agent: &Agent) {
+        let (start, name) = (Instant::now(), self.name("w"));
+        let command = if self.rng.random() {
+            Command::Batch(vec![set(&name, "x"), set(REGISTER, &name)])
+        } else {
+            Command::Txn {
+                datacenter: PRIMARY.into(),
+                ops: vec![txn_set(&name, "x"), txn_set(REGISTER, &name)],
+            }
+        };
+        let done = match self.submit(agent, command).await {
+            Ok((_, CommandResponse::Txn(answer))) if !answer.errors.is_empty() => {
+                return self
+                    .world
+                    .journal
+                    .fail(format!("a transaction that cannot fail did: {:?}", answer.errors));
+            }
+            Ok((index, _)) => Done::Write { name, index: Some(index) },
+            Err(error) if error.outcome() == Outcome::NotApplied => Done::Refused { name },
+            Err(_) => Done::Write { name, index: None },
+        };
+        self.record(start, done);
+    }
+
+    async fn write_large(&mut self, agent: &Agent) {
+        let key = format!("large/{}", self.rng.random_range(0..2));
+        let _ = self.submit(agent, set(&key, &"x".repeat(LARGE_BYTES))).await;
+        self.last_large = Instant::now();
+    }
+
+    async fn read(&mut self, agent: &Agent) {
+        let (start, is_blocking) = (Instant::now(), self.rng.random_bool(0.3));
+        let options = QueryOptions {
+            consistency: if self.rng.random() { Consistency::Default } else { Consistency::Consistent },
+            min_index: if is_blocking { self.seen } else { 0 },
+            max_wait: is_blocking.then(|| Duration::from_millis(300)),
+            ..self.options(PRIMARY)
+        };
+        let query = Query::KvGet { tenancy: Tenancy::default(), key: Str::new(REGISTER) };
+        let Ok(answer) = agent.service().query(query, options).await else { return };
+        if answer.meta.index < self.seen {
+            let Self { number, seen, .. } = self;
+            self.world
+                .journal
+                .fail(format!("application {number} saw index {} after {seen}", answer.meta.index));
+        }
+        self.seen = answer.meta.index;
+        if let QueryResult::Kv(Some(entry)) = answer.result {
+            let value = String::from_utf8_lossy(&entry.value).into_owned();
+            self.record(start, Done::Read { index: entry.index.modify, value });
+        }
+    }
+
+    /// Takes the one lock with a new session, if it is free, and releases it.
+    async fn take_lock(&mut self, agent: &Agent) {
+        let session = Str::from(self.name("s"));
+        if self.session.is_none()
+            && self.submit(agent, create(Session { id: session.clone(), ..Session::default() })).await.is_ok()
+        {
+            let start = Instant::now();
+            if let Ok((index, CommandResponse::Bool(true))) = self.submit(agent, lock("lock", &session)).await
+            {
+                self.record(start, Done::Locked { session: session.clone(), index });
+                sleep(Duration::from_millis(20)).await;
+            }
+            self.record(Instant::now(), Done::Released { session: session.clone() });
+            self.session = Some(session);
+        }
+        self.release_lock(agent).await;
+    }
+
+    async fn release_lock(&mut self, agent: &Agent) {
+        if let Some(session) = &self.session
+            && self.submit(agent, destroy(session)).await.is_ok()
+        {
+            self.session = None;
+        }
+    }
+
+    /// Ends a session that has a lock delay, and leaves behind one with a TTL that tries to take over its lock.
+    async fn delay_lock(&mut self, agent: &Agent) {
+        let (key, delay) = (self.name("delayed"), Duration::from_secs(2));
+        let session = |suffix| Session {
+            id: format!("{key}/{suffix}").into(),
+            lock_delay_ns: delay.as_nanos() as u64,
+            ttl: "10s".into(),
+            ttl_ns: 10_000_000_000,
+            ..Session::default()
+        };
+        let (first, second) = (session("first"), session("second"));
+        let (id, next, start) = (first.id.clone(), second.id.clone(), Instant::now());
+        for command in [create(first), create(second), lock(&key, &id), destroy(&id)] {
+            if !matches!(self.submit(agent, command).await, Ok((_, answer)) if answer != CommandResponse::Bool(false))
+            {
+                return;
+            }
+        }
+        self.world.journal.delayed_lock(&key);
+        match self.submit(agent, lock(&key, &next)).await {
+            Ok((_, CommandResponse::Bool(true))) if start.elapsed() < delay => {
+                self.world.journal.fail(format!("the lock delay of {key} ended after {:?}", start.elapsed()));
+            }
+            Ok((_, CommandResponse::Bool(false))) => self.world.journal.mark(Mark::LockDelayed),
+            _ => {}
+        }
+    }
+
+    async fn write_lease(&mut self, agent: &Agent) {
+        let short = Duration::from_secs(self.rng.random_range(1..10));
+        let (prefix, ttl) = if self.rng.random_bool(0.2) { ("long", LONG_TTL) } else { ("short", short) };
+        let (key, start) = (self.name(prefix), Instant::now());
+        let write = Box::new(KvOp::Set { key: key.as_str().into(), value: "x".into(), flags: 0 });
+        if self.submit(agent, kv(KvOp::WithTtl { ttl_ms: ttl.as_millis() as u64, write })).await.is_ok() {
+            // Deadlines are in whole milliseconds.
+            self.leases.push((key, start + ttl - Duration::from_millis(5)));
+        }
+    }
+
+    async fn read_lease(&mut self, agent: &Agent) {
+        let Some((key, until)) = self.leases.choose(&mut self.rng).cloned() else { return };
+        let query = Query::KvGet { tenancy: Tenancy::default(), key: key.as_str().into() };
+        let answer = agent.service().query(query, self.options(PRIMARY)).await;
+        if let Ok(QueryResult::Kv(None)) = answer.map(|answer| answer.result) {
+            self.leases.retain(|(other, _)| *other != key);
+            match until.checked_duration_since(Instant::now()) {
+                Some(early) => self.world.journal.fail(format!("{key} expired {early:?} early")),
+                None => self.world.journal.mark(Mark::KeyExpired),
+            }
+        }
+    }
+
+    /// An error is harmless: the agent knows its services, and the catalog must follow.
+    async fn change_service(&mut self, agent: &Agent) {
+        let id = format!("api-{}", self.rng.random_range(0..4));
+        if self.rng.random() {
+            let port = self.rng.random_range(1..60_000);
+            let service = ServiceDefinition { name: id.into(), port, ..ServiceDefinition::default() };
+            let _ =
+                agent.local().register_service(service, checks::Source::Api, true, self.world.token()).await;
+        } else {
+            let _ = agent.local().deregister_service(id.as_str()).await;
+        }
+    }
+
+    async fn change_entry(&mut self, agent: &Agent) {
+        let name = format!("api-{}", self.rng.random_range(0..4));
+        let entry = match self.rng.random_range(0..3) {
+            0 => json!({ "Kind": "service-defaults", "Name": name, "Meta": { "writer": self.name("e") } }),
+            1 => {
+                json!({ "Kind": "service-intentions", "Name": name, "Sources": [{ "Name": "web", "Action": "allow" }] })
+            }
+            _ => {
+                let (tenancy, kind) = (Tenancy::default(), EntryKind::ServiceDefaults);
+                let _ = self
+                    .submit(agent, Command::ConfigEntryDelete { tenancy, kind, name: name.into(), cas: None })
+                    .await;
+                return;
+            }
+        };
+        let entry = Box::new(api::entry::decode(&entry).expect("a valid entry"));
+        let _ = self.submit(agent, Command::ConfigEntrySet { entry, cas: None }).await;
+    }
+
+    async fn change_acls(&mut self, agent: &Agent) {
+        let acl = |command| Command::Acl(Box::new(command));
+        let living = self.tokens.iter().position(|(_, is_deleted)| !is_deleted);
+        match (self.rng.random_range(0..5), living) {
+            (0, _) => {
+                let name = self.name("policy").replace('/', "-").into();
+                let policy = Box::new(AclPolicy { id: self.uuid(1), name, ..AclPolicy::default() });
+                let _ = self.submit(agent, acl(AclCommand::PolicySet { policy, create: true })).await;
+            }
+            (1 | 2, Some(at)) => {
+                let accessor = self.tokens[at].0.clone();
+                let deleted =
+                    self.submit(agent, acl(AclCommand::TokenDelete { accessor: accessor.clone() })).await;
+                if let Ok((_, CommandResponse::Ok)) = deleted {
+                    self.tokens[at].1 = true;
+                    self.world.journal.token_deleted(PRIMARY, &accessor);
+                }
+            }
+            _ => {
+                let accessor = self.uuid(2);
+                let token = AclToken {
+                    accessor: accessor.clone(),
+                    secret: SecretToken::new(self.uuid(3)),
+                    ..AclToken::default()
+                };
+                let write = Box::new(TokenWrite { token, purpose: TokenPurpose::Create, ttl_ns: 0 });
+                if self.submit(agent, acl(AclCommand::TokenSet(write))).await.is_ok() {
+                    self.tokens.push((accessor, false));
+                }
+            }
+        }
+    }
+
+    /// Once a datacenter has had a token and has deleted it, the token never returns there.
+    async fn read_deleted_token(&mut self, agent: &Agent) {
+        let datacenter = *self.world.datacenters().choose(&mut self.rng).expect("a datacenter");
+        for (accessor, _) in self.tokens.iter().rev().take(3) {
+            let query = Query::Acl(AclQuery::Token { accessor: accessor.clone() });
+            let answer = agent.service().query(query, self.options(datacenter)).await;
+            if let Ok(QueryResult::Acl(AclAnswer::Tokens(found))) = answer.map(|answer| answer.result) {
+                self.world.journal.token_read(datacenter, accessor, !found.is_empty());
+            }
+        }
+    }
+
+    /// The last leaf, from any agent, verifies against the roots that this one holds. The first application rotates the CA once.
+    async fn use_certificates(&mut self, agent: &Agent) {
+        let (token, journal) = (self.world.token(), &self.world.journal);
+        if self.number == 0 && !self.has_rotated && self.world.since.elapsed().as_secs() > 10 {
+            let config = Opaque::from_json(&json!({ "PrivateKeyType": "ec", "PrivateKeyBits": 256 }));
+            let update = CaUpdate { provider: "consul".into(), config, force_without_cross_signing: false };
+            let rotated =
+                agent.service().authority(Some(PRIMARY), &token, CaRequest::Configure(update)).await;
+            self.has_rotated = !matches!(&rotated, Err(error) if error.outcome() == Outcome::NotApplied);
+            if rotated.is_ok() {
+                journal.mark(Mark::CaRotated);
+            }
+        }
+        let options =
+            QueryOptions { consistency: Consistency::Stale, token: token.clone(), ..QueryOptions::default() };
+        let roots = agent.service().query(Query::CaRoots, options).await.map(|answer| answer.result);
+        if let (Some((pem, at)), Ok(QueryResult::CaRoots(roots))) = (&self.leaf, roots)
+            && !roots.roots.is_empty()
+        {
+            match connect_ca::verify_chain(pem, roots.roots.iter().map(|root| root.root_cert.as_str()), *at) {
+                Ok(()) => journal.mark(Mark::LeafVerified),
+                Err(_) => {
+                    journal.fail(format!("a leaf does not verify on {}", agent.gossip().local_member().name));
+                }
+            }
+        }
+        let service = format!("api-{}", self.rng.random_range(0..4));
+        if let Ok((leaf, _)) =
+            agent.leaves().get(&Tenancy::default(), &service, &token, 0, Duration::ZERO).await
+        {
+            // A time at which wrong clocks have not made any certificate of the chain invalid.
+            self.leaf = Some((leaf.cert.cert_pem.to_string(), leaf.cert.valid_after + 24 * 3600));
+        }
+    }
+}
