@@ -192,10 +192,7 @@ fn admin(e: AdminError) -> RequestError {
 }
 
 impl Consensus for RaftConsensus {
-    fn propose(&self, mut command: Command) -> BoxFuture<'_, Result<(u64, CommandResponse), RequestError>> {
-        if command.is_dated() && self.refuse(2).is_none() {
-            command = command.renewed();
-        }
+    fn propose(&self, command: Command) -> BoxFuture<'_, Result<(u64, CommandResponse), RequestError>> {
         let format = command.format();
         if format > FIRST
             && let Some(why) = self.refuse(format)
@@ -203,11 +200,6 @@ impl Consensus for RaftConsensus {
             return Box::pin(std::future::ready(Err(RequestError::Refused(why))));
         }
         Box::pin(async move {
-            if command.writes_terminating_gateway()
-                && self.refuse(Command::EnableGatewayVips.facts().format).is_none()
-            {
-                self.raft.propose(Command::EnableGatewayVips).await?;
-            }
             let (begun, kinds) = (Instant::now(), self.meter.kinds(&command));
             let answer = self.raft.propose(command).await?;
             self.meter.committed(kinds, begun.elapsed());

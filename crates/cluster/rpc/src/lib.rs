@@ -2,6 +2,7 @@
 //!
 //! - [`Writer`]: a write, which goes to the leader; the answer says applied, not applied, or unknown.
 //! - [`Reader`]: a read with consistency and optional blocking.
+//! - [`Restore`]: replaces the state through a [`Writer`].
 //! - [`Follower`]: a read whose answer is kept current.
 //! - [`Authority`]: what only the leader does, as certificate authority.
 //! - [`ViewHub`]: the published version of the state and those who wait for it to change.
@@ -51,6 +52,6 @@ pub use readiness::Readiness;
 pub use renewals::Renewals;
 pub use script::Script;
 pub use servers::ServerList;
-pub use service::{AsServer, ServerSide, Service, request_tenancy};
+pub use service::{AsServer, Restore, RestoreError, ServerSide, Service, request_tenancy};
 pub use service_config::ServiceConfig;
 pub use tunnel::{Sinks, Tunnel, TunnelSink, Tunnels};

@@ -19,6 +19,7 @@ mod primary_tokens;
 mod reading;
 mod remote;
 mod resolve_token;
+mod restore;
 mod routing;
 mod session;
 mod snapshot;
@@ -45,6 +46,7 @@ use crate::{
 use arc_swap::ArcSwap;
 pub use as_server::AsServer;
 pub use resolve_token::request_tenancy;
+pub use restore::{Restore, RestoreError};
 use routing::unexpected;
 use runtime::{BoxFuture, RngSeed, WallClock};
 use std::sync::{Arc, OnceLock};

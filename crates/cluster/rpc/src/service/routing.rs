@@ -16,7 +16,6 @@ use tokio::time::Instant;
 use types::{
     DatacenterName, RequestError, SecretToken, Str,
     ca::{CaAnswer, CaRequest},
-    command::Command,
     query::{QueryOptions, QueryResult},
 };
 
@@ -204,18 +203,8 @@ impl Service {
             return now(Err(refused));
         }
         match body {
-            Body::Submit { command: Command::ConfigEntrySet { mut entry, cas: Some(cas) }, hops, format }
-                if export_resources::is_written_without_resources(&entry, format) =>
-            {
-                Box::pin(async move {
-                    self.mark_last_deletion(datacenter.clone(), token.clone(), &mut entry).await?;
-                    let command = Command::ConfigEntrySet { entry, cas: Some(cas) };
-                    let (index, answer) = self.submit_inner(datacenter, token, command, hops).await?;
-                    Ok(Response::Submit(index, answer))
-                })
-            }
-            Body::Submit { command, hops, .. } => {
-                let written = self.submit_inner(datacenter, token, command, hops);
+            Body::Submit { command, hops, format } => {
+                let written = self.on_arrival(datacenter, token, command, hops, format);
                 Box::pin(async move { written.await.map(|(index, answer)| Response::Submit(index, answer)) })
             }
             Body::Query { query, options, format } => {

@@ -1,6 +1,5 @@
 //! `/v1/snapshot`
 
-mod pipeline;
 mod unpack;
 
 use crate::{
@@ -13,16 +12,15 @@ use bytes::{Buf, Bytes};
 use consul_snapshot::Loss;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
+use rpc::{Restore, RestoreError};
 use runtime::BoxFuture;
 use std::{
     io::{self, Read},
-    sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
 use tokio::sync::mpsc;
 use types::{
     RequestError,
-    command::Command,
     query::{Consistency, QueryMeta},
 };
 
@@ -71,45 +69,26 @@ pub(crate) fn restore<'a>(ctx: &'a Ctx<'a>, body: Incoming) -> BoxFuture<'a, Res
             // Before gigabytes are sent for a datacenter that is not there.
             ctx.agent().raft_leader(dc.as_deref()).await?;
         }
-        let id = ctx.agent().fresh_id();
-        let (dc, token) = (dc.as_deref(), &token);
-        let send = |command| async move { ctx.server.submit.submit(dc, token, command).await.map(drop) };
-        let failed = |error| match error {
-            RequestError::Refused(why) => {
+        let (sender, chunks) = mpsc::channel(1);
+        let source = async {
+            let losses = receive(body, allow_loss, sender).await?;
+            match summary(&losses) {
+                (count @ 1.., list) if !allow_loss => Err(HttpError::bad_request(format!(
+                    "nothing was changed: {count} of the snapshot's records cannot be restored. Fix them in Consul, or drop them \
+                     with -allow-loss (?allow-loss in the API):{list}"
+                ))),
+                _ => Ok(losses),
+            }
+        };
+        let restore = Restore::new(&*ctx.server.submit, dc.as_deref(), &token, ctx.agent().fresh_id());
+        let losses = restore.run(chunks, source).await.map_err(|error| match error {
+            RestoreError::Source(error) => error,
+            RestoreError::Request(RequestError::Refused(why)) => {
                 HttpError::internal(format!("failed to restore the snapshot: {why}"))
             }
-            other => HttpError::from(other),
-        };
-        let began = AtomicBool::new(false);
-        let stage = |at, data| {
-            began.store(true, Ordering::Relaxed);
-            send(Command::RestoreChunk { id: id.clone(), at, data })
-        };
-        let (sender, mut unpacked) = mpsc::channel(1);
-        let chunks = futures_util::stream::poll_fn(move |cx| unpacked.poll_recv(cx));
-        let (received, staged) =
-            tokio::join!(receive(body, allow_loss, sender), pipeline::submit(chunks, stage));
-        // A failure to stage also ends the unpacking, so it comes first.
-        let (chunks, losses) = match staged.map_err(failed).and_then(|chunks| Ok((chunks, received?))) {
-            Ok(both) => both,
-            Err(error) => {
-                if began.into_inner() {
-                    // If this is lost, the leader discards the chunks later.
-                    let _refused = send(Command::discard_restore(id)).await;
-                }
-                return Err(error);
-            }
-        };
-        let count: u64 = losses.iter().map(|loss| loss.count).sum();
-        let list: String = losses.iter().map(|loss| format!("\n- {loss}")).collect();
-        if count > 0 && !allow_loss {
-            return Err(HttpError::bad_request(format!(
-                "nothing was changed: {count} of the snapshot's records cannot be restored. Fix them in Consul, or drop them \
-                 with -allow-loss (?allow-loss in the API):{list}"
-            )));
-        }
-        send(Command::RestoreCommit { id, chunks }).await.map_err(failed)?;
-        tracing::info!(chunks, "the state was replaced by a snapshot");
+            RestoreError::Request(error) => HttpError::from(error),
+        })?;
+        let (count, list) = summary(&losses);
         if count > 0 {
             losses.iter().for_each(|loss| tracing::warn!(%loss, "records of the snapshot were not restored"));
             let text = format!("{count} of the snapshot's records could not be restored:{list}\n");
@@ -117,6 +96,11 @@ pub(crate) fn restore<'a>(ctx: &'a Ctx<'a>, body: Incoming) -> BoxFuture<'a, Res
         }
         Ok(Reply::new(http::StatusCode::OK, Content::Other("application/octet-stream"), Bytes::new()))
     })
+}
+
+/// The number of lost records, and a list of the reasons.
+fn summary(losses: &[Loss]) -> (u64, String) {
+    (losses.iter().map(|loss| loss.count).sum(), losses.iter().map(|loss| format!("\n- {loss}")).collect())
 }
 
 /// Unpacks an archive into `chunks` while it arrives.

@@ -3,12 +3,10 @@
 use archive::Limits;
 use bytes::Bytes;
 use consul_snapshot::Loss;
-use rpc::SnapshotVerifier;
+use rpc::{Restore, SnapshotVerifier};
 use std::io::{self, BufRead, Read, Seek, Write};
 
-/// Bytes of the state that go into one entry of the log. With its header an entry stays below 512 KiB, so two fit a
-/// replication request and the allocator reuses its buffer.
-const CHUNK_BYTES: usize = 511 << 10;
+const CHUNK_BYTES: usize = Restore::CHUNK_BYTES;
 /// A state up to this size is verified as a whole before any of it is passed on.
 const HELD_BYTES_MAX: usize = 16 << 20;
 /// Buffer of the temporary file. Larger writes bypass it.

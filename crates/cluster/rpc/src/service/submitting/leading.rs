@@ -1,0 +1,66 @@
+//! One attempt at a write on the leader: authorize, prepare, propose, complete.
+
+use super::{
+    Write,
+    prepare::{self, Prepared},
+};
+use crate::service::{ServerSide, Service, restore};
+use acl::{Caller, reads, writes::Refused};
+use tokio::time::{Instant, timeout};
+use types::{RequestError, command::CommandResponse};
+
+impl Service {
+    pub(super) async fn lead(
+        &self,
+        server: &ServerSide,
+        write: &Write,
+        deadline: Instant,
+    ) -> Result<(u64, CommandResponse), RequestError> {
+        if self.access.config().enabled && !server.consensus.has_taken_over() {
+            // This ends as soon as tokens can be checked, well before a retry would. The check below reports a failure.
+            let _ = Box::pin(self.reach_read_point(server, deadline)).await;
+        }
+        if self.needs_primary(server, &write.token) {
+            Box::pin(self.resolve_in_primary(&write.token)).await;
+        }
+        let (command, caller) = match self.permitted(server, &write.token, write.command.clone()) {
+            Ok(permitted) => permitted,
+            Err(Refused::Error(error)) => return Err(error),
+            Err(Refused::Answer(response)) => return Ok((server.hub.applied(), response)),
+        };
+        let prepared = prepare::for_log(self, server, command, deadline).await?;
+        let (index, response) = propose(server, prepared).await?;
+        let response = complete(caller.as_ref(), response)?;
+        if restore::is_commit(&write.command) {
+            // The snapshot may lack the management token, the CA or this node. It is restored even if the wait times out.
+            let _ = Box::pin(timeout(self.config.hold, server.readiness.initialized_after(index))).await;
+        }
+        Ok((index, response))
+    }
+}
+
+/// Returns the log index and the response of the client's own command.
+async fn propose(server: &ServerSide, prepared: Prepared) -> Result<(u64, CommandResponse), RequestError> {
+    if let Some(prerequisite) = prepared.prerequisite {
+        server.consensus.propose(prerequisite).await?;
+    }
+    match server.consensus.propose(prepared.command).await? {
+        (index, CommandResponse::Batch(mut responses)) if prepared.is_wrapped => {
+            Ok((index, responses.pop().ok_or(RequestError::Unknown)?))
+        }
+        done => Ok(done),
+    }
+}
+
+/// Turns a refusal into an error, and removes what the caller may not read: a transaction that writes may read as well.
+fn complete(caller: Option<&Caller>, mut response: CommandResponse) -> Result<CommandResponse, RequestError> {
+    if let CommandResponse::Refused(text) = response {
+        return Err(RequestError::Refused(text));
+    }
+    if let (Some(caller), CommandResponse::Txn(txn)) = (caller, &mut response)
+        && !caller.rights.allows_everything()
+    {
+        txn.results.retain(|result| reads::sees_result(caller, result));
+    }
+    Ok(response)
+}

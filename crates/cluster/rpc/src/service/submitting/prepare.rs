@@ -1,0 +1,100 @@
+//! Every rewrite of a command between its writer and the log, in the order in which they apply.
+//!
+//! | Stage | Rewrite | Reason |
+//! |---|---|---|
+//! | [`Service::on_arrival`] | Marks the deletion of the last export resource | Agents before format 4 keep resources inside the entry |
+//! | [`before_routing`] | Spells a token's accessor ID as it is stored | The stored token decides which datacenter applies the write |
+//! | [`before_forwarding`], [`for_log`] | Replaces a check-and-set index with the stored one | Clients read a derived index of gateways and routes |
+//! | [`Service::permitted`] | Pins tenancies and times of ACL objects and namespaces | Authorization must see the final form |
+//! | [`for_log`] | Chooses the command of a prepared query | Its pattern decides the format |
+//! | [`for_log`] | Batches an `exported-services` entry with the conversion of its resources | Both must apply at one index |
+//! | [`for_log`] | Uses the format 2 form of a config entry write | Format 1 ignores tenancies |
+//! | [`for_log`] | Enables virtual IPs before a terminating gateway is written | Old logs must replay without them |
+
+use crate::service::{ServerSide, Service, export_resources};
+use tokio::time::Instant;
+use types::{
+    RequestError, SecretToken, Str,
+    command::{Command, CommandResponse},
+};
+
+/// The format of [`Command::renewed`].
+const RENEWED_FORMAT: u8 = 2;
+
+/// What the leader proposes for one write.
+pub(super) struct Prepared {
+    /// A log entry of its own that precedes the write.
+    pub prerequisite: Option<Command>,
+    pub command: Command,
+    /// Whether `command` is a batch whose last element is the client's write.
+    pub is_wrapped: bool,
+}
+
+impl Service {
+    /// Submits a write that arrived on the server port from an agent of `format`.
+    pub(in crate::service) async fn on_arrival(
+        &self,
+        datacenter: Option<Str>,
+        token: SecretToken,
+        mut command: Command,
+        hops: u8,
+        format: u8,
+    ) -> Result<(u64, CommandResponse), RequestError> {
+        if let Command::ConfigEntrySet { entry, cas: Some(_) } = &mut command
+            && export_resources::is_written_without_resources(entry, format)
+        {
+            Box::pin(self.mark_last_deletion(datacenter.clone(), token.clone(), entry)).await?;
+        }
+        self.submit_inner(datacenter, token, command, hops).await
+    }
+}
+
+/// On every server that sees the write.
+pub(super) async fn before_routing(
+    service: &Service,
+    server: &ServerSide,
+    command: Command,
+) -> Result<Command, RequestError> {
+    if service.access.secondary && matches!(command, Command::Acl(_)) {
+        service.await_state(server).await?;
+    }
+    Ok(server.hub.load().with_stored_accessor(command))
+}
+
+/// On a follower. The leader may run an earlier release, which knows only stored indexes.
+pub(super) fn before_forwarding(server: &ServerSide, command: Command) -> Command {
+    server.hub.load().with_stored_cas(command)
+}
+
+/// On the leader, for an authorized write. A rewrite that needs a newer format applies only once every server has it.
+pub(super) async fn for_log(
+    service: &Service,
+    server: &ServerSide,
+    command: Command,
+    deadline: Instant,
+) -> Result<Prepared, RequestError> {
+    let is_understood = |format| server.consensus.refusal(format).is_none();
+    server.hub.load().admit(&command).map_err(RequestError::Refused)?;
+    let command = server.hub.load().with_stored_cas(command);
+    let mut command = catalog::prepare(command).map_err(RequestError::Refused)?;
+
+    let mut is_wrapped = false;
+    if catalog::writes_exports(&command) {
+        // A new leader may not have applied the resources yet.
+        Box::pin(service.reach_read_point(server, deadline)).await?;
+        let conversion = server.hub.load().export_conversion(&command);
+        if let Some(conversion) = conversion.filter(|conversion| is_understood(conversion.format())) {
+            command = Command::Batch(vec![conversion, command]);
+            is_wrapped = true;
+        }
+    }
+
+    if command.is_dated() && is_understood(RENEWED_FORMAT) {
+        command = command.renewed();
+    }
+
+    // A write that is refused for its format must not change anything.
+    let enables_vips = command.writes_terminating_gateway()
+        && is_understood(Command::EnableGatewayVips.format().max(command.format()));
+    Ok(Prepared { prerequisite: enables_vips.then_some(Command::EnableGatewayVips), command, is_wrapped })
+}

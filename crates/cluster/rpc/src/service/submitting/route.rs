@@ -1,0 +1,56 @@
+//! Which datacenter applies a write.
+
+use super::Write;
+use crate::{
+    datacenters::Remote,
+    service::{ServerSide, Service, tenancies},
+};
+use std::sync::Arc;
+use types::{RequestError, acl::AclCommand, command::Command};
+
+pub(super) enum Route {
+    /// This datacenter.
+    Local,
+    /// Another one.
+    Remote(Arc<Remote>),
+    /// The primary, or else this secondary: see [`Service::write_in_primary`].
+    PrimaryFirst,
+}
+
+impl Service {
+    /// Decides the route. Global data is written in the primary datacenter, so such a write is readdressed to it.
+    pub(super) fn route(&self, server: &ServerSide, write: &mut Write) -> Result<Route, RequestError> {
+        if write.command.is_global() && !is_local_token(server, &write.command) {
+            write.datacenter = Some(self.config.primary.0.clone());
+        }
+        if let Some(remote) = self.place(write.datacenter.as_deref())? {
+            return Ok(Route::Remote(remote));
+        }
+        let primary_first =
+            self.access.secondary && write.hops == 0 && tenancies::written(&write.command).is_some();
+        Ok(if primary_first { Route::PrimaryFirst } else { Route::Local })
+    }
+}
+
+/// Whether a command writes a local token, which only the stored token shows.
+fn is_local_token(server: &ServerSide, command: &Command) -> bool {
+    let Command::Acl(change) = command else { return false };
+    let accessor = match &**change {
+        AclCommand::TokenDelete { accessor } | AclCommand::Logout { accessor } => accessor,
+        AclCommand::TokenSet(write) => &write.token.accessor,
+        AclCommand::Bootstrap { .. }
+        | AclCommand::EnsureManagement { .. }
+        | AclCommand::ServerSecret(_)
+        | AclCommand::TokensExpire { .. }
+        | AclCommand::PolicySet { .. }
+        | AclCommand::PolicyDelete { .. }
+        | AclCommand::RoleSet { .. }
+        | AclCommand::RoleDelete { .. }
+        | AclCommand::AuthMethodSet { .. }
+        | AclCommand::AuthMethodDelete { .. }
+        | AclCommand::BindingRuleSet { .. }
+        | AclCommand::BindingRuleDelete { .. }
+        | AclCommand::Replicate(_) => return false,
+    };
+    server.hub.load().acl_token(accessor).is_some_and(|token| token.local)
+}
