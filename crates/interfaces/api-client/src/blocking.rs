@@ -13,11 +13,11 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::{Body, Incoming};
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
-use std::{collections::BTreeMap, time::Duration};
-use tokio::runtime::Runtime;
+use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
+use tokio::{runtime::Runtime, sync::Notify};
 use types::Tenancy;
 
-/// An agent that leaves takes its time; nothing waits longer.
+/// An agent that leaves takes its time; nothing waits longer. An upload gets it anew whenever it advances.
 const ANSWER_LIMIT: Duration = Duration::from_secs(600);
 /// Most bytes of an answer that a command reads.
 const ANSWER_BYTES: usize = 1 << 30;
@@ -87,6 +87,8 @@ impl Answer {
 pub struct Client {
     dialer: Dialer,
     runtime: Runtime,
+    /// Notified whenever a part of a file is sent.
+    uploading: Arc<Notify>,
 }
 
 impl Client {
@@ -100,7 +102,7 @@ impl Client {
             .enable_all()
             .build()
             .map_err(SetupError::Runtime)?;
-        Ok(Self { dialer, runtime })
+        Ok(Self { dialer, runtime, uploading: Arc::default() })
     }
 
     /// What tenancy and consistency flags add to a query. One that names its namespace or partition keeps that.
@@ -190,6 +192,11 @@ impl Client {
         length: u64,
         progress: impl Fn(u64) + Send + Sync + 'static,
     ) -> Result<Answer, ClientError> {
+        let uploading = self.uploading.clone();
+        let progress = move |sent| {
+            uploading.notify_one();
+            progress(sent);
+        };
         self.call_with(Method::PUT, path, query, FileBody::new(file, length, progress), false)
     }
 
@@ -325,8 +332,8 @@ impl Client {
         self.runtime.spawn(async move {
             let _ = connection.await;
         });
-        let answer = tokio::time::timeout(ANSWER_LIMIT, sender.send_request(request)).await;
-        answer.map_err(|_elapsed| fail(&"no answer in time"))?.map_err(|e| {
+        let answer = unless_idle(sender.send_request(request), &self.uploading).await;
+        answer.ok_or_else(|| fail(&"no answer in time"))?.map_err(|e| {
             let broken = std::error::Error::source(&e).and_then(|s| s.downcast_ref::<std::io::Error>());
             // The agent looks at our certificate when its part of the handshake has ended for us.
             if let Some(why) = broken.and_then(::tls::refusal) {
@@ -341,5 +348,37 @@ impl Client {
 
     fn network(&self, method: &Method, ask: &Ask, reason: String, hint: Option<String>) -> ClientError {
         network(&self.dialer.settings, method, ask, reason, hint)
+    }
+}
+
+/// The result of `work`, or `None` once [`ANSWER_LIMIT`] has passed without `progress`.
+async fn unless_idle<T>(work: impl Future<Output = T>, progress: &Notify) -> Option<T> {
+    let mut work = pin!(work);
+    loop {
+        tokio::select! {
+            biased;
+            result = &mut work => return Some(result),
+            () = progress.notified() => {}
+            () = tokio::time::sleep(ANSWER_LIMIT) => return None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::time::sleep;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_upload_times_out_only_when_it_stalls() {
+        let progress = Notify::new();
+        let upload = async |pause| {
+            for _ in 0..5 {
+                sleep(pause).await;
+                progress.notify_one();
+            }
+        };
+        assert_eq!(unless_idle(upload(ANSWER_LIMIT / 2), &progress).await, Some(()));
+        assert_eq!(unless_idle(upload(ANSWER_LIMIT * 2), &progress).await, None);
     }
 }
