@@ -8,7 +8,7 @@ use membership::Addresses;
 use parking_lot::Mutex;
 use raft::{AdminError, RaftHandle, RaftStatus, ServerId, Transport, TransportError};
 use rpc::{
-    Consensus, Leadership, Pool, ViewHub,
+    CallError, Consensus, Leadership, Pool, ViewHub,
     message::{RaftConfiguration, RaftServer},
 };
 use runtime::{BoxFuture, Tasks};
@@ -27,7 +27,7 @@ const PROMISE_HOLDS: Duration = Duration::from_secs(30);
 /// bound but not the default of DNS, and fits a signed 64-bit count of nanoseconds.
 const UNKNOWN_CONTACT: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// Carries raft's requests through the connection pool.
+/// Carries raft's requests through the connection pool. A call's `limit` is the longest time without progress.
 pub struct PoolTransport {
     /// Connections.
     pub pool: Pool,
@@ -48,14 +48,13 @@ impl Transport for PoolTransport {
             if to.port() == 0 {
                 return Err(TransportError::Unreachable("its address is not known yet".to_owned()));
             }
-            match tokio::time::timeout(limit, self.pool.call_raft(to, request)).await {
-                Ok(Ok(answer)) => Ok(answer),
-                Ok(Err(e @ RequestError::Transport { sent: false, .. })) => {
-                    Err(TransportError::Unreachable(e.to_string()))
+            self.pool.call_raft(to, request, limit).await.map_err(|error| match error {
+                CallError::Failed(e @ RequestError::Transport { sent: false, .. }) => {
+                    TransportError::Unreachable(e.to_string())
                 }
-                Ok(Err(e)) => Err(TransportError::Failed(e.to_string())),
-                Err(_elapsed) => Err(TransportError::Timeout),
-            }
+                CallError::Failed(e) => TransportError::Failed(e.to_string()),
+                CallError::Timeout => TransportError::Timeout,
+            })
         })
     }
 }

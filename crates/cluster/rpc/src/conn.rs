@@ -1,17 +1,19 @@
 //! One multiplexed connection, seen by its opener.
 
 use crate::{
-    message::{Answer, Frame, Kind, PREFACE, Request, put_frame, take_frame},
+    calls::{CallError, Calls, IdleTimeout},
+    link::{Framing, Link},
+    message::{Answer, Frame, Kind, PREFACE, Request, Response, take_frame},
+    transfer::{Incoming, TransferError, WHOLE_BYTES_MAX},
     tunnel::{Tunnel, taken},
 };
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use runtime::{Net, Shutdown, Stream, Tasks};
 use std::{
-    collections::BTreeMap,
     future::poll_fn,
     net::{IpAddr, SocketAddr},
-    pin::{Pin, pin},
+    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -20,29 +22,23 @@ use std::{
 };
 use tls::{Refused, Tls};
 use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite as _, AsyncWriteExt},
-    sync::{mpsc, oneshot},
+    io::{AsyncRead, AsyncReadExt, AsyncWriteExt},
+    sync::oneshot,
     time::Instant,
 };
 use types::{RequestError, Str, codec};
 
-/// How many requests may wait for the writer of one connection.
-const WRITE_QUEUE: usize = 1024;
-/// How many bytes the writer gathers before it writes.
-const WRITE_GATHER_BYTES: usize = 256 << 10;
-
 /// Size of a read buffer, unless a frame is larger.
 const READ_BYTES: usize = 32 << 10;
 
-/// Ordered by request ID, so that a lost connection fails its calls in the same order in every run of a simulation.
-type Pending = Arc<Mutex<BTreeMap<u64, oneshot::Sender<Bytes>>>>;
+type Pending = Arc<Mutex<Calls>>;
 
 /// How long opening a connection may take, and the handshake after it.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 
 /// An open connection.
 pub(crate) struct Conn {
-    outbox: mpsc::Sender<(Kind, u64, Bytes)>,
+    link: Arc<Link>,
     pending: Pending,
     next_id: AtomicU64,
     closed: Arc<AtomicBool>,
@@ -65,9 +61,10 @@ struct Waiting<'a> {
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        if !self.done && self.conn.pending.lock().remove(&self.id).is_some() {
+        if !self.done && self.conn.pending.lock().remove(self.id).is_some() {
+            self.conn.link.abandon(self.id);
             // A full queue only means that the server finds out later, when it answers.
-            let _ = self.conn.outbox.try_send((Kind::Cancel, self.id, Bytes::new()));
+            self.conn.link.try_send(Kind::Cancel, self.id, Bytes::new());
         }
     }
 }
@@ -107,16 +104,17 @@ impl Conn {
     /// Speaks over a connection; `on_close` runs once when it ends, whoever ended it.
     pub(crate) async fn start(
         tunnel: Tunnel,
+        framing: Framing,
         tasks: &Tasks,
         on_close: impl FnOnce() + Send + 'static,
     ) -> Result<Arc<Self>, Refused> {
         let Tunnel { mut stream, until, held } = tunnel;
         stream.write_all(&PREFACE).await?;
         stream.flush().await?;
-        let (outbox, inbox) = mpsc::channel(WRITE_QUEUE);
+        let (link, writer) = Link::new(framing);
         let stop = tasks.shutdown().child();
         let conn = Arc::new(Self {
-            outbox,
+            link: link.clone(),
             pending: Arc::default(),
             next_id: AtomicU64::new(1),
             closed: Arc::default(),
@@ -136,13 +134,13 @@ impl Conn {
             };
             tokio::select! {
                 () = stop.wait() => {}
-                _ = read_answers(read, &pending, &alive) => {}
-                _ = write_frames(write, inbox, &alive) => {}
+                _ = read_answers(read, &link, &pending, &alive) => {}
+                _ = writer.run(write, &alive) => {}
             }
             closed.store(true, Ordering::Release);
             drop(held);
             // Dropping the senders wakes every caller.
-            pending.lock().clear();
+            *pending.lock() = Calls::default();
             on_close();
         });
         Ok(conn)
@@ -195,40 +193,72 @@ impl Conn {
         self.stop.trigger();
     }
 
-    async fn exchange(&self, kind: Kind, payload: Bytes) -> Result<Bytes, RequestError> {
+    async fn exchange(
+        &self,
+        kind: Kind,
+        payload: Bytes,
+        timeout: Option<IdleTimeout>,
+    ) -> Result<Bytes, CallError> {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let (tx, rx) = oneshot::channel();
-        self.pending.lock().insert(id, tx);
+        self.pending.lock().insert(id, payload.len(), tx);
         let mut waiting = Waiting { conn: self, id, done: false };
-        // Looked at after inserting: the closing side clears the map after it has set the flag.
-        let gone = || RequestError::Transport { text: Str::new_static("connection closed"), sent: false };
-        if self.is_closed() || self.outbox.send((kind, id, payload)).await.is_err() {
-            return Err(gone());
+        let mut exchange = pin!(async {
+            // Looked at after inserting: the closing side clears the map after it has set the flag.
+            let gone = || RequestError::Transport { text: Str::new_static("connection closed"), sent: false };
+            if self.is_closed() || self.link.send(kind, id, payload).await.is_err() {
+                return Err(gone());
+            }
+            let answer = rx.await;
+            waiting.done = true;
+            answer.map_err(|_closed| RequestError::Transport {
+                text: Str::new_static("connection closed before the answer came"),
+                sent: true,
+            })
+        });
+        let Some(timeout) = timeout else { return Ok(exchange.await?) };
+        let mut deadline = timeout.deadline();
+        loop {
+            if let Ok(answer) = tokio::time::timeout_at(deadline, &mut exchange).await {
+                return Ok(answer?);
+            }
+            let is_acknowledged = self.link.framing() != Framing::Whole;
+            deadline = self.pending.lock().deadline(id, timeout, is_acknowledged);
+            if deadline <= Instant::now() {
+                return Err(CallError::Timeout);
+            }
         }
-        let answer = rx.await;
-        waiting.done = true;
-        answer.map_err(|_closed| RequestError::Transport {
-            text: Str::new_static("connection closed before the answer came"),
-            sent: true,
-        })
     }
 
     /// Tells the server which format this agent decodes. It must precede the first request.
     pub(crate) fn state_format(&self) {
-        // The queue of a new connection is empty, so this fails only if the connection has ended. No request has the ID 0.
-        let _ = self.outbox.try_send((Kind::Request, 0, Bytes::from_static(&[types::format::FORMAT])));
+        // The queue of a new connection has room, so this fails only if the connection has ended. No request has the ID 0.
+        self.link.try_send(Kind::Request, 0, Bytes::from_static(&[types::format::FORMAT]));
     }
 
     /// Sends a request and waits for the answer; dropping the future cancels it on the server.
     pub(crate) async fn call(&self, request: &Request) -> Answer {
-        let bytes = codec::encode(request).map_err(|e| RequestError::Malformed(Str::from(e.to_string())))?;
-        let answer = self.exchange(Kind::Request, bytes.into()).await?;
-        codec::decode::<Answer>(&answer).map_err(|e| RequestError::Malformed(Str::from(e.to_string())))?
+        self.call_within(request, None).await.map_err(|error| match error {
+            CallError::Failed(error) => error,
+            CallError::Timeout => RequestError::Unknown,
+        })
+    }
+
+    /// The same, with a timeout.
+    pub(crate) async fn call_within(
+        &self,
+        request: &Request,
+        timeout: Option<IdleTimeout>,
+    ) -> Result<Response, CallError> {
+        let malformed = |e: codec::CodecError| RequestError::Malformed(Str::from(e.to_string()));
+        let bytes = codec::encode(request).map_err(malformed)?;
+        let answer = self.exchange(Kind::Request, bytes.into(), timeout).await?;
+        Ok(codec::decode::<Answer>(&answer).map_err(malformed)??)
     }
 
     /// Sends an opaque raft request.
-    pub(crate) async fn call_raft(&self, request: Bytes) -> Result<Bytes, RequestError> {
-        self.exchange(Kind::RaftRequest, request).await
+    pub(crate) async fn call_raft(&self, request: Bytes, timeout: IdleTimeout) -> Result<Bytes, CallError> {
+        self.exchange(Kind::RaftRequest, request, Some(timeout)).await
     }
 }
 
@@ -253,24 +283,63 @@ async fn secure(
 
 async fn read_answers(
     mut read: tokio::io::ReadHalf<Box<dyn Stream>>,
+    link: &Link,
     pending: &Pending,
     heard: impl Fn(),
 ) -> std::io::Result<()> {
     let mut buf = BytesMut::new();
+    let mut incoming = Incoming::default();
     loop {
-        while let Some(Frame { kind, id, payload }) = take_frame(&mut buf).map_err(std::io::Error::other)? {
-            if matches!(kind, Kind::Response | Kind::RaftResponse)
-                && let Some(tx) = pending.lock().remove(&id)
-            {
-                // The caller may have gone in this very moment.
-                let _ = tx.send(payload);
-            }
+        while let Some(frame) = take_frame(&mut buf).map_err(std::io::Error::other)? {
+            receive(frame, link, pending, &mut incoming).map_err(std::io::Error::other)?;
+        }
+        if buf.len() > WHOLE_BYTES_MAX && link.framing() == Framing::Whole {
+            pending.lock().advance_all(Instant::now());
         }
         if read_more(&mut read, &mut buf).await? == 0 {
             return Ok(());
         }
         heard();
     }
+}
+
+/// Handles one frame of the server.
+fn receive(
+    frame: Frame,
+    link: &Link,
+    pending: &Pending,
+    incoming: &mut Incoming,
+) -> Result<(), TransferError> {
+    let Frame { kind, id, payload } = frame;
+    match kind {
+        Kind::Response if id == 0 => link.offer_refused(),
+        Kind::Response | Kind::RaftResponse => {
+            let Some((caller, was_large)) = pending.lock().remove(id) else { return Ok(()) };
+            if was_large && link.framing() == Framing::Whole {
+                pending.lock().advance_all(Instant::now());
+            }
+            // The caller may have gone in this very moment.
+            let _ = caller.send(payload);
+        }
+        Kind::Fragment => {
+            link.fragment_received()?;
+            match incoming.add(id, payload)? {
+                Some(message) => return receive(message, link, pending, incoming),
+                None => pending.lock().advance(id, Instant::now()),
+            }
+        }
+        Kind::Ack => {
+            let advanced = link.acknowledged(&payload)?;
+            let (mut calls, now) = (pending.lock(), Instant::now());
+            for id in advanced.delivered.into_iter().chain(advanced.queued) {
+                calls.advance(id, now);
+            }
+        }
+        Kind::Progress => pending.lock().advance(id, Instant::now()),
+        Kind::Cancel => incoming.discard(id),
+        Kind::Request | Kind::RaftRequest => {}
+    }
+    Ok(())
 }
 
 /// Appends to `buf`, and returns how many bytes, or 0 at the end. Cancel safe.
@@ -293,59 +362,10 @@ pub(crate) async fn read_more(
     .await
 }
 
-/// Writes all of `bytes`, and calls `drained` each time a full send buffer takes more: the other side has then received some.
-async fn write_all(
-    write: &mut tokio::io::WriteHalf<Box<dyn Stream>>,
-    mut bytes: &[u8],
-    drained: &(impl Fn() + Sync),
-) -> std::io::Result<()> {
-    while !bytes.is_empty() {
-        let mut was_full = false;
-        let written = poll_fn(|cx| {
-            let polled = Pin::new(&mut *write).poll_write(cx, bytes);
-            was_full |= polled.is_pending();
-            polled
-        });
-        match written.await? {
-            0 => return Err(std::io::ErrorKind::WriteZero.into()),
-            n => bytes = &bytes[n..],
-        }
-        if was_full {
-            drained();
-        }
-    }
-    Ok(())
-}
-
-/// Writes what is queued, gathering what has piled up into one write. See [`write_all`] for `drained`.
-pub(crate) async fn write_frames(
-    mut write: tokio::io::WriteHalf<Box<dyn Stream>>,
-    mut inbox: mpsc::Receiver<(Kind, u64, Bytes)>,
-    drained: impl Fn() + Sync,
-) -> std::io::Result<()> {
-    let mut buf = BytesMut::new();
-    while let Some((kind, id, payload)) = inbox.recv().await {
-        put_frame(&mut buf, kind, id, &payload);
-        while buf.len() < WRITE_GATHER_BYTES
-            && let Ok((kind, id, payload)) = inbox.try_recv()
-        {
-            put_frame(&mut buf, kind, id, &payload);
-        }
-        write_all(&mut write, &buf, &drained).await?;
-        // A session over TLS may hold back what the network did not take at once.
-        write.flush().await?;
-        buf.clear();
-        // An idle connection keeps no buffer.
-        if inbox.is_empty() || buf.capacity() > 4 * WRITE_GATHER_BYTES {
-            buf = BytesMut::new();
-        }
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::message::put_frame;
     use futures_util::FutureExt as _;
 
     #[tokio::test]

@@ -15,6 +15,7 @@
 
 pub mod access;
 pub mod blocking;
+mod calls;
 mod conn;
 pub mod consensus;
 pub mod datacenters;
@@ -24,6 +25,7 @@ mod follower;
 pub mod hub;
 mod keepalive;
 pub mod limits;
+mod link;
 pub mod message;
 pub mod pool;
 pub mod ports;
@@ -36,9 +38,11 @@ pub mod servers;
 pub mod service;
 mod service_config;
 mod shared;
+mod transfer;
 pub mod tunnel;
 
 pub use access::{AccessConfig, AccessMeter, DownPolicy};
+pub use calls::CallError;
 pub use catalog::snapshot::Verifier as SnapshotVerifier;
 pub use consensus::{Consensus, Leadership};
 pub use datacenters::Datacenters;

@@ -4,6 +4,9 @@
 //! `len: u32 LE` (of what follows), `kind: u8`, `id: u64 LE`, payload. Payloads of raft requests are opaque bytes; all
 //! others are codec values. A request without content, which is only its format byte, states the highest format that the opener of the
 //! connection decodes; servers before format 4 answer it with an error, and later ones not at all. A first byte of `0x16` is a TLS hello and never a preface.
+//!
+//! An empty request with ID 0 offers fragments. A server accepts with a [`Kind::Ack`]; earlier releases answer with an error, and
+//! the connection then carries none of the kinds from [`Kind::Fragment`] on.
 
 use crate::report::AutopilotReport;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -37,22 +40,36 @@ pub enum Kind {
     Request = 1,
     /// A codec-encoded `Result<Response, RequestError>`.
     Response = 2,
-    /// The caller no longer waits for this id.
+    /// The caller no longer waits for this id. From either side, also: no more fragments of it follow.
     Cancel = 3,
     /// An opaque raft request.
     RaftRequest = 4,
     /// An opaque raft answer.
     RaftResponse = 5,
+    /// A part of a request or response: its `kind: u8`, its whole `len: u32 LE`, and the next bytes.
+    Fragment = 6,
+    /// How many fragments have arrived on this connection, as `u64 LE`.
+    Ack = 7,
+    /// The response for this id is queued behind others, or the server's forwarding of the request advances.
+    Progress = 8,
 }
 
 impl Kind {
-    fn from_u8(b: u8) -> Option<Self> {
+    /// Whether it is a request or a response.
+    pub(crate) fn is_message(self) -> bool {
+        matches!(self, Self::Request | Self::Response | Self::RaftRequest | Self::RaftResponse)
+    }
+
+    pub(crate) fn from_u8(b: u8) -> Option<Self> {
         Some(match b {
             1 => Self::Request,
             2 => Self::Response,
             3 => Self::Cancel,
             4 => Self::RaftRequest,
             5 => Self::RaftResponse,
+            6 => Self::Fragment,
+            7 => Self::Ack,
+            8 => Self::Progress,
             _ => return None,
         })
     }
@@ -421,12 +438,17 @@ pub struct Frame {
 
 /// Appends a frame.
 pub fn put_frame(out: &mut BytesMut, kind: Kind, id: u64, payload: &[u8]) {
-    out.reserve(4 + 9 + payload.len());
+    put_header(out, kind, id, payload.len());
+    out.put_slice(payload);
+}
+
+/// Appends the start of a frame whose payload has `len` bytes.
+pub(crate) fn put_header(out: &mut BytesMut, kind: Kind, id: u64, len: usize) {
+    out.reserve(4 + 9 + len);
     // A payload above the frame bound is refused before it comes here, so the length fits.
-    out.put_u32_le(u32::try_from(9 + payload.len()).unwrap_or(u32::MAX));
+    out.put_u32_le(u32::try_from(9 + len).unwrap_or(u32::MAX));
     out.put_u8(kind as u8);
     out.put_u64_le(id);
-    out.put_slice(payload);
 }
 
 /// Takes the next whole frame from the front of `buf`; `Ok(None)` when more bytes are needed.

@@ -1,10 +1,13 @@
 //! Connections to other servers, opened when needed.
 
 use crate::{
+    calls::{CallError, IdleTimeout},
     conn::Conn,
     envelope::{Body, Envelope},
     keepalive,
+    link::Framing,
     message::{Answer, AutoConfigRequest, AutoConfigured, Enrolled, Request, Response},
+    transfer::WHOLE_BYTES_MAX,
     tunnel::Tunnels,
 };
 use bytes::Bytes;
@@ -38,6 +41,8 @@ const RAFT_OPEN_LIMIT: Duration = Duration::from_secs(2);
 enum Channel {
     Requests,
     Raft,
+    /// Large Raft requests. Heartbeats then wait neither for their retransmissions nor for a server that takes no fragments.
+    RaftBulk,
 }
 
 type Slot = Arc<Mutex<Option<Arc<Conn>>>>;
@@ -136,14 +141,14 @@ impl Pool {
             Some(tunnels) => tunnels.open(to).await,
             None => {
                 let connecting = Conn::connect(&*self.net, &self.tls, self.local, to, datacenter);
-                let limit = if channel == Channel::Raft { RAFT_OPEN_LIMIT } else { OPEN_LIMIT };
+                let limit = if channel == Channel::Requests { OPEN_LIMIT } else { RAFT_OPEN_LIMIT };
                 tokio::time::timeout(limit, connecting)
                     .await
                     .unwrap_or_else(|elapsed| Err(std::io::Error::from(elapsed).into()))
             }
         };
         let started = match tunnel {
-            Ok(tunnel) => Conn::start(tunnel, &self.tasks, on_close).await,
+            Ok(tunnel) => Conn::start(tunnel, Framing::Offered, &self.tasks, on_close).await,
             Err(e) => Err(e),
         };
         let conn = started.map_err(|e| {
@@ -157,7 +162,7 @@ impl Pool {
                 sent: false,
             }
         })?;
-        if channel != Channel::Raft {
+        if channel == Channel::Requests {
             conn.state_format();
         }
         self.refusals.forget(&to);
@@ -194,6 +199,29 @@ impl Pool {
     /// Those of the server, or [`RequestError::Transport`].
     pub async fn call(&self, to: SocketAddr, datacenter: Option<&str>, request: &Request) -> Answer {
         self.conn(to, datacenter, Channel::Requests).await?.call(request).await
+    }
+
+    /// The same, but fails once the call has made no progress for too long.
+    pub(crate) async fn call_within(
+        &self,
+        to: SocketAddr,
+        datacenter: Option<&str>,
+        request: &Request,
+        timeout: IdleTimeout,
+    ) -> Result<Response, CallError> {
+        let conn = self.conn_within(to, datacenter, Channel::Requests, timeout).await?;
+        conn.call_within(request, Some(timeout)).await
+    }
+
+    async fn conn_within(
+        &self,
+        to: SocketAddr,
+        datacenter: Option<&str>,
+        channel: Channel,
+        timeout: IdleTimeout,
+    ) -> Result<Arc<Conn>, CallError> {
+        let conn = tokio::time::timeout_at(timeout.deadline(), self.conn(to, datacenter, channel)).await;
+        Ok(conn.map_err(|_elapsed| CallError::Timeout)??)
     }
 
     /// What clients that ask this agent for a certificate are told; `None` where they must not ask.
@@ -242,7 +270,7 @@ impl Pool {
 
     async fn call_as_newcomer(&self, to: SocketAddr, request: &Request) -> Answer {
         let opened = match Conn::connect_to_enroll(&*self.net, &self.tls, self.local, to).await {
-            Ok(tunnel) => Conn::start(tunnel, &self.tasks, || {}).await,
+            Ok(tunnel) => Conn::start(tunnel, Framing::Whole, &self.tasks, || {}).await,
             Err(e) => Err(e),
         };
         let conn = opened.map_err(|e| RequestError::Transport {
@@ -252,12 +280,21 @@ impl Pool {
         conn.call(request).await
     }
 
-    /// Sends an opaque raft request.
+    /// Sends an opaque raft request. `limit` is the longest time in which neither it nor its response advances.
     ///
     /// # Errors
-    /// [`RequestError::Transport`].
-    pub fn call_raft(&self, to: SocketAddr, request: Bytes) -> BoxFuture<'_, Result<Bytes, RequestError>> {
-        Box::pin(async move { self.conn(to, None, Channel::Raft).await?.call_raft(request).await })
+    /// [`CallError::Timeout`], or [`RequestError::Transport`].
+    pub fn call_raft(
+        &self,
+        to: SocketAddr,
+        request: Bytes,
+        limit: Duration,
+    ) -> BoxFuture<'_, Result<Bytes, CallError>> {
+        Box::pin(async move {
+            let timeout = IdleTimeout { since: Instant::now(), limit };
+            let channel = if request.len() > WHOLE_BYTES_MAX { Channel::RaftBulk } else { Channel::Raft };
+            self.conn_within(to, None, channel, timeout).await?.call_raft(request, timeout).await
+        })
     }
 
     /// A request to `to` that began at `since` was not answered in time. If nothing else was heard on its connection, a question
@@ -284,7 +321,7 @@ impl Pool {
 
     /// Closes the connections to a server that is gone.
     pub fn forget(&self, to: SocketAddr) {
-        for channel in [Channel::Requests, Channel::Raft] {
+        for channel in [Channel::Requests, Channel::Raft, Channel::RaftBulk] {
             if let Some(slot) = self.slots.lock().remove(&(to, channel))
                 && let Ok(slot) = slot.try_lock()
                 && let Some(conn) = slot.as_ref()

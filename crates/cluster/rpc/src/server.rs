@@ -3,10 +3,13 @@
 mod newcomer;
 
 use crate::{
-    conn::{read_more, write_frames},
+    calls::{UPSTREAM, Upstream},
+    conn::read_more,
     envelope::{Body, Envelope},
     facts::Sender,
+    link::{Framing, Link},
     message::{Answer, Frame, Kind, PREFACE, Request, Response, take_frame},
+    transfer::{Incoming, TransferError},
     tunnel::Sinks,
 };
 use bytes::{Bytes, BytesMut};
@@ -22,7 +25,7 @@ use telemetry::{Counter, Sample};
 use tls::{Lane, Peer, Refusals, Refused, Tls};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    sync::{Semaphore, mpsc},
+    sync::Semaphore,
     task::{AbortHandle, JoinSet},
     time::Instant,
 };
@@ -38,8 +41,6 @@ const CONNECTIONS_MAX: usize = 65_536;
 const CONNECTIONS_MIN: usize = 4096;
 /// Requests in flight on one connection (blocking queries of a busy client agent among them).
 const IN_FLIGHT_MAX: usize = 16_384;
-/// Answers that wait for the writer of one connection.
-const ANSWER_QUEUE: usize = 1024;
 
 /// What the certificate of a connection says about its agent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -240,16 +241,16 @@ async fn serve_connection(
     };
     let origin = Origin { address: from.ip(), standing };
     let (read, write) = tokio::io::split(stream);
-    let (answers, outbox) = mpsc::channel(ANSWER_QUEUE);
+    let (answers, writer) = Link::new(Framing::Whole);
     tokio::select! {
         r = read_requests(read, answers, handler, &peer, origin, &door.meter, refuse) => r,
-        r = write_frames(write, outbox, || {}) => r,
+        r = writer.run(write, || {}) => r,
     }
 }
 
 async fn read_requests(
     mut read: tokio::io::ReadHalf<Box<dyn Stream>>,
-    answers: mpsc::Sender<(Kind, u64, Bytes)>,
+    answers: Arc<Link>,
     handler: Arc<dyn Handler>,
     peer: &Peer,
     origin: Origin,
@@ -263,14 +264,22 @@ async fn read_requests(
     let mut carries_log = false;
     // The opener's format. Agents before format 4 state none.
     let mut format = FIRST;
+    let mut incoming = Incoming::default();
+    let mut takes_progress = false;
     loop {
-        while let Some(Frame { kind, id, payload }) = take_frame(&mut buf).map_err(std::io::Error::other)? {
+        while let Some(frame) = take_frame(&mut buf).map_err(std::io::Error::other)? {
+            let frame = reassemble(frame, &answers, &mut incoming).map_err(std::io::Error::other)?;
+            let Some(Frame { kind, id, payload }) = frame else { continue };
             let (handler, answers) = (handler.clone(), answers.clone());
             match kind {
+                Kind::Request if payload.is_empty() && id == 0 => {
+                    answers.accept_offer();
+                    takes_progress = true;
+                }
                 Kind::Request if payload.len() == 1 => format = of_message(&payload),
-                Kind::Request if running.len() >= IN_FLIGHT_MAX => {
+                Kind::Request if running.len() + answers.backlog() >= IN_FLIGHT_MAX => {
                     let refusal = encode_answer(Err(RequestError::Overloaded), format);
-                    answers.send((Kind::Response, id, refusal)).await.map_err(std::io::Error::other)?;
+                    answers.send(Kind::Response, id, refusal).await.map_err(std::io::Error::other)?;
                 }
                 Kind::Request => {
                     // Boxed, or the task of a blocking query would keep the space for it while it waits.
@@ -296,12 +305,14 @@ async fn read_requests(
                             Ok(request) => handler.handle_from(origin, *request),
                             Err(e) => Box::pin(ready(Err(RequestError::Malformed(Str::from(e.to_string()))))),
                         };
-                        let answer = answering.await.inspect_err(|_| meter.errors.incr());
+                        let upstream = takes_progress.then(|| Upstream { link: answers.clone(), id });
+                        let answer =
+                            UPSTREAM.scope(upstream, answering).await.inspect_err(|_| meter.errors.incr());
                         if let Some(begun) = renewal {
                             meter.renewals.record_duration(begun.elapsed());
                         }
                         // A closed channel means that the connection is gone.
-                        let _ = answers.send((Kind::Response, id, encode_answer(answer, format))).await;
+                        let _ = answers.send(Kind::Response, id, encode_answer(answer, format)).await;
                         id
                     });
                     cancel.insert(id, task);
@@ -316,16 +327,18 @@ async fn read_requests(
                     }
                     running.spawn(async move {
                         let answer = handler.handle_raft(payload).await;
-                        let _ = answers.send((Kind::RaftResponse, id, answer)).await;
+                        let _ = answers.send(Kind::RaftResponse, id, answer).await;
                         id
                     });
                 }
                 Kind::Cancel => {
+                    incoming.discard(id);
+                    answers.abandon(id);
                     if let Some(task) = cancel.remove(&id) {
                         task.abort();
                     }
                 }
-                Kind::Response | Kind::RaftResponse => {
+                Kind::Response | Kind::RaftResponse | Kind::Fragment | Kind::Ack | Kind::Progress => {
                     return Err(std::io::Error::other("unexpected answer"));
                 }
             }
@@ -336,6 +349,19 @@ async fn read_requests(
             Some(done) = running.join_next() => if let Ok(id) = done { cancel.remove(&id); },
         }
     }
+}
+
+/// Consumes fragments and acknowledgements. Returns any other frame, and a message once its last fragment has arrived.
+fn reassemble(frame: Frame, link: &Link, incoming: &mut Incoming) -> Result<Option<Frame>, TransferError> {
+    if frame.kind == Kind::Fragment {
+        link.fragment_received()?;
+        return incoming.add(frame.id, frame.payload);
+    }
+    if frame.kind == Kind::Ack {
+        link.report_queued(link.acknowledged(&frame.payload)?.queued);
+        return Ok(None);
+    }
+    Ok(Some(frame))
 }
 
 /// Encodes an answer for an agent of format `reader`.

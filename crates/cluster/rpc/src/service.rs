@@ -22,6 +22,8 @@ mod resolve_token;
 mod restore;
 mod routing;
 mod session;
+#[cfg(test)]
+mod slow_links;
 mod snapshot;
 mod submitting;
 mod tenancies;

@@ -5,6 +5,7 @@ use super::{
 };
 use crate::{
     Reader as _,
+    calls::{CallError, IdleTimeout},
     envelope::{Body, Envelope, lists_all_kinds},
     facts::{Answerer, Load, Needs, WRITE_LIMIT, Wait},
     message::{Answer, Enrolled, Request, Response, StatusAnswer},
@@ -31,7 +32,7 @@ impl Service {
         self.call_there(to, None, request, deadline).await
     }
 
-    /// Asks a server of `datacenter` (`None` = the own one).
+    /// Asks a server of `datacenter` (`None` = the own one). Whenever the call advances, it gets the time until `deadline` anew.
     pub(super) async fn call_there(
         &self,
         to: SocketAddr,
@@ -40,22 +41,25 @@ impl Service {
         deadline: Instant,
     ) -> Answer {
         let begun = Instant::now();
-        let call = async {
-            match (self.pool.call(to, datacenter, request).await, request) {
-                // An older server cannot decode it, and has no entry of a newer kind.
-                (Err(RequestError::Malformed(_)), Request::ListEntries { query, options, .. }) => {
-                    Box::pin(async {
-                        let older = Request::Query { query: query.clone(), options: options.clone() };
-                        self.pool.call(to, datacenter, &older).await
-                    })
-                    .await
-                }
-                (answer, _) => answer,
+        let timeout = IdleTimeout { since: begun, limit: deadline.saturating_duration_since(begun) };
+        let answer = match (self.pool.call_within(to, datacenter, request, timeout).await, request) {
+            // An older server cannot decode it, and has no entry of a newer kind.
+            (
+                Err(CallError::Failed(RequestError::Malformed(_))),
+                Request::ListEntries { query, options, .. },
+            ) => {
+                Box::pin(async {
+                    let older = Request::Query { query: query.clone(), options: options.clone() };
+                    self.pool.call_within(to, datacenter, &older, timeout).await
+                })
+                .await
             }
+            (answer, _) => answer,
         };
-        match tokio::time::timeout_at(deadline, call).await {
-            Ok(answer) => answer,
-            Err(_elapsed) => Err({
+        match answer {
+            Ok(response) => Ok(response),
+            Err(CallError::Failed(error)) => Err(error),
+            Err(CallError::Timeout) => Err({
                 self.pool.stalled(to, begun);
                 RequestError::Transport {
                     text: Str::from(format!("no answer from {to} in time")),

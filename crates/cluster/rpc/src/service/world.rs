@@ -1,6 +1,8 @@
 //! Datacenters in memory, for tests: each server has the service, the pool and the port of a real one, over streams that are pipes
 //! and a consensus that a test moves by hand. On paused time.
 
+mod line;
+
 use super::{ServerSide, Service, ServiceConfig};
 use crate::{
     AccessConfig, Datacenters, Pool, Renewals, ServerList, ViewHub,
@@ -16,6 +18,7 @@ use crate::{
 use acl::{Level, Permission, Resource};
 use bytes::Bytes;
 use catalog::{ApplyCtx, ChangeSet, Store};
+use line::Line;
 use parking_lot::Mutex;
 use runtime::{BoxFuture, Datagram, Listener, Net, RngSeed, Shutdown, Stream, Tasks, TestClock};
 use std::{
@@ -81,7 +84,7 @@ impl AsyncWrite for Pipe {
 
 /// Who listens where.
 #[derive(Default)]
-struct Wire(Mutex<HashMap<SocketAddr, mpsc::Sender<Pipe>>>, Silent);
+struct Wire(Mutex<HashMap<SocketAddr, mpsc::Sender<Pipe>>>, Silent, Mutex<HashMap<SocketAddr, Arc<Line>>>);
 
 struct Port(SocketAddr, tokio::sync::Mutex<mpsc::Receiver<Pipe>>);
 
@@ -112,7 +115,8 @@ impl Net for Wire {
         _limit: Duration,
     ) -> BoxFuture<'_, io::Result<Box<dyn Stream>>> {
         Box::pin(async move {
-            let (here, there) = tokio::io::duplex(64 << 10);
+            let (here, there) =
+                self.2.lock().get(&to).map_or_else(|| tokio::io::duplex(64 << 10), Line::connect);
             let port = self.0.lock().get(&to).cloned();
             let port = port.filter(|port| port.try_send(Pipe(there, to, self.1.clone())).is_ok());
             port.map(|_port| Box::new(Pipe(here, to, self.1.clone())) as Box<dyn Stream>)
@@ -411,20 +415,25 @@ impl World {
 
     /// A client agent of `dc1` that asks its servers in this order.
     pub fn client(&self, order: [usize; 3]) -> Arc<Service> {
+        self.client_of("dc1", order)
+    }
+
+    /// The same in any datacenter.
+    pub fn client_of(&self, datacenter: &str, order: [usize; 3]) -> Arc<Service> {
         let seed = RngSeed::fixed(2);
         let tls = Arc::new(Tls::off(Arc::new(TestClock::at(0))));
         let tasks = Tasks::new(Shutdown::new());
         let pool = Pool::new(self.wire.clone(), tls, None, tasks.clone());
         let servers = Arc::new(ServerList::new(seed));
-        let wanted = order.map(|n| self.servers["dc1"][n].at);
+        let wanted = order.map(|n| self.servers[datacenter][n].at);
         servers.set(&wanted);
         while servers.all() != wanted {
             servers.set(&[]);
             servers.set(&wanted);
         }
-        let datacenters = Arc::new(Datacenters::new("dc1".into(), seed));
+        let datacenters = Arc::new(Datacenters::new(datacenter.into(), seed));
         let service =
-            Service::new(config("dc1", self.access.clone()), None, servers, datacenters, pool, seed);
+            Service::new(config(datacenter, self.access.clone()), None, servers, datacenters, pool, seed);
         tasks.spawn("server health", service.clone().check_servers(tasks.shutdown().clone()));
         service
     }
@@ -484,6 +493,13 @@ impl World {
     /// Drops everything that is sent to a server or by it on its port. The connections stay open.
     pub fn silence(&self, server: &Server) {
         self.wire.1.lock().insert(server.at);
+    }
+
+    /// Limits new connections to a server to `rate` bytes per second. One that `is_older` takes no fragments.
+    pub fn throttle(&self, server: &Server, rate: usize, is_older: bool) -> Arc<Line> {
+        let line = Line::new(rate, is_older);
+        self.wire.2.lock().insert(server.at, line.clone());
+        line
     }
 
     /// Keeps the log from a follower, which clients still reach.

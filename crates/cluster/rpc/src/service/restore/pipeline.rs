@@ -5,11 +5,14 @@
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream::FuturesOrdered};
-use std::{collections::VecDeque, pin::pin};
+use std::{collections::VecDeque, pin::pin, time::Duration};
+use tokio::time::Instant;
 use types::RequestError;
 
 /// Chunks in flight. Other writes may wait behind all of them.
 const IN_FLIGHT_MAX: usize = 8;
+/// Fewer are in flight if they would take longer than this, so that a slow link between the servers does not time them out.
+const LATENCY_TARGET: Duration = Duration::from_secs(5);
 
 /// Calls `send` with each chunk and its number until all are accepted, and returns their count.
 pub(super) async fn submit<F: Future<Output = Result<(), RequestError>>>(
@@ -20,23 +23,34 @@ pub(super) async fn submit<F: Future<Output = Result<(), RequestError>>>(
     // Both start with chunk number `accepted`.
     let (mut unacknowledged, mut in_flight) = (VecDeque::<Bytes>::new(), FuturesOrdered::new());
     let (mut accepted, mut window) = (0u32, IN_FLIGHT_MAX);
+    // The first chunk discards whatever was staged, so it goes alone.
+    let mut paced = 1;
     loop {
-        // The first chunk discards whatever was staged, so it goes alone.
-        let limit = if accepted == 0 { 1 } else { window };
+        let limit = window.min(paced);
         for (at, data) in (accepted..).zip(&unacknowledged).take(limit).skip(in_flight.len()) {
-            in_flight.push_back(send(at, data.clone()));
+            // A connection would let the shorter last chunk overtake.
+            if !in_flight.is_empty() && data.len() < unacknowledged[0].len() {
+                break;
+            }
+            let (sent, ahead) = (send(at, data.clone()), in_flight.len());
+            in_flight.push_back(async move {
+                let begun = Instant::now();
+                let result = sent.await;
+                (result, begun.elapsed().div_f64((ahead + 1) as f64))
+            });
         }
-        let result = tokio::select! {
+        let (result, per_chunk) = tokio::select! {
             biased;
-            Some(result) = in_flight.next() => result,
+            Some(done) = in_flight.next() => done,
             Some(chunk) = chunks.next(), if unacknowledged.len() < limit => {
                 unacknowledged.push_back(chunk);
                 continue;
             }
             else => return Ok(accepted),
         };
+        paced = (LATENCY_TARGET.div_duration_f64(per_chunk) as usize).clamp(1, IN_FLIGHT_MAX);
         match (result, unacknowledged.pop_front()) {
-            (Err(RequestError::Refused(why)), Some(data)) if limit > 1 => {
+            (Err(RequestError::Refused(why)), Some(data)) if accepted > 0 && window > 1 => {
                 // It may have overtaken its predecessor. Sent alone it cannot, so a second refusal is final.
                 while in_flight.next().await.is_some() {}
                 match send(accepted, data).await {
@@ -108,6 +122,14 @@ mod tests {
         assert_eq!(leader.restore(|at| Ok(10 + at)).await.unwrap(), u32::from(CHUNKS));
         assert!(leader.has_all());
         assert_eq!((leader.requests.get(), leader.open_max.get()), (u32::from(CHUNKS), IN_FLIGHT_MAX));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn fewer_chunks_are_in_flight_over_a_slow_link() {
+        let leader = Leader::default();
+        let shared_link = |_| Ok(2000 * leader.open.get() as u32);
+        assert_eq!(leader.restore(shared_link).await.unwrap(), u32::from(CHUNKS));
+        assert_eq!(leader.open_max.get(), 2);
     }
 
     #[tokio::test(start_paused = true)]

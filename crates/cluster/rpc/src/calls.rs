@@ -1,0 +1,125 @@
+//! The calls that wait for a response on one connection, and when each times out.
+
+use crate::{
+    link::Link,
+    message::Kind,
+    transfer::{PROGRESS_INTERVAL, WHOLE_BYTES_MAX},
+};
+use bytes::Bytes;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use tokio::{sync::oneshot, time::Instant};
+use types::RequestError;
+
+/// The bytes per second at which a request to a server of an earlier release is assumed to travel, which acknowledges nothing.
+const ASSUMED_RATE: f64 = 64_000.0;
+
+/// The longest time that a call may go without progress. It makes progress while its request or response is being delivered,
+/// on this connection or on one over which the server has forwarded it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct IdleTimeout {
+    pub since: Instant,
+    pub limit: Duration,
+}
+
+impl IdleTimeout {
+    /// When it expires if nothing advances.
+    pub(crate) fn deadline(self) -> Instant {
+        self.since + self.limit
+    }
+}
+
+/// Why a call has no response.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub enum CallError {
+    /// It made no progress for as long as its limit.
+    #[error("timed out")]
+    Timeout,
+    /// The connection failed, or the server returned an error.
+    #[error(transparent)]
+    Failed(#[from] RequestError),
+}
+
+/// The request on the server port that the current task is answering.
+#[derive(Clone)]
+pub(crate) struct Upstream {
+    pub link: Arc<Link>,
+    pub id: u64,
+}
+
+tokio::task_local! {
+    /// The calls of a task report their progress to the agent that waits for that task, if it understands such reports.
+    pub(crate) static UPSTREAM: Option<Upstream>;
+}
+
+struct Call {
+    response: oneshot::Sender<Bytes>,
+    /// The size of the request if it is large, or zero.
+    large_bytes: usize,
+    advanced_at: Option<Instant>,
+    upstream: Option<Upstream>,
+    reported_at: Option<Instant>,
+}
+
+impl Call {
+    fn advance(&mut self, now: Instant) {
+        self.advanced_at = Some(now);
+        if let Some(Upstream { link, id }) = &self.upstream
+            && self.reported_at.is_none_or(|at| now - at >= PROGRESS_INTERVAL)
+        {
+            self.reported_at = Some(now);
+            link.try_send(Kind::Progress, *id, Bytes::new());
+        }
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Calls {
+    /// Ordered by request ID, so that a lost connection fails its calls in the same order in every run of a simulation.
+    waiting: BTreeMap<u64, Call>,
+    /// The total size of their large requests.
+    large_bytes: usize,
+    all_advanced_at: Option<Instant>,
+}
+
+impl Calls {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    /// Adds a call of the current task.
+    pub(crate) fn insert(&mut self, id: u64, request_bytes: usize, response: oneshot::Sender<Bytes>) {
+        let large_bytes = if request_bytes > WHOLE_BYTES_MAX { request_bytes } else { 0 };
+        let upstream = UPSTREAM.try_with(Clone::clone).ok().flatten();
+        self.large_bytes += large_bytes;
+        self.waiting
+            .insert(id, Call { response, large_bytes, advanced_at: None, upstream, reported_at: None });
+    }
+
+    /// Removes a call, and returns where its response goes and whether its request was large.
+    pub(crate) fn remove(&mut self, id: u64) -> Option<(oneshot::Sender<Bytes>, bool)> {
+        let call = self.waiting.remove(&id)?;
+        self.large_bytes -= call.large_bytes;
+        Some((call.response, call.large_bytes > 0))
+    }
+
+    pub(crate) fn advance(&mut self, id: u64, now: Instant) {
+        if let Some(call) = self.waiting.get_mut(&id) {
+            call.advance(now);
+        }
+    }
+
+    /// A large frame has advanced, behind which any call may be waiting.
+    pub(crate) fn advance_all(&mut self, now: Instant) {
+        if self.all_advanced_at.is_none_or(|at| now - at >= PROGRESS_INTERVAL) {
+            self.all_advanced_at = Some(now);
+            self.waiting.values_mut().for_each(|call| call.advance(now));
+        }
+    }
+
+    /// When a call times out unless it advances again. Without acknowledgements, it gets time for the large requests in flight.
+    pub(crate) fn deadline(&self, id: u64, timeout: IdleTimeout, is_acknowledged: bool) -> Instant {
+        let since = self.waiting.get(&id).and_then(|call| call.advanced_at).unwrap_or(timeout.since);
+        let unobserved = if is_acknowledged { 0 } else { self.large_bytes };
+        since + timeout.limit + Duration::from_secs_f64(unobserved as f64 / ASSUMED_RATE)
+    }
+}

@@ -1,0 +1,256 @@
+//! The sending side of a connection, for its opener and for the server alike.
+
+use crate::{
+    message::{Kind, put_frame},
+    transfer::{Advanced, Outgoing, TransferError, WHOLE_BYTES_MAX},
+};
+use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
+use runtime::Stream;
+use std::{future::poll_fn, io, pin::Pin, sync::Arc};
+use tokio::{
+    io::{AsyncWrite as _, AsyncWriteExt as _, WriteHalf},
+    sync::mpsc,
+    time::Instant,
+};
+
+/// How many whole frames may wait for the writer of one connection.
+const WRITE_QUEUE: usize = 1024;
+/// How many bytes the writer gathers before it writes.
+const WRITE_GATHER_BYTES: usize = 256 << 10;
+
+/// How large messages are sent.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Framing {
+    /// Not yet: the server has not replied to the offer of fragments.
+    Offered,
+    /// As fragments.
+    Fragments,
+    /// As one frame, which every release reads.
+    Whole,
+}
+
+/// What the writer is woken for.
+enum Job {
+    Frame(Kind, u64, Bytes),
+    /// [`State`] has changed.
+    State,
+}
+
+struct State {
+    framing: Framing,
+    /// Bounded by the calls that wait on the opener's side, and by the limit on requests in flight on the server's.
+    large: Outgoing,
+    /// Messages that were abandoned after a part was sent.
+    abandoned: Vec<u64>,
+    /// Responses whose callers are to be told that they are queued.
+    queued: Vec<u64>,
+    fragments_received: u64,
+    ack_is_due: bool,
+}
+
+/// The connection has ended.
+#[derive(Debug, thiserror::Error)]
+#[error("connection closed")]
+pub(crate) struct Closed;
+
+/// Queues messages for the [`Writer`].
+pub(crate) struct Link {
+    jobs: mpsc::Sender<Job>,
+    state: Mutex<State>,
+}
+
+/// Writes what its [`Link`] queues.
+pub(crate) struct Writer {
+    link: Arc<Link>,
+    jobs: mpsc::Receiver<Job>,
+}
+
+impl Link {
+    /// With [`Framing::Offered`], the offer is its first frame.
+    pub(crate) fn new(framing: Framing) -> (Arc<Self>, Writer) {
+        let (sender, jobs) = mpsc::channel(WRITE_QUEUE);
+        let state = State {
+            framing,
+            large: Outgoing::default(),
+            abandoned: Vec::new(),
+            queued: Vec::new(),
+            fragments_received: 0,
+            ack_is_due: false,
+        };
+        let link = Arc::new(Self { jobs: sender, state: Mutex::new(state) });
+        if framing == Framing::Offered {
+            link.try_send(Kind::Request, 0, Bytes::new());
+        }
+        (link.clone(), Writer { link, jobs })
+    }
+
+    pub(crate) fn framing(&self) -> Framing {
+        self.state.lock().framing
+    }
+
+    /// Large messages that are not completely sent.
+    pub(crate) fn backlog(&self) -> usize {
+        self.state.lock().large.len()
+    }
+
+    /// Queues a request or response.
+    pub(crate) async fn send(&self, kind: Kind, id: u64, payload: Bytes) -> Result<(), Closed> {
+        if payload.len() <= WHOLE_BYTES_MAX || self.framing() == Framing::Whole {
+            return self.jobs.send(Job::Frame(kind, id, payload)).await.map_err(|_closed| Closed);
+        }
+        if self.jobs.is_closed() {
+            return Err(Closed);
+        }
+        self.change(|state| state.large.push(kind, id, payload));
+        Ok(())
+    }
+
+    /// Queues a small frame, unless the queue is full or the connection has ended.
+    pub(crate) fn try_send(&self, kind: Kind, id: u64, payload: Bytes) {
+        let _ = self.jobs.try_send(Job::Frame(kind, id, payload));
+    }
+
+    /// Stops sending a large message.
+    pub(crate) fn abandon(&self, id: u64) {
+        let is_partly_sent = self.state.lock().large.abandon(id);
+        if is_partly_sent {
+            self.change(|state| state.abandoned.push(id));
+        }
+    }
+
+    /// On the server: accepts the offer of fragments, by acknowledging none.
+    pub(crate) fn accept_offer(&self) {
+        self.change(|state| {
+            state.framing = Framing::Fragments;
+            state.ack_is_due = true;
+        });
+    }
+
+    /// On the opener: the server has answered the offer with an error, as earlier releases do.
+    pub(crate) fn offer_refused(&self) {
+        self.change(|state| {
+            if state.framing == Framing::Offered {
+                state.framing = Framing::Whole;
+            }
+        });
+    }
+
+    /// Acknowledges a fragment of the other side.
+    pub(crate) fn fragment_received(&self) -> Result<(), TransferError> {
+        self.change(|state| {
+            if state.framing != Framing::Fragments {
+                return Err(TransferError::Fragment);
+            }
+            state.fragments_received += 1;
+            state.ack_is_due = true;
+            Ok(())
+        })
+    }
+
+    /// Takes the payload of a [`Kind::Ack`].
+    pub(crate) fn acknowledged(&self, payload: &[u8]) -> Result<Advanced, TransferError> {
+        let count = payload.try_into().map_err(|_length| TransferError::Acknowledgement)?;
+        self.change(|state| {
+            if state.framing == Framing::Offered {
+                state.framing = Framing::Fragments;
+            }
+            state.large.acknowledge(u64::from_le_bytes(count), Instant::now())
+        })
+    }
+
+    /// On the server: tells the callers of these responses that they are queued.
+    pub(crate) fn report_queued(&self, ids: Vec<u64>) {
+        if !ids.is_empty() {
+            self.change(|state| state.queued = ids);
+        }
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        let result = change(&mut self.state.lock());
+        // The writer looks at the state after every job, so a full queue wakes it just as well.
+        let _ = self.jobs.try_send(Job::State);
+        result
+    }
+}
+
+impl State {
+    /// Appends the frames that are due, and returns whether more may be.
+    fn put_frames(&mut self, out: &mut BytesMut) -> bool {
+        if std::mem::take(&mut self.ack_is_due) {
+            put_frame(out, Kind::Ack, 0, &self.fragments_received.to_le_bytes());
+        }
+        for id in self.abandoned.drain(..) {
+            put_frame(out, Kind::Cancel, id, &[]);
+        }
+        for id in std::mem::take(&mut self.queued) {
+            put_frame(out, Kind::Progress, id, &[]);
+        }
+        let full = out.len() + WRITE_GATHER_BYTES;
+        while self.large.len() > 0 {
+            let is_put = match self.framing {
+                Framing::Offered => false,
+                Framing::Fragments => self.large.put_fragment(out, Instant::now()),
+                Framing::Whole => self.large.put_whole(out),
+            };
+            if !is_put || out.len() >= full {
+                return is_put;
+            }
+        }
+        false
+    }
+}
+
+impl Writer {
+    /// Writes until the connection fails, gathering what has piled up into one write. See [`write_all`] for `drained`.
+    pub(crate) async fn run(
+        mut self,
+        mut write: WriteHalf<Box<dyn Stream>>,
+        drained: impl Fn() + Sync,
+    ) -> io::Result<()> {
+        let mut buf = BytesMut::new();
+        let mut has_more = false;
+        loop {
+            let mut next = if has_more { self.jobs.try_recv().ok() } else { self.jobs.recv().await };
+            while let Some(job) = next {
+                if let Job::Frame(kind, id, payload) = job {
+                    put_frame(&mut buf, kind, id, &payload);
+                }
+                next = if buf.len() < WRITE_GATHER_BYTES { self.jobs.try_recv().ok() } else { None };
+            }
+            has_more = self.link.state.lock().put_frames(&mut buf);
+            write_all(&mut write, &buf, &drained).await?;
+            // A session over TLS may hold back what the network did not take at once.
+            write.flush().await?;
+            buf.clear();
+            // An idle connection keeps no buffer.
+            if (!has_more && self.jobs.is_empty()) || buf.capacity() > 4 * WRITE_GATHER_BYTES {
+                buf = BytesMut::new();
+            }
+        }
+    }
+}
+
+/// Writes all of `bytes`, and calls `drained` each time a full send buffer takes more: the other side has then received some.
+async fn write_all(
+    write: &mut WriteHalf<Box<dyn Stream>>,
+    mut bytes: &[u8],
+    drained: &(impl Fn() + Sync),
+) -> io::Result<()> {
+    while !bytes.is_empty() {
+        let mut was_full = false;
+        let written = poll_fn(|cx| {
+            let polled = Pin::new(&mut *write).poll_write(cx, bytes);
+            was_full |= polled.is_pending();
+            polled
+        });
+        match written.await? {
+            0 => return Err(io::ErrorKind::WriteZero.into()),
+            n => bytes = &bytes[n..],
+        }
+        if was_full {
+            drained();
+        }
+    }
+    Ok(())
+}

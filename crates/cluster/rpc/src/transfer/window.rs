@@ -1,0 +1,68 @@
+//! Delay-based flow control: the window grows while fragments meet no queue, and shrinks to what the link drains in time.
+
+use std::time::Duration;
+
+/// The queueing delay that fragments may cause.
+const DELAY_TARGET: Duration = Duration::from_millis(50);
+/// The smallest window: 65 ms at 1 Mbit/s.
+const MIN: usize = 8 << 10;
+const INITIAL: usize = 16 << 10;
+/// The largest window after a pause, in which the link may have changed.
+const AFTER_PAUSE: usize = 64 << 10;
+/// The largest window fills a link of this many bytes per second, within [`CEILING`]. More would only lengthen the queue if the
+/// link suddenly slows down.
+const FULL_RATE: f64 = 125e6;
+const CEILING: (usize, usize) = (512 << 10, 4 << 20);
+const FRAGMENT_BYTES: (usize, usize) = (4 << 10, 64 << 10);
+
+pub(super) struct Window {
+    size: usize,
+    /// The round-trip time without a queue of our own making.
+    base_rtt: Duration,
+}
+
+impl Default for Window {
+    fn default() -> Self {
+        Self { size: INITIAL, base_rtt: Duration::MAX }
+    }
+}
+
+/// What an acknowledgement says.
+pub(super) struct Sample {
+    /// The bytes that it acknowledges.
+    pub bytes: usize,
+    /// The round-trip time of the last of them.
+    pub rtt: Duration,
+    /// The window when those were sent.
+    pub window: usize,
+    /// The bytes in flight at that time, including them.
+    pub in_flight: usize,
+}
+
+impl Window {
+    /// Bytes that may be unacknowledged.
+    pub(super) fn size(&self) -> usize {
+        self.size
+    }
+
+    pub(super) fn fragment_bytes(&self) -> usize {
+        (self.size / 4).clamp(FRAGMENT_BYTES.0, FRAGMENT_BYTES.1)
+    }
+
+    pub(super) fn resume_after_pause(&mut self) {
+        self.size = self.size.min(AFTER_PAUSE);
+    }
+
+    pub(super) fn update(&mut self, sample: &Sample) {
+        // A delay that remains at the smallest window comes from other traffic or a longer route, and yielding to it would starve us.
+        self.base_rtt = if sample.window == MIN { sample.rtt } else { self.base_rtt.min(sample.rtt) };
+        let allowed = self.base_rtt + DELAY_TARGET;
+        if sample.rtt > allowed {
+            let drained = sample.window as f64 * allowed.div_duration_f64(sample.rtt);
+            self.size = self.size.min(drained as usize).max(MIN);
+        } else if 2 * sample.in_flight >= sample.window {
+            let ceiling = ((self.base_rtt.as_secs_f64() * FULL_RATE) as usize).clamp(CEILING.0, CEILING.1);
+            self.size = (self.size + sample.bytes).min(ceiling);
+        }
+    }
+}
