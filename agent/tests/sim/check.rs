@@ -27,7 +27,7 @@ macro_rules! marks {
     };
 }
 marks! {
-    LeaderChanged LeaderOnSlowDisk HungLeaderReplaced SnapshotInstalled UnknownOutcome RefusedForDisk StartRefused
+    LeaderChanged LeaderOnSlowDisk HungLeaderReplaced NeededSnapshot UnknownOutcome RefusedForDisk StartRefused
     StartedWithoutLog Recovered LeftOutServerExited NewServers Restored KeyExpired SessionsExpired LockDelayed
     TokenDeletedInSecondary CaRotated LeafVerified
 }
@@ -214,8 +214,14 @@ impl Journal {
     }
 
     /// Reads and writes took effect in one order, the log's, that agrees with real time; nothing acknowledged is missing.
-    pub fn verify(&self, store: &Store) {
-        let events = self.0.lock().events.clone();
+    pub fn verify(&self, store: &Store, has_restores: bool) {
+        let mut events = self.0.lock().events.clone();
+        // A restore shifts the indexes of later rows against those of the log, with which writes are acknowledged.
+        for event in events.iter_mut().filter(|_| has_restores) {
+            if let Done::Write { name, index: Some(index) } = &mut event.done {
+                *index = get(store, name).map_or(*index, |(create, ..)| create.max(*index));
+            }
+        }
         let mut acked: BTreeMap<u64, &str> = BTreeMap::new();
         for e in &events {
             match &e.done {

@@ -176,7 +176,7 @@ pub fn health(state: &Store, name: &str) -> Option<String> {
 }
 
 /// What a secondary datacenter replicates: config entries, the load's tokens and the active CA root.
-fn global_data(state: &Store) -> BTreeSet<String> {
+fn global_data(world: &World, state: &Store) -> BTreeSet<String> {
     let none = Str::default;
     let tokens = AclQuery::Tokens { policy: none(), role: none(), auth_method: none(), service: none() };
     let rows = |query| match run_query(state, &query, &[]).0 {
@@ -186,6 +186,8 @@ fn global_data(state: &Store) -> BTreeSet<String> {
         QueryResult::Acl(AclAnswer::Tokens(tokens)) => {
             tokens.iter().map(|t| t.accessor.to_string()).collect()
         }
+        // A root that a wrong clock has dated into the future is not valid before then.
+        QueryResult::CaRoots(_) if world.shape.has_wrong_clocks => Vec::new(),
         QueryResult::CaRoots(roots) => vec![roots.active_root_id.to_string()],
         other => panic!("{other:?}"),
     };
@@ -201,7 +203,8 @@ pub async fn converge(world: &World) {
         let [Some(primary), Some(secondary)] = [PRIMARY, SECONDARY].map(|name| world.leader(name)) else {
             return Some("no leader".into());
         };
-        let (primary, secondary) = (global_data(&primary.state()), global_data(&secondary.state()));
+        let (primary, secondary) =
+            (global_data(world, &primary.state()), global_data(world, &secondary.state()));
         (primary != secondary)
             .then(|| format!("{:?}", primary.symmetric_difference(&secondary).collect::<Vec<_>>()))
     })

@@ -6,7 +6,7 @@ use crate::{
     host::PRIMARY,
     load::{self, Application},
     nemesis::{Nemesis, Turns},
-    shape::Shape,
+    shape::{Kind, Shape},
     situations,
     world::World,
 };
@@ -116,7 +116,7 @@ pub async fn of_faults(seed: u64) -> History {
     }
     if is_sound() {
         match world.leader(PRIMARY) {
-            Some(leader) => world.journal.verify(&leader.state()),
+            Some(leader) => world.journal.verify(&leader.state(), world.shape.has(Kind::Restore)),
             None => world.journal.fail("no leader at the end".into()),
         }
         let (writes, reads) = world.journal.counts();

@@ -121,12 +121,12 @@ impl Host {
                 r#"
                 server = true
                 bootstrap_expect = {expect}
-                raft_snapshot_threshold = 60
+                raft_snapshot_threshold = {}
                 raft_snapshot_interval = "1s"
                 raft_trailing_logs = 20
                 raft_prevote_disabled = {}
                 "#,
-                !shape.has_prevote
+                shape.snapshot_threshold, !shape.has_prevote
             );
         }
         if self.is_server && shape.secondary_servers > 0 {

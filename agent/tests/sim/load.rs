@@ -28,8 +28,8 @@ use types::{
 
 /// The TTL of keys that outlive a history.
 const LONG_TTL: Duration = Duration::from_secs(1800);
-/// Takes longer than 2 s on the slowest link.
-const LARGE_BYTES: usize = 300_000;
+/// Takes longer than 2 s on the slower half of the slow links.
+const LARGE_BYTES: usize = 500_000;
 
 pub fn set(key: &str, value: &str) -> Command {
     kv(KvOp::Set { key: Str::new(key), value: value.to_owned().into(), flags: 0 })

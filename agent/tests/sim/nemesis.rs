@@ -117,7 +117,7 @@ impl Nemesis {
                 world.net.calm();
             }
             Kind::SlowLinks => {
-                let (hosts, bits) = (self.one_or_all(all), self.rng.random_range(1_000_000..4_000_000));
+                let (hosts, bits) = (self.one_or_all(all), self.rng.random_range(1_000_000..3_000_000));
                 world.note(&format!("{bits} bit/s at {hosts:?}"));
                 hosts.iter().for_each(|at| world.net.limit(world.ip(*at), Some(bits)));
                 if self.ends().await {

@@ -67,6 +67,8 @@ pub struct Shape {
     pub has_certificates: bool,
     pub multiplier: u32,
     pub has_prevote: bool,
+    /// Entries between snapshots. With many, a server that lags gets entries instead of a snapshot.
+    pub snapshot_threshold: u64,
     /// Whether servers still have `bootstrap_expect` when they restart.
     pub keeps_expect: bool,
     /// Whether hosts boot with wrong clocks.
@@ -93,6 +95,7 @@ impl Shape {
             has_prevote: rng.random_bool(0.9),
             keeps_expect: rng.random_bool(0.5),
             has_wrong_clocks: kinds.contains(&Kind::ClockStep) || rng.random_bool(0.1),
+            snapshot_threshold: if rng.random_bool(0.65) { 60 } else { 3000 },
             nemeses,
             kinds,
         }
@@ -107,6 +110,7 @@ impl Shape {
             has_certificates: false,
             multiplier: 1,
             has_prevote: true,
+            snapshot_threshold: 60,
             keeps_expect: true,
             has_wrong_clocks: false,
             nemeses: 0,

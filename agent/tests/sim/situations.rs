@@ -1,6 +1,7 @@
 //! Situations that need a healthy cluster to start from. Most histories end with one of them.
 
 use crate::{
+    check::get,
     healing::{heal, health},
     host::{HostClock, PRIMARY, ip},
     load::set,
@@ -72,7 +73,11 @@ async fn read(
 pub async fn silent_server(world: &Arc<World>, rng: &mut impl Rng) {
     let (up, at) = (agents(world), rng.random_range(0..SERVERS));
     let survivor = &up[(at + 1) % SERVERS];
-    let Some(index) = write(world, survivor, "old").await else { return };
+    let Some((index, ..)) =
+        write(world, survivor, "old").await.and(survivor.raft()).and_then(|raft| get(&raft.state(), KEY))
+    else {
+        return;
+    };
     let (quiet, modes) =
         (Duration::from_secs(rng.random_range(1..30)), [Consistency::Default, Consistency::Stale]);
     let watchers =

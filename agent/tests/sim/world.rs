@@ -236,17 +236,20 @@ impl World {
 
     async fn watch(self: Arc<Self>, at: usize, raft: RaftHandle, end: Shutdown) {
         let (name, datacenter) = self.host(at, |host| (host.name.clone(), host.datacenter));
-        let (mut status, mut last, mut own_log) = (raft.status(), 0, raft.status_now().last_log);
+        let (mut status, mut last) = (raft.status(), 0);
+        // Well beyond the entries that the leader keeps before its snapshot.
+        if self
+            .leader(datacenter)
+            .is_some_and(|leader| leader.status_now().snapshot > raft.status_now().last_log + 30)
+        {
+            self.journal.mark(Mark::NeededSnapshot);
+        }
         loop {
             let now = status.borrow_and_update().clone();
             self.journal.status(datacenter, &name, &now, *raft.cluster_id().borrow());
             if now.is_leader() && self.disk(at).conditions().latency >= Duration::from_secs(1) {
                 self.journal.mark(Mark::LeaderOnSlowDisk);
             }
-            if now.snapshot > own_log + 2 * COMPARE_EVERY {
-                self.journal.mark(Mark::SnapshotInstalled);
-            }
-            own_log = now.last_log;
             if !self.shape.keeps_expect && raft.cluster_id().borrow().is_some() {
                 self.host(at, |host| host.expect = 0);
             }
