@@ -1,7 +1,7 @@
 //! Membership and leadership.
 
 use crate::{
-    AdminError, Peer, ServerId,
+    AdminError, DiskProblem, Peer, ServerId,
     shared::Shared,
     type_config::{C, index},
 };
@@ -11,6 +11,7 @@ use openraft::{
     errors::{ChangeMembershipError, ClientWriteError, RaftError},
 };
 use std::{
+    cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, atomic::Ordering},
     time::Duration,
@@ -140,7 +141,12 @@ impl Shared {
                         let progress = metrics.replication.as_ref()?.get(id)?.as_ref();
                         Some(index(progress))
                     };
-                    voters.into_iter().max_by_key(|id| (matched(id), *id)).ok_or(AdminError::NoTarget)?
+                    let disk =
+                        |id: &ServerId| Reverse(self.disk_problem(*id).filter(|p| *p >= DiskProblem::Full));
+                    voters
+                        .into_iter()
+                        .max_by_key(|id| (disk(id), matched(id), *id))
+                        .ok_or(AdminError::NoTarget)?
                 }
             }
         };
@@ -156,7 +162,9 @@ impl Shared {
                 }
             }
         };
-        match timeout(self.lease * 4, led).await {
+        // The election takes two syncs, each of which may wait for another.
+        let syncs = self.log.gauge().read().sync.map_or(Duration::ZERO, |(mean, _)| mean * 4);
+        match timeout(self.lease * 4 + syncs, led).await {
             Ok(true) => Ok(()),
             Ok(false) => Err(AdminError::Stopped("while leadership was handed over".into())),
             Err(_) => Err(AdminError::Unknown("no other server has taken over yet".into())),
@@ -165,7 +173,7 @@ impl Shared {
 
     /// For a server that applies nothing any more: it stands for no election, and gives up leadership.
     pub(crate) fn step_back(self: &Arc<Self>, leads: bool) {
-        self.raft.runtime_config().elect(false);
+        self.candidacy.set_eligible(false);
         if !leads || self.handing_over.swap(true, Ordering::AcqRel) {
             return;
         }
@@ -193,7 +201,8 @@ impl Shared {
 
     /// Builds a snapshot unless one covers the applied index `wanted`, and returns its index. A forced one does not wait for a restore.
     pub(crate) async fn snapshot_up_to(&self, wanted: u64, is_forced: bool) -> Result<u64, AdminError> {
-        let mut metrics = self.raft.metrics();
+        let (mut metrics, attempts) = (self.raft.metrics(), &self.published.snapshot_attempts);
+        let failed_before = attempts.failure().1;
         let done = async {
             loop {
                 let (have, running) = {
@@ -204,6 +213,11 @@ impl Shared {
                     return Ok(have);
                 }
                 running.map_err(|e| AdminError::Stopped(e.to_string()))?;
+                if let (Some(error), failed) = attempts.failure()
+                    && failed > failed_before
+                {
+                    return Err(AdminError::Refused(format!("failed to write a Raft snapshot: {error}")));
+                }
                 // Asked for repeatedly: a build that was under way covers less than what is wanted.
                 self.published.force_snapshot.fetch_or(is_forced, Ordering::AcqRel);
                 self.raft.trigger().snapshot().await.map_err(|e| AdminError::Stopped(e.to_string()))?;
@@ -261,8 +275,7 @@ impl Shared {
         let silent = self.heard.last(leader).is_none_or(|at| at <= heard);
         if same
             && silent
-            && self.disk_guard.is_complete()
-            && !self.newer.bars_from_leading()
+            && self.candidacy.may_campaign()
             && let Err(e) = self.raft.trigger().elect(true).await
         {
             tracing::debug!(error = %e, "standing for election");

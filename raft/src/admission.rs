@@ -27,6 +27,9 @@ impl Shared {
                 () = owner.stop.wait() => {}
             }
             owner.disk_guard.end_request();
+            // After a restart the log may have everything already, and nothing else may be written for long.
+            let applied = index(owner.raft.metrics().borrow_watched().last_applied.as_ref());
+            owner.complete_with(applied);
         });
     }
 
@@ -46,11 +49,8 @@ impl Shared {
             Err(TransportError::Unsupported(_)) if committed.is_some() => {
                 self.disk_guard.admit(index(committed.as_ref()), None);
             }
-            Ok(_) | Err(_) => return tracing::debug!(server = %of, "not let in yet"),
+            Ok(_) | Err(_) => tracing::debug!(server = %of, "not let in yet"),
         }
-        // After a restart the log may have everything already, and nothing else may be written for long.
-        let applied = index(self.raft.metrics().borrow_watched().last_applied.as_ref());
-        self.complete_with(applied).await;
     }
 
     /// Answers a server that asks to be let in.
@@ -131,7 +131,7 @@ impl Shared {
             return;
         }
         self.disk_guard.set_incomplete();
-        self.raft.runtime_config().elect(false);
+        self.candidacy.set_eligible(false);
         tracing::error!(
             "the disk is older than it was: entries that this server acknowledged are missing; it has no vote until the others have filled it again"
         );
@@ -153,10 +153,18 @@ impl Shared {
     }
 
     /// Lets this server vote once it has applied what it lacked. Its log alone could reach as far with other entries.
-    pub(crate) async fn complete_with(self: &Arc<Self>, applied: u64) {
-        if !self.disk_guard.is_reached_by(applied) {
-            return;
+    pub(crate) fn complete_with(self: &Arc<Self>, applied: u64) {
+        // In a task, so that a slow disk does not delay the status.
+        if self.disk_guard.is_reached_by(applied) && self.disk_guard.begin_request() {
+            let owner = self.clone();
+            self.spawn("raft-complete", async move {
+                owner.complete(applied).await;
+                owner.disk_guard.end_request();
+            });
         }
+    }
+
+    async fn complete(self: &Arc<Self>, applied: u64) {
         // The log first: without the file, a restart takes it for complete.
         if let Err(e) = self.log.flush().await {
             tracing::warn!(error = %e, "the log that came from the others is not on disk yet");
@@ -169,7 +177,7 @@ impl Shared {
     }
 
     fn may_lead_again(&self) {
-        self.raft.runtime_config().elect(!self.newer.bars_from_leading());
+        self.candidacy.set_eligible(!self.newer.bars_from_leading());
     }
 
     async fn forget_marker(self: &Arc<Self>) {
@@ -179,10 +187,10 @@ impl Shared {
         }
     }
 
-    pub(crate) async fn on_disk(
+    pub(crate) async fn on_disk<T: Send + 'static>(
         &self,
-        act: impl FnOnce() -> io::Result<()> + Send + 'static,
-    ) -> io::Result<()> {
+        act: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
         if self.inline {
             return act();
         }

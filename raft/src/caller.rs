@@ -44,18 +44,14 @@ impl Caller {
         limit: Duration,
     ) -> Result<Response, TransportError> {
         let envelope = Envelope { from: self.me, to: target, request };
-        let exchange = async {
-            if let Some(identity) = self.cluster.agreed().filter(|_| !self.is_older(target)) {
-                let message =
-                    codec::encode_as(IDENTITY_FORMAT, &Identified { identity, envelope: &envelope });
-                match self.send(target, peer, message.map_err(failed)?, limit).await {
-                    Err(TransportError::Unsupported(_)) => self.older.lock().insert(target, Instant::now()),
-                    answer => return answer,
-                };
-            }
-            self.send(target, peer, codec::encode(&envelope).map_err(failed)?, limit).await
-        };
-        tokio::time::timeout(limit, exchange).await.unwrap_or(Err(TransportError::Timeout))
+        if let Some(identity) = self.cluster.agreed().filter(|_| !self.is_older(target)) {
+            let message = codec::encode_as(IDENTITY_FORMAT, &Identified { identity, envelope: &envelope });
+            match self.send(target, peer, message.map_err(failed)?, limit).await {
+                Err(TransportError::Unsupported(_)) => self.older.lock().insert(target, Instant::now()),
+                answer => return answer,
+            };
+        }
+        self.send(target, peer, codec::encode(&envelope).map_err(failed)?, limit).await
     }
 
     fn is_older(&self, server: ServerId) -> bool {

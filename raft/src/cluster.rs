@@ -10,7 +10,10 @@ use std::{
     sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
-use tokio::{sync::watch, time::Instant};
+use tokio::{
+    sync::{SetOnce, watch},
+    time::Instant,
+};
 use types::member::ClusterId;
 
 /// Least time between two log lines about refusals.
@@ -24,6 +27,8 @@ pub(crate) struct Cluster {
     pub(crate) stored: tokio::sync::Mutex<Option<Stored>>,
     pub(crate) agreed: Mutex<Option<Identity>>,
     pub(crate) id: watch::Sender<Option<ClusterId>>,
+    /// The lineage of a recovery that left this server out.
+    pub(crate) superseded_by: SetOnce<u64>,
     pub(crate) refusals: AtomicU64,
     logged_at: Mutex<Option<Instant>>,
 }
@@ -36,6 +41,7 @@ impl Cluster {
             stored: tokio::sync::Mutex::new(stored),
             agreed: Mutex::new(agreed),
             id: watch::Sender::new(agreed.map(|identity| identity.cluster)),
+            superseded_by: SetOnce::new(),
             refusals: AtomicU64::new(0),
             logged_at: Mutex::default(),
         }
@@ -45,8 +51,19 @@ impl Cluster {
         *self.agreed.lock()
     }
 
+    /// Another server has the agreed identity `theirs`.
+    pub(crate) fn hear_of(&self, theirs: Identity) {
+        if self.agreed().is_some_and(|ours| theirs.supersedes(ours)) {
+            // The first one is enough.
+            let _ = self.superseded_by.set(theirs.lineage);
+        }
+    }
+
     /// Counts and logs that `server` and this one refused each other. Returns the reason.
     pub(crate) fn refused(&self, server: ServerId, theirs: Option<Identity>) -> String {
+        if let Some(theirs) = theirs {
+            self.hear_of(theirs);
+        }
         self.refusals.fetch_add(1, Ordering::Relaxed);
         let name = |identity: Option<Identity>| identity.map_or("unknown".to_owned(), |i| i.to_string());
         let why = format!(

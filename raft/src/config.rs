@@ -32,6 +32,8 @@ pub struct RaftConfig {
     pub cache_bytes: usize,
     /// Size of a preallocated log segment, bytes.
     pub segment_bytes: u64,
+    /// Whether this server forms a cluster by itself when it has no data.
+    pub bootstraps_alone: bool,
     /// Format that this server understands; less than [`types::format::FORMAT`] only where an older program is simulated.
     pub format: u8,
 }
@@ -53,6 +55,7 @@ impl RaftConfig {
             proposals_max: 16_384,
             cache_bytes: 32 << 20,
             segment_bytes: 16 << 20,
+            bootstraps_alone: false,
             format: types::format::FORMAT,
         }
     }

@@ -5,7 +5,7 @@
 //! up with that leader's log; otherwise it could elect a candidate that lacks an acknowledged write. An election without it is
 //! safe, because that quorum still intersects the quorum that committed the write.
 //!
-//! The same applies to a disk restored from a backup, once the leader detects the rollback. Until then the server votes with
+//! The same applies to a log whose last segments were deleted (`lost_log.rs`), and to a disk restored from a backup, once the leader detects the rollback. Until then the server votes with
 //! the log it has.
 //!
 //! A marker file next to the log preserves this state across restarts. Only servers that bootstrap a new cluster vote at once.
@@ -42,16 +42,16 @@ pub(crate) struct DiskLossGuard {
 }
 
 impl DiskLossGuard {
-    /// Loads the state from `dir`; `pristine` means that there is no log or snapshot. Blocks.
+    /// Loads the state from `dir`; `lacks_log` means that the log is empty or has lost its end. Blocks.
     ///
     /// # Errors
     /// The disk fails.
-    pub(crate) fn load(files: Arc<dyn Files>, dir: PathBuf, pristine: bool) -> io::Result<Self> {
+    pub(crate) fn load(files: Arc<dyn Files>, dir: PathBuf, lacks_log: bool) -> io::Result<Self> {
         let marked = files.list(&dir)?.iter().any(|name| name == MARKER);
-        let state = if pristine || marked { State::NotAdmitted } else { State::Complete };
+        let state = if lacks_log || marked { State::NotAdmitted } else { State::Complete };
         let found =
             Self { files, dir, inner: Mutex::new(Inner { state, only_peer: None, requesting: false }) };
-        if pristine && !marked {
+        if lacks_log && !marked {
             found.mark()?;
         }
         Ok(found)
@@ -99,7 +99,7 @@ impl DiskLossGuard {
         inner.state == State::Complete || inner.only_peer == Some(candidate)
     }
 
-    /// Returns false if an admission request is in flight. Otherwise the caller sends one and calls [`Self::end_request`].
+    /// Returns false while an admission request or the completion is in progress. Otherwise the caller runs one and calls [`Self::end_request`].
     pub(crate) fn begin_request(&self) -> bool {
         !std::mem::replace(&mut self.inner.lock().requesting, true)
     }

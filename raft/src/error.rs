@@ -43,6 +43,28 @@ pub enum StartError {
         /// What is wrong.
         what: String,
     },
+    /// The end of the log is gone, and no other voter has it.
+    #[error(
+        "the end of the Raft log in {path} is lost: {what}. This is the only voter, so any write after index {last} is gone. \
+         Put the files back, or accept the loss with `praetor operator recover`, or empty the data directory and restore a backup"
+    )]
+    LostLog {
+        /// The directory of the log.
+        path: PathBuf,
+        /// What is missing.
+        what: String,
+        /// The last index that is left.
+        last: u64,
+    },
+    /// The datacenter was recovered without this server.
+    #[error(
+        "a recovery of the datacenter left this server out, so its Raft data in {path} is outdated: {}",
+        crate::left_out::REMEDY
+    )]
+    LeftOut {
+        /// The Raft directory.
+        path: PathBuf,
+    },
     /// A snapshot cannot be read.
     #[error("the Raft snapshot {path} cannot be restored: {what}")]
     Snapshot {

@@ -1,8 +1,8 @@
 //! The handle that the rest of the agent holds.
 
 use crate::{
-    AdminError, BootstrapError, Membership, Observer, Peer, RaftConfig, RaftStatus, Role, ServerId,
-    StartError, Transport,
+    AdminError, BootstrapError, DiskProblem, DiskStatus, Membership, Observer, Peer, RaftConfig, RaftStatus,
+    Role, ServerId, StartError, Transport,
     identity::Identity,
     proposals, reads, restore_cleanup,
     shared::Shared,
@@ -103,6 +103,10 @@ impl RaftHandle {
             let (reads, waiting) = mpsc::channel(READERS_MAX);
             shared.tasks.spawn("raft-reads", reads::run(shared.clone(), waiting));
             crate::own_state::start(&shared);
+            let candidacy = shared.candidacy.clone();
+            shared.spawn("raft-candidacy", async move { candidacy.run().await });
+            shared.spawn("raft-disk", crate::disk::monitor::run(shared.clone()));
+            shared.tasks.spawn("raft-left-out", crate::left_out::watch(shared.clone()));
             shared.tasks.spawn("raft-proposals", proposals::run(shared.clone(), queued));
             let fresh = Identity::random(&mut seed.fork("cluster id"));
             shared.tasks.spawn("raft-identity", shared.clone().agree_on_identity(fresh));
@@ -133,6 +137,17 @@ impl RaftHandle {
     /// that before [`Self::bootstrap`] is called on one. Answers false when it belongs to a cluster already.
     pub fn agree_to_bootstrap(&self) -> bool {
         let agrees = !self.is_initialized();
+        if agrees {
+            self.shared.begin_complete();
+        }
+        agrees
+    }
+
+    /// As [`Self::agree_to_bootstrap`], for a server that restarted during the first election. Returns false unless it has voted for
+    /// `proposer` and knows of no committed entry. The proposer must have seen that no other member has a log.
+    pub fn resume_bootstrap(&self, proposer: ServerId) -> bool {
+        let has_voted = self.shared.server_metrics.borrow_watched().vote.leader_id.voted_for == proposer;
+        let agrees = has_voted && self.status_now().commit == 0;
         if agrees {
             self.shared.begin_complete();
         }
@@ -180,23 +195,31 @@ impl RaftHandle {
     /// the end even if the future is dropped.
     ///
     /// # Errors
-    /// `NotLeader`, `Overloaded`, `ShuttingDown`, `Refused`: certainly not applied. `Unknown`: leadership was lost while it was in
+    /// `NotLeader`, `NoLeader`, `Overloaded`, `ShuttingDown`, `Refused`: certainly not applied. `Unknown`: leadership was lost while it was in
     /// flight, or no quorum stored it in time.
     pub fn propose(&self, command: Command) -> BoxFuture<'_, Result<(u64, CommandResponse), RequestError>> {
         Box::pin(async move {
             let shared = &self.shared;
-            if shared.server_metrics.borrow_watched().current_leader != Some(shared.id) {
-                return Err(RequestError::NotLeader);
-            }
+            // A new leader knows the time of the log only when it has applied the earlier terms.
+            let now = match shared.leader_time() {
+                Some(now) => now,
+                None => match timeout(shared.propose_limit, shared.wait_for_leader_time()).await {
+                    Ok(now) => now.ok_or(RequestError::NotLeader)?,
+                    Err(_) => return Err(RequestError::NoLeader),
+                },
+            };
             if let Some(why) = shared.published.restores.refusal(&command, || self.state()) {
                 return Err(RequestError::Refused(why));
             }
             let Ok(_permit) = shared.proposals.try_acquire() else { return Err(RequestError::Overloaded) };
-            let proposal = Proposal { proposed_at_ms: shared.clock.unix_ms(), command };
+            let proposal = Proposal { proposed_at_ms: shared.clock.stamp(&command, now), command };
             let bytes = proposal.encode().map_err(|e| RequestError::Malformed(e.to_string().into()))?;
             // What this server could not apply itself would end its leadership.
             if let Some(why) = shared.newer.refuses(types::format::of_message(&bytes)) {
                 return Err(RequestError::Refused(format!("this {why}; nothing was changed").into()));
+            }
+            if let Some(why) = shared.disk_refusal(&proposal.command, bytes.len()) {
+                return Err(RequestError::Refused(why));
             }
             let (responder, mut committed, mut answer) = ProgressResponder::new();
             enqueue(&self.proposals, (Data(bytes.into()), responder))?;
@@ -302,6 +325,26 @@ impl RaftHandle {
         self.shared.cluster.id.subscribe()
     }
 
+    /// The identity of this server's log, once [`Self::cluster_id`] is set.
+    pub fn identity(&self) -> Option<Identity> {
+        self.shared.cluster.agreed()
+    }
+
+    /// Another server has `identity`. If that comes from a recovery that left this server out, the agent ends.
+    pub fn hear_of(&self, identity: Identity) {
+        self.shared.cluster.hear_of(identity);
+    }
+
+    /// The state of this server's disk. Receivers are woken when its problem changes.
+    pub fn disk(&self) -> watch::Receiver<DiskStatus> {
+        self.shared.disks.own.subscribe()
+    }
+
+    /// Sets the problems that the other live servers report. A leader refuses writes that no majority could store.
+    pub fn set_peer_disks(&self, problems: BTreeMap<ServerId, DiskProblem>) {
+        self.shared.disks.set_peers(problems);
+    }
+
     /// How often this server and one of another cluster have refused each other.
     pub fn cluster_refusals(&self) -> u64 {
         self.shared.cluster.refusals.load(Ordering::Relaxed)
@@ -394,5 +437,12 @@ impl RaftHandle {
             }
             self.shared.log.close().await;
         })
+    }
+}
+
+/// The time in which the deadlines of keys and lock delays are stored. It may differ from wall time.
+impl WallClock for RaftHandle {
+    fn unix_ms(&self) -> u64 {
+        self.shared.leader_time().unwrap_or_else(|| self.shared.clock.now())
     }
 }

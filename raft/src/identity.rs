@@ -15,7 +15,7 @@ const FILE_BYTES_MAX: usize = 128;
 
 /// Servers may exchange entries only if their identities are equal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Identity {
+pub struct Identity {
     pub(crate) cluster: ClusterId,
     /// Changes when a recovery leaves servers out, because their logs may diverge from then on.
     pub(crate) lineage: u64,
@@ -26,6 +26,24 @@ impl Identity {
         let mut id = [0; 16];
         rng.fill_bytes(&mut id);
         Self { cluster: ClusterId(id), lineage: 0 }
+    }
+
+    /// Whether this is the identity of a later recovery of `other`'s cluster. Of two recoveries from one identity, either may win.
+    pub fn supersedes(self, other: Self) -> bool {
+        self.cluster == other.cluster
+            && self.lineage > other.lineage
+            && !faults::on(faults::Fault::LeftOutServerServes)
+    }
+
+    /// The identity as the value of a gossip tag.
+    pub fn to_tag(self) -> String {
+        format!("{}/{:x}", self.cluster, self.lineage)
+    }
+
+    /// Reads what [`Self::to_tag`] returned.
+    pub fn from_tag(value: &str) -> Option<Self> {
+        let (cluster, lineage) = value.split_once('/')?;
+        Some(Self { cluster: ClusterId::parse(cluster)?, lineage: u64::from_str_radix(lineage, 16).ok()? })
     }
 
     /// The identity after a recovery with `servers`. Each of them computes the same one.

@@ -9,16 +9,18 @@
 //!
 //! Start reading at [`RaftHandle`], then `machine.rs` (how a batch is applied and published), `log_store.rs` and
 //! `wal` (how it got to the disk), `network.rs` (how it got to the other servers), `disk_loss_guard.rs` (what a server that lost its
-//! disk may do), `cluster.rs` (how clusters are kept apart).
+//! disk may do), `cluster.rs` (how clusters are kept apart), `disk.rs` (full, slow and hung disks).
 
 mod admin;
 mod admission;
 mod agreement;
 mod caller;
+mod candidacy;
 mod cluster;
 mod config;
 #[cfg(test)]
 mod crash_points;
+mod disk;
 mod disk_loss_guard;
 mod error;
 #[cfg(test)]
@@ -26,7 +28,10 @@ mod formats;
 mod handle;
 mod id;
 mod identity;
+mod left_out;
+mod log_clock;
 mod log_store;
+mod lost_log;
 mod machine;
 mod network;
 mod newer;
@@ -44,6 +49,7 @@ mod round_trips;
 mod serve;
 mod shared;
 mod snapshot;
+mod snapshot_attempts;
 mod stale_stream;
 mod start;
 mod status;
@@ -51,13 +57,16 @@ pub mod storage;
 mod stored_format;
 #[cfg(test)]
 mod suite;
+mod transfer_limits;
 mod type_config;
 pub mod wal;
 mod wire;
 
 pub use config::{RaftConfig, Timing};
+pub use disk::{DiskProblem, DiskStatus};
 pub use error::{AdminError, BootstrapError, StartError, TransportError};
 pub use handle::RaftHandle;
 pub use id::{Peer, ServerId};
+pub use identity::Identity;
 pub use ports::{Observer, Transport};
 pub use status::{Membership, Progress, RaftStatus, Role, Server};

@@ -1,15 +1,20 @@
 //! The log as openraft wants it: recent entries in memory, all of them in the write-ahead log.
+//!
+//! Nothing here waits for the disk. openraft's core awaits these calls, and would send and answer no heartbeat meanwhile. It
+//! therefore takes votes for durable earlier than they are, and with them the entries before. The messages that depend on either
+//! wait instead: for [`LogStore::vote_synced`] and [`LogStore::entry_synced`].
 
 use crate::{
     ServerId,
     type_config::{C, Data, Entry, LogId, Payload, Vote, term},
-    wal::{NewEntry, Place, Position, Recovered, RecoveredEntry, VoteRecord, Wal},
+    wal::{Gauge, NewEntry, Place, Position, Reading, Recovered, RecoveredEntry, VoteRecord, Wal},
 };
 use bytes::Bytes;
 use futures_util::{Stream, stream};
 use openraft::{
     EntryPayload, LogState, OptionalSend, RaftLogReader,
     storage::{IOFlushed, RaftLogStorage},
+    vote::RaftVote,
 };
 use parking_lot::RwLock;
 use std::{
@@ -19,6 +24,7 @@ use std::{
     ops::{Bound, RangeBounds},
     sync::Arc,
 };
+use tokio::sync::watch;
 use types::{
     command::Proposal,
     format::{FIRST, of_message},
@@ -28,6 +34,9 @@ use types::{
 const READ_BYTES: usize = 1 << 20;
 /// Entries read at a time for applying.
 const STREAM_ENTRIES: u64 = 256;
+
+/// A segment is divided by this for the margin that [`LogStore::has_room`] keeps free.
+const MARGINS: u64 = 16;
 
 const BLANK: u8 = 0;
 const NORMAL: u8 = 1;
@@ -69,6 +78,8 @@ pub struct Index {
 pub struct LogStore {
     index: Arc<RwLock<Index>>,
     wal: Arc<Wal>,
+    /// The last vote that is on disk.
+    synced_vote: watch::Sender<Option<Vote>>,
 }
 
 pub(crate) fn log_id(p: Position) -> LogId {
@@ -230,7 +241,80 @@ impl Index {
 impl LogStore {
     /// A store over a started writer.
     pub fn new(index: Arc<RwLock<Index>>, wal: Arc<Wal>) -> Self {
-        Self { index, wal }
+        let synced_vote = watch::Sender::new(index.read().vote);
+        Self { index, wal, synced_vote }
+    }
+
+    /// Resolves once this server can no longer forget that it voted as in `vote`, or has seen a later term.
+    pub async fn vote_synced(&self, vote: Vote) {
+        let vote = Vote { committed: false, ..vote };
+        let covers = |synced: &Option<Vote>| {
+            synced.is_some_and(|synced| {
+                RaftVote::partial_cmp(&synced, &vote).is_some_and(|order| order.is_ge())
+            })
+        };
+        if !covers(&self.synced_vote.borrow()) {
+            // This store holds a sender, so the channel stays open.
+            let _ = self.synced_vote.subscribe().wait_for(covers).await;
+        }
+    }
+
+    /// Resolves once the entry at `index` is on disk, if the log holds it.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub async fn entry_synced(&self, index: u64) -> io::Result<()> {
+        let is_pending = self.index.read().slot(index).is_some_and(|slot| slot.place.is_none());
+        if is_pending { self.wal.flush().await } else { Ok(()) }
+    }
+
+    /// What the writer observes of its disk.
+    pub fn gauge(&self) -> &Gauge {
+        self.wal.segments().gauge()
+    }
+
+    /// The last observations. With `probes`, it measures the free space first, which blocks.
+    pub fn reading(&self, probes: bool) -> Reading {
+        if probes {
+            self.wal.segments().probe();
+        }
+        self.gauge().read()
+    }
+
+    pub fn segment_bytes(&self) -> u64 {
+        self.wal.segments().size()
+    }
+
+    /// Whether a purge could delete a file.
+    pub fn has_sealed_segment(&self) -> bool {
+        self.wal.segments().count() > 1
+    }
+
+    /// Whether `bytes` can be written after all that waits, and leave `margins` sixteenths of a segment.
+    pub fn has_room(&self, bytes: usize, margins: u64) -> bool {
+        let (reading, segment) = (self.gauge().read(), self.segment_bytes());
+        let waiting: u64 = {
+            let index = self.index.read();
+            index
+                .slots
+                .iter()
+                .rev()
+                .take_while(|slot| slot.place.is_none())
+                .map(|slot| u64::from(slot.len) + 64)
+                .sum()
+        };
+        let need = waiting + bytes as u64 + margins * segment / MARGINS;
+        let can_allocate = reading.spare_error.is_none()
+            && reading.space.is_none_or(|space| space.free >= need.max(segment));
+        reading.shortage.is_none()
+            && (need <= reading.room || (reading.has_spare && need <= segment) || can_allocate)
+    }
+
+    /// The bytes of the entries after the index `after`.
+    pub fn bytes_after(&self, after: u64) -> u64 {
+        let index = self.index.read();
+        let skipped = after.saturating_add(1).saturating_sub(index.first) as usize;
+        index.slots.iter().skip(skipped).map(|slot| u64::from(slot.len)).sum()
     }
 
     /// The highest format of the entries after `covered`, applied or not.
@@ -412,9 +496,15 @@ impl RaftLogStorage<C> for LogStore {
             node: vote.leader_id.voted_for.0,
             committed: vote.committed,
         };
-        self.wal.vote(record).await?;
-        self.index.write().vote = Some(*vote);
-        Ok(())
+        let (synced, vote) = (self.synced_vote.clone(), *vote);
+        self.index.write().vote = Some(vote);
+        let done = move |result: io::Result<()>| {
+            if result.is_ok() {
+                synced.send_replace(Some(vote));
+            }
+        };
+        self.wal.vote(record, Box::new(done));
+        self.wal.check()
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
@@ -450,12 +540,14 @@ impl RaftLogStorage<C> for LogStore {
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let from = last.map_or(0, |id| id.index + 1);
         self.index.write().truncate(from);
-        self.wal.truncate(from).await
+        self.wal.truncate(from);
+        self.wal.check()
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
         self.index.write().purge(upto);
-        self.wal.purge(position(&upto)).await
+        self.wal.purge(position(&upto));
+        self.wal.check()
     }
 }
 

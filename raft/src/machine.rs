@@ -2,14 +2,17 @@
 
 use crate::{
     Observer,
+    log_clock::has_wall_time,
     log_store::LogStore,
     newer::Newer,
     restores::{Restores, chunk_at},
     snapshot::{SnapshotDir, SnapshotFile},
+    snapshot_attempts::SnapshotAttempts,
     stored_format::StoredFormat,
     type_config::{C, LogId, Payload, SnapshotMeta, StoredMembership, term},
 };
 use catalog::{Applier, ApplyCtx, ChangeSet, Store};
+use faults::Fault;
 use futures_util::{Stream, StreamExt};
 use openraft::{
     EntryPayload, OptionalSend, RaftSnapshotBuilder,
@@ -48,6 +51,29 @@ pub struct Published {
     pub stored_format: StoredFormat,
     /// The restores that were applied.
     pub restores: Restores,
+    /// The sizes and failures of snapshots.
+    pub snapshot_attempts: SnapshotAttempts,
+    /// Told the time of applied entries, once it is set.
+    pub(crate) clock: std::sync::OnceLock<Arc<crate::log_clock::LogClock>>,
+    /// The newest snapshot. Nothing else holds its file for long, so the space of a replaced one is freed.
+    newest: parking_lot::Mutex<Option<(SnapshotMeta, SnapshotFile)>>,
+}
+
+impl Published {
+    /// Records a snapshot that was built or installed.
+    fn keep(&self, meta: &SnapshotMeta, file: SnapshotFile) {
+        let index = crate::type_config::index(meta.last_log_id.as_ref());
+        self.stored_format.snapshot(index, &file);
+        self.snapshot_attempts.measured(index, file.len);
+        self.snapshot_attempts.ended(None);
+        let mut newest = self.newest.lock();
+        if newest.as_ref().is_none_or(|(known, _)| known.last_log_id <= meta.last_log_id) {
+            let replaced = newest.replace((meta.clone(), file));
+            // Closing a deleted file frees its blocks, which takes long.
+            drop(newest);
+            drop(replaced);
+        }
+    }
 }
 
 /// When snapshots are due.
@@ -68,8 +94,8 @@ pub struct Machine {
     published: Arc<Published>,
     observer: Arc<dyn Observer>,
     snapshots: SnapshotDir,
-    current: Option<(SnapshotMeta, SnapshotFile)>,
-    newest: Arc<parking_lot::Mutex<Option<(SnapshotMeta, SnapshotFile)>>>,
+    /// The term and the time of the last entry of this batch that has the log's time.
+    last_time: Option<(u64, u64)>,
     rule: SnapshotRule,
     built_at: Option<Instant>,
     newer: Arc<Newer>,
@@ -95,6 +121,9 @@ impl Machine {
             force_snapshot: AtomicBool::new(false),
             stored_format: StoredFormat::default(),
             restores: Restores::default(),
+            snapshot_attempts: SnapshotAttempts::default(),
+            clock: std::sync::OnceLock::new(),
+            newest: parking_lot::Mutex::default(),
         });
         let mut machine = Self {
             state: Applier::default(),
@@ -104,8 +133,7 @@ impl Machine {
             published: published.clone(),
             observer,
             snapshots,
-            current: None,
-            newest: Arc::default(),
+            last_time: None,
             rule,
             built_at: None,
             newer,
@@ -125,12 +153,14 @@ impl Machine {
         self.state.replace(store);
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
-        self.published.stored_format.snapshot(crate::type_config::index(meta.last_log_id.as_ref()), &file);
-        self.current = Some((meta.clone(), file));
+        self.published.keep(meta, file);
         self.publish(None);
     }
 
     fn publish(&mut self, changes: Option<&ChangeSet>) {
+        if let Some(((term, ms), clock)) = self.last_time.take().zip(self.published.clock.get()) {
+            clock.observe(term, ms);
+        }
         let store = Arc::new(self.state.for_readers());
         self.published.store.store(store.clone());
         match changes {
@@ -179,6 +209,9 @@ impl Machine {
                     }
                 };
                 let ctx = ApplyCtx { index: id.index, proposed_at_ms: proposal.proposed_at_ms };
+                if !has_wall_time(&proposal.command) {
+                    self.last_time = Some((term(&id), proposal.proposed_at_ms));
+                }
                 let begun = Instant::now();
                 let mut apply = || self.state.apply(&ctx, &proposal.command, changes);
                 let is_slow = matches!(proposal.command, Command::RestoreCommit { .. });
@@ -194,13 +227,8 @@ impl Machine {
     }
 
     /// Newest of what was built here and what was installed.
-    fn newest(&mut self) -> Option<(SnapshotMeta, SnapshotFile)> {
-        if let Some(built) = self.newest.lock().take()
-            && self.current.as_ref().is_none_or(|(meta, _)| meta.last_log_id < built.0.last_log_id)
-        {
-            self.current = Some(built);
-        }
-        self.current.clone()
+    fn newest(&self) -> Option<(SnapshotMeta, SnapshotFile)> {
+        self.published.newest.lock().clone()
     }
 }
 
@@ -303,7 +331,7 @@ impl Machine {
             meta: SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() },
             store: store.map_err(Arc::new),
             dir: self.snapshots.clone(),
-            newest: self.newest.clone(),
+            estimate: self.published.snapshot_attempts.estimate(&self.log),
             published: self.published.clone(),
             inline: self.inline,
         }
@@ -324,9 +352,35 @@ pub struct Builder {
     meta: SnapshotMeta,
     store: Result<Store, Arc<io::Error>>,
     dir: SnapshotDir,
-    newest: Arc<parking_lot::Mutex<Option<(SnapshotMeta, SnapshotFile)>>>,
+    /// About the most that it can take.
+    estimate: u64,
     published: Arc<Published>,
     inline: bool,
+}
+
+impl Builder {
+    /// Writes the snapshot.
+    ///
+    /// # Errors
+    /// The disk fails, or has no room for it.
+    pub(crate) async fn build(&self) -> io::Result<SnapshotFile> {
+        let store = self.store.clone().map_err(io::Error::other)?;
+        let (dir, meta, published, estimate) =
+            (self.dir.clone(), self.meta.clone(), self.published.clone(), self.estimate);
+        let build = move || {
+            // A snapshot that cannot fit would fill the disk for everything else, on each attempt.
+            if dir.check_room(estimate).is_err() {
+                let bytes =
+                    catalog::snapshot::Writer::new(store.clone()).map(|chunk| chunk.len() as u64).sum();
+                published
+                    .snapshot_attempts
+                    .measured(crate::type_config::index(meta.last_log_id.as_ref()), bytes);
+                dir.check_room(bytes)?;
+            }
+            dir.write(&meta, store.clone()).inspect(|file| published.keep(&meta, file.clone()))
+        };
+        if self.inline { build() } else { in_the_background(build).await }
+    }
 }
 
 impl RaftSnapshotBuilder<C> for Builder {
@@ -335,15 +389,15 @@ impl RaftSnapshotBuilder<C> for Builder {
     async fn build_snapshot(
         &mut self,
     ) -> io::Result<openraft::type_config::alias::SnapshotOf<C, SnapshotFile>> {
-        let store = self.store.clone().map_err(io::Error::other)?;
-        let (dir, meta) = (self.dir.clone(), self.meta.clone());
-        let build = move || dir.write(&meta, store.clone());
-        let snapshot = if self.inline { build()? } else { in_the_background(build).await? };
-        self.published
-            .stored_format
-            .snapshot(crate::type_config::index(self.meta.last_log_id.as_ref()), &snapshot);
-        *self.newest.lock() = Some((self.meta.clone(), snapshot.clone()));
-        Ok(Snapshot { meta: self.meta.clone(), snapshot })
+        match self.build().await {
+            Ok(snapshot) => Ok(Snapshot { meta: self.meta.clone(), snapshot }),
+            Err(error) if faults::on(Fault::SnapshotErrorIsFatal) => Err(error),
+            // An error would end consensus, although the log has everything. openraft ignores a snapshot that covers nothing.
+            Err(error) => {
+                self.published.snapshot_attempts.ended(Some(error));
+                Ok(Snapshot { meta: SnapshotMeta::default(), snapshot: SnapshotFile::empty()? })
+            }
+        }
     }
 }
 
@@ -354,8 +408,7 @@ const SNAPSHOT_NICE: i32 = 10;
 /// Pause before a thread is asked for again where the system has none to give.
 const THREAD_RETRY: Duration = Duration::from_secs(5);
 
-/// Runs `build` on a thread of its own, which steps back behind all others. An error would end the server: that there is no
-/// thread now is none, the log merely stays longer.
+/// Runs `build` on a thread of its own, which steps back behind all others. It waits until the system has one to give.
 async fn in_the_background<T: Send + 'static>(
     build: impl Fn() -> io::Result<T> + Clone + Send + 'static,
 ) -> io::Result<T> {

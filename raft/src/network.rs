@@ -3,12 +3,15 @@
 use crate::{
     Peer, ServerId, TransportError,
     caller::Caller,
+    candidacy::Candidacy,
+    log_store::LogStore,
     peer_log_state::PeerLogState,
     piggyback,
     round_trips::RoundTrips,
     snapshot::SnapshotFile,
     stale_stream::end_when_stale,
-    type_config::{C, LogId, Raft, Vote},
+    transfer_limits::TransferLimits,
+    type_config::{C, LogId, Vote},
     wire::{Chunk, Request, Response, has_gap},
 };
 use bytes::Bytes;
@@ -25,55 +28,33 @@ use openraft::{
 };
 use parking_lot::Mutex;
 use runtime::BoxFuture;
-use std::{
-    collections::BTreeSet,
-    future::Future,
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::{collections::BTreeSet, future::Future, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// Bytes of a snapshot in one request.
 const CHUNK_BYTES: usize = 512 << 10;
-/// Limit for a part of a snapshot.
-const CHUNK_LIMIT: Duration = Duration::from_secs(5);
 /// How often the receiver is asked whether it has installed what it got.
 const INSTALL_POLL: Duration = Duration::from_millis(100);
-/// Limit for entries: the receiver's disk may be slow, and giving up means sending them again.
-const APPEND_LIMIT: Duration = Duration::from_secs(2);
+/// How long a vote may take, which includes a sync on the voter. A late one still counts if its election is running.
+pub(crate) const VOTE_LIMIT: Duration = Duration::from_secs(10);
 
 /// Makes a client for each member.
+#[derive(Clone)]
 pub struct Network {
-    caller: Arc<Caller>,
-    trips: Arc<RoundTrips>,
-    /// How long a vote is waited for.
-    vote_limit: Duration,
-    peer_logs: Arc<PeerLogState>,
-    silent: Arc<Silent>,
-    raft: Arc<OnceLock<Raft>>,
-}
-
-impl Network {
-    /// A network whose patience follows `trips`. Votes are asked for once in a while and often over a new connection, so each
-    /// may take `vote_limit`.
-    pub(crate) fn new(
-        caller: Arc<Caller>,
-        trips: Arc<RoundTrips>,
-        peer_logs: Arc<PeerLogState>,
-        vote_limit: Duration,
-    ) -> Self {
-        Self { caller, trips, peer_logs, vote_limit, silent: Arc::default(), raft: Arc::default() }
-    }
-
-    /// Where the handle of the consensus that uses this network is to be put.
-    pub(crate) fn handle(&self) -> Arc<OnceLock<Raft>> {
-        self.raft.clone()
-    }
+    pub(crate) caller: Arc<Caller>,
+    pub(crate) trips: Arc<RoundTrips>,
+    /// Timeout of the rare requests that need no disk, and often a new connection.
+    pub(crate) request_limit: Duration,
+    pub(crate) peer_logs: Arc<PeerLogState>,
+    pub(crate) candidacy: Arc<Candidacy>,
+    pub(crate) log: LogStore,
+    pub(crate) silent: Arc<Silent>,
+    pub(crate) transfers: Arc<TransferLimits>,
 }
 
 /// Members that did not answer the last time, so that each is logged once when it falls silent and once when it is back.
 #[derive(Default)]
-struct Silent(Mutex<BTreeSet<ServerId>>);
+pub(crate) struct Silent(Mutex<BTreeSet<ServerId>>);
 
 impl Silent {
     /// The fault `quorum-off-by-one`: whether this member's silence is to be taken for a yes. That of the first is.
@@ -99,30 +80,16 @@ impl Silent {
 
 /// The way to one member.
 pub struct Client {
-    caller: Arc<Caller>,
+    net: Network,
     target: ServerId,
     peer: Peer,
-    trips: Arc<RoundTrips>,
-    vote_limit: Duration,
-    peer_logs: Arc<PeerLogState>,
-    silent: Arc<Silent>,
-    raft: Arc<OnceLock<Raft>>,
 }
 
 impl RaftNetworkFactory<C> for Network {
     type Network = Client;
 
     async fn new_client(&mut self, target: ServerId, peer: &Peer) -> Client {
-        Client {
-            caller: self.caller.clone(),
-            target,
-            peer: peer.clone(),
-            trips: self.trips.clone(),
-            vote_limit: self.vote_limit,
-            peer_logs: self.peer_logs.clone(),
-            silent: self.silent.clone(),
-            raft: self.raft.clone(),
-        }
+        Client { net: self.clone(), target, peer: peer.clone() }
     }
 }
 
@@ -133,13 +100,16 @@ impl Client {
         request: Request,
         limit: Duration,
     ) -> Result<Response, RPCError<C>> {
-        let answer = self.caller.call(self.target, &self.peer, request, limit).await;
-        self.silent.note(self.target, &self.peer, answer.as_ref().err());
+        let answer = self.net.caller.call(self.target, &self.peer, request, limit).await;
+        self.net.silent.note(self.target, &self.peer, answer.as_ref().err());
         answer.map_err(|e| match e {
             TransportError::Unreachable(_) => RPCError::Unreachable(Unreachable::from_string(e)),
-            TransportError::Timeout => {
-                RPCError::Timeout(Timeout { action, id: self.caller.me, target: self.target, timeout: limit })
-            }
+            TransportError::Timeout => RPCError::Timeout(Timeout {
+                action,
+                id: self.net.caller.me,
+                target: self.target,
+                timeout: limit,
+            }),
             TransportError::Failed(_) | TransportError::Unsupported(_) => {
                 RPCError::Network(NetworkError::from_string(e))
             }
@@ -148,13 +118,27 @@ impl Client {
 }
 
 impl Client {
+    /// Sends entries or a chunk of a snapshot.
+    async fn transfer(&self, action: RPCTypes, request: Request) -> Result<Response, RPCError<C>> {
+        let (begun, transfers) = (Instant::now(), &self.net.transfers);
+        let answer = self.call(action, request, transfers.of(self.target)).await;
+        match &answer {
+            Ok(_) => transfers.succeeded(self.target, begun.elapsed()),
+            Err(RPCError::Timeout(_)) if self.net.trips.is_answering(self.target) => {
+                transfers.timed_out(self.target);
+            }
+            Err(_) => {}
+        }
+        answer
+    }
+
     /// Sends a heartbeat, and measures how long it takes.
     async fn heartbeat(&self, request: Request) -> Result<Response, RPCError<C>> {
         let begun = Instant::now();
-        let answer = self.call(RPCTypes::AppendEntries, request, self.trips.patience(self.target)).await;
+        let answer = self.call(RPCTypes::AppendEntries, request, self.net.trips.patience(self.target)).await;
         match &answer {
-            Ok(_) => self.trips.answered(self.target, begun.elapsed()),
-            Err(RPCError::Timeout(_)) => self.trips.missed(self.target),
+            Ok(_) => self.net.trips.answered(self.target, begun.elapsed()),
+            Err(RPCError::Timeout(_)) => self.net.trips.missed(self.target),
             // Nobody was there to answer late.
             Err(_) => {}
         }
@@ -169,18 +153,18 @@ impl Client {
         answer: AppendResult<C>,
     ) -> Result<AppendResult<C>, RPCError<C>> {
         match &answer {
-            Ok(upto) => self.peer_logs.record(self.target, vote, *upto),
-            Err(AppendError::Conflict { .. }) if self.peer_logs.acknowledged(self.target, vote, prev) => {
-                let limit = self.vote_limit;
-                let told = self.caller.call(self.target, &self.peer, Request::Incomplete, limit).await;
+            Ok(upto) => self.net.peer_logs.record(self.target, vote, *upto),
+            Err(AppendError::Conflict { .. }) if self.net.peer_logs.acknowledged(self.target, vote, prev) => {
+                let limit = self.net.request_limit;
+                let told = self.net.caller.call(self.target, &self.peer, Request::Incomplete, limit).await;
                 if matches!(&told, Err(TransportError::Unsupported(_)))
-                    && let Some(raft) = self.raft.get()
+                    && let Some(raft) = self.net.candidacy.raft.get()
                 {
                     // One of the first release, which does not know the request: it is filled as it is.
                     let trigger = raft.trigger();
                     let allowed = trigger.allow_next_revert(&self.target, true);
                     if let Ok(Ok(Ok(()))) = tokio::time::timeout(limit, allowed).await {
-                        self.peer_logs.forget(self.target);
+                        self.net.peer_logs.forget(self.target);
                     }
                 }
                 tracing::warn!(server = %self.target, "a server lacks what it acknowledged; it is filled again");
@@ -209,6 +193,8 @@ impl RaftNetworkV2<C> for Client {
             // The next attempt finds that the entries are gone, and sends a snapshot.
             return Err(RPCError::Network(NetworkError::from_string("the log was purged meanwhile")));
         }
+        // The only voter leads at once. If it forgot that, it could send its learners other entries in the same term.
+        self.net.log.vote_synced(rpc.vote).await;
         let (begun, entries) = (Instant::now(), rpc.entries.len());
         let vote = rpc.vote;
         let prev = rpc.prev_log_id;
@@ -217,15 +203,15 @@ impl RaftNetworkV2<C> for Client {
         let answer = if entries == 0 {
             self.heartbeat(request).await
         } else {
-            self.call(RPCTypes::AppendEntries, request, APPEND_LIMIT).await
+            self.transfer(RPCTypes::AppendEntries, request).await
         };
         match answer {
             Ok(Response::Append(r)) => {
-                self.caller.transport.replicated(self.target, entries, begun.elapsed());
+                self.net.caller.transport.replicated(self.target, entries, begun.elapsed());
                 self.compare(vote, prev, r.result(prev, last).ok_or_else(unexpected)?).await
             }
             Ok(_) => Err(unexpected()),
-            Err(_) if self.silent.counts_as_yes(self.target) => Ok(Ok(last)),
+            Err(_) if self.net.silent.counts_as_yes(self.target) => Ok(Ok(last)),
             Err(e) => Err(e),
         }
     }
@@ -248,10 +234,16 @@ impl RaftNetworkV2<C> for Client {
         _option: RPCOption,
     ) -> Result<VoteResponse<C>, RPCError<C>> {
         let yes = VoteResponse::new(rpc.vote, rpc.last_log_id, true);
-        match self.call(RPCTypes::Vote, Request::Vote(rpc.into()), self.vote_limit).await {
-            Ok(Response::Vote(r)) => Ok(r),
+        self.net.candidacy.hold_for(true, self.net.log.vote_synced(rpc.vote)).await;
+        let limit = if faults::on(Fault::FixedRaftTimeouts) { self.net.request_limit } else { VOTE_LIMIT };
+        let begun = Instant::now();
+        match self.call(RPCTypes::Vote, Request::Vote(rpc.into()), limit).await {
+            Ok(Response::Vote(r)) => {
+                self.net.candidacy.voter_took(begun.elapsed());
+                Ok(r)
+            }
             Ok(_) => Err(unexpected()),
-            Err(_) if self.silent.counts_as_yes(self.target) => Ok(yes),
+            Err(_) if self.net.silent.counts_as_yes(self.target) => Ok(yes),
             Err(e) => Err(e),
         }
     }
@@ -262,10 +254,10 @@ impl RaftNetworkV2<C> for Client {
         _option: RPCOption,
     ) -> Result<VoteResponse<C>, RPCError<C>> {
         let yes = VoteResponse::new(rpc.vote, rpc.last_log_id, true);
-        match self.call(RPCTypes::Vote, Request::PreVote(rpc.into()), self.vote_limit).await {
+        match self.call(RPCTypes::Vote, Request::PreVote(rpc.into()), self.net.request_limit).await {
             Ok(Response::Vote(r)) => Ok(r),
             Ok(_) => Err(unexpected()),
-            Err(_) if self.silent.counts_as_yes(self.target) => Ok(yes),
+            Err(_) if self.net.silent.counts_as_yes(self.target) => Ok(yes),
             Err(e) => Err(e),
         }
     }
@@ -275,7 +267,10 @@ impl RaftNetworkV2<C> for Client {
         rpc: TransferLeaderRequest<C>,
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<C>, RPCError<C>> {
-        match self.call(RPCTypes::TransferLeader, Request::TransferLeader(rpc), self.vote_limit).await? {
+        match self
+            .call(RPCTypes::TransferLeader, Request::TransferLeader(rpc), self.net.request_limit)
+            .await?
+        {
             Response::TransferLeader(r) => Ok(r),
             _ => Err(unexpected()),
         }
@@ -313,7 +308,7 @@ impl Client {
                 total: file.len,
                 bytes: Bytes::from(bytes),
             };
-            match self.call(RPCTypes::InstallSnapshot, Request::Chunk(chunk), CHUNK_LIMIT).await? {
+            match self.transfer(RPCTypes::InstallSnapshot, Request::Chunk(chunk)).await? {
                 Response::Snapshot(r) => return Ok(r),
                 // The receiver says where to go on: at the next part, or from the start if it lost what it had.
                 Response::ChunkNext(next) if next < file.len => offset = next,

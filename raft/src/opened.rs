@@ -4,11 +4,13 @@ use crate::{
     RaftConfig, StartError,
     disk_loss_guard::DiskLossGuard,
     identity::Stored,
+    left_out,
     log_store::{Index, LogStore, position},
+    lost_log,
     snapshot::{SnapshotDir, SnapshotFile},
     storage::Storage,
     type_config::SnapshotMeta,
-    wal::{self, Recovered, Segments, Wal},
+    wal::{self, EndMarker, Recovered, Segments, Wal},
 };
 use catalog::Store;
 use parking_lot::RwLock;
@@ -51,7 +53,9 @@ impl Opened {
         let newest = snapshots.newest(config.format)?;
         let reaches =
             newest.as_ref().map_or(0, |(meta, ..)| crate::type_config::index(meta.last_log_id.as_ref()));
-        let segments = Arc::new(Segments::new(files, dir.join("log"), config.id, config.segment_bytes));
+        let end_marker = EndMarker::new(files.clone(), dir.clone());
+        let segments = Segments::new(files, dir.join("log"), config.id, config.segment_bytes);
+        let segments = Arc::new(segments.with_end_marker(end_marker.clone()));
         let understood = |found: &Recovered| found.is_understood(config.format, reaches, dir);
         let found = wal::recover(&segments, config.cache_bytes, understood)?;
         snapshots.tidy().map_err(io)?;
@@ -67,10 +71,31 @@ impl Opened {
             return Err(StartError::Snapshot { path: dir.join("snapshots"), what });
         }
         let pristine = newest.is_none() && found.is_empty();
-        let disk_guard = DiskLossGuard::load(storage.files.clone(), dir.clone(), pristine).map_err(io)?;
+        if !pristine && left_out::read(storage).map_err(io)?.is_some() {
+            return Err(StartError::LeftOut { path: dir.clone() });
+        }
+        let lost =
+            lost_log::missing(end_marker.read().map_err(io)?, segments.end().map_err(io)?, newest.is_some());
+        if let Some(what) = lost.clone() {
+            let last = found.entries.back().map_or(reaches, |entry| entry.pos.index.max(reaches));
+            if lost_log::is_only_voter(config, &segments, &found, newest.as_ref().map(|(meta, ..)| meta))
+                .map_err(io)?
+            {
+                return Err(StartError::LostLog { path: segments.dir().to_owned(), what, last });
+            }
+            tracing::error!(
+                last_index = last,
+                "the end of the Raft log is lost: {what}; this server does not vote until it has caught up"
+            );
+        }
+        let disk_guard = DiskLossGuard::load(storage.files.clone(), dir.clone(), pristine || lost.is_some())
+            .map_err(io)?;
+        // Only now that the guard remembers a loss.
+        segments.mark_end();
         // The identity is that of the log, and goes with it.
         if pristine {
             Stored::remove(&*storage.files, dir).map_err(io)?;
+            left_out::clear(storage).map_err(io)?;
         }
         let identity = Stored::load(&*storage.files, dir)?;
         Ok(Self { snapshots, newest, segments, found, disk_guard, identity })
@@ -98,7 +123,8 @@ impl Opened {
         if let Some(decided) = newest.as_ref().and_then(|(meta, ..)| meta.last_log_id.as_ref()).map(position)
             && found.contradicts(decided)
         {
-            wal.truncate(decided.index).await.map_err(io)?;
+            wal.truncate(decided.index);
+            wal.flush().await.map_err(io)?;
             found.truncate(decided.index);
         }
         let found = Index::recovered(&mut found, config.cache_bytes).map_err(io)?;
@@ -141,6 +167,6 @@ mod tests {
         let found = Opened::find(&RaftConfig::new(ServerId(1), Peer::default(), None), &storage).unwrap();
         assert!(found.newest.is_some() && !found.disk_guard.is_complete());
         let left = files.crash_as(Tail::Dropped, Names::Undone, &mut SmallRng::seed_from_u64(0));
-        assert_eq!(left.paths(), [marker, snapshot]);
+        assert!(left.paths().contains(&marker) && left.paths().contains(&snapshot));
     }
 }

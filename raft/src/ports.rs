@@ -9,8 +9,8 @@ use types::command::Command;
 
 /// Carries opaque requests to other servers.
 pub trait Transport: Send + Sync + 'static {
-    /// Delivers `request` to `target`'s [`RaftHandle::handle`](crate::RaftHandle::handle) and answers what that answered,
-    /// within `limit`. `target_id` lets the receiver refuse a request that was meant for an earlier owner of the address.
+    /// Delivers `request` to `target`'s [`RaftHandle::handle`](crate::RaftHandle::handle) and answers what that answered.
+    /// It times out after `limit` without progress. `target_id` lets the receiver refuse a request that was meant for an earlier owner of the address.
     fn call(
         &self,
         target: &Peer,

@@ -8,20 +8,20 @@
 use crate::{
     Peer, Server, ServerId, StartError,
     disk_loss_guard::DiskLossGuard,
-    identity::Stored,
+    identity::{Identity, Stored},
+    left_out,
     log_store::{MEMBERSHIP, decode, log_id, position},
     snapshot::SnapshotDir,
     status::{Membership, servers_of},
     storage::Storage,
     type_config::{Data, LogId, SnapshotMeta, StoredMembership},
-    wal::{self, Recovered, Segments},
+    wal::{self, EndMarker, LogEnd, Recovered, Segments},
 };
 use catalog::{ApplyCtx, ChangeSet, Store};
 use openraft::EntryPayload;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    sync::Arc,
 };
 use types::{command::Proposal, format::FORMAT};
 
@@ -64,6 +64,7 @@ struct Found {
     store: Store,
     /// That point.
     point: LogId,
+    end: LogEnd,
 }
 
 /// Shows what the files of server `id` hold. Changes nothing but a torn end of the log, which is cut as at any start.
@@ -83,8 +84,13 @@ pub fn rewrite(id: ServerId, storage: &Storage, servers: &[Server]) -> Result<Re
     let found = find(id, storage)?;
     // A server that is left out may hold other entries at the same positions, so it must not return with its log.
     let leaves_out = found.record.membership.servers.iter().any(|old| members.get_node(&old.id).is_none());
-    if let Some(stored) = Stored::load(&*storage.files, &storage.dir)?.filter(|_| leaves_out) {
-        let identity = stored.identity.recovered(members.nodes().map(|(id, _)| *id));
+    // This recovery must in turn supersede one that left this server out.
+    let superseded_by = left_out::read(storage).map_err(RecoveryError::Write)?;
+    if let Some(stored) =
+        Stored::load(&*storage.files, &storage.dir)?.filter(|_| leaves_out || superseded_by.is_some())
+    {
+        let lineage = stored.identity.lineage.max(superseded_by.unwrap_or(0));
+        let identity = Identity { lineage, ..stored.identity }.recovered(members.nodes().map(|(id, _)| *id));
         Stored { identity, agreed: false }
             .save(&*storage.files, &storage.dir)
             .map_err(RecoveryError::Write)?;
@@ -93,6 +99,10 @@ pub fn rewrite(id: ServerId, storage: &Storage, servers: &[Server]) -> Result<Re
     let meta = SnapshotMeta { last_log_id: Some(found.point), last_membership: membership };
     found.snapshots.write(&meta, found.store).map_err(RecoveryError::Write)?;
     DiskLossGuard::remove_marker(&*storage.files, &storage.dir).map_err(RecoveryError::Write)?;
+    EndMarker::new(storage.files.clone(), storage.dir.clone())
+        .write(found.end)
+        .map_err(RecoveryError::Write)?;
+    left_out::clear(storage).map_err(RecoveryError::Write)?;
     Ok(Record { membership: servers_of(&meta.last_membership), snapshot: found.point.index, ..found.record })
 }
 
@@ -123,9 +133,8 @@ fn find(id: ServerId, storage: &Storage) -> Result<Found, RecoveryError> {
         newest.as_ref().map_or(0, |(meta, ..)| crate::type_config::index(meta.last_log_id.as_ref()));
     // The size counts only for new segments, of which there are none.
     let segments = Segments::new(files, storage.dir.join("log"), id, 0);
-    let mut log: Recovered = wal::recover(&Arc::new(segments), usize::MAX, |log| {
-        log.is_understood(FORMAT, reaches, &storage.dir)
-    })?;
+    let mut log: Recovered =
+        wal::recover(&segments, usize::MAX, |log| log.is_understood(FORMAT, reaches, &storage.dir))?;
     snapshots.tidy().map_err(io(&dir))?;
     // As at any start: what contradicts a snapshot was never decided on.
     if let Some(decided) = newest.as_ref().and_then(|(meta, ..)| meta.last_log_id.as_ref()).map(position)
@@ -162,7 +171,7 @@ fn find(id: ServerId, storage: &Storage) -> Result<Found, RecoveryError> {
     }
     let point = applied.ok_or(RecoveryError::Empty)?;
     let record = Record { term, last, committed, snapshot, membership: servers_of(&membership) };
-    Ok(Found { record, snapshots, store, point })
+    Ok(Found { record, snapshots, store, point, end: segments.end().map_err(io(segments.dir()))? })
 }
 
 fn apply(store: &mut Store, id: &LogId, data: &Data, changes: &mut ChangeSet) -> Result<(), RecoveryError> {

@@ -56,6 +56,11 @@ impl RoundTrips {
         }
     }
 
+    /// Whether the member answered one of the last heartbeats.
+    pub fn is_answering(&self, member: ServerId) -> bool {
+        self.known.lock().get(&member).is_some_and(|known| known.missed <= 2)
+    }
+
     /// What a round trip takes as a rule; zero before the first.
     pub fn usual(&self, member: ServerId) -> Duration {
         self.known.lock().get(&member).map_or(Duration::ZERO, |known| known.mean)

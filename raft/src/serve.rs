@@ -3,18 +3,25 @@
 use crate::{
     ServerId,
     identity::Identity,
+    network::VOTE_LIMIT,
     shared::Shared,
     snapshot::Incoming,
     type_config::{C, Vote},
-    wire::{Chunk, Envelope, Request, Response, has_gap},
+    wire::{Chunk, Envelope, Request, Response, VoteRequest, has_gap},
 };
 use openraft::{
+    EntryPayload,
     async_runtime::watch::WatchReceiver,
-    raft::{AppendError, SnapshotResponse, VoteResponse},
+    raft::{AppendEntriesRequest, AppendError, SnapshotResponse, VoteResponse},
     storage::Snapshot,
     vote::RaftVote,
 };
-use std::{io, sync::Arc};
+use std::{io, sync::Arc, time::Duration};
+
+/// Delay of a refusal for lack of space, which the leader answers by sending the same data again.
+const NO_ROOM_PAUSE: Duration = Duration::from_millis(500);
+/// How long a chunk of a snapshot waits for the one before it.
+const CHUNK_WAIT: Duration = Duration::from_secs(30);
 
 /// A snapshot that is being received or installed. One at a time: a newer sender replaces an older one.
 pub struct Receiving {
@@ -55,25 +62,9 @@ impl Shared {
         }
         match envelope.request {
             Request::Append(rpc) if has_gap(&rpc) => Response::Failed("entries are missing".into()),
-            Request::Append(rpc) => {
-                let vote = rpc.vote;
-                if self.newer.is_in(&rpc.entries) {
-                    self.raft.runtime_config().elect(false);
-                }
-                match self.raft.append_entries(rpc).await {
-                    Ok(r) => {
-                        if !matches!(r, Err(AppendError::HigherVote(_))) {
-                            self.heard_from(vote.leader_id().voted_for);
-                        }
-                        Response::Append(r.into())
-                    }
-                    Err(e) => failed(&e),
-                }
-            }
-            Request::Vote(rpc) => {
-                let rpc = rpc.received(self.server_metrics.borrow_watched().vote);
-                self.raft.vote(rpc).await.map_or_else(|e| failed(&e), Response::Vote)
-            }
+            Request::Append(rpc) => self.append(rpc).await.unwrap_or_else(|e| failed(&e)),
+            Request::Vote(rpc) => self.vote(rpc).await.unwrap_or_else(|e| failed(&e)),
+            Request::PreVote(_) if !self.candidacy.is_ready() => self.no_vote(),
             Request::PreVote(rpc) => {
                 let rpc = rpc.received(self.server_metrics.borrow_watched().vote);
                 self.raft.pre_vote(rpc).await.map_or_else(|e| failed(&e), Response::Vote)
@@ -87,7 +78,15 @@ impl Shared {
                 .handle_transfer_leader(rpc)
                 .await
                 .map_or_else(|e| failed(&e), Response::TransferLeader),
-            Request::Chunk(chunk) => self.chunk(envelope.from, chunk).await.unwrap_or_else(|e| failed(&e)),
+            Request::Chunk(chunk) => {
+                // In a task, because cancelling it between two steps would lose what was received.
+                let (owner, (done, response)) = (self.clone(), tokio::sync::oneshot::channel());
+                self.spawn(
+                    "raft-chunk",
+                    async move { drop(done.send(owner.chunk(envelope.from, chunk).await)) },
+                );
+                response.await.map_err(io::Error::other).flatten().unwrap_or_else(|e| failed(&e))
+            }
             Request::ReadPoint => match self.confirm_leader().await {
                 Ok(index) => Response::ReadPoint(index),
                 Err(_) => Response::NotLeader(self.leader()),
@@ -107,6 +106,49 @@ impl Shared {
         }
     }
 
+    fn no_vote(&self) -> Response {
+        Response::Vote(VoteResponse::new(self.server_metrics.borrow_watched().vote, None, false))
+    }
+
+    async fn append(&self, rpc: AppendEntriesRequest<C>) -> io::Result<Response> {
+        let bytes = || {
+            let sizes = rpc.entries.iter().map(|entry| match &entry.payload {
+                EntryPayload::Normal(data) => data.0.len(),
+                EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+            });
+            sizes.map(|bytes| bytes + 64).sum()
+        };
+        if !rpc.entries.is_empty() && !self.has_room_to_follow(bytes) {
+            tokio::time::sleep(NO_ROOM_PAUSE).await;
+            return Err(io::Error::other("its disk has no room for more entries"));
+        }
+        if self.newer.is_in(&rpc.entries) {
+            self.candidacy.set_eligible(false);
+        }
+        let leader = rpc.vote.leader_id().voted_for;
+        let result = self.raft.append_entries(rpc).await.map_err(io::Error::other)?;
+        if !matches!(result, Err(AppendError::HigherVote(_))) {
+            self.heard_from(leader);
+        }
+        if let Ok(Some(acknowledged)) = &result {
+            self.log.entry_synced(acknowledged.index).await?;
+        }
+        Ok(Response::Append(result.into()))
+    }
+
+    async fn vote(&self, rpc: VoteRequest) -> io::Result<Response> {
+        let rpc = rpc.received(self.server_metrics.borrow_watched().vote);
+        let response = self.raft.vote(rpc).await.map_err(io::Error::other)?;
+        if response.vote_granted {
+            let synced = tokio::time::timeout(VOTE_LIMIT, self.log.vote_synced(response.vote));
+            self.candidacy
+                .hold_for(false, synced)
+                .await
+                .map_err(|_elapsed| io::Error::other("its disk does not store the vote"))?;
+        }
+        Ok(Response::Vote(response))
+    }
+
     /// What a server answers that may lack something it acknowledged (see `disk_loss_guard.rs`); `None` when nothing stands against the
     /// request.
     fn refuse_for_gaps(self: &Arc<Self>, from: ServerId, request: &Request) -> Option<Response> {
@@ -115,8 +157,7 @@ impl Shared {
             Request::Chunk(chunk) if !self.disk_guard.accepts_entries() => chunk.meta.last_log_id,
             Request::Vote(_) | Request::PreVote(_) if !self.disk_guard.may_vote_for(from) => {
                 self.ask_admission(from, None);
-                let (vote, last) = (self.raft.metrics().borrow_watched().vote, None);
-                return Some(Response::Vote(VoteResponse::new(vote, last, false)));
+                return Some(self.no_vote());
             }
             Request::TransferLeader(_) if !self.disk_guard.is_complete() => None,
             _ => return None,
@@ -131,25 +172,42 @@ impl Shared {
             return Ok(Response::Snapshot(SnapshotResponse::new(mine)));
         }
         self.heard_from(from);
-        let mut slot = self.receiving.lock().await;
+        // On a hung disk, the leader's retries must not pile up.
+        let mut slot = tokio::time::timeout(CHUNK_WAIT, self.receiving.lock())
+            .await
+            .map_err(|_elapsed| io::Error::other("its disk is still busy with the last chunk"))?;
         let index = crate::type_config::index(chunk.meta.last_log_id.as_ref());
         let mut receiving = match slot.take() {
             Some(same) if same.is(from, &chunk.vote, index) => same,
             other => {
-                if let Some(Receiving { stage: Stage::Incoming(old), .. }) = other {
-                    self.snapshots.discard(&old);
-                }
-                let incoming = self.snapshots.receive(&format!("{from}-{index:016x}"))?;
+                let (snapshots, total) = (self.snapshots.clone(), chunk.total);
+                let begin = move || {
+                    if let Some(Receiving { stage: Stage::Incoming(old), .. }) = other {
+                        snapshots.discard(&old);
+                    }
+                    snapshots.check_room(total)?;
+                    snapshots.receive(&format!("{from}-{index:016x}"))
+                };
+                let incoming = match self.on_disk(begin).await {
+                    Ok(incoming) => incoming,
+                    Err(error) => {
+                        drop(slot);
+                        tokio::time::sleep(NO_ROOM_PAUSE).await;
+                        return Err(error);
+                    }
+                };
                 Receiving { from, vote: chunk.vote, index, stage: Stage::Incoming(incoming) }
             }
         };
         let (stage, response) = match receiving.stage {
             Stage::Incoming(mut incoming) => {
-                if incoming.len() == chunk.offset
-                    && let Err(e) = incoming.push(&chunk.bytes)
-                {
-                    self.snapshots.discard(&incoming);
-                    return Err(e);
+                if incoming.len() == chunk.offset {
+                    let (snapshots, bytes) = (self.snapshots.clone(), chunk.bytes.clone());
+                    let push = move || {
+                        incoming.push(&bytes).inspect_err(|_| snapshots.discard(&incoming))?;
+                        Ok(incoming)
+                    };
+                    incoming = self.on_disk(push).await?;
                 }
                 let have = incoming.len();
                 if have < chunk.total {
@@ -178,15 +236,10 @@ impl Shared {
             if let Some(why) = incoming.format().map(|format| self.newer.refuses(format))? {
                 snapshots.discard(&incoming);
                 self.newer.stop("the snapshot of the leader", &why);
-                self.raft.runtime_config().elect(false);
+                self.candidacy.set_eligible(false);
                 return Err(io::Error::other("it is newer than this server"));
             }
-            let accept = move || snapshots.accept(incoming);
-            let (meta, file) = if self.inline {
-                accept()?
-            } else {
-                tokio::task::spawn_blocking(accept).await.map_err(io::Error::other)??
-            };
+            let (meta, file) = self.on_disk(move || snapshots.accept(incoming)).await?;
             let snapshot = Snapshot { meta, snapshot: file };
             self.raft.install_full_snapshot(vote, snapshot).await.map_err(io::Error::other)
         };

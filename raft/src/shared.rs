@@ -3,9 +3,12 @@
 use crate::{
     Peer, ServerId,
     caller::Caller,
+    candidacy::Candidacy,
     cluster::Cluster,
+    disk::Disks,
     disk_loss_guard::DiskLossGuard,
     identity::Identity,
+    log_clock::LogClock,
     log_store::LogStore,
     machine::Published,
     newer::Newer,
@@ -17,11 +20,14 @@ use crate::{
     type_config::{C, Raft},
     wire::{Envelope, IDENTITY_FORMAT, Identified, Request},
 };
-use openraft::{async_runtime::watch::WatchReceiver, metrics::RaftServerMetrics};
-use runtime::{Shutdown, Tasks, WallClock};
+use openraft::{ServerState, async_runtime::watch::WatchReceiver, metrics::RaftServerMetrics};
+use runtime::{Shutdown, Tasks};
 use std::{
     collections::BTreeMap,
-    sync::{Arc, atomic::AtomicBool},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 use tokio::{
@@ -39,7 +45,9 @@ pub(crate) struct Shared {
     pub(crate) server_metrics: openraft::type_config::alias::WatchReceiverOf<C, RaftServerMetrics<C>>,
     pub(crate) caller: Arc<Caller>,
     pub(crate) cluster: Arc<Cluster>,
-    pub(crate) clock: Arc<dyn WallClock>,
+    pub(crate) clock: Arc<LogClock>,
+    pub(crate) candidacy: Arc<Candidacy>,
+    pub(crate) disks: Disks,
     pub(crate) snapshots: SnapshotDir,
     pub(crate) receiving: tokio::sync::Mutex<Option<serve::Receiving>>,
     pub(crate) heard: Heard,
@@ -90,5 +98,42 @@ impl Shared {
     /// Notes that the leader was heard of.
     pub(crate) fn heard_from(&self, leader: ServerId) {
         self.heard.note(leader, Instant::now());
+        self.candidacy.settle();
+    }
+    /// Runs `task` until consensus or the agent ends.
+    pub(crate) fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        let (stop, shutdown) = (self.stop.clone(), self.tasks.shutdown().clone());
+        self.tasks.spawn(name, async move {
+            tokio::select! {
+                biased;
+                () = stop.wait() => {}
+                () = shutdown.wait() => {}
+                () = task => {}
+            }
+        });
+    }
+    /// The time of the log, if this server leads and has applied all earlier terms.
+    pub(crate) fn leader_time(&self) -> Option<u64> {
+        let term = self.published.applied_term.load(Ordering::Acquire);
+        let leads = {
+            let metrics = self.server_metrics.borrow_watched();
+            metrics.state == ServerState::Leader && metrics.vote.leader_id.term == term
+        };
+        leads.then(|| self.clock.lead(term, || self.published.store.load().last_deadline()))
+    }
+    /// Waits for [`Self::leader_time`] while this server leads.
+    pub(crate) async fn wait_for_leader_time(&self) -> Option<u64> {
+        let (mut metrics, mut applied) = (self.server_metrics.clone(), self.published.applied.subscribe());
+        while metrics.borrow_watched().current_leader == Some(self.id) {
+            if let Some(now) = self.leader_time() {
+                return Some(now);
+            }
+            tokio::select! {
+                biased;
+                changed = metrics.changed() => changed.ok()?,
+                changed = applied.changed() => changed.ok()?,
+            }
+        }
+        None
     }
 }

@@ -5,7 +5,7 @@
 
 use crate::{
     StartError,
-    storage::{File, Files},
+    storage::{File, Files, MemFiles},
     type_config::{SnapshotMeta, index, term},
     wal::crc,
 };
@@ -118,7 +118,30 @@ impl SnapshotDir {
     /// The disk fails or is full; older snapshots are then kept.
     pub fn write(&self, meta: &SnapshotMeta, store: Store) -> io::Result<SnapshotFile> {
         let temporary = self.path(meta).with_extension("build.tmp");
-        let file = self.files.create(&temporary)?;
+        // What was written of it may have filled the disk.
+        self.write_to(&temporary, meta, store).inspect_err(|_| drop(self.files.remove(&temporary)))
+    }
+
+    /// Fails if the disk is known to lack room for a snapshot of `bytes`. Blocks.
+    ///
+    /// # Errors
+    /// It has no room.
+    pub fn check_room(&self, bytes: u64) -> io::Result<()> {
+        match self.files.space(&self.dir) {
+            Some(space) if space.free < bytes => Err(io::Error::new(
+                io::ErrorKind::StorageFull,
+                format!(
+                    "no space for a snapshot of {bytes} bytes in {}: {} are free",
+                    self.dir.display(),
+                    space.free
+                ),
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    fn write_to(&self, temporary: &Path, meta: &SnapshotMeta, store: Store) -> io::Result<SnapshotFile> {
+        let file = self.files.create(temporary)?;
         let mut out = Out { file: &*file, at: 0, synced: 0, buf: Vec::with_capacity(WRITE_BYTES * 2) };
         let bytes = types::codec::encode(meta).map_err(io::Error::other)?;
         out.buf.extend_from_slice(MAGIC);
@@ -133,7 +156,7 @@ impl SnapshotDir {
         }
         out.chunk(&[])?;
         let len = out.finish()?;
-        self.adopt(meta, &temporary, SnapshotFile { path: temporary.clone(), file, len })
+        self.adopt(meta, temporary, SnapshotFile { path: temporary.to_owned(), file, len })
     }
 
     /// Gives a finished temporary file its name, durably, and removes older snapshots.
@@ -172,9 +195,9 @@ impl SnapshotDir {
     /// It is damaged or the disk fails.
     pub fn accept(&self, incoming: Incoming) -> io::Result<(SnapshotMeta, SnapshotFile)> {
         let (path, snapshot) = (incoming.path.clone(), incoming.file());
-        let meta = snapshot.meta()?;
-        let snapshot = self.adopt(&meta, &path, snapshot)?;
-        Ok((meta, snapshot))
+        let accepted =
+            snapshot.meta().and_then(|meta| self.adopt(&meta, &path, snapshot).map(|file| (meta, file)));
+        accepted.inspect_err(|_| self.discard(&incoming))
     }
 
     /// Drops a partly received snapshot.
@@ -249,6 +272,12 @@ impl Out<'_> {
 }
 
 impl SnapshotFile {
+    /// A file without bytes, in memory.
+    pub(crate) fn empty() -> io::Result<Self> {
+        let path = PathBuf::new();
+        Ok(Self { file: MemFiles::new().create(&path)?, path, len: 0 })
+    }
+
     /// Reads the bytes at `offset`, at most `max`.
     ///
     /// # Errors

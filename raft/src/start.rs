@@ -3,7 +3,10 @@
 use crate::{
     Observer, RaftConfig, RaftStatus, StartError, Timing, Transport,
     caller::Caller,
+    candidacy::Candidacy,
     cluster::Cluster,
+    disk::Disks,
+    log_clock::LogClock,
     machine::{Machine, SnapshotRule},
     network::Network,
     newer::Newer,
@@ -13,9 +16,9 @@ use crate::{
     shared::Shared,
     status,
     storage::Storage,
-    type_config::{Raft, Runtime},
+    type_config::{Raft, Runtime, Vote, index, term},
 };
-use openraft::{Config, SnapshotPolicy};
+use openraft::{Config, RaftLogReader, SnapshotPolicy, storage::RaftLogStorage};
 use rand::RngCore;
 use runtime::{RngSeed, Shutdown, Tasks, WallClock};
 use std::{
@@ -50,7 +53,7 @@ fn openraft_config(config: &RaftConfig, timing: &Timing) -> Result<Config, Start
         // A restarted leader stands for election like anyone else: only then is what it applied known to be everything.
         enable_leader_restore: Some(false),
         backoff: Some("50ms 100ms 200ms ...500ms".into()),
-        // Enabled once the disk is known to be complete.
+        // See `Candidacy`.
         enable_elect: false,
         api_channel_size: Some(16_384),
         ..Config::default()
@@ -79,8 +82,17 @@ pub(crate) async fn start(
     } else {
         tokio::task::spawn_blocking(open).await.map_err(|e| StartError::Raft(e.to_string()))??
     };
-    let Ready { log, snapshots, newest, pristine: pristine_start, disk_guard, identity } =
+    let Ready { mut log, snapshots, newest, pristine: pristine_start, disk_guard, identity } =
         opened.start(&config, &storage, &tasks).await?;
+    let snapshot = newest.as_ref().and_then(|(meta, ..)| meta.last_log_id);
+    // The vote is lost with the log. A leader of an earlier term could not append after the snapshot.
+    let (known, io) =
+        (snapshot.as_ref().map_or(0, term), |source| StartError::Io { path: storage.dir.clone(), source });
+    if log.read_vote().await.map_err(io)?.map_or(0, |vote| vote.leader_id.term) < known {
+        log.save_vote(&Vote::new(known, config.id)).await.map_err(io)?;
+    }
+    let clock = Arc::new(LogClock::new(clock));
+    clock.resume(&log, index(snapshot.as_ref()));
     let newer = Arc::new(Newer::new(config.format));
     let rule = SnapshotRule {
         interval: config.snapshot_interval,
@@ -90,19 +102,30 @@ pub(crate) async fn start(
         let newer = newer.clone();
         Machine::new(newest, log.clone(), snapshots.clone(), observer, rule, newer, inline)
     };
+    // Set once, before any entry is applied.
+    let _ = published.clock.set(clock.clone());
     let trips = Arc::new(RoundTrips::new(timing));
     let peer_logs = Arc::new(PeerLogState::default());
     let cluster = Arc::new(Cluster::new(storage, identity));
     let caller = Arc::new(Caller::new(config.id, transport, cluster.clone()));
-    let network = Network::new(caller.clone(), trips.clone(), peer_logs.clone(), timing.election_max);
-    let handle = network.handle();
+    let candidacy = Arc::new(Candidacy::new(seed.fork("candidacy").next_u64()));
+    let network = Network {
+        caller: caller.clone(),
+        trips: trips.clone(),
+        request_limit: timing.election_max,
+        peer_logs: peer_logs.clone(),
+        candidacy: candidacy.clone(),
+        log: log.clone(),
+        silent: Arc::default(),
+        transfers: Arc::default(),
+    };
     let seed = seed.fork("raft").next_u64();
     let raft = Runtime::scope(seed, Raft::new(config.id, raft_config, network, log.clone(), machine))
         .await
         .map_err(|e| StartError::Raft(e.to_string()))?;
     // Set once, just made.
-    let _ = handle.set(raft.clone());
-    raft.runtime_config().elect(disk_guard.is_complete());
+    let _ = candidacy.raft.set(raft.clone());
+    candidacy.set_eligible(disk_guard.is_complete());
     let server_metrics = raft.server_metrics();
     let shared = Shared {
         id: config.id,
@@ -112,6 +135,8 @@ pub(crate) async fn start(
         caller,
         cluster,
         clock,
+        candidacy,
+        disks: Disks::default(),
         snapshots,
         receiving: tokio::sync::Mutex::new(None),
         heard: status::Heard::default(),

@@ -267,10 +267,11 @@ pub(crate) async fn run(shared: Arc<Shared>, out: watch::Sender<RaftStatus>) {
         let status = update(&shared, &out.borrow());
         if status.is_leader() {
             *shared.heard.quorum.lock() = status.last_contact;
+            shared.candidacy.settle();
         }
         // What is decided counts, also where this server cannot apply it.
         let decided = index(metrics.borrow_watched().last_applied.as_ref());
-        shared.complete_with(decided).await;
+        shared.complete_with(decided);
         if shared.newer.stopped().is_some() {
             shared.step_back(status.role == Role::Leader);
         }

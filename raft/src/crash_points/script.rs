@@ -13,7 +13,7 @@ use crate::{
 };
 use catalog::{ApplyCtx, ChangeSet, Store};
 use openraft::{
-    EntryPayload, Membership, RaftLogReader, RaftSnapshotBuilder,
+    EntryPayload, Membership, RaftLogReader,
     storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine},
 };
 use rand::{Rng, RngCore, rngs::SmallRng};
@@ -340,7 +340,7 @@ impl Action {
                 let items = entries.into_iter().map(|e| Ok::<_, io::Error>((e, None)));
                 server.machine.apply(futures_util::stream::iter(items)).await
             }
-            Self::Build => server.machine.get_snapshot_builder().await.build_snapshot().await.map(drop),
+            Self::Build => server.machine.get_snapshot_builder().await.build().await.map(drop),
             Self::Purge(upto) => server.log.purge(*upto).await,
             Self::Receive(sent) => {
                 let mut incoming = server.snapshots.receive("2-partly")?;

@@ -67,7 +67,7 @@ pub trait Files: Send + Sync + 'static {
 /// The size of a file system, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Space {
-    /// What this process may still allocate.
+    /// What is available, as `df` shows it.
     pub free: u64,
     /// The capacity.
     pub total: u64,
@@ -110,4 +110,17 @@ impl Storage {
     pub(crate) fn is_inline(&self) -> bool {
         !matches!(self.driver, Driver::Thread)
     }
+}
+
+/// Whether `error` says that the disk or a quota is full.
+pub(crate) fn is_out_of_space(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+/// Whether `error` is a lack of resources, which may end by itself and leaves what is on disk intact.
+pub(crate) fn is_shortage(error: &io::Error) -> bool {
+    use rustix::io::Errno;
+    is_out_of_space(error)
+        || matches!(error.kind(), io::ErrorKind::ReadOnlyFilesystem | io::ErrorKind::OutOfMemory)
+        || matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
 }

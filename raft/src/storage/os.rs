@@ -7,7 +7,9 @@ use std::{
     os::unix::fs::{FileExt, OpenOptionsExt},
     path::Path,
     sync::Arc,
+    time::Duration,
 };
+use tokio::time::Instant;
 
 /// The real file system.
 #[derive(Clone, Copy, Default, Debug)]
@@ -19,8 +21,11 @@ const ZEROS: usize = 16 << 10;
 /// Zeros between two syncs. A commit on the same disk waits for the sync that is in progress.
 const ZEROS_UNSYNCED_MAX: u64 = 512 << 10;
 
+/// After a sync that takes longer, the rest is synced at once: the log would otherwise wait for dozens of them.
+const STEP_SYNC_MAX: Duration = Duration::from_millis(200);
+
 /// Writes `len` zeros, with a sync after each `step` bytes and at the end.
-fn zero(file: &fs::File, len: u64, step: u64) -> io::Result<()> {
+fn zero(file: &fs::File, len: u64, mut step: u64) -> io::Result<()> {
     // Reserving first makes a full disk fail at once. Whatever else the system says against it (a file system or a
     // container without this call) changes nothing: the zeros that follow take the room, and tell what is wrong.
     if let Err(e @ (Errno::NOSPC | Errno::DQUOT | Errno::FBIG | Errno::IO)) =
@@ -36,7 +41,11 @@ fn zero(file: &fs::File, len: u64, step: u64) -> io::Result<()> {
         file.write_all_at(&zeros[..n as usize], at)?;
         at += n;
         if at.is_multiple_of(step) && at < len {
+            let begun = Instant::now();
             file.sync_data()?;
+            if begun.elapsed() > STEP_SYNC_MAX {
+                step = u64::MAX;
+            }
         }
     }
     file.sync_all()
@@ -127,9 +136,7 @@ impl Files for OsFiles {
     fn space(&self, dir: &Path) -> Option<Space> {
         // Some network and FUSE file systems report no blocks at all.
         let stats = rustix::fs::statvfs(dir).ok().filter(|stats| stats.f_blocks > 0)?;
-        // Root may also use the blocks that are reserved for it.
-        let free = if rustix::process::geteuid().is_root() { stats.f_bfree } else { stats.f_bavail };
         let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
-        Some(Space { free: bytes(free), total: bytes(stats.f_blocks) })
+        Some(Space { free: bytes(stats.f_bavail), total: bytes(stats.f_blocks) })
     }
 }

@@ -46,6 +46,14 @@ impl Builder {
     pub fn body_len(&self) -> usize {
         self.buf.len().saturating_sub(FRAME_HEAD)
     }
+    /// Drops what was added after the body had `len` bytes, including the padding of [`Self::finish`].
+    pub fn rewind(&mut self, len: usize) {
+        self.buf.truncate(FRAME_HEAD + len);
+    }
+    /// The frame that [`Self::finish`] returned.
+    pub fn finished(&self) -> &[u8] {
+        &self.buf
+    }
     fn head(&mut self, len: usize, kind: u8) {
         self.buf.extend_from_slice(&(len as u32).to_le_bytes());
         self.buf.push(kind);

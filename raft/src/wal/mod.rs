@@ -8,7 +8,9 @@
 //! Every segment starts with the vote, the purge point and the committed index of its time: older segments can go when
 //! their entries are purged.
 
+mod end_marker;
 pub(crate) mod frame;
+mod gauge;
 mod queue;
 mod recover;
 mod segment;
@@ -16,6 +18,8 @@ mod segment;
 mod tests;
 mod writer;
 
+pub use end_marker::{EndMarker, LogEnd};
+pub use gauge::{Gauge, Reading};
 pub use queue::Wal;
 pub use recover::{Recovered, RecoveredEntry, recover};
 pub use segment::Segments;

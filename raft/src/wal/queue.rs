@@ -2,6 +2,7 @@
 
 use super::{
     Place, Position, Recovered, Segments, VoteRecord,
+    segment::Fill,
     writer::{Done, NewEntry, Op, Placed, Wanted, Writer},
 };
 use crate::storage::Driver;
@@ -13,6 +14,7 @@ use std::{
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
+        mpsc::{Receiver, RecvTimeoutError},
     },
     time::Duration,
 };
@@ -20,6 +22,12 @@ use tokio::sync::{Notify, oneshot};
 
 /// A batch is closed when it has this many bytes.
 const BATCH_BYTES: usize = 4 << 20;
+/// Pause before a batch is written again while a resource is lacking.
+const RETRY: Duration = Duration::from_millis(250);
+/// How often the free space is measured, and a spare segment that failed is tried again.
+const PROBE: Duration = Duration::from_secs(1);
+/// How long closing waits for a disk that does not respond.
+const CLOSE_LIMIT: Duration = Duration::from_secs(15);
 
 #[derive(Default)]
 struct Queue {
@@ -133,42 +141,40 @@ impl Wal {
             Way::Inline(writer) => {
                 let mut writer = writer.lock();
                 let staged = writer.write([op]);
-                writer.commit(staged);
+                if let Some(stalled) = writer.commit(staged) {
+                    writer.abandon(stalled);
+                }
                 while writer.remove_obsolete() {}
             }
         }
-    }
-
-    async fn wait(&self, op: impl FnOnce(Done) -> Op) -> io::Result<()> {
-        let (tx, rx) = oneshot::channel();
-        self.push(op(Box::new(move |result| drop(tx.send(result)))));
-        rx.await.unwrap_or_else(|_| Err(io::Error::other("the writer of the Raft log ended")))
     }
 
     /// Writes entries; `done` is called when they are on disk.
     pub fn append(&self, entries: Vec<NewEntry>, done: Done) {
         self.push(Op::Append(entries, done));
     }
-    /// Writes the vote; it is on disk when this answers.
-    ///
-    /// # Errors
-    /// The disk fails.
-    pub async fn vote(&self, vote: VoteRecord) -> io::Result<()> {
-        self.wait(|done| Op::Vote(vote, done)).await
+    /// Writes the vote; `done` is called when it is on disk.
+    pub fn vote(&self, vote: VoteRecord, done: Done) {
+        self.push(Op::Vote(vote, done));
     }
-    /// Removes entries from `from` on.
-    ///
-    /// # Errors
-    /// The disk fails.
-    pub async fn truncate(&self, from: u64) -> io::Result<()> {
-        self.wait(|done| Op::Truncate(from, done)).await
+    /// Removes entries from `from` on. That is on disk before any later operation is.
+    pub fn truncate(&self, from: u64) {
+        self.push(Op::Truncate(from, Box::new(drop)));
     }
-    /// Removes entries up to `upto`.
+    /// Removes entries up to `upto`. That is on disk before any later operation is.
+    pub fn purge(&self, upto: Position) {
+        self.push(Op::Purge(upto, Box::new(drop)));
+    }
+    /// Whether the log still takes writes.
     ///
     /// # Errors
-    /// The disk fails.
-    pub async fn purge(&self, upto: Position) -> io::Result<()> {
-        self.wait(|done| Op::Purge(upto, done)).await
+    /// An earlier operation has failed.
+    pub fn check(&self) -> io::Result<()> {
+        self.segments.gauge().read().failure.map_or(Ok(()), |failure| Err(io::Error::other(failure)))
+    }
+    /// Its files.
+    pub fn segments(&self) -> &Segments {
+        &self.segments
     }
     /// Remembers the committed position; saved with a later write, not before the operations that came before it.
     pub fn committed(&self, p: Position) {
@@ -179,15 +185,21 @@ impl Wal {
     /// # Errors
     /// The disk fails.
     pub async fn flush(&self) -> io::Result<()> {
-        self.wait(Op::Flush).await
+        let (tx, rx) = oneshot::channel();
+        self.push(Op::Flush(Box::new(move |result| drop(tx.send(result)))));
+        rx.await.unwrap_or_else(|_| Err(io::Error::other("the writer of the Raft log ended")))
     }
     /// Writes everything, then takes no more.
     pub async fn close(&self) {
         if let Way::Queue(queue) = &self.way {
             queue.closing.store(true, Ordering::Release);
         }
-        if let Err(e) = self.flush().await {
-            tracing::debug!(error = %e, "closing the Raft log");
+        match tokio::time::timeout(CLOSE_LIMIT, self.flush()).await {
+            Ok(Ok(())) => {}
+            Ok(Err(e)) => tracing::debug!(error = %e, "closing the Raft log"),
+            Err(_) => tracing::warn!(
+                "closing the Raft log without its last writes, because the disk does not respond"
+            ),
         }
         if let Way::Queue(queue) = &self.way {
             queue.close();
@@ -206,13 +218,9 @@ fn run_thread(queue: &Queue, mut writer: Writer, segments: &Arc<Segments>) {
     // Makes the next segment while the current one is filled, so that no commit waits for it.
     let (spare, wanted) = std::sync::mpsc::sync_channel(1);
     let for_spare = segments.clone();
-    let helper = std::thread::Builder::new().name("raft-wal-spare".into()).spawn(move || {
-        while let Ok(fill) = wanted.recv() {
-            if let Err(e) = for_spare.prepare_spare(fill) {
-                tracing::warn!(error = %e, "the next segment of the Raft log could not be made ahead of need");
-            }
-        }
-    });
+    let helper = std::thread::Builder::new()
+        .name("raft-wal-spare".into())
+        .spawn(move || run_spare(&for_spare, &wanted));
     if let Err(e) = helper {
         tracing::warn!(error = %e, "no thread for the next segment of the Raft log");
     }
@@ -230,7 +238,16 @@ fn run_thread(queue: &Queue, mut writer: Writer, segments: &Arc<Segments>) {
         }
         if !batch.is_empty() {
             let staged = writer.write(batch);
-            writer.commit(staged);
+            let mut stalled = writer.commit(staged);
+            while let Some(staged) = stalled.take() {
+                if queue.closing.load(Ordering::Acquire) {
+                    writer.abandon(staged);
+                } else {
+                    std::thread::sleep(RETRY);
+                    let written = writer.retry(staged);
+                    stalled = writer.commit(written);
+                }
+            }
         }
         // One segment between two batches: a purge after a restore frees gigabytes.
         if queue.deletes(&writer) {
@@ -246,8 +263,25 @@ fn run_thread(queue: &Queue, mut writer: Writer, segments: &Arc<Segments>) {
     }
 }
 
+/// Prepares the segments that the writer asks for, and measures the free space, until the writer ends.
+fn run_spare(segments: &Segments, wanted: &Receiver<Fill>) {
+    let mut failed = None;
+    loop {
+        segments.probe();
+        let fill = match wanted.recv_timeout(PROBE) {
+            Ok(fill) => Some(fill),
+            Err(RecvTimeoutError::Timeout) => failed,
+            Err(RecvTimeoutError::Disconnected) => return,
+        };
+        // The gauge has the error.
+        failed = fill.filter(|fill| segments.prepare_spare(*fill).is_err());
+    }
+}
+
+/// Does the work of both threads in simulated time.
 async fn run_task(queue: Arc<Queue>, mut writer: Writer, segments: Arc<Segments>, delay: Duration) {
     loop {
+        let lacks_spare = writer.wants_spare().is_some_and(|(_, fill)| segments.prepare_spare(fill).is_err());
         let (batch, closed) = {
             let mut ops = queue.ops.lock();
             (Queue::take(&mut ops.0), ops.1)
@@ -256,20 +290,36 @@ async fn run_task(queue: Arc<Queue>, mut writer: Writer, segments: Arc<Segments>
             if closed {
                 return;
             }
-            queue.notify.notified().await;
+            tokio::select! {
+                biased;
+                () = queue.notify.notified() => {}
+                () = tokio::time::sleep(PROBE), if lacks_spare => {}
+            }
             continue;
         }
         tokio::time::sleep(delay).await;
-        let staged = writer.write(batch);
-        tokio::time::sleep(delay).await;
-        let since = tokio::time::Instant::now();
-        // The latency may fall meanwhile, as when a hung disk recovers.
-        while let Some(left) =
-            segments.files().simulated_latency().checked_sub(since.elapsed()).filter(|left| !left.is_zero())
-        {
-            tokio::time::sleep(left.min(Duration::from_millis(500))).await;
+        let mut written = writer.write(batch);
+        loop {
+            tokio::time::sleep(delay).await;
+            simulate_latency(&segments).await;
+            match writer.commit(written) {
+                Some(staged) if queue.closing.load(Ordering::Acquire) => break writer.abandon(staged),
+                Some(staged) => {
+                    tokio::time::sleep(RETRY).await;
+                    written = writer.retry(staged);
+                }
+                None => break,
+            }
         }
-        writer.commit(staged);
         while writer.remove_obsolete() {}
+    }
+}
+
+/// The latency may fall meanwhile, as when a hung disk recovers.
+async fn simulate_latency(segments: &Segments) {
+    let since = tokio::time::Instant::now();
+    let left = || segments.files().simulated_latency().saturating_sub(since.elapsed());
+    while !left().is_zero() {
+        tokio::time::sleep(left().min(RETRY)).await;
     }
 }

@@ -1,6 +1,6 @@
 //! Segment files: names, headers, creation ahead of need, reading.
 
-use super::{Place, crc};
+use super::{EndMarker, Gauge, LogEnd, Place, crc};
 use crate::{
     ServerId, StartError,
     storage::{File, Files},
@@ -38,12 +38,63 @@ pub struct Segments {
     open: RwLock<BTreeMap<u64, Arc<dyn File>>>,
     /// Held while the spare is made or taken.
     spare: Mutex<Option<Fill>>,
+    end_marker: Option<EndMarker>,
+    gauge: Gauge,
 }
 
 impl Segments {
     /// The segments in `dir`, of `size` bytes each.
     pub fn new(files: Arc<dyn Files>, dir: PathBuf, server: ServerId, size: u64) -> Self {
-        Self { files, dir, server, size, open: RwLock::default(), spare: Mutex::new(None) }
+        Self {
+            files,
+            dir,
+            server,
+            size,
+            open: RwLock::default(),
+            spare: Mutex::new(None),
+            end_marker: None,
+            gauge: Gauge::default(),
+        }
+    }
+
+    /// Has each new segment recorded in `marker`.
+    #[must_use]
+    pub fn with_end_marker(self, marker: EndMarker) -> Self {
+        Self { end_marker: Some(marker), ..self }
+    }
+
+    /// What was observed of the disk.
+    pub fn gauge(&self) -> &Gauge {
+        &self.gauge
+    }
+
+    /// Measures the free space. Blocks.
+    pub fn probe(&self) {
+        let space = self.files.space(&self.dir);
+        self.gauge.update(|reading| reading.space = space);
+    }
+
+    /// How many segments are open.
+    pub fn count(&self) -> usize {
+        self.open.read().len()
+    }
+
+    /// The newest open segment.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub fn end(&self) -> io::Result<LogEnd> {
+        let newest = self.open.read().last_key_value().map(|(segment, file)| (*segment, file.clone()));
+        newest.map_or(Ok(LogEnd::default()), |(segment, file)| Ok(LogEnd { segment, len: file.len()? }))
+    }
+
+    /// Records [`Self::end`] in the marker. A failure only leaves a later loss unnoticed, so it is logged.
+    pub fn mark_end(&self) {
+        if let Some(marker) = &self.end_marker
+            && let Err(error) = self.end().and_then(|end| marker.write(end))
+        {
+            tracing::warn!(%error, "failed to record the newest segment of the Raft log");
+        }
     }
 
     /// Directory of the segments.
@@ -138,7 +189,14 @@ impl Segments {
         let mut ready = self.spare.lock();
         if *ready < Some(fill) {
             *ready = None;
-            *ready = Some(self.make_spare(self.size, fill, File::preallocate_in_steps)?);
+            let made = self.make_spare(self.size, fill, File::preallocate_in_steps);
+            *ready = made.as_ref().ok().copied();
+            let error = made.err().map(Arc::new);
+            self.probe();
+            self.gauge.announce(|reading| {
+                (reading.has_spare, reading.spare_error) = (ready.is_some(), error.clone());
+            });
+            return error.map_or(Ok(()), |error| Err(io::Error::new(error.kind(), error)));
         }
         Ok(())
     }
@@ -149,12 +207,14 @@ impl Segments {
         fill: Fill,
         zero: impl Fn(&(dyn File + 'static), u64) -> io::Result<()>,
     ) -> io::Result<Fill> {
-        let file = self.files.create(&self.dir.join(SPARE))?;
-        match fill {
-            Fill::Reserved => file.reserve(len)?,
-            Fill::Zeroed => zero(&*file, len)?,
-        }
-        Ok(fill)
+        let path = self.dir.join(SPARE);
+        let file = self.files.create(&path)?;
+        let filled = match fill {
+            Fill::Reserved => file.reserve(len),
+            Fill::Zeroed => zero(&*file, len),
+        };
+        // It may have taken all the space that was left.
+        filled.map(|()| fill).inspect_err(|_| drop(self.files.remove(&path)))
     }
 
     /// Whether a zeroed file is ready for the next segment. It never waits.
@@ -169,6 +229,8 @@ impl Segments {
     pub fn create(&self, segment: u64, room: u64, fill: Fill) -> io::Result<(Arc<dyn File>, Fill)> {
         let from = self.dir.join(SPARE);
         let mut ready = self.spare.lock();
+        self.gauge.begin();
+        self.gauge.update(|reading| reading.has_spare = false);
         let fill = match ready.take().filter(|_| room <= self.size) {
             Some(prepared) => prepared,
             None => self.make_spare(room.max(self.size), fill, File::preallocate)?,
@@ -179,6 +241,11 @@ impl Segments {
         self.files.rename(&from, &self.path(segment))?;
         self.files.sync_dir(&self.dir)?;
         self.open.write().insert(segment, file.clone());
+        self.gauge.begin();
+        self.mark_end();
+        self.probe();
+        self.gauge.announce(|reading| reading.spare_error = None);
+        self.gauge.begin();
         Ok((file, fill))
     }
 
@@ -204,7 +271,11 @@ impl Segments {
     pub fn remove_oldest_before(&self, first: u64) -> io::Result<bool> {
         let oldest = self.open.read().keys().next().copied();
         let Some(segment) = oldest.filter(|segment| *segment < first) else { return Ok(false) };
-        self.files.remove(&self.path(segment))?;
+        match self.files.remove(&self.path(segment)) {
+            // An earlier attempt failed after this step.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            removed => removed?,
+        }
         self.files.sync_dir(&self.dir)?;
         // Closing frees the blocks, which takes long, so it happens outside the lock.
         let file = self.open.write().remove(&segment);

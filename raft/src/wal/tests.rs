@@ -63,7 +63,9 @@ impl Log {
             }
         });
         let staged = self.writer.write(ops);
-        self.writer.commit(staged);
+        if let Some(stalled) = self.writer.commit(staged) {
+            self.writer.abandon(stalled);
+        }
         while self.writer.remove_obsolete() {}
         acked.load(Ordering::Relaxed) == n
     }
@@ -180,7 +182,7 @@ async fn the_writer_thread_commits_between_the_deletions_of_a_purge() {
     };
     let wal = Wal::start(segments, &found, &Driver::Thread, Box::new(placed), &Tasks::new(Shutdown::new()))
         .unwrap();
-    assert!(wal.purge(Position { term: 1, index: 29 }).now_or_never().is_none());
+    wal.purge(Position { term: 1, index: 29 });
     let seen = [(); 35].map(|()| {
         let count = counts.recv().unwrap();
         assert!(wal.flush().now_or_never().is_none());
@@ -356,6 +358,40 @@ fn a_full_disk_is_an_error_and_the_log_stays_whole() {
     let found = open(&files).unwrap().1;
     assert_eq!(found.entries.len() as u64, acked);
     assert!(log.append(1, acked..acked + 1, 500));
+}
+
+#[test]
+fn a_batch_that_lacked_a_resource_is_written_once_it_is_there() {
+    use crate::storage::Conditions;
+    let shortages: [fn(&mut Conditions); 3] = [
+        |disk| disk.capacity = Some(0),
+        |disk| disk.is_read_only = true,
+        |disk| disk.lacks_descriptors = true,
+    ];
+    for (shortage, between_write_and_sync) in shortages.into_iter().flat_map(|s| [(s, false), (s, true)]) {
+        let files = MemFiles::new();
+        let (mut log, mut stalls) = (Log::open(&files), 0);
+        log.run(vec![vote(1)]);
+        for index in 0..30 {
+            if !between_write_and_sync {
+                files.change(shortage);
+            }
+            let written = log.writer.write([entries(1, index..index + 1, 501)]);
+            files.change(shortage);
+            if let Some(staged) = log.writer.commit(written) {
+                let written = log.writer.retry(staged);
+                let staged = log.writer.commit(written).expect("it still lacks");
+                files.change(|disk| *disk = Conditions::default());
+                let written = log.writer.retry(staged);
+                assert!(log.writer.commit(written).is_none());
+                stalls += 1;
+            }
+            files.change(|disk| *disk = Conditions::default());
+        }
+        assert!(stalls > 0 || between_write_and_sync);
+        let left = files.crash(&mut SmallRng::seed_from_u64(0));
+        assert_eq!(positions(&open(&left).unwrap().1), (0..30).map(|index| (1, index)).collect::<Vec<_>>());
+    }
 }
 
 /// What a log must hold: the state after the last acknowledged batch, or after the one that was being written.

@@ -6,7 +6,7 @@ use super::{
     recover::Recovered,
     segment::{Fill, HEADER, Segments},
 };
-use crate::storage::File;
+use crate::storage::{File, is_shortage};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::{collections::VecDeque, io, sync::Arc};
@@ -67,8 +67,14 @@ pub struct Staged {
     done: Vec<Done>,
     places: Vec<(u64, u64, Place)>,
     purged: bool,
-    dirty: bool,
+    /// Bytes of its records.
+    body_len: usize,
+    /// Where its frame is in the current segment, once it is written.
+    offset: Option<u64>,
 }
+
+/// A batch, or why it could not be written.
+pub type Written = Result<Staged, (io::Error, Staged)>;
 
 /// The one writer of a log.
 pub struct Writer {
@@ -96,6 +102,9 @@ pub struct Writer {
     /// Operations taken so far.
     taken: u64,
     placed: Placed,
+    /// The next segment may exist, so the current one takes no more frames.
+    is_rolling: bool,
+    is_stalled: bool,
     broken: Option<String>,
 }
 
@@ -104,6 +113,7 @@ impl Writer {
     pub fn new(segments: Arc<Segments>, found: &Recovered, wanted: Wanted, placed: Placed) -> Self {
         let file = segments.file(found.segment);
         let room = file.as_ref().map_or(0, |f| f.len().unwrap_or(0).max(segments.size()));
+        segments.gauge().update(|reading| reading.room = room.saturating_sub(found.end));
         Self {
             file,
             room,
@@ -123,6 +133,8 @@ impl Writer {
             wanted,
             taken: 0,
             placed,
+            is_rolling: false,
+            is_stalled: false,
             broken: None,
             segments,
         }
@@ -142,9 +154,8 @@ impl Writer {
         if bytes > frames * BULK_FRAME_BYTES && !self.is_slow() { Fill::Reserved } else { Fill::Zeroed }
     }
 
-    /// Writes a batch as one frame. After an error nothing can be written any more: what the disk holds is known again
-    /// only after a restart.
-    pub fn write(&mut self, ops: impl IntoIterator<Item = Op>) -> Result<Staged, (io::Error, Staged)> {
+    /// Writes a batch as one frame, for [`Self::commit`].
+    pub fn write(&mut self, ops: impl IntoIterator<Item = Op>) -> Written {
         let mut staged = Staged::default();
         self.builder.begin();
         for op in ops {
@@ -190,24 +201,33 @@ impl Writer {
             self.builder.committed(p);
             self.committed = Some(p);
         }
-        if self.builder.body_len() == 0 {
-            return Ok(staged);
-        }
-        match self.put(&mut staged) {
+        staged.body_len = self.builder.body_len();
+        if staged.body_len == 0 { Ok(staged) } else { self.retry(staged) }
+    }
+
+    /// Writes the batch that [`Self::commit`] returned.
+    pub fn retry(&mut self, mut staged: Staged) -> Written {
+        self.segments.gauge().begin();
+        let written = match (staged.offset, &self.file) {
+            // A failed sync may have marked the pages as clean.
+            (Some(offset), Some(file)) => file.write_at(self.builder.finished(), offset),
+            _ => self.put(&mut staged),
+        };
+        match written {
             Ok(()) => Ok(staged),
-            Err(e) => {
-                self.broken = Some(format!("the Raft log could not be written: {e}"));
-                Err((e, staged))
-            }
+            Err(error) => Err((error, staged)),
         }
     }
 
     fn put(&mut self, staged: &mut Staged) -> io::Result<()> {
+        self.builder.rewind(staged.body_len);
         // The largest that frame and checkpoint can become.
         let need = (self.builder.body_len() + 256).next_multiple_of(ALIGN) as u64;
         let is_full = self.file.is_none() || self.end + need > self.room;
-        if is_full || (self.is_slow() && self.segments.has_zeroed_spare()) {
+        self.is_rolling |= is_full || (self.is_slow() && self.segments.has_zeroed_spare());
+        if self.is_rolling {
             self.roll(need)?;
+            self.is_rolling = false;
         }
         if self.end == HEADER as u64 {
             self.checkpoint();
@@ -219,10 +239,10 @@ impl Writer {
             place.segment = self.segment;
             place.offset += self.end;
         }
+        staged.offset = Some(self.end);
         self.frame += 1;
         self.end += bytes.len() as u64;
         self.written = (self.written.0 + 1, self.written.1 + bytes.len() as u64);
-        staged.dirty = true;
         Ok(())
     }
 
@@ -260,31 +280,63 @@ impl Writer {
     }
 
     /// Syncs a written batch, and tells everyone. Segments that it has purged are left to [`Self::remove_obsolete`].
-    pub fn commit(&mut self, staged: Result<Staged, (io::Error, Staged)>) {
-        let (mut staged, result) = match staged {
+    ///
+    /// If a resource is lacking, it returns the batch, which must get [`Self::retry`] or [`Self::abandon`] before any other. After
+    /// any other error nothing can be written any more: what the disk holds is known again only after a restart.
+    pub fn commit(&mut self, written: Written) -> Option<Staged> {
+        let (staged, result) = match written {
             Ok(staged) => (staged, Ok(())),
             Err((e, staged)) => (staged, Err(e)),
         };
         let result = result.and_then(|()| match &self.file {
-            Some(file) if staged.dirty => file.sync(),
+            Some(file) if staged.offset.is_some() => file.sync(),
             _ => Ok(()),
         });
-        match &result {
-            Ok(()) => (self.placed)(&staged.places),
-            Err(e) => {
-                tracing::error!(error = %e, "the Raft log cannot be written; this server stops taking part");
-                // A failed sync may have dropped the data from the page cache: never try again.
-                self.broken.get_or_insert_with(|| format!("the Raft log could not be synced: {e}"));
+        let gauge = self.segments.gauge();
+        match result {
+            Err(error) if is_shortage(&error) => {
+                self.is_stalled = true;
+                gauge.announce(|reading| {
+                    (reading.shortage, reading.busy_since) = (Some(Arc::new(error)), None);
+                });
+                return Some(staged);
             }
+            Ok(()) if std::mem::take(&mut self.is_stalled) => {
+                gauge.announce(|reading| reading.shortage = None);
+            }
+            _ => {}
+        }
+        self.finish(staged, &result);
+        None
+    }
+
+    /// Gives up the batch that [`Self::commit`] returned, and with it the log.
+    pub fn abandon(&mut self, staged: Staged) {
+        let shortage = self.segments.gauge().read().shortage;
+        self.finish(staged, &Err(shortage.map_or(io::ErrorKind::Other.into(), io::Error::other)));
+    }
+
+    fn finish(&mut self, mut staged: Staged, result: &io::Result<()>) {
+        match result {
+            Ok(()) => {
+                self.segments.gauge().synced(self.room.saturating_sub(self.end));
+                (self.placed)(&staged.places);
+            }
+            Err(e) if self.broken.is_none() => {
+                tracing::error!(error = %e, "the Raft log cannot be written; this server stops taking part");
+                self.broken = Some(format!("the Raft log could not be written: {e}"));
+                self.segments.gauge().announce(|reading| reading.failure.clone_from(&self.broken));
+            }
+            Err(_) => {}
         }
         for done in staged.done.drain(..) {
-            done(match &result {
+            done(match result {
                 Ok(()) => Ok(()),
                 Err(e) => Err(io::Error::new(e.kind(), e.to_string())),
             });
         }
         // The current segment holds the vote and the purge point only once it has a frame.
-        if result.is_ok() && (staged.purged || (staged.dirty && self.resumes_purge)) {
+        if result.is_ok() && (staged.purged || (staged.offset.is_some() && self.resumes_purge)) {
             self.resumes_purge = false;
             self.mark_obsolete();
         }
@@ -306,10 +358,13 @@ impl Writer {
     /// Deletes one purged segment, which takes milliseconds. Returns whether to call it again.
     pub fn remove_obsolete(&mut self) -> bool {
         self.obsolete_before = self.obsolete_before.filter(|first| {
-            self.segments.remove_oldest_before(*first).unwrap_or_else(|e| {
+            self.segments.gauge().begin();
+            let removed = self.segments.remove_oldest_before(*first).unwrap_or_else(|e| {
                 tracing::warn!(error = %e, "an old segment of the Raft log could not be deleted");
                 false
-            })
+            });
+            self.segments.gauge().update(|reading| reading.busy_since = None);
+            removed
         });
         self.has_obsolete()
     }

@@ -22,7 +22,13 @@ use types::{
 };
 
 #[derive(Clone, Default)]
-struct Net(Arc<Mutex<BTreeMap<ServerId, RaftHandle>>>);
+pub struct Net(Arc<Mutex<BTreeMap<ServerId, RaftHandle>>>);
+
+impl Net {
+    pub fn unplug(&self, id: ServerId) {
+        self.0.lock().remove(&id);
+    }
+}
 
 impl Transport for Net {
     fn call(
@@ -30,12 +36,14 @@ impl Transport for Net {
         _: &Peer,
         to: ServerId,
         request: Bytes,
-        _: Duration,
+        limit: Duration,
     ) -> BoxFuture<'_, Result<Bytes, TransportError>> {
         let there = self.0.lock().get(&to).cloned();
         Box::pin(async move {
             match there {
-                Some(handle) => Ok(handle.handle(request).await),
+                Some(handle) => tokio::time::timeout(limit, handle.handle(request))
+                    .await
+                    .map_err(|_elapsed| TransportError::Timeout),
                 None => Err(TransportError::Unreachable("it is down".into())),
             }
         })
@@ -48,17 +56,27 @@ impl Observer for Deaf {
     fn replaced(&self, _: Arc<Store>) {}
 }
 
-fn peer(n: u8) -> Peer {
+pub fn peer(n: u8) -> Peer {
     Peer { name: format!("s{n}").into(), addr: ([127, 0, 0, n], 8300).into() }
 }
 
 async fn start(net: &Net, n: u8, files: &MemFiles, format: u8) -> Result<RaftHandle, StartError> {
+    start_with(net, n, files, format, Driver::Inline).await
+}
+
+pub async fn start_with(
+    net: &Net,
+    n: u8,
+    files: &MemFiles,
+    format: u8,
+    driver: Driver,
+) -> Result<RaftHandle, StartError> {
     let id = ServerId(n.into());
     let mut config = RaftConfig::new(id, peer(n), None);
     (config.multiplier, config.segment_bytes, config.format) = (1, 64 << 10, format);
     (config.snapshot_threshold, config.trailing_logs) = (50, 10);
     config.snapshot_interval = Duration::from_millis(100);
-    let storage = Storage { files: Arc::new(files.clone()), dir: "/raft".into(), driver: Driver::Inline };
+    let storage = Storage { files: Arc::new(files.clone()), dir: "/raft".into(), driver };
     let tasks = Tasks::new(Shutdown::new());
     let seed = RngSeed::fixed(n.into());
     let clock = Arc::new(SystemClock);
@@ -69,7 +87,7 @@ async fn start(net: &Net, n: u8, files: &MemFiles, format: u8) -> Result<RaftHan
     Ok(handle)
 }
 
-async fn until(what: &str, done: impl Fn() -> bool) {
+pub async fn until(what: &str, done: impl Fn() -> bool) {
     let begun = Instant::now();
     while !done() {
         assert!(begun.elapsed() < Duration::from_secs(60), "{what}");
@@ -81,7 +99,7 @@ fn new_command() -> Command {
     Command::PartitionWithoutGossipSet(Box::new(Partition { name: "p".into(), ..Partition::default() }))
 }
 
-fn set(key: &str) -> Command {
+pub fn set(key: &str) -> Command {
     let op = KvOp::Set { key: key.into(), value: Bytes::from_static(b"v"), flags: 0 };
     Command::Kv { tenancy: Tenancy::default(), op }
 }

@@ -91,7 +91,7 @@ impl Transport for Card {
         request: Bytes,
         limit: Duration,
     ) -> BoxFuture<'_, Result<Bytes, TransportError>> {
-        Box::pin(async move {
+        let exchange = async move {
             let lost = async || {
                 sleep(limit).await;
                 Err(TransportError::Timeout)
@@ -115,6 +115,9 @@ impl Transport for Card {
                 return lost().await;
             }
             Ok(answer)
+        };
+        Box::pin(async move {
+            tokio::time::timeout(limit, exchange).await.unwrap_or(Err(TransportError::Timeout))
         })
     }
 }

@@ -352,7 +352,7 @@ pub async fn history(seed: u64) -> (Vec<String>, usize) {
     (world.journal.failures(), world.journal.disks_lost())
 }
 
-/// Entries reach a follower only after it has lost its disk and installed a snapshot, and the leader has purged their successors.
+/// Entries reach a follower only after it has lost its disk, and the leader has a snapshot that covers their successors.
 pub async fn late_entries_after_a_snapshot() -> Vec<String> {
     let world = World::started(1, 3).await;
     world.up()[0].bootstrap(world.everyone()).await.unwrap();
@@ -370,8 +370,8 @@ pub async fn late_entries_after_a_snapshot() -> Vec<String> {
     world.start(at).await;
     let follower = world.handle(at).unwrap();
     let installed =
-        tokio::time::timeout_at(begun + delay, follower.wait_applied(leader.status_now().snapshot));
-    installed.await.expect("the snapshot overtakes the entries");
+        tokio::time::timeout_at(begun + delay * 2, follower.wait_applied(leader.status_now().snapshot));
+    installed.await.expect("the snapshot follows the late entries");
     recover(&world).await;
     assert_eq!(world.journal.disks_lost(), 1);
     world.journal.failures()

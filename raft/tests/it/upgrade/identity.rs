@@ -111,11 +111,22 @@ async fn a_server_that_a_recovery_left_out_does_not_return_with_its_log() {
         .unwrap();
     let recovered = start(&net, 1, &files[0], 4).await.unwrap();
     assert_eq!(agreed(std::slice::from_ref(&recovered)).await, first, "clients see the same cluster");
-    until("the others do not reach it", || recovered.cluster_refusals() > 0).await;
-    assert!(recovered.status_now().is_leader());
+    let has_stopped = |server: &RaftHandle| server.status_now().role == raft::Role::Stopped;
+    until("the others go on", || servers[1..].iter().all(has_stopped)).await;
+    assert!(recovered.status_now().is_leader() && recovered.cluster_refusals() > 0);
     assert!(matches!(recovered.add_learner(ServerId(2), peer(2)).await, Err(AdminError::NotAdded(_))));
     net.0.lock().remove(&ServerId(3));
     servers[2].shutdown().await;
+    assert!(matches!(start(&Net::default(), 3, &files[2], 4).await, Err(raft::StartError::LeftOut { .. })));
+
+    // A recovery of the one that was left out wins in turn.
+    let (other, storage) = (Net::default(), Storage { files: Arc::new(files[2].clone()), ..storage });
+    recovery::rewrite(ServerId(3), &storage, &[Server { id: ServerId(3), peer: peer(3), voter: true }])
+        .unwrap();
+    let later = start(&other, 3, &files[2], 4).await.unwrap();
+    agreed(std::slice::from_ref(&later)).await;
+    assert!(later.identity().unwrap().supersedes(recovered.identity().unwrap()));
+
     restart(&net, &mut servers[1], &MemFiles::new(), 4).await;
     recovered.add_learner(ServerId(2), peer(2)).await.unwrap();
     replicates(&[recovered, servers[1].clone()]).await;

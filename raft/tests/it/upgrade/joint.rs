@@ -1,14 +1,38 @@
-//! A membership change that its leader did not finish.
+//! A joint configuration that its leader did not finish. Releases up to 0.2.0 change every voter through one.
 
 use super::{Net, cluster, leader, peer, set, start, until, write};
-use raft::{RaftHandle, storage::MemFiles};
-use std::time::Duration;
+use raft::{
+    RaftHandle, ServerId,
+    storage::{Driver, MemFiles},
+    wal::{NewEntry, Position, Segments, Wal, recover},
+};
+use runtime::{Shutdown, Tasks};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::time::Instant;
+
+/// Appends the entry with which such a release begins to promote server 4.
+async fn append_joint(server: ServerId, files: &MemFiles) {
+    let segments = Arc::new(Segments::new(Arc::new(files.clone()), "/raft/log".into(), server, 64 << 10));
+    let found = recover(&segments, 0, |_| Ok(())).unwrap();
+    let last = found.entries.back().unwrap().pos;
+    let voters = |count: u128| (1..=count).map(ServerId).collect::<BTreeSet<_>>();
+    let nodes: BTreeMap<_, _> = (1..=4).map(|n| (ServerId(n.into()), peer(n))).collect();
+    let data = types::codec::encode(&(vec![voters(3), voters(4)], nodes)).unwrap().into();
+    let wal = Wal::start(segments, &found, &Driver::Inline, Box::new(|_| {}), &Tasks::new(Shutdown::new()))
+        .unwrap();
+    let entry = NewEntry { pos: Position { index: last.index + 1, ..last }, kind: 2, data, stamp: 0 };
+    wal.append(vec![entry], Box::new(Result::unwrap));
+    wal.close().await;
+}
 
 #[tokio::test(start_paused = true)]
 async fn the_next_leader_finishes_it_at_once() {
     let net = Net::default();
-    let (mut servers, _) = cluster(&net, [4; 3]).await;
+    let (mut servers, files) = cluster(&net, [4; 3]).await;
     write(&servers, set("key")).await;
     let first = leader(&servers).await;
     let newcomer = start(&net, 4, &MemFiles::new(), 4).await.unwrap();
@@ -17,17 +41,16 @@ async fn the_next_leader_finishes_it_at_once() {
     until("the learner does not follow", || newcomer.is_complete() && newcomer.state().index() >= index)
         .await;
 
-    // Without the newcomer and one follower, the joint configuration is replicated but cannot commit.
-    servers.retain(|server| server.id() != first.id());
-    let unreachable = [newcomer.clone(), servers[1].clone()];
-    unreachable.iter().for_each(|server| drop(net.0.lock().remove(&server.id())));
-    tokio::select! {
-        result = first.promote(newcomer.id()) => panic!("{result:?}"),
-        () = until("no joint configuration", || servers[0].membership().changing) => {}
+    until("a follower lags", || servers.iter().all(|server| server.state().index() >= index)).await;
+    for server in &servers {
+        net.unplug(server.id());
+        server.shutdown().await;
     }
-    first.shutdown().await;
-    net.0.lock().remove(&first.id());
-    net.0.lock().extend(unreachable.map(|server| (server.id(), server)));
+    for ((n, server), files) in (1..).zip(&mut servers).zip(&files) {
+        append_joint(server.id(), files).await;
+        *server = start(&net, n, files, 4).await.unwrap();
+    }
+    until("no joint configuration", || servers[0].membership().changing).await;
 
     servers.push(newcomer);
     until("no server leads", || servers.iter().any(RaftHandle::has_taken_over)).await;

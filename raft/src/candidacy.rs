@@ -1,0 +1,151 @@
+//! Decides when this server may stand for election.
+//!
+//! A vote takes one sync on the candidate and then one on each voter. Where that is longer than the election timeout, every election
+//! would be overtaken by the next. So a server neither campaigns nor grants pre-votes while it syncs a vote, and for a multiple of
+//! that time afterwards. On a fast disk this is a few milliseconds, and changes nothing.
+
+use crate::type_config::Raft;
+use faults::Fault;
+use parking_lot::Mutex;
+use rand::{Rng, SeedableRng, rngs::SmallRng};
+use std::{sync::OnceLock, time::Duration};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep_until},
+};
+
+/// The longest measurement that counts. A hold lasts two to four times as long.
+const PACE_MAX: Duration = Duration::from_secs(4);
+/// How long the response time of a voter is remembered.
+const VOTERS_PACE_FOR: Duration = Duration::from_secs(30);
+
+struct State {
+    /// Its log is complete, and it understands all of it.
+    is_eligible: bool,
+    /// Its disk could store a vote.
+    has_disk: bool,
+    /// Requests that wait for a vote to be synced.
+    syncing: usize,
+    held_until: Option<Instant>,
+    /// The slowest recent response to a request for a vote, and when it came.
+    voters_pace: Option<(Duration, Instant)>,
+    /// What openraft was last told.
+    is_enabled: bool,
+    rng: SmallRng,
+}
+
+impl State {
+    fn is_ready(&self) -> bool {
+        self.has_disk && self.syncing == 0 && self.held_until.is_none()
+    }
+
+    fn voters_pace(&self) -> Duration {
+        self.voters_pace
+            .filter(|(_, at)| at.elapsed() < VOTERS_PACE_FOR)
+            .map_or(Duration::ZERO, |(pace, _)| pace)
+    }
+}
+
+/// The only owner of openraft's switch for elections.
+pub(crate) struct Candidacy {
+    state: Mutex<State>,
+    held: Notify,
+    /// Set once consensus has started.
+    pub(crate) raft: OnceLock<Raft>,
+}
+
+/// Ends a request's part in [`State::syncing`], also if the request is cancelled.
+struct Syncing<'a>(&'a Candidacy);
+
+impl Drop for Syncing<'_> {
+    fn drop(&mut self) {
+        self.0.change(|state| state.syncing -= 1);
+    }
+}
+
+impl Candidacy {
+    pub(crate) fn new(seed: u64) -> Self {
+        let state = State {
+            is_eligible: false,
+            has_disk: true,
+            syncing: 0,
+            held_until: None,
+            voters_pace: None,
+            is_enabled: false,
+            rng: SmallRng::seed_from_u64(seed),
+        };
+        Self { state: Mutex::new(state), held: Notify::new(), raft: OnceLock::new() }
+    }
+
+    fn change(&self, change: impl FnOnce(&mut State)) {
+        let mut state = self.state.lock();
+        change(&mut state);
+        let is_enabled = state.is_eligible && state.is_ready();
+        if let Some(raft) = self.raft.get().filter(|_| is_enabled != state.is_enabled) {
+            state.is_enabled = is_enabled;
+            raft.runtime_config().elect(is_enabled);
+        }
+    }
+
+    pub(crate) fn set_eligible(&self, is_eligible: bool) {
+        self.change(|state| state.is_eligible = is_eligible);
+    }
+
+    pub(crate) fn set_has_disk(&self, has_disk: bool) {
+        self.change(|state| state.has_disk = has_disk);
+    }
+
+    pub(crate) fn may_campaign(&self) -> bool {
+        self.state.lock().is_enabled
+    }
+
+    /// Whether no election is in progress here, and this server could take part in a new one.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.state.lock().is_ready()
+    }
+
+    /// Runs `sync`, which puts a vote on disk, and leaves time for the rest of that election.
+    pub(crate) async fn hold_for<T>(&self, is_candidate: bool, sync: impl Future<Output = T>) -> T {
+        if faults::on(Fault::FixedRaftTimeouts) {
+            return sync.await;
+        }
+        self.change(|state| state.syncing += 1);
+        let (_syncing, begun) = (Syncing(self), Instant::now());
+        let result = sync.await;
+        self.change(|state| {
+            let voters = if is_candidate { state.voters_pace() } else { Duration::ZERO };
+            // Random, so that the candidates of a split vote do not try again together.
+            let hold = begun.elapsed().max(voters).min(PACE_MAX).mul_f64(state.rng.random_range(2.0..4.0));
+            state.held_until = state.held_until.max(Some(Instant::now() + hold));
+        });
+        self.held.notify_one();
+        result
+    }
+
+    /// A voter responded to this candidate after `took`.
+    pub(crate) fn voter_took(&self, took: Duration) {
+        let mut state = self.state.lock();
+        if took > state.voters_pace() {
+            state.voters_pace = Some((took, Instant::now()));
+        }
+    }
+
+    /// The election has ended: there is a leader.
+    pub(crate) fn settle(&self) {
+        self.change(|state| state.held_until = None);
+    }
+
+    /// Ends each hold when its time is over. It never returns.
+    pub(crate) async fn run(&self) {
+        loop {
+            let until = self.state.lock().held_until;
+            tokio::select! {
+                biased;
+                () = self.held.notified() => {}
+                () = sleep_until(until.unwrap_or_else(Instant::now)), if until.is_some() => {
+                    self.change(|state| state.held_until = state.held_until.filter(|at| *at > Instant::now()));
+                }
+            }
+        }
+    }
+}

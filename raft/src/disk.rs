@@ -1,0 +1,143 @@
+//! The health of the disks under the log: this server's own, and what the others report.
+
+mod assess;
+pub(crate) mod monitor;
+mod writes;
+
+use crate::{ServerId, shared::Shared, storage::Space};
+use openraft::async_runtime::watch::WatchReceiver;
+use parking_lot::Mutex;
+use std::{
+    collections::BTreeMap,
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
+use tokio::sync::watch;
+use types::{Str, command::Command};
+
+/// What is wrong with a server's disk. Of several problems, the one that is last here counts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum DiskProblem {
+    /// Syncs take long.
+    Slow,
+    /// It will soon be full, or has no room for a snapshot.
+    NearlyFull,
+    /// What is left is reserved for deletions, health changes and the next snapshot.
+    Full,
+    /// The log cannot be written or extended, for another reason than space.
+    Unwritable,
+    /// A write or sync does not return.
+    Hung,
+}
+
+impl DiskProblem {
+    /// All of them.
+    pub const ALL: [Self; 5] = [Self::Slow, Self::NearlyFull, Self::Full, Self::Unwritable, Self::Hung];
+
+    /// Its name in gossip, metrics and the API.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Slow => "slow",
+            Self::NearlyFull => "nearly-full",
+            Self::Full => "full",
+            Self::Unwritable => "unwritable",
+            Self::Hung => "hung",
+        }
+    }
+
+    /// The problem of this name.
+    pub fn parse(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|problem| problem.as_str() == name)
+    }
+
+    fn refuses_data(self) -> bool {
+        self >= Self::Full
+    }
+}
+
+/// This server's disk.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct DiskStatus {
+    /// `None` while it is healthy.
+    pub problem: Option<DiskProblem>,
+    /// Its size, if that is known.
+    pub space: Option<Space>,
+    /// The free bytes below which it counts as full.
+    pub reserved: u64,
+    /// The smoothed time of recent syncs, or of the current one if that is longer.
+    pub sync: Duration,
+}
+
+#[derive(Default)]
+pub(crate) struct Disks {
+    /// Receivers are woken when the problem changes.
+    pub(crate) own: watch::Sender<DiskStatus>,
+    peers: Mutex<BTreeMap<ServerId, DiskProblem>>,
+    /// Whether any disk has a problem. Otherwise a write checks nothing else.
+    is_troubled: AtomicBool,
+}
+
+impl Disks {
+    pub(crate) fn set_peers(&self, problems: BTreeMap<ServerId, DiskProblem>) {
+        *self.peers.lock() = problems;
+        self.refresh();
+    }
+
+    fn refresh(&self) {
+        let peers = self.peers.lock();
+        self.is_troubled.store(!peers.is_empty() || self.own.borrow().problem.is_some(), Ordering::Relaxed);
+    }
+}
+
+impl Shared {
+    pub(crate) fn disk_problem(&self, id: ServerId) -> Option<DiskProblem> {
+        if id == self.id {
+            self.disks.own.borrow().problem
+        } else {
+            self.disks.peers.lock().get(&id).copied()
+        }
+    }
+
+    /// A voter whose problem is `at_least`, if those without one are no majority.
+    fn quorum_lost_to(&self, at_least: DiskProblem) -> Option<(ServerId, DiskProblem)> {
+        let members = self.server_metrics.borrow_watched().membership_config.clone();
+        let problem = |id: &ServerId| Some((*id, self.disk_problem(*id).filter(|p| *p >= at_least)?));
+        members.get_joint_config().iter().find_map(|voters| {
+            let troubled: Vec<_> = voters.iter().filter_map(problem).collect();
+            troubled.first().copied().filter(|_| (voters.len() - troubled.len()) * 2 <= voters.len())
+        })
+    }
+
+    /// Why this leader refuses `command`, which takes `bytes` in the log.
+    pub(crate) fn disk_refusal(&self, command: &Command, bytes: usize) -> Option<Str> {
+        if !self.disks.is_troubled.load(Ordering::Relaxed) {
+            return None;
+        }
+        let adds_data = writes::adds_data(command, &self.published.store.load());
+        // Twice the margin of a follower, whose segments end at other entries.
+        let has_room = self.log.has_room(bytes, 2);
+        let own = self.disk_problem(self.id).filter(|problem| {
+            (!has_room && problem.refuses_data())
+                || (adds_data && matches!(problem, DiskProblem::Full | DiskProblem::Unwritable))
+        });
+        let at_least = if adds_data { DiskProblem::Full } else { DiskProblem::Hung };
+        let (id, problem) =
+            own.map(|problem| (self.id, problem)).or_else(|| self.quorum_lost_to(at_least))?;
+        let peer = self.server_metrics.borrow_watched().membership_config.get_node(&id).cloned();
+        let server = peer.map_or_else(|| id.to_string(), |peer| format!("at {}", peer.addr));
+        let remedy = match problem {
+            DiskProblem::Full if has_room => "delete data, or free space on that disk",
+            DiskProblem::Full => "free space on that disk",
+            _ => "see that server's log",
+        };
+        Some(
+            format!("the disk of the server {server} is {}, nothing was changed: {remedy}", problem.as_str())
+                .into(),
+        )
+    }
+
+    /// Whether this follower can store `bytes` of entries. It must keep room for votes and purges.
+    pub(crate) fn has_room_to_follow(&self, bytes: impl FnOnce() -> usize) -> bool {
+        !self.disks.is_troubled.load(Ordering::Relaxed) || self.log.has_room(bytes(), 1)
+    }
+}

@@ -1,0 +1,83 @@
+//! Which commands a server with a full disk still takes.
+
+use catalog::{Store, run_query};
+use types::{
+    acl::{AclCommand, TokenPurpose},
+    command::{Command, EntryChange, KvOp, Register},
+    entry::{ConfigEntry, EntryKind},
+    peering::PeeringCommand,
+    query::{Query, QueryResult},
+    txn::{KvVerb, RowVerb, TxnOp},
+};
+
+/// False for deletions, health changes, changes of access, and what keeps the datacenter and its mesh running.
+pub(super) fn adds_data(command: &Command, state: &Store) -> bool {
+    let is_about_access = |entry: &ConfigEntry| entry.kind() == EntryKind::ServiceIntentions;
+    match command {
+        Command::Batch(commands) => commands.iter().any(|command| adds_data(command, state)),
+        Command::Register(register) => !is_update(register, state),
+        Command::Kv { op, .. } => !matches!(
+            op,
+            KvOp::Delete { .. } | KvOp::DeleteCas { .. } | KvOp::DeleteTree { .. } | KvOp::Unlock { .. }
+        ),
+        Command::Txn { ops, .. } => ops.iter().any(|op| match op {
+            TxnOp::Kv { verb, .. } => matches!(verb, KvVerb::Set | KvVerb::Cas | KvVerb::Lock),
+            TxnOp::Node { verb, .. } | TxnOp::Service { verb, .. } => {
+                matches!(verb, RowVerb::Set | RowVerb::Cas)
+            }
+            TxnOp::Check { .. } => false,
+        }),
+        Command::ConfigEntrySet { entry, .. } => !is_about_access(entry),
+        Command::EntryChange(change) => {
+            matches!(&**change, EntryChange::Set { entry, .. } if !is_about_access(entry))
+        }
+        Command::Acl(acl) => match &**acl {
+            AclCommand::TokenSet(write) => write.purpose != TokenPurpose::Update,
+            AclCommand::PolicySet { create, .. }
+            | AclCommand::RoleSet { create, .. }
+            | AclCommand::BindingRuleSet { create, .. } => *create,
+            _ => false,
+        },
+        Command::Peering(peering) => {
+            matches!(**peering, PeeringCommand::Accept { .. } | PeeringCommand::Dial(_))
+        }
+        Command::SessionCreate(_)
+        | Command::RestoreChunk { .. }
+        | Command::CoordinateUpdates(_)
+        | Command::PartitionSet(_)
+        | Command::PartitionWithoutGossipSet(_)
+        | Command::NamespaceSet(_)
+        | Command::PreparedQuerySet { .. }
+        | Command::PreparedQueryRe2Set { .. }
+        | Command::ManualVips { .. } => true,
+        Command::Noop
+        | Command::Deregister(_)
+        | Command::CaSet { .. }
+        | Command::CaSerial
+        | Command::AutopilotSet { .. }
+        | Command::ReapTombstones { .. }
+        | Command::ConfigEntryDelete { .. }
+        | Command::FederationStateSet { .. }
+        | Command::FederationStateDelete { .. }
+        | Command::ReplicateConfigEntries { .. }
+        | Command::ReplicateFederationStates { .. }
+        | Command::ReplicateTenancies(_)
+        | Command::SessionDestroy { .. }
+        | Command::ExpireKeys { .. }
+        | Command::RestoreCommit { .. }
+        | Command::RestoreAbort
+        | Command::PartitionDelete { .. }
+        | Command::NamespaceDelete { .. }
+        | Command::PreparedQueryDelete { .. }
+        | Command::EnableGatewayVips
+        | Command::Export(_) => false,
+    }
+}
+
+/// Whether the node exists, and the service too if there is one. That is how agents report health.
+fn is_update(register: &Register, state: &Store) -> bool {
+    let query = Query::NodeState { tenancy: register.tenancy.clone(), node: register.node.clone() };
+    let QueryResult::NodeState(rows) = run_query(state, &query, &[]).0 else { return false };
+    rows.node.is_some()
+        && register.service.as_ref().is_none_or(|new| rows.services.iter().any(|old| old.id == new.id))
+}

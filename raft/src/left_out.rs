@@ -1,0 +1,56 @@
+//! Stops a server that a recovery left out.
+//!
+//! Such servers can elect a leader among themselves, and would acknowledge writes that the recovered cluster never sees. One that
+//! hears of a later recovery of its cluster records that in the name of an empty file, exits, and refuses to start again.
+
+use crate::{shared::Shared, storage::Storage};
+use std::{io, sync::Arc};
+
+const PREFIX: &str = "left-out-";
+pub(crate) const REMEDY: &str = "empty its data directory and start it again to rejoin; \
+    if that recovery was a mistake, stop the recovered servers and recover these instead";
+
+fn markers(storage: &Storage) -> io::Result<impl Iterator<Item = (String, u64)>> {
+    let lineage = |name: &str| u64::from_str_radix(name.strip_prefix(PREFIX)?, 16).ok();
+    Ok(storage
+        .files
+        .list(&storage.dir)?
+        .into_iter()
+        .filter_map(move |name| lineage(&name).map(|n| (name, n))))
+}
+
+/// The lineage of the recovery that left this server out, if one did. Blocks.
+pub(crate) fn read(storage: &Storage) -> io::Result<Option<u64>> {
+    Ok(markers(storage)?.map(|(_, lineage)| lineage).max())
+}
+
+/// Lets this server start again. Blocks.
+pub(crate) fn clear(storage: &Storage) -> io::Result<()> {
+    markers(storage)?.try_for_each(|(name, _)| {
+        storage.files.remove(&storage.dir.join(name))?;
+        storage.files.sync_dir(&storage.dir)
+    })
+}
+
+/// Ends the agent once this server has heard of a later recovery.
+pub(crate) async fn watch(shared: Arc<Shared>) {
+    let lineage = tokio::select! {
+        biased;
+        lineage = shared.cluster.superseded_by.wait() => *lineage,
+        () = shared.stop.wait() => return,
+        () = shared.tasks.shutdown().wait() => return,
+    };
+    tracing::error!("a recovery of the datacenter left this server out, so it stops: {REMEDY}");
+    // First, so that nothing is served while the file is synced.
+    shared.stop.trigger();
+    shared.tasks.shutdown().trigger();
+    let _ = shared.raft.shutdown().await;
+    let storage = shared.cluster.storage.clone();
+    let record = move || {
+        storage.files.create(&storage.dir.join(format!("{PREFIX}{lineage:x}")))?;
+        storage.files.sync_dir(&storage.dir)
+    };
+    if let Err(error) = shared.on_disk(record).await {
+        tracing::warn!(%error, "after a restart, this server runs until it hears of the recovery again");
+    }
+}

@@ -1,0 +1,152 @@
+//! The time in which key TTLs and lock delays are counted.
+//!
+//! Their deadlines are stored as the time of a proposal plus a duration. With the leader's wall clock as that time, a step of the
+//! clock or a change of leader would move every deadline. So each server continues the time of the entries that it applies, on its
+//! monotonic clock. That never runs ahead: the time in which no server runs is not counted. A new leader returns to its wall clock
+//! when no deadline is pending.
+
+use crate::{log_store::LogStore, type_config::term};
+use faults::Fault;
+use openraft::EntryPayload;
+use parking_lot::Mutex;
+use runtime::WallClock;
+use std::sync::Arc;
+use tokio::time::Instant;
+use types::{
+    acl::AclCommand,
+    command::{Command, Proposal},
+};
+
+/// Entries before a snapshot that a start searches for a time.
+const SEARCH_ENTRIES: u64 = 64;
+
+#[derive(Clone, Copy)]
+struct Anchor {
+    term: u64,
+    ms: u64,
+    at: Instant,
+}
+
+impl Anchor {
+    fn now(self) -> u64 {
+        self.ms.saturating_add(self.at.elapsed().as_millis() as u64)
+    }
+}
+
+pub(crate) struct LogClock {
+    wall: Arc<dyn WallClock>,
+    anchor: Mutex<Option<Anchor>>,
+}
+
+/// Whether the time of `command` is shown to users or compared with wall clocks, as that of tokens and peerings is.
+pub(crate) fn has_wall_time(command: &Command) -> bool {
+    match command {
+        Command::Acl(_) | Command::Peering(_) => true,
+        Command::Batch(commands) => commands.iter().any(has_wall_time),
+        _ => false,
+    }
+}
+
+impl LogClock {
+    pub(crate) fn new(wall: Arc<dyn WallClock>) -> Self {
+        Self { wall, anchor: Mutex::default() }
+    }
+
+    /// Continues from the last entries up to `snapshot`, which a start does not apply again.
+    pub(crate) fn resume(&self, log: &LogStore, snapshot: u64) {
+        let entries = (snapshot.saturating_sub(SEARCH_ENTRIES)..=snapshot).rev();
+        for entry in entries.map_while(|index| log.entry(index).ok().flatten()) {
+            if let EntryPayload::Normal(data) = &entry.payload
+                && let Ok(Proposal { proposed_at_ms, command }) = types::codec::decode(&data.0)
+                && !has_wall_time(&command)
+            {
+                return self.observe(term(&entry.log_id), proposed_at_ms);
+            }
+        }
+    }
+
+    /// An entry that the leader of `term` proposed at `ms` was applied.
+    pub(crate) fn observe(&self, term: u64, ms: u64) {
+        let mut anchor = self.anchor.lock();
+        if anchor.is_none_or(|known| term > known.term || (term == known.term && ms > known.now())) {
+            *anchor = Some(Anchor { term, ms, at: Instant::now() });
+        }
+    }
+
+    /// The time, as far as the applied entries show it.
+    pub(crate) fn now(&self) -> u64 {
+        self.anchor.lock().map_or_else(|| self.wall.unix_ms(), Anchor::now)
+    }
+
+    /// The time on the leader of `term`, which has applied all earlier terms. `last_deadline` is that of its state.
+    pub(crate) fn lead(&self, term: u64, last_deadline: impl FnOnce() -> Option<u64>) -> u64 {
+        if faults::on(Fault::WallClockDeadlines) {
+            return self.wall.unix_ms();
+        }
+        let mut anchor = self.anchor.lock();
+        if let Some(own) = anchor.filter(|known| known.term >= term) {
+            return own.now();
+        }
+        let wall = self.wall.unix_ms();
+        // A jump backwards would revive a lock delay that has passed but is still stored.
+        let is_pending = |now: &u64| last_deadline().is_some_and(|deadline| deadline > wall.min(*now));
+        let ms = anchor.map(Anchor::now).filter(is_pending).unwrap_or(wall);
+        *anchor = Some(Anchor { term, ms, at: Instant::now() });
+        ms
+    }
+
+    /// The time for a proposal of `command`, where `now` comes from [`Self::lead`].
+    pub(crate) fn stamp(&self, command: &Command, now: u64) -> u64 {
+        match command {
+            // A wall clock that steps ahead must not delete tokens for good.
+            Command::Acl(acl) if matches!(**acl, AclCommand::TokensExpire { .. }) => {
+                now.min(self.wall.unix_ms())
+            }
+            _ if has_wall_time(command) => self.wall.unix_ms(),
+            _ => now,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use runtime::TestClock;
+    use std::time::Duration;
+
+    const HOUR: u64 = 3_600_000;
+
+    async fn after_an_entry(wall: u64) -> LogClock {
+        let clock = LogClock::new(Arc::new(TestClock::at(wall)));
+        clock.observe(1, 5 * HOUR);
+        tokio::time::advance(Duration::from_secs(2)).await;
+        // An entry that arrives late says nothing new.
+        clock.observe(1, 5 * HOUR + 1000);
+        clock
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_leader_keeps_the_time_of_the_log_while_a_deadline_depends_on_it() {
+        let (now, passed) = (5 * HOUR + 2000, 5 * HOUR + 1);
+        for (wall, deadline, expected) in [
+            (6 * HOUR, Some(now + 1), now),
+            (4 * HOUR, Some(now + 1), now),
+            (4 * HOUR, Some(passed), now),
+            (6 * HOUR, Some(passed), 6 * HOUR),
+            (4 * HOUR, None, 4 * HOUR),
+        ] {
+            let clock = after_an_entry(wall).await;
+            assert_eq!(clock.lead(2, || deadline), expected, "{wall} {deadline:?}");
+            assert_eq!(clock.lead(2, || None), expected, "it decides once a term");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn tokens_get_wall_time_but_are_deleted_only_when_both_clocks_agree() {
+        let clock = after_an_entry(6 * HOUR).await;
+        let stamp = |command| clock.stamp(&Command::Acl(Box::new(command)), 5 * HOUR);
+        assert_eq!(stamp(AclCommand::TokenDelete { accessor: "a".into() }), 6 * HOUR);
+        assert_eq!(stamp(AclCommand::TokensExpire { accessors: Vec::new() }), 5 * HOUR);
+        assert_eq!(clock.stamp(&Command::Noop, 5 * HOUR), 5 * HOUR);
+    }
+}

@@ -1,0 +1,48 @@
+//! Notices at a start that the end of the log is gone.
+
+use crate::{
+    RaftConfig,
+    log_store::{MEMBERSHIP, decode},
+    type_config::SnapshotMeta,
+    wal::{LogEnd, Recovered, Segments},
+};
+use faults::Fault;
+use openraft::EntryPayload;
+use std::io;
+
+/// What is missing, if the log ends before `recorded`. Data of earlier releases has no record, and shows only the loss of the whole log.
+pub(crate) fn missing(recorded: Option<LogEnd>, found: LogEnd, has_snapshot: bool) -> Option<String> {
+    let what = match recorded {
+        _ if faults::on(Fault::LostLogUnnoticed) => return None,
+        Some(recorded) if recorded <= found => return None,
+        None if !has_snapshot || found.segment > 0 => return None,
+        Some(recorded) if recorded.segment == found.segment => {
+            format!("segment {:016x} has {} of its {} bytes", found.segment, found.len, recorded.len)
+        }
+        Some(_) if found.segment > 0 => format!("the segments after {:016x} are missing", found.segment),
+        _ => "all segments are missing".to_owned(),
+    };
+    Some(what)
+}
+
+/// Whether, by what is left, no other voter can have the missing entries. Blocks.
+///
+/// # Errors
+/// The last membership entry cannot be read.
+pub(crate) fn is_only_voter(
+    config: &RaftConfig,
+    segments: &Segments,
+    found: &Recovered,
+    snapshot: Option<&SnapshotMeta>,
+) -> io::Result<bool> {
+    let reaches = snapshot.and_then(|meta| meta.last_log_id).map(|id| id.index);
+    let last =
+        found.entries.iter().rfind(|entry| entry.kind == MEMBERSHIP && Some(entry.pos.index) > reaches);
+    let entry =
+        last.map(|entry| decode(entry.pos, entry.kind, segments.read(&entry.place)?.into())).transpose()?;
+    let members = match entry.as_ref().map(|entry| &entry.payload) {
+        Some(EntryPayload::Membership(members)) => Some(members),
+        _ => snapshot.map(|meta| meta.last_membership.membership()),
+    };
+    Ok(members.map_or(config.bootstraps_alone, |members| members.voter_ids().eq([config.id])))
+}

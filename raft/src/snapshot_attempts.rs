@@ -1,0 +1,52 @@
+//! How large the next snapshot will be, and whether the last attempt to write one failed.
+
+use crate::log_store::LogStore;
+use parking_lot::Mutex;
+use std::{io, sync::Arc};
+
+#[derive(Default)]
+struct State {
+    /// The last index at which the size of a snapshot was known, and that size.
+    size: (u64, u64),
+    failure: Option<Arc<io::Error>>,
+    failures: u64,
+}
+
+/// Shared by the builders of snapshots and those who request one.
+#[derive(Default)]
+pub struct SnapshotAttempts(Mutex<State>);
+
+impl SnapshotAttempts {
+    /// A snapshot at `index` has `bytes`, whether or not it was written.
+    pub(crate) fn measured(&self, index: u64, bytes: u64) {
+        let mut state = self.0.lock();
+        state.size = state.size.max((index, bytes));
+    }
+
+    /// About the most that a snapshot could take now: as if every entry since the last known size had added its bytes.
+    pub(crate) fn estimate(&self, log: &LogStore) -> u64 {
+        let (index, bytes) = self.0.lock().size;
+        bytes + log.bytes_after(index)
+    }
+
+    /// Records and logs the outcome of an attempt.
+    pub(crate) fn ended(&self, failure: Option<io::Error>) {
+        let mut state = self.0.lock();
+        match (&state.failure, &failure) {
+            (Some(last), Some(error)) if last.kind() == error.kind() => {}
+            (_, Some(error)) => {
+                tracing::error!(%error, "failed to write a Raft snapshot; the log grows until a retry succeeds");
+            }
+            (Some(_), None) => tracing::info!("wrote a Raft snapshot again"),
+            (None, None) => {}
+        }
+        state.failures += u64::from(failure.is_some());
+        state.failure = failure.map(Arc::new);
+    }
+
+    /// Why the last attempt failed, and how many have failed in all.
+    pub(crate) fn failure(&self) -> (Option<Arc<io::Error>>, u64) {
+        let state = self.0.lock();
+        (state.failure.clone(), state.failures)
+    }
+}

@@ -1,0 +1,68 @@
+//! Records the newest segment outside the log, so that a start notices when the end of the log was deleted.
+//!
+//! The record is the name of an empty file, which needs no block of a full disk. It is written after the segment is on disk, so it
+//! may lag but is never ahead. Earlier releases ignore it.
+
+use crate::storage::Files;
+use std::{io, path::PathBuf, sync::Arc};
+
+const PREFIX: &str = "log-end-";
+
+/// The newest segment of a log. Both fields are 0 for a log without one.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct LogEnd {
+    /// Its number.
+    pub segment: u64,
+    /// The length of its file.
+    pub len: u64,
+}
+
+impl LogEnd {
+    fn name(self) -> String {
+        format!("{PREFIX}{:x}-{:x}", self.segment, self.len)
+    }
+
+    fn parse(name: &str) -> Option<Self> {
+        let (segment, len) = name.strip_prefix(PREFIX)?.split_once('-')?;
+        Some(Self {
+            segment: u64::from_str_radix(segment, 16).ok()?,
+            len: u64::from_str_radix(len, 16).ok()?,
+        })
+    }
+}
+
+/// The marker file in one directory.
+#[derive(Clone)]
+pub struct EndMarker {
+    files: Arc<dyn Files>,
+    dir: PathBuf,
+}
+
+impl EndMarker {
+    /// The marker in `dir`, which is not the directory of the segments.
+    pub fn new(files: Arc<dyn Files>, dir: PathBuf) -> Self {
+        Self { files, dir }
+    }
+
+    /// What was recorded last. Blocks.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub fn read(&self) -> io::Result<Option<LogEnd>> {
+        Ok(self.files.list(&self.dir)?.iter().filter_map(|name| LogEnd::parse(name)).max())
+    }
+
+    /// Replaces the record. Blocks.
+    ///
+    /// # Errors
+    /// The disk fails; the old record may then stay.
+    pub fn write(&self, end: LogEnd) -> io::Result<()> {
+        let path = self.dir.join(end.name());
+        match self.read()? {
+            Some(old) if old == end => return Ok(()),
+            Some(old) => self.files.rename(&self.dir.join(old.name()), &path)?,
+            None => drop(self.files.create(&path)?),
+        }
+        self.files.sync_dir(&self.dir)
+    }
+}

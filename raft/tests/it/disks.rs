@@ -1,0 +1,201 @@
+//! Servers on disks that are full, hung, slow or damaged.
+
+use crate::upgrade::{Net, peer, set, start_with, until};
+use raft::{
+    DiskProblem, RaftHandle, Server, ServerId, StartError, recovery,
+    storage::{Driver, Files, MemFiles, Names, Storage, Tail},
+};
+use rand::{SeedableRng, rngs::SmallRng};
+use std::{path::PathBuf, sync::Arc, time::Duration};
+use tokio::time::{Instant, timeout};
+use types::{
+    RequestError, Tenancy,
+    command::{Command, KvOp},
+    format::FORMAT,
+};
+
+const DRIVER: Driver = Driver::Simulated { delay: Duration::from_micros(100) };
+const HUNG: Duration = Duration::from_secs(3600);
+
+async fn start(net: &Net, n: u8, files: &MemFiles) -> Result<RaftHandle, StartError> {
+    start_with(net, n, files, FORMAT, DRIVER).await
+}
+
+async fn cluster(net: &Net, size: u8) -> (Vec<RaftHandle>, Vec<MemFiles>) {
+    let (mut servers, files) = (Vec::new(), (0..size).map(|_| MemFiles::new()).collect::<Vec<_>>());
+    for (n, files) in (1..).zip(&files) {
+        servers.push(start(net, n, files).await.unwrap());
+    }
+    assert!(servers.iter().all(RaftHandle::agree_to_bootstrap));
+    servers[0].bootstrap((1..=size).map(|n| (ServerId(n.into()), peer(n))).collect()).await.unwrap();
+    until("no agreement", || servers.iter().all(|server| server.cluster_id().borrow().is_some())).await;
+    (servers, files)
+}
+
+fn leader(servers: &[RaftHandle]) -> Option<usize> {
+    servers.iter().position(RaftHandle::has_taken_over)
+}
+
+fn problem(server: &RaftHandle) -> Option<DiskProblem> {
+    server.disk().borrow().problem
+}
+
+fn large(n: usize) -> Command {
+    let op = KvOp::Set { key: format!("large/{n}").into(), value: vec![7; 10_000].into(), flags: 0 };
+    Command::Kv { tenancy: Tenancy::default(), op }
+}
+
+fn delete_large() -> Command {
+    Command::Kv { tenancy: Tenancy::default(), op: KvOp::DeleteTree { prefix: "large/".into() } }
+}
+
+fn segments(files: &MemFiles) -> Vec<PathBuf> {
+    files.paths().into_iter().filter(|path| path.extension().is_some_and(|e| e == "wal")).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_that_has_filled_its_disk_takes_deletions_and_recovers_by_itself() {
+    let (servers, files) = cluster(&Net::default(), 1).await;
+    files[0].change(|disk| disk.capacity = Some(2 << 20));
+    let (server, mut warned) = (&servers[0], false);
+    let mut written = 0;
+    let refusal = loop {
+        match server.propose(large(written)).await {
+            Ok(_) => written += 1,
+            Err(error) => break error,
+        }
+        warned |= problem(server) == Some(DiskProblem::NearlyFull);
+    };
+    assert!(
+        matches!(&refusal, RequestError::Refused(why) if why.contains("is full") && why.contains("delete data")),
+        "{refusal}"
+    );
+    assert!(warned && written > 80, "{written} keys");
+    server.read_point().await.unwrap();
+    server.propose(delete_large()).await.unwrap();
+    until("it does not make room", || problem(server).is_none()).await;
+    server.propose(large(0)).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_starts_and_leads_on_a_disk_that_other_files_have_filled() {
+    let net = Net::default();
+    let (servers, files) = cluster(&net, 1).await;
+    servers[0].propose(large(0)).await.unwrap();
+    servers[0].shutdown().await;
+    files[0].limit_space(0);
+    let server = start(&net, 1, &files[0]).await.unwrap();
+    until("it does not lead", || server.has_taken_over() && problem(&server) == Some(DiskProblem::Full))
+        .await;
+    assert!(matches!(server.propose(set("new")).await, Err(RequestError::Refused(_))));
+    server.propose(delete_large()).await.unwrap();
+    files[0].change(|disk| disk.capacity = None);
+    until("it does not notice the space", || problem(&server).is_none()).await;
+    server.propose(set("new")).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_refuses_data_for_which_no_majority_has_room() {
+    let (servers, _) = cluster(&Net::default(), 3).await;
+    let at = leader(&servers).unwrap();
+    let full = |n: usize| (servers[(at + n) % 3].id(), DiskProblem::Full);
+    servers[at].set_peer_disks([full(1)].into());
+    servers[at].propose(large(0)).await.unwrap();
+    servers[at].set_peer_disks([full(1), full(2)].into());
+    assert!(matches!(servers[at].propose(large(1)).await, Err(RequestError::Refused(_))));
+    servers[at].propose(delete_large()).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_with_a_hung_disk_hands_over_and_follows() {
+    let (servers, files) = cluster(&Net::default(), 3).await;
+    let hung = leader(&servers).unwrap();
+    files[hung].change(|disk| disk.latency = HUNG);
+    servers[hung].propose(set("the others commit it")).await.unwrap();
+    until("it does not hand over", || leader(&servers).is_some_and(|next| next != hung)).await;
+    let next = &servers[leader(&servers).unwrap()];
+    until("it does not know the leader", || {
+        servers[hung].status_now().leader.is_some_and(|(id, _)| id == next.id())
+    })
+    .await;
+    assert_eq!(problem(&servers[hung]), Some(DiskProblem::Hung));
+    let (index, _) = next.propose(set("after")).await.unwrap();
+    files[hung].change(|disk| disk.latency = Duration::ZERO);
+    until("it does not recover", || {
+        servers[hung].status_now().applied >= index && problem(&servers[hung]).is_none()
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_of_three_servers_elect_a_leader_with_syncs_of_two_seconds() {
+    let net = Net::default();
+    let (mut servers, files) = cluster(&net, 3).await;
+    files.iter().for_each(|files| files.change(|disk| disk.latency = Duration::from_secs(2)));
+    let old = servers.remove(leader(&servers).unwrap());
+    let (term, begun) = (old.status_now().term, Instant::now());
+    net.unplug(old.id());
+    old.shutdown().await;
+    until("no leader", || leader(&servers).is_some()).await;
+    assert!(begun.elapsed() < Duration::from_secs(15), "{:?}", begun.elapsed());
+    let next = &servers[leader(&servers).unwrap()];
+    // Enough for a snapshot and a purge.
+    for n in 0..70 {
+        next.propose(large(n)).await.unwrap();
+    }
+    assert_eq!((next.status_now().term, problem(next)), (term + 1, Some(DiskProblem::Slow)));
+}
+
+/// openraft is told that a vote is saved before it is on disk, so the response has to wait.
+#[tokio::test(start_paused = true)]
+async fn a_vote_counts_only_when_it_is_on_disk() {
+    for hung in 0..2 {
+        let net = Net::default();
+        let (mut servers, mut files) = cluster(&net, 3).await;
+        let at = leader(&servers).unwrap();
+        let (old, _) = (servers.remove(at), files.remove(at));
+        files[hung].change(|disk| disk.latency = HUNG);
+        net.unplug(old.id());
+        old.shutdown().await;
+        let elected = until("no leader", || servers.iter().any(|server| server.status_now().is_leader()));
+        assert!(timeout(Duration::from_secs(30), elected).await.is_err(), "a leader with one stored vote");
+        files[hung].change(|disk| disk.latency = Duration::ZERO);
+        until("no leader", || leader(&servers).is_some()).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_only_voter_needs_a_recovery_to_start_without_the_end_of_its_log() {
+    let (servers, files) = cluster(&Net::default(), 1).await;
+    for n in 0..70 {
+        servers[0].propose(large(n)).await.unwrap();
+    }
+    until("no snapshot", || servers[0].status_now().snapshot > 0).await;
+    servers[0].shutdown().await;
+    let all = segments(&files[0]);
+    let last = all.last().unwrap();
+    type Damage<'a> = &'a dyn Fn(&MemFiles);
+    let damages: [(&str, Damage<'_>); 3] = [
+        ("segments after", &|files| files.remove(last).unwrap()),
+        ("all segments", &|files| all.iter().for_each(|path| files.remove(path).unwrap())),
+        ("has 4096 of its", &|files| files.set_bytes(last, files.bytes(last).unwrap()[..4096].to_vec())),
+    ];
+    for (text, damage) in damages {
+        let (net, files) =
+            (Net::default(), files[0].crash_as(Tail::Kept, Names::Kept, &mut SmallRng::seed_from_u64(0)));
+        damage(&files);
+        for _ in 0..2 {
+            let error = start(&net, 1, &files).await.err().unwrap();
+            assert!(
+                matches!(error, StartError::LostLog { .. }) && error.to_string().contains(text),
+                "{error}"
+            );
+        }
+        let storage = Storage { files: Arc::new(files.clone()), dir: "/raft".into(), driver: DRIVER };
+        recovery::rewrite(ServerId(1), &storage, &[Server { id: ServerId(1), peer: peer(1), voter: true }])
+            .unwrap();
+        let server = start(&net, 1, &files).await.unwrap();
+        until("it does not lead", || server.has_taken_over()).await;
+        assert!(server.propose(set("after")).await.unwrap().0 > 50);
+    }
+}
