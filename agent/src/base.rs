@@ -5,7 +5,6 @@ use crate::{
     data_dir::{DataDir, DataDirError, host_node_id, node_id},
     error::StartError,
     metering,
-    monotonic_clock::MonotonicClock,
     tokens::Tokens,
     world::World,
 };
@@ -25,8 +24,6 @@ pub(crate) struct Base {
     /// The same, as Raft has it.
     pub(crate) server_id: ServerId,
     pub(crate) world: World,
-    /// Wall time since the start, without jumps.
-    pub(crate) steady: Arc<MonotonicClock>,
     pub(crate) tasks: Tasks,
     pub(crate) metrics: Metrics,
     pub(crate) tls: Arc<tls::Tls>,
@@ -46,7 +43,6 @@ impl Base {
         shutdown: Shutdown,
     ) -> Result<Arc<Self>, StartError> {
         let tasks = Tasks::new(shutdown);
-        let steady = MonotonicClock::start(&*world.clock);
         let data = config.data_dir.as_deref().map(DataDir::open).transpose()?;
         let node_id = own_node_id(&config, data.as_ref())?;
         if config.server
@@ -60,7 +56,7 @@ impl Base {
         let tls = Arc::new(tls::Tls::load(convert::tls(&config), world.clock.clone())?);
         let tokens = Tokens::new(&config, data.as_ref());
         let config = ArcSwap::from_pointee(config);
-        Ok(Arc::new(Self { config, node_id, server_id, world, steady, tasks, metrics, tls, data, tokens }))
+        Ok(Arc::new(Self { config, node_id, server_id, world, tasks, metrics, tls, data, tokens }))
     }
 
     /// The address that connections of this agent come from, if one was chosen.

@@ -31,7 +31,7 @@ pub(crate) fn start(
             memory: server.pilot.clone(),
             renewals: requests.renewals.clone(),
             readiness: requests.readiness.clone(),
-            steady: base.steady.clone(),
+            steady: Arc::new(consensus.raft().clone()),
             clock: clock.clone(),
             seed: base.world.seed,
             tasks: tasks.clone(),

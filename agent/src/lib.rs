@@ -27,7 +27,6 @@ pub mod local_commands;
 mod local_state;
 mod logins;
 mod metering;
-mod monotonic_clock;
 mod peering;
 mod pools;
 mod ports;

@@ -49,7 +49,7 @@ impl Server {
             data.refuse_consul_server()?;
             recovery::recover_from_peers_json(data, id).map_err(StartError::Setting)?;
         }
-        let (clock, tasks) = (base.steady.clone(), base.tasks.clone());
+        let (clock, tasks) = (base.world.clock.clone(), base.tasks.clone());
         let raft = match &base.world.raft_storage {
             None => RaftHandle::start(settings, transport, observer, clock, seed, tasks).await?,
             Some(RaftStorage { storage, segment_bytes }) => {

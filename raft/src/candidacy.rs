@@ -4,7 +4,7 @@
 //! would be overtaken by the next. So a server neither campaigns nor grants pre-votes while it syncs a vote, and for a multiple of
 //! that time afterwards. On a fast disk this is a few milliseconds, and changes nothing.
 
-use crate::type_config::Raft;
+use crate::machine::Raft;
 use faults::Fault;
 use parking_lot::Mutex;
 use rand::{Rng, SeedableRng, rngs::SmallRng};

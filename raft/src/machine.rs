@@ -85,6 +85,9 @@ pub struct SnapshotRule {
     pub entries: u64,
 }
 
+/// Raft with this state machine.
+pub type Raft = openraft::Raft<C, Machine>;
+
 /// The state machine.
 pub struct Machine {
     state: Applier,

@@ -10,14 +10,14 @@ use crate::{
     identity::Identity,
     log_clock::LogClock,
     log_store::LogStore,
-    machine::Published,
+    machine::{Published, Raft},
     newer::Newer,
     peer_log_state::PeerLogState,
     round_trips::RoundTrips,
     serve,
     snapshot::SnapshotDir,
     status::Heard,
-    type_config::{C, Raft},
+    type_config::C,
     wire::{Envelope, IDENTITY_FORMAT, Identified, Request},
 };
 use openraft::{ServerState, async_runtime::watch::WatchReceiver, metrics::RaftServerMetrics};

@@ -7,7 +7,7 @@ use crate::{
     cluster::Cluster,
     disk::Disks,
     log_clock::LogClock,
-    machine::{Machine, SnapshotRule},
+    machine::{Machine, Raft, SnapshotRule},
     network::Network,
     newer::Newer,
     opened::{Opened, Ready},
@@ -16,7 +16,7 @@ use crate::{
     shared::Shared,
     status,
     storage::Storage,
-    type_config::{Raft, Runtime, Vote, index, term},
+    type_config::{Runtime, Vote, index, term},
 };
 use openraft::{Config, RaftLogReader, SnapshotPolicy, storage::RaftLogStorage};
 use rand::RngCore;

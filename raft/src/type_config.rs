@@ -46,7 +46,6 @@ pub type Entry = openraft::type_config::alias::EntryOf<C>;
 pub type Payload = openraft::type_config::alias::PayloadOf<C>;
 pub type StoredMembership = openraft::type_config::alias::StoredMembershipOf<C>;
 pub type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<C>;
-pub type Raft = openraft::Raft<C, crate::machine::Machine>;
 
 /// Term of a log id.
 pub fn term(id: &LogId) -> u64 {

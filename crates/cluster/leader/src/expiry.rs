@@ -18,6 +18,8 @@ use types::{
 const KEYS_MAX: u32 = 4096;
 /// A session ends when it was not renewed for so many times its time to live.
 const GRACE: u32 = 2;
+/// While keys have a TTL, the time is written to the log this often. A restart continues from there.
+const CHECKPOINT: Duration = Duration::from_secs(30);
 /// Pause before a failed write is tried again.
 const RETRY: Duration = Duration::from_secs(1);
 /// How the list is followed: thousands of sessions that come and go are listed in lots.
@@ -135,6 +137,7 @@ impl Expiry<'_> {
     ) -> Result<Option<Update>, RequestError> {
         let changed = list.next(self.query);
         tokio::pin!(changed);
+        let mut checkpoint = deadlines.keys.first().map(|_| Instant::now() + CHECKPOINT);
         loop {
             let now_ms = self.clock.unix_ms();
             let key_at = deadlines
@@ -146,6 +149,10 @@ impl Expiry<'_> {
                 biased;
                 changed = &mut changed => return changed.map(Some),
                 () = until(wake) => {}
+                () = until(checkpoint) => {
+                    self.write(Command::Noop).await?;
+                    checkpoint = Some(Instant::now() + CHECKPOINT);
+                }
             }
             if self.end_what_is_over(timers, deadlines).await? {
                 return Ok(None);

@@ -45,7 +45,7 @@ pub struct Deps {
     pub renewals: Arc<Renewals>,
     /// Notified when the state is initialized.
     pub readiness: Arc<Readiness>,
-    /// The monotonic clock that timestamps proposals and measures key TTLs.
+    /// The time of the Raft log, in which key TTLs are measured.
     pub steady: Arc<dyn WallClock>,
     /// Wall time, for certificates.
     pub clock: Arc<dyn WallClock>,
