@@ -286,7 +286,10 @@ impl Consensus for RaftConsensus {
     }
     fn promise_bootstrap(&self, servers: &[u128]) -> bool {
         if self.raft.is_initialized() {
-            return false;
+            // The server with the lowest ID proposes.
+            let is_empty = self.raft.membership().servers.is_empty();
+            return is_empty
+                && servers.first().is_some_and(|first| self.raft.resume_bootstrap(ServerId(*first)));
         }
         let mut promise = self.promise.lock();
         match &*promise {

@@ -170,6 +170,7 @@ pub fn raft(config: &RuntimeConfig, id: ServerId, data: Option<&DataDir>) -> Raf
     out.snapshot_threshold = config.raft.snapshot_threshold.max(1);
     out.snapshot_interval = config.raft.snapshot_interval;
     out.trailing_logs = config.raft.trailing_logs;
+    out.bootstraps_alone = config.bootstrap;
     out.prevote = !config.raft.prevote_disabled;
     out
 }

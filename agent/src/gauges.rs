@@ -4,7 +4,7 @@ use crate::{base::Base, metering::PoolMeter, server::Server};
 use catalog::Usage;
 use membership::GossipPools;
 use parking_lot::Mutex;
-use raft::{RaftStatus, Role, ServerId};
+use raft::{DiskProblem, RaftStatus, Role, ServerId};
 use rpc::{Datacenters, Service};
 use std::{
     collections::HashMap,
@@ -52,6 +52,8 @@ struct ServerGauges {
     last: Gauge,
     voters: Gauge,
     leads: Gauge,
+    disk_problems: [(DiskProblem, Gauge); 5],
+    disk_sync: Gauge,
     blocking: Gauge,
     healthy: Gauge,
     tolerance: Gauge,
@@ -93,6 +95,9 @@ impl Gauges {
             commit: gauge("raft.commit_index"),
             last: gauge("raft.last_index"),
             voters: gauge("raft.peers"),
+            disk_problems: DiskProblem::ALL
+                .map(|p| (p, metrics.gauge("raft.disk.problem", &[("problem", p.as_str())]))),
+            disk_sync: gauge("raft.disk.sync_time"),
             leads: gauge("server.isLeader"),
             blocking: gauge("rpc.queries_blocking"),
             healthy: gauge("autopilot.healthy"),
@@ -131,6 +136,16 @@ impl Gauges {
         gauges.last.set(status.last_log as f64);
         gauges.voters.set(status.membership.voters().count() as f64);
         gauges.leads.set(yes(status.is_leader()));
+        let disk = *server.consensus.raft().disk().borrow();
+        gauges
+            .disk_problems
+            .iter()
+            .for_each(|(problem, gauge)| gauge.set(yes(disk.problem == Some(*problem))));
+        gauges.disk_sync.set(disk.sync.as_secs_f64() * 1000.0);
+        if let Some(space) = disk.space {
+            gauges.metrics.gauge("raft.disk.free", &[]).set(space.free as f64);
+            gauges.metrics.gauge("raft.disk.reserved", &[]).set(disk.reserved as f64);
+        }
         gauges.blocking.set(server.hub.watchers() as f64);
         let asked = gauges.datacenters.asked();
         let before = gauges.cross_dc.1.swap(asked, Ordering::Relaxed);

@@ -31,10 +31,14 @@ pub(crate) async fn start(
     joined: &Shutdown,
 ) {
     let config = base.config.load_full();
+    let tried_to_join = Shutdown::new();
     if let Some(server) = server {
-        if server.consensus.raft().is_initialized() {
+        let raft = server.consensus.raft();
+        if raft.has_state() {
             tracing::info!("Raft data found, not bootstrapping");
-        } else if config.bootstrap || config.dev_mode {
+        } else if !raft.is_initialized()
+            && (config.dev_mode || (config.bootstrap && config.join.lan.is_empty()))
+        {
             if let Err(error) = bootstrap::alone(
                 server.consensus.raft(),
                 base.server_id.0,
@@ -45,16 +49,15 @@ pub(crate) async fn start(
             {
                 tracing::error!(%error, "failed to bootstrap");
             }
-        } else if config.bootstrap_expect > 0 {
-            members::bootstrap_when_ready(
-                &convert::membership(&config, &base.node_id),
-                &gossip.members,
-                server.consensus.raft().clone(),
-                server.consensus.clone(),
-                pool.clone(),
-                base.server_id.0,
-                &base.tasks,
-            );
+        } else if config.bootstrap || config.bootstrap_expect > 0 || raft.is_initialized() {
+            let bootstrap = bootstrap::Bootstrap {
+                raft: raft.clone(),
+                consensus: server.consensus.clone(),
+                pool: pool.clone(),
+                members: gossip.members.clone(),
+                tried_to_join: tried_to_join.clone(),
+            };
+            bootstrap.start(&convert::membership(&config, &base.node_id), &base.tasks);
         }
     }
     let join = &config.join;
@@ -62,8 +65,9 @@ pub(crate) async fn start(
     let wan = Plan { pool: gossip_driver::Pool::Wan, interval: join.interval_wan, max: join.max_wan };
     if join.lan.is_empty() {
         joined.trigger();
+        tried_to_join.trigger();
     } else {
-        keep_joining(base, gossip, lan, &join.lan, joined.clone());
+        keep_joining(base, gossip, lan, &join.lan, Signals { joined: joined.clone(), tried: tried_to_join });
     }
     let node = &config.node;
     if let Some(dialer) = server.and_then(|server| server.dialer.clone())
@@ -72,11 +76,11 @@ pub(crate) async fn start(
         tunnels::discover_gateways(base, dialer);
         // Any server there will do; its name stands for whatever address it has.
         let any = members::any_server(&node.primary_datacenter);
-        keep_joining(base, gossip, wan, &[Str::from(any)], Shutdown::new());
+        keep_joining(base, gossip, wan, &[Str::from(any)], Signals::default());
     }
     if !join.wan.is_empty() {
         match gossip.wan {
-            Some(_) => keep_joining(base, gossip, wan, &join.wan, Shutdown::new()),
+            Some(_) => keep_joining(base, gossip, wan, &join.wan, Signals::default()),
             None => tracing::error!(cluster = "WAN", "couldn't join: Must be a server to join WAN cluster"),
         }
     }
@@ -90,8 +94,17 @@ struct Plan {
     max: u32,
 }
 
-/// Triggers `joined` when it has worked. A client joins again whenever it has lost all servers.
-fn keep_joining(base: &Base, gossip: &GossipPools, plan: Plan, entries: &[Str], joined: Shutdown) {
+/// How far joining is.
+#[derive(Default)]
+struct Signals {
+    /// An agent was joined.
+    joined: Shutdown,
+    /// All entries were tried once.
+    tried: Shutdown,
+}
+
+/// A client joins again whenever it has lost all servers.
+fn keep_joining(base: &Base, gossip: &GossipPools, plan: Plan, entries: &[Str], signals: Signals) {
     let Plan { pool, interval, max } = plan;
     let retry = RetryJoin { targets: entries.iter().map(|entry| redact(entry)).collect(), interval, max };
     let joiner = Joiner {
@@ -99,7 +112,7 @@ fn keep_joining(base: &Base, gossip: &GossipPools, plan: Plan, entries: &[Str], 
         pool,
         targets: Targets::new(entries),
         host: Host::new(base.world.clock.clone()),
-        joined,
+        signals,
     };
     let shutdown = base.tasks.shutdown().clone();
     let config = base.config.load();
@@ -130,7 +143,7 @@ struct Joiner {
     pool: gossip_driver::Pool,
     targets: Targets,
     host: Host,
-    joined: Shutdown,
+    signals: Signals,
 }
 
 impl Joiner {
@@ -171,6 +184,7 @@ impl Joiner {
         }));
         let (fixed, discovered) =
             future::join(self.join_during(lookups, &self.targets.fixed), discovered).await;
+        self.signals.tried.trigger();
         let (mut joined, mut failures) = (0, Vec::new());
         for outcome in std::iter::once(fixed).chain(discovered) {
             match outcome {
@@ -207,7 +221,7 @@ impl Joiner {
             (gossip_driver::Pool::Wan, Some(wan)) if !addresses.is_empty() => wan.join(addresses).await?,
             _ => return Ok(0),
         };
-        self.joined.trigger();
+        self.signals.joined.trigger();
         Ok(agents)
     }
 }

@@ -65,9 +65,9 @@ pub fn recover_from_peers_json(data: &DataDir, id: ServerId) -> Result<bool, Str
 
 /// Locks the directory and reads its id; it must be a server's.
 fn open(data_dir: &Path) -> Result<(DataDir, ServerId, Storage), String> {
-    if !data_dir.join(FILES).join("log").is_dir() {
+    if !data_dir.join(FILES).is_dir() {
         return Err(format!(
-            "{} is not the data directory of a server: it has no raft/raft/log",
+            "{} is not the data directory of a server: it has no {FILES}",
             data_dir.display()
         ));
     }

@@ -23,7 +23,7 @@ function broken(checks, all) {
 /** @param {any} found */
 const servers = (found) => h('div', null,
   h('p', null, found.Healthy ? mark('passing', `Healthy; failure tolerance: ${found.FailureTolerance}`) : mark('critical', `Unhealthy; failure tolerance: ${found.FailureTolerance}`)),
-  table(['Server', 'Status', 'Role', 'Address'], (found.Servers || []).map((/** @type {any} */ s) => [node(s.Name), mark(s.Healthy ? 'passing' : 'critical', s.Healthy ? 'healthy' : s.SerfStatus), s.Leader ? 'leader' : s.Voter ? 'voter' : 'non-voter', s.Address]), 'Servers'));
+  table(['Server', 'Status', 'Role', 'Address'], (found.Servers || []).map((/** @type {any} */ s) => [node(s.Name), mark(s.Healthy ? 'passing' : 'critical', s.Healthy ? 'healthy' : s.Disk ? `disk ${s.Disk.replace('-', ' ')}` : s.SerfStatus), s.Leader ? 'leader' : s.Voter ? 'voter' : 'non-voter', s.Address]), 'Servers'));
 
 /** @param {import('../main.js').Context} context */
 export async function show({ signal }) {

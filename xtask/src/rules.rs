@@ -120,13 +120,13 @@ const SHELLS: &[(&str, &[&str])] = &[
     ("dns-server", &["types", "dns", "rpc", "runtime", "telemetry"]),
     ("outbound", &["types", "tls"]),
     ("checks", &["types", "api", "local", "outbound", "rpc", "runtime", "telemetry", "tls"]),
-    ("federation", &["types", "rpc", "runtime", "tls"]),
+    ("federation", &["types", "faults", "rpc", "runtime", "tls"]),
     ("leader", &["types", "connect-ca", "rpc", "runtime", "telemetry", "api"]),
     (
         "membership",
-        &["types", "federation", "gossip-driver", "leader", "raft", "rpc", "runtime", "telemetry"],
+        &["types", "faults", "federation", "gossip-driver", "leader", "raft", "rpc", "runtime", "telemetry"],
     ),
-    ("authority", &["types", "acl", "catalog", "connect-ca", "rpc", "runtime", "tls", "vault"]),
+    ("authority", &["types", "acl", "catalog", "connect-ca", "faults", "rpc", "runtime", "tls", "vault"]),
     ("gateway", &["poll", "runtime"]),
     ("api-client", &["types", "runtime", "tls"]),
     (

@@ -135,23 +135,48 @@ fn servers_with_one_node_id_or_other_expectations_form_nothing() -> Result<()> {
     Ok(())
 }
 
-#[test]
-fn two_bootstrap_servers_stay_two_and_lose_nothing() -> Result<()> {
+/// Two servers in bootstrap mode, of which the first runs.
+fn two_bootstrap_servers() -> Result<Cluster> {
     let mut cluster = Cluster::new(2, 0)?;
     for node in &mut cluster.nodes {
         node.args = args(&["-bootstrap", "-hcl", "bootstrap_expect = 0"]);
     }
-    cluster.start()?;
-    for node in &cluster.nodes {
-        let write = || (node.call("PUT", "/v1/kv/mine", &node.name).body.trim() == "true").then_some(());
-        wait_for("each leads its own", write)?;
-    }
+    start_and_write_name(cluster.node_mut("server1")?)?;
+    Ok(cluster)
+}
+
+fn start_and_write_name(node: &mut Node) -> Result<()> {
+    node.start()?;
+    let write = || (node.call("PUT", "/v1/kv/mine", &node.name).body.trim() == "true").then_some(());
+    wait_for("it leads its own cluster", write)?;
+    Ok(())
+}
+
+#[test]
+fn a_second_bootstrap_server_forms_no_cluster_beside_the_first() -> Result<()> {
+    let mut cluster = two_bootstrap_servers()?;
+    cluster.node_mut("server2")?.start()?;
+    logged(cluster.node("server2")?, "another server has Raft data")?;
+    logged(cluster.node("server1")?, "both in bootstrap mode")?;
+    let peers = cluster.node("server2")?.get("/v1/status/peers");
+    ensure!(peers.as_ref().and_then(|peers| peers.as_array()).is_some_and(Vec::is_empty), "{peers:?}");
+    ensure!(cluster.node("server1")?.call("GET", "/v1/kv/mine?raw&consistent", "").body == "server1");
+    Ok(())
+}
+
+#[test]
+fn two_bootstrap_servers_stay_two_and_lose_nothing() -> Result<()> {
+    let mut cluster = two_bootstrap_servers()?;
+    cluster.node_mut("server1")?.kill();
+    start_and_write_name(cluster.node_mut("server2")?)?;
+    cluster.node_mut("server1")?.start()?;
     for node in &cluster.nodes {
         logged(node, "belongs to another cluster")?;
     }
     for node in &cluster.nodes {
-        let read = node.call("GET", "/v1/kv/mine?raw&consistent", "");
-        ensure!(read.status == 200 && read.body == node.name, "{}: {read:?}\n{}", node.name, cluster.logs());
+        let read = || Some(node.call("GET", "/v1/kv/mine?raw&consistent", "")).filter(|r| r.status == 200);
+        let (read, _) = wait_for("it leads", read)?;
+        ensure!(read.body == node.name, "{}: {read:?}\n{}", node.name, cluster.logs());
     }
     Ok(())
 }

@@ -23,6 +23,9 @@ const FAILED_GRACE: Duration = Duration::from_secs(20);
 /// A server that gossip does not list at all counts as dead after this long; right after a restart the list is incomplete.
 const ABSENT_GRACE: Duration = Duration::from_secs(60);
 
+/// The gossip tag in which a server names a problem of its disk. A healthy one has none.
+pub const DISK_TAG: &str = "disk";
+
 /// Why a server is taken out.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RemoveReason {
@@ -105,6 +108,7 @@ pub(crate) struct Seen {
     pub status: MemberStatus,
     pub addr: SocketAddr,
     pub read_replica: bool,
+    pub has_disk_problem: bool,
 }
 
 /// The servers of the datacenter that gossip knows.
@@ -114,7 +118,12 @@ pub(crate) fn seen(view: &MembershipView<'_>) -> BTreeMap<ServerId, Seen> {
         let Some(server) = member.server().filter(|s| s.datacenter == *view.datacenter) else { continue };
         let Some(id) = server_id(&server.id) else { continue };
         // Two members with one id (a renamed node): the living one counts.
-        let entry = Seen { status: member.status, addr: server.rpc_addr, read_replica: server.read_replica };
+        let entry = Seen {
+            status: member.status,
+            addr: server.rpc_addr,
+            read_replica: server.read_replica,
+            has_disk_problem: !member.tag(DISK_TAG).is_empty(),
+        };
         let known = gossip.entry(id).or_insert(entry);
         if !is_alive(known.status) && is_alive(member.status) {
             *known = entry;

@@ -24,7 +24,7 @@ mod run;
 mod stability;
 mod zones;
 
-pub use autopilot::{Action, MembershipView, RemoveReason, plan_membership, server_id};
+pub use autopilot::{Action, DISK_TAG, MembershipView, RemoveReason, plan_membership, server_id};
 pub use config::LeaderConfig;
 pub use members::{MemberEvent, Members};
 pub use membership::{Membership, MembershipError, RaftServer, ServerHealth, ServerId};

@@ -51,7 +51,9 @@ pub fn report(
         let id = Str::from(uuid::Uuid::from_u128(server.id).to_string());
         let there = gossip.get(&server.id);
         let voter = view.servers.iter().any(|s| s.id == server.id && s.voter);
-        let healthy = is_healthy(view, &gossip, server.id);
+        let keeps_up = is_healthy(view, &gossip, server.id);
+        // Only the report counts the disk: a server with a slow or nearly full one is still worth promoting.
+        let healthy = keeps_up && !there.is_some_and(|s| s.has_disk_problem);
         let zone = zone_of.get(&server.id).cloned().unwrap_or_default();
         let role = match (there.is_some_and(|s| s.read_replica), zone.is_empty(), voter) {
             (true, ..) => ServerRole::ReadReplica,
@@ -83,7 +85,7 @@ pub fn report(
             last_index: server.last_index,
             healthy,
             stable_since_ms: unix_ms
-                .saturating_sub(stability.unchanged_for(server.id, healthy, now_ms).as_millis() as u64),
+                .saturating_sub(stability.unchanged_for(server.id, keeps_up, now_ms).as_millis() as u64),
             meta: view.metadata.get(&name).cloned().unwrap_or_default(),
             name,
             id,

@@ -1,16 +1,27 @@
 //! Forming the first Raft configuration, once.
 //!
 //! With `bootstrap` (or `-dev`) a server alone is enough. With `bootstrap_expect = n`, servers wait until gossip shows n
-//! of them that all expect n and none that belongs to a cluster already. The one with the lowest id then asks every one
+//! of them that all expect n. The one with the lowest id then asks every one
 //! for a promise to take part in exactly this set, and only with all promises does it write the configuration. Two
 //! overlapping sets can therefore never both form: the server in both would have promised twice.
+//!
+//! Either way, a server first tries its `retry_join`, and forms no cluster while any server that it finds has data, whatever that
+//! one's settings are.
 
+use crate::{Members, Settings};
+use faults::Fault;
+use futures_util::future::join_all;
 use raft::{BootstrapError, Peer, RaftHandle, ServerId};
 use rpc::{
     Consensus, Pool,
     message::{Request, Response},
 };
-use std::{collections::BTreeMap, time::Duration};
+use runtime::{Shutdown, Tasks};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::time::Instant;
 use types::{
     Str,
@@ -24,6 +35,139 @@ const PROMISE_USE_LIMIT: Duration = Duration::from_secs(5);
 
 /// How long nobody leads a new cluster before its servers are asked for their promises again.
 const PROMISE_AGAIN: Duration = Duration::from_secs(2);
+
+/// Pause between attempts to form a cluster.
+const PAUSE: Duration = Duration::from_millis(250);
+/// The longest wait for the first attempt of `retry_join`, whose addresses may not respond at all.
+const FIRST_JOIN_LIMIT: Duration = Duration::from_secs(15);
+/// The same for a server that expects others. It has joined them, and waits only for joins that run at the same time.
+const OTHER_JOINS_LIMIT: Duration = Duration::from_secs(3);
+
+/// Forms the first cluster, unless this server is added to one before.
+pub struct Bootstrap {
+    /// This server's log.
+    pub raft: RaftHandle,
+    /// Holds its promise.
+    pub consensus: Arc<dyn Consensus>,
+    /// Connections to the other servers.
+    pub pool: Pool,
+    /// The LAN pool.
+    pub members: Members,
+    /// Triggered when the first attempt of `retry_join` has ended.
+    pub tried_to_join: Shutdown,
+}
+
+impl Bootstrap {
+    /// Runs it in a task, which ends when this server belongs to a cluster.
+    pub fn start(self, settings: &Settings, tasks: &Tasks) {
+        let (settings, shutdown) = (settings.clone(), tasks.shutdown().clone());
+        tasks.spawn("bootstrap", async move {
+            tokio::select! {
+                () = shutdown.wait() => {}
+                () = async { self.run(&settings).await; self.resume(&settings).await } => {}
+            }
+        });
+    }
+
+    async fn run(&self, settings: &Settings) {
+        let (Some(server), own_id) = (&settings.server, self.raft.id().0) else { return };
+        let limit = if server.bootstrap { FIRST_JOIN_LIMIT } else { OTHER_JOINS_LIMIT };
+        let _ = tokio::time::timeout(limit, self.tried_to_join.wait()).await;
+        let (mut changes, mut holders, mut last_mistake) =
+            (self.members.changes(), BTreeSet::new(), String::new());
+        while !self.raft.is_initialized() {
+            changes.mark_unchanged();
+            let servers = self.members.servers(&settings.datacenter);
+            let (own, others): (Vec<_>, Vec<_>) =
+                servers.iter().partition(|s| s.name == settings.node_name.0);
+            let is_first =
+                self.are_empty(&others, &mut holders).await || faults::on(Fault::BootstrapBesideData);
+            let plan = match own.first() {
+                _ if !is_first => Plan::Wait,
+                Some(own) if server.bootstrap => {
+                    Plan::Propose(vec![(own_id, Peer { name: own.name.clone(), addr: own.rpc_addr })])
+                }
+                _ => plan(own_id, server.bootstrap_expect, &servers),
+            };
+            match plan {
+                Plan::Mistake(text) if text != last_mistake => {
+                    tracing::error!(error = text, "failed to bootstrap the cluster");
+                    last_mistake = text;
+                }
+                Plan::Wait | Plan::Mistake(_) => {}
+                Plan::Propose(set) => {
+                    let peers: Vec<_> = set.iter().map(|(_, p)| format!("{}={}", p.name, p.addr)).collect();
+                    match propose(&self.raft, &*self.consensus, &self.pool, own_id, set).await {
+                        Ok(true) => {
+                            let peers = peers.join(" ");
+                            return tracing::info!(
+                                peers,
+                                "found expected number of peers, cluster bootstrapped"
+                            );
+                        }
+                        Ok(false) => tracing::debug!(
+                            "a server has promised to bootstrap with others, waiting to be added"
+                        ),
+                        Err(error) => tracing::warn!(%error, "failed to bootstrap the cluster, trying again"),
+                    }
+                }
+            }
+            tokio::select! {
+                Ok(()) = changes.changed() => {}
+                () = tokio::time::sleep(PAUSE) => {}
+            }
+        }
+    }
+
+    /// Renews the promises until the new cluster commits an entry. A server that restarts before then has forgotten its promise, and
+    /// its empty disk keeps it from voting. While no other member has a log, nothing was decided that such a vote could harm.
+    async fn resume(&self, settings: &Settings) {
+        loop {
+            tokio::time::sleep(PROMISE_AGAIN).await;
+            let status = self.raft.status_now();
+            let ids: Vec<u128> = status.membership.servers.iter().map(|server| server.id.0).collect();
+            if status.commit > 0 || ids.first() != Some(&self.raft.id().0) {
+                return;
+            }
+            let servers = self.members.servers(&settings.datacenter);
+            let is_member =
+                |s: &&ServerInfo| s.id.parse::<ServerId>().is_ok_and(|id| ids[1..].contains(&id.0));
+            let others: Vec<_> =
+                servers.iter().filter(|s| s.status == MemberStatus::Alive).filter(is_member).collect();
+            if others.len() + 1 != ids.len() || !self.are_empty(&others, &mut BTreeSet::new()).await {
+                continue;
+            }
+            self.raft.resume_bootstrap(self.raft.id());
+            let request = Request::PromiseBootstrap { servers: ids };
+            let promise = |s: &&ServerInfo| {
+                tokio::time::timeout(CALL_LIMIT, self.pool.call(s.rpc_addr, None, &request))
+            };
+            // What fails is repeated.
+            join_all(others.iter().map(promise)).await;
+        }
+    }
+
+    /// Whether every live server of `others` says that it has no data, and no failed one had any. `holders` remembers those with data.
+    async fn are_empty(&self, others: &[&ServerInfo], holders: &mut BTreeSet<Str>) -> bool {
+        holders.retain(|name| others.iter().any(|s| s.name == *name && s.status != MemberStatus::Left));
+        let ask = async |server: &&ServerInfo| {
+            let request = Request::Status { datacenter: None };
+            match tokio::time::timeout(CALL_LIMIT, self.pool.call(server.rpc_addr, None, &request)).await {
+                Ok(Ok(Response::Status(status))) => Some((server.name.clone(), !status.peers.is_empty())),
+                _ => None,
+            }
+        };
+        let answers = join_all(others.iter().filter(|s| s.status == MemberStatus::Alive).map(ask)).await;
+        for (name, has_data) in answers.iter().flatten() {
+            if !has_data {
+                holders.remove(name);
+            } else if holders.insert(name.clone()) {
+                tracing::info!(server = %name, "another server has Raft data: not bootstrapping, waiting to be added");
+            }
+        }
+        holders.is_empty() && answers.iter().all(Option::is_some)
+    }
+}
 
 /// What a look at the members says.
 #[derive(Debug, PartialEq, Eq)]
@@ -73,7 +217,7 @@ pub(crate) fn plan(own_id: u128, expect: u32, servers: &[ServerInfo]) -> Plan {
 ///
 /// # Errors
 /// A text for the log: who did not answer, or what raft said.
-pub(crate) async fn propose(
+async fn propose(
     raft: &RaftHandle,
     consensus: &dyn Consensus,
     pool: &Pool,
@@ -87,12 +231,6 @@ pub(crate) async fn propose(
             .map_err(|_elapsed| format!("server {} at {} does not answer", peer.name, peer.addr))?
             .map_err(|e| format!("server {} at {}: {e}", peer.name, peer.addr))
     };
-    for (_, peer) in set.iter().filter(|(id, _)| *id != own_id) {
-        match call(peer, Request::Status { datacenter: None }).await? {
-            Response::Status(s) if s.peers.is_empty() => {}
-            _ => return Ok(false),
-        }
-    }
     let first_promise = Instant::now();
     if !consensus.promise_bootstrap(&ids) {
         return Ok(false);
@@ -108,21 +246,6 @@ pub(crate) async fn propose(
     }
     let voters = set.iter().map(|(id, peer)| (ServerId(*id), peer.clone())).collect();
     raft.bootstrap(voters).await.map_err(|e| e.to_string())?;
-    // A server that restarts now has forgotten its promise, and without one its empty disk keeps it from voting. As long as this
-    // log holds the first entry alone, nobody has led, so nothing was decided that such a vote could harm.
-    let mut status = raft.status();
-    while status.borrow_and_update().last_log == 0 {
-        tokio::select! {
-            changed = status.changed() => if changed.is_err() { break },
-            () = tokio::time::sleep(PROMISE_AGAIN) => {
-                for (_, peer) in set.iter().filter(|(id, _)| *id != own_id) {
-                    if let Err(error) = call(peer, Request::PromiseBootstrap { servers: ids.clone() }).await {
-                        tracing::debug!(%error, "no promise again");
-                    }
-                }
-            }
-        }
-    }
     Ok(true)
 }
 

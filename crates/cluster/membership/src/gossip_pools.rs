@@ -102,10 +102,16 @@ impl GossipPools {
         let (default, pool_events) = lan.start(lan.config.clone(), &tasks).map_err(failed)?;
         let (members, events) = Members::new(default.clone());
         members.attach(&default, pool_events, &tasks);
-        if let Some(raft) = raft {
+        if let Some(raft) = raft.clone() {
             server::start(lan, pools.partitions_dir, members.clone(), raft, service.as_server());
         }
+        let follow_tags = |wan| {
+            if let Some(raft) = raft {
+                crate::server_tags::follow(settings, &members, wan, raft, &tasks);
+            }
+        };
         let Some(wan) = pools.wan else {
+            follow_tags(None);
             return Ok((Self { members, wan: None, client: None }, events));
         };
         let (wan_net, routes): (Arc<dyn Net>, _) = match tunnels {
@@ -120,6 +126,7 @@ impl GossipPools {
         let (wan, _events) = GossipHandle::start(wan, wan_net, clock, seed, tasks.clone())
             .await
             .map_err(|source| StartError { pool: "WAN", source })?;
+        follow_tags(Some(wan.clone()));
         members::follow_wan(&wan, &members, settings, datacenters, routes, &tasks);
         tasks.spawn("datacenters", service.probe_datacenters(tasks.shutdown().clone()));
         Ok((Self { members, wan: Some(wan), client: None }, events))

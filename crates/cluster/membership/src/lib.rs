@@ -9,6 +9,7 @@ pub mod bootstrap;
 pub mod formats;
 mod gossip_pools;
 pub mod members;
+mod server_tags;
 mod settings;
 pub mod tags;
 

@@ -1,4 +1,4 @@
-//! What membership means to the other parts: where servers are, what the leader should look at, when to form a cluster.
+//! What membership means to the other parts: where servers are, and what the leader should look at.
 
 pub mod cloned_server;
 pub mod duplicate_node_id;
@@ -7,11 +7,11 @@ pub mod partitions;
 
 pub use lan::Members;
 
-use crate::{Addresses, Settings, bootstrap};
+use crate::{Addresses, Settings, server_tags};
 use federation::names::{PRIMARY_TAG, Routes};
 use gossip_driver::{GossipHandle, MemberEvent};
-use raft::{RaftHandle, ServerId};
-use rpc::{Consensus, Datacenters, Pool, ServerList};
+use raft::ServerId;
+use rpc::{Datacenters, ServerList};
 use runtime::Tasks;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,7 +21,7 @@ use std::{
 };
 use telemetry::Metrics;
 use tokio::{
-    sync::{Semaphore, mpsc, watch},
+    sync::{Semaphore, mpsc},
     time::Instant,
 };
 use types::{
@@ -37,8 +37,6 @@ const LOST_RECHECK: Duration = Duration::from_secs(2);
 const LOST_FOR: Duration = Duration::from_secs(600);
 /// Servers of such a datacenter that are tried at a time.
 const LOST_TRIES: usize = 3;
-/// Pause between attempts to form a cluster.
-const BOOTSTRAP_PAUSE: Duration = Duration::from_millis(250);
 /// How often a server moves the order in which a client asks servers.
 const REBALANCE: Duration = Duration::from_secs(150);
 
@@ -66,8 +64,11 @@ pub fn follow(
             addresses.set(places.iter().map(|(id, addr)| (*id, *addr)));
             let next = clones.log(&members.local(), &own_name);
             let recheck = next.map_or(RECHECK, |at| RECHECK.min(at.duration_since(Instant::now())));
-            let alive: Vec<_> =
-                all.iter().filter(|s| s.status == MemberStatus::Alive).map(|s| s.rpc_addr).collect();
+            let usable = server_tags::usable(&members.pool().servers()).into_iter();
+            let alive: Vec<_> = usable
+                .filter(|s| s.status == MemberStatus::Alive && s.datacenter == datacenter)
+                .map(|s| s.rpc_addr)
+                .collect();
             // Before the first contact an empty list says nothing about the cluster.
             if !alive.is_empty() || has_company {
                 list.set(&alive);
@@ -111,7 +112,7 @@ pub(crate) fn follow_wan(
             }
             complain_of_primaries(&wan.members(), &primary, &mut complained);
             let mut known: BTreeMap<DatacenterName, Vec<SocketAddr>> = BTreeMap::new();
-            for server in wan.members().iter().filter_map(Member::server) {
+            for server in server_tags::usable(&wan.members()) {
                 if matches!(server.status, MemberStatus::Left | MemberStatus::None) {
                     continue;
                 }
@@ -304,60 +305,6 @@ pub fn follow_events(
         }
     });
     hinted
-}
-
-/// Forms the cluster once gossip shows enough servers; ends when this server belongs to one.
-pub fn bootstrap_when_ready(
-    settings: &Settings,
-    members: &Members,
-    raft: RaftHandle,
-    consensus: Arc<dyn Consensus>,
-    pool: Pool,
-    own_id: u128,
-    tasks: &Tasks,
-) {
-    let expect = settings.server.as_ref().map_or(0, |server| server.bootstrap_expect);
-    let (members, datacenter, shutdown) =
-        (members.clone(), settings.datacenter.clone(), tasks.shutdown().clone());
-    tasks.spawn("bootstrap", async move {
-        let mut changes = members.changes();
-        let mut status: watch::Receiver<_> = raft.status();
-        let mut last_mistake = String::new();
-        while !raft.is_initialized() {
-            changes.mark_unchanged();
-            match bootstrap::plan(own_id, expect, &members.servers(&datacenter)) {
-                bootstrap::Plan::Wait => {}
-                bootstrap::Plan::Mistake(text) => {
-                    if text != last_mistake {
-                        tracing::error!(error = text, "failed to bootstrap the cluster");
-                        last_mistake = text;
-                    }
-                }
-                bootstrap::Plan::Propose(set) => {
-                    let names: Vec<_> = set.iter().map(|(_, p)| format!("{}={}", p.name, p.addr)).collect();
-                    match bootstrap::propose(&raft, &*consensus, &pool, own_id, set).await {
-                        Ok(true) => {
-                            tracing::info!(
-                                peers = names.join(" "),
-                                "found expected number of peers, cluster bootstrapped"
-                            );
-                            return;
-                        }
-                        Ok(false) => {
-                            tracing::debug!("existing Raft peers reported by a server, waiting to be added");
-                        }
-                        Err(error) => tracing::warn!(%error, "failed to bootstrap the cluster, trying again"),
-                    }
-                }
-            }
-            tokio::select! {
-                () = shutdown.wait() => return,
-                changed = changes.changed() => if changed.is_err() { return },
-                changed = status.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(BOOTSTRAP_PAUSE) => {}
-            }
-        }
-    });
 }
 
 #[cfg(test)]

@@ -196,7 +196,8 @@ objects:
       Address!: string | Its `host:port`.
       Version!: string | Its Consul API level.
       Healthy!: boolean | Whether it is healthy.
-      StableSince!: time | When `Healthy` last changed.
+      StableSince!: time | When `Healthy` last changed, apart from `Disk`.
+      Disk: string | What is wrong with its disk, if anything. One of `slow`, `nearly-full`, `full`, `unwritable` and `hung`. Only for the agent's own datacenter.
       LastContact!: duration | Time since it heard from the leader.
       LastTerm!: uint64 | Its last Raft term.
       LastIndex!: uint64 | Its last log index.

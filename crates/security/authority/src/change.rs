@@ -266,6 +266,9 @@ fn with_active(stored: Option<&Stored>, root: CaRoot, now: i64) -> Vec<CaRoot> {
         old.active = false;
         old.rotated_out_at = now;
     }
+    if faults::on(faults::Fault::RotationDropsRoot) {
+        roots.clear();
+    }
     roots.push(root);
     roots
 }

@@ -17,9 +17,11 @@ use rpc::{
 };
 use runtime::BoxFuture;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use types::{
     Denial, Str,
     command::{Command, CommandResponse},
+    member::MemberStatus,
     query::{Query, QueryResponse, QueryResult},
     validate::error_list,
 };
@@ -215,16 +217,18 @@ pub(crate) fn autopilot_health<'a>(
 ) -> BoxFuture<'a, Result<Reply, HttpError>> {
     Box::pin(async move {
         let report = ctx.agent().autopilot(ctx.datacenter().as_deref(), ctx.token()).await?;
+        let disks = disk_problems(ctx);
         let servers: Vec<Value> = report
             .servers
             .iter()
             .map(|s| {
-                json!({
+                let server = json!({
                     "ID": s.id, "Name": s.name, "Address": s.address, "SerfStatus": s.status.as_str(),
                     "Version": s.version, "Leader": s.leader, "LastContact": last_contact(s),
                     "LastTerm": s.last_term, "LastIndex": s.last_index, "Healthy": s.healthy, "Voter": s.voter,
                     "StableSince": stable_since(s),
-                })
+                });
+                with_disk(server, s, &disks)
             })
             .collect();
         let body = json!({
@@ -238,13 +242,28 @@ pub(crate) fn autopilot_health<'a>(
 pub(crate) fn autopilot_state<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
     Box::pin(async move {
         let report = ctx.agent().autopilot(ctx.datacenter().as_deref(), ctx.token()).await?;
-        Ok(Reply::json(state(&report).to_string()))
+        Ok(Reply::json(state(&report, &disk_problems(ctx)).to_string()))
     })
 }
 
-fn state(report: &AutopilotReport) -> Value {
+/// The problems that the live servers of this agent's datacenter report in gossip, by node ID.
+fn disk_problems(ctx: &Ctx<'_>) -> BTreeMap<Str, Str> {
+    let members = ctx.agent().members(false).unwrap_or_default();
+    let live = members.iter().filter(|member| member.status == MemberStatus::Alive);
+    live.filter_map(|member| Some((member.tags.get("id")?.clone(), member.tags.get("disk")?.clone())))
+        .collect()
+}
+
+fn with_disk(mut out: Value, server: &ServerReport, disks: &BTreeMap<Str, Str>) -> Value {
+    if let Some(problem) = disks.get(&server.id) {
+        out["Disk"] = json!(problem);
+    }
+    out
+}
+
+fn state(report: &AutopilotReport, disks: &BTreeMap<Str, Str>) -> Value {
     let servers: serde_json::Map<String, Value> =
-        report.servers.iter().map(|s| (s.id.to_string(), server_state(s))).collect();
+        report.servers.iter().map(|s| (s.id.to_string(), with_disk(server_state(s), s, disks))).collect();
     let ids = |wanted: fn(&ServerReport) -> bool| {
         report.servers.iter().filter(|s| wanted(s)).map(|s| s.id.as_str()).collect::<Vec<_>>()
     };
