@@ -38,6 +38,11 @@ fn data_directories_of_the_third_format_open_whole() -> Result<()> {
 }
 
 #[test]
+fn data_directories_of_the_fourth_format_open_whole() -> Result<()> {
+    open_data_directories(4)
+}
+
+#[test]
 fn export_resources_of_the_third_format_are_converted_by_the_first_write() -> Result<()> {
     const RESOURCE: &str = "/api/multicluster/v2/exportedservices/databases";
     isolated("export3", || {
@@ -99,6 +104,11 @@ fn archives_of_the_second_format_are_restored_whole() -> Result<()> {
 #[test]
 fn archives_of_the_third_format_are_restored_whole() -> Result<()> {
     isolated("archive3", || restore_archive(3))
+}
+
+#[test]
+fn archives_of_the_fourth_format_are_restored_whole() -> Result<()> {
+    restore_archive(4)
 }
 
 fn restore_archive(format: u8) -> Result<()> {
