@@ -1,13 +1,16 @@
 //! One attack with everything around it: what this machine gives, servers, network, and taking it all away again.
 
 use crate::{
-    cluster::{Cluster, Setup, try_disk, try_net},
-    nemesis::Nemesis,
+    cluster::{Cluster, Setup, try_disk, try_net, try_preload},
+    nemesis::{Mix, Nemesis},
     run::{Outcomes, Plan, run},
     workload::Workload,
 };
 use anyhow::Result;
 use std::path::Path;
+
+/// The default `raft_multiplier`. The timeouts of 1 are meant for fast disks and links.
+pub(crate) const DEFAULT_MULTIPLIER: u32 = 5;
 
 /// What cannot be had on this machine, and why.
 #[derive(Clone, Debug, Default)]
@@ -18,12 +21,42 @@ pub struct Here {
     pub disk: Option<String>,
 }
 
+/// Why a nemesis cannot run with this machine, binary or number of servers.
+#[derive(Debug)]
+pub struct Unsupported(pub String);
+
 impl Here {
     /// Tries everything once, below `dir`.
     pub fn look(dir: &Path) -> Self {
-        let why = |r: Result<()>| r.err().map(|e| format!("{e:#}"));
         Self { net: why(try_net()), disk: why(try_disk(dir)) }
     }
+
+    /// Adds what the nemeses need to a setup.
+    ///
+    /// # Errors
+    /// One of them cannot run here.
+    pub fn equip(&self, setup: &Setup, mix: &Mix) -> Result<Setup, Unsupported> {
+        let slow = mix.has(Nemesis::SlowDisk) || mix.has(Nemesis::Bandwidth);
+        let setup = Setup {
+            small_disks: mix.has(Nemesis::DiskFull),
+            clocks: mix.has(Nemesis::Clock),
+            slow_disks: mix.has(Nemesis::SlowDisk),
+            raft_multiplier: if slow { DEFAULT_MULTIPLIER } else { setup.raft_multiplier },
+            ..setup.clone()
+        };
+        let servers = mix.kinds().map(Nemesis::servers_min).max().unwrap_or(1);
+        let missing = [
+            (setup.datacenter_size() < servers).then(|| format!("it needs {servers} servers")),
+            self.net.clone().filter(|_| setup.federated || mix.kinds().any(Nemesis::needs_net)),
+            self.disk.clone().filter(|_| setup.small_disks),
+            (setup.clocks || setup.slow_disks).then(|| why(try_preload(&setup.binary))).flatten(),
+        ];
+        missing.into_iter().flatten().next().map_or(Ok(setup), |why| Err(Unsupported(why)))
+    }
+}
+
+fn why(tried: Result<()>) -> Option<String> {
+    tried.err().map(|e| format!("{e:#}"))
 }
 
 /// Whether an attack could be made.
@@ -42,29 +75,35 @@ pub enum Tried {
 pub fn attack(
     setup: &Setup,
     workload: &dyn Workload,
-    nemesis: Nemesis,
+    mix: &Mix,
     plan: &Plan,
     here: &Here,
     keep: bool,
     interrupted: &(dyn Fn() -> bool + Sync),
 ) -> Result<Tried> {
-    if setup.servers < nemesis.servers_min() {
-        return Ok(Tried::NotHere(format!("it needs {} servers", nemesis.servers_min())));
-    }
-    let missing = match nemesis {
-        n if n.needs_net() => here.net.clone(),
-        Nemesis::DiskFull => here.disk.clone(),
-        _ => None,
+    let setup = match here.equip(setup, mix) {
+        Ok(setup) => setup,
+        Err(Unsupported(why)) => return Ok(Tried::NotHere(why)),
     };
-    if let Some(why) = missing {
-        return Ok(Tried::NotHere(why));
+    let outcomes = with_cluster(&setup, &workload.settings(), interrupted, |cluster| {
+        run(cluster, workload, mix, plan, keep.then_some(&*setup.dir), interrupted)
+    });
+    if !keep {
+        // The next run needs the space; what cannot be removed goes with the parent.
+        let _ = std::fs::remove_dir_all(&setup.dir);
     }
+    outcomes.map(|o| Tried::Done(Box::new(o)))
+}
+
+/// Starts a cluster, runs `work` once it is healthy, and stops it.
+pub(crate) fn with_cluster<T: Send>(
+    setup: &Setup,
+    settings: &str,
+    interrupted: &(dyn Fn() -> bool + Sync),
+    work: impl FnOnce(&Cluster) -> Result<T> + Send,
+) -> Result<T> {
     std::fs::create_dir_all(&setup.dir)?;
-    let cluster = match Cluster::new(setup, &workload.settings()) {
-        // It depends on the program.
-        Err(e) if nemesis == Nemesis::Clock => return Ok(Tried::NotHere(format!("{e:#}"))),
-        other => other?,
-    };
+    let cluster = Cluster::new(setup, settings)?;
     // Every thread that asks servers has to be where they can be reached; this one lives as long as the cluster.
     let done = std::thread::scope(|scope| {
         let work = || {
@@ -73,15 +112,9 @@ pub fn attack(
             }
             cluster.start_all()?;
             cluster.wait_well(interrupted)?;
-            run(&cluster, workload, nemesis, plan, keep.then_some(&*setup.dir), interrupted)
+            work(&cluster)
         };
         scope.spawn(work).join()
     });
-    let outcomes = done.map_err(|_panic| anyhow::anyhow!("the run panicked"))?;
-    drop(cluster);
-    if !keep {
-        // The next run needs the space; what cannot be removed goes with the parent.
-        let _ = std::fs::remove_dir_all(&setup.dir);
-    }
-    outcomes.map(|o| Tried::Done(Box::new(o)))
+    done.map_err(|_panic| anyhow::anyhow!("the run panicked"))?
 }

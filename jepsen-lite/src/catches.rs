@@ -42,7 +42,7 @@ pub const BY_SCENARIO: [(Fault, Scenario); 3] = [
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{nemesis::Nemesis, workload};
+    use crate::{nemesis::Mix, workload};
 
     #[test]
     fn every_fault_has_an_attack_that_exists() -> anyhow::Result<()> {
@@ -52,7 +52,7 @@ mod tests {
         }
         for catch in ALL {
             workload::of(catch.workload)?;
-            Nemesis::of(catch.nemesis)?;
+            Mix::of(catch.nemesis)?;
         }
         Ok(())
     }

@@ -1,18 +1,19 @@
 //! The command: `cargo run -p jepsen-lite -- --workload kv --nemesis partition --time 30s`.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command-line tool")]
 
-use anyhow::{Context, Result, bail};
-use clap::{Parser, Subcommand};
+use anyhow::{Context, Result, bail, ensure};
+use clap::{Args, Parser, Subcommand};
 use faults::Fault;
 use jepsen_lite::{
     attack::{Here, Tried, attack},
     catches,
     cluster::Setup,
     exit::{self, Asked, Came},
-    nemesis::Nemesis,
+    nemesis::{Mix, Nemesis},
     peering, report,
     run::Plan,
     scenario::Scenario,
+    soak::Soak,
     upgrade::{self, Release, upgrade},
     workload::{self, Workload},
 };
@@ -42,13 +43,16 @@ struct Flags {
     /// Workloads, separated by commas, or `all`.
     #[arg(long, default_value = "kv")]
     workload: String,
-    /// Nemeses, separated by commas, or `all`.
+    /// Nemeses, separated by commas, or `all`. `kill+pause` overlaps two in one run, and `combined` all of them.
     #[arg(long, default_value = "none")]
     nemesis: String,
     /// Length of each attack, such as 30s or 2m.
     #[arg(long, default_value = "30s", value_parser = duration)]
     time: Duration,
-    /// Servers.
+    /// Run two federated datacenters.
+    #[arg(long)]
+    federated: bool,
+    /// Servers per datacenter.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9))]
     servers: u8,
     /// The program to attack; by default `PRAETOR_BINARY`, or this workspace's, which is built first.
@@ -129,6 +133,10 @@ enum Other {
         #[arg(long)]
         keep: bool,
     },
+    /// Runs one cluster through many rounds of workloads under faults, and measures memory, descriptors and disk use after each.
+    ///
+    /// Exits with 0 if every guarantee holds and nothing keeps growing, with 1 otherwise, and with 2 if it could not run.
+    Soak(SoakFlags),
     /// Has a program store some of everything, and keeps its data directories, an archive and its answers, for tests of later ones.
     Record {
         /// The program.
@@ -138,6 +146,37 @@ enum Other {
         #[arg(long)]
         into: PathBuf,
     },
+}
+
+#[derive(Args, Debug)]
+struct SoakFlags {
+    /// Length of the run. It lasts at least 12 rounds.
+    #[arg(long, default_value = "2h", value_parser = duration)]
+    time: Duration,
+    /// Length of a round.
+    #[arg(long, default_value = "1m", value_parser = duration)]
+    round: Duration,
+    /// Workloads that take turns, separated by commas, or `all`.
+    #[arg(long, default_value = "all")]
+    workload: String,
+    /// Nemeses, joined by `+`, or `combined` for all.
+    #[arg(long, default_value = "combined")]
+    nemesis: String,
+    /// Run one datacenter instead of two, without the `replication` workload.
+    #[arg(long)]
+    single_datacenter: bool,
+    /// The binary to test; by default `PRAETOR_BINARY`, or this workspace's, which is built first.
+    #[arg(long)]
+    binary: Option<PathBuf>,
+    /// Seed of the random choices.
+    #[arg(long)]
+    seed: Option<u64>,
+    /// Keep logs, measurements and the histories of failed rounds.
+    #[arg(long)]
+    keep: bool,
+    /// Log each fault.
+    #[arg(long, short)]
+    verbose: bool,
 }
 
 fn catalogue() -> String {
@@ -183,6 +222,7 @@ fn main() -> ExitCode {
         None => sweep(&flags),
         Some(Other::Peering { time, binary, seed, keep }) => peered(binary.clone(), *time, *seed, *keep),
         Some(Other::Scenario { names, time, binary, keep }) => scenarios(names, binary.clone(), *time, *keep),
+        Some(Other::Soak(flags)) => soak(flags),
         Some(Other::Record { from, into }) => harness::stored::record(from, into).map(|()| 0),
         Some(Other::Upgrade { from, to, orders, keep, verbose }) => {
             upgrades(from, to.as_deref(), usize::from(*orders), *keep, *verbose)
@@ -247,16 +287,15 @@ struct Task {
     fault: Option<Fault>,
 }
 
-#[derive(Clone, Copy)]
 enum Work {
-    Attack(&'static dyn Workload, Nemesis),
+    Attack(&'static dyn Workload, Mix),
     Scenario(Scenario),
 }
 
 fn tasks(flags: &Flags) -> Result<Vec<Task>> {
     let known = |c: &catches::Catch| -> Result<Task> {
         let workload = *workload::of(c.workload)?.first().context("a workload")?;
-        let nemesis = *Nemesis::of(c.nemesis)?.first().context("a nemesis")?;
+        let nemesis = Mix::of(c.nemesis)?;
         Ok(Task { work: Work::Attack(workload, nemesis), fault: Some(c.fault) })
     };
     let scripted = catches::BY_SCENARIO
@@ -278,8 +317,8 @@ fn tasks(flags: &Flags) -> Result<Vec<Task>> {
         catching.retain(|task| task.fault == Some(fault));
         return Ok(catching);
     }
-    let (workloads, nemeses) = (workload::of(&flags.workload)?, Nemesis::of(&flags.nemesis)?);
-    let both = workloads.iter().flat_map(|w| nemeses.iter().map(move |n| (*w, *n)));
+    let (workloads, nemeses) = (workload::of(&flags.workload)?, Mix::list(&flags.nemesis)?);
+    let both = workloads.iter().flat_map(|w| nemeses.iter().map(move |n| (*w, n.clone())));
     Ok(both.map(|(workload, nemesis)| Task { work: Work::Attack(workload, nemesis), fault }).collect())
 }
 
@@ -347,16 +386,9 @@ fn peered(binary: Option<PathBuf>, time: Duration, seed: Option<u64>, keep: bool
     let dir = tempfile::Builder::new().prefix("peering-").tempdir()?;
     let setup = Setup {
         ours: is_ours(&binary)?,
-        binary,
         servers: 2 * peering::SERVERS,
-        clients: 0,
-        raft_multiplier: 1,
-        fault: None,
-        dir: dir.path().to_owned(),
-        spaces: true,
-        small_disks: false,
-        clocks: false,
         seed,
+        ..Setup::new(binary, dir.path().to_owned())
     };
     let verdict = peering::run(&setup, time, &interrupted, &|line| println!("{line}"));
     if keep {
@@ -374,6 +406,33 @@ fn peered(binary: Option<PathBuf>, time: Duration, seed: Option<u64>, keep: bool
         }
     };
     Ok(exit::code(Asked::Promises, &[came]))
+}
+
+fn soak(flags: &SoakFlags) -> Result<u8> {
+    let (mix, mut workloads) = (Mix::of(&flags.nemesis)?, workload::of(&flags.workload)?);
+    workloads.retain(|workload| !(flags.single_datacenter && workload.is_global()));
+    ensure!(!workloads.is_empty(), "{} needs two datacenters", flags.workload);
+    let binary = flags.binary.clone().map_or_else(own_binary, Ok)?.canonicalize()?;
+    let seed = flags.seed.unwrap_or_else(rand::random);
+    let dir = tempfile::Builder::new().prefix("soak-").disable_cleanup(flags.keep).tempdir()?;
+    let (here, ours) = (Here::look(dir.path()), is_ours(&binary)?);
+    let setup = Setup { ours, spaces: here.net.is_none(), seed, ..Setup::new(binary, dir.path().to_owned()) };
+    let setup = if flags.single_datacenter { setup } else { setup.with_secondary() };
+    let setup = here.equip(&setup, &mix).map_err(|unsupported| anyhow::Error::msg(unsupported.0))?;
+    println!("{} | {} servers | --seed {seed}", setup.binary.display(), setup.servers);
+    if flags.keep {
+        println!("logs, measurements and histories: {}", dir.path().display());
+    }
+    println!("{}", report::HEAD);
+    let soak = Soak {
+        workloads: &workloads,
+        mix: &mix,
+        plan: Plan { verbose: flags.verbose, ..Plan::new(flags.round, seed) },
+        time: flags.time,
+        interrupted: &interrupted,
+        print: &|line| println!("{line}"),
+    };
+    Ok(exit::code(Asked::Promises, &soak.run(&setup)?))
 }
 
 /// Runs a scenario and prints its verdict.
@@ -429,7 +488,7 @@ fn sweep(flags: &Flags) -> Result<u8> {
         println!("no network of our own, servers are on 127.0.0.1: {why}");
     }
     let linear = if flags.reads == "consistent" { "consistent" } else { "" };
-    let plan = Plan { time: flags.time, seed, linear, verbose: flags.verbose };
+    let plan = Plan { linear, verbose: flags.verbose, ..Plan::new(flags.time, seed) };
     println!(
         "{} | {} servers | {} s each | --seed {seed}",
         binary.display(),
@@ -456,21 +515,20 @@ fn sweep(flags: &Flags) -> Result<u8> {
             seed,
             ..Setup::new(binary.clone(), dir.path().join(format!("{n}-{name}")))
         };
-        match task.work {
-            Work::Scenario(name) => came.push(scenario(name, &setup(name.name()), OBSERVE, &here)),
+        match &task.work {
+            Work::Scenario(name) => came.push(scenario(*name, &setup(name.name()), OBSERVE, &here)),
             Work::Attack(workload, nemesis) => {
-                let setup = Setup {
-                    small_disks: nemesis == Nemesis::DiskFull,
-                    clocks: nemesis == Nemesis::Clock,
-                    ..setup(&format!("{}-{}", workload.name(), nemesis.name()))
-                };
-                match attack(&setup, workload, nemesis, &plan, &here, flags.keep, &interrupted) {
+                let mut setup = setup(&format!("{}-{nemesis}", workload.name()));
+                if flags.federated || workload.is_global() {
+                    setup = setup.with_secondary();
+                }
+                match attack(&setup, *workload, nemesis, &plan, &here, flags.keep, &interrupted) {
                     Ok(Tried::Done(outcomes)) => {
                         println!("{}", report::text(&outcomes, task.fault));
                         came.push(outcomes.came());
                     }
                     Ok(Tried::NotHere(why)) => {
-                        println!("{:<9} {:<11} not here: {why}", workload.name(), nemesis.name());
+                        println!("{:<9} {nemesis:<11} not here: {why}", workload.name());
                         came.push(Came::NotHere);
                     }
                     // Servers that nobody waited for.

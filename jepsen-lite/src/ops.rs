@@ -97,6 +97,11 @@ pub enum Op {
         /// The element.
         element: u64,
     },
+    /// Take an element out of a set.
+    Remove {
+        /// The element.
+        element: u64,
+    },
     /// Read a whole set.
     All {
         /// Its elements.
@@ -145,6 +150,7 @@ impl fmt::Display for Op {
             }
             Self::Holder { session, token } => write!(f, "holder -> {}, token {token}", shown(session)),
             Self::Add { element } => write!(f, "add {element}"),
+            Self::Remove { element } => write!(f, "remove {element}"),
             Self::All { elements } => write!(f, "read {} elements", elements.len()),
             Self::List { entries, index, after, .. } => {
                 write!(f, "list after {after} -> {} entries, index {index}", entries.len())

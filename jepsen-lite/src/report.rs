@@ -20,7 +20,7 @@ pub fn text(o: &Outcomes, fault: Option<Fault>) -> String {
     let mut out = format!(
         "{:<9} {:<11} {:>7} {:>7} {:>7} {:>7}  {:>12.2} s  {:>8.2} s  {}{}",
         o.workload,
-        o.nemesis.name(),
+        o.nemesis,
         o.ok + o.unknown + o.failed,
         o.ok,
         o.unknown,

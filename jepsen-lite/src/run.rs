@@ -1,16 +1,15 @@
 //! One workload under one nemesis, from the first server to the verdict.
 
 use crate::{
-    cluster::Cluster,
+    cluster::{Cluster, MANAGEMENT},
     exit::Came,
     history::{self, Call, Outcome},
-    nemesis::{Attack, Nemesis},
+    nemesis::{Attack, Mix},
     ops::Op,
     state,
     workload::{Broken, Checked, Shared, Worker, Workload},
 };
 use anyhow::Result;
-use rand::{SeedableRng, rngs::SmallRng};
 use std::{
     collections::BTreeSet,
     fs::File,
@@ -21,7 +20,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Clients of each server.
+/// Clients of each server. A federation has the same total as one datacenter.
 const CLIENTS: usize = 2;
 /// Time for the last reads of all keys: in any case, and for each of them.
 const LAST_READS: Duration = Duration::from_secs(30);
@@ -38,6 +37,17 @@ pub struct Plan {
     pub linear: &'static str,
     /// Say what happens while it happens.
     pub verbose: bool,
+    /// The number of earlier runs on the same cluster.
+    pub round: usize,
+    /// Servers whose process no nemesis ends.
+    pub spared: Vec<usize>,
+}
+
+impl Plan {
+    /// A quiet first run with default reads.
+    pub fn new(time: Duration, seed: u64) -> Self {
+        Self { time, seed, linear: "", verbose: false, round: 0, spared: Vec::new() }
+    }
 }
 
 /// What came of a run.
@@ -45,8 +55,10 @@ pub struct Plan {
 pub struct Outcomes {
     /// Name of the workload.
     pub workload: &'static str,
-    /// The nemesis.
-    pub nemesis: Nemesis,
+    /// The nemeses.
+    pub nemesis: Mix,
+    /// The number of faults that they injected.
+    pub faults: usize,
     /// Calls that were answered.
     pub ok: usize,
     /// Calls of unknown outcome.
@@ -115,6 +127,7 @@ pub(crate) fn is_write(op: &Op) -> bool {
             | Op::Cas { done: true, .. }
             | Op::Delete
             | Op::Add { .. }
+            | Op::Remove { .. }
             | Op::Acquire { done: true, .. }
             | Op::Release { .. }
             | Op::Destroy { .. }
@@ -129,18 +142,20 @@ pub(crate) fn is_write(op: &Op) -> bool {
 pub fn run(
     cluster: &Cluster,
     workload: &dyn Workload,
-    nemesis: Nemesis,
+    mix: &Mix,
     plan: &Plan,
     keep: Option<&Path>,
     interrupted: &(dyn Fn() -> bool + Sync),
 ) -> Result<Outcomes> {
-    let shared = Shared::new(cluster, "jepsen/".into(), plan.linear);
+    let attack = Attack::new(mix, cluster, plan);
+    let progress = attack.check_progress(interrupted);
+    let mut shared = Shared::new(cluster, format!("jepsen/{}/", plan.round), plan.linear);
+    shared.forward = !workload.is_global();
     let mut first = Worker::new(&shared, 0, 0, plan.seed);
     workload.prepare(&mut first)?;
-    let clients = CLIENTS * cluster.servers.len();
+    let clients = CLIENTS * cluster.setup().datacenter_size();
     let end = Instant::now() + plan.time;
     let over = || Instant::now() >= end || interrupted();
-    let mut attack = Attack::new(nemesis, cluster, SmallRng::seed_from_u64(plan.seed));
     let harm = parking_lot::Mutex::new(Vec::new());
     let tell = |what: &str| {
         harm.lock().push((shared.now(), what.to_owned()));
@@ -153,6 +168,10 @@ pub fn run(
     };
     let mut calls: Vec<Call<Op>> = Vec::new();
     let (mut troubles, mut whole) = (Vec::new(), true);
+    match progress {
+        Ok(progress) => progress.iter().for_each(|progress| tell(progress)),
+        Err(e) => troubles.push(format!("the progress check failed: {e:#}")),
+    }
     let (attacked, recovery) = thread::scope(|scope| {
         let shared = &shared;
         let stop = StopOnDrop(&shared.stop);
@@ -170,14 +189,7 @@ pub fn run(
                 })
             })
             .collect();
-        let attacked = if nemesis == Nemesis::None {
-            while !over() {
-                thread::sleep(Duration::from_millis(20));
-            }
-            Ok(())
-        } else {
-            attack.run(&over, &tell)
-        };
+        let attacked = attack.run(&over, &tell);
         let recovery = cluster.wait_well(interrupted);
         // Some calls while all is well.
         if attacked.is_ok() && recovery.is_ok() {
@@ -214,7 +226,7 @@ pub fn run(
         if !written {
             troubles.push("no write was acknowledged".into());
         }
-        if !attack.has_harmed() {
+        if attack.injected() == 0 && mix.kinds().len() > 0 {
             troubles.push("no harm was done, or there was no time for it".into());
         }
         // Also when not all servers are well: what the others have may tell why.
@@ -230,9 +242,12 @@ pub fn run(
     let mut findings: Vec<_> =
         attack.finding(&|| interrupted()).into_iter().chain(cluster.contradictions()).collect();
     if cluster.setup().ours && troubles.is_empty() && !interrupted() {
-        match state::conflict(&Vec::from_iter(&cluster.servers), workload.management_token(), interrupted) {
-            Ok(conflict) => findings.extend(conflict),
-            Err(e) => troubles.push(format!("{e:#}")),
+        for servers in cluster.datacenter_ranges() {
+            // An agent without ACLs ignores the token.
+            match state::conflict(&Vec::from_iter(&cluster.servers[servers]), MANAGEMENT, interrupted) {
+                Ok(conflict) => findings.extend(conflict),
+                Err(e) => troubles.push(format!("{e:#}")),
+            }
         }
     }
     troubles.extend(attack.troubles());
@@ -245,7 +260,8 @@ pub fn run(
     let checked = if whole { workload.check(&calls) } else { Checked::default() };
     Ok(Outcomes {
         workload: workload.name(),
-        nemesis,
+        nemesis: mix.clone(),
+        faults: attack.injected(),
         ok: count(Outcome::Ok),
         unknown: calls
             .iter()
@@ -290,7 +306,8 @@ mod tests {
     fn outcomes() -> Outcomes {
         Outcomes {
             workload: "kv",
-            nemesis: Nemesis::None,
+            nemesis: Mix::from_iter([]),
+            faults: 0,
             ok: 1,
             unknown: 0,
             failed: 0,

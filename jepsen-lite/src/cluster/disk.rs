@@ -8,8 +8,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Room for a few segments of the log.
-const SIZE: &str = "size=80m";
+/// Room for a few segments of the log and two snapshots, so that only the nemesis fills it.
+const SIZE: &str = "size=320m";
 const BALLAST: &str = "ballast";
 
 /// A file system in memory, mounted. Dropping it takes it away.
@@ -55,9 +55,30 @@ impl Disk {
         Ok(())
     }
 
+    /// Whether it has been filled.
+    pub fn is_full(&self) -> bool {
+        self.0.join(BALLAST).exists()
+    }
+
     /// Makes room again.
     pub fn free(&self) {
         // It is not there when nothing was filled.
         let _ = std::fs::remove_file(self.0.join(BALLAST));
     }
+}
+
+/// Empties a data directory, which may be a mount point. A full disk keeps its ballast.
+pub(super) fn clear(dir: &Path) -> std::io::Result<()> {
+    for entry in std::fs::read_dir(dir)? {
+        let entry = entry?;
+        if entry.file_name() == BALLAST {
+            continue;
+        }
+        if entry.file_type()?.is_dir() {
+            std::fs::remove_dir_all(entry.path())?;
+        } else {
+            std::fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
 }

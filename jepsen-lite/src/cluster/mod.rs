@@ -1,33 +1,41 @@
 //! Servers under attack: real processes with directories, addresses and disks of their own.
 
 mod clock;
+mod config;
 mod disk;
 mod log;
+mod preload;
+mod server;
+mod syncs;
+mod usage;
 
 pub use clock::Clock;
+pub use config::MANAGEMENT;
+pub use preload::try_preload;
+pub use server::Server;
+pub use usage::Usage;
 
 use crate::{
     client::{Client, Done},
     net::Net,
 };
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail, ensure};
 use disk::Disk;
 use faults::Fault;
-use harness::process::{Child, clean_command, free_ports};
+use harness::process::{clean_command, free_ports};
 use parking_lot::Mutex;
-use rustix::process::Signal;
+use server::{Place, Process};
 use std::{
-    fmt::Write as _,
     fs::OpenOptions,
     net::{Ipv4Addr, SocketAddr},
+    ops::Range,
     path::{Path, PathBuf},
-    process::{ExitStatus, Stdio},
+    process::Stdio,
     sync::atomic::{AtomicU32, Ordering},
     time::{Duration, Instant},
 };
+use syncs::Syncs;
 
-/// Made for this program; it protects nothing.
-const GOSSIP_KEY: &str = "J/4mE4cVZUVsQFF5KsXKLNhsZYIvGTUmLzpGUxKvZnI=";
 /// Patience with servers that should be well.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 const STEP: Duration = Duration::from_millis(50);
@@ -55,6 +63,10 @@ pub struct Setup {
     pub small_disks: bool,
     /// Clocks can be set.
     pub clocks: bool,
+    /// Syncs can be delayed.
+    pub slow_disks: bool,
+    /// The first half of the servers is a primary datacenter with ACLs, and the second half its secondary.
+    pub federated: bool,
     /// Where random choices come from.
     pub seed: u64,
 }
@@ -73,31 +85,22 @@ impl Setup {
             spaces: true,
             small_disks: false,
             clocks: false,
+            slow_disks: false,
+            federated: false,
             seed: 0,
         }
     }
-}
 
-struct Place {
-    http: SocketAddr,
-    rpc: u16,
-    lan: u16,
-}
+    /// Adds a secondary datacenter of the same size.
+    #[must_use]
+    pub fn with_secondary(self) -> Self {
+        Self { servers: 2 * self.servers, federated: true, ..self }
+    }
 
-/// One server, or a client agent.
-pub struct Server {
-    /// Its name.
-    pub name: String,
-    /// Which namespace is its own.
-    space: usize,
-    binary: Mutex<PathBuf>,
-    place: Place,
-    process: Mutex<Option<Child>>,
-    /// Odd while it runs; changes whenever it begins or ends.
-    epoch: AtomicU32,
-    dir: PathBuf,
-    disk: Option<Disk>,
-    clock: Option<Clock>,
+    /// Servers per datacenter.
+    pub fn datacenter_size(&self) -> usize {
+        if self.federated { self.servers / 2 } else { self.servers }
+    }
 }
 
 /// All servers. Dropping it ends them and takes away what was made for them.
@@ -134,7 +137,8 @@ impl Cluster {
     /// # Errors
     /// When this machine does not give what the setup needs; says what.
     pub fn new(setup: &Setup, settings: &str) -> Result<Self> {
-        Self::datacenters(setup, setup.servers, settings)
+        ensure!(setup.spaces || !setup.federated, "federated datacenters need network namespaces");
+        Self::datacenters(setup, setup.datacenter_size(), settings)
     }
 
     /// As [`Self::new`], with every `size` servers forming a datacenter of their own. Client agents join the first.
@@ -174,16 +178,27 @@ impl Cluster {
             let dir = setup.dir.join(&name);
             std::fs::create_dir_all(&dir)?;
             let disk = setup.small_disks.then(|| Disk::mount(&dir.join("data"))).transpose()?;
-            let clock = setup.clocks.then(|| Clock::new(&setup.binary, &setup.dir, &name)).transpose()?;
+            let clock = setup.clocks.then(|| Clock::new(&setup.dir, &name)).transpose()?;
+            let syncs = setup.slow_disks.then(|| Syncs::new(&setup.dir, &name)).transpose()?;
             let (process, epoch) = (Mutex::new(None), AtomicU32::new(0));
             let (space, binary) = (n, Mutex::new(setup.binary.clone()));
-            servers.push(Server { name, space, binary, place: place(n), process, epoch, dir, disk, clock });
+            servers.push(Server {
+                name,
+                space,
+                binary,
+                place: place(n),
+                process,
+                epoch,
+                dir,
+                disk,
+                clock,
+                syncs,
+            });
         }
         let clients = servers.split_off(setup.servers);
         let cluster = Self { servers, clients, net, setup: setup.clone(), layout };
         for agent in cluster.agents() {
-            let home = if agent.space < setup.servers { agent.space / cluster.layout.size } else { 0 };
-            cluster.write_config(agent, &agent.name, home)?;
+            cluster.write_config(agent, &agent.name, cluster.datacenter_of(agent.space))?;
         }
         Ok(cluster)
     }
@@ -191,6 +206,17 @@ impl Cluster {
     /// Servers, then client agents.
     pub fn agents(&self) -> impl Iterator<Item = &Server> {
         self.servers.iter().chain(&self.clients)
+    }
+
+    /// The servers of each datacenter.
+    pub fn datacenter_ranges(&self) -> Vec<Range<usize>> {
+        let size = self.layout.size;
+        (0..self.servers.len()).step_by(size).map(|first| first..first + size).collect()
+    }
+
+    /// The datacenter of agent `n`, from 0.
+    pub fn datacenter_of(&self, n: usize) -> usize {
+        if n < self.servers.len() { n / self.layout.size } else { 0 }
     }
 
     /// A server or, behind the last of them, a client agent.
@@ -208,44 +234,6 @@ impl Cluster {
         agent.forget()?;
         self.write_config(agent, name, home)?;
         self.start(n)
-    }
-
-    fn write_config(&self, server: &Server, name: &str, home: usize) -> Result<()> {
-        let Place { http, rpc, lan } = &server.place;
-        let ip = http.ip();
-        let (size, first) = (self.layout.size, home * self.layout.size);
-        let datacenter = if self.layout.same_name { 1 } else { home + 1 };
-        let grpc_tls = if size < self.servers.len() { 8503 } else { -1 };
-        let join = self.servers[first..first + size]
-            .iter()
-            .map(|s| format!("{:?}", SocketAddr::from((s.place.http.ip(), s.place.lan)).to_string()));
-        let mut text = String::new();
-        write!(
-            text,
-            "# Made by jepsen-lite.\n\
-             node_name = {name:?}\ndatacenter = \"dc{datacenter}\"\ndata_dir = {:?}\n\
-             bind_addr = \"{ip}\"\nadvertise_addr = \"{ip}\"\nclient_addr = \"{ip}\"\n\
-             ports {{ http = {} dns = -1 server = {rpc} serf_lan = {lan} serf_wan = -1 grpc = -1 grpc_tls = {grpc_tls} }}\n\
-             retry_join = [{}]\nretry_interval = \"1s\"\nencrypt = {GOSSIP_KEY:?}\ndisable_update_check = true\nlog_level = \"INFO\"\n\
-             limits {{ http_max_conns_per_client = 1000 }}\n",
-            server.data(),
-            http.port(),
-            join.collect::<Vec<_>>().join(", ")
-        )?;
-        if server.space < self.servers.len() {
-            write!(
-                text,
-                "server = true\nbootstrap_expect = {size}\n\
-                 # Often, so that snapshots and what follows them are attacked, too.\n\
-                 raft_snapshot_threshold = 400\nraft_snapshot_interval = \"2s\"\nraft_trailing_logs = 100\n\
-                 performance {{ raft_multiplier = {} }}\nautopilot {{ server_stabilization_time = \"1s\" }}\n",
-                self.setup.raft_multiplier
-            )?;
-        }
-        // A file of their own, because a block cannot be repeated within one.
-        std::fs::write(server.dir.join("settings.hcl"), &self.layout.settings)?;
-        std::fs::write(server.dir.join("config.hcl"), text)?;
-        Ok(())
     }
 
     /// Starts a server that does not run, or a client agent; its log goes on.
@@ -273,13 +261,13 @@ impl Cluster {
         if let Some(fault) = self.setup.fault {
             command.env("PRAETOR_FAULT", fault.name());
         }
-        if let Some(clock) = &server.clock {
-            clock.apply_to(&mut command);
-        }
+        let libraries =
+            [server.clock.as_ref().map(Clock::library), server.syncs.as_ref().map(Syncs::library)];
+        preload::apply(libraries.into_iter().flatten(), &mut command);
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         // Ctrl-C is for this program, which ends servers in its own time.
         std::os::unix::process::CommandExt::process_group(&mut command, 0);
-        *process = Some(Child::start(&mut command)?);
+        *process = Some(Process::spawn(&mut command)?);
         server.epoch.fetch_add(1, Ordering::SeqCst);
         Ok(())
     }
@@ -293,6 +281,7 @@ impl Cluster {
     }
 
     /// Waits until every agent answers a linearizable read and takes a write, and tells how long it took.
+    /// In a federation, the read is from the other datacenter.
     ///
     /// # Errors
     /// When one does not in time, with the ends of the logs.
@@ -300,9 +289,13 @@ impl Cluster {
         let begin = Instant::now();
         for (n, server) in self.agents().enumerate() {
             let mut client = Client::new(server.http(), Duration::from_secs(3));
+            let read = match self.datacenter_of(n) {
+                own if self.setup.federated => format!("/v1/catalog/nodes?consistent&dc=dc{}", 2 - own),
+                _ => "/v1/kv/jepsen/well?recurse&consistent".to_owned(),
+            };
             loop {
                 let write = client.send("PUT", &format!("/v1/kv/jepsen/well/{n}"), "1").done();
-                let read = client.send("GET", "/v1/kv/jepsen/well?recurse&consistent", "").read();
+                let read = client.send("GET", &read, "").read();
                 if let (Done::Yes(_), Ok((Some(_), _))) = (&write, &read) {
                     break;
                 }
@@ -321,7 +314,7 @@ impl Cluster {
     }
 
     /// The leader that most of these servers report.
-    pub fn leader_among(&self, servers: std::ops::Range<usize>) -> Option<usize> {
+    pub fn leader_among(&self, servers: Range<usize>) -> Option<usize> {
         let mut votes = vec![0; self.servers.len()];
         for server in self.servers[servers].iter().filter(|s| s.runs()) {
             let mut client = Client::new(server.http(), Duration::from_millis(500));
@@ -371,92 +364,6 @@ impl Cluster {
     /// How the servers were set up.
     pub fn setup(&self) -> &Setup {
         &self.setup
-    }
-}
-
-impl Server {
-    /// HTTP address.
-    pub fn http(&self) -> SocketAddr {
-        self.place.http
-    }
-
-    /// Its data directory.
-    pub(crate) fn data(&self) -> PathBuf {
-        self.dir.join("data")
-    }
-
-    /// The program that it is from the next start on.
-    pub fn becomes(&self, binary: &Path) {
-        binary.clone_into(&mut self.binary.lock());
-    }
-
-    /// Whether it was started and not ended by this program.
-    pub fn runs(&self) -> bool {
-        self.process.lock().is_some()
-    }
-
-    /// How it ended, if it did so by itself; told once, from then on it does not run.
-    pub fn take_ended(&self) -> Option<ExitStatus> {
-        self.wait_end(Duration::ZERO)
-    }
-
-    /// The run of it that goes on; `None` if it does not run.
-    pub fn epoch(&self) -> Option<u32> {
-        Some(self.epoch.load(Ordering::SeqCst)).filter(|e| e % 2 == 1)
-    }
-
-    /// SIGKILL, and waits for the end.
-    pub fn kill(&self) {
-        let mut process = self.process.lock();
-        if process.take().is_some() {
-            self.epoch.fetch_add(1, Ordering::SeqCst);
-        }
-    }
-
-    /// Sends a signal, if it runs.
-    ///
-    /// # Errors
-    /// When the process is gone.
-    pub fn signal(&self, signal: Signal) -> Result<()> {
-        self.process.lock().as_mut().map_or(Ok(()), |p| p.signal(signal))
-    }
-
-    /// Waits for its end; `None` if it does not come, or nothing runs.
-    pub fn wait_end(&self, limit: Duration) -> Option<ExitStatus> {
-        let mut process = self.process.lock();
-        let status = process.as_mut()?.wait_end(limit)?;
-        *process = None;
-        self.epoch.fetch_add(1, Ordering::SeqCst);
-        Some(status)
-    }
-
-    /// Removes all that it has stored. Only while it does not run.
-    ///
-    /// # Errors
-    /// When files cannot be removed.
-    pub fn forget(&self) -> Result<()> {
-        std::fs::remove_dir_all(self.data()).context("data directory")
-    }
-
-    /// Its disk, if it has a small one.
-    ///
-    /// # Errors
-    /// When it has not.
-    pub fn disk(&self) -> Result<&Disk> {
-        self.disk.as_ref().context("the server has no disk of its own")
-    }
-
-    /// Its clock, if that can be set.
-    ///
-    /// # Errors
-    /// When it cannot.
-    pub fn clock(&self) -> Result<&Clock> {
-        self.clock.as_ref().context("the server's clock cannot be set")
-    }
-
-    /// What it has logged.
-    pub fn log(&self) -> String {
-        String::from_utf8_lossy(&std::fs::read(self.dir.join("log")).unwrap_or_default()).into_owned()
     }
 }
 

@@ -1,5 +1,6 @@
 //! A network of namespaces, one a server and one for the clients, with a switch of ours between them.
 
+mod link;
 mod switch;
 mod tun;
 

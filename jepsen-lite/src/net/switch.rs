@@ -1,12 +1,13 @@
-//! A switch between the cards: it forwards, loses, delays and repeats packets as it is told.
+//! A switch between the cards: it forwards, loses, delays, throttles and repeats packets as it is told.
 //!
 //! This takes the place of `tc netem`, which many kernels do not have, and of packet filters.
 
+use super::link::Link;
 use parking_lot::{Condvar, Mutex, RwLock};
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 use std::{
     cmp::Reverse,
-    collections::{BTreeSet, BinaryHeap, VecDeque},
+    collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque},
     fs::File,
     io::{Read, Write},
     sync::{
@@ -37,6 +38,8 @@ pub struct Rules {
     pub delay: Duration,
     /// Time that some take longer, at random; they arrive in another order then.
     pub jitter: Duration,
+    /// A server, and the bits per second in each direction of its links to the other servers.
+    pub bandwidth: Option<(usize, u64)>,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -55,6 +58,8 @@ struct Inner {
     rules: RwLock<Rules>,
     rng: Mutex<SmallRng>,
     late: Mutex<BinaryHeap<Reverse<Late>>>,
+    /// Throttled links, by sender and receiver.
+    links: Mutex<BTreeMap<(usize, usize), Link>>,
     wake: Condvar,
     stop: AtomicBool,
     number: AtomicU64,
@@ -85,6 +90,7 @@ impl Switch {
             rules: RwLock::default(),
             rng: Mutex::new(SmallRng::seed_from_u64(seed)),
             late: Mutex::default(),
+            links: Mutex::default(),
             wake: Condvar::new(),
             stop: AtomicBool::new(false),
             number: AtomicU64::new(0),
@@ -145,10 +151,16 @@ impl Inner {
                 if rules.loss > 0.0 && self.rng.lock().random_bool(rules.loss) {
                     continue;
                 }
-                if !rules.delay.is_zero() || !rules.jitter.is_zero() {
+                let rate = rules.bandwidth.filter(|(server, _)| [from, to].contains(server));
+                if rate.is_some() || !rules.delay.is_zero() || !rules.jitter.is_zero() {
+                    let now = Instant::now();
+                    let sent = rate.map_or(Some(now), |(_, rate)| {
+                        self.links.lock().entry((from, to)).or_default().send(now, n, rate)
+                    });
+                    let Some(sent) = sent else { continue };
                     let jitter = u64::try_from(rules.jitter.as_micros()).unwrap_or(0);
                     let more = Duration::from_micros(self.rng.lock().random_range(0..=jitter));
-                    self.later(Instant::now() + rules.delay + more, to, packet);
+                    self.later(sent + rules.delay + more, to, packet);
                     continue;
                 }
             }

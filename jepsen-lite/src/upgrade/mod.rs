@@ -17,7 +17,10 @@ mod traffic;
 pub use release::Release;
 pub use row::{HEAD, Row, text};
 
-use crate::cluster::{Cluster, Setup};
+use crate::{
+    attack::{DEFAULT_MULTIPLIER, with_cluster},
+    cluster::{Cluster, Setup},
+};
 use anyhow::{Context, Result};
 use data::Expected;
 use leg::Leg;
@@ -26,8 +29,6 @@ use std::{path::PathBuf, time::Duration};
 
 /// Turns in which three servers are replaced: 0 is the one that leads at the begin, so leaders come first, last and between.
 pub const ORDERS: [[usize; 3]; 6] = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [2, 0, 1], [1, 2, 0], [2, 1, 0]];
-/// As users have it who set nothing.
-const RAFT_MULTIPLIER: u32 = 5;
 
 /// What to try.
 #[derive(Clone, Debug)]
@@ -51,7 +52,7 @@ pub struct Plan {
 /// The longest time without an acknowledged write that an election explains: the lease of the leader that is gone, and the longest
 /// wait of whoever stands for its place.
 pub fn election() -> Duration {
-    raft::Timing::of_multiplier(RAFT_MULTIPLIER).election_max * 2
+    raft::Timing::of_multiplier(DEFAULT_MULTIPLIER).election_max * 2
 }
 
 /// Tries one of [`ORDERS`], there and back.
@@ -59,32 +60,15 @@ pub fn election() -> Duration {
 /// # Errors
 /// When agents of the old program cannot be started or do not take what they are to store.
 pub fn upgrade(plan: &Plan, order: [usize; 3], interrupted: &(dyn Fn() -> bool + Sync)) -> Result<Vec<Row>> {
-    std::fs::create_dir_all(&plan.dir)?;
     let setup = Setup {
-        binary: plan.from.binary.clone(),
-        ours: true,
         servers: order.len(),
         clients: 1,
-        raft_multiplier: RAFT_MULTIPLIER,
-        fault: None,
-        dir: plan.dir.clone(),
+        raft_multiplier: DEFAULT_MULTIPLIER,
         spaces: plan.spaces,
-        small_disks: false,
-        clocks: false,
         seed: plan.seed,
+        ..Setup::new(plan.from.binary.clone(), plan.dir.clone())
     };
-    let cluster = Cluster::new(&setup, "")?;
-    // Every thread that asks agents has to be where they can be reached.
-    let done = std::thread::scope(|scope| {
-        let work = || {
-            if let Some(net) = &cluster.net {
-                net.enter()?;
-            }
-            there_and_back(&cluster, plan, order, interrupted)
-        };
-        scope.spawn(work).join()
-    });
-    done.map_err(|_panic| anyhow::anyhow!("the run panicked"))?
+    with_cluster(&setup, "", interrupted, |cluster| there_and_back(cluster, plan, order, interrupted))
 }
 
 fn there_and_back(
@@ -93,8 +77,6 @@ fn there_and_back(
     order: [usize; 3],
     interrupted: &(dyn Fn() -> bool + Sync),
 ) -> Result<Vec<Row>> {
-    cluster.start_all()?;
-    cluster.wait_well(interrupted)?;
     data::store(cluster, plan.from.format).context("the old release does not store the data")?;
     let mesh =
         Mesh::start(cluster, &plan.from, interrupted).context("the old release's mesh does not start")?;

@@ -12,6 +12,8 @@ use std::time::Duration;
 const NAMES: u64 = 2;
 const CALLS: u64 = 200;
 const NODE: &str = "jepsen-node";
+/// Catalog writes name their datacenter in the body, and ignore `?dc=`.
+const DATACENTER: &str = "dc1";
 
 /// See the head of this file.
 #[derive(Debug)]
@@ -58,14 +60,15 @@ impl Workload for Registration {
             50..85 => {
                 let value = worker.value();
                 let body = serde_json::json!({
-                    "Node": NODE, "Address": "192.0.2.1",
+                    "Datacenter": DATACENTER, "Node": NODE, "Address": "192.0.2.1",
                     "Service": {"ID": name, "Service": name, "Port": 80, "Meta": {"value": value.to_string()}},
                 });
                 let request = ("PUT", "/v1/catalog/register", &*body.to_string());
                 worker.write(&key, request, |_| Op::Write { value });
             }
             _ => {
-                let body = serde_json::json!({"Node": NODE, "ServiceID": name}).to_string();
+                let body = serde_json::json!({"Datacenter": DATACENTER, "Node": NODE, "ServiceID": name})
+                    .to_string();
                 worker.write(&key, ("PUT", "/v1/catalog/deregister", &body), |_| Op::Delete);
             }
         }

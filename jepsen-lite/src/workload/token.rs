@@ -3,6 +3,7 @@
 use super::{Broken, Checked, Worker, Workload};
 use crate::{
     client::{Done, Reply},
+    cluster::MANAGEMENT,
     history::{Call, Outcome, by_key},
     ops::Op,
     rules::Finding,
@@ -14,12 +15,17 @@ use serde_json::json;
 const CALLS: u64 = 150;
 /// Of a hundred calls so many remove the token.
 const REMOVED: u64 = 2;
-/// Made for this program; it protects nothing.
-const MANAGEMENT: &str = "e0000000-0000-4000-8000-00000000000e";
 
 /// See the head of this file.
 #[derive(Debug)]
 pub struct Tokens;
+
+/// Enables ACLs, and allows what the other workloads do without a token.
+pub fn acl_settings() -> String {
+    format!(
+        "acl {{ enabled = true default_policy = \"allow\" tokens {{ initial_management = \"{MANAGEMENT}\" }} }}\n"
+    )
+}
 
 /// Accessor and secret of a token.
 fn ids(number: u64) -> (String, String) {
@@ -75,14 +81,8 @@ impl Workload for Tokens {
         "a removed token writes nothing, at any server, once its removal was acknowledged"
     }
 
-    fn management_token(&self) -> &'static str {
-        MANAGEMENT
-    }
-
     fn settings(&self) -> String {
-        format!(
-            "acl {{ enabled = true default_policy = \"allow\" tokens {{ initial_management = \"{MANAGEMENT}\" }} }}\n"
-        )
+        acl_settings()
     }
 
     fn step(&self, worker: &mut Worker<'_>) {

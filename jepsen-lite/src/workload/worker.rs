@@ -37,6 +37,8 @@ pub struct Shared<'a> {
     pub linear: &'static str,
     /// Before all keys, so that runs on one cluster do not meet.
     pub prefix: String,
+    /// Whether requests to a secondary datacenter are for the primary.
+    pub forward: bool,
 }
 
 impl<'a> Shared<'a> {
@@ -51,6 +53,7 @@ impl<'a> Shared<'a> {
             sessions: Mutex::default(),
             linear,
             prefix,
+            forward: false,
         }
     }
 
@@ -118,7 +121,20 @@ impl<'a> Worker<'a> {
 
     /// Sends a request without keeping anything of it.
     pub fn send(&mut self, method: &str, path: &str, body: &str) -> Reply {
-        self.client.send(method, path, body)
+        let path = self.route(path);
+        self.client.send(method, &path, body)
+    }
+
+    fn is_forwarded(&self) -> bool {
+        self.shared.forward && self.shared.cluster.datacenter_of(self.server) > 0
+    }
+
+    fn route(&self, path: &str) -> String {
+        match (self.is_forwarded(), path.contains('?')) {
+            (false, _) => path.to_owned(),
+            (true, false) => format!("{path}?dc=dc1"),
+            (true, true) => format!("{path}&dc=dc1"),
+        }
     }
 
     /// Sends a request and keeps what `said` makes of the answer.
@@ -134,8 +150,10 @@ impl<'a> Worker<'a> {
         wait: Duration,
         said: impl FnOnce(Reply, Option<u32>) -> Said,
     ) -> Said {
-        let epoch = || self.shared.cluster.agent(self.server).epoch();
-        let (before, start) = (epoch(), self.shared.now());
+        let path = &self.route(path);
+        // Any server of the primary may answer a forwarded request.
+        let before = self.shared.cluster.agent(self.server).epoch().filter(|_| !self.is_forwarded());
+        let start = self.shared.now();
         let mut send = || match self.over {
             Some(over) if over() => Reply::NotSent("out of time".into()),
             _ => self.client.send_for(method, path, body, wait),

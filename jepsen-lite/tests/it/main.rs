@@ -1,4 +1,5 @@
 //! Short runs against the workspace's own binary.
 
+mod federation;
 mod sweep;
 mod upgrade;

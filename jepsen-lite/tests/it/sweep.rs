@@ -33,23 +33,12 @@ fn promises_hold_under_attack() -> Result<()> {
     let binary = harness::process::binary()?;
     let dir = tempfile::tempdir()?;
     let here = Here::look(dir.path());
-    let plan = Plan { time: Duration::from_secs(seconds), seed, linear: "", verbose: false };
+    let plan = Plan::new(Duration::from_secs(seconds), seed);
     let one = |name: &str, nemesis: Nemesis| {
         let workload = *workload::of(name)?.first().context("no workload")?;
-        let setup = Setup {
-            binary: binary.clone(),
-            ours: true,
-            servers: 3,
-            clients: 0,
-            raft_multiplier: 1,
-            fault: None,
-            dir: dir.path().join(name),
-            spaces: here.net.is_none(),
-            small_disks: false,
-            clocks: false,
-            seed,
-        };
-        attack(&setup, workload, nemesis, &plan, &here, false, &|| false)
+        let setup =
+            Setup { spaces: here.net.is_none(), seed, ..Setup::new(binary.clone(), dir.path().join(name)) };
+        attack(&setup, workload, &nemesis.into(), &plan, &here, false, &|| false)
     };
     println!("{}", report::HEAD);
     let mut failed = 0;

@@ -1,0 +1,123 @@
+//! Runs the nemeses of a mix, each on its own thread and schedule, so that their faults overlap.
+
+use super::{Mix, Nemesis, injector::Injector, pause, processes::Processes, progress, replay::Replay};
+use crate::{cluster::Cluster, net::Net, run::Plan};
+use anyhow::{Result, anyhow};
+use parking_lot::Mutex;
+use rand::{Rng, SeedableRng, rngs::SmallRng};
+use std::{
+    ops::Range,
+    sync::atomic::{AtomicUsize, Ordering},
+    thread,
+    time::Duration,
+};
+
+/// Times of harm and of rest, ms.
+const HARM_MS: Range<u64> = 2500..4500;
+const REST_MS: Range<u64> = 1200..2500;
+
+type Stop<'a> = &'a (dyn Fn() -> bool + Sync);
+type Tell<'a> = &'a (dyn Fn(&str) + Sync);
+
+/// The faults of one run.
+pub struct Attack<'a> {
+    mix: &'a Mix,
+    plan: &'a Plan,
+    processes: Processes<'a>,
+    replay: Replay<'a>,
+    injected: AtomicUsize,
+    /// A progress check that failed.
+    stalled: Mutex<Option<String>>,
+}
+
+/// More nemeses rest longer, so that one or two faults are active on average and clients still make progress.
+fn rest_ms(nemeses: usize) -> Range<u64> {
+    REST_MS.start..REST_MS.end + nemeses.saturating_sub(2) as u64 * HARM_MS.start.midpoint(HARM_MS.end)
+}
+
+impl<'a> Attack<'a> {
+    /// An attack that has not begun.
+    pub fn new(mix: &'a Mix, cluster: &'a Cluster, plan: &'a Plan) -> Self {
+        let (processes, replay) = (Processes::new(cluster, &plan.spared), Replay::new(cluster));
+        Self { mix, plan, processes, replay, injected: AtomicUsize::new(0), stalled: Mutex::default() }
+    }
+
+    /// Injects and heals faults until `over`, and ends with all healed. `tell` hears of each step.
+    ///
+    /// # Errors
+    /// A fault cannot be injected or healed.
+    pub fn run(&self, over: Stop<'_>, tell: Tell<'_>) -> Result<()> {
+        let mut seeds = SmallRng::seed_from_u64(self.plan.seed);
+        thread::scope(|scope| {
+            let start = |kind| {
+                let rng = SmallRng::from_rng(&mut seeds);
+                let injector = Injector::new(kind, &self.processes, &self.replay, rng, self.plan.round);
+                scope.spawn(move || self.repeat(injector, over, tell))
+            };
+            let threads: Vec<_> = self.mix.kinds().map(start).collect();
+            pause(Duration::MAX, over);
+            let results =
+                threads.into_iter().map(|t| t.join().map_err(|_panic| anyhow!("a nemesis panicked"))?);
+            results.collect()
+        })
+    }
+
+    fn repeat(&self, mut injector: Injector<'_>, over: Stop<'_>, tell: Tell<'_>) -> Result<()> {
+        self.processes.cluster.net.as_ref().map_or(Ok(()), Net::enter)?;
+        loop {
+            pause(Duration::from_millis(injector.rng.random_range(rest_ms(self.mix.kinds().len()))), over);
+            if over() {
+                // A server may have failed to start under another fault.
+                return injector.heal();
+            }
+            let injected = injector.inject();
+            if let Ok(Some(fault)) = &injected {
+                tell(fault);
+                self.injected.fetch_add(1, Ordering::Relaxed);
+                pause(Duration::from_millis(injector.rng.random_range(HARM_MS)), over);
+                tell(&format!("heal {}", injector.kind.name()));
+            }
+            injected.and(injector.heal())?;
+        }
+    }
+
+    /// The nemesis of a run that has only one. Other faults could explain a lack of progress, or reset the metrics.
+    fn alone(&self) -> Option<Nemesis> {
+        self.mix.kinds().next().filter(|_| self.mix.kinds().len() == 1)
+    }
+
+    /// Runs the progress check of a nemesis that has one, and describes its success. It comes before the workload, whose snapshots would
+    /// replace the log that a follower has to catch up on.
+    ///
+    /// # Errors
+    /// The situation cannot be created.
+    pub fn check_progress(&self, interrupted: Stop<'_>) -> Result<Option<String>> {
+        let check = match self.alone().filter(|_| self.plan.round == 0) {
+            Some(Nemesis::SlowDisk) => progress::election_on_slow_disks,
+            Some(Nemesis::Bandwidth) => progress::catch_up_over_slow_link,
+            _ => return Ok(None),
+        };
+        let verdict = check(self.processes.cluster, interrupted)?;
+        *self.stalled.lock() = verdict.clone().err().filter(|_| !interrupted());
+        self.processes.cluster.wait_well(interrupted)?;
+        Ok(verdict.ok())
+    }
+
+    /// The number of faults so far.
+    pub fn injected(&self) -> usize {
+        self.injected.load(Ordering::Relaxed)
+    }
+
+    /// What went wrong with servers until now.
+    pub fn troubles(&self) -> Vec<String> {
+        self.processes.troubles()
+    }
+
+    /// What the attack itself found: a lack of progress, or replayed gossip that no server rejected.
+    pub fn finding(&self, stop: &dyn Fn() -> bool) -> Option<String> {
+        if self.alone() == Some(Nemesis::Replay) && self.processes.cluster.setup().ours {
+            return self.replay.finding(stop);
+        }
+        self.stalled.lock().take()
+    }
+}

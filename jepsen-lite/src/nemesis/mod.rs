@@ -1,0 +1,152 @@
+//! What is done to the servers, and how it is taken back.
+//!
+//! A `Mix` names the nemeses of a run. `attack` runs each on its own schedule, `injector` injects and heals one kind of fault,
+//! `processes` keeps them from starting or stopping each other's servers, and `progress` checks liveness under a slow disk or link.
+
+mod attack;
+mod injector;
+mod mix;
+mod processes;
+mod progress;
+mod replay;
+
+pub use attack::Attack;
+pub use mix::Mix;
+
+use anyhow::{Context, Result};
+use std::time::{Duration, Instant};
+
+const STEP: Duration = Duration::from_millis(20);
+
+fn pause(length: Duration, stop: &dyn Fn() -> bool) {
+    let begin = Instant::now();
+    while begin.elapsed() < length && !stop() {
+        std::thread::sleep(STEP.min(length));
+    }
+}
+
+/// Kinds of harm.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Nemesis {
+    /// Nothing.
+    None,
+    /// SIGKILL of one server, the leader, a majority, all.
+    Kill,
+    /// SIGSTOP of the same.
+    Pause,
+    /// Lost connections: halves, the leader alone, pairs that see a third but not each other, one way alone.
+    Partition,
+    /// Packets between servers take their time, some longer than others.
+    Delay,
+    /// A share of the packets between servers is lost.
+    Loss,
+    /// Wall clocks jump, forth and back.
+    Clock,
+    /// Disks are full.
+    DiskFull,
+    /// A server leaves and comes back, with and without what it had stored.
+    Membership,
+    /// Gossip packets of the past arrive again.
+    Replay,
+    /// Syncs are slow, or hang.
+    SlowDisk,
+    /// One server's links have little bandwidth.
+    Bandwidth,
+    /// A server cannot open files or sockets.
+    Descriptors,
+}
+
+impl Nemesis {
+    /// All of them.
+    pub const ALL: [Self; 13] = [
+        Self::None,
+        Self::Kill,
+        Self::Pause,
+        Self::Partition,
+        Self::Delay,
+        Self::Loss,
+        Self::Clock,
+        Self::DiskFull,
+        Self::Membership,
+        Self::Replay,
+        Self::SlowDisk,
+        Self::Bandwidth,
+        Self::Descriptors,
+    ];
+
+    /// Its name on the command line.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::None => "none",
+            Self::Kill => "kill",
+            Self::Pause => "pause",
+            Self::Partition => "partition",
+            Self::Delay => "delay",
+            Self::Loss => "loss",
+            Self::Clock => "clock",
+            Self::DiskFull => "disk-full",
+            Self::Membership => "membership",
+            Self::Replay => "replay",
+            Self::SlowDisk => "slow-disk",
+            Self::Bandwidth => "bandwidth",
+            Self::Descriptors => "descriptors",
+        }
+    }
+
+    /// What it does, in one line.
+    pub const fn about(self) -> &'static str {
+        match self {
+            Self::None => "nothing",
+            Self::Kill => "SIGKILL of one server, the leader, a majority, all; restarted after a while",
+            Self::Pause => "SIGSTOP and SIGCONT of one server, the leader, a majority",
+            Self::Partition => "halves, the leader alone, partial (not transitive), one way in, one way out",
+            Self::Delay => "packets between servers take 20 to 240 ms, out of order",
+            Self::Loss => "5 to 30 % of the packets between servers are lost",
+            Self::Clock => "wall clocks of single servers jump by up to a day, forth and back",
+            Self::DiskFull => "the disk of one server, or of the leader, is full for a while",
+            Self::Membership => "a server leaves and joins again, with its data and without",
+            Self::Replay => "gossip packets of the past arrive once more",
+            Self::SlowDisk => "syncs of all servers or of one take up to 2 s, or the leader's hang",
+            Self::Bandwidth => "one server's links carry 1 to 8 Mbit/s",
+            Self::Descriptors => "one server has no free descriptors, or two",
+        }
+    }
+
+    /// Whether it needs the switch between namespaces.
+    pub const fn needs_net(self) -> bool {
+        matches!(self, Self::Partition | Self::Delay | Self::Loss | Self::Replay | Self::Bandwidth)
+    }
+
+    /// Fewer servers cannot be harmed so: there is nothing between them, or nothing is left.
+    pub const fn servers_min(self) -> usize {
+        match self {
+            Self::Partition | Self::Delay | Self::Loss | Self::Membership | Self::Replay => 2,
+            Self::None | Self::Kill | Self::Pause | Self::Clock | Self::DiskFull | Self::Descriptors => 1,
+            // Their progress checks stop a server.
+            Self::SlowDisk | Self::Bandwidth => 3,
+        }
+    }
+
+    /// The nemesis of this name.
+    ///
+    /// # Errors
+    /// There is none.
+    pub fn of(name: &str) -> Result<Self> {
+        Self::ALL.into_iter().find(|n| n.name() == name).with_context(|| {
+            let known = Self::ALL.map(Self::name).join(", ");
+            format!("there is no nemesis {name:?}; there are {known}, combined, all")
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_server_alone_is_not_parted() {
+        let alone = Nemesis::ALL.into_iter().filter(|n| n.servers_min() == 1).collect::<Vec<_>>();
+        assert!(!alone.contains(&Nemesis::Partition) && alone.contains(&Nemesis::Kill));
+        assert!(Nemesis::ALL.into_iter().filter(|n| n.needs_net()).all(|n| n.servers_min() >= 2));
+    }
+}

@@ -1,0 +1,61 @@
+//! Resends old gossip packets, and checks that servers reject them.
+
+use super::pause;
+use crate::{client::Client, cluster::Cluster};
+use anyhow::{Context, Result};
+use std::{
+    sync::atomic::{AtomicBool, Ordering},
+    time::{Duration, Instant},
+};
+
+/// So many repeated packets should have been noticed.
+const REPEATED_MIN: u64 = 20;
+
+pub(super) struct Replay<'a> {
+    cluster: &'a Cluster,
+    rejected: AtomicBool,
+}
+
+impl<'a> Replay<'a> {
+    pub(super) fn new(cluster: &'a Cluster) -> Self {
+        Self { cluster, rejected: AtomicBool::new(false) }
+    }
+
+    /// Returns the number of packets.
+    pub(super) fn resend(&self) -> Result<u64> {
+        let packets = self.cluster.net.as_ref().context("no switch")?.switch.repeat(400);
+        self.is_rejected();
+        Ok(packets)
+    }
+
+    /// Whether a server has reported a rejected packet, now or earlier.
+    fn is_rejected(&self) -> bool {
+        let rejected = self.rejected.load(Ordering::Relaxed)
+            || self.cluster.servers.iter().any(|server| {
+                let mut client = Client::new(server.http(), Duration::from_secs(2));
+                let Ok((Some(metrics), _)) = client.send("GET", "/v1/agent/metrics", "").read() else {
+                    return false;
+                };
+                metrics["Counters"].as_array().into_iter().flatten().any(|counter| {
+                    counter["Name"].as_str().is_some_and(|name| name.ends_with("memberlist.udp.replayed"))
+                        && counter["Sum"].as_f64() >= Some(1.0)
+                })
+            });
+        self.rejected.store(rejected, Ordering::Relaxed);
+        rejected
+    }
+
+    /// Describes repeated packets that no server rejected.
+    pub(super) fn finding(&self, stop: &dyn Fn() -> bool) -> Option<String> {
+        let repeated = self.cluster.net.as_ref()?.switch.repeated();
+        // Metrics are those of the last whole interval of ten seconds.
+        let begin = Instant::now();
+        while !self.is_rejected() && begin.elapsed() < Duration::from_secs(15) && !stop() {
+            pause(Duration::from_secs(1), stop);
+        }
+        // Whoever is told to stop has not looked for long enough.
+        (repeated >= REPEATED_MIN && !self.is_rejected() && !stop()).then(|| {
+            format!("{repeated} gossip packets were repeated, and no server refused one as seen before")
+        })
+    }
+}

@@ -1,0 +1,41 @@
+//! Deletes what a round has stored, so that only a leak makes the servers grow.
+
+use crate::{
+    client::{Client, Done},
+    cluster::{Cluster, MANAGEMENT},
+};
+use anyhow::{Result, anyhow, bail};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// The accessor IDs of the workloads' tokens contain this.
+const TOKEN_MARK: &str = "-0000-4000-8000-";
+
+/// Deletes the workloads' keys, nodes with their services and sessions, tokens and config entries. It can be repeated after an error.
+pub(super) fn delete_data(cluster: &Cluster) -> Result<()> {
+    let client = &mut Client::new(cluster.servers[0].http(), Duration::from_secs(10));
+    for node in list(client, "catalog/nodes", "Node")?.iter().filter(|node| node.starts_with("jepsen-")) {
+        write(client, "PUT", "catalog/deregister?", &json!({ "Node": node }).to_string())?;
+    }
+    for id in list(client, "acl/tokens", "AccessorID")?.iter().filter(|id| id.contains(TOKEN_MARK)) {
+        write(client, "DELETE", &format!("acl/token/{id}?"), "")?;
+    }
+    for name in list(client, "config/service-defaults", "Name")? {
+        write(client, "DELETE", &format!("config/service-defaults/{name}?"), "")?;
+    }
+    write(client, "DELETE", "kv/jepsen/?recurse", "")
+}
+
+fn list(client: &mut Client, path: &str, field: &str) -> Result<Vec<String>> {
+    let read = client.send("GET", &format!("/v1/{path}?token={MANAGEMENT}"), "").read();
+    let (rows, _) = read.map_err(|e| anyhow!("{path}: {e}"))?;
+    let rows = rows.as_ref().and_then(Value::as_array).into_iter().flatten();
+    Ok(rows.filter_map(|row| row[field].as_str().map(str::to_owned)).collect())
+}
+
+fn write(client: &mut Client, method: &str, path_and_query: &str, body: &str) -> Result<()> {
+    match client.send(method, &format!("/v1/{path_and_query}&token={MANAGEMENT}"), body).done() {
+        Done::Yes(_) => Ok(()),
+        failed => bail!("{method} {path_and_query}: {failed:?}"),
+    }
+}
