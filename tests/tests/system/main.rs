@@ -28,6 +28,8 @@ mod golden_http;
 mod host;
 mod identity;
 mod ids;
+mod interrupted_restore;
+mod ipv6;
 mod kubernetes;
 mod limits;
 mod logins;

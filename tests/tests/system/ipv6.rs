@@ -1,0 +1,75 @@
+//! A datacenter on hosts without any IPv4 address.
+
+use anyhow::{Context, Result, ensure};
+use harness::{
+    cluster::wait_for,
+    federation::Net,
+    process::{Child, binary, call, clean_command},
+    tools::{has_ipv6, installed, skipped},
+};
+use serde_json::{Value, json};
+use std::{
+    fs::File,
+    net::{SocketAddr, TcpListener},
+    path::Path,
+    process::Command,
+};
+
+const SERVERS: [&str; 2] = ["fd00::1", "fd00::2"];
+const CLIENT: &str = "fd00::3";
+
+#[test]
+fn a_datacenter_works_without_ipv4() -> Result<()> {
+    let Ok((_net, space)) = Net::isolated("ipv6") else {
+        skipped("network namespaces need root");
+        return Ok(());
+    };
+    if !has_ipv6() || !installed("dig", "-v") {
+        return Ok(());
+    }
+    let (binary, dir) = (binary()?, tempfile::tempdir()?);
+    space.within(|| {
+        output("ip", "addr del 127.0.0.1/8 dev lo")?;
+        let addresses = SERVERS.into_iter().chain([CLIENT]);
+        let _agents = addresses.map(|ip| start(&binary, dir.path(), ip)).collect::<Result<Vec<_>>>()?;
+        check().with_context(|| std::fs::read_to_string(dir.path().join("log")).unwrap_or_default())
+    })
+}
+
+fn start(binary: &Path, dir: &Path, ip: &str) -> Result<Child> {
+    output("ip", &format!("-6 addr add {ip}/128 dev lo nodad"))?;
+    let name = ip.replace("::", "-");
+    let mut command = clean_command(binary);
+    command.args(["agent", "-node", &name, "-bind", ip, "-client", ip, "-data-dir"]).arg(dir.join(&name));
+    command.args(["-retry-join", SERVERS[0], "-retry-join", "[fd00::2]:8301", "-retry-interval=1s"]);
+    if ip != CLIENT {
+        command.args(["-server", "-bootstrap-expect=2"]);
+    }
+    let log = File::options().create(true).append(true).open(dir.join("log"))?;
+    Child::start(command.stdout(log.try_clone()?).stderr(log))
+}
+
+fn check() -> Result<()> {
+    let client = SocketAddr::new(CLIENT.parse()?, 8500);
+    let _service = TcpListener::bind((CLIENT, 8080))?;
+    let service =
+        json!({"Name": "web", "Port": 8080, "Check": {"TCP": format!("[{CLIENT}]:8080"), "Interval": "1s"}});
+    let register = || call(client, "PUT", "/v1/agent/service/register", &service.to_string(), "");
+    wait_for("the registration", || (register().status == 200).then_some(()))?;
+    for server in SERVERS {
+        let http = SocketAddr::new(server.parse()?, 8500);
+        wait_for(&format!("a healthy instance on {server}"), || {
+            let answer = call(http, "GET", "/v1/health/service/web?passing&stale", "", "");
+            (serde_json::from_str::<Value>(&answer.body).ok()?[0]["Node"]["Address"] == CLIENT).then_some(())
+        })?;
+    }
+    let records = output("dig", &format!("+short @{CLIENT} -p 8600 web.service.consul AAAA"))?;
+    ensure!(records.trim() == CLIENT, "{records}");
+    Ok(())
+}
+
+fn output(program: &str, args: &str) -> Result<String> {
+    let out = Command::new(program).args(args.split(' ')).output().context(program.to_owned())?;
+    ensure!(out.status.success(), "{program} {args}: {out:?}");
+    Ok(String::from_utf8(out.stdout)?)
+}
