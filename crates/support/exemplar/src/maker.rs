@@ -117,6 +117,8 @@ struct Maker<'s> {
     depth: u32,
     small: bool,
     begun: bool,
+    /// Inside a Raft membership, which is valid only if its voters are among its nodes.
+    equal_ids: bool,
 }
 
 impl Maker<'_> {
@@ -141,6 +143,9 @@ macro_rules! numbers {
             self.begun = true;
             if let Some(dice) = &mut self.dice {
                 return v.$visit(<$t>::from(dice.next() % 8));
+            }
+            if self.equal_ids && <$t>::BITS == 128 {
+                return v.$visit(<$t>::MAX - 1);
             }
             // Near the end of what the type holds, so that a wider or narrower type writes other bytes; a `Duration` adds a few.
             v.$visit(<$t>::MAX - 8 - <$t>::from(self.next()))
@@ -253,7 +258,11 @@ impl<'de> de::Deserializer<'de> for &mut Maker<'_> {
         v: V,
     ) -> Result<V::Value, Refused> {
         self.shapes.insert(shape(name, fields));
-        self.deserialize_tuple(fields.len(), v)
+        let before = self.equal_ids;
+        self.equal_ids |= name == "Membership";
+        let value = self.deserialize_tuple(fields.len(), v);
+        self.equal_ids = before;
+        value
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
