@@ -2,7 +2,7 @@
 
 use std::{
     fs::{File, OpenOptions},
-    io::{self, Write},
+    io,
     os::{
         linux::net::SocketAddrExt,
         unix::{
@@ -80,16 +80,25 @@ impl DataDir {
         std::fs::DirBuilder::new().recursive(true).mode(0o755).create(root).map_err(at(root))?;
         for dir in ["serf", "raft"] {
             let path = root.join(dir);
-            std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&path).map_err(at(&path))?;
+            match std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&path) {
+                // Whoever needs the directory fails later, or creates it.
+                Err(error) if disk::is_unwritable(&error) => {}
+                created => created.map_err(at(&path))?,
+            }
         }
         let path = root.join(".lock");
-        let lock = OpenOptions::new()
-            .create(true)
-            .truncate(false)
-            .write(true)
-            .mode(0o600)
-            .open(&path)
-            .map_err(at(&path))?;
+        let lock =
+            OpenOptions::new()
+                .create(true)
+                .truncate(false)
+                .write(true)
+                .mode(0o600)
+                .open(&path)
+                // A file on a read-only disk can be locked too.
+                .or_else(|error| {
+                    if disk::is_unwritable(&error) { File::open(&path).or(Err(error)) } else { Err(error) }
+                })
+                .map_err(at(&path))?;
         let lock = match lock.try_lock() {
             Ok(()) => Lock::File { _locked: lock },
             Err(std::fs::TryLockError::WouldBlock) => return Err(DataDirError::InUse(root.to_owned())),
@@ -175,12 +184,7 @@ impl DataDir {
 
 /// Replaces a file that nobody else may read, so that a crash leaves the old one or the new one.
 pub(crate) fn write_secret(path: &Path, content: &[u8]) -> io::Result<()> {
-    let tmp = path.with_extension("tmp");
-    let mut file = OpenOptions::new().create(true).truncate(true).write(true).mode(0o600).open(&tmp)?;
-    file.write_all(content)?;
-    file.sync_all()?;
-    std::fs::rename(&tmp, path)?;
-    path.parent().map_or(Ok(()), runtime::sync_dir)
+    disk::replace(path, content, 0o600)
 }
 
 /// The text of a file that operators may have written, however it was saved.

@@ -28,6 +28,7 @@ mod local_state;
 mod logins;
 mod metering;
 mod peering;
+mod pid_file;
 mod pools;
 mod ports;
 mod programs;

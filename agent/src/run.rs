@@ -5,6 +5,7 @@ use crate::{
     auto_config::{self, Loader},
     data_dir::DataDir,
     gauges,
+    pid_file::PidFile,
     world::World,
 };
 use config::RuntimeConfig;
@@ -125,10 +126,16 @@ fn start_logs(config: &RuntimeConfig, level: Level) -> Result<Logs, telemetry::l
         })?),
         false => None,
     };
-    telemetry::logs::init(
-        &LogConfig { level, json: log.json, stdout: true, file, syslog },
-        Arc::new(SystemClock),
-    )
+    let init = |file| {
+        let config = LogConfig { level, json: log.json, stdout: true, file, syslog };
+        telemetry::logs::init(&config, Arc::new(SystemClock))
+    };
+    match init(file) {
+        Err(telemetry::logs::LogError::File { path, source }) if disk::is_unwritable(&source) => init(None).inspect(|_| {
+            tracing::error!(path = %path.display(), error = %source, "cannot create the log file; it is not used until the next start");
+        }),
+        started => started,
+    }
     .inspect(|logs| logs.set_libraries(log.libraries))
 }
 
@@ -158,7 +165,7 @@ async fn run(mut config: RuntimeConfig, mut warnings: Vec<String>, logs: Logs, l
     if let Err(text) = config::startup::check(&config) {
         return failed(text);
     }
-    let pid_file = match claim(config.data_dir.as_deref(), config.process.pid_file.clone()) {
+    let mut pid_file = match claim(config.data_dir.as_deref(), config.process.pid_file.clone()) {
         Ok(file) => file,
         Err(text) => return failed(text),
     };
@@ -212,6 +219,9 @@ async fn run(mut config: RuntimeConfig, mut warnings: Vec<String>, logs: Logs, l
             return failed(error.to_string());
         }
     };
+    if let Some(pid_file) = &mut pid_file {
+        pid_file.keep_trying(&agent.base.tasks);
+    }
     if let Err(error) = gauges::dump_on_signal(&agent.gauges) {
         tracing::warn!(%error, "cannot listen for the signal USR1, which asks for metrics");
     }
@@ -239,12 +249,12 @@ async fn run(mut config: RuntimeConfig, mut warnings: Vec<String>, logs: Logs, l
 
 /// Makes the data directory, looks whether it is free, and writes the pid file, in this order: its place may be one that is made here,
 /// and that of an agent which runs there already must stay.
-fn claim(data_dir: Option<&Path>, pid_file: Option<PathBuf>) -> Result<PidFile, String> {
+fn claim(data_dir: Option<&Path>, pid_file: Option<PathBuf>) -> Result<Option<PidFile>, String> {
     if let Some(dir) = data_dir {
         drop(DataDir::open(dir).map_err(|e| e.to_string())?);
         use_temporary_files_in(dir);
     }
-    PidFile::write(pid_file)
+    pid_file.map(PidFile::create).transpose()
 }
 
 /// In a container without `/tmp` the data directory has the files that live for one request.
@@ -416,27 +426,4 @@ fn tls_row(part: &config::settings::TlsListener, more: &str) -> String {
         "Verify Incoming: {}, Verify Outgoing: {}{more}, Min Version: {}",
         part.verify_incoming, part.verify_outgoing, part.min_version
     )
-}
-
-/// The pid file; removed at a clean end.
-struct PidFile(Option<PathBuf>);
-
-impl PidFile {
-    fn write(path: Option<PathBuf>) -> Result<Self, String> {
-        let Some(path) = path else { return Ok(Self(None)) };
-        let mut file = std::fs::File::create(&path)
-            .map_err(|e| format!("Could not open pid file: {}: {e}", path.display()))?;
-        write!(file, "{}", std::process::id())
-            .map_err(|e| format!("Could not write to pid file: {}: {e}", path.display()))?;
-        Ok(Self(Some(path)))
-    }
-}
-
-impl Drop for PidFile {
-    fn drop(&mut self) {
-        if let Some(path) = &self.0 {
-            // It may be gone already.
-            let _ = std::fs::remove_file(path);
-        }
-    }
 }

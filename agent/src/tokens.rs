@@ -7,7 +7,12 @@ use crate::data_dir::{DataDir, read_text};
 use arc_swap::ArcSwap;
 use config::RuntimeConfig;
 use http_api::port::AgentTokenKind as Kind;
-use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 use types::SecretToken;
 
 const FILE: &str = "acl-tokens.json";
@@ -28,13 +33,14 @@ pub(crate) struct Tokens {
     slots: ArcSwap<Slots>,
     /// Where those are kept that came over the API.
     file: Option<PathBuf>,
+    disk: disk::Queue,
 }
 
 impl Tokens {
     /// Those of the configuration, and of the file.
     pub(crate) fn new(config: &RuntimeConfig, data: Option<&DataDir>) -> Self {
         let file = data.filter(|_| config.acl.enable_token_persistence).map(|data| data.path(FILE));
-        let this = Self { slots: ArcSwap::default(), file };
+        let this = Self { slots: ArcSwap::default(), file, disk: disk::Queue::default() };
         this.reload(config);
         this
     }
@@ -62,43 +68,28 @@ impl Tokens {
 
     fn kept(&self) -> Vec<(Kind, &'static str, SecretToken)> {
         let Some(path) = &self.file else { return Vec::new() };
-        let text = match read_text(path) {
-            Ok(text) => text,
-            Err(e) if e.kind() == io::ErrorKind::NotFound => return Vec::new(),
-            Err(error) => {
-                tracing::error!(path = %path.display(), %error, "failed to read persisted tokens");
-                return Vec::new();
-            }
-        };
-        // What is wrong with it is not shown: the file holds secrets.
-        let Ok(mut found) = serde_json::from_str::<BTreeMap<String, String>>(&text) else {
-            tracing::error!(path = %path.display(), "persisted tokens cannot be read: the file is no JSON object of texts");
-            return Vec::new();
-        };
-        if let Some(old) = found.remove("agent_master") {
-            found.entry("agent_recovery".to_owned()).or_insert(old);
-        }
-        let of =
-            |(kind, name): (Kind, &'static str)| found.get(name).map(|t| (kind, name, SecretToken::new(t)));
-        KINDS.into_iter().filter_map(of).collect()
+        read(path).unwrap_or_else(|error| {
+            tracing::error!(path = %path.display(), %error, "failed to read persisted tokens");
+            Vec::new()
+        })
     }
 
     /// Replaces one.
     ///
     /// # Errors
-    /// It cannot be kept; it is in force all the same.
-    pub(crate) fn set(&self, kind: Kind, token: SecretToken) -> io::Result<()> {
-        let mut slots = Slots::clone(&self.slots.load());
-        slots.insert(kind, token.clone());
-        self.slots.store(Arc::new(slots));
-        let Some(path) = &self.file else { return Ok(()) };
-        let mut kept: BTreeMap<&str, String> =
-            self.kept().into_iter().map(|(_, name, token)| (name, token.expose().to_owned())).collect();
-        if let Some((_, name)) = KINDS.iter().find(|(k, _)| *k == kind) {
-            kept.insert(name, token.expose().to_owned());
+    /// It cannot be saved; nothing was changed.
+    pub(crate) async fn set(&self, kind: Kind, token: SecretToken) -> io::Result<()> {
+        let turn = self.disk.turn().await?;
+        if let Some(path) = self.file.clone() {
+            let token = token.clone();
+            turn.run(move |waiter| save(&path, kind, &token, waiter)).await?;
         }
-        let text = serde_json::to_vec(&kept).map_err(io::Error::other)?;
-        crate::data_dir::write_secret(path, &text)
+        self.slots.rcu(|slots| {
+            let mut slots = Slots::clone(slots);
+            slots.insert(kind, token.clone());
+            slots
+        });
+        Ok(())
     }
 
     /// Replaces the agent token that `auto_config` issued, unless another one is in force.
@@ -144,21 +135,55 @@ impl Tokens {
     }
 }
 
+/// The tokens in the file. A missing or damaged one has none.
+fn read(path: &Path) -> io::Result<Vec<(Kind, &'static str, SecretToken)>> {
+    let text = match read_text(path) {
+        Ok(text) => text,
+        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        Err(e) if e.kind() == io::ErrorKind::InvalidData => String::new(),
+        Err(e) => return Err(e),
+    };
+    // What is wrong with it is not shown: the file holds secrets.
+    let Ok(mut found) = serde_json::from_str::<BTreeMap<String, String>>(&text) else {
+        tracing::error!(path = %path.display(), "persisted tokens cannot be read: the file is no JSON object of texts");
+        return Ok(Vec::new());
+    };
+    if let Some(old) = found.remove("agent_master") {
+        found.entry("agent_recovery".to_owned()).or_insert(old);
+    }
+    let of = |(kind, name): (Kind, &'static str)| found.get(name).map(|t| (kind, name, SecretToken::new(t)));
+    Ok(KINDS.into_iter().filter_map(of).collect())
+}
+
+/// Replaces one token in the file.
+fn save(path: &Path, kind: Kind, token: &SecretToken, waiter: &disk::Waiter) -> io::Result<()> {
+    let mut kept: BTreeMap<&str, String> =
+        read(path)?.into_iter().map(|(_, name, token)| (name, token.expose().to_owned())).collect();
+    if let Some((_, name)) = KINDS.iter().find(|(k, _)| *k == kind) {
+        kept.insert(name, token.expose().to_owned());
+    }
+    disk::Transaction::new(0o600).set(path, Some(serde_json::to_vec(&kept)?)).commit(waiter)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn kept_tokens_win_and_others_go_with_a_reload() {
+    #[tokio::test]
+    async fn kept_tokens_win_and_others_go_with_a_reload() {
         let dir = tempfile::tempdir().unwrap();
-        let tokens = |file: Option<PathBuf>| Tokens { slots: ArcSwap::default(), file };
+        let tokens =
+            |file: Option<PathBuf>| Tokens { slots: ArcSwap::default(), file, disk: disk::Queue::default() };
         let (kept, gone) = (tokens(Some(dir.path().join(FILE))), tokens(None));
         let secret = |s: &str| SecretToken::new(s);
         for t in [&kept, &gone] {
-            t.set(Kind::Default, secret("d")).unwrap();
-            t.set(Kind::Agent, secret("a")).unwrap();
+            t.set(Kind::Default, secret("d")).await.unwrap();
+            t.set(Kind::Agent, secret("a")).await.unwrap();
             assert_eq!((t.default(), t.agent(), t.dns()), (secret("d"), secret("a"), secret("d")));
         }
+        std::fs::create_dir(dir.path().join(format!("{FILE}.tmp"))).unwrap();
+        kept.set(Kind::Dns, secret("unsaved")).await.unwrap_err();
+        assert_eq!(kept.dns(), secret("d"));
         let again = tokens(kept.file.clone());
         assert_eq!(again.kept().len(), 2);
         std::fs::write(dir.path().join(FILE), "\u{feff}{\"agent_master\": \"r\"}").unwrap();

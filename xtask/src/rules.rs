@@ -43,8 +43,9 @@ const PURE: &[(&str, &[&str])] = &[
 /// Shells, and what of ours each may name.
 const SHELLS: &[(&str, &[&str])] = &[
     ("runtime", &[]),
+    ("disk", &["runtime"]),
     ("telemetry", &["runtime"]),
-    ("gossip-driver", &["gossip", "types", "runtime", "telemetry"]),
+    ("gossip-driver", &["disk", "gossip", "types", "runtime", "telemetry"]),
     ("raft", &["types", "catalog", "faults", "runtime", "telemetry"]),
     ("tls", &["types", "connect-ca", "runtime"]),
     ("cloud-credentials", &["types", "outbound", "runtime"]),
@@ -119,7 +120,7 @@ const SHELLS: &[(&str, &[&str])] = &[
     ),
     ("dns-server", &["types", "dns", "rpc", "runtime", "telemetry"]),
     ("outbound", &["types", "tls"]),
-    ("checks", &["types", "api", "local", "outbound", "rpc", "runtime", "telemetry", "tls"]),
+    ("checks", &["types", "api", "disk", "local", "outbound", "rpc", "runtime", "telemetry", "tls"]),
     ("federation", &["types", "faults", "rpc", "runtime", "tls"]),
     ("leader", &["types", "connect-ca", "rpc", "runtime", "telemetry", "api"]),
     (

@@ -3,7 +3,7 @@
 use super::saved::{Received, Saved, parse};
 use crate::{
     convert,
-    data_dir::{DataDir, read_text, write_secret},
+    data_dir::{DataDir, read_text},
     enroll::{RETRY, signing_request, unix_s},
     world::World,
 };
@@ -14,6 +14,7 @@ use rand::Rng as _;
 use rpc::{Pool, message::AutoConfigRequest};
 use runtime::{Shutdown, Tasks};
 use std::{
+    io,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -61,12 +62,39 @@ pub(crate) struct Client {
     pub(super) saved: Saved,
     pub(super) file: PathBuf,
     pub(super) loader: Loader,
+    disk: disk::Queue,
+    /// Whether `saved` is newer than the file. A file that Consul wrote stays as it is until then.
+    pub(super) is_new: bool,
+    /// Whether the last [`Self::save`] failed.
+    pub(super) is_unsaved: bool,
 }
 
 impl Client {
     /// Puts the certificate and the CAs to use.
     pub(crate) fn install(&self, tls: &Tls) -> Result<(), tls::LoadError> {
         tls.learn(self.saved.learned())
+    }
+
+    /// Writes the settings, the certificate and [`USED_FILE`] where they have changed, and logs the first failure and the recovery.
+    pub(super) async fn save(&mut self) -> io::Result<()> {
+        let mut files =
+            disk::Transaction::new(0o600).set(self.file.with_file_name(USED_FILE), Some(Vec::new()));
+        if self.is_new {
+            files = files.set(&self.file, Some(serde_json::to_vec_pretty(&self.saved)?));
+        }
+        let saved = self.disk.run(|_| files.commit(&disk::Waiter::default())).await;
+        self.is_new &= saved.is_err();
+        let path = self.file.display();
+        match (&saved, std::mem::replace(&mut self.is_unsaved, saved.is_err())) {
+            (Err(error), false) => {
+                tracing::error!(%path, %error, "auto_config: cannot save the settings and certificate");
+            }
+            (Ok(()), true) => {
+                tracing::info!(%path, "auto_config: saved the settings and certificate after earlier failures");
+            }
+            _ => {}
+        }
+        saved
     }
 }
 
@@ -92,12 +120,16 @@ pub(crate) async fn prepare(
         let built = loader.load_over(Some(&saved.config))?;
         config::startup::check(&built.config)?;
         loader.set(&saved.config);
-        Ok((Client { saved, file: file.clone(), loader: loader.clone() }, built))
+        let (file, loader) = (file.clone(), loader.clone());
+        Ok((
+            Client { saved, file, loader, disk: disk::Queue::default(), is_new: false, is_unsaved: false },
+            built,
+        ))
     };
     // Fails early if the local files are at fault.
     load_tls()?;
     let optional = ran_without(local, &data);
-    let (client, built) = match Saved::read(&file).and_then(|saved| saved.map(apply).transpose()) {
+    let (mut client, built) = match Saved::read(&file).and_then(|saved| saved.map(apply).transpose()) {
         Ok(Some(restored)) => {
             tracing::info!(path = %file.display(), "auto_config: using the persisted settings");
             restored
@@ -122,14 +154,14 @@ pub(crate) async fn prepare(
                 pause = (pause * 2).min(RETRY.1);
             };
             discard_stale_keyring(&data.path("serf/local.keyring"), &built.config, &client.saved.config)?;
-            client.saved.write(&file)?;
             tracing::info!("auto_config: received the settings and a certificate");
-            (client, built)
+            (Client { is_new: true, ..client }, built)
         }
     };
-    let marker = data.path(USED_FILE);
-    write_secret(&marker, b"").map_err(|e| format!("cannot write {}: {e}", marker.display()))?;
-    Ok(Some((client, built)))
+    match client.save().await {
+        Err(e) if !disk::is_unwritable(&e) => Err(format!("cannot write {}: {e}", file.display())),
+        _ => Ok(Some((client, built))),
+    }
 }
 
 /// Earlier releases ignored `auto_config`. An agent that has run on its local configuration alone must still start with it.

@@ -42,6 +42,10 @@ impl Client {
             let update = tokio::select! {
                 () = sleep_until(clock, due) => None,
                 update = roots.next(&*agent.service) => Some(update),
+                () = tokio::time::sleep(disk::RETRY_INTERVAL), if self.is_unsaved => {
+                    let _ = self.save().await;
+                    continue;
+                }
             };
             if let Some(update) = update {
                 // The follower pauses after an error.
@@ -97,9 +101,9 @@ impl Client {
         };
         base.tls.learn(renewed.learned()).map_err(|e| e.to_string())?;
         self.saved = renewed;
-        if let Err(error) = self.saved.write(&self.file) {
-            tracing::error!(%error, "auto_config: the new certificate is in use, but will not survive a restart");
-        }
+        self.is_new = true;
+        // A failure is logged and retried.
+        let _ = self.save().await;
         Ok(())
     }
 }

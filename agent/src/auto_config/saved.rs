@@ -1,6 +1,6 @@
 //! What a client has received. The JSON is a subset of Consul's `auto-config.json`, so a file that Consul wrote is also read.
 
-use crate::data_dir::{read_text, write_secret};
+use crate::data_dir::read_text;
 use config::{RuntimeConfig, merge::Value, settings::NodeSettings};
 use connect_ca::CertFacts;
 use rpc::message::Enrolled;
@@ -190,12 +190,6 @@ impl Saved {
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(e) => Err(e.to_string()),
         }
-    }
-
-    pub(super) fn write(&self, path: &Path) -> Result<(), String> {
-        let json = serde_json::to_vec_pretty(self).map_err(io::Error::other);
-        json.and_then(|json| write_secret(path, &json))
-            .map_err(|e| format!("cannot write {}: {e}", path.display()))
     }
 
     pub(super) fn learned(&self) -> Learned {

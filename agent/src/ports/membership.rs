@@ -158,10 +158,13 @@ impl MembershipPort for Agent {
     }
 
     fn set_token(&self, kind: AgentTokenKind, token: SecretToken) -> PortFuture<'_, ()> {
-        let for_files = self.base.tokens.files();
-        let kept = self.base.tokens.set(kind, token);
-        self.local.replace_file_token(&for_files, &self.base.tokens.files());
-        self.use_tokens();
-        Box::pin(async move { kept.map_err(|e| failed(format!("failed to persist the token: {e}"))) })
+        Box::pin(async move {
+            let for_files = self.base.tokens.files();
+            let saved = self.base.tokens.set(kind, token).await;
+            saved.map_err(|e| failed(format!("failed to persist the token, nothing was changed: {e}")))?;
+            self.local.replace_file_token(&for_files, &self.base.tokens.files());
+            self.use_tokens();
+            Ok(())
+        })
     }
 }

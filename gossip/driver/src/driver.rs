@@ -16,6 +16,7 @@ use std::{
     collections::VecDeque,
     io,
     net::SocketAddr,
+    path::Path,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -96,7 +97,10 @@ pub(crate) struct Driver {
     packets: mpsc::Sender<(SocketAddr, Vec<u8>)>,
     pub(crate) streams_in: Semaphore,
     streams_out: Semaphore,
-    keyring_writer: tokio::sync::Mutex<()>,
+    /// Writes of the pool's files. Keys change only within a turn.
+    disk: disk::Queue,
+    /// Notified when keys are in use that the keyring file lacks.
+    pub(crate) keys_unsaved: Notify,
     /// Rung when the next deadline may have moved.
     pub(crate) timers: Notify,
     this: std::sync::Weak<Self>,
@@ -159,7 +163,8 @@ impl Driver {
             packets,
             streams_in: Semaphore::new(STREAMS_IN_MAX),
             streams_out: Semaphore::new(STREAMS_OUT_MAX),
-            keyring_writer: tokio::sync::Mutex::new(()),
+            disk: disk::Queue::default(),
+            keys_unsaved: Notify::new(),
             timers: Notify::new(),
             this: this.clone(),
         });
@@ -459,24 +464,16 @@ impl Driver {
         if let Some(answer) = self.pool_keys(&body) {
             return stream::write(self, stream, None, &answer, binding).await.map(drop);
         }
-        let one_at_a_time = self.keyring_writer.lock().await;
-        let (answer, before) = self.with_core(|core, now| {
-            let before = core.keyring().cloned();
-            (core.handle_request(now, &body), before)
+        let handled = self.change_keys(|core, now| {
+            let answer = core.handle_request(now, &body);
+            let keys_changed = answer.as_ref().is_ok_and(|answer| answer.keys_changed);
+            (answer, keys_changed)
         });
-        let mut answer = answer?;
-        if answer.keys_changed
-            && let Err(why) = self.write_keys().await
-        {
-            answer.body = self.with_core(|core, _| {
-                if let Some(ring) = before {
-                    core.restore_keyring(ring);
-                }
-                core.keys_refused(&why.to_string())
-            });
-        }
-        drop(one_at_a_time);
-        stream::write(self, stream, None, &answer.body, binding).await.map(drop)
+        let answer = match handled.await {
+            Ok(answer) => answer?.body,
+            Err(why) => self.with_core(|core, _| core.keys_refused(&why.to_string())),
+        };
+        stream::write(self, stream, None, &answer, binding).await.map(drop)
     }
 
     /// Answers a request for the keys of another pool on this port, which only holders of the default LAN pool's key may make.
@@ -494,30 +491,53 @@ impl Driver {
 
     /// Replaces our own keys, if there are any.
     pub(crate) async fn set_keys(&self, ring: Keyring) -> Result<(), SaveKeysError> {
-        let _one_at_a_time = self.keyring_writer.lock().await;
         if self.with_core(|core, _| core.keyring() == Some(&ring)) {
             return Ok(());
         }
+        // Without them this member would be cut off, so they are used even if the disk hangs.
+        let turn = self.disk.turn().await;
         self.with_core(|core, _| core.restore_keyring(ring));
-        self.write_keys().await
+        drop(turn);
+        self.save_keys().await.inspect_err(|_| self.keys_unsaved.notify_one()).map_err(SaveKeysError::Write)
     }
 
     /// Does something with our own keys.
     pub(crate) async fn keyring_locally(&self, action: KeyringAction, key: &str) -> KeysAnswer {
-        let _one_at_a_time = self.keyring_writer.lock().await;
-        let ((mut answer, changed), before) = self.with_core(|core, _| {
-            let before = core.keyring().cloned();
-            (core.keyring_action(action, key), before)
-        });
-        if changed && let Err(why) = self.write_keys().await {
-            self.with_core(|core, _| {
-                if let Some(ring) = before {
-                    core.restore_keyring(ring);
+        let answer = self.change_keys(|core, _| core.keyring_action(action, key)).await;
+        answer.unwrap_or_else(|why| KeysAnswer { error: why.to_string(), keys: Vec::new() })
+    }
+
+    /// Runs `request`, which says whether it changed the keys. New keys are used only once they are saved, and no other request
+    /// waits for the disk.
+    async fn change_keys<T>(
+        &self,
+        request: impl Fn(&mut Core, Duration) -> (T, bool),
+    ) -> Result<T, SaveKeysError> {
+        let Some(path) = &self.config.keyring_file else { return Ok(self.with_core(request).0) };
+        let preview = || {
+            self.with_core(|core, now| {
+                let before = core.keyring().cloned();
+                let (result, changed) = request(core, now);
+                let after = core.keyring().filter(|_| changed).cloned();
+                if let Some(before) = before.filter(|_| changed) {
+                    core.restore_keyring(before);
                 }
-            });
-            answer.error = why.to_string();
+                (result, after)
+            })
+        };
+        if let (result, None) = preview() {
+            return Ok(result);
         }
-        answer
+        let turn = self.disk.turn().await.map_err(SaveKeysError::Write)?;
+        // Another request may have changed the keys meanwhile.
+        let (result, after) = preview();
+        if let Some(ring) = after {
+            let (path, saved) = (path.clone(), ring.clone());
+            let written = turn.run(move |waiter| files::save_keyring(&path, &saved, waiter));
+            written.await.map_err(SaveKeysError::Write)?;
+            self.with_core(|core, _| core.restore_keyring(ring));
+        }
+        Ok(result)
     }
 
     pub(crate) async fn ask_keyring(
@@ -531,14 +551,17 @@ impl Driver {
         self.with_core(|core, _| core.keyring_answered(&answer)).map_err(ExchangeError::Message)
     }
 
-    async fn write_keys(&self) -> Result<(), SaveKeysError> {
+    /// Saves the keys that are in use.
+    pub(crate) async fn save_keys(&self) -> io::Result<()> {
         let Some(path) = self.config.keyring_file.clone() else { return Ok(()) };
+        let turn = self.disk.turn().await?;
         let Some(ring) = self.with_core(|core, _| core.keyring().cloned()) else { return Ok(()) };
-        let written = tokio::task::spawn_blocking(move || files::save_keyring(&path, &ring)).await;
-        match written {
-            Ok(written) => written.map_err(SaveKeysError::Write),
-            Err(_) => Err(SaveKeysError::Shutdown),
-        }
+        turn.run(move |_| files::save_keyring(&path, &ring, &disk::Waiter::default())).await
+    }
+
+    pub(crate) async fn save_snapshot(&self, path: &Path, snapshot: Snapshot) -> io::Result<()> {
+        let path = path.to_owned();
+        self.disk.run(move |_| snapshot.save(&path)).await
     }
 
     /// Whom to write down for the next run.

@@ -143,7 +143,4 @@ pub enum SaveKeysError {
     /// Writing failed.
     #[error("keyring file cannot be written: {0}")]
     Write(io::Error),
-    /// The runtime cancelled the write.
-    #[error("keyring file cannot be written: agent is shutting down")]
-    Shutdown,
 }

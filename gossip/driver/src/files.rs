@@ -1,15 +1,10 @@
 //! The two files of a pool: its keys, and whom it knew.
 
+use disk::{Transaction, Waiter};
 use gossip::Keyring;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use std::{
-    fs, io,
-    io::Write as _,
-    net::SocketAddr,
-    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _},
-    path::Path,
-};
+use std::{fs, io, net::SocketAddr, os::unix::fs::PermissionsExt as _, path::Path};
 use types::Str;
 
 const FORMAT: u32 = 1;
@@ -71,7 +66,7 @@ impl Snapshot {
     }
 
     pub(crate) fn save(&self, path: &Path) -> io::Result<()> {
-        replace(path, &serde_json::to_vec(self)?, 0o644)
+        replace(path, serde_json::to_vec(self)?, 0o644, &Waiter::default())
     }
 }
 
@@ -88,12 +83,11 @@ pub(crate) fn load_keyring(path: &Path) -> Result<Option<Keyring>, String> {
     })
 }
 
-pub(crate) fn save_keyring(path: &Path, ring: &Keyring) -> io::Result<()> {
-    replace(path, ring.to_json().as_bytes(), 0o600)?;
-    if let Some(dir) = path.parent() {
+pub(crate) fn save_keyring(path: &Path, ring: &Keyring, waiter: &Waiter) -> io::Result<()> {
+    if let Some(dir) = path.parent().filter(|dir| dir.exists()) {
         fs::set_permissions(dir, fs::Permissions::from_mode(0o700))?;
     }
-    Ok(())
+    replace(path, ring.to_json().as_bytes().to_vec(), 0o600, waiter)
 }
 
 fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
@@ -107,25 +101,11 @@ fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
 }
 
 /// Puts a whole file in the place of another: after a crash there is the old one or the new one.
-fn replace(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
+fn replace(path: &Path, content: Vec<u8>, mode: u32, waiter: &Waiter) -> io::Result<()> {
     // One writer at a time: two would rename each other's temporary file away.
     static WRITER: Mutex<()> = Mutex::new(());
     let _writer = WRITER.lock();
-    if let Some(dir) = path.parent() {
-        fs::DirBuilder::new().recursive(true).mode(0o755).create(dir)?;
-    }
-    let mut name = path.as_os_str().to_owned();
-    name.push(".tmp");
-    let temporary = Path::new(&name);
-    // A leftover may have other permissions, and those of an existing file would stay.
-    match fs::remove_file(temporary) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
-        _ => {}
-    }
-    let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(temporary)?;
-    file.write_all(content)?;
-    file.sync_all()?;
-    fs::rename(temporary, path)
+    Transaction::new(mode).set(path, Some(content)).commit(waiter)
 }
 
 #[cfg(test)]
@@ -155,7 +135,7 @@ mod tests {
         let path = dir.path().join("serf/local.keyring");
         assert_eq!(load_keyring(&path).unwrap(), None);
         let ring = Keyring::new(Key::from_bytes(&[1; 32]).unwrap());
-        save_keyring(&path, &ring).unwrap();
+        save_keyring(&path, &ring, &Waiter::default()).unwrap();
         assert_eq!(load_keyring(&path).unwrap(), Some(ring));
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
         assert_eq!(fs::metadata(path.parent().unwrap()).unwrap().permissions().mode() & 0o777, 0o700);

@@ -68,7 +68,7 @@ impl GossipHandle {
         seed: RngSeed,
         tasks: Tasks,
     ) -> Result<(Self, mpsc::Receiver<MemberEvent>), StartError> {
-        load_keys(&mut config)?;
+        let are_keys_saved = load_keys(&mut config)?;
         let local_addr = port.local_addr();
         let advertise = SocketAddr::new(
             if config.advertise.ip().is_unspecified() { local_addr.ip() } else { config.advertise.ip() },
@@ -132,14 +132,20 @@ impl GossipHandle {
         if driver.config.participation == Participation::Observer {
             return Ok((handle, events_rx));
         }
-        let mut first = Snapshot::default();
+        let (mut first, mut first_write) = (Snapshot::default(), Ok(()));
         if let Some(path) = &snapshot_file {
             // The bump must be on disk before anybody hears of it; whom we knew stays known until we know better.
             first = driver.snapshot();
             if !rejoin.is_empty() {
                 first.members = former.members;
             }
-            first.save(path).map_err(|source| StartError::Write { path: path.clone(), source })?;
+            first_write = match first.save(path) {
+                // The clock alone raises the bump, unless it was set back.
+                Err(source) if !disk::is_unwritable(&source) => {
+                    return Err(StartError::Write { path: path.clone(), source });
+                }
+                written => written,
+            };
         }
         if !port.register(&driver) {
             return Err(StartError::Duplicate);
@@ -152,7 +158,13 @@ impl GossipHandle {
             tasks.spawn("gossip cluster", tasks::await_cluster(driver.clone(), cluster));
         }
         if let Some(path) = snapshot_file {
-            tasks.spawn("gossip snapshot", tasks::persist(driver.clone(), path, first));
+            tasks.spawn("gossip snapshot", tasks::persist(driver.clone(), path, first, first_write));
+        }
+        if let Some(path) = driver.config.keyring_file.clone() {
+            tasks.spawn("gossip keyring", tasks::save_keys(driver.clone(), path));
+        }
+        if !are_keys_saved {
+            driver.keys_unsaved.notify_one();
         }
         if !rejoin.is_empty() && driver.config.participation == Participation::Member {
             tasks.spawn("gossip rejoin", tasks::rejoin(driver, rejoin));
@@ -224,7 +236,7 @@ impl GossipHandle {
             );
         }
         if let Some(path) = &self.driver.config.snapshot_file {
-            tasks::write(path, self.driver.snapshot()).await;
+            tasks::note_write(path, false, self.driver.save_snapshot(path, self.driver.snapshot()).await);
         }
     }
     /// Turns a failed member into one that left; with `prune` it is forgotten at once. A living member refutes it.
@@ -355,9 +367,9 @@ impl GossipHandle {
     }
 }
 
-/// The key file wins over the configured key; without one the configured key makes it.
-fn load_keys(config: &mut DriverConfig) -> Result<(), StartError> {
-    let Some(path) = config.keyring_file.clone() else { return Ok(()) };
+/// The key file wins over the configured key; without one the configured key makes it. `false` if the disk has not taken it.
+fn load_keys(config: &mut DriverConfig) -> Result<bool, StartError> {
+    let Some(path) = config.keyring_file.clone() else { return Ok(true) };
     match files::load_keyring(&path) {
         Ok(Some(ring)) => {
             if config.keyring.as_ref().is_some_and(|given| !ring.keys().contains(given.primary())) {
@@ -367,13 +379,16 @@ fn load_keys(config: &mut DriverConfig) -> Result<(), StartError> {
                 );
             }
             config.keyring = Some(ring);
-            Ok(())
+            Ok(true)
         }
-        Ok(None) => match &config.keyring {
-            Some(ring) => {
-                files::save_keyring(&path, ring).map_err(|source| StartError::Write { path, source })
-            }
-            None => Ok(()),
+        Ok(None) => match config
+            .keyring
+            .as_ref()
+            .map(|ring| files::save_keyring(&path, ring, &disk::Waiter::default()))
+        {
+            Some(Err(source)) if disk::is_unwritable(&source) => Ok(false),
+            Some(Err(source)) => Err(StartError::Write { path, source }),
+            Some(Ok(())) | None => Ok(true),
         },
         Err(reason) => Err(StartError::Keyring { path, reason }),
     }

@@ -5,7 +5,13 @@ use crate::{
     files::{Former, Snapshot},
 };
 use runtime::Datagram;
-use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    io,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::sync::{mpsc, watch};
 use types::member::ClusterId;
 
@@ -55,14 +61,21 @@ pub(crate) async fn tick(driver: Arc<Driver>) {
     }
 }
 
-/// The members, written down for the next run. `written` is what the file holds.
-pub(crate) async fn persist(driver: Arc<Driver>, path: PathBuf, mut written: Snapshot) {
+/// The members, written down for the next run. `written` is what the file should hold; after a failed write, it is retried.
+pub(crate) async fn persist(
+    driver: Arc<Driver>,
+    path: PathBuf,
+    mut written: Snapshot,
+    first_write: io::Result<()>,
+) {
+    let mut is_failing = note_write(&path, false, first_write);
     let mut changes = driver.changes();
     loop {
         let ending = tokio::select! {
             biased;
             () = driver.shutdown().wait() => true,
             changed = changes.changed() => changed.is_err(),
+            () = tokio::time::sleep(disk::RETRY_INTERVAL), if is_failing => false,
         };
         if !ending {
             let wait = SNAPSHOT_AFTER_EACH * written.members.len() as u32;
@@ -78,9 +91,9 @@ pub(crate) async fn persist(driver: Arc<Driver>, path: PathBuf, mut written: Sna
             // Whoever found nobody yet must not forget whom to look for.
             snapshot.members.clone_from(&written.members);
         }
-        if snapshot != written {
+        if is_failing || snapshot != written {
             written = snapshot.clone();
-            write(&path, snapshot).await;
+            is_failing = note_write(&path, is_failing, driver.save_snapshot(&path, snapshot).await);
         }
         if ending {
             return;
@@ -88,11 +101,34 @@ pub(crate) async fn persist(driver: Arc<Driver>, path: PathBuf, mut written: Sna
     }
 }
 
-pub(crate) async fn write(path: &std::path::Path, snapshot: Snapshot) {
-    let to = path.to_owned();
-    let done = tokio::task::spawn_blocking(move || snapshot.save(&to)).await;
-    if let Ok(Err(error)) = done {
-        tracing::warn!(path = %path.display(), %error, "members cannot be written down");
+/// Logs the first failure to write the members and the recovery. Returns whether this write failed.
+pub(crate) fn note_write(path: &Path, was_failing: bool, result: io::Result<()>) -> bool {
+    match &result {
+        Err(error) if !was_failing => {
+            tracing::warn!(path = %path.display(), %error, "cannot save the gossip members");
+        }
+        Ok(()) if was_failing => {
+            tracing::info!(path = %path.display(), "saved the gossip members after earlier failures");
+        }
+        _ => {}
+    }
+    result.is_err()
+}
+
+/// Saves keys that are in use although their file could not be written.
+pub(crate) async fn save_keys(driver: Arc<Driver>, path: PathBuf) {
+    let saving = async {
+        loop {
+            driver.keys_unsaved.notified().await;
+            if let Err(error) = driver.save_keys().await {
+                disk::retry(&path, &error, || driver.save_keys()).await;
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        () = driver.shutdown().wait() => {}
+        () = saving => {}
     }
 }
 

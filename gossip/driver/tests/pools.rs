@@ -255,6 +255,32 @@ async fn keys_rotate_while_the_pool_runs() {
 }
 
 #[tokio::test]
+async fn a_hung_disk_refuses_a_new_key_and_does_not_hold_up_joins() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("serf/local.keyring");
+    let a = Agent::start("a", |c| {
+        with_key(1)(c);
+        c.keyring_file = Some(path.clone());
+    })
+    .await;
+    let b = Agent::start("b", with_key(1)).await;
+    b.join(&a).await;
+    b.until_alive(2).await;
+    // Opening a FIFO blocks until its other end is opened.
+    std::fs::remove_file(&path).unwrap();
+    assert!(std::process::Command::new("mkfifo").arg(&path).status().unwrap().success());
+    let installed = b.handle.keyring(KeyringOp::Install(key(2).to_base64()), false).await.unwrap();
+    let c = Agent::start("c", with_key(1)).await;
+    c.join(&a).await;
+    drop(std::fs::File::create(&path).unwrap());
+    assert!(installed.messages["a"].contains("has not responded"), "{installed:?}");
+    assert_eq!(a.handle.keys(), Some(Keyring::new(key(1))));
+    for x in [a, b, c] {
+        x.kill().await;
+    }
+}
+
+#[tokio::test]
 async fn a_wrong_key_or_datacenter_cannot_join_read_or_crash() {
     let a = Agent::start("a", with_key(1)).await;
     let b = Agent::start("b", with_key(1)).await;

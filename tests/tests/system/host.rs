@@ -1,5 +1,7 @@
 //! What the system around an agent does: service managers, refused system calls, new directories.
 
+mod resources;
+
 use anyhow::{Context, Result, ensure};
 use harness::tools::skipped;
 use harness::{

@@ -3,9 +3,12 @@
 use crate::{
     LocalConfig,
     inner::Inner,
-    store::{Store, remove},
+    persistence::{Persistence, Severity},
+    store::{File, remove},
 };
-use local::{Change, Key, LocalError, PersistedPorts, PersistedService, Registry, Source, file_name};
+use local::{
+    Change, Key, LocalError, PersistedPorts, PersistedService, ProbeKind, Registry, Source, file_name,
+};
 use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
@@ -14,6 +17,7 @@ use std::{
 use types::{
     SecretToken, Str, Tenancy,
     definition::{CheckDefinition, ServiceDefinition},
+    record::status,
 };
 
 /// The services and checks of definition files, in file order.
@@ -53,12 +57,14 @@ pub(crate) async fn reload(inner: &Arc<Inner>, files: FileDefinitions) -> Result
 
 /// Loads the files, then the persisted registrations.
 pub(crate) async fn start(inner: &Arc<Inner>, files: FileDefinitions) -> Result<(), LocalError> {
-    let Some(store) = inner.store() else { return reload(inner, files).await };
+    let Some(persistence) = &inner.persistence else { return reload(inner, files).await };
+    let store = &persistence.store;
     let services = store.services().await.map_err(unreadable)?;
     let port = |p: &PersistedService| (Key::new(&p.service.tenancy, &p.service.id), p.service.port);
     let restoring: Vec<_> = services.into_iter().map(|(_, p)| port(&p)).collect();
     load(inner, files, &store.ports().await.map_err(unreadable)?, &restoring).await?;
-    restore(inner, store).await
+    restore(inner, persistence).await?;
+    restore_reports(inner, persistence).await
 }
 
 fn unreadable(e: std::io::Error) -> LocalError {
@@ -82,7 +88,8 @@ async fn load(
     })?;
     inner.persist_ports().await;
     // What a file defines wins over what was registered before under the same id: that form is removed.
-    inner.persist(&change).await
+    inner.persist(&change).await;
+    Ok(())
 }
 
 fn replace(next: &mut Registry, files: &FileDefinitions, now_ms: u64) -> Result<Change, LocalError> {
@@ -106,7 +113,8 @@ fn replace(next: &mut Registry, files: &FileDefinitions, now_ms: u64) -> Result<
 }
 
 /// Takes back what was registered over HTTP before the agent stopped.
-async fn restore(inner: &Arc<Inner>, store: &Store) -> Result<(), LocalError> {
+async fn restore(inner: &Arc<Inner>, persistence: &Persistence) -> Result<(), LocalError> {
+    let store = &persistence.store;
     for (path, mut p) in store.services().await.map_err(unreadable)? {
         let Some(path) = at_home(inner, path, &mut p.service.tenancy, &p.service.id).await else { continue };
         let taken = inner.change(|r| r.restore_service(p));
@@ -120,14 +128,38 @@ async fn restore(inner: &Arc<Inner>, store: &Store) -> Result<(), LocalError> {
         let taken = inner.change(|r| r.restore_check(p, now));
         settle(inner, &path, taken).await;
     }
+    Ok(())
+}
+
+/// Takes back the last reports of TTL checks. No check becomes better than it was reported, whatever its initial status.
+async fn restore_reports(inner: &Arc<Inner>, persistence: &Persistence) -> Result<(), LocalError> {
     let (unix_ms, now) = (inner.ports.clock.unix_ms(), inner.now_ms());
-    for (path, mut state) in store.states().await.map_err(unreadable)? {
+    let (states, mut lost) = persistence.store.states().await.map_err(unreadable)?;
+    for (path, mut state) in states {
         let Key { tenancy, id } = &mut state.key;
         let Some(path) = at_home(inner, path, tenancy, id).await else { continue };
-        if !inner.change(|r| r.restore_state(&state, unix_ms, now)) {
+        if inner.change(|r| r.restore_state(&state, unix_ms, now)) {
+            continue;
+        }
+        let initial = inner.registry.lock().check(&state.key).map(|check| Severity::of(&check.row.status));
+        if initial.is_some_and(|initial| initial < Severity::of(&state.status)) {
+            lost.insert(path);
+        } else {
             discard(&path).await;
         }
     }
+    inner.change(|registry| {
+        let is_ttl = |d: &CheckDefinition| ProbeKind::of(d) == Some(ProbeKind::Ttl);
+        let checks = registry.checks().filter(|(_, check)| check.definition.as_deref().is_some_and(is_ttl));
+        let checks: Vec<_> = checks.map(|(key, check)| (key.clone(), check.row.status.clone())).collect();
+        for (key, mut restored) in checks {
+            if lost.contains(&persistence.store.path(&File::State(key.clone()))) {
+                registry.update_check(&key, status::CRITICAL, "", now, 0.0);
+                restored = Str::new_static(status::CRITICAL);
+            }
+            persistence.restored(key, &restored);
+        }
+    });
     Ok(())
 }
 

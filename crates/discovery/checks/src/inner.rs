@@ -2,13 +2,14 @@
 
 use crate::{
     Environment, LocalConfig,
+    persistence::Persistence,
     probe::Prober,
     runner::{Aliases, Runners},
-    store::{Folder, Store, bytes_of},
+    store::{File, Store},
     sync::SyncSignal,
     views::{RegistryView, Views},
 };
-use local::{Change, Key, LocalError, Operation, Registry};
+use local::{Change, Key, LocalError, Operation, PersistedCheckState, Registry};
 use parking_lot::Mutex;
 use rand::Rng as _;
 use rand_chacha::ChaCha8Rng;
@@ -58,9 +59,7 @@ pub(crate) struct Inner {
     views: Views,
     rng: Mutex<ChaCha8Rng>,
     started: Instant,
-    store: Option<Store>,
-    /// Held while files are written, so that what is on disk is always some state of the registry, and the last one in the end.
-    disk: tokio::sync::Mutex<()>,
+    pub(crate) persistence: Option<Persistence>,
 }
 
 impl Inner {
@@ -78,8 +77,7 @@ impl Inner {
             views: Views::default(),
             rng: Mutex::new(ports.seed.fork("checks")),
             started: Instant::now(),
-            store,
-            disk: tokio::sync::Mutex::new(()),
+            persistence: store.map(Persistence::new),
             ports,
         }
     }
@@ -152,53 +150,50 @@ impl Inner {
         }
     }
 
-    /// Brings the files in line with the registry for everything that `change` touched.
-    pub(crate) async fn persist(&self, change: &Change) -> Result<(), LocalError> {
-        let Some(store) = &self.store else { return Ok(()) };
-        let failed = |e: std::io::Error| {
-            LocalError::Internal(Str::from(format!("failed to persist the registration: {e}")))
-        };
-        let _order = self.disk.lock().await;
-        for key in change.services.iter().chain(&change.removed_services) {
-            let bytes = bytes_of(&self.registry.lock(), Folder::Services, key);
-            store.put(Folder::Services, key, bytes).await.map_err(failed)?;
+    /// Saves and applies a client's write, or does neither. It may touch only `service`, its sidecar, their checks, and `check`.
+    pub(crate) async fn write(
+        self: &Arc<Self>,
+        service: Option<&Key>,
+        check: Option<&Key>,
+        write: impl Fn(&mut Registry, u64) -> Result<Change, LocalError>,
+    ) -> Result<(), LocalError> {
+        match &self.persistence {
+            Some(persistence) => persistence.write_ahead(self, |r| r.excerpt(service, check), write).await,
+            None => self.register(write).map(drop),
         }
-        for key in change.checks.iter().chain(&change.removed_checks) {
-            let bytes = bytes_of(&self.registry.lock(), Folder::Checks, key);
-            store.put(Folder::Checks, key, bytes).await.map_err(failed)?;
-        }
-        for key in &change.removed_checks {
-            store.put(Folder::States, key, None).await.map_err(failed)?;
-        }
-        Ok(())
     }
 
-    /// Saves the ports of the sidecars that files define.
+    /// Saves a change that has taken effect, now or as soon as the disk allows.
+    pub(crate) async fn persist(&self, change: &Change) {
+        if let Some(persistence) = &self.persistence {
+            persistence.flush(self, persistence.changed(change)).await;
+        }
+    }
+
+    /// The same for the ports of the sidecars that files define.
     pub(crate) async fn persist_ports(&self) {
-        let Some(store) = &self.store else { return };
-        let _order = self.disk.lock().await;
-        let ports = self.registry.lock().file_sidecar_ports();
-        if let Err(error) = store.put_ports(&ports).await {
-            tracing::warn!(%error, "cannot save sidecar ports; they may change at the next start");
+        if let Some(persistence) = &self.persistence {
+            persistence.mark([File::Ports]);
+            persistence.flush(self, vec![File::Ports]).await;
         }
     }
 
-    /// Keeps the last result of a TTL check.
-    pub(crate) async fn persist_state(&self, state: &local::PersistedCheckState) {
-        let Some(store) = &self.store else { return };
-        let _order = self.disk.lock().await;
-        let written = match state.to_bytes() {
-            Ok(bytes) => store.put(Folder::States, &state.key, Some(bytes)).await.map_err(|e| e.to_string()),
-            Err(e) => Err(e.to_string()),
-        };
-        if let Err(error) = written {
-            // The state is only a convenience after a restart: the check itself goes on.
-            tracing::warn!(check = %state.key.id, error, "the state of a TTL check cannot be kept");
-        }
-    }
-
-    pub(crate) fn store(&self) -> Option<&Store> {
-        self.store.as_ref()
+    /// Applies and saves the report of a TTL check. It takes effect even if saving fails, or traffic would go to a failed instance.
+    pub(crate) async fn report(&self, report: PersistedCheckState) -> Result<(), LocalError> {
+        let (now, jitter) = (self.now_ms(), self.jitter());
+        let PersistedCheckState { key, status, output, .. } = &report;
+        self.update(key, "Check is now critical", |r| {
+            if let Some(persistence) = self.persistence.as_ref().filter(|_| r.check(key).is_some()) {
+                persistence.reported(report.clone());
+            }
+            r.update_check(key, status, output, now, jitter)
+        });
+        let Some(persistence) = &self.persistence else { return Ok(()) };
+        persistence.save_report(self, key, status).await.map_err(|error| {
+            LocalError::Internal(Str::from(format!(
+                "the status is in effect, but cannot be saved and may be lost at a restart: {error}"
+            )))
+        })
     }
 
     pub(crate) fn view(&self) -> Arc<RegistryView> {
@@ -219,7 +214,7 @@ impl Inner {
         }
     }
 
-    /// A status that needs no confirmation: TTL and alias checks.
+    /// A status that needs no confirmation, as that of an alias check.
     pub(crate) fn set_status(&self, key: &Key, status: &str, output: &str) {
         let (now, jitter) = (self.now_ms(), self.jitter());
         self.update(key, "Check is now critical", |r| r.update_check(key, status, output, now, jitter));

@@ -10,6 +10,7 @@
 mod config;
 mod files;
 mod inner;
+mod persistence;
 mod probe;
 mod runner;
 mod state;

@@ -2,15 +2,15 @@
 
 use crate::{FileDefinitions, LocalConfig, Ports, files, inner::Inner, store::Store, sync};
 use local::{
-    AggregatedHealth, Change, Key, LocalError, PersistedCheckState, ProbeKind, Source, content_hash,
-    truncate_ttl_output,
+    AggregatedHealth, Change, Key, LocalError, PersistedCheckState, ProbeKind, Registry, Source,
+    content_hash, truncate_ttl_output,
 };
 use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::watch;
 use types::{
     SecretToken, Str, Tenancy,
     definition::{CheckDefinition, ServiceDefinition},
-    record::{ExposePath, HealthCheck, NodeService},
+    record::{ExposePath, HealthCheck, NODE_MAINTENANCE, NodeService},
     validate,
 };
 
@@ -41,12 +41,23 @@ impl LocalState {
         let inner = Arc::new(Inner::new(config, ports, store));
         files::start(&inner, files).await?;
         tasks.spawn_critical("anti-entropy", sync::run(Arc::clone(&inner)));
+        let saved = Arc::clone(&inner);
+        tasks.spawn("saving of registrations", async move {
+            if let Some(persistence) = &saved.persistence {
+                persistence.run(&saved).await;
+            }
+        });
         Ok(Self { inner })
     }
 
-    /// Keeps a change and tries to sync it before answering.
-    async fn settle(&self, change: Change) -> Result<(), LocalError> {
-        self.inner.persist(&change).await?;
+    /// Saves and applies a write of `service` or `check`, and tries to sync it before answering.
+    async fn settle(
+        &self,
+        service: Option<&Key>,
+        check: Option<&Key>,
+        write: impl Fn(&mut Registry, u64) -> Result<Change, LocalError>,
+    ) -> Result<(), LocalError> {
+        self.inner.write(service, check, write).await?;
         self.inner.signal.round().await;
         Ok(())
     }
@@ -54,7 +65,7 @@ impl LocalState {
     /// Registers or replaces a service with its checks and sidecar, and tries to sync before it answers.
     ///
     /// # Errors
-    /// The definition is refused and nothing was changed; or it cannot be persisted.
+    /// The definition is refused or cannot be persisted; nothing was changed.
     pub async fn register_service(
         &self,
         definition: ServiceDefinition,
@@ -62,10 +73,11 @@ impl LocalState {
         replace_existing_checks: bool,
         token: SecretToken,
     ) -> Result<(), LocalError> {
-        let change = self.inner.register(|r, now| {
+        let id = if definition.id.is_empty() { &definition.name } else { &definition.id };
+        self.settle(Some(&Key::new(&definition.tenancy, id)), None, |r, now| {
             r.register_service(&definition, source, replace_existing_checks, &token, now)
-        })?;
-        self.settle(change).await
+        })
+        .await
     }
 
     /// Removes a service, its checks and its sidecar.
@@ -74,22 +86,25 @@ impl LocalState {
     /// [`LocalError::NotFound`].
     pub async fn deregister_service(&self, key: impl Into<Key>) -> Result<(), LocalError> {
         let key = key.into();
-        let change = self.inner.register(|r, _| r.deregister_service(&key))?;
-        self.settle(change).await
+        self.settle(Some(&key), None, |r, _| r.deregister_service(&key)).await
     }
 
     /// Registers or replaces one check of the node, or of the service that it names.
     ///
     /// # Errors
-    /// The definition is refused and nothing was changed; or it cannot be persisted.
+    /// The definition is refused or cannot be persisted; nothing was changed.
     pub async fn register_check(
         &self,
         definition: CheckDefinition,
         source: Source,
         token: SecretToken,
     ) -> Result<(), LocalError> {
-        let change = self.inner.register(|r, now| r.register_check(&definition, source, &token, now))?;
-        self.settle(change).await
+        let id = if definition.id.is_empty() { &definition.name } else { &definition.id };
+        let service = Key::new(&definition.tenancy, &definition.service_id);
+        self.settle(Some(&service), Some(&Key::new(&definition.tenancy, id)), |r, now| {
+            r.register_check(&definition, source, &token, now)
+        })
+        .await
     }
 
     /// Removes a check.
@@ -98,14 +113,13 @@ impl LocalState {
     /// [`LocalError::NotFound`].
     pub async fn deregister_check(&self, key: impl Into<Key>) -> Result<(), LocalError> {
         let key = key.into();
-        let change = self.inner.register(|r, _| r.deregister_check(&key))?;
-        self.settle(change).await
+        self.settle(None, Some(&key), |r, _| r.deregister_check(&key)).await
     }
 
     /// Result of a TTL check, sent by the application. `status` is one of the three words.
     ///
     /// # Errors
-    /// [`LocalError::NotFound`]; [`LocalError::Internal`] when it is no TTL check; [`LocalError::BadRequest`] for another word.
+    /// [`LocalError::NotFound`]; [`LocalError::Internal`] when it is no TTL check, or a restart could undo the report; [`LocalError::BadRequest`] for another word.
     pub async fn update_ttl(
         &self,
         key: impl Into<Key>,
@@ -129,17 +143,10 @@ impl LocalState {
         };
         let output = truncate_ttl_output(output, limit);
         self.inner.runners.extend_ttl(&key, ttl);
-        self.inner.set_status(&key, status, &output);
         let expires_ms = self.inner.ports.clock.unix_ms().saturating_add(ttl.as_millis() as u64);
-        self.inner
-            .persist_state(&PersistedCheckState {
-                key,
-                status: Str::new(status),
-                output: Str::from(output),
-                expires_ms,
-            })
-            .await;
-        Ok(())
+        let report =
+            PersistedCheckState { key, status: Str::new(status), output: Str::from(output), expires_ms };
+        self.inner.report(report).await
     }
 
     /// Puts the node into maintenance or takes it out; `reason` may be empty.
@@ -152,8 +159,9 @@ impl LocalState {
         reason: &str,
         token: SecretToken,
     ) -> Result<(), LocalError> {
-        let change = self.inner.register(|r, now| Ok(r.node_maintenance(enable, reason, &token, now)))?;
-        self.settle(change).await
+        let key =
+            Key::new(&self.inner.registry.lock().settings().node.tenancy.node_scope(), NODE_MAINTENANCE);
+        self.settle(None, Some(&key), |r, now| Ok(r.node_maintenance(enable, reason, &token, now))).await
     }
 
     /// Puts a service into maintenance or takes it out; `reason` may be empty.
@@ -168,9 +176,7 @@ impl LocalState {
         token: SecretToken,
     ) -> Result<(), LocalError> {
         let key = key.into();
-        let change =
-            self.inner.register(|r, now| r.service_maintenance(&key, enable, reason, &token, now))?;
-        self.settle(change).await
+        self.settle(Some(&key), None, |r, now| r.service_maintenance(&key, enable, reason, &token, now)).await
     }
 
     /// Services of all namespaces: a snapshot.

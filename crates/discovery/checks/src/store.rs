@@ -1,17 +1,21 @@
 //! API registrations on disk: one file each under `services/`, `checks/` and `checks/state/`.
 
+use disk::Transaction;
 use local::{
     Key, PersistedCheck, PersistedCheckState, PersistedPorts, PersistedService, Registry, file_name,
 };
 use std::{
+    collections::BTreeSet,
     io,
+    os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
 };
-use tokio::{fs, io::AsyncWriteExt as _};
+use tokio::fs;
 
 /// Largest file that is read back, bytes.
 const FILE_SIZE_MAX: u64 = 4 << 20;
-const TEMPORARY_SUFFIX: &str = ".tmp";
+/// Registrations hold tokens.
+const MODE: u32 = 0o600;
 /// Ports of the sidecars that files define.
 const PORTS_FILE: &str = "sidecar-ports.json";
 
@@ -22,19 +26,46 @@ pub(crate) struct Store {
 }
 
 #[derive(Clone, Copy)]
-pub(crate) enum Folder {
+enum Folder {
     Services,
     Checks,
     States,
 }
 
+/// One file of the store.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum File {
+    Service(Key),
+    Check(Key),
+    /// The last report of a TTL check.
+    State(Key),
+    Ports,
+}
+
+impl File {
+    /// What it holds for this registry; `None` if it should not exist. The registry knows no reports.
+    pub(crate) fn content(&self, registry: &Registry) -> io::Result<Option<Vec<u8>>> {
+        let content = match self {
+            Self::Service(key) => registry.persisted_service(key).map(|service| service.to_bytes()),
+            Self::Check(key) => registry.persisted_check(key).map(|check| check.to_bytes()),
+            Self::State(_) => None,
+            Self::Ports => {
+                Some(registry.file_sidecar_ports()).filter(|p| !p.ports.is_empty()).map(|p| p.to_bytes())
+            }
+        };
+        content.transpose().map_err(io::Error::other)
+    }
+}
+
 impl Store {
+    /// Creates the directories, unless the disk is full or read-only. The first write then creates them.
     pub(crate) async fn open(root: PathBuf) -> io::Result<Self> {
         let store = Self { root };
         for folder in [Folder::Services, Folder::Checks, Folder::States] {
-            let mut builder = fs::DirBuilder::new();
-            builder.recursive(true).mode(0o700);
-            builder.create(store.folder(folder)).await?;
+            match fs::DirBuilder::new().recursive(true).mode(0o700).create(store.folder(folder)).await {
+                Err(error) if !disk::is_unwritable(&error) => return Err(error),
+                _ => {}
+            }
         }
         Ok(store)
     }
@@ -47,17 +78,31 @@ impl Store {
         })
     }
 
-    fn path(&self, folder: Folder, key: &Key) -> PathBuf {
-        self.folder(folder).join(file_name(key))
+    pub(crate) fn path(&self, file: &File) -> PathBuf {
+        match file {
+            File::Service(key) => self.folder(Folder::Services).join(file_name(key)),
+            File::Check(key) => self.folder(Folder::Checks).join(file_name(key)),
+            File::State(key) => self.folder(Folder::States).join(file_name(key)),
+            File::Ports => self.root.join(PORTS_FILE),
+        }
     }
 
-    /// Writes what `bytes` holds, or removes the file when there is nothing to keep.
-    pub(crate) async fn put(&self, folder: Folder, key: &Key, bytes: Option<Vec<u8>>) -> io::Result<()> {
-        let path = self.path(folder, key);
-        match bytes {
-            Some(bytes) => write(&path, &bytes).await,
-            None => remove(&path).await,
-        }
+    /// Gives these files these contents, without a sync.
+    pub(crate) fn transaction(
+        &self,
+        files: impl IntoIterator<Item = (File, Option<Vec<u8>>)>,
+    ) -> Transaction {
+        let empty = Transaction::new(MODE).durable(false);
+        files
+            .into_iter()
+            .fold(empty, |transaction, (file, content)| transaction.set(self.path(&file), content))
+    }
+
+    /// Leaves an empty file in place of a report, which needs no room and is read as critical. It blocks.
+    pub(crate) fn invalidate(&self, file: &File) -> io::Result<()> {
+        let mut options = std::fs::OpenOptions::new();
+        options.write(true).create(true).truncate(true).mode(MODE).open(self.path(file))?.sync_all()?;
+        runtime::sync_dir(&self.folder(Folder::States))
     }
 
     /// The saved sidecar ports; none if the file is missing or damaged.
@@ -70,17 +115,12 @@ impl Store {
         Ok(parse(vec![(path, bytes)], PersistedPorts::from_bytes).pop().unwrap_or_default().1)
     }
 
-    pub(crate) async fn put_ports(&self, ports: &PersistedPorts) -> io::Result<()> {
-        let path = self.root.join(PORTS_FILE);
-        if ports.ports.is_empty() {
-            return remove(&path).await;
-        }
-        write(&path, &ports.to_bytes().map_err(io::Error::other)?).await
-    }
-
     async fn read_all(&self, folder: Folder) -> io::Result<Vec<(PathBuf, Vec<u8>)>> {
         let mut out = Vec::new();
-        let mut dir = fs::read_dir(self.folder(folder)).await?;
+        let mut dir = match fs::read_dir(self.folder(folder)).await {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(out),
+            dir => dir?,
+        };
         while let Some(entry) = dir.next_entry().await? {
             let path = entry.path();
             let meta = entry.metadata().await?;
@@ -110,19 +150,19 @@ impl Store {
         Ok(parse(self.read_all(Folder::Checks).await?, PersistedCheck::from_bytes))
     }
 
-    pub(crate) async fn states(&self) -> io::Result<Vec<(PathBuf, PersistedCheckState)>> {
-        Ok(parse(self.read_all(Folder::States).await?, PersistedCheckState::from_bytes))
+    /// The reports, and the files of those that are lost: empty or damaged.
+    pub(crate) async fn states(
+        &self,
+    ) -> io::Result<(Vec<(PathBuf, PersistedCheckState)>, BTreeSet<PathBuf>)> {
+        let mut files = self.read_all(Folder::States).await?;
+        let mut lost: BTreeSet<PathBuf> = files.iter().map(|(path, _)| path.clone()).collect();
+        files.retain(|(_, bytes)| !bytes.is_empty());
+        let states = parse(files, PersistedCheckState::from_bytes);
+        for (path, _) in &states {
+            lost.remove(path);
+        }
+        Ok((states, lost))
     }
-}
-
-/// What the registry would keep of a service or check; `None` when nothing.
-pub(crate) fn bytes_of(registry: &Registry, folder: Folder, key: &Key) -> Option<Vec<u8>> {
-    let bytes = match folder {
-        Folder::Services => registry.persisted_service(key)?.to_bytes(),
-        Folder::Checks => registry.persisted_check(key)?.to_bytes(),
-        Folder::States => return None,
-    };
-    bytes.inspect_err(|e| tracing::error!(error = %e, "a registration cannot be persisted")).ok()
 }
 
 fn parse<T, E: std::fmt::Display>(
@@ -139,18 +179,6 @@ fn parse<T, E: std::fmt::Display>(
             }
         })
         .collect()
-}
-
-async fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut name = path.as_os_str().to_owned();
-    name.push(TEMPORARY_SUFFIX);
-    let temporary = PathBuf::from(name);
-    let mut options = fs::OpenOptions::new();
-    options.write(true).create(true).truncate(true).mode(0o600);
-    let mut file = options.open(&temporary).await?;
-    file.write_all(bytes).await?;
-    file.flush().await?;
-    fs::rename(&temporary, path).await
 }
 
 pub(crate) async fn remove(path: &Path) -> io::Result<()> {

@@ -184,7 +184,7 @@ impl Loop {
         let now = Instant::now();
         if now >= self.reap_at {
             self.reap_at = now + REAP_INTERVAL;
-            self.reap().await;
+            self.reap();
         }
         let inner = Arc::clone(&self.inner);
         let now_ms = inner.now_ms();
@@ -462,14 +462,14 @@ impl Loop {
         refused.map_or(Ok(()), |text| Err(RequestError::Refused(text)))
     }
 
-    async fn reap(&self) {
+    fn reap(&self) {
         let now = self.inner.now_ms();
         let overdue = self.inner.registry.lock().overdue_services(now);
         for key in overdue {
             tracing::info!(service = %key.id, "Check has been critical for too long, deregistering service");
             let Ok(change) = self.inner.register(|r, _| r.deregister_service(&key)) else { continue };
-            if let Err(error) = self.inner.persist(&change).await {
-                tracing::error!(%error, service = %key.id, "cannot remove a persisted registration");
+            if let Some(persistence) = &self.inner.persistence {
+                persistence.changed(&change);
             }
         }
     }

@@ -1,3 +1,4 @@
+mod disks;
 mod handle;
 mod probes;
 mod servers;

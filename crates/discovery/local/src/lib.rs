@@ -11,6 +11,7 @@ mod check_row;
 mod compare;
 mod duration;
 mod error;
+mod excerpt;
 mod expose;
 mod hash;
 mod health;

@@ -13,6 +13,7 @@ const NAMES: &[(&str, &str)] = &[
     ("http_api", "agent.http"),
     ("dns", "agent.dns"),
     ("dns_server", "agent.dns"),
+    ("disk", "agent.disk"),
     ("checks", "agent.checks"),
     ("outbound", "agent.checks"),
     ("rpc", "agent.rpc"),

@@ -1,0 +1,54 @@
+//! The pid file.
+
+use runtime::Tasks;
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
+
+/// Removes the file when it is dropped.
+pub(crate) struct PidFile {
+    path: PathBuf,
+    /// Why it is not written yet.
+    failure: Option<io::Error>,
+}
+
+/// In place, because an agent may be allowed to write the file but not its directory.
+fn write(path: &Path) -> io::Result<()> {
+    std::fs::write(path, std::process::id().to_string())
+}
+
+impl PidFile {
+    /// Writes the file. A full or read-only disk is no error: see [`Self::keep_trying`].
+    pub(crate) fn create(path: PathBuf) -> Result<Self, String> {
+        match write(&path) {
+            Err(e) if !disk::is_unwritable(&e) => {
+                Err(format!("Could not open pid file: {}: {e}", path.display()))
+            }
+            written => Ok(Self { path, failure: written.err() }),
+        }
+    }
+
+    /// Writes the file as soon as the disk allows, if it is not written yet.
+    pub(crate) fn keep_trying(&mut self, tasks: &Tasks) {
+        let Some(error) = self.failure.take() else { return };
+        let (path, shutdown, queue) = (self.path.clone(), tasks.shutdown().clone(), disk::Queue::default());
+        tasks.spawn("pid file", async move {
+            let attempt = || {
+                let path = path.clone();
+                queue.run(move |_| write(&path))
+            };
+            tokio::select! {
+                () = shutdown.wait() => {}
+                () = disk::retry(&path, &error, attempt) => {}
+            }
+        });
+    }
+}
+
+impl Drop for PidFile {
+    fn drop(&mut self) {
+        // It may be gone already.
+        let _ = std::fs::remove_file(&self.path);
+    }
+}

@@ -1,0 +1,179 @@
+//! Runs blocking file operations one at a time, so that a hung disk holds one thread and no caller.
+
+use parking_lot::Mutex;
+use std::{
+    io,
+    pin::pin,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+use tokio::{
+    sync::OwnedMutexGuard,
+    time::{Instant, timeout_at},
+};
+
+/// How long one job may run before its caller, and all that wait behind it, give up.
+pub const TIMEOUT: Duration = Duration::from_secs(5);
+
+fn timed_out() -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, format!("the disk has not responded for {TIMEOUT:?}"))
+}
+
+/// The queue of one set of files. Clones share it.
+#[derive(Clone, Default, Debug)]
+pub struct Queue {
+    lock: Arc<tokio::sync::Mutex<()>>,
+    /// When the running job began.
+    busy_since: Arc<Mutex<Option<Instant>>>,
+}
+
+/// Exclusive access to the files. It lasts until it is dropped and its job has ended.
+#[derive(Debug)]
+pub struct Turn {
+    guard: Arc<OwnedMutexGuard<()>>,
+    busy_since: Arc<Mutex<Option<Instant>>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Outcome {
+    Delivered,
+    Abandoned,
+}
+
+/// The caller of a job. The default one waits for ever.
+#[derive(Clone, Default, Debug)]
+pub struct Waiter(Arc<OnceLock<Outcome>>);
+
+impl Waiter {
+    /// Fails if the caller has given up.
+    pub(crate) fn check(&self) -> io::Result<()> {
+        if self.0.get() == Some(&Outcome::Abandoned) { Err(timed_out()) } else { Ok(()) }
+    }
+
+    /// The same, but after a success the caller no longer times out. The job must not block afterwards.
+    pub(crate) fn claim(&self) -> io::Result<()> {
+        self.decide(Outcome::Delivered);
+        self.check()
+    }
+
+    /// The first decision stands.
+    fn decide(&self, outcome: Outcome) -> Outcome {
+        *self.0.get_or_init(|| outcome)
+    }
+}
+
+/// Tells the job when its caller is dropped.
+struct AbandonOnDrop(Waiter);
+
+impl Drop for AbandonOnDrop {
+    fn drop(&mut self) {
+        self.0.decide(Outcome::Abandoned);
+    }
+}
+
+impl Queue {
+    /// Waits for as long as the jobs ahead make progress.
+    ///
+    /// # Errors
+    /// One of them has run for [`TIMEOUT`].
+    pub async fn turn(&self) -> io::Result<Turn> {
+        let mut lock = pin!(self.lock.clone().lock_owned());
+        loop {
+            let now = Instant::now();
+            let deadline = self.busy_since.lock().unwrap_or(now) + TIMEOUT;
+            if deadline <= now {
+                return Err(timed_out());
+            }
+            if let Ok(guard) = timeout_at(deadline, &mut lock).await {
+                return Ok(Turn { guard: Arc::new(guard), busy_since: self.busy_since.clone() });
+            }
+        }
+    }
+
+    /// Runs one job in a turn of its own.
+    ///
+    /// # Errors
+    /// Those of [`Self::turn`] and [`Turn::run`].
+    pub async fn run<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&Waiter) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        self.turn().await?.run(job).await
+    }
+}
+
+impl Turn {
+    /// Runs `job` on a thread. After a timeout it keeps running, so the turn must not be used again.
+    ///
+    /// # Errors
+    /// Those of the job, or it has run for [`TIMEOUT`].
+    pub async fn run<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&Waiter) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let (caller, begun) = (AbandonOnDrop(Waiter::default()), Instant::now());
+        *self.busy_since.lock() = Some(begun);
+        let (waiter, guard, busy_since) = (caller.0.clone(), self.guard.clone(), self.busy_since.clone());
+        let mut running = tokio::task::spawn_blocking(move || {
+            let result = job(&waiter);
+            *busy_since.lock() = None;
+            drop(guard);
+            result
+        });
+        let joined = match timeout_at(begun + TIMEOUT, &mut running).await {
+            Ok(joined) => joined,
+            Err(_elapsed) if caller.0.decide(Outcome::Abandoned) == Outcome::Delivered => running.await,
+            Err(_elapsed) => return Err(timed_out()),
+        };
+        joined.map_err(io::Error::other)?
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::mpsc;
+    use tokio::{sync::oneshot, time::advance};
+
+    /// A job that reports its start, and then blocks until it is released.
+    fn blocking() -> (impl FnOnce(&Waiter) -> io::Result<()>, oneshot::Receiver<()>, mpsc::Sender<()>) {
+        let ((start, started), (release, released)) = (oneshot::channel(), mpsc::channel());
+        let job = move |waiter: &Waiter| {
+            start.send(()).unwrap();
+            released.recv().unwrap();
+            waiter.claim()
+        };
+        (job, started, release)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_hung_job_fails_its_caller_and_those_behind_it_until_it_ends() {
+        let (queue, (job, started, release)) = (Queue::default(), blocking());
+        let hang = async {
+            started.await.unwrap();
+            advance(TIMEOUT).await;
+        };
+        let (hung, behind, ()) = tokio::join!(biased; queue.run(job), queue.run(|_| Ok(())), hang);
+        for result in [hung, behind, queue.run(|_| Ok(())).await] {
+            assert_eq!(result.unwrap_err().kind(), io::ErrorKind::TimedOut);
+        }
+        release.send(()).unwrap();
+        drop(queue.lock.lock().await);
+        queue.run(|_| Ok(())).await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_queue_of_slow_jobs_does_not_time_out() {
+        let queue = Queue::default();
+        let slow = async || {
+            let (job, started, release) = blocking();
+            let finish = async {
+                started.await.unwrap();
+                advance(TIMEOUT * 3 / 4).await;
+                release.send(()).unwrap();
+            };
+            tokio::join!(queue.run(job), finish).0.unwrap();
+        };
+        tokio::join!(slow(), slow(), slow(), slow());
+    }
+}

@@ -1,0 +1,33 @@
+//! A copy of the few rows that one write can touch. The write is tried on it, so that its files can be saved before it takes effect.
+
+use crate::{Key, Registry, SIDECAR_SUFFIX};
+
+impl Registry {
+    /// A registry with only `service`, its sidecar, their checks, and `check`. A write of those has the same result on it, except
+    /// for the limits on the number of rows and the ports of exposed checks, which are not saved.
+    #[must_use]
+    pub fn excerpt(&self, service: Option<&Key>, check: Option<&Key>) -> Self {
+        let mut excerpt = Self::new(self.settings.clone());
+        excerpt.compared = self.compared;
+        let sidecar = service.map(|key| Key::new(&key.tenancy, format!("{}{SIDECAR_SUFFIX}", key.id)));
+        let mut checks = Vec::from_iter(check.cloned());
+        for (key, entry) in
+            service.into_iter().chain(&sidecar).filter_map(|key| self.services.get_key_value(key))
+        {
+            excerpt.insert_service(key.clone(), entry.clone());
+            checks.extend(self.checks_of(key));
+        }
+        for (key, entry) in checks.iter().filter_map(|key| self.checks.get_key_value(key)) {
+            excerpt.insert_check(key.clone(), entry.clone());
+        }
+        if let Some(range) = self.settings.sidecar_ports.as_ref().filter(|_| service.is_some()) {
+            // From one port below, because keys have no least value.
+            let from = self.index.ports.range((i64::from(*range.start()) - 1, Key::from(""))..);
+            excerpt
+                .index
+                .ports
+                .extend(from.take_while(|(port, _)| *port <= i64::from(*range.end())).cloned());
+        }
+        excerpt
+    }
+}

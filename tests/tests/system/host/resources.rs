@@ -1,0 +1,145 @@
+//! An agent on a full or read-only disk, and without file descriptors.
+
+use super::Agent;
+use anyhow::{Context, Result, ensure};
+use harness::{
+    cluster::ask_dns,
+    process::{Child, free_ports, now},
+    tools::{installed, skipped},
+};
+use rustix::process::Signal;
+use std::{fs, net::TcpStream, path::PathBuf, process::Command, time::Duration};
+
+/// A small file system at an agent's data directory, in a mount namespace of its own.
+struct Disk {
+    /// The process that keeps the namespace.
+    _holder: Child,
+    pid: String,
+    at: String,
+}
+
+impl Disk {
+    fn mount(agent: &Agent) -> Result<Option<Self>> {
+        if !Command::new("unshare").args(["-m", "true"]).output().is_ok_and(|out| out.status.success()) {
+            skipped("a small disk needs root and a mount namespace");
+            return Ok(None);
+        }
+        let (at, pid_file) = (agent.path("new/data"), agent.path("holder"));
+        fs::create_dir_all(&at)?;
+        let script = r#"mount -t tmpfs -o size=1m disk "$0" && echo $$ >"$1" && exec sleep 600"#;
+        let holder =
+            Child::start(Command::new("unshare").args(["-m", "sh", "-c", script]).arg(&at).arg(&pid_file))?;
+        let pid = agent
+            .wait("the mount", || Some(fs::read_to_string(&pid_file).ok()?.strip_suffix('\n')?.to_owned()))?;
+        Ok(Some(Self { _holder: holder, pid, at: at.display().to_string() }))
+    }
+
+    fn path(&self, below: &str) -> PathBuf {
+        format!("/proc/{}/root{}/{below}", self.pid, self.at).into()
+    }
+
+    fn remount(&self, option: &str) -> Result<()> {
+        let mount = ["mount", "-o", &format!("remount,{option}"), &self.at];
+        ensure!(Command::new("nsenter").args(["-m", "-t", &self.pid]).args(mount).status()?.success());
+        Ok(())
+    }
+
+    fn start(&self, agent: &mut Agent) -> Result<()> {
+        let args = ["-pid-file", &format!("{}/pid", self.at), "-encrypt", harness::GOSSIP_KEY];
+        let tokens = ["-hcl", "acl { enable_token_persistence = true }"];
+        agent.start(&["nsenter", "-m", "-t", &self.pid], &[&args[..], &tokens].concat())?;
+        agent.answers()
+    }
+}
+
+fn kill(agent: &mut Agent) -> Result<()> {
+    agent.process.as_mut().context("not running")?.signal(Signal::KILL)?;
+    agent.ends().map(drop)
+}
+
+#[test]
+fn a_client_starts_on_a_full_or_read_only_disk_and_recovers() -> Result<()> {
+    for is_full in [true, false] {
+        let mut agent = Agent::new()?;
+        let Some(disk) = Disk::mount(&agent)? else { return Ok(()) };
+        let put = |agent: &Agent, path: &str, body: &str| {
+            agent.call("PUT", &format!("/v1/agent/{path}"), body).status
+        };
+        let checks = |agent: &Agent| agent.call("GET", "/v1/agent/checks", "").body;
+        disk.start(&mut agent)?;
+        ensure!(put(&agent, "check/register", r#"{"Name": "alive", "TTL": "1h"}"#) == 200);
+        ensure!(put(&agent, "check/pass/alive", "") == 200);
+        kill(&mut agent)?;
+
+        let lost = ["pid", "serf/local.keyring"].map(|name| disk.path(name));
+        lost.iter().try_for_each(fs::remove_file)?;
+        if is_full {
+            ensure!(fs::write(disk.path("filler"), vec![0; 2 << 20]).is_err());
+        } else {
+            disk.remount("ro")?;
+        }
+        disk.start(&mut agent)?;
+        ensure!(checks(&agent).contains("passing"));
+        ensure!(put(&agent, "maintenance?enable=true", "") == 500 && !checks(&agent).contains("maintenance"));
+        ensure!(put(&agent, "check/pass/alive", "") == 200);
+        // Only a full disk lets the saved report be withdrawn.
+        ensure!(put(&agent, "check/warn/alive", "") == if is_full { 200 } else { 500 });
+        ensure!(checks(&agent).contains("warning"));
+
+        if is_full {
+            fs::remove_file(disk.path("filler"))?;
+        } else {
+            disk.remount("rw")?;
+        }
+        for line in ["saved the gossip members after", "services and checks are up to date again"] {
+            agent.wait(line, || agent.log().contains(line).then_some(()))?;
+        }
+        for file in &lost {
+            agent.wait("a missing file", || fs::read(file).ok().filter(|content| !content.is_empty()))?;
+        }
+        kill(&mut agent)?;
+        disk.start(&mut agent)?;
+        ensure!(checks(&agent).contains("warning") && !checks(&agent).contains("maintenance"));
+    }
+    Ok(())
+}
+
+#[test]
+fn listeners_pause_while_descriptors_are_exhausted_and_then_serve_again() -> Result<()> {
+    const FILES: usize = 300;
+    const FAILURES: u32 = 20;
+    if !installed("prlimit", "--version") {
+        skipped("prlimit is not installed");
+        return Ok(());
+    }
+    let mut agent = Agent::new()?;
+    let ports = free_ports(2)?;
+    let hcl = format!(
+        "ports {{ server = {} grpc = {} }} limits {{ http_max_conns_per_client = 10 }}",
+        ports[0], ports[1]
+    );
+    let args = ["-server", "-bootstrap", "-log-level", "debug", "-hcl", &hcl];
+    agent.start(&["prlimit", &format!("--nofile={FILES}")], &args)?;
+    agent.writes()?;
+
+    let begun = now();
+    let [rpc, grpc] = [ports[0], ports[1]].map(|port| std::net::SocketAddr::from(([127, 0, 0, 1], port)));
+    let mut held: Vec<_> = (0..FILES).map(|_| TcpStream::connect(grpc)).collect::<Result<_, _>>()?;
+    for (port, failure) in [
+        (grpc, "cannot accept a gRPC connection"),
+        (rpc, "failed to accept rpc connection"),
+        (agent.http, "cannot accept an HTTP connection"),
+        (agent.dns, "DNS accept failed"),
+        (agent.gossip, "accepting a gossip stream failed"),
+    ] {
+        held.push(TcpStream::connect(port)?);
+        let count = || u32::try_from(agent.log().matches(failure).count()).ok();
+        let failures = agent.wait(failure, || count().filter(|count| *count >= FAILURES))?;
+        ensure!(begun.elapsed() > Duration::from_millis(25) * failures, "it spins: {failure}");
+    }
+    drop(held);
+    agent.writes()?;
+    agent
+        .wait("DNS", || ask_dns(agent.dns, "consul.service.consul").ok().filter(|found| !found.is_empty()))?;
+    Ok(())
+}
