@@ -1,7 +1,7 @@
 //! Keeps the export resources of a partition and its `exported-services` entry consistent.
 
 use crate::{
-    changes::{ApplyCtx, ChangeSet},
+    changes::ChangeSet,
     scope::Scope,
     store::{Store, entries::EntryScope},
 };
@@ -83,8 +83,7 @@ impl Store {
 
     /// Applies a command to a copy. Any log entry of format 4 ends the rollback, so none is proposed for a write that fails.
     pub(crate) fn would_answer(&self, command: &Command) -> CommandResponse {
-        let ctx = ApplyCtx { index: self.index() + 1, proposed_at_ms: 0 };
-        self.clone().apply(&ctx, command, &mut ChangeSet::new())
+        self.clone().simulate(command)
     }
 
     /// The entry that a command would leave, for the leader's checks.

@@ -1,6 +1,7 @@
 //! Single rows, for those who decide about a write before it is proposed.
 
 use crate::{
+    changes::{ApplyCtx, ChangeSet},
     query::execute::execute,
     scope::Scope,
     store::{Store, nodes::RowKey},
@@ -10,6 +11,7 @@ use std::sync::Arc;
 use types::{
     PeerName, SecretToken, Tenancy,
     acl::{AclPolicy, AclRole, AclToken, BindingRule},
+    command::{Command, CommandResponse},
     entry::{ConfigEntry, EntryKind},
     names::fold,
     prepared::{Execute, PreparedQuery},
@@ -38,6 +40,20 @@ impl Store {
     /// The node of this name.
     pub fn node(&self, tenancy: &Tenancy, peer: &PeerName, node: &str) -> Option<&Arc<Node>> {
         self.node_row(tenancy, peer, node).map(|row| &row.node)
+    }
+    /// A node's name as it is stored. Names match without regard to case, but ACL rules do not.
+    pub fn node_name<'a>(&'a self, tenancy: &Tenancy, peer: &PeerName, given: &'a str) -> &'a str {
+        self.node(tenancy, peer, given).map_or(given, |node| &node.name)
+    }
+    /// The node with this ID.
+    pub fn node_by_id(&self, tenancy: &Tenancy, peer: &PeerName, id: &str) -> Option<&Arc<Node>> {
+        let table = self.catalog.node_table(tenancy, peer)?;
+        table.rows.get(table.by_id.get(&fold(id))?).map(|row| &row.node)
+    }
+    /// Applies a command outside the log, to a copy of the state, to see what it would do.
+    pub fn simulate(&mut self, command: &Command) -> CommandResponse {
+        let ctx = ApplyCtx { index: self.index() + 1, proposed_at_ms: 0 };
+        self.apply(&ctx, command, &mut ChangeSet::new())
     }
     /// The instance with this id on a node.
     pub fn service_on(

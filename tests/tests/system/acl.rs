@@ -213,3 +213,50 @@ fn a_client_agent_asks_servers_about_tokens() -> Result<()> {
     ensure!(unknown.status == 403, "{unknown:?}");
     Ok(())
 }
+
+#[test]
+fn a_service_token_changes_nothing_but_its_service() -> Result<()> {
+    let cluster = datacenter()?;
+    let agent = &cluster.nodes[3];
+    let rules = r#"service "api" { policy = "write" } service "api-sidecar-proxy" { policy = "write" }"#;
+    let (_, api) = token(agent, "api", rules)?;
+    let put = |path: &str, body: Value| ask(agent, "PUT", path, &body.to_string(), &api).status;
+
+    let node = json!({"Node": "db1", "Address": "10.0.0.2", "TaggedAddresses": {"wan": "192.0.2.1"}});
+    manage(agent, "PUT", "/v1/catalog/register", &node)?;
+    let stored =
+        || manage(agent, "GET", "/v1/catalog/node/db1", &Value::Null).map(|found| found["Node"].clone());
+    let before = stored()?;
+    let service = json!({"Node": "db1", "Address": "10.0.0.2", "Service": {"Service": "api"}});
+    ensure!(put("/v1/catalog/register", service) == 200);
+    ensure!(
+        put("/v1/txn", json!([{"Check": {"Verb": "delete", "Check": {"Node": "db1", "ServiceID": "api"}}}]))
+            == 409
+    );
+    ensure!(stored()? == before);
+
+    let (services, checks) = ("/v1/agent/service/register", "/v1/agent/check/register");
+    manage(
+        agent,
+        "PUT",
+        services,
+        &json!({"Name": "db", "ID": "x-sidecar-proxy", "Check": {"CheckID": "db", "TTL": "1h"}}),
+    )?;
+    manage(agent, "PUT", checks, &json!({"Name": "disk", "TTL": "1h"}))?;
+    let with_sidecar = |id: &str, sidecar: Value| json!({"Name": "api", "ID": id, "Port": 80, "Connect": {"SidecarService": sidecar}});
+    ensure!(put(services, with_sidecar("api", json!({}))) == 200);
+    ensure!(put(services, with_sidecar("api", json!({"Name": "other", "Token": MANAGEMENT}))) == 200);
+    for (path, body) in [
+        (checks, json!({"Name": "disk", "ServiceID": "api", "TTL": "1h"})),
+        (checks, json!({"Name": "n", "ID": "db", "ServiceID": "api", "TTL": "1h"})),
+        (services, json!({"Name": "api", "Check": {"CheckID": "disk", "TTL": "1h"}})),
+        (services, json!({"Name": "api", "Check": {"CheckID": "db", "TTL": "1h"}})),
+        (services, with_sidecar("x", json!({}))),
+        (services, with_sidecar("y", json!({"Name": "db"}))),
+        (services, with_sidecar("y", json!({"Proxy": {"DestinationServiceName": "db"}}))),
+        (services, with_sidecar("y", json!({"Check": {"CheckID": "db", "TTL": "1h"}}))),
+    ] {
+        ensure!(put(path, body.clone()) == 403, "{body}");
+    }
+    Ok(())
+}

@@ -44,12 +44,12 @@ pub use persist::{
 };
 pub use plan::{Operation, plan, register_node};
 pub use probe::ProbeKind;
-pub use register::{Change, NODE_MAINTENANCE_REASON, SERVICE_MAINTENANCE_REASON};
+pub use register::{Change, NODE_MAINTENANCE_REASON, SERVICE_MAINTENANCE_REASON, check_ids};
 pub use registry::{
     CHECKS_MAX, CheckEntry, NodeIdentity, Registry, SERVICES_MAX, ScriptPermission, ServiceEntry, Settings,
 };
 pub use rules::{check_request, service_request};
-pub use sidecar::SIDECAR_SUFFIX;
+pub use sidecar::{SIDECAR_SUFFIX, sidecar_definition};
 pub use threshold::Thresholds;
 
 #[cfg(test)]

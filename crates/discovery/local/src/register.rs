@@ -65,6 +65,20 @@ struct Prepared {
     checks: Vec<(Key, CheckDefinition, HealthCheck)>,
 }
 
+/// The IDs of a service's checks, in order.
+pub fn check_ids(service: &ServiceDefinition) -> impl Iterator<Item = Str> {
+    let id = if service.id.is_empty() { &service.name } else { &service.id };
+    service.checks.iter().enumerate().map(move |(n, check)| {
+        if !check.id.is_empty() {
+            check.id.clone()
+        } else if service.checks.len() > 1 {
+            Str::from(format!("service:{id}:{}", n + 1))
+        } else {
+            Str::from(format!("service:{id}"))
+        }
+    })
+}
+
 impl Registry {
     /// Registers or replaces a service, its checks, and the sidecar that it asks for.
     ///
@@ -110,17 +124,9 @@ impl Registry {
     ) -> Result<Prepared, LocalError> {
         let row = service_row(d)?;
         limits::service(&row, d.checks.len()).map_err(|e| rules::bad("", e))?;
-        let several = d.checks.len() > 1;
         let mut checks = Vec::with_capacity(d.checks.len());
-        for (n, c) in d.checks.iter().enumerate() {
+        for (c, id) in d.checks.iter().zip(check_ids(d)) {
             self.allowed(c, source)?;
-            let id = if !c.id.is_empty() {
-                c.id.clone()
-            } else if several {
-                Str::from(format!("service:{}:{}", row.id, n + 1))
-            } else {
-                Str::from(format!("service:{}", row.id))
-            };
             let check = check_row(&self.settings.node.name, c, id.clone(), Some(&row), Place::Service);
             limits::check(&check).map_err(|e| rules::bad("", e))?;
             checks.push((Key::new(&row.tenancy, &id), c.clone(), check));

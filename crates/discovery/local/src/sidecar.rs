@@ -20,43 +20,58 @@ impl Registry {
         parent: &ServiceDefinition,
     ) -> Result<Option<ServiceDefinition>, LocalError> {
         let Some(own) = &parent.sidecar else { return Ok(None) };
-        let parent_id = if parent.id.is_empty() { &parent.name } else { &parent.id };
-        let mut s = own.as_ref().clone();
-        s.id = Str::from(format!("{parent_id}{SIDECAR_SUFFIX}"));
-        s.tenancy = parent.tenancy.clone();
-        if s.name.is_empty() {
-            s.name = Str::from(format!("{}{SIDECAR_SUFFIX}", parent.name));
+        let mut port = own.port;
+        if port == 0 && own.socket_path.is_empty() {
+            port = self.sidecar_port(&Key::new(&parent.tenancy, sidecar_id(parent)), own)?;
         }
-        if s.kind.is_empty() {
-            s.kind = Str::new_static("connect-proxy");
-        }
-        if s.tags.as_ref().is_none_or(Vec::is_empty) {
-            s.tags.clone_from(&parent.tags);
-        }
-        if s.meta.as_ref().is_none_or(|m| m.is_empty()) {
-            s.meta.clone_from(&parent.meta);
-        }
-        if s.address.is_empty() {
-            s.address = parent.address.clone();
-        }
-        if s.locality.is_none() {
-            s.locality.clone_from(&parent.locality);
-        }
-        if s.token.is_empty() {
-            s.token = parent.token.clone();
-        }
-        let mut proxy = s.proxy.take().unwrap_or_default();
-        fill_proxy(&mut proxy, parent, parent_id);
-        if s.port == 0 && s.socket_path.is_empty() {
-            s.port = self.sidecar_port(&Key::new(&s.tenancy, &s.id), own)?;
-        }
-        if s.checks.is_empty() {
-            s.checks = default_checks(&s, &proxy, parent_id);
-        }
-        s.proxy = Some(proxy);
-        s.sidecar = None;
-        Ok(Some(s))
+        Ok(sidecar_definition(parent, port))
     }
+}
+
+fn parent_id(parent: &ServiceDefinition) -> &Str {
+    if parent.id.is_empty() { &parent.name } else { &parent.id }
+}
+
+fn sidecar_id(parent: &ServiceDefinition) -> Str {
+    Str::from(format!("{}{SIDECAR_SUFFIX}", parent_id(parent)))
+}
+
+/// The full definition of the sidecar that `parent` asks for, with this port.
+pub fn sidecar_definition(parent: &ServiceDefinition, port: i64) -> Option<ServiceDefinition> {
+    let mut s = parent.sidecar.as_deref()?.clone();
+    let parent_id = parent_id(parent);
+    s.id = sidecar_id(parent);
+    s.port = port;
+    s.tenancy = parent.tenancy.clone();
+    if s.name.is_empty() {
+        s.name = Str::from(format!("{}{SIDECAR_SUFFIX}", parent.name));
+    }
+    if s.kind.is_empty() {
+        s.kind = Str::new_static("connect-proxy");
+    }
+    if s.tags.as_ref().is_none_or(Vec::is_empty) {
+        s.tags.clone_from(&parent.tags);
+    }
+    if s.meta.as_ref().is_none_or(|m| m.is_empty()) {
+        s.meta.clone_from(&parent.meta);
+    }
+    if s.address.is_empty() {
+        s.address = parent.address.clone();
+    }
+    if s.locality.is_none() {
+        s.locality.clone_from(&parent.locality);
+    }
+    if s.token.is_empty() {
+        s.token = parent.token.clone();
+    }
+    let mut proxy = s.proxy.take().unwrap_or_default();
+    fill_proxy(&mut proxy, parent, parent_id);
+    if s.checks.is_empty() {
+        s.checks = default_checks(&s, &proxy, parent_id);
+    }
+    s.proxy = Some(proxy);
+    s.sidecar = None;
+    Some(s)
 }
 
 fn fill_proxy(proxy: &mut ServiceProxy, parent: &ServiceDefinition, parent_id: &Str) {

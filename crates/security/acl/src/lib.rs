@@ -20,6 +20,7 @@ pub mod needs;
 pub mod objects;
 mod permission;
 pub mod reads;
+pub mod registrations;
 pub mod resolve;
 pub mod rules;
 mod scope;

@@ -11,14 +11,12 @@ use crate::{
         entry_permission, hide_intentions, hide_tokens, retain, sees_check, sees_entry, sees_instance,
         sees_namespace, sees_node, sees_partition, sees_query, sees_result, sees_service,
     },
+    registrations::{deregister, register},
     scope,
-    writes::{
-        Refused, acl, change_entry, deregister, entry_write, kv, namespace, prepared, register, set_entry,
-        txn,
-    },
+    writes::{Refused, acl, change_entry, entry_write, kv, namespace, prepared, set_entry, txn},
 };
 use catalog::{Store, spans_namespaces};
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 use types::{
     PeerName, RequestError, Str, Tenancy,
     command::{Command, EntryChange},
@@ -419,11 +417,7 @@ pub fn check(store: &Store, caller: &Caller, command: &Command) -> Result<(), Re
         Command::Deregister(request) => deregister(store, caller, request)?,
         Command::Kv { tenancy, op } => kv(caller, tenancy, op)?,
         Command::AutopilotSet { .. } => operator()?,
-        Command::Batch(commands) => {
-            for one in commands {
-                check(store, caller, one)?;
-            }
-        }
+        Command::Batch(commands) => batch(store, caller, commands)?,
         Command::ConfigEntrySet { entry, .. } => set_entry(store, caller, entry)?,
         Command::ConfigEntryDelete { tenancy, kind, name, .. } => {
             change_entry(caller, *kind, tenancy, name)?;
@@ -441,7 +435,8 @@ pub fn check(store: &Store, caller: &Caller, command: &Command) -> Result<(), Re
         // The leader of a datacenter tells the primary one about its gateways.
         Command::FederationStateSet { .. } | Command::FederationStateDelete { .. } => operator()?,
         Command::SessionCreate(session) => {
-            need(Resource::Session, Level::Write, &session.tenancy, &session.node)?;
+            let node = store.node_name(&session.tenancy, &PeerName::default(), &session.node);
+            need(Resource::Session, Level::Write, &session.tenancy, node)?;
         }
         Command::SessionDestroy { tenancy, id } => {
             // Ending what does not exist is fine, and tells nobody anything.
@@ -491,6 +486,24 @@ pub fn check(store: &Store, caller: &Caller, command: &Command) -> Result<(), Re
         | Command::ExpireKeys { .. }
         | Command::RestoreAbort
         | Command::CoordinateUpdates(_) => return Err(denied().into()),
+    }
+    Ok(())
+}
+
+/// Authorizes each command against the catalog that the earlier ones leave.
+fn batch(store: &Store, caller: &Caller, commands: &[Command]) -> Result<(), Refused> {
+    let mut store = Cow::Borrowed(store);
+    for (at, command) in commands.iter().enumerate() {
+        // In a batch, the leader neither validates these nor confines their links to a tenancy, nor guards the bootstrap.
+        if matches!(command, Command::Acl(_) | Command::NamespaceSet(_)) {
+            caller.require(&scope::permission(Level::Write, &Tenancy::default()))?;
+        }
+        check(&store, caller, command)?;
+        let writes_rows =
+            matches!(command, Command::Register(_) | Command::Deregister(_) | Command::Txn { .. });
+        if writes_rows && at + 1 < commands.len() {
+            store.to_mut().simulate(command);
+        }
     }
     Ok(())
 }

@@ -6,18 +6,17 @@ use crate::{
     exports::Exports,
     permission::{Level, Permission, Resource},
     reads::references,
-    scope,
+    registrations, scope,
 };
-use catalog::{Store, check_tenancy, row_tenancy};
-use std::collections::BTreeSet;
+use catalog::Store;
+use std::{borrow::Cow, collections::BTreeSet};
 use types::{
-    PeerName, RequestError, Str, Tenancy,
+    RequestError, Str, Tenancy,
     acl::{AclCommand, TokenPurpose},
-    command::{CommandResponse, Deregister, KvOp, Register},
+    command::{Command, CommandResponse, KvOp},
     entry::{ConfigEntry, EntryKind, LinkField},
     error::text::{CONTROLLER_ONLY, NO_TOKEN_TO_DELETE},
     prepared::PreparedQuery,
-    record::{HealthCheck, Node, NodeService},
     txn::{KvVerb, RowVerb, TxnAnswer, TxnOp},
 };
 
@@ -36,7 +35,7 @@ impl From<RequestError> for Refused {
     }
 }
 
-type Checked = Result<(), RequestError>;
+pub(crate) type Checked = Result<(), RequestError>;
 
 pub(crate) fn acl(store: &Store, caller: &Caller, command: &AclCommand) -> Checked {
     let write = |tenancy: &Tenancy| caller.require(&scope::permission(Level::Write, tenancy));
@@ -138,148 +137,6 @@ fn delete_tree(caller: &Caller, tenancy: &Tenancy, prefix: &str) -> Checked {
     Err(caller.denied(&Permission::named(Resource::Key, Level::Write, tenancy, prefix)))
 }
 
-fn write_node(caller: &Caller, tenancy: &Tenancy, node: &str) -> Checked {
-    caller.require(&Permission::named(Resource::Node, Level::Write, &tenancy.node_scope(), node))
-}
-
-fn write_service(caller: &Caller, tenancy: &Tenancy, service: &str) -> Checked {
-    caller.require(&Permission::named(Resource::Service, Level::Write, tenancy, service))
-}
-
-/// Whether a registration leaves the node as it is.
-fn keeps_node(stored: &Node, request: &Register) -> bool {
-    request.skip_node_update
-        || ((request.id.is_empty() || request.id.eq_ignore_ascii_case(&stored.id))
-            && request.address == stored.address
-            && request.tagged_addresses.as_ref().is_none_or(|t| Some(t) == stored.tagged_addresses.as_ref())
-            && request.node_meta.as_ref().is_none_or(|m| Some(m) == stored.meta.as_ref())
-            && (request.locality.is_none() || request.locality == stored.locality)
-            && request.node == stored.name)
-}
-
-/// Imported rows belong to their peering, not to the local service of the same name.
-fn write_imports(caller: &Caller, tenancy: &Tenancy, peer: &PeerName) -> Checked {
-    if peer.is_local() {
-        return Ok(());
-    }
-    let tenancy = tenancy.node_scope();
-    caller.require(&Permission { tenancy, ..Permission::of(Resource::Peering, Level::Write) })
-}
-
-pub(crate) fn register(store: &Store, caller: &Caller, request: &Register) -> Checked {
-    let (tenancy, peer) = (&request.tenancy, &request.peer);
-    write_imports(caller, tenancy, peer)?;
-    match store.node(tenancy, peer, &request.node) {
-        Some(stored) if keeps_node(stored, request) => {}
-        stored => {
-            if let Some(stored) = stored {
-                write_node(caller, tenancy, &stored.name)?;
-            }
-            write_node(caller, tenancy, &request.node)?;
-        }
-    }
-    if let Some(service) = &request.service {
-        write_instance(store, caller, &row_tenancy(request, &service.tenancy), peer, &request.node, service)?;
-    }
-    for check in &request.checks {
-        let own = request.service.as_ref().filter(|s| {
-            !check.service_id.is_empty()
-                && (s.id == check.service_id || (s.id.is_empty() && *s.service == *check.service_id))
-        });
-        write_check(
-            store,
-            caller,
-            &check_tenancy(request, check),
-            peer,
-            &request.node,
-            check,
-            own.map(|s| &**s),
-        )?;
-    }
-    Ok(())
-}
-
-/// The name that is registered, the one that holds its id now, and the service that a proxy stands for.
-fn write_instance(
-    store: &Store,
-    caller: &Caller,
-    tenancy: &Tenancy,
-    peer: &PeerName,
-    node: &str,
-    service: &NodeService,
-) -> Checked {
-    write_service(caller, tenancy, &service.service)?;
-    let id = if service.id.is_empty() { service.service.as_str() } else { service.id.as_str() };
-    if let Some(stored) = store.service_on(tenancy, peer, node, id)
-        && stored.service != service.service
-    {
-        write_service(caller, tenancy, &stored.service).map_err(|_named| denied())?;
-    }
-    match &service.proxy {
-        Some(proxy) if !proxy.destination_service_name.is_empty() => {
-            write_service(caller, tenancy, &proxy.destination_service_name)
-        }
-        _ => Ok(()),
-    }
-}
-
-fn write_check(
-    store: &Store,
-    caller: &Caller,
-    tenancy: &Tenancy,
-    peer: &PeerName,
-    node: &str,
-    check: &HealthCheck,
-    registered: Option<&NodeService>,
-) -> Checked {
-    let id = if check.check_id.is_empty() { check.name.as_str() } else { check.check_id.as_str() };
-    // A check that moves away from a service is that service's, too.
-    if let Some(stored) = store.check_on(tenancy, peer, node, id)
-        && stored.service_id != check.service_id
-    {
-        remove_check(caller, stored)?;
-    }
-    if check.service_id.is_empty() {
-        return write_node(caller, tenancy, node);
-    }
-    let stored = store.service_on(tenancy, peer, node, &check.service_id);
-    match registered.or(stored.map(|s| &**s)) {
-        Some(service) => write_service(caller, tenancy, &service.service),
-        // The catalog refuses it; the name in the request is worth nothing.
-        None => write_node(caller, tenancy, node),
-    }
-}
-
-fn remove_check(caller: &Caller, check: &HealthCheck) -> Checked {
-    if check.service_id.is_empty() {
-        write_node(caller, &check.tenancy, &check.node)
-    } else {
-        write_service(caller, &check.tenancy, &check.service_name)
-    }
-}
-
-pub(crate) fn deregister(store: &Store, caller: &Caller, request: &Deregister) -> Checked {
-    let Deregister { node, service_id, check_id, tenancy, peer } = request;
-    write_imports(caller, tenancy, peer)?;
-    let stored_name = store.node(tenancy, peer, node).map_or(node.as_str(), |n| n.name.as_str());
-    // Who may write the node may remove all that is on it.
-    let node_write = write_node(caller, tenancy, stored_name);
-    if node_write.is_ok() || (service_id.is_empty() && check_id.is_empty()) {
-        return node_write;
-    }
-    if !service_id.is_empty() {
-        return match store.service_on(tenancy, peer, node, service_id) {
-            Some(service) => write_service(caller, tenancy, &service.service),
-            None => Err(RequestError::Refused(Str::from(format!("Unknown service ID '{service_id}'")))),
-        };
-    }
-    match store.check_on(tenancy, peer, node, check_id) {
-        Some(check) if check.service_id.is_empty() => node_write,
-        Some(check) => remove_check(caller, check),
-        None => Err(RequestError::Refused(Str::from(format!("Unknown check ID '{check_id}'")))),
-    }
-}
-
 /// What one entry of the configuration needs to be written.
 pub(crate) fn entry_write(
     kind: EntryKind,
@@ -364,12 +221,16 @@ pub(crate) fn prepared(caller: &Caller, query: &PreparedQuery) -> Checked {
     caller.require(&Permission::named(Resource::Query, Level::Write, &Tenancy::default(), &query.name))
 }
 
-/// Operations that lack a permission are told together, each with its place.
+/// Authorizes each operation against the state that the earlier ones leave. All denials are reported, each with its position.
 pub(crate) fn txn(store: &Store, caller: &Caller, ops: &[TxnOp]) -> Result<(), Refused> {
-    let mut errors = Vec::new();
+    let (mut errors, mut store) = (Vec::new(), Cow::Borrowed(store));
     for (at, op) in (0u32..).zip(ops) {
-        if let Err(e) = operation(store, caller, op) {
+        if let Err(e) = operation(&store, caller, op) {
             errors.push((at, Str::from(e.to_string())));
+        } else if at as usize + 1 < ops.len()
+            && let Some(write) = unconditional(op)
+        {
+            store.to_mut().simulate(&write);
         }
     }
     if errors.is_empty() {
@@ -378,8 +239,23 @@ pub(crate) fn txn(store: &Store, caller: &Caller, ops: &[TxnOp]) -> Result<(), R
     Err(Refused::Answer(CommandResponse::Txn(Box::new(TxnAnswer { results: Vec::new(), errors }))))
 }
 
+/// The catalog write of an operation, without its index condition: that may hold by the time the transaction is applied.
+fn unconditional(op: &TxnOp) -> Option<Command> {
+    if matches!(op, TxnOp::Kv { .. }) {
+        return None;
+    }
+    let mut op = op.clone();
+    if let TxnOp::Node { verb, .. } | TxnOp::Service { verb, .. } | TxnOp::Check { verb, .. } = &mut op {
+        *verb = match verb {
+            RowVerb::Set | RowVerb::Cas => RowVerb::Set,
+            RowVerb::Delete | RowVerb::DeleteCas => RowVerb::Delete,
+            RowVerb::Get | RowVerb::Unknown(_) => return None,
+        };
+    }
+    Some(Command::Txn { datacenter: Default::default(), ops: vec![op] })
+}
+
 fn operation(store: &Store, caller: &Caller, op: &TxnOp) -> Checked {
-    const LOCAL: &PeerName = &PeerName(None);
     match op {
         TxnOp::Kv { verb, tenancy, key, .. } => match verb {
             KvVerb::Set
@@ -400,16 +276,8 @@ fn operation(store: &Store, caller: &Caller, op: &TxnOp) -> Checked {
         TxnOp::Node { verb: RowVerb::Get, .. }
         | TxnOp::Service { verb: RowVerb::Get, .. }
         | TxnOp::Check { verb: RowVerb::Get, .. } => Ok(()),
-        TxnOp::Node { node, .. } => write_node(caller, &node.tenancy, &node.name),
-        TxnOp::Service { node, service, .. } => {
-            let id = if service.id.is_empty() { service.service.as_str() } else { service.id.as_str() };
-            if let Some(stored) = store.service_on(&service.tenancy, LOCAL, node, id) {
-                write_service(caller, &service.tenancy, &stored.service)?;
-            }
-            write_instance(store, caller, &service.tenancy, LOCAL, node, service)
-        }
-        TxnOp::Check { check, .. } => {
-            write_check(store, caller, &check.tenancy, LOCAL, &check.node, check, None)
-        }
+        TxnOp::Node { verb, node } => registrations::txn_node(store, caller, verb, node),
+        TxnOp::Service { node, service, .. } => registrations::txn_service(store, caller, node, service),
+        TxnOp::Check { verb, check } => registrations::txn_check(store, caller, verb, check),
     }
 }

@@ -6,10 +6,10 @@ use crate::{
     facts::Needs,
     message::{DeskRequest, Request},
 };
-use acl::{Caller, Level, Permission, Resource, denied, needs, objects, writes::Refused};
+use acl::{Caller, Level, Permission, Resource, denied, needs, objects, registrations, writes::Refused};
 use catalog::Store;
 use types::{
-    Denial, RequestError, SecretToken, Str, Tenancy,
+    Denial, PeerName, RequestError, SecretToken, Str, Tenancy,
     acl::AclCommand,
     ca::CaRequest,
     command::Command,
@@ -72,6 +72,7 @@ impl Service {
         let mut asking = None;
         if !open {
             let caller = access.caller(&store, token, now)?;
+            registrations::preserve_nodes(&store, &caller, &mut command);
             needs::check(&store, &caller, &command)?;
             asking = Some(caller);
         }
@@ -147,7 +148,7 @@ impl Service {
                     Resource::Node,
                     Level::Write,
                     &row.tenancy.node_scope(),
-                    &row.node,
+                    store.node_name(&row.tenancy, &PeerName::default(), &row.node),
                 )),
                 Body::Authority(CaRequest::Sign { csr })
                 | Body::Enroll { csr }

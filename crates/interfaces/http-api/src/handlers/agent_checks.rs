@@ -35,6 +35,10 @@ pub(crate) fn register<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Resul
         local::check_request(&check).map_err(refused)?;
         check.tenancy = super::agent_services::owner(ctx, &check.tenancy).await?;
         may_write(ctx, &check.service_id, &check.tenancy)?;
+        let id = if check.id.is_empty() { &check.name } else { &check.id };
+        if let Some(replaced) = ctx.agent().check(&check.tenancy, id) {
+            may_write(ctx, &replaced.service_id, &replaced.tenancy)?;
+        }
         done(ctx.agent().register_check(check, ctx.own_token()).await)
     })
 }

@@ -12,7 +12,7 @@ use crate::{
     error::HttpError,
     reply::Reply,
 };
-use acl::{Level, Resource};
+use acl::{Caller, Level, Permission, Resource};
 use bytes::Bytes;
 use runtime::BoxFuture;
 use std::{sync::Arc, time::Duration};
@@ -89,7 +89,7 @@ pub(crate) fn register<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Resul
         let mut service = api::request::service_definition(&body).map_err(|e| HttpError::decode(&e))?;
         local::service_request(&service).map_err(refused)?;
         service.tenancy = owner(ctx, &service.tenancy).await?;
-        may_register(ctx, &service)?;
+        may_register(ctx, &service).await?;
         let replace = ctx.params.has("replace-existing-checks")
             && matches!(ctx.params.get("replace-existing-checks"), "" | "true");
         done(ctx.agent().register_service(service, replace, ctx.own_token()).await)
@@ -132,15 +132,39 @@ fn may_write(ctx: &Ctx<'_>, tenancy: &Tenancy, id: &str) -> Result<(), HttpError
     }
 }
 
-/// The name that is registered, the one that has its id now, and the one that a proxy stands for.
-fn may_register(ctx: &Ctx<'_>, service: &ServiceDefinition) -> Result<(), HttpError> {
-    let need = |name: &str| ctx.require(Resource::Service, Level::Write, &service.tenancy, name);
-    need(&service.name)?;
-    may_write(ctx, &service.tenancy, if service.id.is_empty() { &service.name } else { &service.id })?;
-    match &service.proxy {
-        Some(proxy) if !proxy.destination_service_name.is_empty() => need(&proxy.destination_service_name),
-        _ => Ok(()),
+/// Authorizes a registration and its sidecar. A sidecar with a token of its own is authorized by that.
+async fn may_register(ctx: &Ctx<'_>, service: &ServiceDefinition) -> Result<(), HttpError> {
+    let Some(caller) = &ctx.caller else { return Ok(()) };
+    may_put(ctx, caller, service)?;
+    let Some(sidecar) = local::sidecar_definition(service, 0) else { return Ok(()) };
+    if sidecar.token.is_empty() {
+        return may_put(ctx, caller, &sidecar);
     }
+    may_put(ctx, &ctx.agent().caller(&sidecar.token).await?, &sidecar)
+}
+
+/// Requires permission for a service's name, for the destination of a proxy, and for the service and checks that it replaces.
+fn may_put(ctx: &Ctx<'_>, caller: &Caller, service: &ServiceDefinition) -> Result<(), HttpError> {
+    let tenancy = &service.tenancy;
+    let need =
+        |name: &str| caller.require(&Permission::named(Resource::Service, Level::Write, tenancy, name));
+    need(&service.name)?;
+    let id = if service.id.is_empty() { &service.name } else { &service.id };
+    if let Some(replaced) = ctx.agent().service(tenancy, id) {
+        need(&replaced.service)?;
+    }
+    if let Some(proxy) = service.proxy.as_ref().filter(|proxy| !proxy.destination_service_name.is_empty()) {
+        need(&proxy.destination_service_name)?;
+    }
+    for replaced in local::check_ids(service).filter_map(|id| ctx.agent().check(tenancy, &id)) {
+        if replaced.service_id.is_empty() {
+            let node = &ctx.config.node_name;
+            caller.require(&Permission::named(Resource::Node, Level::Write, &tenancy.node_scope(), node))?;
+        } else {
+            need(&replaced.service_name)?;
+        }
+    }
+    Ok(())
 }
 
 pub(crate) fn maintenance<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
