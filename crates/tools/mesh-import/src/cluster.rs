@@ -100,6 +100,8 @@ pub(crate) struct Cluster<'a> {
     services_by_selector: LabelIndex<'a, Name>,
     /// Services without a workload in the input, each under the rarest label of its selector.
     bare_services: LabelIndex<'a, Name>,
+    /// The same Services by the keys of their selector, each under all its labels.
+    bare_by_keys: BTreeMap<Vec<&'a str>, LabelIndex<'a, Name>>,
     accounts: BTreeMap<Name, BTreeSet<Name>>,
     annotated_accounts: BTreeSet<Name>,
 }
@@ -115,6 +117,7 @@ impl<'a> Cluster<'a> {
             workloads_by_label: LabelIndex(HashMap::new()),
             services_by_selector: LabelIndex(HashMap::new()),
             bare_services: LabelIndex(HashMap::new()),
+            bare_by_keys: BTreeMap::new(),
             accounts: BTreeMap::new(),
             annotated_accounts: BTreeSet::new(),
         };
@@ -147,6 +150,11 @@ impl<'a> Cluster<'a> {
                 labels.min_by_key(|label| cluster.services_by_selector.candidates(None, label).len())
             {
                 cluster.bare_services.insert(&service.object.namespace, &rarest, name);
+                let keys = service.selector.keys().copied().collect();
+                let index = cluster.bare_by_keys.entry(keys).or_insert_with(|| LabelIndex(HashMap::new()));
+                if service.object.reserve(service.selector.len() + 2, 4 * ITEM_BYTES) {
+                    index.insert(&service.object.namespace, &service.selector, name);
+                }
             }
         }
         cluster
@@ -246,6 +254,24 @@ impl<'a> Cluster<'a> {
             Selected { service: name.clone(), all_pods }
         };
         names.into_iter().map(selected).collect()
+    }
+
+    /// The Services without a workload in the input whose selector does not contradict these labels.
+    pub fn undecided(&self, namespace: Option<&str>, selector: &Labels<'_>) -> Vec<Name> {
+        let mut out = Vec::new();
+        for (keys, index) in &self.bare_by_keys {
+            let shared =
+                self.charged(keys, selector).iter().filter_map(|key| Some((*key, *selector.get(key)?)));
+            let shared: Labels<'_> = shared.collect();
+            let candidates = self.charged(index.candidates(namespace, &shared), selector).iter();
+            out.extend(candidates.filter(|name| matches(&shared, &self.services[*name].selector)).cloned());
+        }
+        out
+    }
+
+    /// Whether the input has a workload in a namespace.
+    pub fn has_workloads(&self, namespace: &str) -> bool {
+        !self.workloads_by_label.candidates(Some(namespace), &Labels::new()).is_empty()
     }
 
     /// The Services whose pods run with a service account.

@@ -212,8 +212,9 @@ impl<'a> Routes<'_, '_, 'a> {
 
     fn attach_to_service(&mut self, parent: &Field<'a>, protocol: Protocol, application: &'static str) {
         let (object, service) = (parent.object, referenced(parent));
-        let ports = self.to.cx.cluster.services.get(&service).map_or(0, |known| known.ports.len());
-        if (parent.get("port").u32().is_some() | parent.get("sectionName").str().is_some()) && ports > 1 {
+        let ports = self.to.cx.cluster.services.get(&service).map_or(&[][..], |known| &known.ports);
+        if (parent.get("port").u32().is_some() | parent.get("sectionName").str().is_some()) && ports.len() > 1
+        {
             parent.differs(format!("{service} has several ports, and routes apply to its default port"));
         }
         if self.to.routers.contains_key(&service) {
@@ -227,7 +228,11 @@ impl<'a> Routes<'_, '_, 'a> {
                 ..RouteCaller::default()
             });
             let routes = self.http_rules(object, false).into_iter().take_while(|route| route.reserve(1));
-            let routes = routes.map(|route| Route { callers: caller.iter().cloned().collect(), ..route });
+            let port = parent.get("port").u32().or(ports.first().map(|first| first.port));
+            let routes = routes.map(|mut route| {
+                rule::derive_redirect_port(&mut route, port.unwrap_or_default());
+                Route { callers: caller.iter().cloned().collect(), ..route }
+            });
             self.services.entry(service).or_insert((Vec::new(), application)).0.extend(routes);
         } else if is_consumer || self.services.contains_key(&service) {
             parent.lost("a TCP route applies to all callers, and excludes HTTP routes");

@@ -14,7 +14,9 @@ mod http_route;
 mod mesh_config;
 mod passes;
 mod peer_authentication;
+mod redirect;
 mod request_authentication;
+mod restriction;
 pub(crate) mod route;
 pub(crate) mod router;
 mod scope;
@@ -60,6 +62,8 @@ pub(crate) struct Converter<'c, 'a> {
     hosts: BTreeMap<String, Host<'a>>,
     /// The services with pods that the input names.
     services: BTreeSet<Name>,
+    /// The services that routes name and the input lacks.
+    unlisted: BTreeSet<Name>,
     /// The protocols that were written.
     protocols: BTreeMap<Name, &'static str>,
     /// Services that some route reaches without a subset. A splitter or default subset would divert that traffic.

@@ -48,7 +48,10 @@ impl<'a> Routes<'_, '_, 'a> {
             object.root().at("metadata.annotations").todo("set the Service's type and annotations in the GatewayClassConfig; the default is a public LoadBalancer");
         }
         let mut gateway = Gateway::new(object.id(), object);
-        gateway.labels = object.root().at("metadata.labels").labels();
+        // With labels in `infrastructure`, the pods do not inherit the Gateway's.
+        if object.body.peek("spec").and_then(|spec| spec.peek("infrastructure")?.peek("labels")).is_none() {
+            gateway.labels = object.root().at("metadata.labels").labels();
+        }
         for key in ["gateway.networking.k8s.io/gateway-name", "istio.io/gateway-name"] {
             gateway.labels.insert(key, &object.name);
         }

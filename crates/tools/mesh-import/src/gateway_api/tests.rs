@@ -141,3 +141,11 @@ fn client_validation_without_its_ca_closes_the_listener() {
         .is_null()
     );
 }
+
+#[test]
+fn a_redirect_of_a_service_gets_the_port_of_its_scheme() {
+    let spec = "parentRefs: [{group: '', kind: Service, name: web, port: 8080}], \
+                rules: [{filters: [{type: RequestRedirect, requestRedirect: {scheme: https}}]}]";
+    let router = run(Source::Istio, &object("HTTPRoute", "r", spec)).json("service-router", "web");
+    assert_eq!(router["Routes"][0]["Destination"]["Redirect"]["Port"], 443);
+}

@@ -8,6 +8,8 @@ mod gateway;
 mod identity;
 #[cfg(test)]
 mod model_tests;
+#[cfg(test)]
+mod partial_input_tests;
 mod permissions;
 mod rule;
 mod sources;
@@ -77,7 +79,7 @@ impl<'a> Converter<'_, 'a> {
     ) {
         let (mut policies, mut scoped) = (Vec::new(), Scoped::new());
         for object in self.cx.objects(SECURITY, "AuthorizationPolicy") {
-            let scope = self.policy_scope(object);
+            let scope = self.restriction_scope(&object.spec().get("selector"), "matchLabels");
             if let Some(policy) = Policy::read(object, &self.config.trust_domains) {
                 scoped.insert(scope, &policies.len());
                 policies.push(policy);
@@ -120,10 +122,8 @@ impl<'a> Converter<'_, 'a> {
                 .for_each(|(issuer, _)| issuer.field.todo("it applies only to the Services in the input"));
         }
         for index in (0..self.gateways.len()).take_while(|_| can_continue()) {
-            let accounts = &self.gateways[index].accounts;
-            let issuers: Vec<_> =
-                issuers.of_gateway(index, accounts).into_iter().map(|(issuer, _)| issuer).collect();
-            let mut policies = applying(scoped.of_gateway(index, accounts));
+            let issuers: Vec<_> = issuers.of_gateway(index).map(|(issuer, _)| issuer).collect();
+            let mut policies = applying(scoped.of_gateway(index).collect());
             for (policy, _) in policies.extract_if(.., |(policy, _)| policy.dry_run) {
                 policy.object.spec().differs("API gateways have no dry run");
             }

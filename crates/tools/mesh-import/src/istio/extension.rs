@@ -159,16 +159,17 @@ impl<'a> Converter<'_, 'a> {
             guards |= decides;
         }
         let guard = guards.then(|| {
-            let mut scope = self.scope(&selector, "labels");
             let is_edge = |patch: &serde_json::Value| patch["match"]["context"] == "GATEWAY";
-            if !selector.exists()
+            let scope = if !selector.exists()
                 && raw["configPatches"].as_array().is_some_and(|all| all.iter().all(is_edge))
             {
-                scope = (0..self.gateways.len())
+                (0..self.gateways.len())
                     .take_while(|_| object.reserve(1, ITEM_BYTES))
                     .map(|index| (Target::Gateway(index), true))
-                    .collect();
-            }
+                    .collect()
+            } else {
+                self.restriction_scope(&selector, "labels")
+            };
             (object, scope)
         });
         [selector, spec.get("targetRefs"), spec.get("priority")].iter().for_each(Field::skip);
@@ -178,6 +179,11 @@ impl<'a> Converter<'_, 'a> {
     fn wasm_plugin(&mut self, object: &'a Object) -> Option<Guard<'a>> {
         let (spec, scope) = (object.spec(), self.policy_scope(object));
         let decides = matches!(spec.get("phase").str(), Some("AUTHN" | "AUTHZ"));
+        let further = if decides {
+            self.further_targets(&spec.get("selector"), "matchLabels", &scope)
+        } else {
+            Vec::new()
+        };
         let file = spec.get("url").str().and_then(|url| url.strip_prefix("file://"));
         let services = whole_services(&scope);
         let is_everywhere = scope == [(Target::Mesh, true)] && self.gateways.is_empty();
@@ -186,7 +192,7 @@ impl<'a> Converter<'_, 'a> {
         else {
             let result = if decides { "; until then, all requests that it protected are denied" } else { "" };
             spec.lost(format!("only a file:// module for all traffic of whole services is converted; use builtin/wasm with a file{result}"));
-            return decides.then_some((object, scope));
+            return decides.then(|| (object, [scope, further].concat()));
         };
         let is_tcp =
             spec.get("type").word(&["UNSPECIFIED_PLUGIN_TYPE", "HTTP", "NETWORK"]) == Some("NETWORK");
@@ -223,6 +229,7 @@ impl<'a> Converter<'_, 'a> {
         if is_everywhere {
             self.cx.entries.proxy_defaults(object).envoy_extensions.push(extension);
         }
-        None
+        // Those get no module, so they admit no request.
+        (!further.is_empty()).then_some((object, further))
     }
 }

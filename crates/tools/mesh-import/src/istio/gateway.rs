@@ -3,7 +3,7 @@
 use super::{Converter, gateway_order::Order, numbered, slug};
 use crate::{
     budget::{ITEM_BYTES, LOOKUP_STEPS, size},
-    cluster,
+    cluster::{Cluster, matches},
     names::Name,
     object::{Field, Labels, Object},
 };
@@ -52,6 +52,19 @@ impl Listener<'_> {
     }
 }
 
+/// The labels of the ingress gateway that Istio installs by default.
+const DEFAULT_LABELS: [(&str, &str); 2] = [("istio", "ingressgateway"), ("app", "istio-ingressgateway")];
+
+/// The pods of a gateway that a policy selects.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Coverage {
+    None,
+    /// The input does not show their namespace or labels.
+    Unknown,
+    Part,
+    All,
+}
+
 /// An API gateway under construction.
 pub(crate) struct Gateway<'a> {
     pub name: Name,
@@ -59,6 +72,8 @@ pub(crate) struct Gateway<'a> {
     pub listeners: Vec<Listener<'a>>,
     /// The labels that its pods have in Istio.
     pub labels: Labels<'a>,
+    /// Its pods in the input, as indexes into [`Cluster::workloads`].
+    pub workloads: Vec<usize>,
     /// The service accounts of those pods.
     pub accounts: BTreeSet<Name>,
     /// Whether those are known, rather than assumed.
@@ -82,6 +97,7 @@ impl<'a> Gateway<'a> {
             origin,
             listeners: Vec::new(),
             labels: Labels::new(),
+            workloads: Vec::new(),
             accounts: BTreeSet::new(),
             has_pods: false,
             closed: false,
@@ -181,27 +197,53 @@ impl<'a> Gateway<'a> {
         }
     }
 
-    /// Whether a policy in `namespace` selects its pods. `None` is the root namespace.
-    pub fn is_selected(&self, namespace: Option<&str>, selector: &Labels<'_>) -> bool {
-        if self.has_pods {
-            let runs_there =
-                namespace.is_none_or(|wanted| self.accounts.iter().any(|a| a.namespace == wanted));
-            return runs_there && cluster::matches(selector, &self.labels);
+    /// Which of its pods a policy in `namespace` selects. `None` is the root namespace.
+    pub fn coverage(
+        &self,
+        cluster: &Cluster<'_>,
+        namespace: Option<&str>,
+        selector: &Labels<'_>,
+    ) -> Coverage {
+        let is_there = |own: &str| namespace.is_none_or(|wanted| wanted == own);
+        if !self.workloads.is_empty() {
+            let pods = self.workloads.iter().map(|&i| &cluster.workloads[i]);
+            return match pods
+                .filter(|pod| is_there(&pod.object.namespace) && matches(selector, &pod.labels))
+                .count()
+            {
+                0 => Coverage::None,
+                count if count == self.workloads.len() => Coverage::All,
+                _ => Coverage::Part,
+            };
         }
-        // Its pods have more labels than the Gateway names, such as `app: istio-ingressgateway`.
-        let is_named = |value: &&str| value.strip_prefix("istio-").unwrap_or(value) == self.name.name;
-        !self.labels.is_empty()
-            && (cluster::matches(selector, &self.labels) || selector.values().any(is_named))
+        let is_egress = |labels: &Labels<'_>| labels.values().any(|value| value.contains("egress"));
+        // Only the Gateway API's controller sets `gateway-name`.
+        let contradicts = |(key, value): (&&str, &&str)| {
+            self.labels.get(key).map_or_else(|| key.ends_with("/gateway-name"), |own| own != value)
+        };
+        let is_known = |(key, value): (&&str, &&str)| {
+            self.labels.get(key) == Some(value)
+                || (self.is_default_installation() && DEFAULT_LABELS.contains(&(*key, *value)))
+        };
+        if self.closed
+            || selector.iter().any(contradicts)
+            || (is_egress(selector) && !is_egress(&self.labels))
+            || (self.has_pods && !is_there(&self.name.namespace))
+        {
+            Coverage::None
+        } else if selector.iter().all(is_known) && (self.has_pods || namespace.is_none()) {
+            Coverage::All
+        } else {
+            // An Istio Gateway selects pods in all namespaces.
+            Coverage::Unknown
+        }
     }
 
-    /// Whether its pods are not in the input, and could have these labels beside those that are known.
-    pub fn may_have(&self, selector: &Labels<'_>) -> bool {
-        let is_egress = |labels: &Labels<'_>| labels.values().any(|value| value.contains("egress"));
+    /// Whether it selects the ingress gateway that Istio installs in the root namespace by default.
+    pub fn is_default_installation(&self) -> bool {
         !self.has_pods
-            && !self.closed
-            && selector.iter().all(|(key, value)| self.labels.get(key).is_none_or(|own| own == value))
-            && !selector.keys().any(|key| key.ends_with("/gateway-name"))
-            && (!is_egress(selector) || is_egress(&self.labels))
+            && !self.labels.is_empty()
+            && self.labels.iter().all(|(key, value)| DEFAULT_LABELS.contains(&(*key, *value)))
     }
 }
 

@@ -223,7 +223,7 @@ impl<'a> Converter<'_, 'a> {
 
     fn rule(
         &mut self,
-        Action { backends, settings }: Action,
+        Action { backends, settings, .. }: Action,
         namespace: &str,
         origin: &'a Object,
     ) -> HttpRule {

@@ -12,7 +12,9 @@ use crate::{
     names::Name,
     object::Field,
 };
-use fields::{cors, direct_response, fault, header_changes, percent, redirect, request_matches, retries};
+use fields::{
+    cors, derived_port, direct_response, fault, header_changes, percent, redirect, request_matches, retries,
+};
 use types::{
     Str,
     entry::{HeaderModifiers, Mirror, RegexRewrite, RouteHttpMatch},
@@ -213,6 +215,7 @@ impl<'a> Converter<'_, 'a> {
         let mut action = Action::default();
         if let Some(field) = rule.get("redirect").present() {
             action.settings.policy.redirect = Some(redirect(&field));
+            action.derived_port = derived_port(&field.get("derivePort"));
         } else if let Some(field) = rule.get("directResponse").present() {
             action.settings.policy.direct_response = Some(direct_response(&field));
         } else if let Some(backends) = self.backends(&rule.get("route"), true) {

@@ -35,6 +35,7 @@ pub(crate) fn convert(cx: &mut Context<'_>) {
         ranked: Vec::new(),
         routers: BTreeMap::new(),
         hosts: BTreeMap::new(),
+        unlisted: BTreeSet::new(),
         protocols: BTreeMap::new(),
         reached_whole: BTreeSet::new(),
         assumed_subsets: BTreeSet::new(),
@@ -45,6 +46,7 @@ pub(crate) fn convert(cx: &mut Context<'_>) {
     converter.virtual_services(&servers);
     crate::gateway_api::convert(&mut converter);
     converter.write_routers();
+    converter.note_unlisted_services();
     let mut guards = converter.extensions();
     let issuers = converter.request_authentications(&mut guards);
     let plaintext = converter.peer_authentications(!guards.is_empty() || issuers.iter().next().is_some());

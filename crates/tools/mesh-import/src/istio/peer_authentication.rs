@@ -51,10 +51,14 @@ impl<'a> Converter<'_, 'a> {
                     _ => field.lost("expected a port number"),
                 }
             }
+            let restricts =
+                policy.permissive == Some(false) || policy.ports.values().any(|permissive| !permissive);
+            if restricts && spec.get("selector").exists() {
+                let further = self.further_services(&spec.get("selector"), "matchLabels", &scope);
+                policies.insert(further, &Policy { object, permissive: Some(false), ports: BTreeMap::new() });
+            }
             if !spec.is_carried() || scope.iter().any(|(_, whole)| !whole) {
                 spec.differs("it may not apply to all pods of a service, so it admits no plaintext");
-                let restricts =
-                    policy.permissive == Some(false) || policy.ports.values().any(|permissive| !permissive);
                 policy.permissive = restricts.then_some(false);
                 policy.ports.clear();
                 scope.iter_mut().for_each(|(_, whole)| *whole = false);

@@ -25,6 +25,8 @@ pub(super) struct Issuer<'a> {
     pub provider: Option<Str>,
     /// Whether it sets request headers, which a client could forge where it does not act.
     pub sets_headers: bool,
+    /// False if it applies to only some pods of the destination, or may not apply at all.
+    pub covers_all_pods: bool,
 }
 
 fn web_url(text: &str) -> Option<Url> {
@@ -86,7 +88,7 @@ impl<'a> Converter<'_, 'a> {
     pub(super) fn request_authentications(&mut self, guards: &mut Vec<Guard<'a>>) -> Scoped<Issuer<'a>> {
         let mut issuers = Scoped::new();
         for object in self.cx.objects(SECURITY, "RequestAuthentication") {
-            let scope = self.policy_scope(object);
+            let scope = self.restriction_scope(&object.spec().get("selector"), "matchLabels");
             if scope.iter().any(|(_, whole)| !whole) {
                 object.spec().differs("it applies to all pods of a service");
             }
@@ -99,7 +101,9 @@ impl<'a> Converter<'_, 'a> {
                     issuer.field.differs("clients could forge its headers, so all requests are denied");
                     guards.push((object, scope.clone()));
                 }
-                issuers.insert(scope.clone(), &issuer);
+                let (whole, partial) = scope.iter().cloned().partition(|(_, whole)| *whole);
+                issuers.insert(whole, &issuer);
+                issuers.insert(partial, &Issuer { covers_all_pods: false, ..issuer });
             }
         }
         issuers
@@ -130,7 +134,7 @@ impl<'a> Converter<'_, 'a> {
         rule.get("spaceDelimitedClaims").skip();
         if provider.json_web_key_set.is_none() || issuer.is_empty() || !rule.is_carried() {
             rule.differs("no token of it is accepted: it needs an issuer, keys, and only known fields");
-            return Issuer { field: rule, issuer, provider: None, sets_headers };
+            return Issuer { field: rule, issuer, provider: None, sets_headers, covers_all_pods: true };
         }
         let host = web_url(issuer).and_then(|url| url.host_str().map(slug)).unwrap_or_else(|| slug(issuer));
         let is_other = |name: &Name| {
@@ -145,6 +149,6 @@ impl<'a> Converter<'_, 'a> {
             false => Name::new("", &host),
         };
         *self.cx.entries.jwt_provider(&name, rule.object) = provider;
-        Issuer { field: rule, issuer, provider: Some(name.name), sets_headers }
+        Issuer { field: rule, issuer, provider: Some(name.name), sets_headers, covers_all_pods: true }
     }
 }

@@ -39,6 +39,13 @@ impl Backend {
     }
 }
 
+/// A value of `derivePort`.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum DerivedPort {
+    ProtocolDefault,
+    Request,
+}
+
 /// What happens to a request.
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct Action {
@@ -46,6 +53,8 @@ pub(crate) struct Action {
     pub backends: Vec<Backend>,
     /// Everything but the service.
     pub settings: RouteDestination,
+    /// How its redirect gets a port, until the listener or service is known.
+    pub derived_port: Option<DerivedPort>,
 }
 
 impl Action {
@@ -58,7 +67,7 @@ impl Action {
             retry_on: retry_on.map(Str::new_static).into(),
             ..RouteDestination::default()
         };
-        Self { backends, settings }
+        Self { backends, settings, derived_port: None }
     }
 
     /// Its estimated memory.

@@ -129,7 +129,7 @@ impl<'a> Converter<'_, 'a> {
     }
 
     fn destination(&mut self, service: &Name, route: &Route<'a>, protocol: &'static str) -> RouteDestination {
-        let (Action { backends, settings }, origin) = (&route.action, route.field.object);
+        let (Action { backends, settings, .. }, origin) = (&route.action, route.field.object);
         let mut out = settings.clone();
         for mirror in &mut out.policy.mirrors {
             (mirror.service, mirror.namespace) =

@@ -1,8 +1,9 @@
 //! The services and gateways that a policy applies to.
 
-use super::Converter;
+use super::{Converter, gateway::Coverage};
 use crate::{
     budget::{Cost, ITEM_BYTES, LOOKUP_STEPS},
+    cluster::matches,
     gateway_api,
     names::Name,
     object::{Field, Labels, Object},
@@ -16,6 +17,12 @@ pub(super) enum Target {
     Gateway(usize),
     Namespace(String),
     Mesh,
+}
+
+impl Target {
+    pub fn service(&self) -> Option<&Name> {
+        if let Self::Service(name) = self { Some(name) } else { None }
+    }
 }
 
 /// Items by what they apply to. The flag is false if an item applies to only some of the target's pods, or may not apply at all.
@@ -47,11 +54,9 @@ impl<T: Clone> Scoped<T> {
         self.at(&Target::Service(service.clone())).iter().chain(self.of_namespace(&service.namespace))
     }
 
-    /// The items for a gateway whose pods run with these accounts.
-    pub fn of_gateway(&self, index: usize, accounts: &BTreeSet<Name>) -> Vec<&(T, bool)> {
-        let namespaces = accounts.iter().map(|account| Target::Namespace(account.namespace.to_string()));
-        let targets: BTreeSet<_> = namespaces.chain([Target::Gateway(index), Target::Mesh]).collect();
-        targets.iter().flat_map(|target| self.at(target)).collect()
+    /// The items for a gateway. Those of its namespaces must have been inserted with a [`Converter::restriction_scope`].
+    pub fn of_gateway(&self, index: usize) -> impl Iterator<Item = &(T, bool)> + use<'_, T> {
+        self.at(&Target::Gateway(index)).iter().chain(self.at(&Target::Mesh))
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&Target, &[(T, bool)])> {
@@ -64,7 +69,12 @@ pub(super) fn target_refs<'a>(spec: &Field<'a>) -> Vec<Field<'a>> {
     spec.get("targetRefs").items().into_iter().chain(spec.get("targetRef").present()).collect()
 }
 
-fn names_a_gateway(selector: &Labels<'_>) -> bool {
+/// The application that a selector names.
+pub(super) fn app_label<'a>(selector: &Labels<'a>) -> Option<&'a str> {
+    selector.get("app").or_else(|| selector.get("app.kubernetes.io/name")).copied()
+}
+
+pub(super) fn names_a_gateway(selector: &Labels<'_>) -> bool {
     let is_gateway = |value: &str| value.contains("ingress") || value.contains("gateway");
     selector.iter().any(|(key, value)| {
         key.ends_with("/gateway-name")
@@ -98,9 +108,8 @@ impl<'a> Converter<'_, 'a> {
         let own = |service: &Name| {
             count(Target::Service(service.clone())) + count(Target::Namespace(service.namespace.to_string()))
         };
-        let accounts = self.gateways.iter().flat_map(|gateway| &gateway.accounts);
         let wide = (covered.len() + self.cx.namespaces.len() + self.gateways.len()) * count(Target::Mesh);
-        let visits = covered.iter().chain(accounts).map(own).sum::<usize>() + wide;
+        let visits = covered.iter().map(own).sum::<usize>() + wide;
         if self.cx.budget.spend(Cost::work(visits, LOOKUP_STEPS)) { covered } else { BTreeSet::new() }
     }
 
@@ -149,36 +158,30 @@ impl<'a> Converter<'_, 'a> {
         let services = cluster.selected(namespace, labels).into_iter();
         let mut out: Vec<_> =
             services.map(|found| (Target::Service(found.service), found.all_pods)).collect();
-        let gateways =
-            self.gateways.iter().enumerate().filter(|(_, gateway)| gateway.is_selected(namespace, labels));
-        let mut gateways: Vec<_> = gateways.map(|(index, _)| (Target::Gateway(index), true)).collect();
-        let is_unmatched = || out.is_empty() && cluster.matching_workloads(namespace, labels).is_empty();
-        let mut possible = Vec::new();
-        if names_a_gateway(labels) || (namespace.is_none() && gateways.is_empty() && is_unmatched()) {
-            for (index, gateway) in self.gateways.iter().enumerate() {
-                if gateway.may_have(labels) && !gateway.is_selected(namespace, labels) {
-                    field.differs(format!("the pods of {} are not in the input and may have these labels, so its restrictions apply there", gateway.name));
-                    possible.push((Target::Gateway(index), false));
-                }
+        let mut may_select_gateway = false;
+        let gateways = self.gateways.iter().enumerate();
+        for (index, gateway) in
+            gateways.take_while(|(_, gateway)| field.object.work(gateway.workloads.len(), labels.len()))
+        {
+            match gateway.coverage(cluster, namespace, labels) {
+                Coverage::None => continue,
+                Coverage::Unknown if !matches(labels, &gateway.labels) => {}
+                coverage => out.push((Target::Gateway(index), coverage == Coverage::All)),
             }
+            may_select_gateway = true;
         }
-        if names_a_gateway(labels) {
-            gateways.extend(possible);
-            if gateways.is_empty() {
-                field.lost("it selects a gateway that is not in the input; import them together");
-            }
-            return out.into_iter().chain(gateways).collect();
+        if names_a_gateway(labels) && !may_select_gateway {
+            field.lost("it selects a gateway that is not in the input; import them together");
         }
-        out.extend(gateways);
-        if !out.is_empty() {
+        if names_a_gateway(labels) || !out.is_empty() {
             return out;
         }
-        let Some(app) = labels.get("app").or_else(|| labels.get("app.kubernetes.io/name")) else {
+        let Some(app) = app_label(labels) else {
             if cluster.matching_workloads(namespace, labels).is_empty()
                 && !cluster.matching_workloads(namespace, &Labels::new()).is_empty()
             {
                 field.lost("it selects none of the workloads in the input");
-                return possible;
+                return Vec::new();
             }
             field.differs("no Service in the input has these pods, so its restrictions apply to all services; add the Service");
             return vec![(wide, false)];
@@ -193,7 +196,7 @@ impl<'a> Converter<'_, 'a> {
             let whole = whole && !cluster.services.contains_key(&service);
             (Target::Service(service), whole)
         };
-        namespaces.iter().map(target).chain(possible).collect()
+        namespaces.iter().map(target).collect()
     }
 
     fn referenced(&self, reference: &Field<'a>, wide: &Target) -> Vec<(Target, bool)> {

@@ -103,6 +103,7 @@ impl<'a> Converter<'_, 'a> {
         }
         gateway.labels.extend(selector);
         gateway.has_pods = !pods.is_empty();
+        gateway.workloads = pods;
         if !gateway.has_pods {
             let label = label.strip_prefix("istio-").unwrap_or(&label);
             gateway.accounts.insert(Name::new(root, &format!("istio-{label}-service-account")));

@@ -425,3 +425,46 @@ fn a_service_entry_is_copied_to_the_restricted_namespaces_that_see_it() {
         assert_eq!(copies(root, more, other), (wanted.to_owned(), is_reported), "{root}; {more}; {other}");
     }
 }
+
+#[test]
+fn a_redirect_gets_its_derived_port() {
+    // The port in the redirect, or the one that Envoy then takes from the request.
+    let effective = |redirect: &Json, request: u64| {
+        let default = if redirect["Scheme"] == "https" { 443 } else { 80 };
+        let implied = if redirect["Host"].is_string() || request == 80 { default } else { request };
+        redirect["Port"].as_u64().unwrap_or(implied)
+    };
+    let parts = [
+        "",
+        "scheme: http,",
+        "scheme: https,",
+        "authority: new.example,",
+        "scheme: https, authority: new.example,",
+    ];
+    for (port, part) in [80, 443, 7001].into_iter().flat_map(|port| parts.map(|part| (port, part))) {
+        let default = if part.contains("https") { 443 } else { 80 };
+        for (derive, wanted) in [("FROM_PROTOCOL_DEFAULT", default), ("FROM_REQUEST_PORT", port)] {
+            let http = format!("http: [{{redirect: {{{part} uri: /, derivePort: {derive}}}}}]");
+            let import = import(&[
+                &gateway(&format!("{{port: {{number: {port}, name: http, protocol: HTTP}}, hosts: ['*']}}")),
+                &document(
+                    "v1",
+                    "Service",
+                    "web",
+                    &format!("selector: {{app: web}}, ports: [{{name: http, port: {port}}}]"),
+                ),
+                &networking("VirtualService", "edge", &format!("hosts: ['*'], gateways: [gw], {http}")),
+                &networking("VirtualService", "web", &format!("hosts: [web], {http}")),
+            ]);
+            let (route, router) = (import.json("http-route", "edge"), import.json("service-router", "web"));
+            for redirect in
+                [&route["Rules"][0]["Filters"]["Redirect"], &router["Routes"][0]["Destination"]["Redirect"]]
+            {
+                assert!(redirect.is_object(), "{route} {router}");
+                assert_eq!(effective(redirect, port), wanted, "{http} on {port}");
+            }
+            assert!(import.is_equivalent(), "{:?}", import.notes);
+        }
+    }
+    assert!(!mesh_routes("{redirect: {scheme: https, derivePort: FROM_REQUEST_PORT}}").is_equivalent());
+}

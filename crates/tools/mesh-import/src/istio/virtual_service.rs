@@ -4,6 +4,7 @@ use super::{
     Converter, NETWORKING, exported_to,
     gateway::{Gateway, Protocol, common_hosts},
     gateway_route::Binding,
+    redirect::{Arrival, derive_port},
     route::{Action, Backend, Route, matches_of},
     router::Router,
     server::Servers,
@@ -260,6 +261,8 @@ impl<'a> Converter<'_, 'a> {
             Some(Route { callers: callers(audience)?, ..route.clone() }).filter(|route| route.reserve(2))
         };
         let mut own: Vec<_> = source.http.iter().filter_map(route).collect();
+        let arrival = Arrival { tls: Some(false), port: ports.first().copied().filter(|_| ports.len() == 1) };
+        own.iter_mut().for_each(|route| derive_port(route, arrival));
         if exported.is_none() {
             winners.insert(service.clone(), object);
         }
@@ -352,7 +355,10 @@ impl<'a> Converter<'_, 'a> {
             if listener.serves(Protocol::Http) {
                 let routes = source.http.iter().filter(|(_, audience)| holds(audience));
                 let routes = routes.take_while(|(route, _)| route.reserve(2));
-                let routes: Vec<_> = routes.map(|(route, _)| route.clone()).collect();
+                let mut routes: Vec<_> = routes.map(|(route, _)| route.clone()).collect();
+                let tls = listener.protocol.map(|_| !listener.entry.tls.certificates.is_empty());
+                let arrival = Arrival { tls, port: listener.protocol.map(|_| listener.port()) };
+                routes.iter_mut().for_each(|route| derive_port(route, arrival));
                 object.reserve(1, host_bytes);
                 out.extend(
                     (!routes.is_empty()).then(|| Binding::new(index, Some(place), hosts.clone(), routes)),

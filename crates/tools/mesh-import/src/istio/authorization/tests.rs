@@ -162,3 +162,44 @@ fn a_dry_run_is_not_enforced() {
     assert_eq!(import.json("service-intentions", "api"), json!({ "DryRunSources": [everybody("deny")] }));
     assert!(import.notes.iter().all(|note| note.level == Level::Note), "{:?}", import.notes);
 }
+
+#[test]
+fn a_namespace_with_workloads_is_reported_not_to_hold_the_default_gateway() {
+    let access =
+        |import: &Import| import.json("api-gateway", "ingressgateway")["Listeners"][0]["Access"].clone();
+    assert_eq!(access(&import(INGRESS, "", "")), json!([{ "Action": "deny" }]));
+    let pod = "---\napiVersion: v1\nkind: Pod\nmetadata: {name: api, labels: {app: api}}\nspec: {}";
+    let beside = import(&[INGRESS, pod].concat(), "", "");
+    assert!(access(&beside).is_null() && !beside.is_equivalent());
+}
+
+#[test]
+fn a_gateway_of_the_gateway_api_may_have_further_labels() {
+    let gateway = "apiVersion: gateway.networking.k8s.io/v1\nkind: Gateway\nmetadata: {name: edge}\n\
+                   spec: {gatewayClassName: istio, listeners: [{name: web, port: 80, protocol: HTTP}]}";
+    let access = |metadata: &str| {
+        let import = import(
+            gateway,
+            metadata,
+            "selector: {matchLabels: {service.istio.io/canonical-name: edge-istio}}",
+        );
+        import.json("api-gateway", "edge")["Listeners"][0]["Access"].clone()
+    };
+    assert_eq!((access(""), access("namespace: other")), (json!([{ "Action": "deny" }]), Json::Null));
+}
+
+#[test]
+fn an_issuer_that_may_not_apply_admits_no_token() {
+    let issuer = "---\napiVersion: security.istio.io/v1\nkind: RequestAuthentication\nmetadata: {name: r, namespace: team}\n\
+                  spec: {jwtRules: [{issuer: one, jwksUri: 'http://keys.example/'}]}";
+    let admits = |metadata: &str| {
+        let import = import(
+            &[INGRESS, issuer].concat(),
+            metadata,
+            "rules: [{from: [{source: {requestPrincipals: ['*']}}]}]",
+        );
+        let listener = &import.json("api-gateway", "ingressgateway")["Listeners"][0];
+        listener["Access"].as_array().is_none_or(|all| all.iter().any(|one| one["Action"] == "allow"))
+    };
+    assert!(admits("namespace: team") && !admits("namespace: istio-system"));
+}

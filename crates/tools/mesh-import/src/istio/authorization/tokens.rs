@@ -1,7 +1,10 @@
 //! Conditions on tokens, as lists of providers with claims.
 
 use super::rule::{Attribute, Term};
-use crate::istio::{authorization::identity::glob_matches, request_authentication::Issuer};
+use crate::{
+    cluster::matches,
+    istio::{authorization::identity::glob_matches, request_authentication::Issuer, scope::target_refs},
+};
 use types::entry::{ClaimVerification, IntentionJwtProvider};
 
 /// Most alternatives of providers and claims in one permission.
@@ -51,6 +54,16 @@ fn classify(attribute: &Attribute<'_>, value: &str, issuer: &Issuer<'_>) -> Matc
     }
 }
 
+/// Whether an issuer applies to all pods that a term applies to.
+fn applies_with(issuer: &Issuer<'_>, term: &Term<'_>) -> bool {
+    let (own, other) = (issuer.field.object, term.field.object);
+    let [wider, narrower] = [own.spec(), other.spec()].map(|spec| spec.at("selector.matchLabels").labels());
+    issuer.covers_all_pods
+        || (own.namespace == other.namespace
+            && [own, other].iter().all(|object| target_refs(&object.spec()).is_empty())
+            && matches(&wider, &narrower))
+}
+
 /// The tokens that have one of a term's values. Where that cannot be said exactly, more of them if `widen`, else fewer.
 /// `None` if not even that is possible.
 pub(super) fn matching(term: &Term<'_>, issuers: &[&Issuer<'_>], widen: bool) -> Option<Tokens> {
@@ -59,9 +72,8 @@ pub(super) fn matching(term: &Term<'_>, issuers: &[&Issuer<'_>], widen: bool) ->
         return None;
     }
     let mut out = Tokens::new();
-    for (issuer, value) in
-        issuers.iter().flat_map(|issuer| term.values.iter().map(move |value| (issuer, value)))
-    {
+    let issuers = issuers.iter().filter(|issuer| widen || applies_with(issuer, term));
+    for (issuer, value) in issuers.flat_map(|issuer| term.values.iter().map(move |value| (issuer, value))) {
         let verify_claims = match classify(&term.attribute, value, issuer) {
             Match::Never => continue,
             Match::Exactly(claims) => claims,

@@ -3,7 +3,10 @@
 use super::INVERTED_HEADERS_MAX;
 use crate::{
     budget::size,
-    istio::{decimal, route::require_method},
+    istio::{
+        decimal,
+        route::{DerivedPort, require_method},
+    },
     names::regex_literal,
     object::Field,
 };
@@ -215,7 +218,7 @@ pub(super) fn cors(field: &Field<'_>) -> Option<Cors> {
 }
 
 pub(super) fn redirect(field: &Field<'_>) -> HttpRedirect {
-    let out = HttpRedirect {
+    HttpRedirect {
         scheme: field.get("scheme").word(&["http", "https"]).unwrap_or_default().into(),
         host: field.get("authority").text(),
         port: field.get("port").u32().unwrap_or_default(),
@@ -224,17 +227,12 @@ pub(super) fn redirect(field: &Field<'_>) -> HttpRedirect {
         strip_query: false,
         status: field.get("redirectCode").u32().unwrap_or_default(),
         ..Default::default()
-    };
-    if let Some(derive) = field.get("derivePort").present() {
-        // A new scheme or host drops the request's port.
-        let keeps_port = out.scheme.is_empty() && out.host.is_empty();
-        if (derive.word(&["FROM_PROTOCOL_DEFAULT", "FROM_REQUEST_PORT"]) == Some("FROM_REQUEST_PORT"))
-            != keeps_port
-        {
-            derive.lost("the port cannot be derived; set Port in the redirect");
-        }
     }
-    out
+}
+
+pub(super) fn derived_port(field: &Field<'_>) -> Option<DerivedPort> {
+    let word = field.word(&["FROM_PROTOCOL_DEFAULT", "FROM_REQUEST_PORT"])?;
+    Some(if word == "FROM_REQUEST_PORT" { DerivedPort::Request } else { DerivedPort::ProtocolDefault })
 }
 
 pub(super) fn direct_response(field: &Field<'_>) -> DirectResponse {
