@@ -160,7 +160,10 @@ impl Hot {
         let view = View::new(&lookup, result.map(|r| r.result), &self.shared.zone, &self.config);
         match matches!(view, View::NotFound).then(|| lookup.failover(&self.config)).flatten() {
             Some(failover) => self.look_up(failover),
-            None => Some((lookup, version, view)),
+            None => {
+                let version = version.filter(|_| lookup.is_conclusive());
+                Some((lookup, version, view))
+            }
         }
     }
 

@@ -7,6 +7,7 @@ use dns::{
 };
 use runtime::BoxFuture;
 use std::{
+    borrow::Cow,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
@@ -88,16 +89,23 @@ fn write(
 async fn forward(shared: &Arc<Shared>, packet: &[u8], request: &Request<'_>, ctx: &Context<'_>) -> Vec<u8> {
     shared.counters.recursed.fetch_add(1, Relaxed);
     match recursor::forward(shared.net.as_ref(), packet, request.transport(), ctx.config, ctx.seed).await {
+        // The recursor does not know the catalog's addresses below this name.
+        Some(reply) if reply[3] & 0x0f == dns::rcode::NXDOMAIN && request.is_reverse_prefix() => {
+            write(shared, request, Source::Plan(&Plan::NonTerminal), ctx).0
+        }
         Some(reply) => reply,
         None => write(shared, request, Source::Plan(&Plan::Forward), ctx).0,
     }
 }
 
 async fn look_up(shared: &Shared, lookup: &Lookup, config: &DnsConfig) -> View {
-    let view = look_up_once(shared, lookup, config).await;
-    match matches!(view, View::NotFound).then(|| lookup.failover(config)).flatten() {
-        Some(failover) => look_up_once(shared, &failover, config).await,
-        None => view,
+    let mut lookup = Cow::Borrowed(lookup);
+    loop {
+        let view = look_up_once(shared, &lookup, config).await;
+        match matches!(view, View::NotFound).then(|| lookup.failover(config)).flatten() {
+            Some(failover) => lookup = Cow::Owned(failover),
+            None => return view,
+        }
     }
 }
 

@@ -278,3 +278,13 @@ async fn external_services_resolve_past_a_failing_recursor() {
         assert_eq!(address.as_deref(), expected, "{what}");
     }
 }
+
+#[tokio::test]
+async fn a_recursor_cannot_deny_the_ancestor_of_a_reverse_name() {
+    let w = World::new().await;
+    for (name, code) in [("0.10.in-addr.arpa", 0), ("x.in-addr.arpa", 3)] {
+        let recursors = vec![faulty_recursor(&w.tasks, 3, 0).await];
+        w.config.store(Arc::new(DnsConfig { recursors, ..DnsConfig::default() }));
+        assert_eq!(w.raw(&question(name)).await[3] & 0x0f, code, "{name}");
+    }
+}

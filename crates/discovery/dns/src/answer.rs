@@ -131,6 +131,11 @@ fn draft<'a>(
             draft.no_edns = true;
         }
         Source::Plan(Plan::Empty) | Source::View(View::Virtual(None)) => {}
+        // Resolvers cache it by the SOA, and reject the SOA of another zone.
+        Source::Plan(Plan::NonTerminal) | Source::View(View::NonTerminal) => {
+            let start = ctx.zone.domain_start(request.name);
+            draft.authority.extend(start.map(|at| soa_of(zone_named(&request.name[at..], ctx.zone), ctx)));
+        }
         // A forwarded question is answered from here only if no recursor did.
         Source::Plan(Plan::Forward) => {
             draft.rcode = rcode::SERVFAIL;
@@ -184,7 +189,15 @@ fn soa<'a>(request: &Request<'_>, ctx: &Context<'a>) -> Rec<'a> {
             && name.ends_with(alt)
             && ctx.zone.domain_start(name) == Some(name.len() - alt.len())
     });
-    let domain = alt.unwrap_or(&ctx.zone.domain);
+    soa_of(alt.unwrap_or(&ctx.zone.domain), ctx)
+}
+
+/// The configured spelling of one of the two domains.
+fn zone_named<'a>(as_sent: &[u8], zone: &'a Zone) -> &'a Name {
+    zone.alt_domain.as_ref().filter(|alt| alt.wire().eq_ignore_ascii_case(as_sent)).unwrap_or(&zone.domain)
+}
+
+fn soa_of<'a>(domain: &'a Name, ctx: &Context<'a>) -> Rec<'a> {
     let data = Data::Soa(SoaData { domain, serial: ctx.now, config: ctx.config.soa });
     Rec { owner: NameRef::whole(domain), ttl: ctx.config.soa.min_ttl, data }
 }
@@ -232,10 +245,7 @@ fn zone_answer<'a>(
 ) {
     let Some(start) = ctx.zone.domain_start(request.name) else { return };
     let as_sent = &request.name[start..];
-    let lower = match &ctx.zone.alt_domain {
-        Some(alt) if alt.wire().eq_ignore_ascii_case(as_sent) => alt,
-        _ => &ctx.zone.domain,
-    };
+    let lower = zone_named(as_sent, ctx.zone);
     let name_servers = if request.qtype == rtype::SOA {
         draft.answers.push(soa(request, ctx));
         &mut draft.authority

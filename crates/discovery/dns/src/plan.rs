@@ -2,7 +2,7 @@
 
 use crate::{
     config::{DnsConfig, Zone},
-    name::Labels,
+    name::{Labels, Name},
     request::{Edns, Request, rtype},
     reverse,
 };
@@ -28,6 +28,8 @@ pub enum Plan {
     NxDomain,
     /// Ours, and certainly no record of the type there.
     Empty,
+    /// An empty non-terminal: it has no records, but names below it may. `NXDOMAIN` would deny those too (RFC 8020).
+    NonTerminal,
     /// An address written in the name.
     Address(IpAddr),
     /// Ask the catalog.
@@ -45,6 +47,8 @@ pub struct Lookup {
     pub options: QueryOptions,
     /// The name does not say where to look, so the partition's default sameness group applies.
     fails_over: bool,
+    /// Names below this one may exist even if it is not found.
+    is_non_terminal: bool,
 }
 
 impl Lookup {
@@ -58,8 +62,42 @@ impl Lookup {
                 Query::VirtualIp { tenancy: tenancy.clone(), peer: peer.clone(), service: service.clone() };
             return Some(Self { kind: LookupKind::Virtual, query, ..self.clone() });
         }
-        let query = self.fails_over.then(|| in_group(&self.query, "", config))??;
-        Some(Self { kind: self.kind.clone(), query, options: self.options.clone(), fails_over: false })
+        if let (LookupKind::NonTerminal, Some(label)) = (&self.kind, &self.options.datacenter) {
+            // No datacenter has the name. In `virtual` names, it can be a peer's.
+            let query = Query::Nodes { tenancy: config.tenancy.node_scope(), peer: PeerName::new(label) };
+            let options = QueryOptions { datacenter: None, ..self.options.clone() };
+            return Some(Self { query, options, ..self.clone() });
+        }
+        if let Some(query) = self.fails_over.then(|| in_group(&self.query, "", config)).flatten() {
+            return Some(Self { query, fails_over: false, ..self.clone() });
+        }
+        self.longer_tags()
+    }
+
+    /// For the tag `b`, the search for tags such as `a.b`.
+    fn longer_tags(&self) -> Option<Self> {
+        let mut query = match &self.query {
+            Query::GroupHealth(group) if group.group.is_empty() => {
+                group.at(group.tenancy.clone(), PeerName::default())
+            }
+            other => other.clone(),
+        };
+        let tag = match &mut query {
+            Query::ServiceHealth { tags, .. } => tags.pop(),
+            Query::GroupHealth(group) => group.tags.pop(),
+            _ => None,
+        };
+        Some(Self { kind: LookupKind::TagSuffix(tag?), query, ..self.clone() })
+    }
+
+    /// Whether the response depends only on this lookup's rows, and not on those of the lookups before it.
+    pub fn is_conclusive(&self) -> bool {
+        !matches!(self.kind, LookupKind::NonTerminal | LookupKind::TagSuffix(_))
+    }
+
+    /// Whether the name is an empty non-terminal if this finds nothing.
+    pub(crate) fn ends_in_non_terminal(&self, config: &DnsConfig) -> bool {
+        self.is_non_terminal && self.failover(config).is_none()
     }
 }
 
@@ -95,6 +133,10 @@ pub enum LookupKind {
     Servers,
     /// Instances that a prepared query finds.
     Prepared,
+    /// Whether the datacenter or peer in an empty non-terminal exists.
+    NonTerminal,
+    /// Whether an instance has a tag that ends in a dot and this text.
+    TagSuffix(Str),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -218,8 +260,9 @@ pub fn plan_name(name: &[u8], qtype: u16, zone: &Zone, config: &DnsConfig) -> Pl
     if reverse && start.is_none_or(|at| name.len() - at <= 6) {
         return match reverse::parse(name) {
             Some(address) => lookup(LookupKind::Reverse, Query::ByAddress { address }, None, zone, config),
-            None if config.recursors.is_empty() => Plan::NxDomain,
-            None => Plan::Forward,
+            None if !config.recursors.is_empty() => Plan::Forward,
+            None if reverse::is_reverse_prefix(name) => Plan::NonTerminal,
+            None => Plan::NxDomain,
         };
     }
     let Some(start) = start else {
@@ -235,9 +278,61 @@ pub fn plan_name(name: &[u8], qtype: u16, zone: &Zone, config: &DnsConfig) -> Pl
             _ => return Plan::NxDomain,
         }
     }
-    in_domain(&labels, qtype, zone, config)
-        .or_else(|| named_port(&labels, qtype, zone, config))
-        .unwrap_or(Plan::NxDomain)
+    let is_above = |domain: &Name| domain.wire().len() > name.len() && ends_with(domain.wire(), name);
+    if is_above(&zone.domain) || zone.alt_domain.as_ref().is_some_and(is_above) {
+        return Plan::NonTerminal;
+    }
+    let Some(mut plan) = complete_name(&labels, qtype, zone, config) else {
+        return non_terminal(&labels, zone, config);
+    };
+    // `_tcp.service` is also the parent of `_web._tcp.service`.
+    if let (Plan::Lookup(lookup), [first, second, ..]) = (&mut plan, &labels[..]) {
+        lookup.is_non_terminal = first.starts_with('_') && matches!(second.as_str(), "service" | "query");
+    }
+    plan
+}
+
+/// Whether a wire name ends in the labels of another.
+fn ends_with(name: &[u8], suffix: &[u8]) -> bool {
+    let mut rest = Labels(name);
+    while rest.0.len() > suffix.len() && rest.next().is_some() {}
+    rest.0.eq_ignore_ascii_case(suffix)
+}
+
+fn complete_name(labels: &[Str], qtype: u16, zone: &Zone, config: &DnsConfig) -> Option<Plan> {
+    in_domain(labels, qtype, zone, config).or_else(|| named_port(labels, qtype, zone, config))
+}
+
+/// Plans a name that the grammar does not accept. It is an empty non-terminal if further labels on its left complete it.
+fn non_terminal(labels: &[Str], zone: &Zone, config: &DnsConfig) -> Plan {
+    // `00000000` is valid as an address and as any name. An SRV query needs no keyword.
+    const COMPLETIONS: [&[&str]; 6] =
+        [&[], &["00000000"], &["_x"], &["x", "service"], &["x", "service", "x"], &["x", "virtual"]];
+    let completes = |start: &&[&'static str]| {
+        let name: Vec<Str> =
+            start.iter().copied().map(Str::new_static).chain(labels.iter().cloned()).collect();
+        complete_name(&name, rtype::SRV, zone, config).is_some()
+    };
+    if !COMPLETIONS.iter().any(completes) {
+        return Plan::NxDomain;
+    }
+    let is_syntax = |label: &Str| {
+        keyword(label).is_some()
+            || label.starts_with('_')
+            || matches!(label.as_str(), "dc" | "peer" | "ns" | "ap" | "sg" | "port")
+    };
+    match labels.last().filter(|last| !is_syntax(last) && last.as_str() != zone.datacenter.as_str()) {
+        // Any cheap read shows whether a datacenter exists.
+        Some(datacenter) => {
+            let query = Query::NodeServices {
+                tenancy: Tenancy::default(),
+                peer: PeerName::default(),
+                node: NodeName::default(),
+            };
+            lookup(LookupKind::NonTerminal, query, Some(datacenter), zone, config)
+        }
+        None => Plan::NonTerminal,
+    }
 }
 
 fn lower(text: &str) -> Str {
@@ -415,5 +510,5 @@ fn lookup(kind: LookupKind, query: Query, datacenter: Option<&Str>, zone: &Zone,
         token: config.token.clone(),
         ..QueryOptions::default()
     };
-    Plan::Lookup(Box::new(Lookup { kind, query, options, fails_over: false }))
+    Plan::Lookup(Box::new(Lookup { kind, query, options, fails_over: false, is_non_terminal: false }))
 }

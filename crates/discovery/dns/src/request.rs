@@ -245,6 +245,11 @@ impl Request<'_> {
     pub fn name_wire(&self) -> &[u8] {
         self.name
     }
+    /// Whether the name is an ancestor of reverse names, such as `10.in-addr.arpa`.
+    pub fn is_reverse_prefix(&self) -> bool {
+        crate::reverse::is_reverse_prefix(self.name)
+    }
+
     /// How it arrived.
     pub fn transport(&self) -> Transport {
         self.transport

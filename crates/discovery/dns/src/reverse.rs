@@ -24,12 +24,8 @@ pub(crate) fn parse(name: &[u8]) -> Option<IpAddr> {
     let n = labels.len();
     if n == 6 && labels[4].eq_ignore_ascii_case(b"in-addr") {
         let mut octets = [0; 4];
-        for (octet, label) in octets.iter_mut().zip(labels[..4].iter().rev()) {
-            *octet = std::str::from_utf8(label)
-                .ok()
-                .filter(|s| s.bytes().all(|b| b.is_ascii_digit()))?
-                .parse()
-                .ok()?;
+        for (place, label) in octets.iter_mut().zip(labels[..4].iter().rev()) {
+            *place = octet(label)?;
         }
         return Some(Ipv4Addr::from(octets).into());
     }
@@ -62,4 +58,26 @@ pub(crate) fn address_hex(ip: IpAddr) -> String {
         IpAddr::V4(ip) => format!("{:08x}", u32::from(ip)),
         IpAddr::V6(ip) => format!("{:032x}", u128::from(ip)),
     }
+}
+
+/// Whether a wire name is an ancestor of the reverse names of addresses.
+pub(crate) fn is_reverse_prefix(name: &[u8]) -> bool {
+    let labels: SmallVec<[&[u8]; 34]> = Labels(name).collect();
+    let is_octet = |label: &&[u8]| octet(label).is_some();
+    let is_nibble = |label: &&[u8]| matches!(label, [digit] if digit.is_ascii_hexdigit());
+    under_arpa(name)
+        && match &labels[..] {
+            [_] => true,
+            [rest @ .., family, _] if family.eq_ignore_ascii_case(b"in-addr") => {
+                rest.len() < 4 && rest.iter().all(is_octet)
+            }
+            [rest @ .., family, _] if family.eq_ignore_ascii_case(b"ip6") => {
+                rest.len() < 32 && rest.iter().all(is_nibble)
+            }
+            _ => false,
+        }
+}
+
+fn octet(label: &[u8]) -> Option<u8> {
+    std::str::from_utf8(label).ok().filter(|s| s.bytes().all(|b| b.is_ascii_digit()))?.parse().ok()
 }

@@ -173,14 +173,10 @@ fn grammar() {
     assert_eq!(service(&planned("web.service.dc1.dc.alt.test", A)), found("web", "", None));
     assert_eq!(service(&planned("_web._TCP.service.consul", A)), found("web", "", None));
     assert_eq!(service(&planned("_web._udp.dc2.consul", SRV)), found("web", "udp", Some("dc2")));
-    assert_eq!(planned("_web._tcp.consul", A), Plan::NxDomain);
+    assert_eq!(planned("_web._tcp.consul", A), Plan::NonTerminal);
     let tenant = service(&planned("web.service.ns1.ns.ap1.ap.dc1.dc.consul", A)).unwrap();
     assert_eq!(tenant.2, Tenancy::new("ap1", "ns1"));
     for name in [
-        "consul",
-        "web.consul",
-        "service.consul",
-        "node.consul",
         "web.service.a.b.c.consul",
         "web.service.x.dc.y.peer.consul",
         "web.service.g.sg.p.peer.consul",
@@ -362,4 +358,100 @@ fn peers_in_partitions_and_namespaces() {
     let (message, _) = ask("web.service.east.peer.p.ap.consul", crate::rtype::SRV, None, true, rows);
     let want = "web.service.east.peer.p.ap.consul. 0 IN SRV 1 2 80 up.node.east.peer.p.ap.consul.";
     assert_eq!(text(&message.answers), [want]);
+}
+
+/// The view of a name in a world with the datacenter `dc2`, the peer `east`, and everywhere a service `web` with the tag `a.b`.
+fn resolved(name: &str, qtype: u16) -> Result<View, Plan> {
+    let mut lookup = match planned(name, qtype) {
+        Plan::Lookup(lookup) => *lookup,
+        fixed => return Err(fixed),
+    };
+    let instances = |service: &str, tags: &[types::Str]| {
+        let mut row = row("n1", "10.0.0.1", "", 80, "passing");
+        let service_row = Arc::make_mut(&mut row.service);
+        service_row.tags = Some(vec!["a.b".into(), "v1".into()]);
+        let has_tags = tags.iter().all(|tag| ["a.b", "v1"].contains(&tag.as_str()));
+        QueryResult::ServiceHealth(Vec::from_iter((service == "web" && has_tags).then_some(row)))
+    };
+    loop {
+        let result = match &lookup.query {
+            _ if lookup.options.datacenter.as_ref().is_some_and(|dc| dc.as_str() != "dc2") => {
+                Err(RequestError::NoPathToDatacenter)
+            }
+            Query::ServiceHealth { service, tags, .. } => Ok(instances(service, tags)),
+            Query::GroupHealth(group) => Ok(instances(&group.service, &group.tags)),
+            Query::Nodes { peer, .. } => {
+                let is_known = *peer == types::PeerName::new("east");
+                Ok(QueryResult::Nodes(Vec::from_iter(is_known.then(|| node("n1", "10.0.0.1")))))
+            }
+            Query::NodeServices { node: name, .. } => Ok(QueryResult::NodeServices(
+                (name.as_str() == "n1").then(|| (node("n1", "10.0.0.1"), Vec::new())),
+            )),
+            Query::VirtualIp { .. } => Ok(QueryResult::VirtualIp(None)),
+            _ => Ok(QueryResult::Executed(Default::default())),
+        };
+        let view = View::new(&lookup, result, &zone(), &config());
+        match lookup.failover(&config()).filter(|_| matches!(view, View::NotFound)) {
+            Some(next) => lookup = next,
+            None => return Ok(view),
+        }
+    }
+}
+
+fn is_nxdomain(name: &str, qtype: u16) -> bool {
+    matches!(resolved(name, qtype), Ok(View::NotFound) | Err(Plan::NxDomain))
+}
+
+#[test]
+fn no_ancestor_of_a_name_is_nxdomain() {
+    let subjects = "web.service a.b.web.service _web._tcp.service _web._v1.service _web._tcp _web._v1 web.service.http.port \
+                    _web._tcp.http.port web.connect web.ingress n1.node web.virtual http.web.virtual";
+    let places = [
+        ".",
+        ".dc1.",
+        ".dc2.",
+        ".dc2.dc.",
+        ".shop.ns.team.ap.dc2.dc.",
+        ".team.ap.shop.ns.",
+        ".east.peer.",
+        ".shop.ns.east.peer.",
+    ];
+    let mut names: Vec<_> =
+        subjects.split(' ').flat_map(|subject| places.map(|place| format!("{subject}{place}"))).collect();
+    let others = "web.service.all.sg. a.b.web.service.shop.ns.all.sg. web.virtual.east. web.virtual.shop.east. \
+                  _q._tcp.query. _q._tcp.query.dc2. 0a000001.addr. 0a000001.addr.dc2.";
+    names.extend(others.split(' ').map(str::to_owned));
+    let names = names.iter().flat_map(|name| ["consul", "ALT.test"].map(|domain| (name.as_str(), domain)));
+    let v6 = format!("{}ip6.", "f.".repeat(32));
+    for (name, domain) in names.chain([("1.0.0.10.in-addr.", "arpa"), (&v6, "arpa")]) {
+        for (dot, _) in name.match_indices('.') {
+            let ancestor = format!("{}{domain}", &name[dot + 1..]);
+            // This world has no named ports.
+            let needs_port = ancestor.contains("web.service.http.port");
+            assert!(
+                needs_port || !(is_nxdomain(&ancestor, A) || is_nxdomain(&ancestor, SRV)),
+                "{ancestor} of {name}"
+            );
+        }
+    }
+    for name in [
+        "web.consul",
+        "foo.bar.consul",
+        "service.dc3.consul",
+        "a.web.service.consul",
+        "db.service.consul",
+        "300.in-addr.arpa",
+    ] {
+        assert!(is_nxdomain(name, A), "{name}");
+    }
+}
+
+#[test]
+fn a_non_terminal_has_the_soa_of_its_own_domain() {
+    for (name, zone) in [("consul", "consul."), ("alt.test", "alt.test."), ("Service.ALT.test", "alt.test.")]
+    {
+        let (message, _) = ask(name, A, None, false, QueryResult::Kv(None));
+        assert_eq!((u16::from(message.metadata.response_code), message.answers.len()), (0, 0), "{name}");
+        assert_eq!(message.authorities[0].name.to_string().to_lowercase(), zone);
+    }
 }

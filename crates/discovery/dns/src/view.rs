@@ -26,6 +26,8 @@ use types::{
 pub enum View {
     /// No such thing: `NXDOMAIN`.
     NotFound,
+    /// An empty non-terminal: `NOERROR` without records.
+    NonTerminal,
     /// It could not be asked: `SERVFAIL`.
     Failed,
     /// A node.
@@ -130,6 +132,22 @@ impl View {
         zone: &Zone,
         config: &DnsConfig,
     ) -> Self {
+        match Self::of_rows(lookup, result, zone, config) {
+            Self::NotFound if lookup.ends_in_non_terminal(config) => Self::NonTerminal,
+            view => view,
+        }
+    }
+
+    fn non_terminal_if(exists: bool) -> Self {
+        if exists { Self::NonTerminal } else { Self::NotFound }
+    }
+
+    fn of_rows(
+        lookup: &Lookup,
+        result: Result<QueryResult, RequestError>,
+        zone: &Zone,
+        config: &DnsConfig,
+    ) -> Self {
         let result = match result {
             Ok(result) => result,
             Err(RequestError::NoPathToDatacenter) => return Self::NotFound,
@@ -170,6 +188,16 @@ impl View {
                 }
                 _ => Self::NotFound,
             },
+            (LookupKind::NonTerminal, QueryResult::NodeServices(_)) => Self::NonTerminal,
+            (LookupKind::NonTerminal, QueryResult::Nodes(imported)) => {
+                Self::non_terminal_if(!imported.is_empty())
+            }
+            (LookupKind::TagSuffix(tag), QueryResult::ServiceHealth(rows)) => {
+                let suffix = format!(".{tag}");
+                let healthy = rows.iter().filter(|row| weight(row, config.only_passing).is_some());
+                let mut tags = healthy.flat_map(|row| row.service.tags.iter().flatten());
+                Self::non_terminal_if(tags.any(|tag| types::names::fold(tag).ends_with(&suffix)))
+            }
             (LookupKind::Servers, QueryResult::ServiceHealth(rows)) => {
                 let rows = rows.iter().filter(|row| weight(row, config.only_passing).is_some());
                 Self::Servers(rows.filter_map(|row| server(row, zone)).collect())
