@@ -1,6 +1,6 @@
 //! `auto_encrypt`: a client agent gets its certificate from the servers, and servers trust the authority that signed it.
 
-use crate::{base::Base, connections::Connections};
+use crate::{base::Base, connections::Connections, tls_refusals::TlsRefusals};
 use config::settings::NodeSettings;
 use connect_ca::{Identity, KeyPair, SpiffeId, key_pem, leaf_csr};
 use rand::Rng as _;
@@ -71,7 +71,7 @@ pub(crate) fn start(base: &Arc<Base>, connections: &Connections, service: &Arc<S
 }
 
 impl Applicant {
-    /// Gets a certificate as soon as a server is known, and a new one before it ends, until the agent ends.
+    /// Gets a certificate as soon as a server is known, and a new one before it expires or when servers refuse it.
     fn start(self, seed: RngSeed, tasks: &Tasks) {
         let stop = tasks.shutdown().clone();
         tasks.spawn_critical("auto_encrypt", async move {
@@ -85,6 +85,7 @@ impl Applicant {
     async fn run(self, seed: RngSeed) {
         let mut rng = seed.fork("auto_encrypt");
         let (mut pause, mut told) = (RETRY.0, String::new());
+        let mut refusals = TlsRefusals::new(self.pool.tls_failures());
         loop {
             let Some(server) = self.servers.pick() else {
                 // Gossip finds them.
@@ -95,7 +96,11 @@ impl Applicant {
                 Ok((after, before)) => {
                     tracing::info!(valid_before = before, "auto_encrypt: received a certificate");
                     (pause, told) = (RETRY.0, String::new());
-                    sleep_until(&*self.clock, authority::renew_at(after, before, rng.random())).await;
+                    refusals.renewed();
+                    tokio::select! {
+                        () = sleep_until(&*self.clock, authority::renew_at(after, before, rng.random())) => {}
+                        () = refusals.next() => tracing::info!("auto_encrypt: TLS with a server failed, renewing the certificate"),
+                    }
                 }
                 Err(why) => {
                     if told != why {

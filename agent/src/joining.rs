@@ -1,26 +1,25 @@
 //! How this agent finds the others.
 
-use crate::{base::Base, convert, server::Server, tunnels};
+use crate::{
+    base::Base,
+    convert,
+    outage::{Outage, has_lost_servers, lost_datacenters},
+    server::Server,
+    tunnels,
+};
 use auto_join::{Host, Targets};
-use config::auto_join::redact;
+use config::{auto_join::redact, settings::NodeSettings};
 use futures_util::future;
-use gossip_driver::{JoinError, RetryJoin, RetryJoinError, Try};
+use gossip_driver::{GossipHandle, JoinError, RetryJoin, RetryJoinError, Try};
 use membership::{GossipPools, bootstrap, members};
-use rand::Rng as _;
 use rpc::Pool;
 use runtime::Shutdown;
 use std::time::Duration;
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep_until, timeout},
-};
+use tokio::{sync::watch, time::timeout};
 use types::{Str, member::MemberStatus};
 
 /// The wait between tries of known addresses while a slow lookup keeps an attempt open.
 const RETRY_DURING_LOOKUP: Duration = Duration::from_secs(1);
-
-/// How long a client is without a live server before it uses `retry_join` again. Up to as much again is added at random.
-const SERVERS_LOST_FOR: Duration = Duration::from_secs(5);
 
 /// Forms the first cluster and joins the others. Triggers `joined` when others were joined, or nobody is to be joined.
 pub(crate) async fn start(
@@ -103,7 +102,7 @@ struct Signals {
     tried: Shutdown,
 }
 
-/// A client joins again whenever it has lost all servers.
+/// Joins, and does so again whenever a client has lost all servers, or a server a datacenter.
 fn keep_joining(base: &Base, gossip: &GossipPools, plan: Plan, entries: &[Str], signals: Signals) {
     let Plan { pool, interval, max } = plan;
     let retry = RetryJoin { targets: entries.iter().map(|entry| redact(entry)).collect(), interval, max };
@@ -115,9 +114,7 @@ fn keep_joining(base: &Base, gossip: &GossipPools, plan: Plan, entries: &[Str], 
         signals,
     };
     let shutdown = base.tasks.shutdown().clone();
-    let config = base.config.load();
-    let client_of = (!config.server).then(|| config.node.datacenter.clone());
-    let jitter = base.world.seed.fork("retry join").random_range(1.0..2.0);
+    let (config, mut rng) = (base.config.load_full(), base.world.seed.fork("retry join"));
     base.tasks.spawn("retry join", async move {
         let outcome = tokio::select! {
             biased;
@@ -127,12 +124,25 @@ fn keep_joining(base: &Base, gossip: &GossipPools, plan: Plan, entries: &[Str], 
         if let Err(error @ RetryJoinError::Exhausted(_)) = outcome {
             tracing::error!("{error}");
             shutdown.trigger();
-        } else if let Some(datacenter) = client_of {
-            tokio::select! {
-                biased;
-                () = shutdown.wait() => {}
-                () = joiner.keep_servers(&datacenter, SERVERS_LOST_FOR.mul_f64(jitter), interval) => {}
+            return;
+        }
+        let keep = async {
+            match (pool, &joiner.gossip.wan) {
+                (gossip_driver::Pool::Wan, Some(wan)) => {
+                    let outage = Outage::new(wan.member_changes(), &mut rng);
+                    joiner.keep_datacenters(wan, &config.node, outage, interval).await;
+                }
+                _ if config.server => {}
+                _ => {
+                    let outage = Outage::new(joiner.gossip.members.changes(), &mut rng);
+                    joiner.keep_servers(&config.node.datacenter, outage, interval).await;
+                }
             }
+        };
+        tokio::select! {
+            biased;
+            () = shutdown.wait() => {}
+            () = keep => {}
         }
     });
 }
@@ -147,26 +157,62 @@ struct Joiner {
 }
 
 impl Joiner {
-    /// Joins again each `interval` while this client has had no live server for `patience`. Their replacements may have other addresses.
-    async fn keep_servers(&self, datacenter: &str, patience: Duration, interval: Duration) {
-        let members = &self.gossip.members;
-        let has_server = || members.servers(datacenter).iter().any(|s| s.status == MemberStatus::Alive);
-        let (mut changes, mut next) = (members.changes(), None);
-        while members.pool().local_member().status == MemberStatus::Alive {
-            changes.mark_unchanged();
-            next = (!has_server()).then(|| next.unwrap_or_else(|| Instant::now() + patience));
-            if next.is_some_and(|at| at <= Instant::now()) {
-                match self.join_all(Try::Attempt).await {
-                    Ok(_) if has_server() => tracing::info!("found servers through retry_join"),
-                    Ok(_) => tracing::warn!("no live server, and none among the agents of retry_join"),
-                    Err(error) => tracing::warn!(%error, "no live server, and retry_join failed"),
+    /// Joins again each `interval` while this client has no live server. Their replacements may have other addresses.
+    async fn keep_servers(&self, datacenter: &str, mut outage: Outage, interval: Duration) {
+        let is_lost = || has_lost_servers(&self.gossip.members, datacenter);
+        loop {
+            outage.search_due(is_lost).await;
+            match self.join_all(Try::Attempt).await {
+                Ok(_) if is_lost() => {
+                    tracing::warn!("no live server, and none among the agents of retry_join");
                 }
-                next = Some(Instant::now() + interval.max(RETRY_DURING_LOOKUP));
+                Ok(_) => tracing::info!("found servers through retry_join"),
+                Err(error) => tracing::warn!(%error, "no live server, and retry_join failed"),
             }
-            tokio::select! {
-                changed = changes.changed() => if changed.is_err() { return },
-                () = sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {}
+            outage.repeat_after(interval);
+        }
+    }
+
+    /// Searches the join list each `interval` for the datacenters that have no live server. It joins only servers of those, because
+    /// another address of the list may belong to a datacenter that has left the federation.
+    async fn keep_datacenters(
+        &self,
+        wan: &GossipHandle,
+        node: &NodeSettings,
+        mut outage: Outage,
+        interval: Duration,
+    ) {
+        let mut refusals = 0;
+        loop {
+            let lost = move || {
+                let mut members = wan.members().to_vec();
+                // A primary that refuses this cluster, because the one it replaces is not dead yet, still answers probes.
+                if wan.counters().clusters_refused > refusals {
+                    members.retain(|member| !member.tag("dc").eq_ignore_ascii_case(&node.primary_datacenter));
+                }
+                let has_left = wan.local_member().status != MemberStatus::Alive;
+                if has_left {
+                    Vec::new()
+                } else {
+                    lost_datacenters(&members, &node.datacenter, &node.primary_datacenter)
+                }
+            };
+            outage.search_due(|| !lost().is_empty()).await;
+            let addresses = self.targets.resolve(&self.host).await;
+            let datacenters = lost();
+            refusals = wan.counters().clusters_refused;
+            for datacenter in datacenters {
+                let of_datacenter =
+                    |entry: &String| format!("*.{datacenter}/{}", entry.rsplit('/').next().unwrap_or(entry));
+                let targets: Vec<_> = addresses.iter().map(of_datacenter).collect();
+                match wan.rejoin(&targets).await {
+                    Ok(_) => tracing::info!(%datacenter, "joined a server of a lost datacenter"),
+                    Err(error) => {
+                        tracing::warn!(%datacenter, %error, "datacenter has no live server, and joining it failed");
+                    }
+                }
             }
+            outage.repeat_after(interval);
         }
     }
 

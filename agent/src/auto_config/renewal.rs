@@ -1,9 +1,11 @@
-//! Keeps the certificate of an `auto_config` client current.
+//! Keeps the certificate and the server addresses of an `auto_config` client current.
 
 use super::{Client, client::request, issuer::join_addresses, saved::Saved};
 use crate::{
     agent::Agent,
     enroll::{RETRY, ROOTS, signing_request, sleep_until, unix_s},
+    outage::{Outage, has_lost_servers},
+    tls_refusals::TlsRefusals,
 };
 use rand::Rng as _;
 use rpc::{Follower, Pool};
@@ -19,7 +21,7 @@ const ROTATION_SPREAD_S: i64 = 30;
 const INTERVAL_MIN_S: i64 = 30;
 
 impl Client {
-    /// Renews the certificate before it expires, after a root rotation, and at once if it lacks a configured SAN.
+    /// Renews the certificate before it expires, after a root rotation, and at once if it lacks a configured SAN or servers refuse it.
     pub(crate) fn start_renewals(self, agent: &Arc<Agent>, pool: &Pool) {
         let (tasks, agent, pool) = (&agent.base.tasks, agent.clone(), pool.clone());
         tasks.spawn_critical("auto_config", async move {
@@ -38,8 +40,28 @@ impl Client {
         let (from, until) = self.saved.validity();
         let complete = self.saved.covers(&agent.base.config.load().auto_config);
         let mut due = if complete { authority::renew_at(from, until, rng.random()) } else { 0 };
+        let (mut refusals, mut is_refused) = (TlsRefusals::new(pool.tls_failures()), false);
+        let (members, config) = (&agent.gossip.members, agent.base.config.load_full());
+        let mut outage = Outage::new(members.changes(), &mut rng);
         loop {
             let update = tokio::select! {
+                () = refusals.next(), if !is_refused => {
+                    (is_refused, due) = (true, 0);
+                    continue;
+                }
+                () = outage.search_due(|| has_lost_servers(members, &config.node.datacenter)) => {
+                    match self.find_servers(agent, pool).await {
+                        Ok(()) => {
+                            tracing::info!("auto_config: found servers through server_addresses");
+                            let (from, until) = self.saved.validity();
+                            (is_refused, due) = (false, authority::renew_at(from, until, rng.random()));
+                            refusals.renewed();
+                        }
+                        Err(error) => tracing::warn!(%error, "auto_config: no live server, and server_addresses leads to none"),
+                    }
+                    outage.repeat_after(config.join.interval_lan);
+                    continue;
+                }
                 () = sleep_until(clock, due) => None,
                 update = roots.next(&*agent.service) => Some(update),
                 () = tokio::time::sleep(disk::RETRY_INTERVAL), if self.is_unsaved => {
@@ -58,7 +80,7 @@ impl Client {
                         due = due.min(now + rng.random_range(0..ROTATION_SPREAD_S));
                     }
                 }
-            } else if let Err(error) = self.renew(agent, pool).await {
+            } else if let Err(error) = self.renew(agent, pool, is_refused).await {
                 tracing::warn!(%error, "auto_config: failed to renew the certificate, retrying");
                 tokio::time::sleep(pause.mul_f64(rng.random_range(0.5..1.0))).await;
                 pause = (pause * 2).min(RETRY.1);
@@ -66,13 +88,14 @@ impl Client {
                 let (from, until) = self.saved.validity();
                 tracing::info!(valid_before = until, "auto_config: renewed the certificate");
                 due = authority::renew_at(from, until, rng.random()).max(unix_s(clock) + INTERVAL_MIN_S);
-                pause = RETRY.0;
+                (pause, is_refused) = (RETRY.0, false);
+                refusals.renewed();
             }
         }
     }
 
-    /// Uses the agent token, or the intro token once the certificate has expired or the agent token is denied.
-    async fn renew(&mut self, agent: &Agent, pool: &Pool) -> Result<(), String> {
+    /// Uses the agent token, or the intro token once the certificate has expired or is refused, or the agent token is denied.
+    async fn renew(&mut self, agent: &Agent, pool: &Pool, is_refused: bool) -> Result<(), String> {
         let (base, config) = (&agent.base, agent.base.config.load_full());
         let (key, csr) =
             signing_request(&config.node, &config.auto_config.dns_sans, &config.auto_config.ip_sans)?;
@@ -88,18 +111,35 @@ impl Client {
             }
             Err(error) => {
                 let expired = self.saved.validity().1 <= unix_s(&*base.world.clock);
-                if !expired && !matches!(error, RequestError::PermissionDenied(_)) {
+                if !expired && !is_refused && !matches!(error, RequestError::PermissionDenied(_)) {
                     return Err(error.to_string());
                 }
-                let fresh = request(&config, pool, &base.world).await;
-                let fresh = fresh.map_err(|second| format!("{error}; with the intro token: {second}"))?;
-                self.loader.set(&fresh.config);
-                base.tokens.replace_agent(&self.saved.config.agent_token(), &fresh.config.agent_token());
-                agent.use_tokens();
-                fresh
+                let fresh = self.introduce(agent, pool).await;
+                fresh.map_err(|second| format!("{error}; with the intro token: {second}"))?
             }
         };
-        base.tls.learn(renewed.learned()).map_err(|e| e.to_string())?;
+        self.install_renewed(agent, renewed).await
+    }
+
+    /// Joins the servers that answer at `server_addresses`. They may have replaced those in the saved settings.
+    async fn find_servers(&mut self, agent: &Agent, pool: &Pool) -> Result<(), String> {
+        let fresh = self.introduce(agent, pool).await?;
+        let servers: Vec<_> = fresh.config.gossip.servers.iter().map(Str::to_string).collect();
+        self.install_renewed(agent, fresh).await?;
+        agent.gossip.join_lan(&servers).await.map(drop).map_err(|e| e.to_string())
+    }
+
+    /// Presents the intro token, and puts the new agent token to use.
+    async fn introduce(&self, agent: &Agent, pool: &Pool) -> Result<Saved, String> {
+        let fresh = request(&agent.base.config.load_full(), pool, &agent.base.world).await?;
+        self.loader.set(&fresh.config);
+        agent.base.tokens.replace_agent(&self.saved.config.agent_token(), &fresh.config.agent_token());
+        agent.use_tokens();
+        Ok(fresh)
+    }
+
+    async fn install_renewed(&mut self, agent: &Agent, renewed: Saved) -> Result<(), String> {
+        agent.base.tls.learn(renewed.learned()).map_err(|e| e.to_string())?;
         self.saved = renewed;
         self.is_new = true;
         // A failure is logged and retried.

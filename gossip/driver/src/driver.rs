@@ -398,7 +398,7 @@ impl Driver {
         let datacenter = |name: &str| name.rsplit_once('.').map(|(_, dc)| types::names::fold(dc));
         match members.first() {
             Some(found) if datacenter(&found.name) == datacenter(former) => Ok(()),
-            _ => Err(format!("{to} no longer belongs to the datacenter of {former}")),
+            _ => Err(format!("{to} does not belong to the datacenter of {former}")),
         }
     }
 

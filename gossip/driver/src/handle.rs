@@ -100,10 +100,9 @@ impl GossipHandle {
             coordinates: config.coordinates,
         };
         let origin = Instant::now();
-        let known: Arc<[(Str, SocketAddr)]> =
-            former.members.iter().map(|m| (m.name.clone(), m.addr)).collect();
         let returns = !former.left || config.rejoin_after_leave;
         let mut rejoin = if returns { former.members.clone() } else { Vec::new() };
+        let known = rejoin.iter().map(|m| (m.name.clone(), m.addr)).collect();
         // Everybody restarts with the same list; a random order spreads them over it.
         for i in (1..rejoin.len()).rev() {
             rejoin.swap(i, rand::Rng::random_range(&mut rng, 0..=i));
@@ -180,7 +179,7 @@ impl GossipHandle {
     pub fn servers(&self) -> Arc<Vec<Member>> {
         self.driver.servers()
     }
-    /// Names and addresses of the members that an earlier run of this one knew.
+    /// Names and addresses of the members that the previous run knew, unless that run left the pool for good.
     pub fn former(&self) -> &[(Str, SocketAddr)] {
         &self.former
     }

@@ -6,6 +6,7 @@ use crate::{
 };
 use runtime::Datagram;
 use std::{
+    collections::BTreeSet,
     io,
     net::SocketAddr,
     path::{Path, PathBuf},
@@ -13,7 +14,7 @@ use std::{
     time::Duration,
 };
 use tokio::sync::{mpsc, watch};
-use types::member::ClusterId;
+use types::member::{ClusterId, MemberStatus};
 
 /// Changes are gathered this long before the members are written down.
 const SNAPSHOT_AFTER: Duration = Duration::from_secs(1);
@@ -88,8 +89,13 @@ pub(crate) async fn persist(
         }
         let mut snapshot = driver.snapshot();
         if snapshot.members.is_empty() && !snapshot.left {
-            // Whoever found nobody yet must not forget whom to look for.
-            snapshot.members.clone_from(&written.members);
+            // Whoever found nobody yet must not forget whom to look for, except those who have left.
+            let members = driver.members();
+            let left: BTreeSet<_> =
+                members.iter().filter(|m| m.status == MemberStatus::Left).map(|m| &m.name).collect();
+            snapshot
+                .members
+                .extend(written.members.iter().filter(|former| !left.contains(&former.name)).cloned());
         }
         if is_failing || snapshot != written {
             written = snapshot.clone();

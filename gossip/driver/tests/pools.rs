@@ -159,6 +159,7 @@ async fn a_restart_finds_the_pool_again_unless_it_left() {
     })
     .await;
     assert_eq!(b.handle.members().len(), 1, "who left stays away");
+    assert_eq!(b.handle.former(), [], "and does not look for other datacenters");
     b.handle.leave().await;
     b.kill().await;
     // The list was empty by then: join, leave, and come back on purpose.

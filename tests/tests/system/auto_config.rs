@@ -30,16 +30,8 @@ fn read_json(path: &Path) -> Result<Value> {
     Ok(serde_json::from_slice(&fs::read(path)?)?)
 }
 
-#[test]
-fn a_client_is_configured_once_and_restarts_without_its_intro_token() -> Result<()> {
-    let (mut cluster, signer) = (Cluster::new(1, 1)?, Signer::new()?);
-    cluster.verify("server1", "dc1")?;
-    let (ca, token_file) = (cluster.dir().join("consul-agent-ca.pem"), cluster.dir().join("intro.jwt"));
-    let issue = |node: &str| {
-        let token = signer.token(&json!({"sub": node, "iat": 1_600_000_000, "exp": 4_102_444_800_u64}));
-        fs::write(&token_file, format!("\u{feff}{token}\r\n")).map(|()| token)
-    };
-    let [server, client] = &mut cluster.nodes[..] else { anyhow::bail!("two nodes") };
+/// Makes a server the only one, with ACLs, and lets it accept the intro tokens of `signer`.
+fn authorize(server: &mut Node, signer: &Signer) {
     let key = signer.pem();
     configure(server, "bootstrap_expect = 1");
     configure(
@@ -55,6 +47,19 @@ fn a_client_is_configured_once_and_restarts_without_its_intro_token() -> Result<
                 claim_mappings {{ sub = "node" }} claim_assertions = ["value.node == `${{node}}`"] }} }} }}"#
         ),
     );
+}
+
+#[test]
+fn a_client_is_configured_once_and_restarts_without_its_intro_token() -> Result<()> {
+    let (mut cluster, signer) = (Cluster::new(1, 1)?, Signer::new()?);
+    cluster.verify("server1", "dc1")?;
+    let (ca, token_file) = (cluster.dir().join("consul-agent-ca.pem"), cluster.dir().join("intro.jwt"));
+    let issue = |node: &str| {
+        let token = signer.token(&json!({"sub": node, "iat": 1_600_000_000, "exp": 4_102_444_800_u64}));
+        fs::write(&token_file, format!("\u{feff}{token}\r\n")).map(|()| token)
+    };
+    let [server, client] = &mut cluster.nodes[..] else { anyhow::bail!("two nodes") };
+    authorize(server, &signer);
     configure(client, &format!("tls {{ defaults {{ ca_file = {ca:?} verify_outgoing = true }} }}"));
     configure(
         client,
@@ -111,5 +116,47 @@ fn a_client_is_configured_once_and_restarts_without_its_intro_token() -> Result<
         }
     }
     ensure!(cluster.panics().is_empty(), "{:?}", cluster.panics());
+    Ok(())
+}
+
+#[test]
+fn a_running_client_follows_its_server_through_rebuilds() -> Result<()> {
+    let (mut cluster, signer) = (Cluster::new(2, 1)?, Signer::new()?);
+    for name in ["server1", "server2"] {
+        cluster.verify(name, "dc1")?;
+        authorize(cluster.node_mut(name)?, &signer);
+    }
+    let ca = cluster.dir().join("consul-agent-ca.pem");
+    let token = signer.token(&json!({"sub": "client1", "iat": 1_600_000_000, "exp": 4_102_444_800_u64}));
+    let [first, second, client] = &mut cluster.nodes[..] else { anyhow::bail!("three nodes") };
+    configure(
+        client,
+        &format!(
+            r#"tls {{ defaults {{ ca_file = {ca:?} verify_outgoing = true }} }}
+               auto_config {{ enabled = true intro_token = {token:?} server_addresses = ["127.0.0.1", "127.0.0.2"] }}"#
+        ),
+    );
+    // Only an agent with a valid certificate and agent token registers its addresses.
+    let synced = |server: &Node, client: &Node| {
+        let lan = || {
+            manage(server, "GET", "/v1/catalog/node/client1")?["Node"]["TaggedAddresses"].get("lan").cloned()
+        };
+        let written = || (call(client.http(), "PUT", "/v1/kv/k", "", MANAGEMENT).status == 200).then_some(());
+        wait_for("the client's registration", || written().and_then(|()| lan())).with_context(|| client.log())
+    };
+    first.start()?;
+    client.start()?;
+    synced(first, client)?;
+
+    first.kill();
+    fs::remove_dir_all(first.data_dir())?;
+    first.start()?;
+    synced(first, client)?;
+
+    // Only `server_addresses` leads to this one: it has a gossip port of its own.
+    first.kill();
+    configure(second, &format!("ports {{ serf_lan = {} }}", second.wan().port()));
+    second.start()?;
+    synced(second, client)?;
     Ok(())
 }

@@ -4,7 +4,7 @@ use anyhow::{Result, bail, ensure};
 use harness::cluster::{Cluster, wait_for};
 
 /// Verifies servers, and has no certificate to show.
-fn without_certificate(cluster: &mut Cluster, node: &str, more: &str) -> Result<()> {
+pub(super) fn without_certificate(cluster: &mut Cluster, node: &str, more: &str) -> Result<()> {
     let ca = cluster.dir().join("consul-agent-ca.pem");
     let text = format!(
         "tls {{ defaults {{ ca_file = {ca:?} verify_outgoing = true }} internal_rpc {{ verify_server_hostname = true }} }} {more}"

@@ -43,6 +43,7 @@ mod packages;
 mod peering_api;
 mod primary;
 mod probes;
+mod rebuild;
 mod recovery;
 mod rehearsal;
 mod requests;

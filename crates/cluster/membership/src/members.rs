@@ -99,7 +99,7 @@ pub(crate) fn follow_wan(
     tasks.spawn_critical("WAN membership", async move {
         let (mut far, mut near) = (wan.member_changes(), members.changes());
         let (mut complained, joins) = (BTreeSet::new(), Arc::new(Semaphore::new(1)));
-        let lost_until = Instant::now() + LOST_FOR;
+        let (lost_until, mut former) = (Instant::now() + LOST_FOR, wan.former().to_vec());
         loop {
             far.mark_unchanged();
             near.mark_unchanged();
@@ -124,7 +124,7 @@ pub(crate) fn follow_wan(
             datacenters.set(&known);
             let mut absent = absent_from_wan(&members.local(), &wan.members(), &own, routes.is_some());
             let lost = match Instant::now() < lost_until {
-                true => lost_datacenters(wan.former(), &wan.members(), &own),
+                true => lost_datacenters(&mut former, &wan.members(), &own),
                 false => Vec::new(),
             };
             let recheck = if lost.is_empty() { RECHECK } else { LOST_RECHECK };
@@ -179,14 +179,16 @@ fn absent_from_wan(lan: &[Member], wan: &[Member], own: &str, by_name: bool) -> 
 }
 
 /// Former members of each other datacenter that nobody is known of any more, as what to join: a datacenter that was down as a
-/// whole finds the others again by what it knew, whoever else is in the pool.
-fn lost_datacenters(former: &[(Str, SocketAddr)], wan: &[Member], own: &str) -> Vec<String> {
+/// whole finds the others again by what it knew, whoever else is in the pool. A datacenter that was found is removed from `former`, so that
+/// it is not brought back after it has left.
+fn lost_datacenters(former: &mut Vec<(Str, SocketAddr)>, wan: &[Member], own: &str) -> Vec<String> {
     let of = |name: &str| name.rsplit_once('.').map(|(_, dc)| types::names::fold(dc));
     let seen: BTreeSet<Str> = wan.iter().filter_map(|m| of(&m.name)).collect();
+    former.retain(|(name, _)| of(name).is_some_and(|dc| !seen.contains(&dc)));
     let mut tried: BTreeMap<Str, usize> = BTreeMap::new();
     let mut lost = Vec::new();
     for (name, addr) in former {
-        let Some(dc) = of(name).filter(|dc| dc.as_str() != own && !seen.contains(dc)) else { continue };
+        let Some(dc) = of(name).filter(|dc| dc.as_str() != own) else { continue };
         let count = tried.entry(dc).or_default();
         *count += 1;
         if *count <= LOST_TRIES {
@@ -333,17 +335,22 @@ mod tests {
     #[test]
     fn a_datacenter_that_nobody_is_known_of_is_looked_for() {
         let at = |n: u8| SocketAddr::from(([10, 0, 0, n], 8302));
-        let former: Vec<(Str, SocketAddr)> = ["a.dc1", "b.dc2", "c.dc3", "d.DC2", "e.dc2", "f.dc2", "odd"]
-            .iter()
-            .zip(1..)
-            .map(|(m, n)| ((*m).into(), at(n)))
-            .collect();
+        let mut former: Vec<(Str, SocketAddr)> =
+            ["a.dc1", "b.dc2", "c.dc3", "d.DC2", "e.dc2", "f.dc2", "odd"]
+                .iter()
+                .zip(1..)
+                .map(|(m, n)| ((*m).into(), at(n)))
+                .collect();
         let member =
             |name: &str, status| Member { name: name.into(), addr: at(9), tags: BTreeMap::new(), status };
         let wan = [member("a.dc1", MemberStatus::Alive), member("z.dc3", MemberStatus::Failed)];
-        let lost = lost_datacenters(&former, &wan, "dc1");
+        let lost = lost_datacenters(&mut former, &wan, "dc1");
         assert_eq!(lost, ["b.dc2/10.0.0.2:8302", "d.DC2/10.0.0.4:8302", "e.dc2/10.0.0.5:8302"]);
         let wan = [member("b.dc2", MemberStatus::Alive), member("c.dc3", MemberStatus::Left)];
-        assert!(lost_datacenters(&former, &wan, "dc1").is_empty(), "whoever is known is gossip's to find");
+        assert!(
+            lost_datacenters(&mut former, &wan, "dc1").is_empty(),
+            "whoever is known is gossip's to find"
+        );
+        assert!(lost_datacenters(&mut former, &[], "dc1").is_empty(), "they were found, and then pruned");
     }
 }

@@ -20,7 +20,7 @@ use std::{
 };
 use tls::{Refusals, Refused, Tls};
 use tokio::{
-    sync::{Mutex, OwnedMutexGuard, oneshot},
+    sync::{Mutex, OwnedMutexGuard, oneshot, watch},
     time::Instant,
 };
 use types::{RequestError, Str};
@@ -58,6 +58,7 @@ pub struct Pool {
     local: Option<IpAddr>,
     tasks: Tasks,
     refusals: Arc<Refusals<SocketAddr>>,
+    tls_failures: watch::Sender<()>,
     slots: Arc<parking_lot::Mutex<HashMap<(SocketAddr, Channel), Slot>>>,
     on_disconnect: Arc<parking_lot::RwLock<Option<OnDisconnect>>>,
     tunnels: Option<Arc<dyn Tunnels>>,
@@ -72,6 +73,7 @@ impl Pool {
             local,
             tasks,
             refusals: Arc::default(),
+            tls_failures: watch::Sender::default(),
             slots: Arc::default(),
             on_disconnect: Arc::default(),
             tunnels: None,
@@ -81,6 +83,11 @@ impl Pool {
     /// The same pool with ways to servers that cannot be connected to.
     pub fn with_tunnels(self, tunnels: Arc<dyn Tunnels>) -> Self {
         Self { tunnels: Some(tunnels), ..self }
+    }
+
+    /// Notified when TLS prevents a connection to a server.
+    pub fn tls_failures(&self) -> watch::Receiver<()> {
+        self.tls_failures.subscribe()
     }
 
     /// Sets who is told when a raft connection ends.
@@ -152,10 +159,11 @@ impl Pool {
             Err(e) => Err(e),
         };
         let conn = started.map_err(|e| {
-            if let Refused::Tls(why) = &e
-                && self.refusals.is_news(to, why)
-            {
-                tracing::warn!("no rpc connection to {to}: {why}");
+            if let Refused::Tls(why) = &e {
+                self.tls_failures.send_replace(());
+                if self.refusals.is_news(to, why) {
+                    tracing::warn!("no rpc connection to {to}: {why}");
+                }
             }
             RequestError::Transport {
                 text: Str::from(format!("failed to connect to {to}: {e}")),

@@ -1,0 +1,103 @@
+//! When an agent searches for servers that it has lost.
+
+use membership::Members;
+use rand::Rng;
+use std::{collections::BTreeMap, time::Duration};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep_until},
+};
+use types::{
+    Str,
+    member::{Member, MemberStatus},
+    names::fold,
+};
+
+/// How long servers are lost before the first search. Up to as much again is added at random.
+const GRACE: Duration = Duration::from_secs(5);
+/// Shortest time between two searches.
+const INTERVAL_MIN: Duration = Duration::from_secs(1);
+
+/// Schedules the searches during an outage.
+pub(crate) struct Outage {
+    changes: watch::Receiver<u64>,
+    grace: Duration,
+    next: Option<Instant>,
+}
+
+impl Outage {
+    /// `changes` signals changes of the pool's members.
+    pub(crate) fn new(changes: watch::Receiver<u64>, rng: &mut impl Rng) -> Self {
+        Self { changes, grace: GRACE.mul_f64(rng.random_range(1.0..2.0)), next: None }
+    }
+
+    /// Waits until a search is due. Cancel safe.
+    pub(crate) async fn search_due(&mut self, is_lost: impl Fn() -> bool) {
+        loop {
+            self.changes.mark_unchanged();
+            self.next = is_lost().then(|| self.next.unwrap_or_else(|| Instant::now() + self.grace));
+            if self.next.is_some_and(|at| at <= Instant::now()) {
+                return;
+            }
+            tokio::select! {
+                changed = self.changes.changed() => if changed.is_err() { std::future::pending::<()>().await },
+                () = sleep_until(self.next.unwrap_or_else(Instant::now)), if self.next.is_some() => {}
+            }
+        }
+    }
+
+    /// Schedules the next search, in case the outage lasts.
+    pub(crate) fn repeat_after(&mut self, interval: Duration) {
+        self.next = Some(Instant::now() + interval.max(INTERVAL_MIN));
+    }
+}
+
+/// Whether a client agent has no live server, and has not left.
+pub(crate) fn has_lost_servers(members: &Members, datacenter: &str) -> bool {
+    members.pool().local_member().status == MemberStatus::Alive
+        && members.servers(datacenter).iter().all(|server| server.status != MemberStatus::Alive)
+}
+
+/// The other datacenters without a live server that belong to the federation: the primary, and those with a failed server. One whose
+/// servers have all left stays out.
+pub(crate) fn lost_datacenters(wan: &[Member], own: &str, primary: &str) -> Vec<Str> {
+    let mut is_live = BTreeMap::from([(fold(primary), false)]);
+    for member in wan.iter().filter(|m| matches!(m.status, MemberStatus::Alive | MemberStatus::Failed)) {
+        *is_live.entry(fold(member.tag("dc"))).or_default() |= member.status == MemberStatus::Alive;
+    }
+    is_live.remove(&fold(own));
+    is_live.into_iter().filter(|(_, live)| !live).map(|(datacenter, _)| datacenter).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use MemberStatus::{Alive, Failed, Left};
+
+    #[test]
+    fn only_the_primary_and_failed_datacenters_are_lost() {
+        let member = |(dc, status): (&str, _)| Member {
+            name: format!("s.{dc}").into(),
+            addr: ([10, 0, 0, 1], 8302).into(),
+            tags: [("dc".into(), dc.into())].into(),
+            status,
+        };
+        let wan = [
+            ("own", Failed),
+            ("gone", Left),
+            ("down", Failed),
+            ("down", Left),
+            ("up", Failed),
+            ("up", Alive),
+        ]
+        .map(member);
+        for (primary, lost) in [
+            ("own", &["down"][..]),
+            ("up", &["down"]),
+            ("gone", &["down", "gone"]),
+            ("new", &["down", "new"]),
+        ] {
+            assert_eq!(lost_datacenters(&wan, "own", primary), lost, "{primary}");
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! When a client agent replaces its certificate because servers refuse it, as they do after they were rebuilt with another CA.
+
+use std::time::Duration;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep_until},
+};
+
+/// How long refusals are ignored after a renewal, at first and at most. It doubles while renewals do not end them.
+const PAUSE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(300));
+
+/// The failed TLS handshakes with servers, rate-limited.
+pub(crate) struct TlsRefusals {
+    failures: watch::Receiver<()>,
+    pause: Duration,
+    ignored_until: Option<Instant>,
+    renewed_at: Instant,
+}
+
+impl TlsRefusals {
+    pub(crate) fn new(failures: watch::Receiver<()>) -> Self {
+        Self { failures, pause: PAUSE.0, ignored_until: None, renewed_at: Instant::now() }
+    }
+
+    /// Waits for a refusal that a new certificate may end. Cancel safe.
+    pub(crate) async fn next(&mut self) {
+        if let Some(until) = self.ignored_until {
+            sleep_until(until).await;
+            self.failures.mark_unchanged();
+            self.ignored_until = None;
+        }
+        if self.failures.changed().await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// A new certificate is in use.
+    pub(crate) fn renewed(&mut self) {
+        let now = Instant::now();
+        if now - std::mem::replace(&mut self.renewed_at, now) > 2 * PAUSE.1 {
+            self.pause = PAUSE.0;
+        }
+        self.ignored_until = Some(now + self.pause);
+        self.pause = (self.pause * 2).min(PAUSE.1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::time::{sleep, timeout};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_server_that_always_refuses_causes_few_renewals() {
+        let (failures, receiver) = watch::channel(());
+        let (mut refusals, mut renewals) = (TlsRefusals::new(receiver), 0);
+        let refuse = async {
+            loop {
+                failures.send_replace(());
+                sleep(Duration::from_millis(700)).await;
+            }
+        };
+        let renew = async {
+            loop {
+                refusals.next().await;
+                refusals.renewed();
+                renewals += 1;
+            }
+        };
+        let hour = timeout(Duration::from_secs(3600), futures_util::future::join(refuse, renew));
+        assert!(hour.await.is_err());
+        assert_eq!(renewals, 19);
+    }
+}

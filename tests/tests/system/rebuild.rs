@@ -1,0 +1,85 @@
+//! Servers that are rebuilt with empty disks while the other agents keep running.
+
+use anyhow::{Context, Result, ensure};
+use harness::cluster::{Cluster, Node, wait_for};
+
+const FAST_WAN: &str =
+    r#"retry_interval_wan = "1s" gossip_wan { probe_interval = "500ms" probe_timeout = "250ms" }"#;
+
+/// Starts a server as the only one of its datacenter. Its LAN pool admits nobody, because the example's `retry_join` names all three.
+fn start(cluster: &mut Cluster, name: &str, datacenter: &str, join: &[&str]) -> Result<()> {
+    let node = cluster.node_mut(name)?;
+    let hcl = format!(
+        r#"datacenter = {datacenter:?} primary_datacenter = "dc1" bootstrap_expect = 1 serf_lan_allowed_cidrs = ["{}/32"]
+           ports {{ serf_wan = {} }} retry_join_wan = {join:?} {FAST_WAN}"#,
+        node.ip,
+        node.wan().port(),
+    );
+    node.args = vec!["-hcl".into(), hcl];
+    node.start()
+}
+
+fn wait_for_write(cluster: &Cluster, from: &str, datacenter: &str, value: &str) -> Result<()> {
+    let (node, path) = (cluster.node(from)?, format!("/v1/kv/k?dc={datacenter}"));
+    let written = || (node.call("PUT", &path, value).body.trim() == "true").then_some(());
+    wait_for(&format!("a write of {from} in {datacenter}"), written).map(drop).with_context(|| cluster.logs())
+}
+
+fn wan_status(of: &Node, name: &str) -> Option<u64> {
+    of.get("/v1/agent/members?wan=1")?.as_array()?.iter().find(|m| m["Name"] == name)?["Status"].as_u64()
+}
+
+#[test]
+fn a_secondary_joins_a_rebuilt_primary_and_no_other_address_of_its_list() -> Result<()> {
+    let mut cluster = Cluster::new(3, 0)?;
+    start(&mut cluster, "server1", "dc1", &[])?;
+    start(&mut cluster, "server2", "dc2", &["127.0.0.1", "127.0.0.3"])?;
+    wait_for_write(&cluster, "server2", "dc1", "old")?;
+    cluster.node_mut("server1")?.kill();
+
+    start(&mut cluster, "server3", "other", &[])?;
+    let secondary = cluster.node("server2")?;
+    let refused = || secondary.log().contains("does not belong to the datacenter").then_some(());
+    wait_for("a search that meets the other datacenter", refused).with_context(|| cluster.logs())?;
+    ensure!(wan_status(secondary, "server3.other").is_none());
+
+    let rebuilt = cluster.node_mut("server3")?;
+    rebuilt.kill();
+    std::fs::remove_dir_all(rebuilt.data_dir())?;
+    start(&mut cluster, "server3", "dc1", &[])?;
+    wait_for_write(&cluster, "server2", "dc1", "new")?;
+    ensure!(cluster.node("server3")?.call("GET", "/v1/kv/k?raw", "").body == "new");
+    Ok(())
+}
+
+#[test]
+fn a_secondary_that_is_rebuilt_too_early_federates_once_the_old_one_is_dead() -> Result<()> {
+    let mut cluster = Cluster::new(3, 0)?;
+    start(&mut cluster, "server1", "dc1", &[])?;
+    start(&mut cluster, "server2", "dc2", &["127.0.0.1"])?;
+    wait_for_write(&cluster, "server1", "dc2", "old")?;
+    start(&mut cluster, "server3", "dc2", &["127.0.0.1"])?;
+    let primary = cluster.node("server1")?;
+    let refused = || primary.log().contains("belongs to another cluster").then_some(());
+    wait_for("the refusal of the second dc2", refused).with_context(|| cluster.logs())?;
+    cluster.node_mut("server2")?.kill();
+    wait_for_write(&cluster, "server1", "dc2", "new")?;
+    ensure!(cluster.node("server3")?.call("GET", "/v1/kv/k?raw", "").body == "new");
+    wait_for_write(&cluster, "server3", "dc1", "back")
+}
+
+#[test]
+fn a_client_with_auto_encrypt_gets_a_certificate_from_a_rebuilt_server() -> Result<()> {
+    let mut cluster = Cluster::new(1, 1)?;
+    let settings = "bootstrap_expect = 1 auto_encrypt { allow_tls = true }";
+    cluster.node_mut("server1")?.args = vec!["-hcl".into(), settings.into()];
+    cluster.verify("server1", "dc1")?;
+    super::auto_encrypt::without_certificate(&mut cluster, "client1", "auto_encrypt { tls = true }")?;
+    cluster.start()?;
+    wait_for_write(&cluster, "client1", "dc1", "old")?;
+    let server = cluster.node_mut("server1")?;
+    server.kill();
+    std::fs::remove_dir_all(server.data_dir())?;
+    server.start()?;
+    wait_for_write(&cluster, "client1", "dc1", "new")
+}
