@@ -6,6 +6,7 @@ pub mod federation;
 pub mod golden_cli;
 pub mod golden_config;
 pub mod golden_http;
+pub mod load;
 pub mod process;
 pub mod stored;
 pub mod tools;

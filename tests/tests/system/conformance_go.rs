@@ -60,6 +60,7 @@ enum End {
 
 #[test]
 fn go_client_suite() -> Result<()> {
+    let _permit = harness::load::deployment();
     let module = Path::new(env!("CARGO_MANIFEST_DIR")).join("conformance");
     if client("go").is_none() {
         return Ok(());

@@ -266,6 +266,7 @@ fn namespaces_and_partitions_are_made_used_and_removed() -> Result<()> {
 /// Clients without measure, for a time that is far above an election timeout, on every server at once.
 #[test]
 fn a_flooded_datacenter_keeps_its_leader() -> Result<()> {
+    let _permit = harness::load::exclusive();
     use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
     const FLOOD: Duration = Duration::from_secs(6);
     let mut cluster = Cluster::new(3, 0)?;

@@ -50,6 +50,7 @@ fn run_with(script: &str, programs: &[PathBuf]) -> Result<()> {
 
 #[test]
 fn two_datacenters_work_with_every_security_feature_on() -> Result<()> {
+    let _permit = harness::load::deployment();
     if !(installed("dig", "-v") && installed("curl", "--version") && installed("openssl", "version")) {
         return Ok(());
     }
@@ -67,6 +68,7 @@ fn servers_provide_the_public_grpc_services() -> Result<()> {
 /// Set `PRAETOR_TEST_ACCEPTOR` or `PRAETOR_TEST_DIALER` to the path of a Consul binary to run that side with Consul.
 #[test]
 fn peered_clusters_carry_traffic_through_gateways() -> Result<()> {
+    let _permit = harness::load::deployment();
     if !(installed("nft", "--version") && installed("openssl", "version")) {
         return Ok(());
     }

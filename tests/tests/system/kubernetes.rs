@@ -29,6 +29,7 @@ fn passes(command: &mut Command) -> Result<()> {
 
 #[test]
 fn annotated_pods_join_the_mesh_after_helm_install() -> Result<()> {
+    let _permit = harness::load::deployment();
     let host = Command::new(file("lab")).arg("check").output()?;
     if !host.status.success() {
         skipped(String::from_utf8_lossy(&host.stdout).trim());

@@ -38,6 +38,7 @@ fn wrong_pages_fail() -> Result<()> {
 
 #[test]
 fn first_datacenter() -> Result<()> {
+    let _permit = harness::load::deployment();
     follow("tutorials/first-datacenter.md")
 }
 

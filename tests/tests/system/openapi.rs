@@ -37,6 +37,7 @@ fn a_client_generated_from_the_served_file_works() -> Result<()> {
 
 #[test]
 fn no_response_to_generated_requests_contradicts_the_description() -> Result<()> {
+    let _permit = harness::load::deployment();
     if !(can_isolate("fuzz.py") && installed("openssl", "version")) {
         return Ok(());
     }

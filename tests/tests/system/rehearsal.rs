@@ -8,6 +8,7 @@ use harness::tools::installed;
 /// Praetor also plays the old cluster, unless `PRAETOR_TEST_CONSUL` is the path of a Consul binary.
 #[test]
 fn both_migration_paths_lose_nothing() -> Result<()> {
+    let _permit = harness::load::deployment();
     if !(installed("dig", "-v") && installed("jq", "--version")) {
         return Ok(());
     }

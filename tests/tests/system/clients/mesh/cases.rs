@@ -6,6 +6,7 @@ use super::*;
 
 #[test]
 fn every_case_works() -> Result<()> {
+    let _permit = harness::load::deployment();
     let Some(envoy) = envoy() else { return Ok(()) };
     // Without an environment of its own it has no gRPC, and says which cases it leaves out.
     let mut command = clean_command(&python());

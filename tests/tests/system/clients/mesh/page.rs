@@ -66,6 +66,7 @@ fn serve(mesh: &mut Mesh, line: &str, back: &mut ChildStdin) -> Result<()> {
 
 #[test]
 fn the_graph_dashboards_and_alerts_work_with_prometheus() -> Result<()> {
+    let _permit = harness::load::deployment();
     let (Some(envoy), Some((browser, modules))) = (envoy(), browser()?) else { return Ok(()) };
     if !installed("prometheus", "--version") || !installed("openssl", "version") {
         return Ok(());
@@ -83,6 +84,7 @@ fn the_graph_dashboards_and_alerts_work_with_prometheus() -> Result<()> {
 
 #[test]
 fn people_use_the_page() -> Result<()> {
+    let _permit = harness::load::deployment();
     let Some((browser, modules)) = browser()? else { return Ok(()) };
     let ports = free_ports(3)?;
     let (to_db, store, for_peers) = (ports[0], ports[1], ports[2]);
