@@ -98,7 +98,7 @@ impl Applicant {
                     (pause, told) = (RETRY.0, String::new());
                     refusals.renewed();
                     tokio::select! {
-                        () = sleep_until(&*self.clock, authority::renew_at(after, before, rng.random())) => {}
+                        () = await_renewal(&*self.clock, after, authority::renew_at(after, before, rng.random())) => {}
                         () = refusals.next() => tracing::info!("auto_encrypt: TLS with a server failed, renewing the certificate"),
                     }
                 }
@@ -180,6 +180,15 @@ pub(crate) fn identity(partition: &str, datacenter: &str, node: &str) -> Identit
 /// The wall clock in Unix seconds.
 pub(crate) fn unix_s(clock: &dyn WallClock) -> i64 {
     i64::try_from(clock.unix_ms() / 1000).unwrap_or(i64::MAX)
+}
+
+/// Sleeps until a certificate that has just been issued is to be renewed.
+async fn await_renewal(clock: &dyn WallClock, valid_after: i64, renew_at: i64) {
+    let received = tokio::time::Instant::now();
+    let left = || authority::renewal_wait(valid_after, renew_at, unix_s(clock), received.elapsed());
+    while !left().is_zero() {
+        tokio::time::sleep(left().min(LOOK)).await;
+    }
 }
 
 /// Sleeps until the wall clock, which may jump, reaches `at`.

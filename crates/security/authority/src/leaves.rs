@@ -361,6 +361,7 @@ impl Leaves {
             let Some(leaf) = updates.borrow_and_update().clone() else { return };
             let cert = &leaf.cert;
             let renew_at = schedule::renew_at(cert.valid_after, cert.valid_before, self.chance());
+            let received = Instant::now();
             let mut replaced_at: Option<Instant> = None;
             let mut window = Instant::now();
             let mut retry_at: Option<Instant> = None;
@@ -371,8 +372,13 @@ impl Leaves {
                 }
                 let active = signing.borrow_and_update().clone();
                 let is_old = !active.is_empty() && active != cert.signing_key_id;
-                let left = renew_at.saturating_sub(unix_s(&*self.deps.clock)).max(0).unsigned_abs();
-                let due = Instant::now() + Duration::from_secs(left).min(LOOK);
+                let left = schedule::renewal_wait(
+                    cert.valid_after,
+                    renew_at,
+                    unix_s(&*self.deps.clock),
+                    received.elapsed(),
+                );
+                let due = Instant::now() + left.min(LOOK);
                 if is_old && replaced_at.is_none() {
                     // Soon, though not by all agents at once.
                     replaced_at = Some(Instant::now() + schedule::WINDOW.mul_f64(self.chance()));
@@ -384,7 +390,7 @@ impl Leaves {
                     _ = signing.changed() => continue,
                     _ = updates.changed() => break,
                 }
-                if left > LOOK.as_secs() && !is_old && retry_at.is_none() {
+                if left > LOOK && !is_old && retry_at.is_none() {
                     continue;
                 }
                 match Box::pin(self.renew(&entry)).await {

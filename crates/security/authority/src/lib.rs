@@ -27,7 +27,7 @@ pub use ca_rotation::CaRotation;
 pub use ca_server::{AuthorityConfig, CertificateAuthority, Deps};
 pub use leaves::{Leaves, LeavesDeps};
 pub use peering::PeeringLeaf;
-pub use schedule::renew_at;
+pub use schedule::{renew_at, renewal_wait};
 
 use runtime::WallClock;
 
