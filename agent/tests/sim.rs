@@ -6,7 +6,7 @@
 //!
 //! `PRAETOR_SIM_SEEDS` says how many histories are run (10), from `PRAETOR_SIM_FIRST_SEED` (1).
 //! `PRAETOR_SIM_SEED` runs a single one again, and
-//! `PRAETOR_SIM_LOG=1` shows what happened, with simulated time. With `--features faults`, `PRAETOR_FAULT` names a deliberate bug.
+//! `PRAETOR_SIM_LOG=1` shows what happened, with simulated time.
 
 #![allow(missing_docs, clippy::print_stdout, clippy::panic, reason = "a test")]
 
@@ -98,13 +98,34 @@ fn sweep(script: Script) -> (u64, Marks) {
 
 #[test]
 fn a_datacenter_keeps_its_promises() {
-    #[cfg(feature = "faults")]
-    if let Ok(name) = std::env::var("PRAETOR_FAULT") {
-        faults::arm(faults::Fault::of(&name).expect("a known fault"));
-    }
     let (seeds, marks) = sweep(FAULTS);
     let missed: Vec<_> = MARKS.iter().filter(|mark| !marks.contains_key(mark)).collect();
     assert!(seeds < SWEEP_SEEDS || missed.is_empty(), "{seeds} seeds never reached {missed:?}");
+}
+
+/// Finds the first seed that notices the deliberate bug in `PRAETOR_FAULT`. It arms the whole process, so run this test alone.
+#[cfg(feature = "faults")]
+#[test]
+fn a_deliberate_bug_is_caught() {
+    use faults::Fault;
+    let fault = Fault::of(&std::env::var("PRAETOR_FAULT").expect("PRAETOR_FAULT")).expect("a known fault");
+    faults::arm(fault);
+    // The other seeds never run the faulty code.
+    let can_trigger = |shape: Shape| match fault {
+        Fault::SnapshotErrorIsFatal => shape.has(Kind::FullDisks) || shape.has(Kind::NoDescriptors),
+        Fault::FixedRaftTimeouts => shape.has(Kind::SlowDisks) && shape.servers > 1,
+        Fault::WallClockDeadlines => shape.has_wrong_clocks,
+        Fault::LostLogUnnoticed => shape.has(Kind::Damage),
+        Fault::LeftOutServerServes => shape.has(Kind::Recovery),
+        Fault::BootstrapBesideData => shape.has(Kind::NewServers),
+        Fault::SecondaryKeepsTokens => shape.secondary_servers > 0 && shape.has_acls,
+        Fault::RotationDropsRoot => shape.has_certificates,
+        _ => true,
+    };
+    let mut seeds = (1..=SWEEP_SEEDS).filter(|seed| can_trigger(Shape::of(*seed)));
+    let caught = seeds.find_map(|seed| Some((seed, history(FAULTS, seed).failures.into_iter().next()?)));
+    let (seed, failure) = caught.expect("no seed notices it");
+    println!("{fault} is caught by seed {seed}: {failure}");
 }
 
 #[test]
