@@ -48,7 +48,7 @@ pub use keyring::{KEYS_MAX, Key, KeyError, Keyring};
 pub use membership::{
     Core, CoreConfig, KeysAnswer, Output, PACKET_BYTES_MAX, SharedRecords, StreamAnswer, StreamError,
 };
-pub use meta::MemberError;
+pub use meta::{CLONE_TAG, MemberError};
 pub use pool_id::PoolId;
 pub use seal::{OpenError, STREAM_BYTES_MAX, StreamBinding, StreamReader};
 pub use sync::KeyringAction;

@@ -9,6 +9,7 @@
 //! - *Timers* follow Lifeguard. Probes are stretched by the local health factor. Every member that hears of a suspicion starts its own
 //!   clock (`update`), and a few chosen at random ask the suspect at once, which tells it, and confirm only if it does not answer.
 
+mod clone;
 mod cluster;
 mod commands;
 mod datagram;

@@ -71,6 +71,9 @@ pub enum MemberError {
     RecordLength(usize),
 }
 
+/// The tag of a clone, which has the address of its original.
+pub const CLONE_TAG: &str = "clone_of";
+
 /// What a member says of itself in one version. Clones share it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Meta(Arc<Fields>);
@@ -198,6 +201,11 @@ impl Meta {
     /// Node id of the agent; empty if it tells none.
     pub(crate) fn node_id(&self) -> Str {
         self.tags().remove("id").unwrap_or_default()
+    }
+
+    /// Whether it leaves its name to another run with the same node ID.
+    pub(crate) fn is_clone(&self) -> bool {
+        self.tags().contains_key(CLONE_TAG)
     }
 
     /// Its datacenter in lower case; empty if it tells none.

@@ -2,7 +2,8 @@
 //!
 //! A name is held by one address; another living member that claims it is a conflict, reported once, and gets
 //! the name when the holder is gone. A holder that is gone gives the name up at once: that is the rejoin of a member
-//! under a new address. Another name at the address that a member had is that member renamed if the node id is the same, and
+//! under a new address. So does a holder that still seems alive, to a later run with its node ID, unless that is a clone
+//! (`membership::clone`). Another name at the address that a member had is that member renamed if the node id is the same, and
 //! else another machine that was given the address.
 
 use crate::{
@@ -346,6 +347,27 @@ impl Roster {
         }
     }
 
+    /// Lets the runs that lost a name to a clone have it back.
+    fn recall(&mut self, name: &Str) {
+        let pasts: Vec<_> = self.pasts.extract_if(.., |past| past.0 == *name).collect();
+        for (_, id, _) in pasts {
+            self.settle(&id.key());
+        }
+        self.free(name);
+    }
+
+    /// The living run that has the name and node ID of `own`, and began before it.
+    pub(crate) fn predecessor(&self, own: &Meta) -> Option<NodeId> {
+        let node_id = Some(own.node_id()).filter(|id| !id.is_empty())?;
+        let rivals = self.conflicts.iter().filter(|(name, _)| *name == own.name);
+        let earlier = rivals.filter_map(|(_, id)| self.nodes.get(&id.key())).find(|node| {
+            node.status() == MemberStatus::Alive
+                && (node.id.bump(), node.id.key()) < (own.id.bump(), own.id.key())
+                && node.meta.as_ref().is_some_and(|meta| meta.name == own.name && meta.node_id() == node_id)
+        });
+        earlier.map(|node| node.id)
+    }
+
     /// `id` is down. Answers whether that was news.
     pub(crate) fn down(&mut self, id: &NodeId, now: Duration) -> bool {
         if !self.run(id).is_some_and(|n| n.active) {
@@ -505,18 +527,10 @@ impl Roster {
         let (old, pasts): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.pasts).into_iter().partition(|p| over(p.2, PAST_FOR));
         self.pasts = pasts;
-        for (name, id, _) in old {
-            if let Some(record) = self.names.get(&name)
-                && living(record.status)
-                && record.id().key() != id.key()
-                && self.run(&id).is_some_and(|n| n.active)
-            {
-                self.told.push(Told::Conflict(NameConflict {
-                    holder: record.id().addr(),
-                    other: id.addr(),
-                    ours: name == self.own_name,
-                    name,
-                }));
+        for (_, id, _) in old {
+            // It has not moved after all, so it waits for the name, or gets it.
+            if self.run(&id).is_some_and(|n| n.active) {
+                self.settle(&id.key());
             }
         }
     }
@@ -538,12 +552,14 @@ impl Roster {
                 }
                 let node_id = meta.node_id();
                 let same_node = !node_id.is_empty() && record.meta.node_id() == node_id;
-                let moved = same_node && id.bump() > record.id().bump() && meta.name != self.own_name;
+                let rank = |meta: &Meta, id: NodeId| (!meta.is_clone(), id.bump());
+                let is_other = meta.name != self.own_name;
+                let moved = same_node && is_other && rank(&meta, id) > rank(&record.meta, record.id());
                 // Met together, as after a restart of this agent, they come in any order. The one that has run longer has the
                 // name then, as it has with those who saw the other one come.
                 let elder = since.time().abs_diff(record.since.time()) < TOGETHER
                     && id.bump() < record.id().bump()
-                    && meta.name != self.own_name;
+                    && is_other;
                 if living(record.status) && !moved {
                     let (holder, waits) = if elder { (id, record.id()) } else { (record.id(), id) };
                     let conflict = NameConflict {
@@ -582,13 +598,17 @@ impl Roster {
         if let Some(make) = event {
             self.told.push(Told::Event(make(record.member())));
         }
-        let freed = (!living(status)).then(|| record.meta.name.clone());
+        let name = record.meta.name.clone();
+        let is_contested = !(self.pasts.is_empty() && self.conflicts.is_empty());
+        let yields = changed && is_contested && name != self.own_name && record.meta.is_clone();
         self.put_record(record);
         if changed {
             self.version += 1;
         }
-        if let Some(name) = freed {
+        if !living(status) {
             self.free(&name);
+        } else if yields {
+            self.recall(&name);
         }
     }
 }

@@ -9,7 +9,7 @@ use simnet::{
     form, form_within,
 };
 use std::time::Duration;
-use types::member::MemberStatus;
+use types::member::{Member, MemberStatus};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const SECOND: Duration = Duration::from_secs(1);
@@ -323,6 +323,38 @@ fn a_name_conflict_is_reported_on_both_sides() {
         s.cores[0].members().iter().any(|m| m.addr == Sim::addr(9) && m.status == MemberStatus::Alive)
     })
     .expect("the other one has it now");
+}
+
+/// A clone of member 1 joins, returns the name or not, and one of the two ends, at any time.
+#[test]
+fn the_survivor_of_a_member_and_its_clone_has_the_name() {
+    for seed in 0..24 {
+        let (yields, original_ends, after) = (seed % 2 == 0, seed / 2 % 2 == 0, [1, 8, 40][seed / 4 % 3]);
+        let mut sim = Sim::new(seed as u64, Timing::lan(), None);
+        form(&mut sim, 4, MINUTE).expect("all see all");
+        let is_at = |sim: &Sim, addr| {
+            let holds =
+                |m: &Member| m.name == Sim::name(1) && m.addr == addr && m.status == MemberStatus::Alive;
+            [0, 2, 3].iter().all(|i| sim.cores[*i].members().iter().any(holds))
+        };
+        let clone = sim.start_with_id(&Sim::name(1), Sim::addr(9), 2000, 1);
+        sim.join(clone, seed % 3);
+        sim.run_until(MINUTE, |s| s.cores[clone].predecessor().is_some()).expect("the clone meets it");
+        assert_eq!(sim.cores[clone].predecessor().unwrap().addr(), Sim::addr(1));
+        if yields {
+            sim.cores[clone].set_original(Some(Sim::addr(1))).unwrap();
+            sim.drain(clone);
+            sim.run(Duration::from_secs(3));
+            assert!(is_at(&sim, Sim::addr(1)) && sim.failures.is_empty(), "seed {seed}");
+        }
+        sim.run(Duration::from_secs(after));
+        assert_eq!(sim.cores[1].predecessor(), None, "seed {seed}");
+        let (ends, survivor) = if original_ends { (1, Sim::addr(9)) } else { (clone, Sim::addr(1)) };
+        sim.crash(ends);
+        sim.run(MINUTE);
+        assert!(is_at(&sim, survivor), "seed {seed}");
+        assert!(!original_ends || sim.cores[clone].predecessor().is_none(), "seed {seed}");
+    }
 }
 
 #[test]

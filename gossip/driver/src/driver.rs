@@ -101,6 +101,8 @@ pub(crate) struct Driver {
     disk: disk::Queue,
     /// Notified when keys are in use that the keyring file lacks.
     pub(crate) keys_unsaved: Notify,
+    /// Notified when another run with this member's name and node ID seems to be running.
+    pub(crate) name_contested: Notify,
     /// Rung when the next deadline may have moved.
     pub(crate) timers: Notify,
     this: std::sync::Weak<Self>,
@@ -165,6 +167,7 @@ impl Driver {
             streams_out: Semaphore::new(STREAMS_OUT_MAX),
             disk: disk::Queue::default(),
             keys_unsaved: Notify::new(),
+            name_contested: Notify::new(),
             timers: Notify::new(),
             this: this.clone(),
         });
@@ -236,6 +239,11 @@ impl Driver {
                     if self.user_events.try_send(event).is_err() {
                         state.core.counters_mut().dropped_full += 1;
                     }
+                }
+                Output::Conflict(c)
+                    if c.ours && state.core.predecessor().is_some_and(|id| id.addr() == c.other) =>
+                {
+                    self.name_contested.notify_one();
                 }
                 Output::Conflict(c) => {
                     let cluster = self.config.pool.as_str();

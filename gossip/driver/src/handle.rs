@@ -162,6 +162,7 @@ impl GossipHandle {
         if let Some(path) = driver.config.keyring_file.clone() {
             tasks.spawn("gossip keyring", tasks::save_keys(driver.clone(), path));
         }
+        tasks.spawn("gossip clone check", crate::clone::watch(driver.clone()));
         if !are_keys_saved {
             driver.keys_unsaved.notify_one();
         }

@@ -7,6 +7,7 @@
 //!
 //! Start reading at [`GossipHandle`]; `driver.rs` is what its tasks share, `tasks.rs` their loops.
 
+mod clone;
 mod config;
 mod driver;
 mod error;
@@ -26,7 +27,7 @@ pub use error::{
     StartError,
 };
 pub use gossip::{
-    Counters, EventTooLarge, Key, KeyError, Keyring, MemberError, MemberEvent, Timing, UserEvent,
+    CLONE_TAG, Counters, EventTooLarge, Key, KeyError, Keyring, MemberError, MemberEvent, Timing, UserEvent,
 };
 pub use handle::GossipHandle;
 pub use keyring::{KeyringError, KeyringOp, KeyringResponse};

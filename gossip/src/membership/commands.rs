@@ -1,7 +1,7 @@
 //! What the agent asks for.
 
 use super::{Core, Leave, Output};
-use crate::{MemberError, NodeId, packet::Item};
+use crate::{MemberError, NodeId, meta::CLONE_TAG, packet::Item};
 use std::{collections::BTreeMap, time::Duration};
 use types::{Str, member::MemberStatus};
 
@@ -9,11 +9,17 @@ use types::{Str, member::MemberStatus};
 const PRUNED_MAX: usize = 4096;
 
 impl Core {
-    /// Replaces the tags of this member.
+    /// Replaces the tags of this member, except for [`CLONE_TAG`].
     ///
     /// # Errors
     /// What is too large, in words for the operator; the old tags stay.
-    pub fn set_tags(&mut self, tags: BTreeMap<Str, Str>) -> Result<(), MemberError> {
+    pub fn set_tags(&mut self, mut tags: BTreeMap<Str, Str>) -> Result<(), MemberError> {
+        tags.remove(CLONE_TAG);
+        tags.extend(self.tags.get_key_value(CLONE_TAG).map(|(key, value)| (key.clone(), value.clone())));
+        self.replace_tags(tags)
+    }
+
+    pub(super) fn replace_tags(&mut self, tags: BTreeMap<Str, Str>) -> Result<(), MemberError> {
         if tags == self.tags {
             return Ok(());
         }

@@ -136,11 +136,16 @@ impl Sim {
 
     /// Starts a node at address `i` under `name`; answers its index.
     pub fn start_as(&mut self, name: &str, addr: SocketAddr, bump: u64) -> usize {
+        self.start_with_id(name, addr, bump, self.cores.len())
+    }
+
+    /// The same, with the node ID that the node `id` got.
+    pub fn start_with_id(&mut self, name: &str, addr: SocketAddr, bump: u64, id: usize) -> usize {
         let i = self.cores.len();
         let tags = BTreeMap::from([
             (Str::new("role"), Str::new("node")),
             (Str::new("dc"), Str::new("dc1")),
-            (Str::new("id"), Str::from(format!("a0000000-0000-4000-8000-{i:012x}"))),
+            (Str::new("id"), Str::from(format!("a0000000-0000-4000-8000-{id:012x}"))),
             (Str::new("vsn"), Str::new("2")),
             (Str::new("vsn_min"), Str::new("2")),
             (Str::new("vsn_max"), Str::new("3")),

@@ -163,15 +163,40 @@ fn a_copied_machine_leaves_the_first_one_its_services() -> Result<()> {
     wait_names(&cluster, &["client2", "server1", "server2", "server3"])
 }
 
+#[test]
+fn a_clone_with_the_same_name_waits_for_the_original_to_end() -> Result<()> {
+    let mut cluster = datacenter()?;
+    copy(&cluster.node("client1")?.data_dir(), &cluster.node("client2")?.data_dir())?;
+    arguments(cluster.node_mut("client2")?, &["-node", "client1"]);
+    cluster.node_mut("client2")?.start()?;
+    let waits =
+        || cluster.node("client2").ok()?.log().contains("nothing is registered from here").then_some(());
+    wait_for("the clone to stop registering", waits).with_context(|| cluster.logs())?;
+    wait_dns(&cluster, "api.service.consul", &["127.0.0.4"])?;
+
+    cluster.node_mut("client1")?.kill();
+    wait_dns(&cluster, "api.service.consul", &["127.0.0.5"])
+}
+
 /// The copy of a server ends before it could vote for the first one, and starts again only when somebody has looked.
 #[test]
 fn a_copied_server_takes_itself_out() -> Result<()> {
+    cloned_server_ends("client2")
+}
+
+#[test]
+fn a_cloned_server_with_the_same_name_ends_too() -> Result<()> {
+    cloned_server_ends("server3")
+}
+
+fn cloned_server_ends(name: &str) -> Result<()> {
     let mut cluster = datacenter()?;
     let (first, second) = (cluster.node("server3")?.data_dir(), cluster.node("client2")?.data_dir());
     cluster.node_mut("server3")?.kill();
     copy(&first, &second)?;
     cluster.node_mut("server3")?.start()?;
-    arguments(cluster.node_mut("client2")?, &["-server"]);
+    wait_for("the original", || cluster.node("server3").ok()?.get("/v1/catalog/nodes"))?;
+    arguments(cluster.node_mut("client2")?, &["-server", "-node", name]);
     cluster.node_mut("client2")?.start()?;
     let ended =
         || cluster.node("client2").ok()?.log().contains("this server is a copy of server3").then_some(());

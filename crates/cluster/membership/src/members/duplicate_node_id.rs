@@ -1,6 +1,7 @@
 //! Agents that share a node id because a machine was copied with an agent's data directory in it. The catalog has one node for
 //! an id, so all but one of them are missing there.
 
+use gossip_driver::CLONE_TAG;
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 use tokio::time::Instant;
 use types::{
@@ -25,9 +26,10 @@ pub fn twins<'a>(members: &'a [Member], own_name: &'a str, id: &'a str) -> impl 
     members.iter().filter(shares)
 }
 
-/// Their names, for whoever writes the node of this agent.
+/// Their names, for whoever writes the node of this agent. They include `own_name` while this agent is a clone with that name.
 pub fn names(members: &[Member], own_name: &str, id: &str) -> Vec<NodeName> {
-    twins(members, own_name, id).map(|m| NodeName(m.name.clone())).collect()
+    let clone = members.iter().filter(|m| *m.name == *own_name && !m.tag(CLONE_TAG).is_empty());
+    twins(members, own_name, id).chain(clone).map(|m| NodeName(m.name.clone())).collect()
 }
 
 /// Pairs of living members with one node id: since when, and whether it was told.

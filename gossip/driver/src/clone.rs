@@ -1,0 +1,51 @@
+//! Finds out whether this member is a clone of a running one, or has only moved.
+
+use crate::driver::Driver;
+use gossip::{Core, NodeId};
+use std::sync::Arc;
+
+/// Probes each earlier run of this member until it is down, and leaves it the name once it has answered.
+pub(crate) async fn watch(driver: Arc<Driver>) {
+    let watching = async {
+        loop {
+            driver.name_contested.notified().await;
+            yield_to_original(&driver).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = driver.shutdown().wait() => {}
+        () = watching => {}
+    }
+}
+
+async fn yield_to_original(driver: &Driver) {
+    let (cluster, mut is_clone) = (driver.config.pool.as_str(), false);
+    let set_original = |addr| {
+        if let Err(error) = driver.with_core(|core, _| core.set_original(addr)) {
+            tracing::warn!(cluster, %error, "failed to update the gossip tags");
+        }
+    };
+    while let Some(id) = driver.with_core(|core, _| core.predecessor()) {
+        if !is_clone && is_running(driver, id).await {
+            is_clone = true;
+            tracing::error!(
+                cluster,
+                original = %id.addr(),
+                "this agent is a clone of a running one, with the same name and node ID; give it its own node_name and an empty data directory"
+            );
+            set_original(Some(id.addr()));
+        }
+        tokio::time::sleep(driver.config.timing.probe_interval).await;
+    }
+    if is_clone {
+        tracing::info!(cluster, "the original of this clone is gone; taking its place");
+        set_original(None);
+    }
+}
+
+async fn is_running(driver: &Driver, id: NodeId) -> bool {
+    let request = driver.with_core(|core, _| core.ping_request(id));
+    let response = driver.exchange(id.addr(), &request, driver.config.timing.probe_timeout * 10).await;
+    response.is_ok_and(|body| Core::is_pong_of(id, &body))
+}
