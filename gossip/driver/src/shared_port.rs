@@ -153,6 +153,7 @@ impl SharedPort {
 
     async fn accept(self, listener: Box<dyn Listener>, tasks: Tasks) {
         let unrouted = Arc::new(Semaphore::new(UNROUTED_MAX));
+        let mut log = runtime::LogThrottle::default();
         loop {
             // Accepting is cancel safe.
             let accepted = tokio::select! {
@@ -163,7 +164,9 @@ impl SharedPort {
             let (mut stream, from) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    tracing::warn!(%error, "accepting a gossip stream failed");
+                    if log.allows() {
+                        tracing::warn!(%error, "accepting a gossip stream failed");
+                    }
                     tokio::time::sleep(PAUSE).await;
                     continue;
                 }

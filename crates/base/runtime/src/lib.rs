@@ -7,6 +7,7 @@
 
 mod clock;
 mod keepalive;
+mod log_throttle;
 mod net;
 mod rng;
 mod service_manager;
@@ -16,6 +17,7 @@ pub mod wildcard;
 
 pub use clock::{SystemClock, TestClock, WallClock};
 pub use keepalive::detect_dead_peer;
+pub use log_throttle::LogThrottle;
 pub use net::{Datagram, Listener, Net, Stream, TokioNet};
 pub use rng::RngSeed;
 pub use service_manager::{ServiceManager, ServiceState};

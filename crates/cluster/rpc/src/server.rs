@@ -174,6 +174,7 @@ pub fn serve(
     let slots = Arc::new(Semaphore::new(connections_max));
     tasks.spawn_critical("rpc listener", async move {
         let mut connections = JoinSet::new();
+let mut log = runtime::LogThrottle::default();
         loop {
             tokio::select! {
                 biased;
@@ -192,11 +193,16 @@ pub fn serve(
                                 drop(slot);
                             });
                         }
-                        Err(_full) => tracing::warn!(%from, max = connections_max, "too many rpc connections, refusing one"),
+                        Err(_full) if log.allows() => {
+                            tracing::warn!(%from, max = connections_max, "too many rpc connections, refusing one");
+                        }
+                        Err(_full) => {}
                     },
                     Err(error) => {
                         // Out of file descriptors, most likely: let others finish before trying again.
-                        tracing::error!(%error, "failed to accept rpc connection");
+                        if log.allows() {
+                            tracing::error!(%error, "failed to accept rpc connection");
+                        }
                         tokio::time::sleep(Duration::from_millis(50)).await;
                     }
                 },

@@ -52,6 +52,7 @@ impl GrpcListener {
 /// Serves `router` on `listener` until shutdown.
 pub async fn serve(listener: GrpcListener, router: Router, keepalive: Keepalive, shutdown: Shutdown) {
     let mut connections = JoinSet::new();
+    let mut log = runtime::LogThrottle::default();
     loop {
         let accepted = tokio::select! {
             () = shutdown.wait() => break,
@@ -73,7 +74,9 @@ pub async fn serve(listener: GrpcListener, router: Router, keepalive: Keepalive,
                 });
             }
             Err(e) => {
-                tracing::warn!(error = %e, "cannot accept a gRPC connection");
+                if log.allows() {
+                    tracing::warn!(error = %e, "cannot accept a gRPC connection");
+                }
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }

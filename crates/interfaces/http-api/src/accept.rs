@@ -66,6 +66,7 @@ impl HttpListener {
 /// Accepts until `shutdown`, then waits for the connections.
 pub(crate) async fn accept_loop(dispatcher: &Arc<Dispatcher>, listener: HttpListener, shutdown: &Shutdown) {
     let mut connections: JoinSet<()> = JoinSet::new();
+    let mut log = runtime::LogThrottle::default();
     loop {
         // The place is taken before accepting: when all are taken, clients wait in the kernel's queue.
         let place = tokio::select! {
@@ -89,7 +90,9 @@ pub(crate) async fn accept_loop(dispatcher: &Arc<Dispatcher>, listener: HttpList
                 });
             }
             Err(e) => {
-                tracing::warn!(error = %e, "cannot accept an HTTP connection");
+                if log.allows() {
+                    tracing::warn!(error = %e, "cannot accept an HTTP connection");
+                }
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }
