@@ -43,6 +43,8 @@ impl Client {
         let (mut refusals, mut is_refused) = (TlsRefusals::new(pool.tls_failures()), false);
         let (members, config) = (&agent.gossip.members, agent.base.config.load_full());
         let mut outage = Outage::new(members.changes(), &mut rng);
+        let mut save_retries = tokio::time::interval(disk::RETRY_INTERVAL);
+        save_retries.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             let update = tokio::select! {
                 () = refusals.next(), if !is_refused => {
@@ -64,8 +66,8 @@ impl Client {
                 }
                 () = sleep_until(clock, due) => None,
                 update = roots.next(&*agent.service) => Some(update),
-                () = tokio::time::sleep(disk::RETRY_INTERVAL), if self.is_unsaved => {
-                    let _ = self.save().await;
+                _ = save_retries.tick(), if self.is_unsaved => {
+                    self.save_or_retry().await;
                     continue;
                 }
             };
@@ -142,8 +144,12 @@ impl Client {
         agent.base.tls.learn(renewed.learned()).map_err(|e| e.to_string())?;
         self.saved = renewed;
         self.is_new = true;
-        // A failure is logged and retried.
-        let _ = self.save().await;
+        self.save_or_retry().await;
         Ok(())
+    }
+
+    /// [`Self::save`] logs a failure, and [`Self::run`] retries it.
+    async fn save_or_retry(&mut self) {
+        let _retried = self.save().await;
     }
 }
