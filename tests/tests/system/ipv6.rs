@@ -5,7 +5,7 @@ use harness::{
     cluster::wait_for,
     federation::Net,
     process::{Child, binary, call, clean_command},
-    tools::{has_ipv6, installed, skipped},
+    tools::{envoy, has_ipv6, installed, skipped},
 };
 use serde_json::{Value, json};
 use std::{
@@ -36,6 +36,45 @@ fn a_datacenter_works_without_ipv4() -> Result<()> {
     })
 }
 
+/// Sidecars without an address are dialed at their node's, and checked at 127.0.0.1.
+#[test]
+fn sidecars_listen_at_the_ipv6_address_of_their_node() -> Result<()> {
+    let Ok((_net, space)) = Net::isolated("ipv6-mesh") else {
+        skipped("network namespaces need root");
+        return Ok(());
+    };
+    let (true, Some(envoy)) = (has_ipv6(), envoy()) else { return Ok(()) };
+    let (binary, dir) = (binary()?, tempfile::tempdir()?);
+    let (log, envoy) = (dir.path().join("log"), envoy.to_string_lossy());
+    let run = |args: &str| spawn(clean_command(&binary).args(args.split(' ')), &log);
+    space.within(|| {
+        output("ip", &format!("-6 addr add {CLIENT}/128 dev lo nodad"))?;
+        let _agent = run(&format!("agent -dev -bind {CLIENT} -client 127.0.0.1"))?;
+        let http = SocketAddr::from(([127, 0, 0, 1], 8500));
+        // Both services are the agent's own HTTP API.
+        for (name, upstream, port) in [("a", "b", 9001), ("b", "a", 9002)] {
+            let proxy = json!({"Upstreams": [{"DestinationName": upstream, "LocalBindPort": port}]});
+            let service =
+                json!({"Name": name, "Port": 8500, "Connect": {"SidecarService": {"Proxy": proxy}}});
+            let register = || call(http, "PUT", "/v1/agent/service/register", &service.to_string(), "");
+            wait_for("the registration", || (register().status == 200).then_some(()))?;
+        }
+        let _built_in = run("connect proxy -sidecar-for a")?;
+        let _envoy = run(&format!("connect envoy -sidecar-for b -envoy-binary {envoy}"))?;
+        for port in [9001, 9002] {
+            let through_mesh = || call(SocketAddr::new(http.ip(), port), "GET", "/v1/status/leader", "", "");
+            wait_for(&format!("a call through port {port}"), || (through_mesh().status == 200).then_some(()))
+                .with_context(|| std::fs::read_to_string(&log).unwrap_or_default())?;
+        }
+        Ok(())
+    })
+}
+
+fn spawn(command: &mut Command, log: &Path) -> Result<Child> {
+    let log = File::options().create(true).append(true).open(log)?;
+    Child::start(command.stdout(log.try_clone()?).stderr(log))
+}
+
 fn start(binary: &Path, dir: &Path, ip: &str) -> Result<Child> {
     output("ip", &format!("-6 addr add {ip}/128 dev lo nodad"))?;
     let name = ip.replace("::", "-");
@@ -45,8 +84,7 @@ fn start(binary: &Path, dir: &Path, ip: &str) -> Result<Child> {
     if ip != CLIENT {
         command.args(["-server", "-bootstrap-expect=2"]);
     }
-    let log = File::options().create(true).append(true).open(dir.join("log"))?;
-    Child::start(command.stdout(log.try_clone()?).stderr(log))
+    spawn(&mut command, &dir.join("log"))
 }
 
 fn check() -> Result<()> {

@@ -133,11 +133,13 @@ pub(crate) struct Inputs<'a> {
     version: Option<Version>,
     /// Where the proxy runs; see [`Self::locate`].
     pub(crate) locality: Locality,
+    /// Whether its node has an IPv6 address.
+    is_on_ipv6: bool,
 }
 
 impl<'a> Inputs<'a> {
     pub(crate) fn new(known: &'a dyn InputSource, version: Option<Version>) -> Self {
-        Self { known, asked: RefCell::default(), version, locality: Locality::default() }
+        Self { known, asked: RefCell::default(), version, locality: Locality::default(), is_on_ipv6: false }
     }
     /// Takes the proxy's locality from its registration, else from its node in the catalog.
     pub(crate) fn locate(&mut self, proxy: &Proxy, service: &NodeService) {
@@ -153,6 +155,15 @@ impl<'a> Inputs<'a> {
             _ => None,
         };
         self.locality = locality::of_instance(node, service);
+        self.is_on_ipv6 = node.is_some_and(|node| node.address.parse::<std::net::Ipv6Addr>().is_ok());
+    }
+    /// Where a proxy listens by default: at its own IP address, else at the wildcard that includes its node's.
+    pub(crate) fn default_bind<'s>(&self, service: &'s NodeService) -> &'s str {
+        match service.address.parse::<IpAddr>() {
+            Ok(_) => &service.address,
+            Err(_) if self.is_on_ipv6 => crate::write::listener::DUAL_STACK,
+            Err(_) => "0.0.0.0",
+        }
     }
     /// Whether the proxy reports this Envoy version or a later one.
     pub(crate) fn envoy_since(&self, version: Version) -> bool {

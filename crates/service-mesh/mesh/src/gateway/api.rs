@@ -86,7 +86,7 @@ pub(crate) fn api_gateway(
     out.observe(service, &settings, asks, traced);
     identity.add_secrets(&mut out);
     let addresses: BTreeSet<String> =
-        binds(service, &settings).into_iter().map(|(_, address, _)| address).collect();
+        binds(inputs, service, &settings).into_iter().map(|(_, address, _)| address).collect();
     // Listeners on one port have the same protocol and hostname, and are served as one.
     let mut ports = BTreeMap::<i64, Vec<&ApiGatewayListener>>::new();
     body.listeners.iter().for_each(|listener| ports.entry(listener.port).or_default().push(listener));

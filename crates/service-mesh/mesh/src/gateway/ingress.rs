@@ -87,7 +87,7 @@ pub(crate) fn ingress(
     }
     // Each listener has its own port, so those of the bind addresses are ignored.
     let addresses: BTreeSet<String> =
-        binds(service, &settings).into_iter().map(|(_, address, _)| address).collect();
+        binds(inputs, service, &settings).into_iter().map(|(_, address, _)| address).collect();
     for listener in &body.listeners {
         let backends = gateway.backends(listener, &mut out);
         addresses.iter().for_each(|address| gateway.add(&mut out, listener, &backends, address));

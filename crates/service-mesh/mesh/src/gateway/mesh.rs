@@ -112,7 +112,7 @@ pub(crate) fn mesh_gateway(
         exported = Exports { gateway: &gateway, partition: &scope, roots, mesh }.add(&mut out, &peers);
         gateway.add_imports(&mut out, &scope, &peers);
     }
-    for bind in binds(service, &settings) {
+    for bind in binds(inputs, service, &settings) {
         let others = routes.iter().map(|route| gateway.chain(route, &bind.0));
         let chains = exported.values().cloned().chain(others).collect();
         let stat_prefix = format!("mesh_gateway_local.{}", bind.0);

@@ -14,12 +14,14 @@ pub(crate) use terminating::terminating;
 use crate::{
     endpoints::{self, Endpoint, Resolve},
     http,
+    input::Inputs,
     plan::millis,
     resources::{Resources, Style},
     settings::Settings,
+    write::listener::DUAL_STACK,
 };
 use proxy_plan::{Chain, Cluster, Lifetime, Listener, Ports, defaults::CONNECT_TIMEOUT};
-use std::{net::IpAddr, time::Duration};
+use std::time::Duration;
 use types::record::{AccessLogs, NodeService};
 
 /// How a mesh or terminating gateway connects to endpoints, which may be host names.
@@ -64,9 +66,8 @@ fn add_by_server_name(
 }
 
 /// Addresses and ports that a gateway listens on, each with its name, in the order of the names.
-fn binds(service: &NodeService, settings: &Settings) -> Vec<(String, String, i64)> {
-    let own = service.address.as_str();
-    let address = if own.parse::<IpAddr>().is_ok() { own } else { "0.0.0.0" };
+fn binds(inputs: &Inputs<'_>, service: &NodeService, settings: &Settings) -> Vec<(String, String, i64)> {
+    let address = inputs.default_bind(service);
     let mut out = Vec::new();
     if !settings.flag("envoy_gateway_no_default_bind") {
         out.push(("default".to_owned(), address.to_owned(), service.port));
@@ -81,6 +82,12 @@ fn binds(service: &NodeService, settings: &Settings) -> Vec<(String, String, i64
         let port = at.number("port").unwrap_or(service.port);
         let address = Some(at.text("address")).filter(|a| !a.is_empty()).unwrap_or(address);
         out.push((name.clone(), address.to_owned(), port));
+    }
+    // Where IPv6 has a wildcard of its own, the default one would collide with it.
+    if out.iter().any(|(_, address, _)| address == "::") {
+        for (_, address, _) in out.iter_mut().filter(|(_, address, _)| address == DUAL_STACK) {
+            "0.0.0.0".clone_into(address);
+        }
     }
     out.sort();
     // Two names of one place are one listener.

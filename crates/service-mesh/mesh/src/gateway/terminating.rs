@@ -77,7 +77,7 @@ pub(crate) fn terminating(
         gateway.add_service(&mut out, row, &mut chains);
     }
     let chains: Vec<_> = chains.into_values().collect();
-    for bind in binds(service, &settings) {
+    for bind in binds(inputs, service, &settings) {
         let stat_prefix = format!("terminating_gateway.{}", bind.0);
         add_by_server_name(&mut out, &bind, chains.clone(), &stat_prefix, gateway.logs);
     }

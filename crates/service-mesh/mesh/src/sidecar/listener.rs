@@ -91,12 +91,8 @@ pub(super) struct Public<'a> {
 impl Public<'_> {
     /// Where the proxy listens.
     pub(super) fn address(&self) -> (String, i64) {
-        let given = self.settings.text("bind_address");
-        let own = self.service.address.as_str();
-        let address = match given {
-            "" if own.parse::<std::net::IpAddr>().is_ok() => own,
-            // A name cannot be listened on.
-            "" => "0.0.0.0",
+        let address = match self.settings.text("bind_address") {
+            "" => self.inputs.default_bind(self.service),
             given => given,
         };
         let port = self.settings.number("bind_port").filter(|p| *p > 0).unwrap_or(self.service.port);
