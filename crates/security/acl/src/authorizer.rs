@@ -2,6 +2,8 @@
 //!
 //! For one name the exact label decides alone, then the longest prefix, then the next wider zone, then the default policy. Rules for
 //! the same label are merged first: `deny`, then the one that gives most ([`Level::merged`]), so the order of policies means nothing.
+//!
+//! Labels are case-sensitive, but the catalog's service names are not. So another spelling does not escape a rule that withholds `write`.
 
 use crate::{
     permission::{Level, Permission, Resource},
@@ -13,7 +15,10 @@ use std::{
     collections::BTreeMap,
     sync::atomic::{AtomicU64, Ordering},
 };
-use types::{Str, Tenancy, names::DEFAULT};
+use types::{
+    Str, Tenancy,
+    names::{DEFAULT, fold},
+};
 
 /// What a token may do.
 #[derive(Debug)]
@@ -42,6 +47,22 @@ pub struct Defaults {
 struct Table {
     single: BTreeMap<Resource, Level>,
     labelled: Labelled,
+    /// The rules that withhold `write` on a service or its intentions and have upper-case letters, with labels in lower case.
+    folded: Option<Box<Labelled>>,
+}
+
+impl Table {
+    fn add(&mut self, resource: Resource, label: &Label, level: Level) {
+        self.labelled.add(resource, label, level);
+        if ignores_case(resource) && level < Level::Write && label.folded() != *label {
+            self.folded.get_or_insert_default().add(resource, &label.folded(), level);
+        }
+    }
+}
+
+/// Whether a write under one spelling of a name changes what is read under the others.
+fn ignores_case(resource: Resource) -> bool {
+    matches!(resource, Resource::Service | Resource::Intention)
 }
 
 /// Rules for names, by resource. They decide about each row of an answer.
@@ -69,6 +90,14 @@ struct Labels {
 impl Labels {
     fn level(&self, name: &str) -> Option<Level> {
         self.exact.get(name).copied().or_else(|| self.covering(name))
+    }
+    /// How narrow the label that decides is, and its level.
+    fn narrowest(&self, name: &str) -> Option<(usize, Level)> {
+        let prefix = |len: &usize| Some((*len, *self.prefixes.get(name.get(..*len)?)?));
+        self.exact
+            .get(name)
+            .map(|level| (usize::MAX, *level))
+            .or_else(|| self.lengths.iter().find_map(prefix))
     }
     /// The longest prefix that `name` begins with.
     fn covering(&self, name: &str) -> Option<Level> {
@@ -125,12 +154,12 @@ impl Authorizer {
                 table.single.insert(resource, level);
                 continue;
             };
-            table.labelled.add(resource, label, level);
+            table.add(resource, label, level);
             if resource == Resource::Service {
                 // Whoever sees a service sees who may call it.
                 let derived = if level == Level::Deny { Level::Deny } else { Level::Read };
                 let intentions = draft.intentions.unwrap_or(derived);
-                table.labelled.add(Resource::Intention, label, intentions);
+                table.add(Resource::Intention, label, intentions);
             }
         }
         let mut zones: Vec<_> = zones.into_iter().collect();
@@ -219,6 +248,23 @@ impl Authorizer {
         })
     }
 
+    /// Whether a rule for another spelling of `name` withholds `write`, and is narrower than any for this spelling.
+    pub(crate) fn guards_other_spelling(&self, resource: Resource, tenancy: &Tenancy, name: &str) -> bool {
+        if !ignores_case(resource) {
+            return false;
+        }
+        let folded = fold(name);
+        let decide = |table: &Table| {
+            let find = |labelled: &Labelled, name: &str| labelled.get(resource)?.narrowest(name);
+            let own = find(&table.labelled, name).map(|(width, _)| width);
+            let others = [Some(&table.labelled), table.folded.as_deref()].into_iter().flatten();
+            let other = others.filter_map(|labelled| find(labelled, &folded)).max_by_key(|(width, _)| *width);
+            let guards = other.is_some_and(|(width, level)| level < Level::Write && Some(width) > own);
+            (guards || own.is_some()).then_some(guards)
+        };
+        self.tables(tenancy).find_map(decide).unwrap_or(false)
+    }
+
     fn default_for(&self, resource: Resource) -> bool {
         self.defaults.allow && resource != Resource::Acl
     }
@@ -233,6 +279,11 @@ impl Authorizer {
         }
         if name.is_none() && resource.is_labelled() {
             return self.allows_any(resource, level, tenancy);
+        }
+        if level == Level::Write
+            && name.is_some_and(|name| self.guards_other_spelling(resource, tenancy, name))
+        {
+            return false;
         }
         match self.level(resource, tenancy, name) {
             Some(found) => found >= level,

@@ -7,7 +7,7 @@ use crate::{
     rules::{Label, Rule},
 };
 use std::cmp::Reverse;
-use types::{Str, Tenancy};
+use types::{Str, Tenancy, names::fold};
 
 /// What decided.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -79,8 +79,10 @@ pub fn explain(rights: &Authorizer, sources: &[Source], wanted: &Permission) -> 
     if barred {
         return found(DecidedBy::Partition, None);
     }
-    if let Some((source, rule)) = deciding(sources, wanted.resource, &wanted.tenancy, wanted.name.as_deref())
-    {
+    let (resource, tenancy, name) = (wanted.resource, &wanted.tenancy, wanted.name.as_deref());
+    let any_case = wanted.level == Level::Write
+        && name.is_some_and(|name| rights.guards_other_spelling(resource, tenancy, name));
+    if let Some((source, rule)) = deciding(sources, resource, tenancy, name, any_case) {
         let by = match &rule.label {
             None => DecidedBy::Single,
             Some(Label::Exact(_)) => DecidedBy::Exact,
@@ -89,7 +91,7 @@ pub fn explain(rights: &Authorizer, sources: &[Source], wanted: &Permission) -> 
         return found(by, Some((source, rule)));
     }
     let falls_back = matches!(wanted.resource, Resource::Mesh | Resource::Peering);
-    match deciding(sources, Resource::Operator, &wanted.tenancy, None).filter(|_| falls_back) {
+    match deciding(sources, Resource::Operator, tenancy, None, false).filter(|_| falls_back) {
         Some(operator) => found(DecidedBy::Operator, Some(operator)),
         None => found(DecidedBy::Default, None),
     }
@@ -110,12 +112,14 @@ fn deciding<'a>(
     resource: Resource,
     tenancy: &Tenancy,
     name: Option<&str>,
+    any_case: bool,
 ) -> Option<(&'a Source, &'a Rule)> {
     let width = |label: &Label| (matches!(label, Label::Prefix(_)), Reverse(label.text().len()));
     let fits = |rule: &Rule| {
         rule.zone.partition.fits(tenancy.partition())
             && rule.zone.namespace.fits(tenancy.namespace())
             && match (&rule.label, name) {
+                (Some(label), Some(name)) if any_case => label.folded().fits(&fold(name)),
                 (Some(label), Some(name)) => label.fits(name),
                 (None, None) => true,
                 _ => false,

@@ -19,6 +19,14 @@ pub enum Label {
 }
 
 impl Label {
+    /// The same in lower case.
+    pub(crate) fn folded(&self) -> Self {
+        match self {
+            Self::Exact(name) => Self::Exact(types::names::fold(name)),
+            Self::Prefix(prefix) => Self::Prefix(types::names::fold(prefix)),
+        }
+    }
+
     /// Whether it is for `name`.
     pub fn fits(&self, name: &str) -> bool {
         match self {

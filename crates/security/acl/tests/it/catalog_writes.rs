@@ -305,3 +305,26 @@ fn another_spelling_of_a_node_grants_no_session_on_it() {
     assert!(submit(&populated(), &caller, create("A")).is_some());
     assert!(submit(&populated(), &caller, create("B")).is_none());
 }
+
+#[test]
+fn another_spelling_of_a_service_escapes_no_narrower_rule() {
+    let rule =
+        |(kind, label, level): (&str, &str, &str)| format!("{kind} {label:?} {{ policy = {level:?} }}\n");
+    let all = ("service_prefix", "", "write");
+    for (rules, denied, allowed) in [
+        (vec![all, ("service", "db", "deny")], &["db", "DB", "Db"][..], &["dbs", "API"][..]),
+        (vec![all, ("service", "DB", "read")], &["db", "DB", "Db"], &["dbs"]),
+        (vec![all, ("service_prefix", "Pay", "read")], &["payments", "PAY"], &["pa"]),
+        (vec![all, ("service", "db", "deny"), ("service", "DB", "write")], &["db", "Db"], &["DB"]),
+        (vec![("service_prefix", "", "read"), ("service", "Web", "write")], &["web", "WEB"], &["Web"]),
+    ] {
+        let text: String = rules.into_iter().map(rule).collect();
+        let is_registered = |name: &&str| {
+            let service = NodeService { id: "new".into(), service: (*name).into(), ..NodeService::default() };
+            let register =
+                Register { service: Some(Box::new(service)), ..node("a", "", 0, Tenancy::default()) };
+            submit(&populated(), &caller(&text), Command::Register(Box::new(register))).is_some()
+        };
+        assert!(allowed.iter().all(is_registered) && !denied.iter().any(is_registered), "{text}");
+    }
+}
