@@ -3,9 +3,20 @@
 use rand::{Rng, seq::IndexedRandom};
 use runtime::RngSeed;
 
-/// A kind of fault. `nemesis.rs` causes them.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Kind {
+/// Declares the enum and the list that seeds choose from.
+macro_rules! kinds {
+    ($($kind:ident),+ $(,)?) => {
+        /// A kind of fault. `nemesis.rs` causes them.
+        #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+        pub enum Kind {
+            $($kind),+
+        }
+
+        const KINDS: &[Kind] = &[$(Kind::$kind),+];
+    };
+}
+
+kinds![
     Crash,
     CrashOfLeader,
     CrashOfServers,
@@ -27,34 +38,7 @@ pub enum Kind {
     Recovery,
     NewServers,
     Restore,
-}
-
-const KINDS: [Kind; 21] = {
-    use Kind::*;
-    [
-        Crash,
-        CrashOfLeader,
-        CrashOfServers,
-        Leave,
-        Transfer,
-        Isolation,
-        Split,
-        CutPair,
-        Loss,
-        SlowLinks,
-        Pause,
-        ClockStep,
-        SlowDisks,
-        HungDisk,
-        FullDisks,
-        ReadOnlyDisk,
-        NoDescriptors,
-        Damage,
-        Recovery,
-        NewServers,
-        Restore,
-    ]
-};
+];
 
 #[derive(Clone, Debug)]
 pub struct Shape {
