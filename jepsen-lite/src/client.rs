@@ -32,6 +32,9 @@ pub enum Reply {
     Lost(String),
 }
 
+/// The errors that promise that a write had no effect.
+const NOT_APPLIED: [&str; 3] = ["No cluster leader", "No known Consul servers", "nothing was changed"];
+
 /// What a request that should change something did.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Done {
@@ -55,9 +58,7 @@ impl Reply {
                     200 => Done::Yes(text),
                     // Refused before anybody tried.
                     400..=499 => Done::No(status, text),
-                    _ if text.contains("No cluster leader") || text.contains("No known Consul servers") => {
-                        Done::No(status, text)
-                    }
+                    _ if NOT_APPLIED.iter().any(|promise| text.contains(promise)) => Done::No(status, text),
                     _ => Done::Unknown(format!("{status}: {text}")),
                 }
             }
@@ -220,6 +221,8 @@ mod tests {
         let whole = reply(b"HTTP/1.1 200 OK\r\nX-Consul-Index: 7\r\nContent-Length: 4\r\n\r\ntrue")?;
         assert_eq!(whole.clone().read().map(|r| r.1), Ok(7));
         assert_eq!(whole.done(), Done::Yes("true".into()));
+        let refused = reply(b"HTTP/1.1 500 X\r\nContent-Length: 25\r\n\r\nfull, nothing was changed")?;
+        assert!(matches!(refused.done(), Done::No(500, _)));
         let chunks =
             reply(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\ntr\r\n2\r\nue\r\n0\r\n\r\n")?;
         assert_eq!(chunks.done(), Done::Yes("true".into()));
