@@ -8,7 +8,7 @@ use crate::support::{
     any::{a_command, universe, variant},
     asked::queries,
 };
-use catalog::{ApplyCtx, ChangeSet, Topic, run_query, topics_of};
+use catalog::{ApplyCtx, ChangeSet, Store, Topic, run_query, topics_of};
 use proptest::{
     collection::vec,
     strategy::{Strategy, ValueTree},
@@ -276,24 +276,27 @@ fn nobody_else_is_woken() {
         (0..HISTORIES).map(|_| vec(a_command(), 1..COMMANDS).new_tree(&mut runner).unwrap().current());
     for commands in random.chain([reaping()]) {
         let mut store = universe();
+        let read =
+            |store: &Store| Vec::from_iter(reads.iter().map(|(query, meta)| run_query(store, query, meta)));
+        let mut results = read(&store);
         for (i, command) in commands.iter().enumerate() {
-            let before = store.clone();
             let mut changes = ChangeSet::new();
             let index = i as u64 + 2;
             store.apply(&ApplyCtx { index, proposed_at_ms: index }, command, &mut changes);
+            let before = std::mem::replace(&mut results, read(&store));
             if is_compound(command) {
                 continue;
             }
-            for (query, meta) in &reads {
-                let (old, old_index) = run_query(&before, query, meta);
-                let (new, new_index) = run_query(&store, query, meta);
+            for ((query, meta), ((old, old_index), (new, new_index))) in
+                reads.iter().zip(before.iter().zip(&results))
+            {
                 let mut by: Vec<_> = topics_of(query, !meta.is_empty())
                     .iter()
                     .filter(|t| changes.touches(t))
                     .map(topic)
                     .collect();
                 // What is not there has the index of the last disappearance, which nobody is woken for.
-                if by.is_empty() && new_index > old_index && !is_absent(&new) {
+                if by.is_empty() && new_index > old_index && !is_absent(new) {
                     by.push(INDEX.to_owned());
                 }
                 for topic in by {
