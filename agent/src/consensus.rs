@@ -246,6 +246,9 @@ impl Consensus for RaftConsensus {
     fn wait_for_state(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.raft.wait_for_state())
     }
+    fn is_stalled(&self) -> bool {
+        self.raft.is_stalled()
+    }
     fn is_stopped(&self) -> bool {
         self.raft.stopped().is_some()
     }
@@ -318,6 +321,9 @@ impl leader::Membership for RaftConsensus {
     fn own_id(&self) -> u128 {
         self.own_id
     }
+    fn applied_index(&self) -> u64 {
+        self.raft.status_now().applied
+    }
     fn servers(&self) -> Vec<leader::RaftServer> {
         self.raft
             .membership()
@@ -329,7 +335,7 @@ impl leader::Membership for RaftConsensus {
     fn health(&self, id: u128) -> Option<leader::ServerHealth> {
         let status = self.raft.status_now();
         if id == self.own_id {
-            return Some(leader::ServerHealth { last_contact: Duration::ZERO, lag: 0 });
+            return Some(leader::ServerHealth { last_contact: Duration::ZERO, lag: 0, is_detached: false });
         }
         // It follows the log and lags behind in all that it can answer.
         if self.addresses.formats.is_stopped(id) {
@@ -339,6 +345,7 @@ impl leader::Membership for RaftConsensus {
         Some(leader::ServerHealth {
             last_contact: progress.last_contact?.elapsed(),
             lag: status.last_log.saturating_sub(progress.matched),
+            is_detached: progress.is_detached,
         })
     }
     fn add_learner(&self, id: u128, addr: SocketAddr) -> BoxFuture<'_, Result<(), MembershipError>> {

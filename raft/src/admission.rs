@@ -96,6 +96,7 @@ impl Shared {
             return Response::NotLeader(self.leader());
         }
         let until = self.raft.metrics().borrow_watched().last_log_index.unwrap_or(0);
+        self.admitted_until.lock().insert(id, until);
         Response::Admission { until, alone }
     }
 

@@ -299,9 +299,14 @@ impl RaftHandle {
     }
 
     /// Time since a leader was last heard from; `None` if none was since the start. On the leader it is zero, or the time since a
-    /// quorum last answered if that is overdue.
+    /// quorum last answered if that is overdue. Heartbeats do not count while the disk keeps this server from following.
     pub fn since_leader_contact(&self) -> Option<Duration> {
         status::since_leader_contact(&self.shared, &self.status.borrow())
+    }
+
+    /// Whether a leader goes on while this server's disk keeps it from following.
+    pub fn is_stalled(&self) -> bool {
+        status::is_stalled(&self.shared)
     }
 
     /// Whether the published state is one that the cluster has had while this server belonged to it. A server that starts without

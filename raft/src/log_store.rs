@@ -306,7 +306,7 @@ impl LogStore {
         let need = waiting + bytes as u64 + margins * segment / MARGINS;
         let can_allocate = reading.spare_error.is_none()
             && reading.space.is_none_or(|space| space.free >= need.max(segment));
-        reading.shortage.is_none()
+        reading.obstacle().is_none()
             && (need <= reading.room || (reading.has_spare && need <= segment) || can_allocate)
     }
 

@@ -5,6 +5,7 @@ use crate::{
     caller::Caller,
     candidacy::Candidacy,
     log_store::LogStore,
+    machine::Published,
     peer_log_state::PeerLogState,
     piggyback,
     round_trips::RoundTrips,
@@ -28,13 +29,21 @@ use openraft::{
 };
 use parking_lot::Mutex;
 use runtime::BoxFuture;
-use std::{collections::BTreeSet, future::Future, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    future::Future,
+    io,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 use tokio::time::Instant;
 
 /// Bytes of a snapshot in one request.
 const CHUNK_BYTES: usize = 512 << 10;
 /// How often the receiver is asked whether it has installed what it got.
 const INSTALL_POLL: Duration = Duration::from_millis(100);
+/// Pause before a snapshot is sent again that could not be read or installed.
+const RESEND_PAUSE: Duration = Duration::from_secs(1);
 /// How long a vote may take, which includes a sync on the voter. A late one still counts if its election is running.
 pub(crate) const VOTE_LIMIT: Duration = Duration::from_secs(10);
 
@@ -48,6 +57,9 @@ pub struct Network {
     pub(crate) peer_logs: Arc<PeerLogState>,
     pub(crate) candidacy: Arc<Candidacy>,
     pub(crate) log: LogStore,
+    pub(crate) published: Arc<Published>,
+    /// Whether disk operations run on the calling task, as in simulations.
+    pub(crate) inline: bool,
     pub(crate) silent: Arc<Silent>,
     pub(crate) transfers: Arc<TransferLimits>,
 }
@@ -292,6 +304,27 @@ impl RaftNetworkV2<C> for Client {
 }
 
 impl Client {
+    async fn verify(&self, file: SnapshotFile) -> io::Result<()> {
+        let verify = move || file.meta().map(drop);
+        if self.net.inline {
+            verify()
+        } else {
+            tokio::task::spawn_blocking(verify).await.map_err(io::Error::other)?
+        }
+    }
+
+    /// Has a damaged snapshot written anew from the state in memory, and returns the error that ends this transfer.
+    async fn replace_snapshot(&self, file: &SnapshotFile, error: &io::Error) -> StreamingError<C> {
+        tracing::error!(path = %file.path.display(), %error, "this server's Raft snapshot is damaged; writing a new one");
+        if let Some(raft) = self.net.candidacy.raft.get() {
+            self.net.published.force_snapshot.store(true, Ordering::Release);
+            // It fails only when consensus has ended.
+            let _ = raft.trigger().snapshot().await;
+        }
+        tokio::time::sleep(RESEND_PAUSE).await;
+        NetworkError::<C>::new(error).into()
+    }
+
     async fn send_snapshot(
         &self,
         vote: Vote,
@@ -300,7 +333,10 @@ impl Client {
         let file = &snapshot.snapshot;
         let mut offset = 0;
         loop {
-            let bytes = file.bytes_at(offset, CHUNK_BYTES).map_err(|e| NetworkError::<C>::new(&e))?;
+            let bytes = match file.bytes_at(offset, CHUNK_BYTES) {
+                Ok(bytes) => bytes,
+                Err(error) => return Err(self.replace_snapshot(file, &error).await),
+            };
             let chunk = Chunk {
                 vote,
                 meta: snapshot.meta.clone(),
@@ -310,6 +346,14 @@ impl Client {
             };
             match self.transfer(RPCTypes::InstallSnapshot, Request::Chunk(chunk)).await? {
                 Response::Snapshot(r) => return Ok(r),
+                // It had everything, and could not install it.
+                Response::ChunkNext(0) if offset == file.len => {
+                    if let Err(error) = self.verify(file.clone()).await {
+                        return Err(self.replace_snapshot(file, &error).await);
+                    }
+                    tokio::time::sleep(RESEND_PAUSE).await;
+                    offset = 0;
+                }
                 // The receiver says where to go on: at the next part, or from the start if it lost what it had.
                 Response::ChunkNext(next) if next < file.len => offset = next,
                 // It has everything and is busy installing.

@@ -83,7 +83,9 @@ pub fn rewrite(id: ServerId, storage: &Storage, servers: &[Server]) -> Result<Re
     let members = set_of(servers)?;
     let found = find(id, storage)?;
     // A server that is left out may hold other entries at the same positions, so it must not return with its log.
-    let leaves_out = found.record.membership.servers.iter().any(|old| members.get_node(&old.id).is_none());
+    // Of several survivors, one may not have heard of it, and they must all come to the same identity.
+    let leaves_out = servers.len() > 1
+        || found.record.membership.servers.iter().any(|old| members.get_node(&old.id).is_none());
     // This recovery must in turn supersede one that left this server out.
     let superseded_by = left_out::read(storage).map_err(RecoveryError::Write)?;
     if let Some(stored) =

@@ -6,7 +6,7 @@ use crate::{
     network::VOTE_LIMIT,
     shared::Shared,
     snapshot::Incoming,
-    type_config::{C, Vote},
+    type_config::{C, Vote, index},
     wire::{Chunk, Envelope, Request, Response, VoteRequest, has_gap},
 };
 use openraft::{
@@ -118,6 +118,7 @@ impl Shared {
             });
             sizes.map(|bytes| bytes + 64).sum()
         };
+        self.note_leader_commit(index(rpc.leader_commit.as_ref()));
         if !rpc.entries.is_empty() && !self.has_room_to_follow(bytes) {
             tokio::time::sleep(NO_ROOM_PAUSE).await;
             return Err(io::Error::other("its disk has no room for more entries"));
@@ -157,6 +158,13 @@ impl Shared {
             Request::Chunk(chunk) if !self.disk_guard.accepts_entries() => chunk.meta.last_log_id,
             Request::Vote(_) | Request::PreVote(_) if !self.disk_guard.may_vote_for(from) => {
                 self.ask_admission(from, None);
+                if self.refused_votes.lock().allows() {
+                    tracing::warn!(
+                        candidate = %from,
+                        "refused a vote, because this server's log is empty or incomplete until a leader fills it; \
+                         if the others are no majority, run `praetor operator recover` there without naming this server"
+                    );
+                }
                 return Some(self.no_vote());
             }
             Request::TransferLeader(_) if !self.disk_guard.is_complete() => None,
@@ -171,12 +179,13 @@ impl Shared {
         if RaftVote::partial_cmp(&chunk.vote, &mine) == Some(std::cmp::Ordering::Less) {
             return Ok(Response::Snapshot(SnapshotResponse::new(mine)));
         }
+        let index = index(chunk.meta.last_log_id.as_ref());
         self.heard_from(from);
+        self.note_leader_commit(index);
         // On a hung disk, the leader's retries must not pile up.
         let mut slot = tokio::time::timeout(CHUNK_WAIT, self.receiving.lock())
             .await
             .map_err(|_elapsed| io::Error::other("its disk is still busy with the last chunk"))?;
-        let index = crate::type_config::index(chunk.meta.last_log_id.as_ref());
         let mut receiving = match slot.take() {
             Some(same) if same.is(from, &chunk.vote, index) => same,
             other => {

@@ -48,6 +48,9 @@ pub(crate) struct Shared {
     pub(crate) clock: Arc<LogClock>,
     pub(crate) candidacy: Arc<Candidacy>,
     pub(crate) disks: Disks,
+    /// For each server that this one has admitted, the index that it needs before it votes.
+    pub(crate) admitted_until: parking_lot::Mutex<BTreeMap<ServerId, u64>>,
+    pub(crate) refused_votes: parking_lot::Mutex<runtime::LogThrottle>,
     pub(crate) snapshots: SnapshotDir,
     pub(crate) receiving: tokio::sync::Mutex<Option<serve::Receiving>>,
     pub(crate) heard: Heard,

@@ -116,6 +116,8 @@ pub(crate) async fn start(
         peer_logs: peer_logs.clone(),
         candidacy: candidacy.clone(),
         log: log.clone(),
+        published: published.clone(),
+        inline,
         silent: Arc::default(),
         transfers: Arc::default(),
     };
@@ -137,6 +139,8 @@ pub(crate) async fn start(
         clock,
         candidacy,
         disks: Disks::default(),
+        admitted_until: parking_lot::Mutex::default(),
+        refused_votes: parking_lot::Mutex::default(),
         snapshots,
         receiving: tokio::sync::Mutex::new(None),
         heard: status::Heard::default(),

@@ -71,6 +71,8 @@ pub struct Progress {
     pub matched: u64,
     /// Term of that entry.
     pub matched_term: u64,
+    /// Whether it lacks entries that it needs in order to vote, or that the leader has purged.
+    pub is_detached: bool,
     /// When it last answered; `None` if never in this term.
     pub last_contact: Option<Instant>,
 }
@@ -118,6 +120,9 @@ impl RaftStatus {
     }
 }
 
+/// A follower whose log still has room applies an entry sooner than this.
+const STALLED_AFTER: Duration = Duration::from_secs(1);
+
 /// When the leader was last heard of.
 #[derive(Default)]
 pub(crate) struct Heard {
@@ -151,11 +156,17 @@ impl Heard {
 /// See [`crate::RaftHandle::since_leader_contact`].
 pub(crate) fn since_leader_contact(shared: &Shared, status: &RaftStatus) -> Option<Duration> {
     if !status.is_leader() {
-        return shared.heard.latest().map(|at| at.elapsed());
+        return shared.heard.latest().map(|at| at.elapsed().max(shared.stalled_for().unwrap_or_default()));
     }
     let is_alone = status.membership.voters().all(|server| server.id == shared.id);
     let silence = status.last_contact.filter(|_| !is_alone).map(|at| at.elapsed());
     Some(silence.filter(|silence| *silence > shared.confirm_limit).unwrap_or_default())
+}
+
+/// See [`crate::RaftHandle::is_stalled`].
+pub(crate) fn is_stalled(shared: &Shared) -> bool {
+    shared.stalled_for().is_some_and(|stalled| stalled >= STALLED_AFTER)
+        && shared.heard.latest().is_some_and(|at| at.elapsed() < shared.confirm_limit)
 }
 
 pub(crate) fn servers_of(stored: &StoredMembership) -> Membership {
@@ -203,6 +214,13 @@ pub(crate) fn update(shared: &Shared, old: &RaftStatus) -> RaftStatus {
                 id: *id,
                 matched: index(matched.as_ref()),
                 matched_term: matched.as_ref().map_or(0, term),
+                is_detached: matched.is_none()
+                    || *matched < m.purged
+                    || shared
+                        .admitted_until
+                        .lock()
+                        .get(id)
+                        .is_some_and(|until| index(matched.as_ref()) < *until),
                 last_contact: m
                     .heartbeat
                     .as_ref()

@@ -44,7 +44,7 @@ pub(super) fn assess(
             .into_iter()
             .find(|(bytes, _)| space.free < *bytes)
     });
-    let by_error = reading.shortage.as_ref().or(reading.spare_error.as_ref());
+    let by_error = reading.obstacle().or(reading.spare_error.as_ref());
     let problems = [
         is_slow.then_some(DiskProblem::Slow),
         needs.snapshot_lacked_space.then_some(DiskProblem::NearlyFull),

@@ -52,14 +52,14 @@ async fn observe(shared: &Shared) -> String {
         }
         shared
             .candidacy
-            .set_has_disk(reading.shortage.is_none() && status.problem != Some(DiskProblem::Hung));
+            .set_has_disk(reading.obstacle().is_none() && status.problem != Some(DiskProblem::Hung));
         let _ = timeout(INTERVAL, shared.log.gauge().changed()).await;
     }
 }
 
 fn log(status: &DiskStatus, reading: &Reading) {
     let (free_bytes, reserved_bytes) = (status.space.map(|space| space.free), status.reserved);
-    let error = reading.shortage.as_ref().or(reading.spare_error.as_ref()).map(tracing::field::display);
+    let error = reading.obstacle().or(reading.spare_error.as_ref()).map(tracing::field::display);
     let sync_ms = status.sync.as_millis() as u64;
     match status.problem {
         None => tracing::info!(free_bytes, sync_ms, "the disk of the Raft log is healthy again"),
@@ -77,7 +77,7 @@ fn log(status: &DiskStatus, reading: &Reading) {
             free_bytes,
             reserved_bytes,
             error,
-            "the disk of the Raft log is full; as the leader, this server refuses new data: free space, or delete data"
+            "the disk of the Raft log is full; as the leader, this server refuses new data: free space or inodes, or delete data"
         ),
         Some(DiskProblem::Unwritable) => {
             tracing::error!(error, "the disk of the Raft log is unwritable; retrying");

@@ -326,6 +326,17 @@ impl MemFiles {
         disk.journal.push(NameChange::Create(path.to_owned(), content));
     }
 
+    /// Changes one byte of a file, also for those who have it open.
+    pub fn flip(&self, path: &Path, at: usize) {
+        if let Some(content) = self.0.lock().names.get(path) {
+            let Content { current, durable, .. } = &mut *content.lock();
+            [current, durable]
+                .into_iter()
+                .filter_map(|bytes| bytes.get_mut(at))
+                .for_each(|byte| *byte = !*byte);
+        }
+    }
+
     /// Paths of all files.
     pub fn paths(&self) -> Vec<PathBuf> {
         self.0.lock().names.keys().cloned().collect()
@@ -431,6 +442,10 @@ impl Files for MemFiles {
             !synced
         });
         Ok(())
+    }
+    fn is_missing(&self, path: &Path) -> bool {
+        let disk = self.0.lock();
+        !disk.dead && !disk.names.contains_key(path)
     }
     fn space(&self, _: &Path) -> Option<Space> {
         let disk = self.0.lock();

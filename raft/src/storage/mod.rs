@@ -54,6 +54,10 @@ pub trait Files: Send + Sync + 'static {
     fn remove(&self, path: &Path) -> io::Result<()>;
     /// Puts the names of a directory on disk.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
+    /// Whether a file is known not to exist. It needs no file descriptor.
+    fn is_missing(&self, _path: &Path) -> bool {
+        false
+    }
     /// The size of the file system that holds `dir`, if it has a known one.
     fn space(&self, _dir: &Path) -> Option<Space> {
         None

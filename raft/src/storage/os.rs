@@ -133,6 +133,9 @@ impl Files for OsFiles {
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         runtime::sync_dir(dir)
     }
+    fn is_missing(&self, path: &Path) -> bool {
+        path.try_exists().is_ok_and(|exists| !exists)
+    }
     fn space(&self, dir: &Path) -> Option<Space> {
         // Some network and FUSE file systems report no blocks at all.
         let stats = rustix::fs::statvfs(dir).ok().filter(|stats| stats.f_blocks > 0)?;

@@ -22,8 +22,17 @@ pub struct Reading {
     pub spare_error: Option<Arc<io::Error>>,
     /// What the writer waits for. It retries until that ends.
     pub shortage: Option<Arc<io::Error>>,
+    /// Set while the newest segment has no name on disk. Writes to it would succeed, and be lost.
+    pub deletion: Option<Arc<io::Error>>,
     /// Why the log takes no more writes before a restart.
     pub failure: Option<String>,
+}
+
+impl Reading {
+    /// Why the log can store nothing at the moment.
+    pub fn obstacle(&self) -> Option<&Arc<io::Error>> {
+        self.deletion.as_ref().or(self.shortage.as_ref())
+    }
 }
 
 /// Shared by the writer and those who watch it.

@@ -68,10 +68,20 @@ impl Segments {
         &self.gauge
     }
 
-    /// Measures the free space. Blocks.
+    /// Measures the free space, and checks that the newest segment still exists. Blocks.
     pub fn probe(&self) {
         let space = self.files.space(&self.dir);
-        self.gauge.update(|reading| reading.space = space);
+        let newest = || self.open.read().keys().next_back().copied();
+        // One that was the newest a moment ago may have been purged.
+        let deleted = newest().filter(|n| self.files.is_missing(&self.path(*n)) && newest() == Some(*n));
+        let deletion = deleted.map(|segment| {
+            let path = self.path(segment);
+            Arc::new(io::Error::other(format!(
+                "{} was deleted or moved: put it back, or run `praetor snapshot save` before this server stops",
+                path.display()
+            )))
+        });
+        self.gauge.update(|reading| (reading.space, reading.deletion) = (space, deletion));
     }
 
     /// How many segments are open.

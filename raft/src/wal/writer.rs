@@ -112,7 +112,8 @@ impl Writer {
     /// Continues a recovered log.
     pub fn new(segments: Arc<Segments>, found: &Recovered, wanted: Wanted, placed: Placed) -> Self {
         let file = segments.file(found.segment);
-        let room = file.as_ref().map_or(0, |f| f.len().unwrap_or(0).max(segments.size()));
+        // A segment never grows, also if it was cut short: the end marker has its length.
+        let room = file.as_ref().map_or(0, |f| f.len().unwrap_or(0));
         segments.gauge().update(|reading| reading.room = room.saturating_sub(found.end));
         Self {
             file,

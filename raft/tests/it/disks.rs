@@ -3,7 +3,7 @@
 use crate::upgrade::{Net, peer, set, start_with, until};
 use raft::{
     DiskProblem, RaftHandle, Server, ServerId, StartError, recovery,
-    storage::{Driver, Files, MemFiles, Names, Storage, Tail},
+    storage::{Conditions, Driver, Files, MemFiles, Names, Storage, Tail},
 };
 use rand::{SeedableRng, rngs::SmallRng};
 use std::{path::PathBuf, sync::Arc, time::Duration};
@@ -198,4 +198,68 @@ async fn the_only_voter_needs_a_recovery_to_start_without_the_end_of_its_log() {
         until("it does not lead", || server.has_taken_over()).await;
         assert!(server.propose(set("after")).await.unwrap().0 > 50);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_that_cannot_store_entries_does_not_pass_for_current() {
+    type Fault = fn(&MemFiles);
+    let faults: [Fault; 3] = [
+        |files| files.limit_space(0),
+        |files| files.change(|disk| disk.is_read_only = true),
+        |files| files.change(|disk| disk.latency = HUNG),
+    ];
+    for (kind, fault) in faults.into_iter().enumerate() {
+        let (servers, files) = cluster(&Net::default(), 3).await;
+        let at = leader(&servers).unwrap();
+        let (follower, disk) = (&servers[(at + 1) % 3], &files[(at + 1) % 3]);
+        fault(disk);
+        let is_cut_off = || follower.since_leader_contact() > Some(Duration::from_secs(5));
+        let (mut index, begun) = (0, Instant::now());
+        // It may apply some entries that are only in its memory.
+        while !(follower.is_stalled() && is_cut_off()) {
+            assert!(begun.elapsed() < Duration::from_secs(60), "fault {kind} does not stall it");
+            index = servers[at].propose(large(0)).await.unwrap().0;
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+        assert!(!servers[(at + 2) % 3].is_stalled());
+        disk.change(|disk| *disk = Conditions::default());
+        until("it does not catch up", || follower.status_now().applied >= index).await;
+        assert!(!follower.is_stalled() && !is_cut_off());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_replaces_its_damaged_snapshot_for_a_new_server() {
+    let net = Net::default();
+    let (servers, files) = cluster(&net, 1).await;
+    for n in 0..70 {
+        servers[0].propose(large(n)).await.unwrap();
+    }
+    let index = servers[0].trigger_snapshot().await.unwrap();
+    let snapshot = files[0].paths().into_iter().find(|path| path.extension().is_some_and(|e| e == "snap"));
+    files[0].flip(&snapshot.unwrap(), 5000);
+    let new = start(&net, 2, &MemFiles::new()).await.unwrap();
+    servers[0].add_learner(new.id(), peer(2)).await.unwrap();
+    let is_detached = || servers[0].status_now().progress.iter().any(|progress| progress.is_detached);
+    until("it passes for a follower", is_detached).await;
+    until("it does not catch up", || new.status_now().applied >= index && !is_detached()).await;
+    servers[0].shutdown().await;
+    start(&net, 1, &files[0]).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_refuses_writes_while_its_log_is_gone() {
+    let (servers, files) = cluster(&Net::default(), 1).await;
+    servers[0].propose(set("first")).await.unwrap();
+    let (server, segment) = (&servers[0], segments(&files[0]).pop().unwrap());
+    let moved = segment.with_extension("moved");
+    files[0].rename(&segment, &moved).unwrap();
+    until("it does not notice", || problem(server) == Some(DiskProblem::Unwritable)).await;
+    for command in [set("lost"), delete_large()] {
+        assert!(matches!(server.propose(command).await, Err(RequestError::Refused(_))));
+    }
+    server.read_point().await.unwrap();
+    files[0].rename(&moved, &segment).unwrap();
+    until("it does not recover", || problem(server).is_none()).await;
+    server.propose(set("kept")).await.unwrap();
 }

@@ -17,7 +17,7 @@ use crate::{
 };
 use rpc::{Reader, Readiness, Writer};
 use runtime::WallClock;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 use types::{
     NodeName, RequestError, Tenancy,
@@ -62,8 +62,7 @@ pub(crate) struct Duties<'a, R> {
     pub not_added: BTreeMap<ServerId, String>,
     /// Nodes with a gossip check but without a member.
     pub orphans: Orphans,
-    /// Samples of the last log index, oldest first.
-    pub samples: VecDeque<(Instant, u64)>,
+    pub index_ages: &'a tombstones::IndexAges,
     pub started: Instant,
     /// Whether ACLs were initialized in this term, or are disabled.
     pub acls_initialized: bool,

@@ -24,6 +24,8 @@ pub struct ServerHealth {
     pub last_contact: Duration,
     /// How many entries it is behind the leader's log.
     pub lag: u64,
+    /// Whether it could not vote yet, or needs a snapshot. Catching up may then take long, however small the lag is.
+    pub is_detached: bool,
 }
 
 /// Why the configuration was not changed.
@@ -47,6 +49,8 @@ pub enum MembershipError {
 pub trait Membership: Send + Sync + 'static {
     /// This server's id.
     fn own_id(&self) -> ServerId;
+    /// The highest log index that this server has applied.
+    fn applied_index(&self) -> u64;
     /// The current configuration.
     fn servers(&self) -> Vec<RaftServer>;
     /// Replication state of a server, `None` if it is not known (yet). Only asked on the leader.

@@ -2,7 +2,11 @@
 
 use crate::{
     config::LeaderConfig,
-    duties::{Duties, Halt, tokens::TOKENS_INTERVAL, tombstones::TOMBSTONE_SAMPLES},
+    duties::{
+        Duties, Halt,
+        tokens::TOKENS_INTERVAL,
+        tombstones::{IndexAges, TOMBSTONE_SAMPLES},
+    },
     expiry::Expiry,
     members::{MemberEvent, Members},
     membership::Membership,
@@ -13,7 +17,7 @@ use rand::RngCore;
 use rpc::{Reader, Readiness, Renewals, Writer};
 use runtime::{RngSeed, Tasks, WallClock};
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::Duration,
 };
@@ -69,6 +73,15 @@ impl Leader {
 }
 
 async fn run(config: LeaderConfig, deps: Deps) {
+    let (index_ages, membership) = (IndexAges::new(config.tombstone_ttl), deps.membership.clone());
+    tokio::select! {
+        biased;
+        () = lead(config, deps, &index_ages) => {}
+        _ = index_ages.sample(|| membership.applied_index()) => {}
+    }
+}
+
+async fn lead(config: LeaderConfig, deps: Deps, index_ages: &IndexAges) {
     let Deps { submit, query, members, mut member_events, mut leadership, .. } = deps;
     let (membership, renewals, clock, seed, tasks) =
         (deps.membership, deps.renewals, deps.clock, deps.seed, deps.tasks);
@@ -100,7 +113,7 @@ async fn run(config: LeaderConfig, deps: Deps) {
                 mistakes: BTreeSet::new(),
                 not_added: BTreeMap::new(),
                 orphans: Orphans::default(),
-                samples: VecDeque::new(),
+                index_ages,
                 started: Instant::now(),
                 acls_initialized: !config.access,
             };

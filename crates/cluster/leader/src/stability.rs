@@ -33,6 +33,7 @@ pub(crate) fn is_healthy(view: &MembershipView<'_>, gossip: &BTreeMap<ServerId, 
     let follows = view.health.get(&id).is_some_and(|h| {
         h.last_contact <= Duration::from_nanos(view.config.last_contact_threshold_ns)
             && h.lag <= view.config.max_trailing_logs
+            && !h.is_detached
     });
     alive && follows
 }

@@ -58,7 +58,7 @@ impl World {
         }
     }
     fn at(&mut self, now_ms: u64) -> Vec<Action> {
-        let good = ServerHealth { last_contact: Duration::from_millis(10), lag: 0 };
+        let good = ServerHealth { last_contact: Duration::from_millis(10), lag: 0, is_detached: false };
         let health = self.servers.iter().map(|s| (s.id, good)).collect();
         self.with_view(&health, |view, stability| plan_membership(view, stability, now_ms))
     }
@@ -105,6 +105,18 @@ fn bootstrap_does_not_wait() {
         World::new(vec![member(1, Alive, true), member(2, Alive, true)], vec![raft(1, true), raft(2, false)]);
     w.expect = 3;
     assert_eq!(w.at(0), [Action::Promote(id(2))]);
+}
+
+#[test]
+fn a_server_without_the_log_is_not_promoted_however_short_that_is() {
+    let mut w =
+        World::new(vec![member(1, Alive, true), member(2, Alive, true)], vec![raft(1, true), raft(2, false)]);
+    w.expect = 3;
+    let health = |is_detached| ServerHealth { last_contact: Duration::ZERO, lag: 5, is_detached };
+    let health = [(id(1), health(false)), (id(2), health(true))].into();
+    for now_ms in [0, 60_000] {
+        assert_eq!(w.with_view(&health, |view, stability| plan_membership(view, stability, now_ms)), []);
+    }
 }
 
 #[test]

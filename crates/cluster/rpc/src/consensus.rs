@@ -57,6 +57,10 @@ pub trait Consensus: Send + Sync + 'static {
     fn has_state(&self) -> bool;
     /// Resolves once [`Self::has_state`] is true.
     fn wait_for_state(&self) -> BoxFuture<'_, ()>;
+    /// Whether a leader goes on while this server's disk keeps it from following.
+    fn is_stalled(&self) -> bool {
+        false
+    }
     /// Whether this server applies nothing any more, because it met something newer than itself.
     fn is_stopped(&self) -> bool {
         false

@@ -1,6 +1,6 @@
 //! The cluster's identity: how it comes about, also during an upgrade, and whom it keeps out.
 
-use super::{Net, cluster, peer, set, start, until, write};
+use super::{Net, cluster, leader, peer, set, start, until, write};
 use raft::{
     AdminError, RaftHandle, Server, ServerId, recovery,
     storage::{Driver, MemFiles, Storage},
@@ -130,4 +130,30 @@ async fn a_server_that_a_recovery_left_out_does_not_return_with_its_log() {
     restart(&net, &mut servers[1], &MemFiles::new(), 4).await;
     recovered.add_learner(ServerId(2), peer(2)).await.unwrap();
     replicates(&[recovered, servers[1].clone()]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_recovery_supersedes_a_server_that_one_survivor_never_knew() {
+    let net = Net::default();
+    let (mut servers, files) = cluster(&net, [4; 3]).await;
+    agreed(&servers).await;
+    let before = servers[0].identity().unwrap();
+    net.unplug(ServerId(3));
+    servers[2].shutdown().await;
+    let added = start(&net, 4, &MemFiles::new(), 4).await.unwrap();
+    leader(&servers[..2]).await.add_learner(added.id(), peer(4)).await.unwrap();
+    replicates(&[servers[0].clone(), servers[1].clone(), added.clone()]).await;
+    for server in [&added, &servers[0], &servers[1]] {
+        net.unplug(server.id());
+        server.shutdown().await;
+    }
+
+    let survivors = [1, 2, 3].map(|n| Server { id: ServerId(n.into()), peer: peer(n), voter: true });
+    for (n, (server, files)) in (1..).zip(servers.iter_mut().zip(&files)) {
+        let storage = Storage { files: Arc::new(files.clone()), dir: "/raft".into(), driver: Driver::Inline };
+        recovery::rewrite(server.id(), &storage, &survivors).unwrap();
+        *server = start(&net, n, files, 4).await.unwrap();
+    }
+    agreed(&servers).await;
+    assert!(servers.iter().all(|server| server.identity().unwrap().supersedes(before)));
 }

@@ -3,7 +3,6 @@
 use super::{Duties, Halt, reconcile::Nodes};
 use crate::{authority, claims::Gone};
 use rand::RngCore;
-use tokio::time::Instant;
 use types::{
     RequestError,
     command::Command,
@@ -17,7 +16,6 @@ impl<R: RngCore> Duties<'_, R> {
     pub(crate) async fn establish(&mut self) -> Result<(), Halt> {
         // Abort any restore that a previous leader started.
         let (index, _) = self.write(Command::RestoreAbort).await?;
-        self.samples.push_back((Instant::now(), index));
         self.initialize_acls().await?;
         if let QueryResult::Autopilot(_, stored) = self.read(Query::Autopilot).await?
             && stored.modify == 0

@@ -215,7 +215,14 @@ fn the_report_tells_zones_and_parts() {
         last_index: 90 + u64::from(n),
     });
     let health = BTreeMap::from([1, 2, 4].map(|n| {
-        (id(n), ServerHealth { last_contact: Duration::from_millis(if n == 4 { 900 } else { 5 }), lag: 0 })
+        (
+            id(n),
+            ServerHealth {
+                last_contact: Duration::from_millis(if n == 4 { 900 } else { 5 }),
+                lag: 0,
+                is_detached: false,
+            },
+        )
     }));
     let told = w.with_view(&health, |view, stability| {
         report(view, facts.to_vec(), stability, STABLE + 7_000, 100_000)

@@ -43,10 +43,12 @@ impl ServerSide {
 }
 
 impl Service {
-    /// Whether a stale request with this token goes to another server, as on a client agent. This server's own token is valid
-    /// nowhere else, so its requests wait here.
+    /// Whether a stale request with this token goes to another server, as on a client agent: this one has no state, or cannot keep
+    /// it current. This server's own token is valid nowhere else, so its requests wait here.
     pub(super) fn lacks_state_for(&self, server: &ServerSide, token: &SecretToken) -> bool {
-        !server.has_state() && !server.consensus.leadership().is_leader && token != self.access.own_token()
+        (!server.has_state() || server.consensus.is_stalled())
+            && !server.consensus.leadership().is_leader
+            && token != self.access.own_token()
     }
 
     /// Whether a request from the server port is refused at once, so that its sender tries another server. It is never forwarded

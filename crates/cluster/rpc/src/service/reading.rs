@@ -82,7 +82,7 @@ impl ports::Reader for Service {
 
 /// Why a server cannot answer a read of its own datacenter from its state alone.
 enum Detour {
-    /// It has no state yet.
+    /// It has no state yet, or its disk keeps it from following.
     NoState,
     /// It has stopped applying the log.
     Leader,
@@ -92,7 +92,9 @@ enum Detour {
 
 impl Service {
     fn detour(&self, server: &ServerSide, options: &QueryOptions) -> Option<Detour> {
-        if options.consistency == Consistency::Stale && self.lacks_state_for(server, &options.token) {
+        // Other reads wait for a first state, but not for a disk.
+        let may_leave = options.consistency == Consistency::Stale || server.consensus.is_stalled();
+        if may_leave && self.lacks_state_for(server, &options.token) {
             Some(Detour::NoState)
         } else if Self::passes_on(server, options) {
             Some(Detour::Leader)
@@ -110,7 +112,7 @@ impl Service {
             None => None,
             Some(server) => match self.place(options.datacenter.as_deref()) {
                 Ok(None) => match self.detour(server, &options) {
-                    Some(Detour::NoState) if Instant::now() < self.startup_end => {
+                    Some(Detour::NoState) if !server.has_state() && Instant::now() < self.startup_end => {
                         return Box::pin(async move {
                             self.await_state_at_startup(server).await;
                             self.route_read(query, options).await
@@ -219,6 +221,7 @@ impl Service {
         if options.min_index > 0
             || !self.is_own(options.datacenter.as_deref())
             || self.needs_primary(server, &options.token)
+            || server.consensus.is_stalled()
         {
             return None;
         }

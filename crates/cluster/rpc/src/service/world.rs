@@ -152,6 +152,8 @@ pub(super) struct Mock {
     cut_off: Mutex<Option<Instant>>,
     /// It has not caught up since it started with an empty disk.
     pub empty: watch::Sender<bool>,
+    /// Its disk keeps it from following.
+    pub is_stalled: Mutex<bool>,
 }
 
 impl Mock {
@@ -211,6 +213,9 @@ impl Consensus for Mock {
     }
     fn last_contact(&self) -> Duration {
         self.cut_off.lock().map_or(Duration::ZERO, |since| since.elapsed())
+    }
+    fn is_stalled(&self) -> bool {
+        *self.is_stalled.lock()
     }
     fn has_state(&self) -> bool {
         !*self.empty.borrow()
@@ -369,6 +374,7 @@ impl World {
             mute: Mutex::default(),
             cut_off: Mutex::default(),
             empty: watch::Sender::default(),
+            is_stalled: Mutex::default(),
         });
         let (seed, tasks, clock) =
             (RngSeed::fixed(1), Tasks::new(Shutdown::new()), Arc::new(TestClock::at(0)));

@@ -79,6 +79,22 @@ async fn a_stale_read_gets_the_data_or_an_error() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_server_that_its_disk_keeps_from_following_passes_reads_on() {
+    let world = World::start().await;
+    let stalled = world.dc1(1);
+    stalled.service.servers.set(&[0, 1, 2].map(|n| world.dc1(n).at));
+    world.cut_off(stalled);
+    *stalled.consensus.is_stalled.lock() = true;
+    world.dc1(0).service.submit(None, &SecretToken::default(), put("k", 1)).await.unwrap();
+    assert!(stalled.service.query_now(&key(), &stale(None)).is_none());
+    for agent in [stalled.service.clone(), world.client([1, 2, 0])] {
+        assert_eq!(finds(&agent, None).await, Ok(true));
+        let read = agent.query(key(), QueryOptions::default()).await.unwrap();
+        assert!(matches!(read.result, QueryResult::Kv(Some(_))));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_held_stale_read_is_answered_as_soon_as_the_server_has_state() {
     let world = World::start().await;
     world.dc1(0).service.submit(None, &SecretToken::default(), put("k", 1)).await.unwrap();
