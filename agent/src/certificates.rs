@@ -65,6 +65,7 @@ pub(crate) fn start(base: &Arc<Base>, server: Option<&Server>) {
         let mut ticks = tokio::time::interval(PERIOD);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let (mut seen, mut warnings) = (taken.clone(), Warnings::default());
+        let mut failure = None;
         loop {
             tokio::select! {
                 () = shutdown.wait() => return,
@@ -72,9 +73,8 @@ pub(crate) fn start(base: &Arc<Base>, server: Option<&Server>) {
             }
             let now = here.tls.fingerprint();
             // Taken once nothing moves: certificate and key are two files, and writing takes time.
-            if now != taken && now == seen {
+            if now != taken && now == seen && take_over(&here.tls, &mut failure) {
                 taken = now.clone();
-                take_over(&here.tls);
             }
             seen = now;
             watch_ends(&here, &mut warnings);
@@ -85,17 +85,22 @@ pub(crate) fn start(base: &Arc<Base>, server: Option<&Server>) {
     });
 }
 
-fn take_over(tls: &Tls) {
-    match tls.reload() {
-        Ok(()) => {
+/// Loads the files. A failure may pass, as a lack of descriptors does, so it is logged only if it differs from the last.
+fn take_over(tls: &Tls, last_failure: &mut Option<String>) -> bool {
+    let failure = tls.reload().err().map(|error| error.to_string());
+    match &failure {
+        None => {
             let own = tls.own();
             let names: Vec<_> = own.iter().map(|c| format!("{}: {}", c.part, c.names)).collect();
             tracing::info!(certificates = names.join("; "), "TLS files changed, taken over");
         }
-        Err(error) => {
+        Some(error) if failure != *last_failure => {
             tracing::warn!(%error, "TLS files changed, but are not usable: the old ones stay in force");
         }
+        Some(_) => {}
     }
+    *last_failure = failure;
+    last_failure.is_none()
 }
 
 /// Seconds to the end of the first of the agent's certificates to end (`agent.tls.cert.expiry`), and warnings.

@@ -1,14 +1,20 @@
-//! An agent on a full or read-only disk, and without file descriptors.
+//! An agent on a full or read-only disk, without file descriptors, and with a blocked output.
 
 use super::Agent;
 use anyhow::{Context, Result, ensure};
 use harness::{
     cluster::ask_dns,
-    process::{Child, free_ports, now},
+    process::{Child, binary, clean_command, free_ports, now},
     tools::{installed, skipped},
 };
 use rustix::process::Signal;
-use std::{fs, net::TcpStream, path::PathBuf, process::Command, time::Duration};
+use std::{
+    fs,
+    net::TcpStream,
+    path::{Path, PathBuf},
+    process::Command,
+    time::Duration,
+};
 
 /// A small file system at an agent's data directory, in a mount namespace of its own.
 struct Disk {
@@ -107,39 +113,76 @@ fn a_client_starts_on_a_full_or_read_only_disk_and_recovers() -> Result<()> {
 #[test]
 fn listeners_pause_while_descriptors_are_exhausted_and_then_serve_again() -> Result<()> {
     const FILES: usize = 300;
-    const FAILURES: u32 = 20;
     if !installed("prlimit", "--version") {
         skipped("prlimit is not installed");
         return Ok(());
     }
     let mut agent = Agent::new()?;
     let ports = free_ports(2)?;
+    let create =
+        clean_command(&binary()?).args(["tls", "ca", "create"]).current_dir(agent.path("")).output()?;
+    ensure!(create.status.success(), "{create:?}");
+    let (ca, pid_file) = (agent.path("consul-agent-ca.pem"), agent.path("pid"));
     let hcl = format!(
-        "ports {{ server = {} grpc = {} }} limits {{ http_max_conns_per_client = 10 }}",
+        "ports {{ server = {} grpc = {} }} limits {{ http_max_conns_per_client = 10 }} \
+         tls {{ https {{ ca_file = {ca:?} }} }} pid_file = {pid_file:?}",
         ports[0], ports[1]
     );
     let args = ["-server", "-bootstrap", "-log-level", "debug", "-hcl", &hcl];
     agent.start(&["prlimit", &format!("--nofile={FILES}")], &args)?;
     agent.writes()?;
 
-    let begun = now();
     let [rpc, grpc] = [ports[0], ports[1]].map(|port| std::net::SocketAddr::from(([127, 0, 0, 1], port)));
     let mut held: Vec<_> = (0..FILES).map(|_| TcpStream::connect(grpc)).collect::<Result<_, _>>()?;
-    for (port, failure) in [
+    let listeners = [
         (grpc, "cannot accept a gRPC connection"),
         (rpc, "failed to accept rpc connection"),
         (agent.http, "cannot accept an HTTP connection"),
-        (agent.dns, "DNS accept failed"),
         (agent.gossip, "accepting a gossip stream failed"),
-    ] {
+        (agent.dns, "DNS accept failed"),
+    ];
+    let logs = |line: &str| agent.wait(line, || agent.log().contains(line).then_some(()));
+    for (port, failure) in listeners {
         held.push(TcpStream::connect(port)?);
-        let count = || u32::try_from(agent.log().matches(failure).count()).ok();
-        let failures = agent.wait(failure, || count().filter(|count| *count >= FAILURES))?;
-        ensure!(begun.elapsed() > Duration::from_millis(25) * failures, "it spins: {failure}");
+        logs(failure)?;
     }
+
+    // Noticing a changed TLS file takes seconds, in which a listener that does not pause would use a whole core.
+    let (begun, cpu) = (now(), cpu_time(&pid_file)?);
+    fs::write(&ca, fs::read(&ca)?)?;
+    logs("TLS files changed, but are not usable")?;
+    ensure!(cpu_time(&pid_file)? - cpu < begun.elapsed() / 2, "it spins");
+    // DNS logs each failure, but only for debugging.
+    let count = |failure| agent.log().matches(failure).count();
+    ensure!(listeners[..4].iter().all(|(_, failure)| count(*failure) * 4 < count(listeners[4].1)));
+
     drop(held);
+    logs("TLS files changed, taken over")?;
     agent.writes()?;
     agent
         .wait("DNS", || ask_dns(agent.dns, "consul.service.consul").ok().filter(|found| !found.is_empty()))?;
+    Ok(())
+}
+
+/// User and system time of the process in a pid file.
+fn cpu_time(pid_file: &Path) -> Result<Duration> {
+    let stat = fs::read_to_string(format!("/proc/{}/stat", fs::read_to_string(pid_file)?))?;
+    let ticks: u64 = stat.split(' ').skip(13).take(2).map(str::parse::<u64>).sum::<Result<_, _>>()?;
+    Ok(Duration::from_millis(ticks * 10))
+}
+
+#[test]
+fn an_agent_serves_and_exits_while_nobody_reads_its_output() -> Result<()> {
+    let (mut agent, (_unread, output)) = (Agent::new()?, std::io::pipe()?);
+    let mut command = agent.command(&[], &["-log-level", "debug"])?;
+    agent.process = Some(Child::start(command.stdout(output))?);
+    agent.answers()?;
+    // Their log lines fill the pipe.
+    let path = format!("/v1/agent/service/{}", "x".repeat(2000));
+    for _ in 0..100 {
+        ensure!(agent.call("GET", &path, "").status == 404);
+    }
+    agent.process.as_mut().context("not running")?.signal(Signal::TERM)?;
+    ensure!(agent.ends()? == Some(0));
     Ok(())
 }

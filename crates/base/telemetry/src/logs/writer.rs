@@ -8,13 +8,15 @@ use std::{
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
-        mpsc::{Receiver, SyncSender, sync_channel},
+        mpsc::{Receiver, SyncSender, TrySendError, sync_channel},
     },
     thread,
 };
 
 /// Lines that may wait to be written.
 const BACKLOG: usize = 4096;
+/// An output that nobody reads must not keep the process from exiting.
+const FLUSH_LIMIT: std::time::Duration = std::time::Duration::from_secs(5);
 
 enum Job {
     Line { level: Level, line: Arc<str>, syslog: Option<String> },
@@ -68,12 +70,16 @@ impl Writer {
         self.reopen.store(true, Ordering::Relaxed);
     }
 
+    /// Waits for the queued lines, but for no longer than [`FLUSH_LIMIT`].
     pub(super) fn flush(&self) {
         let (done, wait) = sync_channel(1);
-        if self.jobs.send(Job::Flush(done)).is_ok() {
-            // An error means the writer is gone, and there is nothing left to wait for.
-            let _ = wait.recv();
+        let jobs = self.jobs.clone();
+        if let Err(TrySendError::Full(job)) = jobs.try_send(Job::Flush(done)) {
+            // Without that thread, the wait below ends at once.
+            let _ = thread::Builder::new().name("log-flush".into()).spawn(move || drop(jobs.send(job)));
         }
+        // The writer is gone, or its output is blocked.
+        let _ = wait.recv_timeout(FLUSH_LIMIT);
     }
 }
 
