@@ -170,7 +170,7 @@ impl DataDir {
         let path = self.root.join("node-id");
         match read_text(&path) {
             Ok(text) => node_id(text.trim())
-                .map_err(|e| DataDirError::NodeId(format!("NodeID in {} is invalid: {e}", path.display()))),
+                .map_err(|e| DataDirError::NodeId(format!("NodeID in {} is invalid: {e}; write the node's ID from the catalog into it, or empty the data directory", path.display()))),
             Err(e) if e.kind() == io::ErrorKind::NotFound => {
                 let id = fresh();
                 write_secret(&path, id.as_bytes())

@@ -19,7 +19,7 @@ pub enum StartError {
         source: io::Error,
     },
     /// The keyring file is there but of no use.
-    #[error("failed to load keyring {path}: {reason}")]
+    #[error("failed to load keyring {path}: {reason}; restore it, or delete it to use the key in `encrypt`")]
     Keyring {
         /// The file.
         path: PathBuf,
