@@ -147,11 +147,8 @@ impl AclReplicator<'_> {
             difference(&local.policies, &remote.policies, |p| &p.id, |p| AclPolicy { index, ..p.clone() });
         let (roles, roles_gone) =
             difference(&local.roles, &remote.roles, |r| &r.id, |r| AclRole { index, ..r.clone() });
-        let (mut tokens, mut tokens_gone) =
+        let (mut tokens, tokens_gone) =
             difference(&local.tokens, &remote.tokens, |t| &t.accessor, |t| AclToken { index, ..t.clone() });
-        if faults::on(faults::Fault::SecondaryKeepsTokens) {
-            tokens_gone.clear();
-        }
         // Tokens cannot be stored without their secrets, but deleted ones are revoked all the same.
         let redacted = tokens.iter().any(|token| token.secret.expose() == HIDDEN);
         if redacted {
@@ -192,7 +189,10 @@ impl AclReplicator<'_> {
         Ok((answer, response.meta.index))
     }
 
-    async fn write(&self, changes: AclReplica) -> Result<(), RequestError> {
+    async fn write(&self, mut changes: AclReplica) -> Result<(), RequestError> {
+        if faults::on(faults::Fault::SecondaryKeepsTokens) {
+            changes.tokens_gone.clear();
+        }
         for command in commands(changes) {
             self.submit.submit(None, self.token, command).await?;
         }
