@@ -357,7 +357,8 @@ impl Nemesis {
         let _exclusive = if expect == 1 { Some(turns.faults.write().await) } else { None };
         let _shared = if expect == 1 { None } else { Some(turns.faults.read().await) };
         let Ok(_topology) = turns.topology.try_lock() else { return };
-        let has_bootstrap = world.servers(PRIMARY).iter().any(|at| world.host(*at, |host| host.expect == 1));
+        // A leader that runs with `bootstrap` adds no second such server.
+        let has_bootstrap = world.shape.servers == 1;
         if !healing::all_vote(&world, PRIMARY)
             || (expect == 1 && has_bootstrap)
             || turns.has_new_servers.swap(true, Ordering::Relaxed)

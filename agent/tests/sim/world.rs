@@ -160,7 +160,9 @@ impl World {
             self.servers(datacenter).into_iter().take(count).map(|at| self.ip(at).to_string()).collect()
         };
         let founders = if datacenter == PRIMARY { self.shape.servers } else { self.shape.secondary_servers };
-        let (lan, wan) = (addresses(datacenter, founders), addresses(PRIMARY, self.shape.servers));
+        // After a leave, the only founder must find the servers that were added.
+        let listed = if founders == 1 && at == 0 { usize::MAX } else { founders };
+        let (lan, wan) = (addresses(datacenter, listed), addresses(PRIMARY, self.shape.servers));
         let (place, settings, files, clock) = self.host(at, |host| {
             (host.place, host.settings(&self.shape, &lan, &wan), host.files.clone(), host.clock.clone())
         });

@@ -55,9 +55,9 @@ impl Disk {
         Ok(())
     }
 
-    /// Whether it has been filled.
+    /// Whether it has been filled. The space returns some time after the ballast's name is gone.
     pub fn is_full(&self) -> bool {
-        self.0.join(BALLAST).exists()
+        self.0.join(BALLAST).exists() || rustix::fs::statvfs(&self.0).is_ok_and(|stats| stats.f_bavail == 0)
     }
 
     /// Makes room again.
