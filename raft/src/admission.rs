@@ -11,8 +11,11 @@ use crate::{
     wire::{Request, Response},
 };
 use openraft::{ServerState, async_runtime::watch::WatchReceiver};
-use std::{collections::BTreeSet, io, sync::Arc};
-use tokio::time::{Instant, timeout};
+use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
+use tokio::time::{Instant, sleep, timeout};
+
+/// The interval between attempts to remove the marker file.
+const UNMARK_RETRY: Duration = Duration::from_millis(100);
 
 impl Shared {
     /// Asks `of` to be let in, unless the question is on its way. `committed` is what `of` said to be decided, if it leads.
@@ -147,10 +150,14 @@ impl Shared {
         if self.disk_guard.is_complete() {
             return;
         }
+        self.disk_guard.has_stale_marker.send_replace(true);
         self.disk_guard.complete();
         self.may_lead_again();
         let owner = self.clone();
-        self.tasks.spawn("raft-begin", async move { owner.forget_marker().await });
+        self.spawn("raft-begin", async move {
+            owner.forget_marker().await;
+            owner.disk_guard.has_stale_marker.send_replace(false);
+        });
     }
 
     /// Lets this server vote once it has applied what it lacked. Its log alone could reach as far with other entries.
@@ -181,10 +188,16 @@ impl Shared {
         self.candidacy.set_eligible(!self.newer.bars_from_leading());
     }
 
+    /// Retries until it succeeds: a majority that restarts with the marker elects no leader.
     async fn forget_marker(self: &Arc<Self>) {
-        let owner = self.clone();
-        if let Err(e) = self.on_disk(move || owner.disk_guard.unmark()).await {
-            tracing::warn!(error = %e, "after a restart this server has to be let in again");
+        let mut log = runtime::LogThrottle::default();
+        loop {
+            let owner = self.clone();
+            let Err(error) = self.on_disk(move || owner.disk_guard.unmark()).await else { return };
+            if log.allows() {
+                tracing::warn!(%error, "failed to mark the log as complete; retrying");
+            }
+            sleep(UNMARK_RETRY).await;
         }
     }
 

@@ -13,6 +13,7 @@
 use crate::{ServerId, storage::Files};
 use parking_lot::Mutex;
 use std::{io, path::PathBuf, sync::Arc};
+use tokio::sync::watch;
 
 /// Name of the file that marks the log as incomplete.
 const MARKER: &str = "incomplete";
@@ -39,6 +40,8 @@ pub(crate) struct DiskLossGuard {
     files: Arc<dyn Files>,
     dir: PathBuf,
     inner: Mutex<Inner>,
+    /// True from a bootstrap until the marker file is removed.
+    pub(crate) has_stale_marker: watch::Sender<bool>,
 }
 
 impl DiskLossGuard {
@@ -49,8 +52,8 @@ impl DiskLossGuard {
     pub(crate) fn load(files: Arc<dyn Files>, dir: PathBuf, lacks_log: bool) -> io::Result<Self> {
         let marked = files.list(&dir)?.iter().any(|name| name == MARKER);
         let state = if lacks_log || marked { State::NotAdmitted } else { State::Complete };
-        let found =
-            Self { files, dir, inner: Mutex::new(Inner { state, only_peer: None, requesting: false }) };
+        let inner = Mutex::new(Inner { state, only_peer: None, requesting: false });
+        let found = Self { files, dir, inner, has_stale_marker: watch::Sender::new(false) };
         if lacks_log && !marked {
             found.mark()?;
         }
@@ -79,9 +82,9 @@ impl DiskLossGuard {
     pub(crate) fn remove_marker(files: &dyn Files, dir: &std::path::Path) -> io::Result<()> {
         if files.list(dir)?.iter().any(|name| name == MARKER) {
             files.remove(&dir.join(MARKER))?;
-            files.sync_dir(dir)?;
         }
-        Ok(())
+        // An earlier attempt may have failed here.
+        files.sync_dir(dir)
     }
 
     pub(crate) fn is_complete(&self) -> bool {
@@ -130,7 +133,7 @@ impl DiskLossGuard {
     /// Removes the marker file. Blocks.
     ///
     /// # Errors
-    /// The disk fails; the next start then requests admission again, which is safe.
+    /// The disk fails.
     pub(crate) fn unmark(&self) -> io::Result<()> {
         Self::remove_marker(&*self.files, &self.dir)
     }

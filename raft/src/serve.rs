@@ -123,6 +123,13 @@ impl Shared {
             tokio::time::sleep(NO_ROOM_PAUSE).await;
             return Err(io::Error::other("its disk has no room for more entries"));
         }
+        if !rpc.entries.is_empty() && *self.disk_guard.has_stale_marker.borrow() {
+            // Otherwise the quorum could depend on a server that has no vote after a restart.
+            let mut is_stale = self.disk_guard.has_stale_marker.subscribe();
+            if tokio::time::timeout(NO_ROOM_PAUSE, is_stale.wait_for(|is_stale| !is_stale)).await.is_err() {
+                return Err(io::Error::other("it has not marked its log as complete yet"));
+            }
+        }
         if self.newer.is_in(&rpc.entries) {
             self.candidacy.set_eligible(false);
         }

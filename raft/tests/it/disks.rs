@@ -263,3 +263,32 @@ async fn a_server_refuses_writes_while_its_log_is_gone() {
     until("it does not recover", || problem(server).is_none()).await;
     server.propose(set("kept")).await.unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn servers_that_bootstrapped_on_read_only_disks_vote_after_a_restart() {
+    let (net, files) = (Net::default(), [(); 3].map(|()| MemFiles::new()));
+    let start_all = async || {
+        let mut servers = Vec::new();
+        for (n, files) in (1..).zip(&files) {
+            servers.push(start(&net, n, files).await.unwrap());
+        }
+        servers
+    };
+    let set_read_only = |is_read_only| {
+        for disk in &files[1..] {
+            disk.change(|disk| disk.is_read_only = is_read_only);
+        }
+    };
+    let servers = start_all().await;
+    set_read_only(true);
+    assert!(servers.iter().all(RaftHandle::agree_to_bootstrap));
+    servers[0].bootstrap((1..=3).map(|n| (ServerId(n.into()), peer(n))).collect()).await.unwrap();
+    until("it does not notice", || problem(&servers[1]).is_some()).await;
+    set_read_only(false);
+    until("no agreement", || servers.iter().all(|server| server.cluster_id().borrow().is_some())).await;
+    for server in servers {
+        server.shutdown().await;
+    }
+    let servers = start_all().await;
+    until("no leader", || leader(&servers).is_some()).await;
+}
