@@ -106,7 +106,8 @@ pub async fn of_faults(seed: u64) -> History {
         healing::converge(&world).await;
         deadlines_pass(&world).await;
     }
-    if is_sound() && world.servers(PRIMARY).len() == 3 && world.shape.secondary_servers == 0 {
+    // The situations take the hosts after the first three for clients, which added servers are not.
+    if is_sound() && world.servers(PRIMARY) == [0, 1, 2] && world.shape.secondary_servers == 0 {
         match seed % 4 {
             1 => situations::silent_server(&world, &mut rng).await,
             2 => situations::empty_restart(&world, &mut rng).await,

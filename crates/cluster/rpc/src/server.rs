@@ -174,7 +174,7 @@ pub fn serve(
     let slots = Arc::new(Semaphore::new(connections_max));
     tasks.spawn_critical("rpc listener", async move {
         let mut connections = JoinSet::new();
-let mut log = runtime::LogThrottle::default();
+        let mut log = runtime::LogThrottle::default();
         loop {
             tokio::select! {
                 biased;
