@@ -36,9 +36,9 @@ fn a_datacenter_works_without_ipv4() -> Result<()> {
     })
 }
 
-/// Sidecars without an address are dialed at their node's, and checked at 127.0.0.1.
+/// Proxies without an address are dialed at their node's, and checked at 127.0.0.1.
 #[test]
-fn sidecars_listen_at_the_ipv6_address_of_their_node() -> Result<()> {
+fn proxies_listen_at_the_ipv6_address_of_their_node() -> Result<()> {
     let Ok((_net, space)) = Net::isolated("ipv6-mesh") else {
         skipped("network namespaces need root");
         return Ok(());
@@ -61,9 +61,21 @@ fn sidecars_listen_at_the_ipv6_address_of_their_node() -> Result<()> {
         }
         let _built_in = run("connect proxy -sidecar-for a")?;
         let _envoy = run(&format!("connect envoy -sidecar-for b -envoy-binary {envoy}"))?;
-        for port in [9001, 9002] {
-            let through_mesh = || call(SocketAddr::new(http.ip(), port), "GET", "/v1/status/leader", "", "");
-            wait_for(&format!("a call through port {port}"), || (through_mesh().status == 200).then_some(()))
+        let listener = json!({"Port": 9003, "Protocol": "tcp", "Services": [{"Name": "a"}]});
+        for (path, body) in [
+            ("/v1/config", json!({"Kind": "ingress-gateway", "Name": "edge", "Listeners": [listener]})),
+            ("/v1/agent/service/register", json!({"Kind": "ingress-gateway", "Name": "edge", "Port": 9004})),
+        ] {
+            let answer = call(http, "PUT", path, &body.to_string(), "");
+            ensure!(answer.status == 200, "{path}: {}", answer.body);
+        }
+        let _gateway = run(&format!(
+            "connect envoy -gateway ingress -proxy-id edge -admin-bind 127.0.0.1:19001 -envoy-binary {envoy}"
+        ))?;
+        let local = |port| SocketAddr::new(http.ip(), port);
+        for address in [local(9001), local(9002), local(9003), SocketAddr::new(CLIENT.parse()?, 9003)] {
+            let through_mesh = || call(address, "GET", "/v1/status/leader", "", "");
+            wait_for(&format!("a call through {address}"), || (through_mesh().status == 200).then_some(()))
                 .with_context(|| std::fs::read_to_string(&log).unwrap_or_default())?;
         }
         Ok(())

@@ -1,6 +1,7 @@
 //! Paths that are open to callers outside the mesh.
 
 use crate::{
+    bind_host::BindHost,
     http,
     kind::Kind,
     plan::{
@@ -53,7 +54,7 @@ impl Application<'_> {
 pub(crate) fn path(
     out: &mut Resources,
     exposed: &ExposePath,
-    address: &str,
+    address: &BindHost,
     application: &Application<'_>,
     callers: &[IpAddr],
     logs: Option<&AccessLogs>,

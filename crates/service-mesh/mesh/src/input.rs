@@ -1,6 +1,6 @@
 //! The inputs of a proxy's configuration, and the tracking of which ones it reads.
 
-use crate::plan::clusters::locality;
+use crate::{bind_host::BindHost, plan::clusters::locality};
 use std::{cell::RefCell, collections::HashSet, net::IpAddr, num::NonZeroU32, sync::Arc};
 use types::{
     DatacenterName, NodeName, Str, Tenancy,
@@ -158,11 +158,11 @@ impl<'a> Inputs<'a> {
         self.is_on_ipv6 = node.is_some_and(|node| node.address.parse::<std::net::Ipv6Addr>().is_ok());
     }
     /// Where a proxy listens by default: at its own IP address, else at the wildcard that includes its node's.
-    pub(crate) fn default_bind<'s>(&self, service: &'s NodeService) -> &'s str {
+    pub(crate) fn default_bind(&self, service: &NodeService) -> BindHost {
         match service.address.parse::<IpAddr>() {
-            Ok(_) => &service.address,
-            Err(_) if self.is_on_ipv6 => crate::write::listener::DUAL_STACK,
-            Err(_) => "0.0.0.0",
+            Ok(_) => service.address.as_str().into(),
+            Err(_) if self.is_on_ipv6 => BindHost::DualStack,
+            Err(_) => "0.0.0.0".into(),
         }
     }
     /// Whether the proxy reports this Envoy version or a later one.

@@ -8,6 +8,7 @@
 //! The crate is pure: `xds` watches the inputs and runs the streams.
 
 mod access_log;
+mod bind_host;
 pub mod bootstrap;
 mod built_in;
 mod clusters;

@@ -164,7 +164,7 @@ impl Upstreams<'_> {
         listener.address_first = self.add_destinations(out, &intentions, own, &mut listener) || has_ports;
         // Envoy rejects a listener without any chain.
         if listener.all_chains().next().is_some() {
-            out.add_listener_at("127.0.0.1", port, listener);
+            out.add_listener_at(&"127.0.0.1".into(), port, listener);
         }
     }
 

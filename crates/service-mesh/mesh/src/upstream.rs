@@ -252,7 +252,7 @@ impl Upstreams<'_> {
             ..http::listener(name, Some(Direction::Outbound), vec![http::chain(handler)], self.logs)
         };
         if upstream.local_bind_socket_path.is_empty() {
-            return out.add_listener_at(bind_address(upstream), upstream.local_bind_port, listener);
+            return out.add_listener_at(&bind_address(upstream).into(), upstream.local_bind_port, listener);
         }
         let mode = u32::from_str_radix(&upstream.local_bind_socket_mode, 8).ok().filter(|m| *m > 0);
         out.add_listener(Listener {

@@ -63,6 +63,9 @@ sparse_plans! {
         pub original_destination: bool,
         /// It also accepts redirected IPv6 connections on its port, if the host has IPv6.
         pub dual_stack: bool,
+        /// Envoy also accepts IPv4 connections on `::`. It is not sent to the built-in proxy, which always does.
+        #[serde(skip)]
+        pub ipv4_compat: bool,
         /// The ports on which the SNI is read before a chain is selected.
         pub inspect_tls: Option<Ports>,
         /// The ports on which HTTP is recognized before a chain is selected.

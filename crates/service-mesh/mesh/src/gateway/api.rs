@@ -14,6 +14,7 @@ mod tests;
 
 use super::{binds, edge};
 use crate::{
+    bind_host::BindHost,
     clusters::Clusters,
     http::{self, alpn},
     input::{AgentContext, Inputs, Proxy, mesh},
@@ -85,7 +86,7 @@ pub(crate) fn api_gateway(
     out.extend(around, service, &roots.trust_domain, asks);
     out.observe(service, &settings, asks, traced);
     identity.add_secrets(&mut out);
-    let addresses: BTreeSet<String> =
+    let addresses: BTreeSet<BindHost> =
         binds(inputs, service, &settings).into_iter().map(|(_, address, _)| address).collect();
     // Listeners on one port have the same protocol and hostname, and are served as one.
     let mut ports = BTreeMap::<i64, Vec<&ApiGatewayListener>>::new();
@@ -279,7 +280,7 @@ impl Gateway<'_> {
         Ok((name, chains))
     }
 
-    fn add(&self, out: &mut Resources, port: i64, addresses: &BTreeSet<String>, (name, chains): &Chains) {
+    fn add(&self, out: &mut Resources, port: i64, addresses: &BTreeSet<BindHost>, (name, chains): &Chains) {
         for address in addresses {
             let listener =
                 edge::listener(&format!("{name}:{address}:{port}"), chains.clone(), self.edge, self.logs);

@@ -2,6 +2,7 @@
 
 use super::{binds, edge};
 use crate::{
+    bind_host::BindHost,
     clusters::{self, Clusters},
     headers,
     http::{self, alpn, sees_requests},
@@ -86,7 +87,7 @@ pub(crate) fn ingress(
         out.report(Kind::Secret, &name, why);
     }
     // Each listener has its own port, so those of the bind addresses are ignored.
-    let addresses: BTreeSet<String> =
+    let addresses: BTreeSet<BindHost> =
         binds(inputs, service, &settings).into_iter().map(|(_, address, _)| address).collect();
     for listener in &body.listeners {
         let backends = gateway.backends(listener, &mut out);
@@ -197,7 +198,7 @@ impl Gateway<'_> {
         found
     }
 
-    fn add(&self, out: &mut Resources, listener: &IngressListener, backends: &[Backend], address: &str) {
+    fn add(&self, out: &mut Resources, listener: &IngressListener, backends: &[Backend], address: &BindHost) {
         let port = listener.port;
         let is_http = sees_requests(&listener.protocol);
         let name = match backends.first() {

@@ -12,13 +12,13 @@ pub(crate) use mesh::mesh_gateway;
 pub(crate) use terminating::terminating;
 
 use crate::{
+    bind_host::BindHost,
     endpoints::{self, Endpoint, Resolve},
     http,
     input::Inputs,
     plan::millis,
     resources::{Resources, Style},
     settings::Settings,
-    write::listener::DUAL_STACK,
 };
 use proxy_plan::{Chain, Cluster, Lifetime, Listener, Ports, defaults::CONNECT_TIMEOUT};
 use std::time::Duration;
@@ -55,7 +55,7 @@ impl Dialing {
 /// Adds a listener that chooses a chain by SNI. A connection that matches none goes to the cluster of that name.
 fn add_by_server_name(
     out: &mut Resources,
-    (name, address, port): &(String, String, i64),
+    (name, address, port): &(String, BindHost, i64),
     mut chains: Vec<Chain>,
     stat_prefix: &str,
     logs: Option<&AccessLogs>,
@@ -66,27 +66,29 @@ fn add_by_server_name(
 }
 
 /// Addresses and ports that a gateway listens on, each with its name, in the order of the names.
-fn binds(inputs: &Inputs<'_>, service: &NodeService, settings: &Settings) -> Vec<(String, String, i64)> {
+fn binds(inputs: &Inputs<'_>, service: &NodeService, settings: &Settings) -> Vec<(String, BindHost, i64)> {
     let address = inputs.default_bind(service);
     let mut out = Vec::new();
     if !settings.flag("envoy_gateway_no_default_bind") {
-        out.push(("default".to_owned(), address.to_owned(), service.port));
+        out.push(("default".to_owned(), address.clone(), service.port));
     }
     if settings.flag("envoy_gateway_bind_tagged_addresses") {
         let tagged = service.tagged_addresses.iter().flatten();
-        out.extend(tagged.map(|(name, at)| (name.to_string(), at.address.to_string(), at.port)));
+        out.extend(tagged.map(|(name, at)| (name.to_string(), at.address.as_str().into(), at.port)));
     }
     let named = settings.list("envoy_gateway_bind_addresses").iter().filter_map(|v| v.as_object());
     for (name, at) in named.flatten() {
         let at = Settings::of(at.as_array().map_or(Some(at), |list| list.first()).cloned());
         let port = at.number("port").unwrap_or(service.port);
-        let address = Some(at.text("address")).filter(|a| !a.is_empty()).unwrap_or(address);
-        out.push((name.clone(), address.to_owned(), port));
+        let address = Some(at.text("address"))
+            .filter(|a| !a.is_empty())
+            .map_or_else(|| address.clone(), BindHost::from);
+        out.push((name.clone(), address, port));
     }
     // Where IPv6 has a wildcard of its own, the default one would collide with it.
-    if out.iter().any(|(_, address, _)| address == "::") {
-        for (_, address, _) in out.iter_mut().filter(|(_, address, _)| address == DUAL_STACK) {
-            "0.0.0.0".clone_into(address);
+    if out.iter().any(|(_, address, _)| *address == "::".into()) {
+        for (_, address, _) in out.iter_mut().filter(|(_, address, _)| *address == BindHost::DualStack) {
+            *address = "0.0.0.0".into();
         }
     }
     out.sort();

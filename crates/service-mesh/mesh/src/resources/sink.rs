@@ -2,6 +2,7 @@
 
 use super::{Resource, Resources, Style, digest};
 use crate::{
+    bind_host::BindHost,
     built_in::{IGNORED_SETTING, Plans, closed_by},
     extensions::{Extensions, Neighbourhood},
     input::{AgentContext, Proxy, ProxyKind},
@@ -164,10 +165,13 @@ impl Resources {
     }
 
     /// Adds a listener on a TCP address whose port was not validated.
-    pub(crate) fn add_listener_at(&mut self, host: &str, port: i64, plan: Listener) {
+    pub(crate) fn add_listener_at(&mut self, host: &BindHost, port: i64, plan: Listener) {
+        let (ipv4_compat, host) = (*host == BindHost::DualStack, host.to_string());
         match port.try_into() {
-            Ok(port) => self.add_listener(Listener { address: Address::Tcp(host.into(), port), ..plan }),
-            Err(_) => self.report(Kind::Listener, &plan.name, super::cannot_listen(host, port)),
+            Ok(port) => {
+                self.add_listener(Listener { address: Address::Tcp(host.into(), port), ipv4_compat, ..plan });
+            }
+            Err(_) => self.report(Kind::Listener, &plan.name, super::cannot_listen(&host, port)),
         }
     }
 

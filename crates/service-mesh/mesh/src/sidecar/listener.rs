@@ -6,6 +6,7 @@ use super::{
     rate_limits::RateLimiter,
 };
 use crate::{
+    bind_host::BindHost,
     escape_hatches,
     guard::{self, Callers, Guard},
     http::{self, alpn, sees_requests, server_names, tcp_proxy},
@@ -90,13 +91,13 @@ pub(super) struct Public<'a> {
 
 impl Public<'_> {
     /// Where the proxy listens.
-    pub(super) fn address(&self) -> (String, i64) {
+    pub(super) fn address(&self) -> (BindHost, i64) {
         let address = match self.settings.text("bind_address") {
             "" => self.inputs.default_bind(self.service),
-            given => given,
+            given => given.into(),
         };
         let port = self.settings.number("bind_port").filter(|p| *p > 0).unwrap_or(self.service.port);
-        (address.to_owned(), port)
+        (address, port)
     }
 
     pub(super) fn protocol(&self) -> String {

@@ -8,13 +8,10 @@ use super::{
     tls,
 };
 use proxy_plan::{
-    Address, Chain, ChainMatch, Direction, Edge, Guard, Handler, Listener, Ports, Tcp, access::METADATA_KEY,
+    Chain, ChainMatch, Direction, Edge, Guard, Handler, Listener, Ports, Tcp, access::METADATA_KEY,
 };
 use serde_json::{Value as Json, json};
 use std::net::{IpAddr, Ipv6Addr};
-
-/// The wildcard address for both IP versions. With the spelling `::`, Envoy accepts only IPv6.
-pub(crate) const DUAL_STACK: &str = "::0";
 
 impl Writer {
     pub(crate) fn listener(self, plan: &Listener) -> Json {
@@ -39,7 +36,7 @@ impl Writer {
             "connection_balance_config": plan.exact_balance.then(|| json!({ "exact_balance": {} })),
             "access_log": plan.access_log.as_deref().map(|log| [access_log::of_listener(log)]),
         });
-        if matches!(&plan.address, Address::Tcp(host, _) if host == DUAL_STACK) {
+        if plan.ipv4_compat {
             out["address"]["socket_address"]["ipv4_compat"] = true.into();
         }
         (out["filter_chains"], out["filter_chain_matcher"]) = (chains.into(), matcher.into());
