@@ -61,15 +61,7 @@ impl Opened {
         snapshots.tidy().map_err(io)?;
         // After a process crash, the last change to the disk-loss marker or the identity may be only in the page cache.
         storage.files.sync_dir(dir).map_err(io)?;
-        if let Some(purged) = &found.purged
-            && purged.index > reaches
-        {
-            let what = format!(
-                "the log begins after index {}, but the newest snapshot reaches {reaches}",
-                purged.index
-            );
-            return Err(StartError::Snapshot { path: dir.join("snapshots"), what });
-        }
+        found.continues(reaches, &dir.join("snapshots"))?;
         let pristine = newest.is_none() && found.is_empty();
         if !pristine && left_out::read(storage).map_err(io)?.is_some() {
             return Err(StartError::LeftOut { path: dir.clone() });

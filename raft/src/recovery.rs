@@ -137,6 +137,7 @@ fn find(id: ServerId, storage: &Storage) -> Result<Found, RecoveryError> {
     let segments = Segments::new(files, storage.dir.join("log"), id, 0);
     let mut log: Recovered =
         wal::recover(&segments, usize::MAX, |log| log.is_understood(FORMAT, reaches, &storage.dir))?;
+    log.continues(reaches, &dir)?;
     snapshots.tidy().map_err(io(&dir))?;
     // As at any start: what contradicts a snapshot was never decided on.
     if let Some(decided) = newest.as_ref().and_then(|(meta, ..)| meta.last_log_id.as_ref()).map(position)

@@ -197,6 +197,18 @@ impl Recovered {
         }
     }
 
+    /// That no entry after the index `snapshot` is purged. `path` is the directory of the snapshots.
+    ///
+    /// # Errors
+    /// [`StartError::Snapshot`].
+    pub fn continues(&self, snapshot: u64, path: &std::path::Path) -> Result<(), StartError> {
+        let Some(Position { index, .. }) = self.purged.filter(|purged| purged.index > snapshot) else {
+            return Ok(());
+        };
+        let what = format!("the log begins after index {index}, but the newest snapshot reaches {snapshot}");
+        Err(StartError::Snapshot { path: path.to_owned(), what })
+    }
+
     /// Drops the entries from `from` on, here and not on disk.
     pub fn truncate(&mut self, from: u64) {
         while self.entries.back().is_some_and(|e| e.pos.index >= from) {
