@@ -11,7 +11,7 @@ use crate::{
     wire::{Request, Response},
 };
 use openraft::{ServerState, async_runtime::watch::WatchReceiver};
-use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 
 /// The interval between attempts to remove the marker file.
@@ -99,7 +99,10 @@ impl Shared {
             return Response::NotLeader(self.leader());
         }
         let until = self.raft.metrics().borrow_watched().last_log_index.unwrap_or(0);
-        self.admitted_until.lock().insert(id, until);
+        let members = self.server_metrics.borrow_watched().membership_config.clone();
+        let mut admitted = self.admitted_until.lock();
+        admitted.retain(|member, _| members.get_node(member).is_some());
+        admitted.insert(id, until);
         Response::Admission { until, alone }
     }
 
@@ -146,18 +149,14 @@ impl Shared {
     }
 
     /// Lets this server vote from now on, at the beginning of a new cluster.
-    pub(crate) fn begin_complete(self: &Arc<Self>) {
+    pub(crate) fn begin_complete(&self) {
         if self.disk_guard.is_complete() {
             return;
         }
-        self.disk_guard.has_stale_marker.send_replace(true);
+        // Otherwise a commit could depend on a server that has no vote after a restart.
+        self.log.before_next_write(Box::new(self.disk_guard.unmark()));
         self.disk_guard.complete();
         self.may_lead_again();
-        let owner = self.clone();
-        self.spawn("raft-begin", async move {
-            owner.forget_marker().await;
-            owner.disk_guard.has_stale_marker.send_replace(false);
-        });
     }
 
     /// Lets this server vote once it has applied what it lacked. Its log alone could reach as far with other entries.
@@ -172,7 +171,7 @@ impl Shared {
         }
     }
 
-    async fn complete(self: &Arc<Self>, applied: u64) {
+    async fn complete(&self, applied: u64) {
         // The log first: without the file, a restart takes it for complete.
         if let Err(e) = self.log.flush().await {
             tracing::warn!(error = %e, "the log that came from the others is not on disk yet");
@@ -189,25 +188,14 @@ impl Shared {
     }
 
     /// Retries until it succeeds: a majority that restarts with the marker elects no leader.
-    async fn forget_marker(self: &Arc<Self>) {
+    async fn forget_marker(&self) {
         let mut log = runtime::LogThrottle::default();
         loop {
-            let owner = self.clone();
-            let Err(error) = self.on_disk(move || owner.disk_guard.unmark()).await else { return };
+            let Err(error) = self.on_disk(self.disk_guard.unmark()).await else { return };
             if log.allows() {
                 tracing::warn!(%error, "failed to mark the log as complete; retrying");
             }
             sleep(UNMARK_RETRY).await;
         }
-    }
-
-    pub(crate) async fn on_disk<T: Send + 'static>(
-        &self,
-        act: impl FnOnce() -> io::Result<T> + Send + 'static,
-    ) -> io::Result<T> {
-        if self.inline {
-            return act();
-        }
-        tokio::task::spawn_blocking(act).await.unwrap_or_else(|e| Err(io::Error::other(e)))
     }
 }

@@ -2,6 +2,7 @@
 
 mod assess;
 pub(crate) mod monitor;
+mod repair;
 mod writes;
 
 use crate::{ServerId, shared::Shared, storage::Space};
@@ -12,7 +13,7 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
-use tokio::{sync::watch, time::Instant};
+use tokio::sync::watch;
 use types::{Str, command::Command};
 
 /// What is wrong with a server's disk. Of several problems, the one that is last here counts.
@@ -75,8 +76,6 @@ pub(crate) struct Disks {
     peers: Mutex<BTreeMap<ServerId, DiskProblem>>,
     /// Whether any disk has a problem. Otherwise a write checks nothing else.
     is_troubled: AtomicBool,
-    /// While this server's disk refuses data: a commit index of the leader, and when it was learned.
-    awaited: Mutex<Option<(u64, Instant)>>,
 }
 
 impl Disks {
@@ -138,25 +137,9 @@ impl Shared {
         )
     }
 
-    fn refuses_data(&self) -> bool {
+    pub(crate) fn refuses_data(&self) -> bool {
         self.disks.is_troubled.load(Ordering::Relaxed)
             && self.disk_problem(self.id).is_some_and(DiskProblem::refuses_data)
-    }
-
-    /// The leader has committed `index`.
-    pub(crate) fn note_leader_commit(&self, index: u64) {
-        if self.refuses_data() {
-            let (applied, mut awaited) = (*self.published.applied.borrow(), self.disks.awaited.lock());
-            if awaited.is_none_or(|(known, _)| known <= applied) {
-                *awaited = Some((index, Instant::now()));
-            }
-        }
-    }
-
-    /// For how long its disk has kept this server from applying a committed entry. It still gets heartbeats meanwhile.
-    pub(crate) fn stalled_for(&self) -> Option<Duration> {
-        let (index, since) = self.refuses_data().then(|| *self.disks.awaited.lock())??;
-        (index > *self.published.applied.borrow()).then(|| since.elapsed())
     }
 
     /// Whether this follower can store `bytes` of entries. It must keep room for votes and purges.

@@ -13,7 +13,6 @@
 use crate::{ServerId, storage::Files};
 use parking_lot::Mutex;
 use std::{io, path::PathBuf, sync::Arc};
-use tokio::sync::watch;
 
 /// Name of the file that marks the log as incomplete.
 const MARKER: &str = "incomplete";
@@ -40,8 +39,6 @@ pub(crate) struct DiskLossGuard {
     files: Arc<dyn Files>,
     dir: PathBuf,
     inner: Mutex<Inner>,
-    /// True from a bootstrap until the marker file is removed.
-    pub(crate) has_stale_marker: watch::Sender<bool>,
 }
 
 impl DiskLossGuard {
@@ -53,7 +50,7 @@ impl DiskLossGuard {
         let marked = files.list(&dir)?.iter().any(|name| name == MARKER);
         let state = if lacks_log || marked { State::NotAdmitted } else { State::Complete };
         let inner = Mutex::new(Inner { state, only_peer: None, requesting: false });
-        let found = Self { files, dir, inner, has_stale_marker: watch::Sender::new(false) };
+        let found = Self { files, dir, inner };
         if lacks_log && !marked {
             found.mark()?;
         }
@@ -130,11 +127,9 @@ impl DiskLossGuard {
         self.inner.lock().state = State::Complete;
     }
 
-    /// Removes the marker file. Blocks.
-    ///
-    /// # Errors
-    /// The disk fails.
-    pub(crate) fn unmark(&self) -> io::Result<()> {
-        Self::remove_marker(&*self.files, &self.dir)
+    /// A blocking function that removes the marker file.
+    pub(crate) fn unmark(&self) -> impl Fn() -> io::Result<()> + Send + 'static {
+        let (files, dir) = (self.files.clone(), self.dir.clone());
+        move || Self::remove_marker(&*files, &dir)
     }
 }

@@ -299,12 +299,13 @@ impl RaftHandle {
     }
 
     /// Time since a leader was last heard from; `None` if none was since the start. On the leader it is zero, or the time since a
-    /// quorum last answered if that is overdue. Heartbeats do not count while the disk keeps this server from following.
+    /// quorum last answered if that is overdue. While the disk keeps this server from following, or the leader is silent, it is at least
+    /// the time by which this server lags.
     pub fn since_leader_contact(&self) -> Option<Duration> {
         status::since_leader_contact(&self.shared, &self.status.borrow())
     }
 
-    /// Whether a leader goes on while this server's disk keeps it from following.
+    /// Whether a leader goes on while this server lags by seconds, or has not caught up with it since the start.
     pub fn is_stalled(&self) -> bool {
         status::is_stalled(&self.shared)
     }

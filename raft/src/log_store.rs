@@ -7,7 +7,7 @@
 use crate::{
     ServerId,
     type_config::{C, Data, Entry, LogId, Payload, Vote, term},
-    wal::{Gauge, NewEntry, Place, Position, Reading, Recovered, RecoveredEntry, VoteRecord, Wal},
+    wal::{Gauge, NewEntry, Place, Position, Reading, Recovered, RecoveredEntry, Step, VoteRecord, Wal},
 };
 use bytes::Bytes;
 use futures_util::{Stream, stream};
@@ -266,6 +266,11 @@ impl LogStore {
     pub async fn entry_synced(&self, index: u64) -> io::Result<()> {
         let is_pending = self.index.read().slot(index).is_some_and(|slot| slot.place.is_none());
         if is_pending { self.wal.flush().await } else { Ok(()) }
+    }
+
+    /// Nothing that is written after this call reaches the disk before `step` has succeeded.
+    pub fn before_next_write(&self, step: Step) {
+        self.wal.before_next_write(step);
     }
 
     /// What the writer observes of its disk.

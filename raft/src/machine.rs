@@ -8,6 +8,7 @@ use crate::{
     restores::{Restores, chunk_at},
     snapshot::{SnapshotDir, SnapshotFile},
     snapshot_attempts::SnapshotAttempts,
+    storage::blocking,
     stored_format::StoredFormat,
     type_config::{C, LogId, Payload, SnapshotMeta, StoredMembership, term},
 };
@@ -20,6 +21,7 @@ use openraft::{
 };
 use std::{
     io,
+    path::PathBuf,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -47,6 +49,8 @@ pub struct Published {
     pub store: arc_swap::ArcSwap<Store>,
     /// Makes the next snapshot be built without regard to the last one.
     pub force_snapshot: AtomicBool,
+    /// Set when the newest snapshot could not be read, until it is replaced.
+    pub has_damaged_snapshot: AtomicBool,
     /// The format of this server's data.
     pub stored_format: StoredFormat,
     /// The restores that were applied.
@@ -60,6 +64,11 @@ pub struct Published {
 }
 
 impl Published {
+    /// The path of the newest snapshot.
+    pub(crate) fn snapshot_path(&self) -> Option<PathBuf> {
+        self.newest.lock().as_ref().map(|(_, file)| file.path.clone())
+    }
+
     /// Records a snapshot that was built or installed.
     fn keep(&self, meta: &SnapshotMeta, file: SnapshotFile) {
         let index = crate::type_config::index(meta.last_log_id.as_ref());
@@ -69,6 +78,7 @@ impl Published {
         let mut newest = self.newest.lock();
         if newest.as_ref().is_none_or(|(known, _)| known.last_log_id <= meta.last_log_id) {
             let replaced = newest.replace((meta.clone(), file));
+            self.has_damaged_snapshot.store(false, Ordering::Release);
             // Closing a deleted file frees its blocks, which takes long.
             drop(newest);
             drop(replaced);
@@ -121,6 +131,7 @@ impl Machine {
             applied: watch::Sender::new(0),
             applied_term: AtomicU64::new(0),
             store: arc_swap::ArcSwap::from_pointee(Store::new()),
+            has_damaged_snapshot: AtomicBool::new(false),
             force_snapshot: AtomicBool::new(false),
             stored_format: StoredFormat::default(),
             restores: Restores::default(),
@@ -307,12 +318,7 @@ impl RaftStateMachine<C> for Machine {
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotFile) -> io::Result<()> {
         let file = snapshot.clone();
-        let read = move || file.restore();
-        let (_, store) = if self.inline {
-            read()?
-        } else {
-            tokio::task::spawn_blocking(read).await.map_err(io::Error::other)??
-        };
+        let (_, store) = blocking(self.inline, move || file.restore()).await?;
         self.replace(meta, store, snapshot);
         Ok(())
     }

@@ -11,6 +11,7 @@ use crate::{
     round_trips::RoundTrips,
     snapshot::SnapshotFile,
     stale_stream::end_when_stale,
+    storage::blocking,
     transfer_limits::TransferLimits,
     type_config::{C, LogId, Vote},
     wire::{Chunk, Request, Response, has_gap},
@@ -304,22 +305,13 @@ impl RaftNetworkV2<C> for Client {
 }
 
 impl Client {
-    async fn verify(&self, file: SnapshotFile) -> io::Result<()> {
-        let verify = move || file.meta().map(drop);
-        if self.net.inline {
-            verify()
-        } else {
-            tokio::task::spawn_blocking(verify).await.map_err(io::Error::other)?
-        }
-    }
-
-    /// Has a damaged snapshot written anew from the state in memory, and returns the error that ends this transfer.
-    async fn replace_snapshot(&self, file: &SnapshotFile, error: &io::Error) -> StreamingError<C> {
-        tracing::error!(path = %file.path.display(), %error, "this server's Raft snapshot is damaged; writing a new one");
-        if let Some(raft) = self.net.candidacy.raft.get() {
-            self.net.published.force_snapshot.store(true, Ordering::Release);
-            // It fails only when consensus has ended.
-            let _ = raft.trigger().snapshot().await;
+    /// Asks for an unreadable snapshot to be replaced (`disk/repair.rs`), and returns the error that ends this transfer.
+    async fn report_damage(&self, file: &SnapshotFile, error: &io::Error) -> StreamingError<C> {
+        let published = &self.net.published;
+        if published.snapshot_path().as_ref() == Some(&file.path)
+            && !published.has_damaged_snapshot.swap(true, Ordering::AcqRel)
+        {
+            tracing::error!(path = %file.path.display(), %error, "this server's Raft snapshot is damaged; writing a new one");
         }
         tokio::time::sleep(RESEND_PAUSE).await;
         NetworkError::<C>::new(error).into()
@@ -335,7 +327,7 @@ impl Client {
         loop {
             let bytes = match file.bytes_at(offset, CHUNK_BYTES) {
                 Ok(bytes) => bytes,
-                Err(error) => return Err(self.replace_snapshot(file, &error).await),
+                Err(error) => return Err(self.report_damage(file, &error).await),
             };
             let chunk = Chunk {
                 vote,
@@ -348,8 +340,9 @@ impl Client {
                 Response::Snapshot(r) => return Ok(r),
                 // It had everything, and could not install it.
                 Response::ChunkNext(0) if offset == file.len => {
-                    if let Err(error) = self.verify(file.clone()).await {
-                        return Err(self.replace_snapshot(file, &error).await);
+                    let own = file.clone();
+                    if let Err(error) = blocking(self.net.inline, move || own.meta()).await {
+                        return Err(self.report_damage(file, &error).await);
                     }
                     tokio::time::sleep(RESEND_PAUSE).await;
                     offset = 0;

@@ -123,13 +123,6 @@ impl Shared {
             tokio::time::sleep(NO_ROOM_PAUSE).await;
             return Err(io::Error::other("its disk has no room for more entries"));
         }
-        if !rpc.entries.is_empty() && *self.disk_guard.has_stale_marker.borrow() {
-            // Otherwise the quorum could depend on a server that has no vote after a restart.
-            let mut is_stale = self.disk_guard.has_stale_marker.subscribe();
-            if tokio::time::timeout(NO_ROOM_PAUSE, is_stale.wait_for(|is_stale| !is_stale)).await.is_err() {
-                return Err(io::Error::other("it has not marked its log as complete yet"));
-            }
-        }
         if self.newer.is_in(&rpc.entries) {
             self.candidacy.set_eligible(false);
         }
@@ -165,13 +158,7 @@ impl Shared {
             Request::Chunk(chunk) if !self.disk_guard.accepts_entries() => chunk.meta.last_log_id,
             Request::Vote(_) | Request::PreVote(_) if !self.disk_guard.may_vote_for(from) => {
                 self.ask_admission(from, None);
-                if self.refused_votes.lock().allows() {
-                    tracing::warn!(
-                        candidate = %from,
-                        "refused a vote, because this server's log is empty or incomplete until a leader fills it; \
-                         if the others are no majority, run `praetor operator recover` there without naming this server"
-                    );
-                }
+                self.refused_votes.lock().log(from, self.heard.latest());
                 return Some(self.no_vote());
             }
             Request::TransferLeader(_) if !self.disk_guard.is_complete() => None,

@@ -8,15 +8,18 @@ use crate::{
     disk::Disks,
     disk_loss_guard::DiskLossGuard,
     identity::Identity,
+    lag::Lag,
     log_clock::LogClock,
     log_store::LogStore,
     machine::{Published, Raft},
     newer::Newer,
     peer_log_state::PeerLogState,
+    refused_votes::RefusedVotes,
     round_trips::RoundTrips,
     serve,
     snapshot::SnapshotDir,
     status::Heard,
+    storage::blocking,
     type_config::C,
     wire::{Envelope, IDENTITY_FORMAT, Identified, Request},
 };
@@ -24,6 +27,7 @@ use openraft::{ServerState, async_runtime::watch::WatchReceiver, metrics::RaftSe
 use runtime::{Shutdown, Tasks};
 use std::{
     collections::BTreeMap,
+    io,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -50,10 +54,11 @@ pub(crate) struct Shared {
     pub(crate) disks: Disks,
     /// For each server that this one has admitted, the index that it needs before it votes.
     pub(crate) admitted_until: parking_lot::Mutex<BTreeMap<ServerId, u64>>,
-    pub(crate) refused_votes: parking_lot::Mutex<runtime::LogThrottle>,
+    pub(crate) refused_votes: parking_lot::Mutex<RefusedVotes>,
     pub(crate) snapshots: SnapshotDir,
     pub(crate) receiving: tokio::sync::Mutex<Option<serve::Receiving>>,
     pub(crate) heard: Heard,
+    pub(crate) lag: parking_lot::Mutex<Lag>,
     /// See [`crate::RaftHandle::has_state`].
     pub(crate) has_state: SetOnce<()>,
     pub(crate) proposals: Semaphore,
@@ -102,6 +107,18 @@ impl Shared {
     pub(crate) fn heard_from(&self, leader: ServerId) {
         self.heard.note(leader, Instant::now());
         self.candidacy.settle();
+    }
+    /// Notes that the leader has committed `index`.
+    pub(crate) fn note_leader_commit(&self, index: u64) {
+        let applied = *self.published.applied.borrow();
+        self.lag.lock().note(index, applied, Instant::now());
+    }
+    /// Runs blocking file operations.
+    pub(crate) async fn on_disk<T: Send + 'static>(
+        &self,
+        act: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        blocking(self.inline, act).await
     }
     /// Runs `task` until consensus or the agent ends.
     pub(crate) fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {

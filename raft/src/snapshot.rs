@@ -122,6 +122,23 @@ impl SnapshotDir {
         self.write_to(&temporary, meta, store).inspect_err(|_| drop(self.files.remove(&temporary)))
     }
 
+    /// Whether the snapshot at `path` is gone, and no newer one has replaced it. If the directory is gone too, this creates it. Blocks.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub fn has_lost(&self, path: &Path) -> io::Result<bool> {
+        if !self.files.is_missing(path) {
+            return Ok(false);
+        }
+        // Whoever has moved all the files may put them back.
+        if self.dir.parent().is_some_and(|parent| self.files.is_missing(parent)) {
+            return Ok(false);
+        }
+        self.files.create_dir(&self.dir)?;
+        let names = self.files.list(&self.dir)?;
+        Ok(!names.iter().any(|name| name.ends_with(".snap") && *self.dir.join(name) >= *path))
+    }
+
     /// Fails if the disk is known to lack room for a snapshot of `bytes`. Blocks.
     ///
     /// # Errors

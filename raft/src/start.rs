@@ -144,6 +144,7 @@ pub(crate) async fn start(
         snapshots,
         receiving: tokio::sync::Mutex::new(None),
         heard: status::Heard::default(),
+        lag: parking_lot::Mutex::default(),
         has_state: tokio::sync::SetOnce::new(),
         proposals: Semaphore::new(config.proposals_max),
         propose_limit: config.propose_limit,

@@ -2,9 +2,11 @@
 
 use crate::{
     Peer, ServerId,
+    lag::Lag,
     shared::Shared,
     type_config::{StoredMembership, index, term},
 };
+use faults::Fault;
 use openraft::{ServerState, async_runtime::watch::WatchReceiver};
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
@@ -120,8 +122,10 @@ impl RaftStatus {
     }
 }
 
-/// A follower whose log still has room applies an entry sooner than this.
-const STALLED_AFTER: Duration = Duration::from_secs(1);
+/// A follower that lags by this much is stalled. One whose syncs take 2 s lags by less.
+const STALLED_AFTER: Duration = Duration::from_secs(5);
+/// The same while its disk refuses data.
+const STALLED_BY_DISK_AFTER: Duration = Duration::from_secs(1);
 
 /// When the leader was last heard of.
 #[derive(Default)]
@@ -140,7 +144,7 @@ impl Heard {
         self.leader.lock().0.filter(|(id, _)| *id == leader).map(|(_, at)| at)
     }
     /// The last contact with any leader, or with a quorum as the leader.
-    fn latest(&self) -> Option<Instant> {
+    pub(crate) fn latest(&self) -> Option<Instant> {
         let leader = self.leader.lock().0.map(|(_, at)| at);
         leader.max(*self.quorum.lock())
     }
@@ -156,7 +160,11 @@ impl Heard {
 /// See [`crate::RaftHandle::since_leader_contact`].
 pub(crate) fn since_leader_contact(shared: &Shared, status: &RaftStatus) -> Option<Duration> {
     if !status.is_leader() {
-        return shared.heard.latest().map(|at| at.elapsed().max(shared.stalled_for().unwrap_or_default()));
+        let silence = shared.heard.latest()?.elapsed();
+        // Without a leader, a server that lags no longer passes reads on.
+        let counts_lag = silence >= shared.confirm_limit || shared.refuses_data();
+        let age = if counts_lag { silence.max(lag(shared)) } else { silence };
+        return (age < Duration::MAX).then_some(age);
     }
     let is_alone = status.membership.voters().all(|server| server.id == shared.id);
     let silence = status.last_contact.filter(|_| !is_alone).map(|at| at.elapsed());
@@ -165,8 +173,19 @@ pub(crate) fn since_leader_contact(shared: &Shared, status: &RaftStatus) -> Opti
 
 /// See [`crate::RaftHandle::is_stalled`].
 pub(crate) fn is_stalled(shared: &Shared) -> bool {
-    shared.stalled_for().is_some_and(|stalled| stalled >= STALLED_AFTER)
+    let lag = lag(shared);
+    if lag < STALLED_BY_DISK_AFTER || faults::on(Fault::LaggingFollowerServes) {
+        return false;
+    }
+    // A server without a state, or one that has stopped applying, has its own rules.
+    let is_late = lag >= STALLED_AFTER && shared.has_state() && shared.newer.stopped().is_none();
+    (is_late || shared.refuses_data())
         && shared.heard.latest().is_some_and(|at| at.elapsed() < shared.confirm_limit)
+}
+
+fn lag(shared: &Shared) -> Duration {
+    let applied = *shared.published.applied.borrow();
+    shared.lag.lock().behind(applied, Instant::now)
 }
 
 pub(crate) fn servers_of(stored: &StoredMembership) -> Membership {
@@ -271,12 +290,15 @@ const COUNTERS_PAUSE: Duration = Duration::from_millis(10);
 /// Publishes the state of consensus until it ends; ends the agent when a failing disk or a panic ended it.
 pub(crate) async fn run(shared: Arc<Shared>, out: watch::Sender<RaftStatus>) {
     let mut metrics = shared.raft.metrics();
-    let mut server_metrics = shared.server_metrics.clone();
+    let (mut server_metrics, mut votes) = (shared.server_metrics.clone(), shared.raft.watch_vote_progress());
     let mut changing_since: Option<Instant> = None;
     let mut pause = false;
     loop {
-        // A change of role, vote, leader or members ends the pause, as does the end of consensus.
-        let interrupted = pause && timeout(COUNTERS_PAUSE, server_metrics.changed()).await.is_ok();
+        // A change of vote ends the pause, as does the end of consensus, and on the leader one of role or members. On a follower,
+        // `server_metrics` change with every request of the leader.
+        let leads = out.borrow().is_leader();
+        let news = async { if leads { server_metrics.changed().await } else { votes.changed().await } };
+        let interrupted = pause && timeout(COUNTERS_PAUSE, news).await.is_ok();
         let ended = tokio::select! {
             biased;
             result = metrics.changed() => result.is_err(),
@@ -285,6 +307,7 @@ pub(crate) async fn run(shared: Arc<Shared>, out: watch::Sender<RaftStatus>) {
         let status = update(&shared, &out.borrow());
         if status.is_leader() {
             *shared.heard.quorum.lock() = status.last_contact;
+            *shared.lag.lock() = Lag::current_at(status.last_contact);
             shared.candidacy.settle();
         }
         // What is decided counts, also where this server cannot apply it.
@@ -313,7 +336,7 @@ pub(crate) async fn run(shared: Arc<Shared>, out: watch::Sender<RaftStatus>) {
             *old = status;
             news
         });
-        // openraft sends `server_metrics` first, so the update for an interruption may still be to come.
+        // openraft sends its full metrics last, so the update for an interruption may still be to come.
         pause = !news && !interrupted && shared.disk_guard.is_complete();
         if let Some(e) = failed
             && !shared.stop.is_triggered()

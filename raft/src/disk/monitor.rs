@@ -1,8 +1,9 @@
-//! Watches this server's disk, and acts on it: reports, hands over leadership, and makes room.
+//! Watches this server's disk, and acts on it: reports, hands over leadership, makes room and repairs.
 
 use super::{
     DiskProblem, DiskStatus,
     assess::{Needs, assess},
+    repair,
 };
 use crate::{shared::Shared, storage::is_out_of_space, wal::Reading};
 use openraft::{ServerState, async_runtime::watch::WatchReceiver};
@@ -28,6 +29,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         }
         () = hand_over(&shared) => {}
         () = compact(&shared) => {}
+        () = repair::run(&shared) => {}
     }
 }
 

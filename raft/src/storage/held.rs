@@ -2,7 +2,7 @@
 //!
 //! A killed process does not lose what the kernel has of it, so the bytes really stay here, for a while.
 
-use super::{File, Files, OsFiles};
+use super::{File, Files, OsFiles, Space};
 use parking_lot::Mutex;
 use std::{collections::VecDeque, io, path::Path, sync::Arc, time::Duration};
 use tokio::time::Instant;
@@ -101,6 +101,12 @@ impl Files for HeldFiles {
     }
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         self.0.sync_dir(dir)
+    }
+    fn is_missing(&self, path: &Path) -> bool {
+        self.0.is_missing(path)
+    }
+    fn space(&self, dir: &Path) -> Option<Space> {
+        self.0.space(dir)
     }
 }
 

@@ -445,7 +445,7 @@ impl Files for MemFiles {
     }
     fn is_missing(&self, path: &Path) -> bool {
         let disk = self.0.lock();
-        !disk.dead && !disk.names.contains_key(path)
+        !disk.dead && !disk.names.contains_key(path) && !disk.names.keys().any(|name| name.starts_with(path))
     }
     fn space(&self, _: &Path) -> Option<Space> {
         let disk = self.0.lock();

@@ -55,13 +55,9 @@ pub trait Files: Send + Sync + 'static {
     /// Puts the names of a directory on disk.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
     /// Whether a file is known not to exist. It needs no file descriptor.
-    fn is_missing(&self, _path: &Path) -> bool {
-        false
-    }
+    fn is_missing(&self, path: &Path) -> bool;
     /// The size of the file system that holds `dir`, if it has a known one.
-    fn space(&self, _dir: &Path) -> Option<Space> {
-        None
-    }
+    fn space(&self, dir: &Path) -> Option<Space>;
     /// How long [`Driver::Simulated`] waits for each sync, beyond its own delay.
     fn simulated_latency(&self) -> Duration {
         Duration::ZERO
@@ -114,6 +110,14 @@ impl Storage {
     pub(crate) fn is_inline(&self) -> bool {
         !matches!(self.driver, Driver::Thread)
     }
+}
+
+/// Runs blocking file operations on a thread for that purpose, or with `inline` on the calling task.
+pub(crate) async fn blocking<T: Send + 'static>(
+    inline: bool,
+    act: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    if inline { act() } else { tokio::task::spawn_blocking(act).await.map_err(io::Error::other)? }
 }
 
 /// Whether `error` says that the disk or a quota is full.

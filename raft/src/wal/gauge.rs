@@ -2,7 +2,7 @@
 
 use crate::storage::Space;
 use parking_lot::Mutex;
-use std::{io, sync::Arc, time::Duration};
+use std::{io, path::Path, sync::Arc, time::Duration};
 use tokio::{sync::Notify, time::Instant};
 
 /// The last observations.
@@ -24,6 +24,8 @@ pub struct Reading {
     pub shortage: Option<Arc<io::Error>>,
     /// Set while the newest segment has no name on disk. Writes to it would succeed, and be lost.
     pub deletion: Option<Arc<io::Error>>,
+    /// A segment before the newest that has no name on disk. It can be read until the process ends.
+    pub lost_segment: Option<Arc<Path>>,
     /// Why the log takes no more writes before a restart.
     pub failure: Option<String>,
 }

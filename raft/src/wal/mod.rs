@@ -25,7 +25,7 @@ pub use recover::{Recovered, RecoveredEntry, recover};
 pub use segment::Segments;
 #[cfg(test)]
 pub(crate) use segment::{Fill, HEADER};
-pub use writer::NewEntry;
+pub use writer::{NewEntry, Step};
 
 use crc32fast::Hasher;
 

@@ -3,7 +3,7 @@
 use super::{
     Place, Position, Recovered, Segments, VoteRecord,
     segment::Fill,
-    writer::{Done, NewEntry, Op, Placed, Wanted, Writer},
+    writer::{Done, NewEntry, Op, Placed, Step, Wanted, Writer},
 };
 use crate::storage::Driver;
 use parking_lot::{Condvar, Mutex};
@@ -129,12 +129,14 @@ impl Wal {
         self.pushed.fetch_add(1, Ordering::AcqRel);
         match &self.way {
             Way::Queue(queue) => {
-                if let Err(op) = queue.push(op) {
-                    let (Op::Append(_, done)
+                if let Err(
+                    Op::Append(_, done)
                     | Op::Vote(_, done)
                     | Op::Truncate(_, done)
                     | Op::Purge(_, done)
-                    | Op::Flush(done)) = op;
+                    | Op::Flush(done),
+                ) = queue.push(op)
+                {
                     done(Err(io::Error::other("the Raft log is closed")));
                 }
             }
@@ -164,6 +166,10 @@ impl Wal {
     /// Removes entries up to `upto`. That is on disk before any later operation is.
     pub fn purge(&self, upto: Position) {
         self.push(Op::Purge(upto, Box::new(drop)));
+    }
+    /// Runs `step` before any later operation is written. If it fails, so does the log.
+    pub fn before_next_write(&self, step: Step) {
+        self.push(Op::Step(step));
     }
     /// Whether the log still takes writes.
     ///

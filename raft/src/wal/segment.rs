@@ -10,7 +10,10 @@ use std::{
     collections::BTreeMap,
     io,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 /// Bytes of a segment's header.
@@ -36,6 +39,8 @@ pub struct Segments {
     server: ServerId,
     size: u64,
     open: RwLock<BTreeMap<u64, Arc<dyn File>>>,
+    /// The segments before this one are deleted on purpose.
+    first_kept: AtomicU64,
     /// Held while the spare is made or taken.
     spare: Mutex<Option<Fill>>,
     end_marker: Option<EndMarker>,
@@ -51,6 +56,7 @@ impl Segments {
             server,
             size,
             open: RwLock::default(),
+            first_kept: AtomicU64::new(0),
             spare: Mutex::new(None),
             end_marker: None,
             gauge: Gauge::default(),
@@ -68,20 +74,26 @@ impl Segments {
         &self.gauge
     }
 
-    /// Measures the free space, and checks that the newest segment still exists. Blocks.
+    /// Measures the free space, and checks that the segments still exist. Blocks.
     pub fn probe(&self) {
         let space = self.files.space(&self.dir);
-        let newest = || self.open.read().keys().next_back().copied();
-        // One that was the newest a moment ago may have been purged.
-        let deleted = newest().filter(|n| self.files.is_missing(&self.path(*n)) && newest() == Some(*n));
-        let deletion = deleted.map(|segment| {
-            let path = self.path(segment);
+        let numbers: Vec<u64> = self.open.read().keys().copied().collect();
+        let lost = |segment: &u64| {
+            // In this order, because a purge may run meanwhile.
+            Some(self.path(*segment)).filter(|path| {
+                self.files.is_missing(path) && *segment >= self.first_kept.load(Ordering::Acquire)
+            })
+        };
+        let lost_segment = numbers.iter().rev().skip(1).find_map(lost).map(Arc::from);
+        let deletion = numbers.last().and_then(lost).map(|path| {
             Arc::new(io::Error::other(format!(
                 "{} was deleted or moved: put it back, or run `praetor snapshot save` before this server stops",
                 path.display()
             )))
         });
-        self.gauge.update(|reading| (reading.space, reading.deletion) = (space, deletion));
+        self.gauge.update(|reading| {
+            (reading.space, reading.deletion, reading.lost_segment) = (space, deletion, lost_segment);
+        });
     }
 
     /// How many segments are open.
@@ -281,8 +293,9 @@ impl Segments {
     pub fn remove_oldest_before(&self, first: u64) -> io::Result<bool> {
         let oldest = self.open.read().keys().next().copied();
         let Some(segment) = oldest.filter(|segment| *segment < first) else { return Ok(false) };
+        self.first_kept.store(segment + 1, Ordering::Release);
         match self.files.remove(&self.path(segment)) {
-            // An earlier attempt failed after this step.
+            // An earlier attempt failed after this step, or someone else has deleted it.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             removed => removed?,
         }

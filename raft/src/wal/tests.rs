@@ -60,6 +60,7 @@ impl Log {
                 Op::Truncate(t, _) => Op::Truncate(t, done),
                 Op::Purge(p, _) => Op::Purge(p, done),
                 Op::Flush(_) => Op::Flush(done),
+                Op::Step(step) => Op::Step(step),
             }
         });
         let staged = self.writer.write(ops);

@@ -18,6 +18,8 @@ pub(super) const RESERVED_FRAMES_MAX: u64 = 512;
 
 /// Called with the outcome once the operation is on disk.
 pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
+/// A file operation that later writes depend on. It is repeated while a resource is lacking.
+pub type Step = Box<dyn Fn() -> io::Result<()> + Send>;
 /// Told where entries were put: their stamps and places, in order.
 pub type Placed = Box<dyn Fn(&[(u64, u64, Place)]) + Send + Sync>;
 
@@ -49,6 +51,8 @@ pub enum Op {
     Purge(Position, Done),
     /// Nothing but the committed position, if it moved.
     Flush(Done),
+    /// Run this before the batch is written.
+    Step(Step),
 }
 
 impl Op {
@@ -65,6 +69,7 @@ impl Op {
 #[derive(Default)]
 pub struct Staged {
     done: Vec<Done>,
+    steps: VecDeque<Step>,
     places: Vec<(u64, u64, Place)>,
     purged: bool,
     /// Bytes of its records.
@@ -187,6 +192,10 @@ impl Writer {
                     done
                 }
                 Op::Flush(done) => done,
+                Op::Step(step) => {
+                    staged.steps.push_back(step);
+                    Box::new(drop)
+                }
             };
             staged.done.push(done);
             self.taken += 1;
@@ -203,7 +212,7 @@ impl Writer {
             self.committed = Some(p);
         }
         staged.body_len = self.builder.body_len();
-        if staged.body_len == 0 { Ok(staged) } else { self.retry(staged) }
+        if staged.body_len == 0 && staged.steps.is_empty() { Ok(staged) } else { self.retry(staged) }
     }
 
     /// Writes the batch that [`Self::commit`] returned.
@@ -221,6 +230,13 @@ impl Writer {
     }
 
     fn put(&mut self, staged: &mut Staged) -> io::Result<()> {
+        while let Some(step) = staged.steps.front() {
+            step()?;
+            staged.steps.pop_front();
+        }
+        if staged.body_len == 0 {
+            return Ok(());
+        }
         self.builder.rewind(staged.body_len);
         // The largest that frame and checkpoint can become.
         let need = (self.builder.body_len() + 256).next_multiple_of(ALIGN) as u64;

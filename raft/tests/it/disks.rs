@@ -49,8 +49,12 @@ fn delete_large() -> Command {
     Command::Kv { tenancy: Tenancy::default(), op: KvOp::DeleteTree { prefix: "large/".into() } }
 }
 
+fn named(files: &MemFiles, extension: &str) -> Vec<PathBuf> {
+    files.paths().into_iter().filter(|path| path.extension().is_some_and(|e| e == extension)).collect()
+}
+
 fn segments(files: &MemFiles) -> Vec<PathBuf> {
-    files.paths().into_iter().filter(|path| path.extension().is_some_and(|e| e == "wal")).collect()
+    named(files, "wal")
 }
 
 #[tokio::test(start_paused = true)]
@@ -236,8 +240,7 @@ async fn a_leader_replaces_its_damaged_snapshot_for_a_new_server() {
         servers[0].propose(large(n)).await.unwrap();
     }
     let index = servers[0].trigger_snapshot().await.unwrap();
-    let snapshot = files[0].paths().into_iter().find(|path| path.extension().is_some_and(|e| e == "snap"));
-    files[0].flip(&snapshot.unwrap(), 5000);
+    files[0].flip(&named(&files[0], "snap")[0], 5000);
     let new = start(&net, 2, &MemFiles::new()).await.unwrap();
     servers[0].add_learner(new.id(), peer(2)).await.unwrap();
     let is_detached = || servers[0].status_now().progress.iter().any(|progress| progress.is_detached);
@@ -291,4 +294,79 @@ async fn servers_that_bootstrapped_on_read_only_disks_vote_after_a_restart() {
     }
     let servers = start_all().await;
     until("no leader", || leader(&servers).is_some()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_only_voter_leads_again_after_a_crash_at_its_first_write() {
+    // The log and the marker of an incomplete log both wait for the disk.
+    for shortage_ms in (0..600).step_by(20) {
+        let (net, files) = (Net::default(), MemFiles::new());
+        let server = start(&net, 1, &files).await.unwrap();
+        files.change(|disk| disk.is_read_only = true);
+        let first_write = async {
+            server.bootstrap([(server.id(), peer(1))].into()).await.unwrap();
+            until("no leader", || server.has_taken_over()).await;
+            while server.propose(set("first")).await.is_err() {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+            files.crash_as(Tail::Dropped, Names::Undone, &mut SmallRng::seed_from_u64(0))
+        };
+        let shortage = async {
+            tokio::time::sleep(Duration::from_millis(shortage_ms)).await;
+            files.change(|disk| disk.is_read_only = false);
+        };
+        let (left, ()) = tokio::join!(first_write, shortage);
+        let restarted = start(&net, 1, &left).await.unwrap();
+        until(&format!("no leader after {shortage_ms} ms"), || restarted.has_taken_over()).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_running_server_replaces_a_deleted_snapshot_or_older_segment() {
+    for extension in ["snap", "wal"] {
+        let net = Net::default();
+        let (servers, files) = cluster(&net, 1).await;
+        let mut index = 0;
+        for n in 0..100 {
+            index = servers[0].propose(large(n)).await.unwrap().0;
+            if n == 70 {
+                servers[0].trigger_snapshot().await.unwrap();
+            }
+        }
+        let deleted = named(&files[0], extension).into_iter().rev().nth(usize::from(extension == "wal"));
+        files[0].remove(&deleted.unwrap()).unwrap();
+        let opens = async || start(&Net::default(), 1, &files[0].copy()).await;
+        assert!(opens().await.is_err(), "the {extension} file is not needed");
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        let restarted = opens().await.unwrap();
+        until("entries are lost", || restarted.status_now().applied >= index).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_that_lags_stalls_before_its_disk_counts_as_hung() {
+    let (servers, files) = cluster(&Net::default(), 3).await;
+    let at = leader(&servers).unwrap();
+    let follower = &servers[(at + 1) % 3];
+    files[(at + 1) % 3].change(|disk| disk.latency = HUNG);
+    while problem(follower).is_none() && !follower.is_stalled() {
+        servers[at].propose(set("ahead")).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    assert_eq!(problem(follower), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_recovery_refuses_a_log_whose_snapshot_is_gone() {
+    let (servers, files) = cluster(&Net::default(), 1).await;
+    for n in 0..70 {
+        servers[0].propose(large(n)).await.unwrap();
+    }
+    until("no snapshot", || servers[0].status_now().snapshot > 0).await;
+    servers[0].shutdown().await;
+    files[0].remove(&named(&files[0], "snap")[0]).unwrap();
+    let storage = Storage { files: Arc::new(files[0].clone()), dir: "/raft".into(), driver: DRIVER };
+    let alone = [Server { id: ServerId(1), peer: peer(1), voter: true }];
+    let error = recovery::rewrite(ServerId(1), &storage, &alone).unwrap_err();
+    assert!(error.to_string().contains("the newest snapshot reaches 0"), "{error}");
 }

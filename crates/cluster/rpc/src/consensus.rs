@@ -57,10 +57,8 @@ pub trait Consensus: Send + Sync + 'static {
     fn has_state(&self) -> bool;
     /// Resolves once [`Self::has_state`] is true.
     fn wait_for_state(&self) -> BoxFuture<'_, ()>;
-    /// Whether a leader goes on while this server's disk keeps it from following.
-    fn is_stalled(&self) -> bool {
-        false
-    }
+    /// Whether a leader goes on while this server's state lags by seconds.
+    fn is_stalled(&self) -> bool;
     /// Whether this server applies nothing any more, because it met something newer than itself.
     fn is_stopped(&self) -> bool {
         false

@@ -78,6 +78,9 @@ impl Consensus for Log {
     fn last_contact(&self) -> Duration {
         Duration::ZERO
     }
+    fn is_stalled(&self) -> bool {
+        false
+    }
     fn wait_for_state(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {})
     }

@@ -52,6 +52,10 @@ pub enum Fault {
     SecondaryKeepsTokens,
     /// A CA rotation removes the previous root at once.
     RotationDropsRoot,
+    /// A follower answers stale reads however far it lags.
+    LaggingFollowerServes,
+    /// A running server does not replace files that were deleted or damaged.
+    NoRepair,
 }
 
 impl Fault {
@@ -73,7 +77,7 @@ impl Fault {
     ];
 
     /// Those that the simulation of agents finds.
-    pub const SIMULATED: [Self; 8] = [
+    pub const SIMULATED: [Self; 10] = [
         Self::SnapshotErrorIsFatal,
         Self::FixedRaftTimeouts,
         Self::WallClockDeadlines,
@@ -82,6 +86,8 @@ impl Fault {
         Self::BootstrapBesideData,
         Self::SecondaryKeepsTokens,
         Self::RotationDropsRoot,
+        Self::LaggingFollowerServes,
+        Self::NoRepair,
     ];
 
     /// Its name, as in `PRAETOR_FAULT`.
@@ -108,6 +114,8 @@ impl Fault {
             Self::BootstrapBesideData => "bootstrap-beside-data",
             Self::SecondaryKeepsTokens => "secondary-keeps-tokens",
             Self::RotationDropsRoot => "rotation-drops-root",
+            Self::LaggingFollowerServes => "lagging-follower-serves",
+            Self::NoRepair => "no-repair",
         }
     }
 

@@ -82,7 +82,7 @@ impl ports::Reader for Service {
 
 /// Why a server cannot answer a read of its own datacenter from its state alone.
 enum Detour {
-    /// It has no state yet, or its disk keeps it from following.
+    /// It has no state yet, or lags behind the leader.
     NoState,
     /// It has stopped applying the log.
     Leader,
@@ -92,7 +92,7 @@ enum Detour {
 
 impl Service {
     fn detour(&self, server: &ServerSide, options: &QueryOptions) -> Option<Detour> {
-        // Other reads wait for a first state, but not for a disk.
+        // Other reads wait for a first state, but not for a server that lags.
         let may_leave = options.consistency == Consistency::Stale || server.consensus.is_stalled();
         if may_leave && self.lacks_state_for(server, &options.token) {
             Some(Detour::NoState)

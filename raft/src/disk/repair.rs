@@ -1,0 +1,54 @@
+//! Replaces files that were deleted or damaged while this server runs, from its state in memory. A restart would fail without them.
+
+use crate::shared::Shared;
+use faults::Fault;
+use std::{sync::atomic::Ordering, time::Duration};
+use tokio::time::{Instant, sleep};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after each attempt doubles up to this, so that a failing disk does not get a snapshot every second.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+pub(super) async fn run(shared: &Shared) {
+    let (mut pause, mut attempted_at) = (INTERVAL, Instant::now());
+    loop {
+        sleep(INTERVAL).await;
+        if !faults::on(Fault::NoRepair) && attempt(shared).await {
+            pause = if attempted_at.elapsed() > PAUSE_MAX * 2 { INTERVAL } else { PAUSE_MAX.min(pause * 2) };
+            attempted_at = Instant::now();
+            sleep(pause).await;
+        }
+    }
+}
+
+/// Returns whether there was anything to repair. A failed snapshot is logged where it is written.
+async fn attempt(shared: &Shared) -> bool {
+    let reading = shared.log.gauge().read();
+    if reading.obstacle().is_some() || shared.published.store.load().restore_progress().is_some() {
+        return false;
+    }
+    if shared.published.has_damaged_snapshot.load(Ordering::Acquire) || has_lost_snapshot(shared).await {
+        shared.published.force_snapshot.store(true, Ordering::Release);
+        // This and the purge fail only when consensus has ended.
+        let _ = shared.raft.trigger().snapshot().await;
+    } else if let Some(path) = reading.lost_segment {
+        tracing::error!(path = %path.display(), "a segment of the Raft log was deleted; replacing it with a snapshot");
+        if let Ok(index) = shared.trigger_snapshot().await {
+            let _ = shared.raft.trigger().purge_log(index).await;
+        }
+    } else {
+        return false;
+    }
+    true
+}
+
+async fn has_lost_snapshot(shared: &Shared) -> bool {
+    let Some(path) = shared.published.snapshot_path() else { return false };
+    let (snapshots, checked) = (shared.snapshots.clone(), path.clone());
+    // A directory that cannot be listed takes no snapshot either.
+    let is_lost = shared.on_disk(move || snapshots.has_lost(&checked)).await.unwrap_or(false);
+    if is_lost {
+        tracing::error!(path = %path.display(), "this server's Raft snapshot was deleted; writing a new one");
+    }
+    is_lost
+}

@@ -1,0 +1,75 @@
+//! How far a follower's state lags behind the leader's commit index, in time.
+//!
+//! Heartbeats reach a follower whose disk or link cannot keep up, so the last contact says nothing about the age of its state.
+
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// What a follower has learned about the commit index.
+#[derive(Default)]
+pub(crate) struct Lag {
+    /// The highest commit index.
+    commit: u64,
+    /// The last time by which nothing was committed that is not applied here; `None` if there was none since the start.
+    current_at: Option<Instant>,
+    /// One later commit index, and when it was learned.
+    awaited: Option<(u64, Instant)>,
+}
+
+impl Lag {
+    /// For a server whose state was current `at` that time.
+    pub(crate) fn current_at(at: Option<Instant>) -> Self {
+        Self { current_at: at, ..Self::default() }
+    }
+
+    /// Records the leader's commit index.
+    pub(crate) fn note(&mut self, commit: u64, applied: u64, now: Instant) {
+        self.commit = self.commit.max(commit);
+        if let Some((_, at)) = self.awaited.take_if(|(index, _)| *index <= applied) {
+            self.current_at = Some(at);
+        }
+        if self.commit <= applied {
+            self.current_at = Some(now);
+        } else {
+            self.awaited.get_or_insert((self.commit, now));
+        }
+    }
+
+    /// An upper bound for the age of the oldest commit after `applied`; zero if none is known.
+    pub(crate) fn behind(&self, applied: u64, now: impl FnOnce() -> Instant) -> Duration {
+        if self.commit <= applied {
+            return Duration::ZERO;
+        }
+        let reached = self.awaited.filter(|(index, _)| *index <= applied).map(|(_, at)| at);
+        reached.or(self.current_at).map_or(Duration::MAX, |at| now() - at)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bound_is_between_the_real_lag_and_twice_that() {
+        for delay in [1, 3, 20] {
+            let (start, mut lag) = (Instant::now(), Lag::default());
+            // One commit a second, each applied `delay` seconds later.
+            for second in 0..100_u64 {
+                let (applied, now) = (second.saturating_sub(delay), start + Duration::from_secs(second));
+                lag.note(second, applied, now);
+                let behind = lag.behind(applied, || now).as_secs();
+                assert!((second - applied..=2 * delay).contains(&behind), "{behind} s for {delay} s");
+            }
+            assert_eq!(lag.behind(99, Instant::now), Duration::ZERO);
+        }
+    }
+
+    #[test]
+    fn the_age_of_a_state_from_before_the_start_is_unknown() {
+        let (now, mut lag) = (Instant::now(), Lag::default());
+        lag.note(9, 5, now);
+        assert_eq!(lag.behind(8, || now), Duration::MAX);
+        lag.note(12, 8, now + Duration::from_secs(1));
+        assert_eq!(lag.behind(9, || now + Duration::from_secs(2)), Duration::from_secs(2));
+    }
+}

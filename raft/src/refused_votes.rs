@@ -1,0 +1,60 @@
+//! What a server logs when it refuses a vote because its log is incomplete.
+
+use crate::ServerId;
+use runtime::LogThrottle;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// After refusing votes for this long without hearing from a leader, it takes the others for no majority.
+const STUCK_AFTER: Duration = Duration::from_secs(30);
+
+#[derive(Default)]
+pub(crate) struct RefusedVotes {
+    throttle: LogThrottle,
+    /// The first refusal since a leader was last heard from.
+    since: Option<Instant>,
+}
+
+impl RefusedVotes {
+    /// Logs a refusal. A recovery is suggested only when elections keep failing, because it can lose writes.
+    pub(crate) fn log(&mut self, candidate: ServerId, leader_heard: Option<Instant>) {
+        let is_stuck = self.is_stuck(leader_heard, Instant::now());
+        if !self.throttle.allows() {
+            return;
+        }
+        let advice = if is_stuck {
+            "; if the other voters cannot form a majority again, run `praetor operator recover` there without naming this server"
+        } else {
+            ""
+        };
+        tracing::warn!(
+            %candidate,
+            "refused a vote, because this server's log is empty or incomplete until a leader fills it{advice}"
+        );
+    }
+
+    fn is_stuck(&mut self, leader_heard: Option<Instant>, now: Instant) -> bool {
+        self.since.take_if(|since| leader_heard > Some(*since));
+        now - *self.since.get_or_insert(now) >= STUCK_AFTER
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_elections_that_keep_failing_count_as_stuck() {
+        let (start, mut refused) = (Instant::now(), RefusedVotes::default());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        for (heard, now, expected) in [
+            (None, 100, false),
+            (None, 129, false),
+            (None, 130, true),
+            (Some(131), 500, false),
+            (Some(131), 530, true),
+        ] {
+            assert_eq!(refused.is_stuck(heard.map(at), at(now)), expected, "at {now} s");
+        }
+    }
+}
