@@ -23,6 +23,8 @@ mod healing;
 mod history;
 #[path = "sim/host.rs"]
 mod host;
+#[path = "sim/live_damage.rs"]
+mod live_damage;
 #[path = "sim/load.rs"]
 mod load;
 #[path = "sim/nemesis.rs"]
@@ -120,6 +122,8 @@ fn a_deliberate_bug_is_caught() {
         Fault::BootstrapBesideData => shape.has(Kind::NewServers),
         Fault::SecondaryKeepsTokens => shape.secondary_servers > 0 && shape.has_acls,
         Fault::RotationDropsRoot => shape.has_certificates,
+        Fault::LaggingFollowerServes => shape.has(Kind::HungDisk) || shape.has(Kind::FullDisks),
+        Fault::NoRepair => shape.has(Kind::LiveDamage),
         _ => true,
     };
     let mut seeds = (1..=SWEEP_SEEDS).filter(|seed| can_trigger(Shape::of(*seed)));

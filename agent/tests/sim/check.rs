@@ -29,7 +29,7 @@ macro_rules! marks {
 marks! {
     LeaderChanged LeaderOnSlowDisk HungLeaderReplaced NeededSnapshot UnknownOutcome RefusedForDisk StartRefused
     StartedWithoutLog Recovered LeftOutServerExited NewServers Restored KeyExpired SessionsExpired LockDelayed
-    TokenDeletedInSecondary CaRotated LeafVerified
+    TokenDeletedInSecondary CaRotated LeafVerified StaleRead LostFileReplaced DamagedSnapshotReplaced
 }
 pub type Marks = BTreeMap<Mark, u64>;
 

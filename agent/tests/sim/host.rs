@@ -15,6 +15,7 @@ use raft::{
 use runtime::{Shutdown, Tasks, WallClock};
 use std::{
     net::{IpAddr, Ipv4Addr},
+    path::PathBuf,
     sync::Arc,
     time::Duration,
 };
@@ -136,6 +137,11 @@ impl Host {
         }
         text
     }
+}
+
+/// The files with this extension, oldest first.
+pub fn files_named(disk: &MemFiles, extension: &str) -> Vec<PathBuf> {
+    disk.paths().into_iter().filter(|path| path.extension().is_some_and(|e| e == extension)).collect()
 }
 
 pub fn storage(files: &MemFiles, delay: Duration) -> Storage {

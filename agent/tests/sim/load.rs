@@ -3,6 +3,7 @@
 use crate::{
     check::{Done, Event, Mark, REGISTER},
     host::PRIMARY,
+    nemesis::PAUSE_MAX,
     shape::Kind,
     world::World,
 };
@@ -30,6 +31,10 @@ use types::{
 const LONG_TTL: Duration = Duration::from_secs(1800);
 /// Takes longer than 2 s on the slower half of the slow links.
 const LARGE_BYTES: usize = 500_000;
+/// The `max_stale` of stale reads.
+const MAX_STALE: Duration = Duration::from_secs(1);
+/// A stale read sees each write of this age: [`MAX_STALE`], the 5 s by which a follower may lag, and a second for messages.
+const STALE_BOUND: Duration = Duration::from_secs(7);
 
 pub fn set(key: &str, value: &str) -> Command {
     kv(KvOp::Set { key: Str::new(key), value: value.to_owned().into(), flags: 0 })
@@ -73,6 +78,8 @@ pub struct Application {
     sequence: u64,
     /// The highest index that a read of the register has returned.
     seen: u64,
+    /// The keys of its acknowledged writes, and when each was acknowledged.
+    written: Vec<(String, Instant)>,
     /// The session that may hold the lock.
     session: Option<Str>,
     /// Its tokens, and whether each is known to be deleted.
@@ -93,6 +100,7 @@ impl Application {
             rng,
             sequence: 0,
             seen: 0,
+            written: Vec::new(),
             session: None,
             tokens,
             leases,
@@ -113,7 +121,7 @@ impl Application {
             let Some(agent) = world.agent(at % all.len()) else { continue };
             self.sequence += 1;
             let is_large_due = world.shape.has(Kind::SlowLinks) && self.last_large.elapsed().as_secs() >= 4;
-            match self.rng.random_range(0..20) {
+            match self.rng.random_range(0..23) {
                 _ if self.number == 0 && is_large_due => self.write_large(&agent).await,
                 0..=4 => self.write(&agent).await,
                 5..=9 => self.read(&agent).await,
@@ -126,6 +134,7 @@ impl Application {
                 16 if world.shape.has_acls => self.change_acls(&agent).await,
                 17 if world.shape.has_acls => self.read_deleted_token(&agent).await,
                 18 if world.shape.has_certificates => self.use_certificates(&agent).await,
+                20.. => self.read_stale(&agent).await,
                 _ => self.release_lock(&agent).await,
             }
         }
@@ -179,7 +188,10 @@ impl Application {
                     .journal
                     .fail(format!("a transaction that cannot fail did: {:?}", answer.errors));
             }
-            Ok((index, _)) => Done::Write { name, index: Some(index) },
+            Ok((index, _)) => {
+                self.written.push((name.clone(), Instant::now()));
+                Done::Write { name, index: Some(index) }
+            }
             Err(error) if error.outcome() == Outcome::NotApplied => Done::Refused { name },
             Err(_) => Done::Write { name, index: None },
         };
@@ -212,6 +224,24 @@ impl Application {
         if let QueryResult::Kv(Some(entry)) = answer.result {
             let value = String::from_utf8_lossy(&entry.value).into_owned();
             self.record(start, Done::Read { index: entry.index.modify, value });
+        }
+    }
+
+    async fn read_stale(&self, agent: &Agent) {
+        // A paused host receives old heartbeats afterwards, and cannot tell.
+        let paused = if self.world.shape.has(Kind::Pause) { PAUSE_MAX } else { Duration::ZERO };
+        let is_old = |(_, at): &&(String, Instant)| at.elapsed() >= STALE_BOUND + paused;
+        let Some((key, at)) = self.written.iter().rfind(is_old) else { return };
+        let (age, options) = (at.elapsed(), self.options(PRIMARY));
+        let options = QueryOptions { consistency: Consistency::Stale, max_stale: Some(MAX_STALE), ..options };
+        let query = Query::KvGet { tenancy: Tenancy::default(), key: key.as_str().into() };
+        match agent.service().query(query, options).await.map(|answer| answer.result) {
+            Ok(QueryResult::Kv(None)) => {
+                let name = agent.gossip().local_member().name;
+                self.world.journal.fail(format!("a stale read through {name} misses {key} after {age:?}"));
+            }
+            Ok(_) => self.world.journal.mark(Mark::StaleRead),
+            Err(_) => {}
         }
     }
 

@@ -3,7 +3,8 @@
 use crate::{
     check::Mark,
     healing,
-    host::{self, PRIMARY},
+    host::{self, PRIMARY, files_named},
+    live_damage,
     net::Life,
     shape::Kind,
     world::{HOUR_MS, World},
@@ -15,7 +16,6 @@ use raft::{
 use rand::{Rng, seq::IndexedRandom};
 use rand_chacha::ChaCha8Rng;
 use std::{
-    path::PathBuf,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -30,6 +30,7 @@ use types::command::{Command, CommandResponse};
 
 /// The latency of a disk that does not respond.
 const HUNG: Duration = Duration::from_secs(3600);
+pub const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// What keeps the nemeses from causing together what no cluster survives.
 #[derive(Default)]
@@ -55,6 +56,10 @@ impl Nemesis {
             match kind {
                 Kind::Recovery => self.recovery().await,
                 Kind::NewServers => self.new_servers().await,
+                Kind::LiveDamage => {
+                    let _turn = turns.faults.write().await;
+                    live_damage::cause(&self.world, &mut self.rng).await;
+                }
                 _ => {
                     let _turn = turns.faults.read().await;
                     self.cause(kind).await;
@@ -128,7 +133,7 @@ impl Nemesis {
                 // Its timers keep running, but it neither sends, receives nor syncs, and nothing is lost.
                 world.note(&format!("pause {}", world.name(any)));
                 world.net.pause(world.ip(any), true);
-                self.hang(any, 5000).await;
+                self.hang(any, PAUSE_MAX.as_millis() as u64).await;
                 world.net.pause(world.ip(any), false);
             }
             Kind::ClockStep => {
@@ -170,7 +175,7 @@ impl Nemesis {
             }
             Kind::Damage => self.damage(datacenter, server).await,
             Kind::Restore => self.restore().await,
-            Kind::Recovery | Kind::NewServers => unreachable!("they take their own turns"),
+            Kind::Recovery | Kind::NewServers | Kind::LiveDamage => unreachable!("they take their own turns"),
         }
     }
 
@@ -264,10 +269,7 @@ impl Nemesis {
     /// Returns whether the end of the log is gone. The last frame is never changed, because that looks like a torn write.
     fn damage_files(&mut self, disk: &MemFiles) -> bool {
         let all = disk.paths();
-        let named = |extension: &str| -> Vec<PathBuf> {
-            all.iter().filter(|path| path.extension().is_some_and(|e| e == extension)).cloned().collect()
-        };
-        let segments = named("wal");
+        let segments = files_named(disk, "wal");
         let Some((last, sealed)) = segments.split_last() else { return false };
         let any = all.choose(&mut self.rng).expect("files");
         let removed = match self.rng.random_range(0..6) {
@@ -283,7 +285,7 @@ impl Nemesis {
                 return true;
             }
             _ => {
-                if let Some(path) = [sealed, &named("snap")].concat().choose(&mut self.rng) {
+                if let Some(path) = [sealed, &files_named(disk, "snap")].concat().choose(&mut self.rng) {
                     let mut bytes = disk.bytes(path).expect("listed");
                     let at = (self.rng.random::<f64>() * bytes.len() as f64) as usize;
                     bytes[at] ^= 0x10;

@@ -35,6 +35,7 @@ kinds![
     ReadOnlyDisk,
     NoDescriptors,
     Damage,
+    LiveDamage,
     Recovery,
     NewServers,
     Restore,

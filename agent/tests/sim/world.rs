@@ -140,7 +140,7 @@ impl World {
     pub async fn start(self: &Arc<Self>, at: usize) {
         if let Err(error) = self.try_start(at).await {
             let disk = self.disk(at);
-            let has_no_log = !disk.paths().iter().any(|path| path.extension().is_some_and(|e| e == "wal"));
+            let has_no_log = host::files_named(&disk, "wal").is_empty();
             self.note(&format!("{} does not start: {error}", self.name(at)));
             if disk.conditions().is_read_only || (disk.conditions().capacity.is_some() && has_no_log) {
                 return;
