@@ -5,7 +5,10 @@
 //! monotonic clock. That never runs ahead: the time in which no server runs is not counted. A new leader returns to its wall clock
 //! when no deadline is pending.
 
-use crate::{log_store::LogStore, type_config::term};
+use crate::{
+    log_store::LogStore,
+    type_config::{LogId, term},
+};
 use faults::Fault;
 use openraft::EntryPayload;
 use parking_lot::Mutex;
@@ -47,6 +50,16 @@ pub(crate) fn has_wall_time(command: &Command) -> bool {
     }
 }
 
+/// The last entry up to the index `upto` that has the time of the log, and that time. A snapshot does not hold it.
+pub(crate) fn last_time(log: &LogStore, upto: u64) -> Option<(LogId, u64)> {
+    let entries = (upto.saturating_sub(SEARCH_ENTRIES)..=upto).rev();
+    entries.map_while(|index| log.entry(index).ok().flatten()).find_map(|entry| {
+        let EntryPayload::Normal(data) = &entry.payload else { return None };
+        let Proposal { proposed_at_ms, command } = types::codec::decode(&data.0).ok()?;
+        (!has_wall_time(&command)).then_some((entry.log_id, proposed_at_ms))
+    })
+}
+
 impl LogClock {
     pub(crate) fn new(wall: Arc<dyn WallClock>) -> Self {
         Self { wall, anchor: Mutex::default() }
@@ -54,14 +67,8 @@ impl LogClock {
 
     /// Continues from the last entries up to `snapshot`, which a start does not apply again.
     pub(crate) fn resume(&self, log: &LogStore, snapshot: u64) {
-        let entries = (snapshot.saturating_sub(SEARCH_ENTRIES)..=snapshot).rev();
-        for entry in entries.map_while(|index| log.entry(index).ok().flatten()) {
-            if let EntryPayload::Normal(data) = &entry.payload
-                && let Ok(Proposal { proposed_at_ms, command }) = types::codec::decode(&data.0)
-                && !has_wall_time(&command)
-            {
-                return self.observe(term(&entry.log_id), proposed_at_ms);
-            }
+        if let Some((id, ms)) = last_time(log, snapshot) {
+            self.observe(term(&id), ms);
         }
     }
 

@@ -5,7 +5,7 @@ use super::{
     assess::{Needs, assess},
     repair,
 };
-use crate::{shared::Shared, storage::is_out_of_space, wal::Reading};
+use crate::{log_clock::last_time, shared::Shared, storage::is_out_of_space, wal::Reading};
 use openraft::{ServerState, async_runtime::watch::WatchReceiver};
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
@@ -129,7 +129,10 @@ async fn compact(shared: &Shared) {
         at = Instant::now();
         if let Ok(index) = shared.trigger_snapshot().await {
             compacted = index;
-            if makes_room && shared.raft.trigger().purge_log(index).await.is_err() {
+            // A restart with a wrong wall clock would otherwise move every deadline.
+            let purged =
+                last_time(&shared.log, index).map_or(index, |(kept, _)| kept.index.saturating_sub(1));
+            if makes_room && shared.raft.trigger().purge_log(purged).await.is_err() {
                 return;
             }
         }
