@@ -67,6 +67,13 @@ impl Waiting {
         }
     }
 
+    fn ids(&self) -> smallvec::SmallVec<[u64; 1]> {
+        match self {
+            Self::One(id, _) => [*id].into(),
+            Self::Many(all) => all.keys().copied().collect(),
+        }
+    }
+
     fn wake(&self) {
         match self {
             Self::One(_, notify) => notify.notify_one(),
@@ -152,7 +159,11 @@ impl ViewHub {
         self.restores.fetch_add(1, Ordering::Release);
         self.replaced.send_replace(());
         self.applied.send_replace(index);
-        self.watchers.lock().by_topic.values().for_each(Waiting::wake);
+        let watchers = self.watchers.lock();
+        // The map's order is random, and a simulation has to repeat.
+        let mut topics: Vec<_> = watchers.by_topic.values().collect();
+        topics.sort_by_cached_key(|waiting| waiting.ids());
+        topics.into_iter().for_each(Waiting::wake);
     }
 
     /// Wakes the watchers of a topic for a change that is not in the state.
