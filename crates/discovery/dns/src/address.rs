@@ -20,8 +20,9 @@ impl Target {
         let in_host_name = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
         match text.parse() {
             Ok(ip) => Some(Self::Ip(ip)),
+            Err(_) if matches!(text, "" | ".") => None,
             // A peer may export any text, such as a URL.
-            Err(_) if imported && (matches!(text, "" | ".") || !text.bytes().all(in_host_name)) => None,
+            Err(_) if imported && !text.bytes().all(in_host_name) => None,
             Err(_) => Name::from_text(text).map(Self::Host),
         }
     }
@@ -114,6 +115,16 @@ pub(crate) fn port(service: &NodeService, wan: bool) -> u16 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_tagged_address_of_one_family_gives_no_alias_for_the_other() {
+        for (tag, address) in [("lan_ipv4", "192.0.2.9"), ("lan_ipv6", "2001:db8::9")] {
+            let tagged = types::record::ServiceAddress { address: address.into(), port: 0 };
+            let tagged_addresses = Some([(tag.into(), tagged)].into());
+            let choice = of_service(&NodeService { tagged_addresses, ..NodeService::default() }, false);
+            assert_eq!(choice.unwrap().host, None, "{tag}");
+        }
+    }
 
     #[test]
     fn an_imported_address_that_is_no_host_gives_no_record() {
