@@ -16,6 +16,7 @@ mod commands;
 mod conformance_go;
 mod core;
 mod deployments;
+mod differential;
 mod far_servers;
 mod federation;
 mod files;

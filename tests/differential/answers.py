@@ -1,0 +1,118 @@
+"""Responses in a form that can be compared between products and between runs."""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import TYPE_CHECKING, NamedTuple
+
+import dns.flags
+import dns.message
+import dns.rcode
+import dns.rdatatype
+from steps import AGENTS, Json
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+# Times, hashes, indexes and the text of errors.
+VOLATILE = {"CreateTime", "ExpirationTime", "CreatedAt", "UpdatedAt", "LegacyCreateTime", "LegacyUpdateTime", "LastContact"}
+VOLATILE |= {"Hash", "ContentHash", "CustomizationHash", "CreateIndex", "ModifyIndex", "Index", "What"}
+# Consul writes the status of these kinds in the background.
+KINDS_WITH_STATUS = ("api-gateway", "http-route", "tcp-route")
+ABSENT = "(absent)"
+
+
+class Answer(NamedTuple):
+    """The status is that of HTTP, or the response code of DNS. `text` explains an error, and is not compared."""
+
+    status: int | str
+    body: Json
+    filtered_by_acls: bool = False
+    text: str = ""
+
+
+def comparable(value: Json) -> Json:
+    """Drops what depends on the run. Of a record's indexes, it keeps whether the record was changed after it was created."""
+    if isinstance(value, list):
+        return [comparable(item) for item in value]
+    if not isinstance(value, dict):
+        return value
+    fields = {name: comparable(item) for name, item in value.items() if name not in VOLATILE}
+    if fields.get("Kind") in KINDS_WITH_STATUS:
+        fields.pop("Status", None)
+    elif "CreateIndex" in value and not is_own(value):
+        fields["(modified)"] = value["CreateIndex"] != value["ModifyIndex"]
+    return fields
+
+
+def is_own(record: Json) -> bool:
+    """Whether the agents wrote the record at startup, in steps that depend on timing."""
+    return record.get("Node") in AGENTS or record.get("Service") == "consul"
+
+
+def sort_by(rows: Json, key: Callable[[Json], object]) -> None:
+    if isinstance(rows, list):
+        rows.sort(key=lambda row: json.dumps(key(row), sort_keys=True))
+
+
+def settle_order(label: str, body: Json) -> None:
+    """Sorts the lists that Consul orders at random, or by generated IDs. The order of all others is compared."""
+    if not body:
+        return
+    if re.fullmatch(r"GET (session/(list|node)|query|acl/(policies|roles|tokens|binding-rules))", label):
+        sort_by(body, lambda row: (row.get("ID") or row["AccessorID"], f"{row['CreateIndex']:20}"))
+    elif label == "GET query execute":
+        sort_by(body["Nodes"], lambda row: (row["Node"]["Node"], row["Service"]["ID"]))
+    elif label == "GET agent/health":
+        sort_by(body, lambda row: row["Service"]["ID"])
+        for row in body if isinstance(body, list) else [body]:
+            sort_by(row["Checks"], lambda check: check["CheckID"])
+    elif label.startswith("GET catalog/services"):
+        for tags in body.values():
+            sort_by(tags, str)
+
+
+def of_json(label: str, text: str) -> Json:
+    body = json.loads(text)
+    settle_order(label, body)
+    return comparable(body)
+
+
+def of_dns(response: dns.message.Message, rename: Callable[[str], str]) -> Answer:
+    """Records are sorted, because both products shuffle them. An SOA record has the time as its serial, so only its name is kept."""
+
+    def records(section: Json) -> list[str]:
+        lines = [f"{rrset.name} SOA" if rrset.rdtype == dns.rdatatype.SOA else rrset.to_text() for rrset in section]
+        return sorted(rename("\n".join(lines)).splitlines())
+
+    sections = {"Answer": response.answer, "Authority": response.authority, "Additional": response.additional}
+    body = {name: records(section) for name, section in sections.items()} | {"Flags": dns.flags.to_text(response.flags)}
+    return Answer(dns.rcode.to_text(response.rcode()), body)
+
+
+class Difference(NamedTuple):
+    place: str
+    praetor: Json
+    consul: Json
+
+
+def differences(praetor: Json, consul: Json, place: str = "") -> Iterator[Difference]:
+    """Every place where two bodies differ. The keys of a map of names are compared as a set, and are `*` in a place."""
+    if isinstance(praetor, dict) and isinstance(consul, dict):
+        named = not any(key[:1].isupper() for key in [*praetor, *consul])
+        if named and praetor.keys() != consul.keys():
+            yield Difference(place + " names", sorted(praetor), sorted(consul))
+            return
+        for key in consul | praetor:
+            yield from differences(praetor.get(key, ABSENT), consul.get(key, ABSENT), f"{place}.{'*' if named else key}")
+    elif isinstance(praetor, list) and isinstance(consul, list) and praetor != consul:
+        if len(praetor) != len(consul):
+            yield Difference(place + " length", praetor, consul)
+        elif all(item in consul for item in praetor) and all(item in praetor for item in consul):
+            yield Difference(place + " order", praetor, consul)
+        else:
+            for ours, theirs in zip(praetor, consul, strict=True):
+                yield from differences(ours, theirs, place + "[]")
+    elif praetor != consul:
+        yield Difference(place or "body", praetor, consul)

@@ -1,0 +1,150 @@
+"""A server and a client agent of one product, with ACLs, on loopback addresses of their own."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import json
+import subprocess
+import time
+from typing import TYPE_CHECKING, NamedTuple
+from urllib.parse import quote
+
+import dns.message
+import dns.query
+from steps import AGENTS, CLIENT, MANAGEMENT_TOKEN, SERVER, Json, fixed_id
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+    from pathlib import Path
+
+TIMEOUT = 60
+
+
+def wait_for(what: str, holds: Callable[[], object]) -> None:
+    deadline = time.monotonic() + TIMEOUT
+    while not holds():
+        if time.monotonic() > deadline:
+            message = f"timed out: {what}"
+            raise TimeoutError(message)
+        time.sleep(0.02)
+
+
+class Response(NamedTuple):
+    status: int
+    text: str
+    headers: http.client.HTTPMessage
+
+    @property
+    def change_index(self) -> int:
+        return int(self.headers.get("X-Consul-Index", 0))
+
+
+class Connection:
+    """An HTTP connection to an agent."""
+
+    def __init__(self, node: str, address: str) -> None:
+        self.node, self.address = node, address
+        self.http = http.client.HTTPConnection(address, 8500, timeout=TIMEOUT)
+
+    def start(self, method: str, path: str, body: bytes | None = None, token: str = "") -> None:
+        self.http.request(method, quote(path, safe="/?&=:*%+"), body, {"X-Consul-Token": token or MANAGEMENT_TOKEN})
+
+    def finish(self) -> Response:
+        response = self.http.getresponse()
+        # Latin-1 keeps the bytes of a snapshot.
+        encoding = "utf-8" if "json" in response.headers.get("Content-Type", "") else "latin-1"
+        return Response(response.status, response.read().decode(encoding), response.headers)
+
+    def send(self, method: str, path: str, body: bytes | None = None, token: str = "") -> Response:
+        self.start(method, path, body, token)
+        return self.finish()
+
+    def require(self, method: str, path: str, body: bytes | None = None) -> str:
+        """The body of a request that must succeed."""
+        response = self.send(method, path, body)
+        if response.status != http.client.OK:
+            message = f"{method} {path}: {response.status} {response.text}"
+            raise RuntimeError(message)
+        return response.text
+
+    def get(self, path: str) -> Json:
+        return json.loads(self.require("GET", path))
+
+    def lookup(self, name: str, record: str) -> dns.message.Message:
+        """Uses TCP, because a response over UDP has a random subset of the records."""
+        return dns.query.tcp(dns.message.make_query(name, record), self.address, port=8600, timeout=TIMEOUT)
+
+    def use_for_dns(self, token: str) -> None:
+        self.require("PUT", "/v1/agent/token/dns", json.dumps({"Token": token or MANAGEMENT_TOKEN}).encode())
+
+
+def configuration(name: str, address: str, server: str) -> Json:
+    # Without ACL caches, a change takes effect on the client agent at once.
+    caches = dict.fromkeys(("token_ttl", "role_ttl", "policy_ttl"), "1ns")
+    tokens = {"agent": MANAGEMENT_TOKEN} | ({"initial_management": MANAGEMENT_TOKEN} if name == SERVER else {})
+    return {
+        "node_name": name,
+        "node_id": fixed_id(0x100 + (name == CLIENT)),
+        "bind_addr": address,
+        "client_addr": address,
+        "log_level": "warn",
+        "disable_update_check": True,
+        "disable_coordinates": True,
+        "performance": {"raft_multiplier": 1},
+        "connect": {"enabled": True},
+        "acl": {"enabled": True, "default_policy": "deny", "tokens": tokens} | caches,
+    } | ({"server": True, "bootstrap": True} if name == SERVER else {"retry_join": [server], "retry_interval": "200ms"})
+
+
+class Datacenter:
+    """Agents whose addresses start with `network`."""
+
+    def __init__(self, network: str) -> None:
+        self.network = network
+        self.agents = {name: Connection(name, f"{network}.{n}") for n, name in enumerate(AGENTS, 1)}
+        self.empty = b""
+
+    def is_ready(self) -> bool:
+        """Whether there is a CA, and both agents have synced their nodes."""
+        try:
+            roots, nodes = (self.agents[CLIENT].send("GET", path).text for path in ("/v1/connect/ca/roots", "/v1/catalog/nodes"))
+            return "RootCert" in roots and nodes.count("wan_ipv4") == len(self.agents)
+        except OSError:
+            self.agents[CLIENT].http.close()
+            return False
+
+    def reset(self) -> None:
+        """Returns to the state of the first call."""
+        for agent in self.agents.values():
+            for kind in ("service", "check"):
+                # Removing a service also removes its sidecar.
+                while left := agent.get(f"/v1/agent/{kind}s"):
+                    agent.require("PUT", f"/v1/agent/{kind}/deregister/{min(left)}")
+        server = self.agents[SERVER]
+        self.empty = self.empty or server.require("GET", "/v1/snapshot").encode("latin-1")
+        server.require("PUT", "/v1/snapshot", self.empty)
+        wait_for("the datacenter is ready after a restore", self.is_ready)
+
+
+@contextlib.contextmanager
+def running(binary: Path, directory: Path, network: str) -> Iterator[Datacenter]:
+    """Starts a datacenter. Its logs are printed if the block raises an error."""
+    datacenter, processes = Datacenter(network), []
+    directory.mkdir()
+    try:
+        for name, agent in datacenter.agents.items():
+            file = directory / f"{name}.json"
+            file.write_text(json.dumps(configuration(name, agent.address, datacenter.agents[SERVER].address)))
+            with (directory / f"{name}.log").open("w") as log:
+                processes.append(subprocess.Popen([binary, "agent", "-config-file", file, "-data-dir", directory / name], stdout=log, stderr=log))
+        wait_for(f"{binary} is ready", datacenter.is_ready)
+        yield datacenter
+    except Exception:
+        for path in directory.glob("*.log"):
+            print(f"== {binary}: {path.name}", *path.read_text().splitlines()[-20:], sep="\n")
+        raise
+    finally:
+        for process in processes:
+            process.kill()
+            process.wait()

@@ -1,0 +1,60 @@
+"""Episodes: the steps that a seed gives in an area. Each starts from an empty state, and ends by reading the state back."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+import area_acl
+import area_agent
+import area_catalog
+import area_dns
+import area_entries
+import area_filters
+from steps import CLIENT, SERVER, Dice, Step
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+LENGTH = 60
+
+
+class Area(NamedTuple):
+    step: Callable[[Dice], Step]
+    state: list[Step]
+
+
+class Episode(NamedTuple):
+    """The steps, and the agent that receives them."""
+
+    agent: str
+    steps: list[Step]
+
+
+AREAS = {
+    "kv": Area(area_catalog.kv, area_catalog.STATE),
+    "catalog": Area(area_catalog.catalog, area_catalog.STATE),
+    "queries": Area(area_catalog.queries, area_catalog.STATE),
+    "filters": Area(area_filters.filters, []),
+    "dns": Area(area_dns.dns, []),
+    "agent": Area(area_agent.agent, area_agent.STATE),
+    "chains": Area(area_entries.chains, area_entries.STATE),
+    "gateways": Area(area_entries.gateways, area_entries.STATE),
+    "intentions": Area(area_entries.intentions, area_entries.STATE),
+    "acl-objects": Area(area_acl.objects, area_acl.STATE),
+}
+# This area runs any of the others with tokens.
+RULES = "acl-rules"
+NAMES = [*AREAS, RULES]
+
+
+def generate(name: str, seed: int) -> Episode:
+    r = Dice(f"{name} {seed}")
+    area = AREAS[r.choice(list(AREAS)) if name == RULES else name]
+    steps = [area.step(r) for _ in range(LENGTH)]
+    if name == RULES:
+        # The first steps keep the management token, so that there is something to deny.
+        first = LENGTH // 4
+        steps[first:] = [step._replace(token=r.weighted((4, r.choice(area_acl.SECRETS)), (1, ""))) for step in steps[first:]]
+    if name in (RULES, "acl-objects"):
+        steps = area_acl.grants(r) + steps
+    return Episode(CLIENT if seed % 2 else SERVER, steps + area.state)
