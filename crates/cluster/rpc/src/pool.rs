@@ -221,6 +221,12 @@ impl Pool {
         conn.call_within(request, Some(timeout)).await
     }
 
+    /// The open connection, which needs no timer.
+    fn established(&self, to: SocketAddr, channel: Channel) -> Option<Arc<Conn>> {
+        let slots = self.slots.lock();
+        slots.get(&(to, channel))?.try_lock().ok()?.clone().filter(|conn| conn.is_fresh())
+    }
+
     async fn conn_within(
         &self,
         to: SocketAddr,
@@ -228,6 +234,9 @@ impl Pool {
         channel: Channel,
         timeout: IdleTimeout,
     ) -> Result<Arc<Conn>, CallError> {
+        if let Some(conn) = self.established(to, channel) {
+            return Ok(conn);
+        }
         let conn = tokio::time::timeout_at(timeout.deadline(), self.conn(to, datacenter, channel)).await;
         Ok(conn.map_err(|_elapsed| CallError::Timeout)??)
     }
