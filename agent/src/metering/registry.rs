@@ -25,7 +25,7 @@ pub async fn start(config: &RuntimeConfig, world: &World, tasks: &Tasks) -> Resu
         dogstatsd: t.dogstatsd_addr.to_string(),
         dogstatsd_tags: t.dogstatsd_tags.iter().map(ToString::to_string).collect(),
     };
-    let sinks = sinks.sinks().map_err(|e| StartError::Setting(e.to_string()))?;
+    let sinks = sinks.sinks();
     let metrics = Metrics::new(
         telemetry::MetricsConfig {
             prefix: t.metrics_prefix.to_string(),

@@ -13,7 +13,7 @@ use crate::Metrics;
 pub(crate) use line::{Dialect, Packets};
 use link::Link;
 use runtime::{Net, Shutdown};
-use std::{fmt, io, path::PathBuf, sync::Arc, time::Duration};
+use std::{fmt, io, num::NonZeroU16, path::PathBuf, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// How often a sink is told what is new.
@@ -25,6 +25,8 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 const LOOK_UP_AGAIN: Duration = Duration::from_secs(60);
 /// How long an attempt to connect or to send may take.
 const LIMIT: Duration = Duration::from_secs(5);
+const DOGSTATSD: &str = "dogstatsd_addr";
+const DOGSTATSD_PORT: u16 = 8125;
 
 /// Where a sink listens.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -41,15 +43,6 @@ impl fmt::Display for Target {
             Self::Unix(path) => write!(f, "unix://{}", path.display()),
         }
     }
-}
-
-/// An address that is none.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("telemetry.{key}: {given:?} is not an address, expected {expected}")]
-pub struct BadAddress {
-    key: &'static str,
-    given: String,
-    expected: &'static str,
 }
 
 /// Sinks of the configuration (`telemetry {}`); an empty address is none.
@@ -74,51 +67,60 @@ pub struct Sink {
 }
 
 impl SinkConfig {
-    /// The sinks that are named.
-    ///
-    /// # Errors
-    /// The first address that is none.
-    pub fn sinks(&self) -> Result<Vec<Sink>, BadAddress> {
-        let host_port = |key, given: &str| {
-            let port = given.rsplit_once(':').filter(|(host, _)| !host.is_empty()).map(|(_, port)| port);
-            match port.and_then(|port| port.parse::<u16>().ok()) {
-                Some(1..) => Ok(given.to_owned()),
-                _ => Err(BadAddress { key, given: given.to_owned(), expected: "host:port" }),
-            }
-        };
+    /// The sinks that are named. One with an invalid address is left out with a warning, because Consul starts with it.
+    pub fn sinks(&self) -> Vec<Sink> {
+        let all = [
+            ("statsd_address", &self.statsd, Dialect::Statsd, host_port(&self.statsd).map(Target::Udp)),
+            (
+                "statsite_address",
+                &self.statsite,
+                Dialect::Statsite,
+                host_port(&self.statsite).map(Target::Tcp),
+            ),
+            (
+                DOGSTATSD,
+                &self.dogstatsd,
+                Dialect::dogstatsd(&self.dogstatsd_tags),
+                dogstatsd(&self.dogstatsd),
+            ),
+        ];
         let mut sinks = Vec::new();
-        if !self.statsd.is_empty() {
-            let key = "statsd_address";
-            let target = Target::Udp(host_port(key, &self.statsd)?);
-            sinks.push(Sink { key, dialect: Dialect::Statsd, target });
+        for (key, given, dialect, target) in all.into_iter().filter(|(_, given, ..)| !given.is_empty()) {
+            if let Some(target) = target {
+                sinks.push(Sink { key, dialect, target });
+            } else {
+                tracing::warn!("telemetry.{key} is ignored: {given:?} is not an address, expected host:port");
+            }
         }
-        if !self.statsite.is_empty() {
-            let key = "statsite_address";
-            let target = Target::Tcp(host_port(key, &self.statsite)?);
-            sinks.push(Sink { key, dialect: Dialect::Statsite, target });
-        }
-        if !self.dogstatsd.is_empty() {
-            let key = "dogstatsd_addr";
-            let target = match self.dogstatsd.strip_prefix("unix://") {
-                Some(path) if path.starts_with('/') => Target::Unix(path.into()),
-                Some(_) => {
-                    let given = self.dogstatsd.clone();
-                    return Err(BadAddress { key, given, expected: "host:port or unix:///path" });
-                }
-                None => Target::Udp(host_port(key, &self.dogstatsd)?),
-            };
-            sinks.push(Sink { key, dialect: Dialect::dogstatsd(&self.dogstatsd_tags), target });
-        }
-        Ok(sinks)
+        sinks
+    }
+}
+
+/// An empty host is this machine.
+fn host_port(given: &str) -> Option<String> {
+    let (host, port) = given.rsplit_once(':')?;
+    let port: NonZeroU16 = port.parse().ok()?;
+    Some(format!("{}:{port}", if host.is_empty() { "127.0.0.1" } else { host }))
+}
+
+fn dogstatsd(given: &str) -> Option<Target> {
+    match given.strip_prefix("unix://") {
+        Some(path) => Some(Target::Unix(path.into())),
+        None if given.contains([':', '/']) => host_port(given).map(Target::Udp),
+        None => Some(Target::Udp(format!("{given}:{DOGSTATSD_PORT}"))),
     }
 }
 
 impl Sink {
-    /// Reaches the sink once, for an agent that is not to start without it (`retry_failed_connection = false`).
+    /// Reaches the sink once, for an agent that is not to start without it (`retry_failed_connection = false`). As in Consul,
+    /// that applies only to `dogstatsd_addr` over UDP.
     ///
     /// # Errors
     /// In words for the operator.
     pub async fn try_out(&self, net: &dyn Net) -> Result<(), String> {
+        if self.key != DOGSTATSD || !matches!(self.target, Target::Udp(_)) {
+            return Ok(());
+        }
         let tried = Link::open(&self.target, net, LIMIT).await;
         tried.map(drop).map_err(|e| format!("telemetry.{}: cannot reach {}: {e}", self.key, self.target))
     }

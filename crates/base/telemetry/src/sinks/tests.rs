@@ -54,7 +54,7 @@ async fn packets(socket: &UdpSocket) -> String {
 async fn statsd_gets_names_with_the_values_of_labels_and_each_thing_once() {
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let statsd = socket.local_addr().unwrap().to_string();
-    let sinks = SinkConfig { statsd, ..SinkConfig::default() }.sinks().unwrap();
+    let sinks = SinkConfig { statsd, ..SinkConfig::default() }.sinks();
     let metrics = metrics(sinks.len());
     told(&sinks[0], 0, &metrics).await;
     socket.readable().await.unwrap();
@@ -89,14 +89,9 @@ async fn dogstatsd_gets_tags_and_what_came_while_it_was_away() {
         dogstatsd_tags: vec!["env:prod".into(), "a,b".into()],
         ..SinkConfig::default()
     };
-    let sink = config.sinks().unwrap().remove(0);
+    let sink = config.sinks().remove(0);
     let metrics = metrics(1);
-    assert!(
-        sink.try_out(&TokioNet)
-            .await
-            .unwrap_err()
-            .starts_with("telemetry.dogstatsd_addr: cannot reach unix:")
-    );
+    assert_eq!(sink.try_out(&TokioNet).await, Ok(()));
     told(&sink, 0, &metrics).await;
     let socket = UnixDatagram::bind(&path).unwrap();
     told(&sink, 0, &metrics).await;
@@ -115,7 +110,7 @@ async fn dogstatsd_gets_tags_and_what_came_while_it_was_away() {
 async fn statsite_gets_a_line_for_each_value() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let statsite = listener.local_addr().unwrap().to_string();
-    let sink = SinkConfig { statsite, ..SinkConfig::default() }.sinks().unwrap().remove(0);
+    let sink = SinkConfig { statsite, ..SinkConfig::default() }.sinks().remove(0);
     let metrics = metrics(1);
     let mut text = String::new();
     let read = async { listener.accept().await.unwrap().0.read_to_string(&mut text).await.unwrap() };
@@ -129,22 +124,15 @@ async fn statsite_gets_a_line_for_each_value() {
 }
 
 #[test]
-fn what_is_no_address_is_refused_by_name() {
-    for (config, text) in [
-        (
-            SinkConfig { statsd: "localhost".into(), ..SinkConfig::default() },
-            r#"telemetry.statsd_address: "localhost" is not an address, expected host:port"#,
-        ),
-        (
-            SinkConfig { statsite: ":8125".into(), ..SinkConfig::default() },
-            r#"telemetry.statsite_address: ":8125" is not an address, expected host:port"#,
-        ),
-        (
-            SinkConfig { dogstatsd: "unix://x".into(), ..SinkConfig::default() },
-            r#"telemetry.dogstatsd_addr: "unix://x" is not an address, expected host:port or unix:///path"#,
-        ),
-    ] {
-        assert_eq!(config.sinks().unwrap_err().to_string(), text);
+fn addresses_are_completed_or_left_out() {
+    let targets = |given: &str| {
+        let config = SinkConfig { statsd: given.into(), dogstatsd: given.into(), ..SinkConfig::default() };
+        config.sinks().iter().map(|sink| format!("{} {}", sink.key, sink.target)).collect::<Vec<_>>()
+    };
+    assert_eq!(targets(":9"), ["statsd_address 127.0.0.1:9", "dogstatsd_addr 127.0.0.1:9"]);
+    assert_eq!(targets("localhost"), ["dogstatsd_addr localhost:8125"]);
+    assert_eq!(targets("unix://x"), ["dogstatsd_addr unix://x"]);
+    for invalid in ["", "a:0", "a:b", "/a"] {
+        assert!(targets(invalid).is_empty(), "{invalid}");
     }
-    assert!(SinkConfig::default().sinks().unwrap().is_empty());
 }
