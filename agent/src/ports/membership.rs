@@ -24,6 +24,8 @@ async fn leave_pool(pool: &GossipHandle, node: &str, prune: bool) -> Result<bool
 impl MembershipPort for Agent {
     fn self_info(&self) -> SelfInfo {
         let config = self.base.config.load();
+        let mut debug_config = config::debug_config(&config);
+        debug_config["NodeID"] = serde_json::json!(self.base.node_id);
         SelfInfo {
             config: SelfConfig {
                 datacenter: Str::new(config.node.datacenter.as_str()),
@@ -39,7 +41,7 @@ impl MembershipPort for Agent {
                 version: Str::new_static(API_LEVEL),
                 build_date: Str::new_static(stats::BUILD_DATE),
             },
-            debug_config: config::debug_config(&config),
+            debug_config,
             coord: self.gossip.members.pool().coordinate().map_or(serde_json::Value::Null, |c| {
                 serde_json::json!({ "Vec": c.vec, "Error": c.error, "Adjustment": c.adjustment, "Height": c.height })
             }),

@@ -269,7 +269,7 @@ fn validate_warns_about_what_stops_the_agent_at_startup() -> Result<()> {
         )
     };
     for (text, cause) in [
-        (r#"default_intention_policy = "block""#, "default_intention_policy"),
+        (r#"acl { default_policy = "block" }"#, "default ACL policy"),
         (r#"service { name = "a\nb" }"#, "Failed to register service"),
         (&sidecar(21000), "21000"),
     ] {

@@ -31,16 +31,13 @@ pub fn check(c: &RuntimeConfig) -> Result<(), String> {
     let kind = if c.server { "server" } else { "client" };
     let failed = |what: String| format!("Failed to start Consul {kind}: {what}");
     let protocol = c.rpc.protocol;
-    if !(2..=3).contains(&protocol) {
+    // Zero or less selects the default.
+    if protocol > 0 && !(2..=3).contains(&protocol) {
         let side = if protocol < 2 { "low" } else { "high" };
         return Err(failed(format!("Protocol version '{protocol}' too {side}. Must be in range: [2, 3]")));
     }
     if !matches!(c.acl.default_policy.as_str(), "allow" | "deny") {
         return Err(failed(format!("Unsupported default ACL policy: {}", c.acl.default_policy)));
-    }
-    let policy = c.connect.default_intention_policy.as_str();
-    if !matches!(policy, "" | "allow" | "deny") {
-        return Err(format!("default_intention_policy must be \"allow\" or \"deny\", not {policy:?}"));
     }
     if !matches!(c.acl.down_policy.as_str(), "allow" | "deny" | "extend-cache" | "async-cache") {
         return Err(failed(format!("Unsupported down ACL policy: {}", c.acl.down_policy)));

@@ -1,7 +1,10 @@
 //! Node, process and mesh.
 
-use super::{dur, hidden, rate, secret, written};
-use crate::settings::{RuntimeConfig, TlsListener};
+use super::{dur, hidden, rate, secret, url, written};
+use crate::{
+    merge::Value,
+    settings::{RuntimeConfig, TlsListener},
+};
 use serde_json::{Value as Json, json};
 use std::{path::PathBuf, time::Duration};
 
@@ -53,6 +56,8 @@ pub(super) fn node(c: &RuntimeConfig) -> Json {
             "ACLConfigFileRegistrationToken": secret(&c.acl.tokens.config_file_service_registration),
             "ACLDefaultToken": secret(&c.acl.tokens.default),
             "ACLReplicationToken": secret(&c.acl.tokens.replication),
+            "ACLDNSToken": secret(&c.acl.tokens.dns),
+            // The name in earlier releases.
             "DNSToken": secret(&c.acl.tokens.dns),
             "DataDir": path(&c.data_dir),
             "EnablePersistence": c.acl.enable_token_persistence,
@@ -61,6 +66,7 @@ pub(super) fn node(c: &RuntimeConfig) -> Json {
 }
 
 pub(super) fn process(c: &RuntimeConfig) -> Json {
+    let is_true = |key: &str| c.written.get(key) == Some(&Value::Bool(true));
     json!({
         "AEInterval": dur(c.check.ae_interval),
         "CheckDeregisterIntervalMin": dur(c.check.deregister_interval_min),
@@ -85,11 +91,11 @@ pub(super) fn process(c: &RuntimeConfig) -> Json {
             "LogJSON": c.log.json,
             "LogFilePath": c.log.file.as_deref().unwrap_or(""),
             "LogRotateBytes": c.log.rotate_bytes,
-            "LogRotateDuration": dur(c.log.rotate_duration),
+            "LogRotateDuration": written(c, "log_rotate_duration", Duration::ZERO),
             "LogRotateMaxFiles": c.log.rotate_max_files,
             "EnableSyslog": c.log.syslog,
             "SyslogFacility": c.log.syslog_facility,
-            "Name": "agent",
+            "Name": "",
         },
         "Telemetry": {
             "AllowedPrefixes": c.telemetry.allowed_prefixes,
@@ -98,6 +104,7 @@ pub(super) fn process(c: &RuntimeConfig) -> Json {
             "MetricsPrefix": c.telemetry.metrics_prefix,
             "DisableHostname": c.telemetry.disable_hostname,
             "Disable": false,
+            "DisablePerTenancyUsageMetrics": is_true("telemetry.disable_per_tenancy_usage_metrics"),
             "DogstatsdAddr": c.telemetry.dogstatsd_addr,
             "DogstatsdTags": c.telemetry.dogstatsd_tags,
             "StatsdAddr": c.telemetry.statsd_address,
@@ -145,6 +152,19 @@ fn listener(t: &TlsListener, verify_server_hostname: bool) -> Json {
     })
 }
 
+/// How `auto_config` verifies intro tokens.
+fn auth_method(c: &RuntimeConfig) -> Json {
+    let shown = |name: &str, value: &Json| match value {
+        Json::Array(items) if items.is_empty() => Json::Null,
+        Json::Object(fields) if fields.is_empty() => Json::Null,
+        Json::String(text) if name.ends_with("URL") => url(text),
+        other => other.clone(),
+    };
+    let fields = c.auto_config.jwt.as_object().into_iter().flatten();
+    let config: Json = fields.map(|(name, value)| (name.clone(), shown(name, value))).collect();
+    json!({ "Name": "Auto Config Authorizer", "Type": "jwt", "Config": config })
+}
+
 pub(super) fn mesh(c: &RuntimeConfig) -> Json {
     json!({
         "ConnectEnabled": c.connect.enabled,
@@ -176,6 +196,7 @@ pub(super) fn mesh(c: &RuntimeConfig) -> Json {
             "Authorizer": {
                 "Enabled": c.auto_config.authorization_enabled,
                 "AllowReuse": c.auto_config.allow_reuse,
+                "AuthMethod": auth_method(c),
                 "ClaimAssertions": c.auto_config.claim_assertions,
             },
         },

@@ -1,6 +1,7 @@
 //! The effective settings as `/v1/agent/self` shows them. Secrets are replaced by `hidden`.
 
 mod agent;
+mod definitions;
 mod network;
 
 use crate::{merge::Value, settings::RuntimeConfig};
@@ -11,8 +12,7 @@ use types::SecretToken;
 
 /// All settings under the names that clients know.
 pub fn debug_config(c: &RuntimeConfig) -> Json {
-    let mut out = Map::new();
-    for part in [
+    joined([
         agent::node(c),
         agent::process(c),
         agent::mesh(c),
@@ -20,7 +20,14 @@ pub fn debug_config(c: &RuntimeConfig) -> Json {
         network::timing(c),
         network::consensus(c),
         network::answers(c),
-    ] {
+        definitions::all(c),
+    ])
+}
+
+/// One object with the fields of all `parts`.
+fn joined(parts: impl IntoIterator<Item = Json>) -> Json {
+    let mut out = Map::new();
+    for part in parts {
         if let Json::Object(part) = part {
             out.extend(part);
         }
@@ -54,6 +61,11 @@ fn rate(r: Option<f64>) -> Json {
 /// Whether there is a secret, and no more.
 fn secret(t: &SecretToken) -> Json {
     hidden(!t.is_empty())
+}
+
+/// A URL, unless it has a user or a query, which may be credentials.
+fn url(text: &str) -> Json {
+    if text.contains(['@', '?']) { hidden(true) } else { json!(text) }
 }
 
 fn hidden(set: bool) -> Json {

@@ -1,6 +1,6 @@
 //! The `auto_config` stanza, and the settings that a client receives through it.
 
-use super::{Env, Reader, addresses::Expander};
+use super::{Env, Reader, addresses::Expander, reader::invalid_duration};
 use crate::{
     merge::{Settings, Value},
     settings::AutoConfigSettings,
@@ -48,9 +48,16 @@ fn jwt(r: &Reader<'_>) -> serde_json::Value {
     let text = |key: &str| r.text(&format!("{STATIC}.{key}"));
     let list = |key: &str| r.texts(&format!("{STATIC}.{key}"));
     let map = |key: &str| r.text_map(&format!("{STATIC}.{key}"));
-    let leeway = |key: &str| match text(key) {
-        "" => json!(0),
-        given => api::duration::parse_ns(given).map_or_else(|_| json!(given), |ns| json!(ns)),
+    let leeway = |key: &str| {
+        let path = format!("{STATIC}.{key}");
+        let given = r.text_or(&path, "0");
+        match api::duration::parse_ns(given) {
+            Ok(ns) => json!(ns),
+            Err(e) => {
+                r.warn(invalid_duration(&path, given, &e));
+                if given.is_empty() { json!(0) } else { json!(given) }
+            }
+        }
     };
     json!({
         "BoundAudiences": list("bound_audiences"),

@@ -207,10 +207,22 @@ pub(super) fn connect(r: &Reader<'_>) -> ConnectSettings {
         },
         mesh_gateway_wan_federation: r.bool("connect.enable_mesh_gateway_wan_federation", false),
         central_service_config: r.bool("enable_central_service_config", true),
-        default_intention_policy: r.str("default_intention_policy"),
+        default_intention_policy: intention_policy(r),
         peering_enabled: r.bool("peering.enabled", true),
         xds_load_balancing: r.bool("performance.enable_xds_load_balancing", true),
     }
+}
+
+/// An unknown policy denies, as in Consul.
+fn intention_policy(r: &Reader<'_>) -> Str {
+    let policy = r.text("default_intention_policy");
+    if matches!(policy, "" | "allow" | "deny") {
+        return Str::new(policy);
+    }
+    r.warn(format!(
+        "default_intention_policy must be \"allow\" or \"deny\"; {policy:?} is treated as \"deny\""
+    ));
+    Str::new_static("deny")
 }
 
 pub(super) fn telemetry(r: &Reader<'_>) -> TelemetrySettings {

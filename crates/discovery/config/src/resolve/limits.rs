@@ -73,7 +73,7 @@ pub(super) fn http(r: &Reader<'_>) -> HttpSettings {
 
 pub(super) fn limits(r: &Reader<'_>) -> LimitSettings {
     let request_mode = match r.text_or("limits.request_limits.mode", "disabled") {
-        "disabled" => RequestLimitMode::Disabled,
+        "disabled" | "" => RequestLimitMode::Disabled,
         "permissive" => RequestLimitMode::Permissive,
         "enforcing" => RequestLimitMode::Enforcing,
         other => {

@@ -17,6 +17,7 @@ mod reader;
 mod rules;
 mod services;
 mod tls;
+mod tolerated;
 mod ui;
 
 pub use env::{Disk, Env, NoDisk, PathKind};

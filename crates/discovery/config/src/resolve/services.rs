@@ -12,7 +12,7 @@ use types::{
     Opaque, SecretToken, Str, Tenancy,
     definition::{CheckDefinition, ServiceDefinition},
     record::{
-        ExposeConfig, ExposePath, Locality, MeshGatewayConfig, ServiceAddress, ServiceProxy,
+        ExposeConfig, ExposePath, Locality, MeshGatewayConfig, ServiceAddress, ServiceKind, ServiceProxy,
         TransparentProxy, Upstream, Weights,
     },
     service_ports::{self, ServicePort},
@@ -208,15 +208,10 @@ fn proxy(b: &Block<'_>) -> ServiceProxy {
         dialed_directly: b.bool("transparent_proxy.dialed_directly"),
         ..Default::default()
     };
-    let id = b.text("destination_service_id");
-    let mut local_service_address = b.text("local_service_address");
-    if local_service_address.is_empty() && !id.is_empty() {
-        local_service_address = Str::new_static("127.0.0.1");
-    }
     let mut proxy = ServiceProxy {
         destination_service_name: b.text("destination_service_name"),
-        destination_service_id: id,
-        local_service_address,
+        destination_service_id: b.text("destination_service_id"),
+        local_service_address: b.text("local_service_address"),
         local_service_port: b.int("local_service_port"),
         local_service_socket_path: b.text("local_service_socket_path"),
         mode,
@@ -331,7 +326,26 @@ fn owner(r: &Reader<'_>, b: &Block<'_>) -> Tenancy {
 }
 
 pub(super) fn services(r: &Reader<'_>) -> Vec<ServiceDefinition> {
-    services_of(r, owner)
+    let mut services = services_of(r, owner);
+    for service in &mut services {
+        drop_unknown_kind(r, service);
+    }
+    services
+}
+
+/// In an agent's files, an unknown kind means a regular service, as in Consul.
+fn drop_unknown_kind(r: &Reader<'_>, service: &mut ServiceDefinition) {
+    if let ServiceKind::Other(kind) = ServiceKind::parse(&service.kind) {
+        r.warn(format!(
+            "service {}: the unknown kind {} is ignored",
+            crate::quote(&service.name),
+            crate::quote(&kind)
+        ));
+        service.kind = Str::default();
+    }
+    if let Some(sidecar) = &mut service.sidecar {
+        drop_unknown_kind(r, sidecar);
+    }
 }
 
 fn services_of(r: &Reader<'_>, owner: impl Fn(&Reader<'_>, &Block<'_>) -> Tenancy) -> Vec<ServiceDefinition> {

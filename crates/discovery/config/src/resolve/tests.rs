@@ -169,6 +169,56 @@ fn secrets_do_not_reach_debug_output() {
     }
 }
 
+#[test]
+fn definitions_are_shown_without_credentials() {
+    let check = r#"check { name = "c" interval = "9s" token = "sesame" http = "http://u:sesame@a/"
+        body = "sesame" header { A = ["sesame"] } args = ["probe", "sesame"] }"#;
+    let sidecar = r#"sidecar_service { token = "sesame" proxy { config { a = "sesame" } } }"#;
+    let service = format!("service {{ name = \"web\" port = 80 {check} connect {{ {sidecar} }} }}");
+    let jwks = r#"auto_config { authorization { static { jwks_url = "https://a/?key=sesame" } } }"#;
+    let dns = r#"acl { tokens { dns = "sesame" } }"#;
+    let shown = crate::debug_config(&built(&[BASE, check, &service, jwks, dns], &[]));
+    assert!(!shown.to_string().contains("sesame"), "{shown}");
+    for (pointer, value) in [
+        ("/Checks/0/ScriptArgs/0", "probe"),
+        ("/Services/0/Checks/0/Interval", "9s"),
+        ("/Services/0/Connect/SidecarService/Token", "hidden"),
+        ("/ACLTokens/ACLDNSToken", "hidden"),
+        ("/ACLTokens/DNSToken", "hidden"),
+    ] {
+        assert_eq!(shown.pointer(pointer).unwrap(), value, "{pointer}");
+    }
+}
+
+#[test]
+fn empty_and_unknown_values_mean_what_they_do_in_consul() {
+    let text = r#"protocol = 0 default_intention_policy = "Allow" ui_config { content_path = "" }
+        limits { request_limits { mode = "" } } service { name = "a" kind = "b" }"#;
+    let c = built(&[BASE, text], &[]);
+    assert_eq!(crate::startup::check(&c), Ok(()));
+    assert_eq!(c.connect.default_intention_policy, "deny");
+    assert_eq!(c.ui.content_path, "/ui/");
+    assert_eq!(c.services[0].kind, "");
+}
+
+#[test]
+fn a_tolerated_mistake_logs_a_warning() {
+    for (setting, warning) in [
+        (r#"default_intention_policy = "Allow""#, "treated as \"deny\""),
+        (r#"service { name = "a" kind = "b" }"#, "unknown kind"),
+        (r#"service { name = "a" connect { native = true } }"#, "needs a port"),
+        (r#"check { name = "c" interval = "9s" tcp = "a:1" args = ["b"] }"#, "args is ignored"),
+        (r#"connect { ca_provider = "vault" }"#, "ignored on a client"),
+        (r#"server = true raft_snapshot_interval = "1ms""#, "at least 5ms"),
+        (r#"service { name = "a" proxy { upstreams { local_bind_socket_mode = "" } } }"#, "socket_mode"),
+        (r#"telemetry { metrics_prefix = "a/b" prometheus_retention_time = "1h" }"#, "for Prometheus"),
+        (r#"auto_config { authorization { static { clock_skew_leeway = "5" } } }"#, "invalid duration"),
+    ] {
+        let warnings = build(&sources(&[BASE, setting], &[]), &machine()).unwrap().warnings;
+        assert!(warnings.iter().any(|w| w.contains(warning)), "{setting}: {warnings:?}");
+    }
+}
+
 /// Paths of all settings that a source may still hold when the configuration is built.
 fn paths(fields: &[Field], prefix: &str, out: &mut Vec<String>) {
     for f in fields.iter().filter(|f| !matches!(f.rule, Rule::Fixed | Rule::Enterprise)) {

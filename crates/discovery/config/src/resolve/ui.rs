@@ -19,7 +19,7 @@ fn is_web_url(s: &str) -> bool {
 }
 
 pub(super) fn ui(r: &Reader<'_>) -> UiSettings {
-    let path = r.text_or("ui_config.content_path", "/ui/").trim_matches('/');
+    let path = r.filled("ui_config.content_path").unwrap_or("/ui/").trim_matches('/');
     let content_path = if path.is_empty() { "/".to_owned() } else { format!("/{path}/") };
     let provider = r.str("ui_config.metrics_provider");
     let mut allowlist = r.texts("ui_config.metrics_proxy.path_allowlist");

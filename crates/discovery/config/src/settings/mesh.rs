@@ -16,7 +16,7 @@ pub struct ConnectSettings {
     pub mesh_gateway_wan_federation: bool,
     /// Merge central defaults into proxies.
     pub central_service_config: bool,
-    /// `default_intention_policy` as written.
+    /// `default_intention_policy`: `allow`, `deny` or empty.
     pub default_intention_policy: Str,
     /// Cluster peering.
     pub peering_enabled: bool,
