@@ -79,6 +79,15 @@ impl Store {
         command
     }
 
+    /// Spells the names of the policies and roles that a token or role links as they are stored.
+    #[must_use]
+    pub fn with_stored_link_names(&self, mut command: Command) -> Command {
+        if let Command::Acl(change) = &mut command {
+            self.acl.respell_links(change);
+        }
+        command
+    }
+
     /// Checks a new write against the limits.
     ///
     /// # Errors
@@ -95,6 +104,8 @@ impl Store {
         }
         match command {
             Command::Batch(commands) => commands.iter().try_for_each(|command| self.admit(command)),
+            Command::Revised(command) => self.admit(command),
+            Command::Acl(change) => self.acl.admit_name(change),
             Command::ConfigEntrySet { entry, .. } => self.admit_entry(entry),
             Command::EntryChange(change) => match &**change {
                 EntryChange::Set { entry, .. } => self.admit_entry(entry),
@@ -174,7 +185,6 @@ impl Store {
             | Command::PreparedQueryDelete { .. }
             | Command::ManualVips { .. }
             | Command::PartitionWithoutGossipSet(_)
-            | Command::Acl(_)
             | Command::Peering(_)
             | Command::ReplicateTenancies(_)
             | Command::EnableGatewayVips => Ok(()),

@@ -8,7 +8,7 @@ use crate::{
     scope::Scope,
     store::{
         Store,
-        entries::{EntryScope, EntryTable},
+        entries::{EntryCheck, EntryTable},
         kv::KvTable,
         vips::{self, Reason},
     },
@@ -106,14 +106,14 @@ impl Store {
         index: u64,
         entry: &ConfigEntry,
         cas: Option<u64>,
-        beside: EntryScope,
+        check: EntryCheck,
         changes: &mut ChangeSet,
     ) -> CommandResponse {
         let owner = &entry.tenancy;
         if has_exports(owner, &entry.key()) && !self.export_resources.get(owner.partition()).is_empty() {
-            return self.rewrite_exports(index, entry, cas, beside, changes);
+            return self.rewrite_exports(index, entry, cas, check, changes);
         }
-        self.store_entry(index, entry, cas, beside, changes)
+        self.store_entry(index, entry, cas, check, changes)
     }
 
     /// As [`Self::set_entry`], without regard to export resources.
@@ -122,12 +122,12 @@ impl Store {
         index: u64,
         entry: &ConfigEntry,
         cas: Option<u64>,
-        beside: EntryScope,
+        check: EntryCheck,
         changes: &mut ChangeSet,
     ) -> CommandResponse {
         let scope = Scope::local(&entry.tenancy);
         let mut table = self.entries.get(&scope).cloned().unwrap_or_default();
-        let answer = table.set(index, entry, cas, beside.tables(&self.entries), changes);
+        let answer = table.set(index, entry, cas, check.against(&self.entries), changes);
         // A refused entry makes no table.
         if table.index() == index {
             *self.entries.get_mut(&scope) = table;
@@ -143,13 +143,12 @@ impl Store {
         tenancy: &Tenancy,
         key: EntryKey,
         cas: Option<u64>,
-        beside: EntryScope,
+        check: EntryCheck,
         changes: &mut ChangeSet,
     ) -> CommandResponse {
         let scope = Scope::local(tenancy);
         let Some(mut table) = self.entries.get(&scope).cloned() else { return CommandResponse::Bool(true) };
-        let tables = beside.tables(&self.entries);
-        let answer = table.delete(index, tenancy, key.clone(), cas, tables, changes);
+        let answer = table.delete(index, tenancy, key.clone(), cas, check.against(&self.entries), changes);
         *self.entries.get_mut(&scope) = table;
         if answer == CommandResponse::Bool(true) && has_exports(tenancy, &key) {
             self.export_resources.replace(tenancy.partition(), Vec::new());

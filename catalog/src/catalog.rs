@@ -11,5 +11,6 @@ mod services;
 pub(crate) use deregister::deregister;
 pub(crate) use edit::{Broken, Edit};
 pub(crate) use import::check_import;
+pub(crate) use nodes::has_agent;
 pub(crate) use register::register;
 pub use register::{check_tenancy, row_tenancy};

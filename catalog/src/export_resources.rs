@@ -3,7 +3,7 @@
 use crate::{
     changes::ChangeSet,
     scope::Scope,
-    store::{Store, entries::EntryScope},
+    store::{Store, entries::EntryCheck},
 };
 use std::sync::Arc;
 use types::{
@@ -134,8 +134,8 @@ impl Store {
             self.export_resources.replace(owner.partition(), set.rows());
         } else if matches!(outcome, ExportOutcome::Stored(_) | ExportOutcome::Deleted) {
             let answer = match set.entry() {
-                Some(entry) => self.store_with_resources(index, &entry, set.rows(), EntryScope::All, changes),
-                None => self.delete_entry(index, &owner, key_of(&owner), None, EntryScope::All, changes),
+                Some(entry) => self.store_with_resources(index, &entry, set.rows(), EntryCheck::ALL, changes),
+                None => self.delete_entry(index, &owner, key_of(&owner), None, EntryCheck::ALL, changes),
             };
             if let CommandResponse::Refused(why) = answer {
                 return Err(why);
@@ -150,7 +150,7 @@ impl Store {
         index: u64,
         entry: &ConfigEntry,
         cas: Option<u64>,
-        beside: EntryScope,
+        check: EntryCheck,
         changes: &mut ChangeSet,
     ) -> CommandResponse {
         let stored = self.stored_exports(&entry.tenancy);
@@ -165,7 +165,7 @@ impl Store {
         if cas.is_some_and(|cas| cas != stored.entry.map_or(0, |old| old.index.modify)) {
             return CommandResponse::Bool(false);
         }
-        self.store_with_resources(index, &entry, rows, beside, changes)
+        self.store_with_resources(index, &entry, rows, check, changes)
     }
 
     /// Stores both. The entry gets a new index even if only the resources differ.
@@ -174,10 +174,10 @@ impl Store {
         index: u64,
         entry: &ConfigEntry,
         rows: Vec<Arc<ExportResource>>,
-        beside: EntryScope,
+        check: EntryCheck,
         changes: &mut ChangeSet,
     ) -> CommandResponse {
-        let answer = self.store_entry(index, entry, None, beside, changes);
+        let answer = self.store_entry(index, entry, None, check, changes);
         if answer == CommandResponse::Bool(true) {
             self.entries.get_mut(&Scope::local(&entry.tenancy)).touch(index, entry.key(), changes);
             self.export_resources.replace(entry.tenancy.partition(), rows);

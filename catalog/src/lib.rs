@@ -31,6 +31,7 @@ mod owners;
 mod peering;
 mod query;
 mod restore;
+mod revised;
 mod scope;
 mod sessions;
 pub mod snapshot;

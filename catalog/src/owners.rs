@@ -48,6 +48,7 @@ impl Store {
     /// The text that clients see.
     pub(crate) fn owners_exist(&self, command: &Command) -> Result<(), Str> {
         match command {
+            Command::Revised(command) => self.owners_exist(command),
             Command::Register(request) => {
                 let service = request.service.iter().map(|s| &s.tenancy);
                 let given = service.chain(request.checks.iter().map(|c| &c.tenancy));

@@ -167,7 +167,7 @@ impl AclTopic {
             | AclQuery::ReplicaRows { .. } => {
                 smallvec![Self::Tokens, Self::Policies, Self::Roles]
             }
-            // These never block.
+            // These depend on the caller, whose topics `rpc` adds.
             AclQuery::Own | AclQuery::Resolve => smallvec![],
             AclQuery::Policy { .. } | AclQuery::Policies { .. } => smallvec![Self::Policies],
             AclQuery::Role { .. } | AclQuery::Roles { .. } => smallvec![Self::Roles, Self::Policies],

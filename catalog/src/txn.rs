@@ -14,6 +14,8 @@ use std::sync::Arc;
 use types::{
     DatacenterName, NodeName, Str, Tenancy,
     command::{Deregister, Register},
+    format::Rules,
+    names::fold,
     record::{HealthCheck, KvEntry, Node, NodeService, RaftIndex},
     txn::{self, KvVerb, RowVerb, TxnAnswer, TxnOp, TxnResult},
 };
@@ -44,7 +46,7 @@ pub(crate) fn read(store: &Store, ops: &[TxnOp]) -> TxnAnswer {
     if !errors.is_empty() {
         return TxnAnswer { errors, ..TxnAnswer::default() };
     }
-    collect(ops, |op| store.txn_read(op))
+    collect(ops, |op| store.txn_read(op, Rules::Revised))
 }
 
 impl Store {
@@ -54,6 +56,7 @@ impl Store {
         ctx: &ApplyCtx,
         datacenter: &DatacenterName,
         ops: &[TxnOp],
+        rules: Rules,
         changes: &mut ChangeSet,
     ) -> TxnAnswer {
         let errors = txn::mistakes(ops);
@@ -62,7 +65,11 @@ impl Store {
         }
         let (mut trial, mut touched) = (self.clone(), ChangeSet::new());
         let answer = collect(ops, |op| {
-            if op.writes() { trial.txn_write(ctx, datacenter, op, &mut touched) } else { trial.txn_read(op) }
+            if op.writes() {
+                trial.txn_write(ctx, datacenter, op, rules, &mut touched)
+            } else {
+                trial.txn_read(op, rules)
+            }
         });
         if answer.errors.is_empty() {
             *self = trial;
@@ -71,7 +78,7 @@ impl Store {
         answer
     }
 
-    fn txn_read(&self, op: &TxnOp) -> Outcome {
+    fn txn_read(&self, op: &TxnOp, rules: Rules) -> Outcome {
         match op {
             TxnOp::Kv { tenancy, verb, key, flags, index, session, .. } => {
                 let table = self.kv_table(tenancy);
@@ -140,7 +147,10 @@ impl Store {
                 }
             }
             TxnOp::Node { node, .. } => {
-                let found = self.txn_node(&node.tenancy, &node.name);
+                let found = match rules == Rules::Revised && !node.id.is_empty() {
+                    true => self.node_with_id(&node.tenancy, &node.id),
+                    false => self.txn_node(&node.tenancy, &node.name),
+                };
                 let missing = || Str::from(format!("node {:?} doesn't exist", node.name.as_str()));
                 Ok(vec![TxnResult::Node(found.ok_or_else(missing)?.node.clone())])
             }
@@ -168,12 +178,13 @@ impl Store {
         ctx: &ApplyCtx,
         datacenter: &DatacenterName,
         op: &TxnOp,
+        rules: Rules,
         changes: &mut ChangeSet,
     ) -> Outcome {
         self.owner_exists(op.owner())?;
         match op {
             TxnOp::Kv { .. } => self.txn_kv(ctx, op, changes),
-            TxnOp::Node { verb, node } => self.txn_write_node(ctx, datacenter, verb, node, changes),
+            TxnOp::Node { verb, node } => self.txn_write_node(ctx, datacenter, verb, node, rules, changes),
             TxnOp::Service { verb, node, service } => {
                 self.txn_write_service(ctx, datacenter, verb, node, service, changes)
             }
@@ -228,7 +239,7 @@ impl Store {
             | KvVerb::CheckIndex
             | KvVerb::CheckSession
             | KvVerb::CheckNotExists
-            | KvVerb::Unknown(_) => return self.txn_read(op),
+            | KvVerb::Unknown(_) => return self.txn_read(op, Rules::Original),
             KvVerb::DeleteTree => {
                 let keys: Vec<Str> = table.list(key).map(|e| e.key.clone()).collect();
                 for key in keys {
@@ -246,6 +257,7 @@ impl Store {
         datacenter: &DatacenterName,
         verb: &RowVerb,
         node: &Node,
+        rules: Rules,
         changes: &mut ChangeSet,
     ) -> Outcome {
         let current = self.txn_node(&node.tenancy, &node.name).map(|r| r.node.index.modify);
@@ -271,7 +283,7 @@ impl Store {
             unknown: node.unknown.clone(),
             ..Register::default()
         };
-        self.edit(ctx, changes, |edit| catalog::register(edit, &r))?;
+        self.edit(ctx, changes, |edit| catalog::register(edit, &r, rules))?;
         let stored = self.txn_node(&node.tenancy, &node.name);
         Ok(stored.map(|r| TxnResult::Node(r.node.clone())).into_iter().collect())
     }
@@ -312,7 +324,7 @@ impl Store {
             service: Some(Box::new(service.clone())),
             ..Register::default()
         };
-        self.edit(ctx, changes, |edit| catalog::register(edit, &r))?;
+        self.edit(ctx, changes, |edit| catalog::register(edit, &r, Rules::Original))?;
         let stored = self.txn_service(node, &service);
         Ok(stored.map(|s| TxnResult::Service(s.clone())).into_iter().collect())
     }
@@ -356,13 +368,17 @@ impl Store {
             checks: vec![check.clone()],
             ..Register::default()
         };
-        self.edit(ctx, changes, |edit| catalog::register(edit, &r))?;
+        self.edit(ctx, changes, |edit| catalog::register(edit, &r, Rules::Original))?;
         let stored = self.txn_check(&check);
         Ok(stored.map(|c| TxnResult::Check(c.clone())).into_iter().collect())
     }
 
     fn txn_node(&self, tenancy: &Tenancy, name: &NodeName) -> Option<&Arc<NodeRow>> {
         self.catalog.nodes.get(&Scope::local(&tenancy.node_scope()))?.rows.get(&name.folded())
+    }
+    pub(crate) fn node_with_id(&self, tenancy: &Tenancy, id: &Str) -> Option<&Arc<NodeRow>> {
+        let table = self.catalog.nodes.get(&Scope::local(&tenancy.node_scope()))?;
+        table.rows.get(table.by_id.get(&fold(id))?)
     }
     fn txn_service(&self, node: &NodeName, service: &NodeService) -> Option<&Arc<NodeService>> {
         self.txn_node(&service.tenancy, node)?.services.get(&RowKey::new(&service.tenancy, &service.id))

@@ -43,7 +43,7 @@ pub(crate) struct LogClock {
 
 /// Whether the time of `command` is shown to users or compared with wall clocks, as that of tokens and peerings is.
 pub(crate) fn has_wall_time(command: &Command) -> bool {
-    match command {
+    match command.unwrapped() {
         Command::Acl(_) | Command::Peering(_) => true,
         Command::Batch(commands) => commands.iter().any(has_wall_time),
         _ => false,

@@ -109,10 +109,11 @@ def api_gateway_http_hostnames(dc: Datacenter) -> None:
 @case()
 def api_gateway_http_splitter_targets(dc: Datacenter) -> None:
     port = free_port()
-    dc.entry("proxy-defaults", "global", Config={"protocol": "http"})
     for service in ("s1", "s2", "s3"):
+        dc.entry("service-defaults", service, Protocol="http")
         dc.service(service)
-    for name, first, second in (("outer", "s1", "inner"), ("inner", "s2", "s3")):
+    # These have no protocol of their own.
+    for name, first, second in (("inner", "s2", "s3"), ("outer", "s1", "inner")):
         shares = [{"Weight": 50, "Service": first}, {"Weight": 50, "Service": second}]
         dc.entry("service-splitter", name, Splits=shares)
     dc.entry("api-gateway", "api", Listeners=[listener("one", port)])

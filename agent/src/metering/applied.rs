@@ -47,7 +47,7 @@ fn of_key(op: &KvOp) -> usize {
 }
 
 fn timer_of(command: &Command) -> Option<usize> {
-    Some(match command {
+    Some(match command.unwrapped() {
         Command::Register(_) => 0,
         Command::Deregister(_) => 1,
         Command::Txn { .. } => 2,

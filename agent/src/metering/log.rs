@@ -57,7 +57,7 @@ pub struct Kinds([u32; TIMERS.len()]);
 
 impl Kinds {
     fn count(&mut self, command: &Command) {
-        let timer = match command {
+        let timer = match command.unwrapped() {
             Command::Kv { .. } => 0,
             Command::Register(_) => 1,
             Command::Deregister(_) => 2,

@@ -8,6 +8,7 @@ use crate::{
 use std::sync::Arc;
 use types::{
     NodeName, Str,
+    format::Rules,
     names::fold,
     record::{HealthCheck, Node, RaftIndex, SERF_HEALTH, status},
 };
@@ -26,7 +27,7 @@ pub(super) enum NodePlan {
         /// New row.
         node: Box<Node>,
     },
-    /// The node known by its id takes the name of another one, whose services stay under that name; its own are removed.
+    /// The node known by its id loses its services and gets a new name. Those of a node that had this name stay under it.
     TakeOver {
         /// Folded name it had.
         from: Str,
@@ -47,7 +48,13 @@ impl NodePlan {
 
 impl Edit<'_> {
     /// What registering `node` means.
-    pub(super) fn plan_node(&self, nodes: &Scope, node: Node, skip_update: bool) -> Result<NodePlan, Str> {
+    pub(super) fn plan_node(
+        &self,
+        nodes: &Scope,
+        node: Node,
+        skip_update: bool,
+        rules: Rules,
+    ) -> Result<NodePlan, Str> {
         let key = node.name.folded();
         let holder = self.row(nodes, &key);
         if skip_update && holder.is_some() {
@@ -62,6 +69,11 @@ impl Edit<'_> {
             Some(from) if *from != key => {
                 if let Some(holder) = clash {
                     refuse_if_alive(holder, &node)?;
+                }
+                // Without an agent, nothing would ever remove the instances that do not run on the new node.
+                let starts_empty =
+                    rules == Rules::Revised && self.row(nodes, from).is_some_and(|row| !has_agent(row));
+                if clash.is_some() || starts_empty {
                     return Ok(NodePlan::TakeOver { from: from.clone(), node: Box::new(node) });
                 }
                 Ok(NodePlan::Rename { from: from.clone(), node: Box::new(node) })
@@ -216,10 +228,18 @@ impl Edit<'_> {
     }
 }
 
+fn gossip_check(row: &NodeRow) -> Option<&Arc<HealthCheck>> {
+    row.checks.get(&RowKey { namespace: None, id: fold(SERF_HEALTH) })
+}
+
+/// Whether the leader registered the node as a member of the gossip pool.
+pub(crate) fn has_agent(row: &NodeRow) -> bool {
+    gossip_check(row).is_some()
+}
+
 /// A name is only free for taking when its holder's gossip check is missing or critical.
 fn refuse_if_alive(holder: &NodeRow, node: &Node) -> Result<(), Str> {
-    let serf = holder.checks.get(&RowKey { namespace: None, id: fold(SERF_HEALTH) });
-    if serf.is_none_or(|c| c.status.as_str() == status::CRITICAL) {
+    if gossip_check(holder).is_none_or(|c| c.status.as_str() == status::CRITICAL) {
         return Ok(());
     }
     let held = &holder.node;

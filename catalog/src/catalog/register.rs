@@ -5,6 +5,7 @@ use crate::{scope::Scope, store::nodes::RowKey};
 use types::{
     CheckId, Str, Tenancy,
     command::Register,
+    format::Rules,
     names::fold,
     record::{HealthCheck, Node, NodeService, status},
     validate,
@@ -14,7 +15,7 @@ use types::{
 ///
 /// # Errors
 /// The text of what is wrong with it; nothing was changed.
-pub(crate) fn register(edit: &mut Edit<'_>, request: &Register) -> Result<(), Str> {
+pub(crate) fn register(edit: &mut Edit<'_>, request: &Register, rules: Rules) -> Result<(), Str> {
     if request.node.is_empty() {
         return Err("Must provide node".into());
     }
@@ -42,7 +43,7 @@ pub(crate) fn register(edit: &mut Edit<'_>, request: &Register) -> Result<(), St
         unknown: request.unknown.clone(),
     };
     let key = node.name.folded();
-    let plan = edit.plan_node(&nodes, node, request.skip_node_update)?;
+    let plan = edit.plan_node(&nodes, node, request.skip_node_update, rules)?;
     let row = edit.row(&nodes, plan.rows_from(&key));
     let new_service = service.as_ref().map(|s| RowKey::new(&s.tenancy, &s.id));
     for check in checks.iter().filter(|c| !c.service_id.is_empty()) {

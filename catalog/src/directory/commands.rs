@@ -3,14 +3,19 @@
 use crate::{
     catalog,
     changes::{ApplyCtx, ChangeSet},
+    revised::is_revisable,
     scope::Scope,
     snapshot::Loader,
-    store::{Store, entries::EntryScope},
+    store::{
+        Store,
+        entries::{EntryCheck, EntryScope},
+    },
 };
 use types::{
     Str, Tenancy,
     command::{Command, CommandResponse, EntryChange},
     entry::EntryKey,
+    format::Rules,
 };
 
 impl Store {
@@ -22,6 +27,14 @@ impl Store {
         changes: &mut ChangeSet,
     ) -> CommandResponse {
         let index = ctx.index;
+        let (command, rules) = if let Command::Revised(command) = command
+            && is_revisable(command)
+        {
+            (&**command, Rules::Revised)
+        } else {
+            (command, Rules::Original)
+        };
+        let within = |scope| EntryCheck { scope, rules };
         let answer = |r: Result<(), Str>| r.map_or_else(CommandResponse::Refused, |()| CommandResponse::Ok);
         if let Err(missing) = self.owners_exist(command) {
             return CommandResponse::Refused(missing);
@@ -29,7 +42,7 @@ impl Store {
         match command {
             Command::Noop => CommandResponse::Ok,
             Command::Register(request) => {
-                answer(self.edit(ctx, changes, |edit| catalog::register(edit, request)))
+                answer(self.edit(ctx, changes, |edit| catalog::register(edit, request, rules)))
             }
             Command::Deregister(request) => {
                 answer(self.edit(ctx, changes, |edit| catalog::deregister(edit, request)))
@@ -38,7 +51,7 @@ impl Store {
             Command::CaSet { expect_index, config, state, roots } => {
                 self.authority.set(index, *expect_index, config, state, roots, changes)
             }
-            Command::Acl(command) => answer(self.acl.apply(ctx, command, changes)),
+            Command::Acl(command) => answer(self.acl.apply(ctx, command, rules, changes)),
             Command::CaSerial => CommandResponse::Number(self.authority.next_serial()),
             Command::AutopilotSet { config, cas } => self.autopilot.set(index, config, *cas, changes),
             Command::ReapTombstones { up_to } => {
@@ -47,21 +60,26 @@ impl Store {
                 CommandResponse::Ok
             }
             Command::ConfigEntrySet { entry, cas } => {
-                self.set_entry(index, entry, *cas, EntryScope::Own, changes)
+                self.set_entry(index, entry, *cas, within(EntryScope::Own), changes)
             }
-            Command::ConfigEntryDelete { tenancy, kind, name, cas } => {
-                self.delete_entry(index, tenancy, EntryKey::new(*kind, name), *cas, EntryScope::Own, changes)
-            }
+            Command::ConfigEntryDelete { tenancy, kind, name, cas } => self.delete_entry(
+                index,
+                tenancy,
+                EntryKey::new(*kind, name),
+                *cas,
+                within(EntryScope::Own),
+                changes,
+            ),
             Command::EntryChange(change) => match &**change {
                 EntryChange::Set { entry, cas } => {
-                    self.set_entry(index, entry, *cas, EntryScope::All, changes)
+                    self.set_entry(index, entry, *cas, within(EntryScope::All), changes)
                 }
                 EntryChange::Delete { tenancy, kind, name, cas } => self.delete_entry(
                     index,
                     tenancy,
                     EntryKey::new(*kind, name),
                     *cas,
-                    EntryScope::All,
+                    within(EntryScope::All),
                     changes,
                 ),
             },
@@ -94,7 +112,7 @@ impl Store {
                 CommandResponse::Ok
             }
             Command::Txn { datacenter, ops } => {
-                CommandResponse::Txn(Box::new(self.apply_txn(ctx, datacenter, ops, changes)))
+                CommandResponse::Txn(Box::new(self.apply_txn(ctx, datacenter, ops, rules, changes)))
             }
             Command::ExpireKeys { keys } => {
                 self.expire_keys(index, keys, changes);
@@ -142,6 +160,7 @@ impl Store {
             Command::Export(command) => self
                 .change_export(index, command, changes)
                 .map_or_else(CommandResponse::Refused, CommandResponse::Export),
+            Command::Revised(_) => CommandResponse::Refused("the command has no revised form".into()),
             Command::Batch(_) => CommandResponse::Refused("a batch cannot hold another batch".into()),
         }
     }

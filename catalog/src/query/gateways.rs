@@ -160,7 +160,12 @@ fn add(store: &Store, entry: &ConfigEntry, rows: &mut Rows) {
                     let defaults =
                         entries.and_then(|t| t.get(&EntryKey::new(EntryKind::ServiceDefaults, &s.name)));
                     let is_destination = defaults.is_some_and(|entry| is_destination(entry));
-                    let service_kind = Str::new_static(if is_destination { "destination" } else { "" });
+                    let group = store.catalog.services.get(&owner).and_then(|t| t.groups.get(&fold(&s.name)));
+                    let service_kind = Str::new_static(match group {
+                        Some(group) if !group.instances.is_empty() => "service",
+                        _ if is_destination => "destination",
+                        _ => "",
+                    });
                     put(GatewayService { service_kind, ..row });
                     continue;
                 }

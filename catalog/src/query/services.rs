@@ -174,8 +174,11 @@ pub(crate) fn checks(
     let asked = Asked { scope, service, lookup: ServiceLookup::Plain, tags: &[], node_meta };
     let (group, index) = asked.group(store);
     let instances = group.into_iter().flat_map(|g| g.instances.values()).filter(|i| asked.wants(i));
-    let rows =
+    let mut rows: Vec<_> =
         instances.flat_map(|i| i.checks.iter().filter(|c| !c.service_id.is_empty()).cloned()).collect();
+    for of_node in rows.chunk_by_mut(|a, b| a.node == b.node) {
+        of_node.sort_by_cached_key(|check| check.check_id.folded());
+    }
     (QueryResult::Checks(rows), index)
 }
 

@@ -4,6 +4,7 @@
 
 mod digests;
 mod lookup;
+mod names;
 mod read;
 mod write;
 
@@ -40,6 +41,7 @@ pub(crate) struct AclTable {
     expiries: OrdMap<(u64, Str), ()>,
     /// By id; built-in ones only if they were changed.
     policies: OrdMap<Str, Arc<AclPolicy>>,
+    /// By folded name, like `role_names`.
     policy_names: Lookup<(Tenancy, Str)>,
     roles: OrdMap<Str, Arc<AclRole>>,
     role_names: Lookup<(Tenancy, Str)>,
@@ -112,12 +114,19 @@ impl AclTable {
     pub fn policy(&self, id: &str) -> Option<Arc<AclPolicy>> {
         self.policies.get(id).cloned().or_else(|| builtin::policy(id).map(Arc::new))
     }
+    /// The policy with exactly this name.
     pub fn policy_named(&self, tenancy: &Tenancy, name: &str) -> Option<Arc<AclPolicy>> {
-        if let Some(id) = self.policy_names.get(&(tenancy.clone(), Str::new(name))) {
-            return self.policy(id);
-        }
-        let builtin = [GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY].into_iter().filter_map(|id| self.policy(id));
-        builtin.filter(|p| p.tenancy == *tenancy).find(|p| p.name == name)
+        self.policies_spelled(tenancy, name).find(|p| p.name == name)
+    }
+    /// The policies with this name in any letter case. Earlier releases stored several.
+    fn policies_spelled<'a>(
+        &'a self,
+        tenancy: &'a Tenancy,
+        name: &'a str,
+    ) -> impl Iterator<Item = Arc<AclPolicy>> {
+        let stored = self.policy_names.holders(&(tenancy.clone(), fold(name))).map(Str::as_str);
+        let found = stored.chain([GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY]).filter_map(|id| self.policy(id));
+        found.filter(move |p| p.tenancy == *tenancy && fold(&p.name) == fold(name))
     }
     pub fn policies(&self, tenancy: &Tenancy) -> Vec<Arc<AclPolicy>> {
         let missing =
@@ -131,8 +140,13 @@ impl AclTable {
     pub fn role(&self, id: &str) -> Option<&Arc<AclRole>> {
         self.roles.get(id)
     }
+    /// The role with exactly this name.
     pub fn role_named(&self, tenancy: &Tenancy, name: &str) -> Option<&Arc<AclRole>> {
-        self.roles.get(self.role_names.get(&(tenancy.clone(), Str::new(name)))?)
+        self.roles_spelled(tenancy, name).find(|r| r.name == name)
+    }
+    /// The roles with this name in any letter case.
+    fn roles_spelled(&self, tenancy: &Tenancy, name: &str) -> impl Iterator<Item = &Arc<AclRole>> + use<'_> {
+        self.role_names.holders(&(tenancy.clone(), fold(name))).filter_map(|id| self.roles.get(id))
     }
     pub fn method(&self, tenancy: &Tenancy, name: &str) -> Option<&Arc<AuthMethod>> {
         self.methods.get(&(tenancy.clone(), Str::new(name)))
@@ -206,7 +220,7 @@ impl AclTable {
     /// The same for a policy.
     pub fn put_policy(&mut self, row: Arc<AclPolicy>) {
         self.take_policy(&row.id.clone());
-        self.policy_names.insert((row.tenancy.clone(), row.name.clone()), row.id.clone());
+        self.policy_names.insert((row.tenancy.clone(), fold(&row.name)), row.id.clone());
         self.digests.insert(
             ReplicaKey::Policy(row.id.clone()),
             &AclPolicy { index: RaftIndex::default(), ..AclPolicy::clone(&row) },
@@ -216,13 +230,13 @@ impl AclTable {
     fn take_policy(&mut self, id: &str) -> Option<Arc<AclPolicy>> {
         let row = self.policies.remove(id)?;
         self.digests.remove(&ReplicaKey::Policy(row.id.clone()));
-        self.policy_names.remove(&(row.tenancy.clone(), row.name.clone()), id);
+        self.policy_names.remove(&(row.tenancy.clone(), fold(&row.name)), id);
         Some(row)
     }
     /// The same for a role.
     pub fn put_role(&mut self, row: Arc<AclRole>) {
         self.take_role(&row.id.clone());
-        self.role_names.insert((row.tenancy.clone(), row.name.clone()), row.id.clone());
+        self.role_names.insert((row.tenancy.clone(), fold(&row.name)), row.id.clone());
         self.digests.insert(
             ReplicaKey::Role(row.id.clone()),
             &AclRole { index: RaftIndex::default(), ..AclRole::clone(&row) },
@@ -232,7 +246,7 @@ impl AclTable {
     fn take_role(&mut self, id: &str) -> Option<Arc<AclRole>> {
         let row = self.roles.remove(id)?;
         self.digests.remove(&ReplicaKey::Role(row.id.clone()));
-        self.role_names.remove(&(row.tenancy.clone(), row.name.clone()), id);
+        self.role_names.remove(&(row.tenancy.clone(), fold(&row.name)), id);
         Some(row)
     }
     /// The same for an auth method.

@@ -26,6 +26,7 @@ use types::{
     Str, Tenancy,
     command::CommandResponse,
     entry::{ConfigEntry, EntryKey, EntryKind},
+    format::Rules,
     record::RaftIndex,
 };
 
@@ -47,11 +48,26 @@ pub(crate) enum EntryScope {
     All,
 }
 
-impl EntryScope {
-    /// The tables that are looked at besides that of the owner.
-    pub fn tables(self, all: &Scoped<EntryTable>) -> Option<&Scoped<EntryTable>> {
-        (self == Self::All).then_some(all)
+/// How a change is validated against other entries.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct EntryCheck {
+    pub scope: EntryScope,
+    pub rules: Rules,
+}
+
+impl EntryCheck {
+    pub const ALL: Self = Self { scope: EntryScope::All, rules: Rules::Original };
+
+    pub fn against(self, all: &Scoped<EntryTable>) -> Others<'_> {
+        Others { tables: (self.scope == EntryScope::All).then_some(all), rules: self.rules }
     }
+}
+
+/// The tables that a change must fit besides that of its owner, and by which rules.
+#[derive(Clone, Copy)]
+pub(crate) struct Others<'a> {
+    tables: Option<&'a Scoped<EntryTable>>,
+    rules: Rules,
 }
 
 /// Keys of the intentions that apply to these destinations.
@@ -115,7 +131,7 @@ impl EntryTable {
         index: u64,
         entry: &ConfigEntry,
         cas: Option<u64>,
-        others: Option<&Scoped<Self>>,
+        others: Others<'_>,
         changes: &mut ChangeSet,
     ) -> CommandResponse {
         let key = entry.key();
@@ -141,7 +157,7 @@ impl EntryTable {
         tenancy: &Tenancy,
         key: EntryKey,
         cas: Option<u64>,
-        others: Option<&Scoped<Self>>,
+        others: Others<'_>,
         changes: &mut ChangeSet,
     ) -> CommandResponse {
         let Some(old) = self.rows.get(&key) else { return CommandResponse::Bool(true) };
@@ -160,15 +176,15 @@ impl EntryTable {
         index: u64,
         tenancy: &Tenancy,
         key: EntryKey,
-        others: Option<&Scoped<Self>>,
+        others: Others<'_>,
         changes: &mut ChangeSet,
     ) -> CommandResponse {
-        let checked = match others {
-            None => graph::check_alone(self, &after, &key),
-            Some(others) => {
-                let mut all = others.clone();
+        let checked = match others.tables {
+            None => graph::check_alone(self, &after, &key, others.rules),
+            Some(tables) => {
+                let mut all = tables.clone();
                 *all.get_mut(&Scope::local(tenancy)) = after.clone();
-                graph::check(self, &all, tenancy, &key)
+                graph::check(self, &all, tenancy, &key, others.rules)
             }
         };
         if let Err(text) = checked {

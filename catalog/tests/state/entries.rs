@@ -34,7 +34,7 @@ pub(crate) fn entry(name: &str, body: EntryBody) -> ConfigEntry {
     e.body = body;
     e
 }
-fn defaults(name: &str, protocol: &str) -> ConfigEntry {
+pub(crate) fn defaults(name: &str, protocol: &str) -> ConfigEntry {
     let b = ServiceDefaults { protocol: protocol.into(), ..Default::default() };
     entry(name, EntryBody::ServiceDefaults(Box::new(b)))
 }
@@ -52,7 +52,7 @@ fn router(name: &str, to: &str) -> ConfigEntry {
     };
     entry(name, EntryBody::ServiceRouter(Box::new(b)))
 }
-fn splitter(name: &str, to: &[&str]) -> ConfigEntry {
+pub(crate) fn splitter(name: &str, to: &[&str]) -> ConfigEntry {
     let splits = to.iter().map(|s| Split { service: Str::new(s), ..Default::default() }).collect();
     entry(name, EntryBody::ServiceSplitter(Box::new(ServiceSplitter { splits, ..Default::default() })))
 }
@@ -63,7 +63,7 @@ fn redirect(name: &str, to: &str, subset: &str) -> ConfigEntry {
     let r = Redirect { service: to.into(), service_subset: subset.into(), ..Default::default() };
     resolver(name, ServiceResolver { redirect: Some(r), ..Default::default() })
 }
-fn ingress(name: &str, protocol: &str, service: &str) -> ConfigEntry {
+pub(crate) fn ingress(name: &str, protocol: &str, service: &str) -> ConfigEntry {
     let services = vec![IngressService { name: service.into(), ..Default::default() }];
     let listener = IngressListener { port: 80, protocol: protocol.into(), services, ..Default::default() };
     entry(

@@ -13,6 +13,7 @@ mod properties;
 mod registration;
 mod requirements;
 mod restore;
+mod revised;
 mod sessions;
 mod snapshot;
 mod support;

@@ -87,7 +87,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn whoever_waits_is_told(commands in vec(a_command(), 1..40)) {
+    fn whoever_waits_is_told(commands in vec(a_command_by_any_rules(), 1..40)) {
         check_waiters(&commands, &queries())?;
     }
 }
@@ -95,14 +95,14 @@ proptest! {
 proptest! {
     #[test]
     fn applying_is_deterministic_and_a_snapshot_changes_nothing(
-        commands in vec(a_command(), 1..60),
+        commands in vec(a_command_by_any_rules(), 1..60),
         cut in any::<prop::sample::Index>(),
     ) {
         check_snapshot_at(&commands, cut.index(commands.len()))?;
     }
 
     #[test]
-    fn nothing_is_kept_for_an_owner_that_does_not_exist(commands in vec(a_command(), 1..60)) {
+    fn nothing_is_kept_for_an_owner_that_does_not_exist(commands in vec(a_command_by_any_rules(), 1..60)) {
         let mut store = universe();
         for (i, command) in commands.iter().enumerate() {
             apply(&mut store, i as u64 + 2, command);
@@ -127,7 +127,7 @@ proptest! {
     }
 
     #[test]
-    fn registering_again_changes_nothing(before in vec(a_command(), 0..20), again in a_register()) {
+    fn registering_again_changes_nothing(before in vec(a_command_by_any_rules(), 0..20), again in a_register()) {
         let mut store = universe();
         for (i, command) in before.iter().chain([&again]).enumerate() {
             apply(&mut store, i as u64 + 2, command);
@@ -144,7 +144,7 @@ proptest! {
 
     #[test]
     fn a_damaged_snapshot_is_an_error(
-        commands in vec(a_command(), 1..20),
+        commands in vec(a_command_by_any_rules(), 1..20),
         at in any::<prop::sample::Index>(),
         flip in 1..=255u8,
         cut in any::<prop::sample::Index>(),

@@ -86,10 +86,11 @@ fn check_servers(cluster: &Cluster, written: &Answers) -> Result<()> {
 /// Checks a column of `operator format`, as `agent` reports it for every server.
 fn check_format(agent: &Server, column: &str) -> Result<()> {
     let report = get(agent, "/v1/operator/format")?;
+    let has_format = |server: &serde_json::Value| server[column].as_u64() >= Some(FORMAT.into());
     let servers = report["Servers"].as_array().filter(|servers| !servers.is_empty());
     ensure!(
-        servers.is_some_and(|servers| servers.iter().all(|server| server[column] == FORMAT)),
-        "{column} is not {FORMAT} on every server: {report}"
+        servers.is_some_and(|servers| servers.iter().all(has_format)),
+        "{column} is below {FORMAT} on a server: {report}"
     );
     Ok(())
 }

@@ -19,6 +19,11 @@ impl<K: Ord + Clone> Lookup<K> {
         self.0.get(key)?.last()
     }
 
+    /// The ids that hold the key, from the highest.
+    pub fn holders(&self, key: &K) -> impl Iterator<Item = &Str> + use<'_, K> {
+        self.0.get(key).into_iter().flat_map(|ids| ids.iter().rev())
+    }
+
     pub fn insert(&mut self, key: K, id: Str) {
         let ids = self.0.entry(key).or_default();
         ids.push(id);

@@ -28,7 +28,14 @@ impl AclTable {
             | AclQuery::TokensIn { policy, role, auth_method, service, .. } => {
                 let scope = if let AclQuery::TokensIn { tenancy, .. } = query { Some(tenancy) } else { None };
                 let has = |token: &AclToken| {
-                    let identity = || token.grants.services.iter().any(|i| i.service == *service);
+                    let identity = || {
+                        token.grants.services.iter().any(|i| i.service == *service)
+                            || token
+                                .grants
+                                .templated
+                                .iter()
+                                .any(|p| p.template == "builtin/service" && p.name == *service)
+                    };
                     scope.is_none_or(|scope| token.tenancy == *scope)
                         && (policy.is_empty() || token.grants.policies.iter().any(|l| l.id == *policy))
                         && (role.is_empty() || token.roles.iter().any(|l| l.id == *role))
@@ -41,12 +48,12 @@ impl AclTable {
                 AclAnswer::Tokens(all.filter(|t| has(t)).map(|t| self.shown_token(t)).collect())
             }
             AclQuery::Policy { tenancy, id, name } => {
-                let found = if id.is_empty() { self.policy_named(tenancy, name) } else { self.policy(id) };
+                let found = if id.is_empty() { self.find_policy(tenancy, name) } else { self.policy(id) };
                 AclAnswer::Policies(found.into_iter().collect())
             }
             AclQuery::Policies { tenancy } => AclAnswer::Policies(self.policies(tenancy)),
             AclQuery::Role { tenancy, id, name } => {
-                let found = if id.is_empty() { self.role_named(tenancy, name) } else { self.role(id) };
+                let found = if id.is_empty() { self.find_role(tenancy, name) } else { self.role(id) };
                 AclAnswer::Roles(found.map(|r| self.shown_role(r)).into_iter().collect())
             }
             AclQuery::Roles { tenancy, policy } => {

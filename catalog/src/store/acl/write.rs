@@ -5,7 +5,7 @@ use crate::{
     changes::{ApplyCtx, ChangeSet},
     topic::{AclTopic, Topic},
 };
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 use types::{
     SecretToken, Str, Tenancy,
     acl::{
@@ -17,6 +17,7 @@ use types::{
         NO_AUTH_METHOD_TO_DELETE, NO_BINDING_RULE_TO_DELETE, NO_POLICY_TO_DELETE, NO_ROLE_TO_DELETE,
         NO_TOKEN_TO_DELETE, bootstrap_closed,
     },
+    format::Rules,
     record::RaftIndex,
 };
 
@@ -30,12 +31,26 @@ fn touch_linked(id: &Str, changes: &mut ChangeSet) {
     changes.touch(Topic::Acl(AclTopic::Linked(id.clone())));
 }
 
+fn deduplicate(links: &mut Vec<AclLink>, rules: Rules) {
+    if rules == Rules::Original {
+        links.sort();
+    }
+    let mut seen = BTreeSet::new();
+    links.retain(|link| seen.insert(link.id.clone()));
+}
+
 impl AclTable {
     /// Applies a change.
     ///
     /// # Errors
     /// The texts that clients know.
-    pub fn apply(&mut self, ctx: &ApplyCtx, command: &AclCommand, changes: &mut ChangeSet) -> Done {
+    pub fn apply(
+        &mut self,
+        ctx: &ApplyCtx,
+        command: &AclCommand,
+        rules: Rules,
+        changes: &mut ChangeSet,
+    ) -> Done {
         let index = ctx.index;
         match command {
             AclCommand::Bootstrap { accessor, secret, reset } => {
@@ -79,7 +94,7 @@ impl AclTable {
                 self.state.server_secret = secret.clone();
                 Ok(())
             }
-            AclCommand::TokenSet(write) => self.set_token(ctx, write, changes),
+            AclCommand::TokenSet(write) => self.set_token(ctx, write, rules, changes),
             AclCommand::TokenDelete { accessor } | AclCommand::Logout { accessor } => {
                 if accessor == ANONYMOUS {
                     return Err("Delete operation not permitted on the anonymous token".into());
@@ -111,7 +126,7 @@ impl AclTable {
                 self.touch(index, AclTopic::Policies, changes);
                 Ok(())
             }
-            AclCommand::RoleSet { role, create } => self.set_role(index, role, *create, changes),
+            AclCommand::RoleSet { role, create } => self.set_role(index, role, *create, rules, changes),
             AclCommand::RoleDelete { id } => {
                 self.take_role(id).ok_or(NO_ROLE_TO_DELETE)?;
                 touch_linked(id, changes);
@@ -217,7 +232,13 @@ impl AclTable {
         gone
     }
 
-    fn set_token(&mut self, ctx: &ApplyCtx, write: &TokenWrite, changes: &mut ChangeSet) -> Done {
+    fn set_token(
+        &mut self,
+        ctx: &ApplyCtx,
+        write: &TokenWrite,
+        rules: Rules,
+        changes: &mut ChangeSet,
+    ) -> Done {
         let mut token = write.token.clone();
         if write.purpose == TokenPurpose::Update {
             let stored = self.tokens.get(&token.accessor).map(|t| AclToken::clone(t));
@@ -267,8 +288,8 @@ impl AclTable {
             };
             *link = AclLink { id: role.id.clone(), name: Str::default() };
         }
-        token.roles.sort();
-        token.roles.dedup();
+        deduplicate(&mut token.grants.policies, rules);
+        deduplicate(&mut token.roles, rules);
         self.store_token(ctx.index, token, changes);
         Ok(())
     }
@@ -277,10 +298,10 @@ impl AclTable {
     fn link_policies(
         &self,
         tenancy: &Tenancy,
-        links: &mut Vec<AclLink>,
+        links: &mut [AclLink],
         no_id: impl Fn(&str) -> String,
     ) -> Done {
-        for link in links.iter_mut() {
+        for link in links {
             let found = if link.id.is_empty() {
                 self.policy_named(tenancy, &link.name)
             } else {
@@ -294,8 +315,6 @@ impl AclTable {
             };
             *link = AclLink { id: policy.id.clone(), name: Str::default() };
         }
-        links.sort();
-        links.dedup();
         Ok(())
     }
 
@@ -335,7 +354,14 @@ impl AclTable {
         Ok(())
     }
 
-    fn set_role(&mut self, index: u64, role: &AclRole, create: bool, changes: &mut ChangeSet) -> Done {
+    fn set_role(
+        &mut self,
+        index: u64,
+        role: &AclRole,
+        create: bool,
+        rules: Rules,
+        changes: &mut ChangeSet,
+    ) -> Done {
         let stored = self.role(&role.id).cloned();
         if stored.is_none() && !create {
             return refuse(format!("cannot find role {}", role.id));
@@ -349,6 +375,7 @@ impl AclTable {
         }
         let no_id = |id: &str| format!("Failed to apply role upsert request: No such policy with ID: {id}");
         self.link_policies(&row.tenancy.clone(), &mut row.grants.policies, no_id)?;
+        deduplicate(&mut row.grants.policies, rules);
         row.index = RaftIndex { create: stored.map_or(index, |r| r.index.create), modify: index };
         touch_linked(&row.id, changes);
         self.put_role(Arc::new(row));

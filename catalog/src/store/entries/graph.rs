@@ -6,7 +6,7 @@ use super::{EntryTable, groups, links::Link};
 use crate::scope::{Scope, Scoped};
 use service_config::{
     View, api_gateway,
-    chain::{CHAIN_BYTES_MAX, ExportValidator, SHARES_MAX, Validator},
+    chain::{self, CHAIN_BYTES_MAX, ExportValidator, SHARES_MAX, Validator},
     is_http,
     permissions::{jwts, needs_http},
     sameness::Member,
@@ -14,7 +14,8 @@ use service_config::{
 use std::{collections::BTreeSet, sync::Arc};
 use types::{
     Str, Tenancy,
-    entry::{ConfigEntry, EntryBody, EntryKey, EntryKind, ServiceIntentions, ServiceRef},
+    entry::{ConfigEntry, EntryBody, EntryKey, EntryKind, IngressListener, ServiceIntentions, ServiceRef},
+    format::Rules,
     names::fold,
     validate::error_list,
 };
@@ -29,9 +30,9 @@ type Named = (Tenancy, Str);
 
 /// Looks at everything that depends on the entry of `key`, which is the only one that differs between the tables, as if nobody but its
 /// owner had any.
-pub(super) fn check_alone(before: &EntryTable, after: &EntryTable, key: &EntryKey) -> Checked {
+pub(super) fn check_alone(before: &EntryTable, after: &EntryTable, key: &EntryKey, rules: Rules) -> Checked {
     let owner = Tenancy::default();
-    let looker = Looker { tables: vec![(owner.clone(), after)], view: View::alone(after, &owner) };
+    let looker = Looker { tables: vec![(owner.clone(), after)], view: View::alone(after, &owner).by(rules) };
     looker.check(before, after, &owner, key)
 }
 
@@ -41,9 +42,10 @@ pub(super) fn check(
     all: &Scoped<EntryTable>,
     owner: &Tenancy,
     key: &EntryKey,
+    rules: Rules,
 ) -> Checked {
     let tables = all.iter().map(|(scope, table)| (scope.tenancy, table)).collect();
-    let looker = Looker { tables, view: View::new(all, owner) };
+    let looker = Looker { tables, view: View::new(all, owner).by(rules) };
     all.read(owner, |after| looker.check(before, after, owner, key))
 }
 
@@ -222,7 +224,7 @@ impl<'a> Looker<'a> {
             }
             EntryKind::IngressGateway | EntryKind::TerminatingGateway => {
                 gateway_clash(after, key)?;
-                self.check_ingress(&own())
+                self.check_ingress(&own(), |_| true)
             }
             EntryKind::JwtProvider if after.get(key).is_none() => self.unused_provider(before, owner, key),
             EntryKind::RequestLimit
@@ -359,7 +361,11 @@ impl<'a> Looker<'a> {
                 }
             }
         }
-        gateways.into_iter().try_for_each(|(at, name)| self.check_ingress(&(self.tables[at].0.clone(), name)))
+        // A TCP listener can pass any protocol through.
+        let is_affected = |l: &IngressListener| l.protocol != "tcp" || self.view.rules() == Rules::Original;
+        gateways
+            .into_iter()
+            .try_for_each(|(at, name)| self.check_ingress(&(self.tables[at].0.clone(), name), is_affected))
     }
 
     /// Most permissions look at requests, which only HTTP has.
@@ -367,10 +373,9 @@ impl<'a> Looker<'a> {
         let entry =
             self.table(owner).and_then(|t| t.get(&EntryKey::new(EntryKind::ServiceIntentions, service)));
         let Some(EntryBody::ServiceIntentions(b)) = entry.map(|e| &e.body) else { return Ok(()) };
-        let view = self.view.of(owner);
-        let protocol = view.protocol(service);
+        let protocol = chain::protocol(&self.view.of(owner), service);
         let mut permissions = b.sources.iter().chain(&b.dry_run_sources).flat_map(|s| &s.permissions);
-        if !is_http(protocol) && permissions.any(needs_http) {
+        if !is_http(&protocol) && permissions.any(needs_http) {
             return Err(format!(
                 "service {service:?} has protocol {protocol:?}, which is incompatible with L7 intentions permissions"
             ));
@@ -379,14 +384,17 @@ impl<'a> Looker<'a> {
     }
 
     /// A listener speaks the protocol of what is behind it.
-    fn check_ingress(&self, (owner, gateway): &Named) -> Checked {
+    fn check_ingress(
+        &self,
+        (owner, gateway): &Named,
+        is_checked: impl Fn(&IngressListener) -> bool,
+    ) -> Checked {
         let entry = self.table(owner).and_then(|t| t.get(&EntryKey::new(EntryKind::IngressGateway, gateway)));
         let Some(EntryBody::IngressGateway(b)) = entry.map(|e| &e.body) else { return Ok(()) };
-        for l in &b.listeners {
+        for l in b.listeners.iter().filter(|l| is_checked(l)) {
             for s in l.services.iter().filter(|s| s.name != "*") {
                 let Some((owner, _)) = behind(&self.view, owner, &s.name) else { continue };
-                let view = self.view.of(&owner);
-                let protocol = view.protocol(&s.name);
+                let protocol = chain::protocol(&self.view.of(&owner), &s.name);
                 if protocol != l.protocol {
                     return Err(format!(
                         "service {:?} has protocol {protocol:?}, which does not match defined listener protocol {:?}",

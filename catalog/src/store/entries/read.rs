@@ -150,7 +150,7 @@ impl Scoped<EntryTable> {
     pub fn merge_into(&self, tenancy: &Tenancy, result: &mut QueryResult) {
         let view = View::new(self, tenancy);
         let fill = |service: &mut Arc<NodeService>| {
-            if let Some(merged) = merge::merged(&view.of(&service.tenancy), service) {
+            if let Some(merged) = merge::displayed(&view.of(&service.tenancy), service) {
                 *service = Arc::new(merged);
             }
         };

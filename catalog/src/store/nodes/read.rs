@@ -156,6 +156,7 @@ pub(crate) fn by_address(catalog: &Catalog, address: IpAddr) -> (QueryResult, u6
     if !nodes.is_empty() {
         services.clear();
     }
+    services.sort_by_cached_key(|row| (row.node.name.folded(), row.service.id.folded()));
     (QueryResult::ByAddress { nodes, services }, catalog.rows_index)
 }
 

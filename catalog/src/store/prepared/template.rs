@@ -156,10 +156,8 @@ fn substitute(
             fill(&|| format!("Service.{field}[{key}]"), text)?;
         }
     }
-    if query.template.remove_empty_tags
-        && let Some(tags) = &mut s.tags
-    {
-        tags.retain(|t| !t.is_empty());
+    if query.template.remove_empty_tags {
+        s.tags.get_or_insert_default().retain(|t| !t.is_empty());
     }
     Ok(query)
 }

@@ -413,7 +413,7 @@ pub fn universe() -> Store {
 
 /// Commands that the functions above make, and those that are right only after others: what replaces the state, and entries, which
 /// keep their own rules before they are written.
-const NOT_OTHERS: [&str; 29] = [
+const NOT_OTHERS: [&str; 30] = [
     "Noop",
     "Register",
     "Deregister",
@@ -443,6 +443,7 @@ const NOT_OTHERS: [&str; 29] = [
     "ReplicateConfigEntries",
     "EntryChange",
     "RestoreChunk",
+    "Revised",
 ];
 
 /// Any command that has no function of its own here.
@@ -490,4 +491,11 @@ pub fn a_command() -> impl Strategy<Value = Command> {
         vec(prop_oneof![a_register(), a_deregister(), a_kv(), an_entry(), a_session(), a_txn()], 1..4)
             .prop_map(Command::Batch);
     prop_oneof![8 => single, 1 => batch]
+}
+
+/// As [`a_command`], or one by the revised rules.
+pub fn a_command_by_any_rules() -> impl Strategy<Value = Command> {
+    let revised = prop_oneof![a_register(), an_entry(), a_txn()]
+        .prop_map(|command| Command::Revised(Box::new(command)));
+    prop_oneof![10 => a_command(), 1 => revised]
 }

@@ -14,7 +14,7 @@ use crate::{
     coordinate::CoordinateRow,
     entry::{ConfigEntry, EntryKey, EntryKind},
     export_resource::{ExportCommand, ExportOutcome},
-    format::{FIRST, of_snapshot},
+    format::{FIRST, REVISED, of_snapshot},
     names::{CheckId, DatacenterName, NodeName, PeerName, ServiceId, ServiceName, Str, Tenancy},
     peering::{self, PeeringCommand},
     prepared::PreparedQuery,
@@ -400,6 +400,14 @@ pub enum Command {
     ReplicateTenancies(Box<TenancyChanges>),
     /// Changes an export resource and the partition's `exported-services` entry together. Answers `Export`.
     Export(Box<ExportCommand>),
+    /// Applies a command by rules that formats 1 to 4 lack. The leader uses it only where the result can differ:
+    ///
+    /// - A token or role keeps its links in the given order.
+    /// - A node without an agent loses its services and checks when its ID is registered under another name.
+    /// - A transaction gets a node by its ID.
+    /// - A splitter has the protocol of its targets, a service with an external SNI may redirect to another service, and a TCP
+    ///   ingress listener does not prevent its service from changing protocol.
+    Revised(#[serde(deserialize_with = "crate::codec::nested")] Box<Self>),
 }
 
 /// The difference between the partitions and namespaces of the primary datacenter and the local ones.
@@ -444,11 +452,16 @@ impl Command {
         Self::RestoreCommit { id, chunks: 0 }
     }
 
+    /// The command inside [`Self::Revised`], or this one.
+    pub fn unwrapped(&self) -> &Self {
+        if let Self::Revised(command) = self { command } else { self }
+    }
+
     /// Whether it writes a terminating gateway's entry, so that the leader proposes [`Self::EnableGatewayVips`] first.
     #[expect(clippy::wildcard_enum_match_arm, reason = "only configuration entry writes matter")]
     pub fn writes_terminating_gateway(&self) -> bool {
         let is_gateway = |entry: &ConfigEntry| entry.kind() == EntryKind::TerminatingGateway;
-        match self {
+        match self.unwrapped() {
             Self::ConfigEntrySet { entry, .. } => is_gateway(entry),
             Self::EntryChange(change) => {
                 matches!(&**change, EntryChange::Set { entry, .. } if is_gateway(entry))
@@ -507,6 +520,7 @@ impl Command {
             Self::PreparedQueryRe2Set { .. } => local(3),
             Self::PartitionWithoutGossipSet(_) => local(2),
             Self::Export(_) => local(4),
+            Self::Revised(command) => own(command.facts().format.max(REVISED)),
             Self::EnableGatewayVips | Self::ReplicateTenancies(_) => own(3),
             Self::Peering(_) => own(peering::FORMAT),
             Self::Acl(command) => Facts { writer: command.writer(), global: command.is_global(), format: 2 },

@@ -5,16 +5,28 @@
 //! What needs nothing new is written as format 1 for ever, so that the first release reads it.
 
 /// The highest format that this program understands.
-pub const FORMAT: u8 = 4;
+pub const FORMAT: u8 = 5;
 /// What the first release understands.
 pub const FIRST: u8 = 1;
 /// The first format in which records carry tagged fields.
 pub const TAGGED: u8 = 4;
+/// The first format with [`Rules::Revised`].
+pub const REVISED: u8 = 5;
 /// Tag by which agents tell it in gossip. The first release has none.
 pub const TAG: &str = "fmt";
 
 /// First bytes of every snapshot of the state; its format comes next, two bytes, little-endian.
 pub const SNAPSHOT_MAGIC: &[u8; 8] = b"PRAETOR\0";
+
+/// The rules by which a command is applied. A log replays to the same state in every release, so a corrected rule applies only to
+/// the commands that ask for it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Rules {
+    /// Those of formats 1 to 4.
+    Original,
+    /// Those of [`Command::Revised`](crate::command::Command::Revised).
+    Revised,
+}
 
 /// Format that a member understands by the value of its tag [`TAG`], `""` without one.
 pub fn of_tag(value: &str) -> u8 {

@@ -321,9 +321,11 @@ pub(crate) fn keep(
             dropped
         }
         QueryResult::Executed(found) => {
-            let asked = matches!(query, Query::Execute(asked) if asked.explain);
-            if asked && found.query.as_ref().is_some_and(|q| !q.name.is_empty() && !sees_query(caller, q)) {
-                return Err(denied());
+            if matches!(query, Query::Execute(asked) if asked.explain) {
+                if found.query.as_ref().is_some_and(|q| !sees_query(caller, q)) {
+                    return Err(denied());
+                }
+                hide_tokens(caller, found.query.as_mut_slice());
             }
             let sees = instance_filter(caller, exports, query);
             retain(&mut found.nodes, |r| sees(&r.node, &r.service))
@@ -478,6 +480,7 @@ pub fn check(store: &Store, caller: &Caller, command: &Command) -> Result<(), Re
         | Command::CaSet { .. }
         | Command::CaSerial
         | Command::EnableGatewayVips
+        | Command::Revised(_)
         | Command::Peering(_)
         | Command::ReplicateTenancies(_)
         | Command::ReapTombstones { .. }

@@ -6,6 +6,7 @@
 use crate::rules;
 use api::duration::GoDuration;
 use catalog::Store;
+use std::collections::{BTreeMap, BTreeSet};
 use types::{
     RequestError, Str, Tenancy,
     acl::{
@@ -50,7 +51,7 @@ pub fn prepare(command: &mut AclCommand, now_ms: u64) -> Result<(), RequestError
     match command {
         AclCommand::TokenSet(write) => token(write, now_ms),
         AclCommand::PolicySet { policy, .. } => check_policy(policy),
-        AclCommand::RoleSet { role, .. } => check_role(role),
+        AclCommand::RoleSet { role, .. } => check_role(role).map(|()| merge_duplicates(&mut role.grants)),
         AclCommand::Bootstrap { accessor, secret, .. } => {
             uuid(accessor, "AccessorID").and_then(|()| uuid(secret.expose(), "SecretID"))
         }
@@ -129,7 +130,34 @@ fn token(write: &mut TokenWrite, now_ms: u64) -> Result<(), RequestError> {
             identity.node = identity.node.to_ascii_lowercase().replace('.', "-").into();
         }
     }
-    grants(&checked, &token.tenancy, token.local, "token")
+    grants(&checked, &token.tenancy, token.local, "token")?;
+    merge_duplicates(&mut token.grants);
+    Ok(())
+}
+
+/// Lists each identity and templated policy once, at its first position. The permissions stay the same.
+fn merge_duplicates(grants: &mut AclGrants) {
+    fn keep_first<T: Clone + Ord>(items: &mut Vec<T>) {
+        let mut seen = BTreeSet::new();
+        items.retain(|item| seen.insert(item.clone()));
+    }
+    // `None` is every datacenter.
+    let mut scopes = BTreeMap::<Str, Option<BTreeSet<Str>>>::new();
+    for identity in &grants.services {
+        match scopes.entry(identity.service.clone()).or_insert_with(|| Some(BTreeSet::new())) {
+            Some(datacenters) if !identity.datacenters.is_empty() => {
+                datacenters.extend(identity.datacenters.iter().cloned());
+            }
+            scope => *scope = None,
+        }
+    }
+    grants.services.retain_mut(|identity| {
+        let Some(scope) = scopes.remove(&identity.service) else { return false };
+        identity.datacenters = scope.into_iter().flatten().collect();
+        true
+    });
+    keep_first(&mut grants.nodes);
+    keep_first(&mut grants.templated);
 }
 
 fn grants(grants: &AclGrants, tenancy: &Tenancy, local: bool, whose: &str) -> Result<(), RequestError> {

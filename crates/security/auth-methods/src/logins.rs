@@ -418,9 +418,15 @@ async fn policy_links(
 ) -> Result<Vec<AclLink>, RequestError> {
     let mut links = Vec::new();
     for name in names {
-        let query = AclQuery::Policy { tenancy: tenancy.clone(), id: Str::default(), name: name.into() };
+        let query = AclQuery::Policy { tenancy: tenancy.clone(), id: Str::default(), name: Str::new(&name) };
         let AclAnswer::Policies(found) = state.ask(query).await? else { return Err(unexpected()) };
-        links.extend(found.first().map(|p| AclLink { id: p.id.clone(), name: Str::default() }));
+        // A claim in another letter case may belong to another identity.
+        links.extend(
+            found
+                .first()
+                .filter(|p| p.name == *name)
+                .map(|p| AclLink { id: p.id.clone(), name: Str::default() }),
+        );
     }
     Ok(links)
 }
@@ -433,9 +439,14 @@ async fn role_links(
 ) -> Result<Vec<AclLink>, RequestError> {
     let mut links = Vec::new();
     for name in names {
-        let query = AclQuery::Role { tenancy: tenancy.clone(), id: Str::default(), name: name.into() };
+        let query = AclQuery::Role { tenancy: tenancy.clone(), id: Str::default(), name: Str::new(&name) };
         let AclAnswer::Roles(found) = state.ask(query).await? else { return Err(unexpected()) };
-        links.extend(found.first().map(|r| AclLink { id: r.id.clone(), name: Str::default() }));
+        links.extend(
+            found
+                .first()
+                .filter(|r| r.name == *name)
+                .map(|r| AclLink { id: r.id.clone(), name: Str::default() }),
+        );
     }
     Ok(links)
 }

@@ -33,7 +33,7 @@ const NO_TIME: &str = "0001-01-01T00:00:00Z";
 /// Kinds of entries that have a status.
 pub const WITH_STATUS: [EntryKind; 3] = [EntryKind::ApiGateway, EntryKind::HttpRoute, EntryKind::TcpRoute];
 /// Kinds of entries that it follows from.
-pub const DECIDING: [EntryKind; 8] = [
+pub const DECIDING: [EntryKind; 10] = [
     EntryKind::ApiGateway,
     EntryKind::HttpRoute,
     EntryKind::TcpRoute,
@@ -42,6 +42,8 @@ pub const DECIDING: [EntryKind; 8] = [
     EntryKind::ServiceDefaults,
     EntryKind::ProxyDefaults,
     EntryKind::JwtProvider,
+    EntryKind::ServiceRouter,
+    EntryKind::ServiceSplitter,
 ];
 
 /// The entries of an owner, as far as API gateways are made of them.
@@ -254,8 +256,9 @@ impl<'a> Bindings<'a> {
         if !route.has_target {
             return Some(("NoUpstreamServicesTargeted", "route must target at least one upstream service"));
         }
-        let protocol =
-            |service: &ServiceRef| Str::new(self.view.of(&service.owner(route.tenancy)).protocol(service));
+        let protocol = |service: &ServiceRef| {
+            crate::chain::protocol(&self.view.of(&service.owner(route.tenancy)), service)
+        };
         let is_mixed = |rule: &HttpRule| {
             let in_mesh = backends(rule).filter(|service| route.externals.get(service).is_none());
             in_mesh.map(|service| protocol(&service)).collect::<BTreeSet<_>>().len() > 1

@@ -9,7 +9,7 @@ mod index;
 
 pub use compile::{
     CHAIN_BYTES_MAX, ExportValidator, SHARES_MAX, Size, Validator, compile, effective_locality,
-    effective_policy, trace,
+    effective_policy, protocol, trace,
 };
 pub use index::EntryIndex;
 
@@ -61,7 +61,7 @@ pub struct Chain {
     pub datacenter: Str,
     /// Tells it from the chain without overrides; empty when these changed nothing.
     pub customized: Str,
-    /// The service has no router, splitter or resolver. It may still fail over to its partition's default sameness group.
+    /// The service has no router or splitter, and no resolver with settings. It may still fail over to its partition's default sameness group.
     pub default: bool,
     /// What all of it speaks.
     pub protocol: Str,
@@ -120,7 +120,7 @@ pub struct Shared {
 /// How a place is reached.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Resolver {
-    /// Nothing is said about the service there.
+    /// The service there has no resolver, or one without settings.
     pub default: bool,
     /// Time to connect, nanoseconds.
     pub connect_timeout_ns: i64,

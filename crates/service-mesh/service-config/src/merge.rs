@@ -5,7 +5,7 @@
 
 use crate::{settings, view::View};
 use serde_json::{Map, Value as Json, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use types::{
     Opaque, Str, Tenancy,
     entry::{PassiveHealthCheck, ServiceDefaults, UpstreamLimits, UpstreamSettings},
@@ -71,6 +71,34 @@ pub fn merged(view: &View<'_>, service: &NodeService) -> Option<NodeService> {
         let extensions = all.map(|d| &d.envoy_extensions).into_iter().chain(own.map(|d| &d.envoy_extensions));
         proxy.envoy_extensions = extensions.flatten().cloned().collect();
     }
+    Some(out)
+}
+
+/// As [`merged`], for the HTTP API: a transparent proxy also lists the upstreams that have overrides, and `*` only if that has settings.
+pub fn displayed(view: &View<'_>, service: &NodeService) -> Option<NodeService> {
+    let mut out = merged(view, service)?;
+    if out.proxy.as_ref().is_none_or(|proxy| proxy.mode != "transparent") {
+        return Some(out);
+    }
+    let mut extended = service.clone();
+    let upstreams = &mut extended.proxy.get_or_insert_default().upstreams;
+    let key = |u: &Upstream| {
+        let owner = view.owner(view.tenancy(), &u.destination_namespace, &u.destination_partition);
+        (owner, u.destination_name.to_ascii_lowercase(), u.destination_peer.clone())
+    };
+    let mut listed: BTreeSet<_> = upstreams.iter().map(key).collect();
+    let config = view.defaults(configured_by(service)?).and_then(|d| d.upstream_config.as_ref());
+    let overridden = config.iter().flat_map(|c| &c.overrides).map(|settings| Upstream {
+        destination_name: settings.name.name.clone(),
+        destination_peer: settings.peer.clone(),
+        ..every_upstream(&settings.name.owner(view.tenancy()))
+    });
+    upstreams.extend(overridden.filter(|upstream| listed.insert(key(upstream))));
+    if config.is_some() {
+        out = merged(view, &extended)?;
+    }
+    let bare = every_upstream(view.tenancy());
+    out.proxy.as_mut()?.upstreams.retain(|upstream| *upstream != bare);
     Some(out)
 }
 
@@ -149,12 +177,8 @@ fn fill_upstream(
     let general = central.and_then(|c| c.defaults.as_ref());
     let mut out = Object::new();
     let is_service = matches!(upstream.destination_type.as_str(), "" | "service");
-    if is_service && upstream.destination_peer.is_empty() && !upstream.centrally_configured {
-        put_text(
-            &mut out,
-            "protocol",
-            view.of(&of).said_protocol(&upstream.destination_name).unwrap_or_default(),
-        );
+    if is_service && upstream.destination_peer.is_empty() && upstream.destination_name != "*" {
+        put_text(&mut out, "protocol", view.of(&of).upstream_protocol(&upstream.destination_name));
     }
     for settings in general.into_iter().chain(special) {
         put_settings(&mut out, settings);

@@ -11,6 +11,7 @@ use types::{
         ConfigEntry, EntryBody, EntryKind, ExportConsumer, MESH_NAME, Mesh, PROXY_DEFAULTS_NAME,
         ProxyDefaults, ServiceDefaults, ServiceResolver, ServiceRouter, ServiceSplitter,
     },
+    format::Rules,
     names::fold,
 };
 
@@ -49,6 +50,7 @@ pub struct View<'a> {
     entries: &'a dyn Entries,
     tenancy: Tenancy,
     alone: bool,
+    rules: Rules,
     default_protocol: Str,
 }
 
@@ -72,6 +74,17 @@ impl<'a> View<'a> {
         Self::make(entries, tenancy.clone(), true)
     }
 
+    /// Compiles chains by these rules instead of the revised ones.
+    #[must_use]
+    pub fn by(self, rules: Rules) -> Self {
+        Self { rules, ..self }
+    }
+
+    /// The rules by which chains are compiled.
+    pub fn rules(&self) -> Rules {
+        self.rules
+    }
+
     /// Whether it was made by [`Self::alone`].
     pub fn is_alone(&self) -> bool {
         self.alone
@@ -82,7 +95,7 @@ impl<'a> View<'a> {
         if *owner == self.tenancy {
             self.clone()
         } else {
-            Self::make(self.entries, owner.clone(), self.alone)
+            Self::make(self.entries, owner.clone(), self.alone).by(self.rules)
         }
     }
 
@@ -95,7 +108,8 @@ impl<'a> View<'a> {
     }
 
     fn make(entries: &'a dyn Entries, tenancy: Tenancy, alone: bool) -> Self {
-        let mut view = Self { entries, tenancy, alone, default_protocol: Str::default() };
+        let mut view =
+            Self { entries, tenancy, alone, rules: Rules::Revised, default_protocol: Str::default() };
         let config = view.proxy_defaults().and_then(|d| d.config.as_ref()).map(types::Opaque::to_json);
         let protocol = config.as_ref().and_then(|c| c.get(PROTOCOL)?.as_str().map(fold));
         view.default_protocol = protocol.unwrap_or_default();
@@ -209,16 +223,14 @@ impl<'a> View<'a> {
 
     /// The protocol that a service speaks. One that has defaults of its own takes none from those of all proxies.
     pub fn protocol(&self, service: &str) -> &str {
-        self.said_protocol(service).unwrap_or(PLAIN)
+        let protocol = self.defaults(service).map_or(&self.default_protocol, |d| &d.protocol);
+        if protocol.is_empty() { PLAIN } else { protocol }
     }
 
-    /// The same, `None` when no entry says it.
-    pub fn said_protocol(&self, service: &str) -> Option<&str> {
-        match self.defaults(service) {
-            Some(d) if d.protocol.is_empty() => Some(PLAIN),
-            Some(d) => Some(&d.protocol),
-            None => Some(self.default_protocol.as_str()).filter(|p| !p.is_empty()),
-        }
+    /// The protocol in the configuration of an upstream, or `""`. Unlike [`Self::protocol`], it falls back to `proxy-defaults`.
+    pub fn upstream_protocol(&self, service: &str) -> &str {
+        let own = self.defaults(service).map(|d| &d.protocol);
+        own.filter(|protocol| !protocol.is_empty()).unwrap_or(&self.default_protocol)
     }
 
     /// Where traffic for another datacenter goes through (`""`, `none`, `local`, `remote`), by what is said of the destination.

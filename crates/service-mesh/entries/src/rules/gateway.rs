@@ -123,7 +123,7 @@ fn check_sds(gateway: &IngressGateway, l: &IngressListener, place: &str) -> Chec
 fn check_service(l: &IngressListener, s: &IngressService, place: &str) -> Checked {
     ensure(!s.name.is_empty(), || format!("Service name cannot be blank {place}"))?;
     let (wildcard, tcp) = (s.name == "*", l.protocol == "tcp");
-    ensure(!wildcard || l.protocol == "http", || {
+    ensure(!wildcard || !tcp, || {
         format!("Wildcard service name is only valid for protocol = 'http' {place}")
     })?;
     ensure(!wildcard || s.hosts.is_empty(), || {

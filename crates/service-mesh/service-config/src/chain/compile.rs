@@ -18,7 +18,8 @@ use crate::{
 use std::collections::{BTreeMap, BTreeSet};
 use types::{
     Str, Tenancy,
-    entry::{Failover, HeaderModifiers, Hundredths, ServiceResolver, Split},
+    entry::{Failover, HeaderModifiers, Hundredths, LoadBalancer, ServiceResolver, Split},
+    format::Rules,
     names::fold,
 };
 
@@ -40,7 +41,49 @@ pub fn compile(view: &View<'_>, request: &Request<'_>) -> Result<Chain, String> 
 pub fn trace(view: &View<'_>, service: &str) {
     let request = Request { service, datacenter: "", trust_domain: "", overrides: &Default::default() };
     // An invalid chain fails in `compile` too, after the same lookups.
-    let _ = Compiler::new(view, &request).start();
+    let mut compiler = Compiler::new(view, &request);
+    let _ = compiler.start();
+    // An upstream that overrides the protocol with `tcp` skips the router and the splitter.
+    let _ = compiler.resolve(compiler.place(view.tenancy(), service, ""));
+}
+
+/// The protocol of a service's chain.
+pub fn protocol(view: &View<'_>, service: &str) -> Str {
+    let (owner, source) = match view.router(service) {
+        Some(_) => (view.tenancy().clone(), service),
+        None => protocol_source(view, view.tenancy(), service),
+    };
+    Str::new(view.of(&owner).protocol(source))
+}
+
+/// The service whose protocol applies to the traffic for `service`: with a splitter, the first target. All others must agree with it.
+fn protocol_source<'s>(view: &View<'s>, owner: &Tenancy, service: &'s str) -> (Tenancy, &'s str) {
+    let mut source = (owner.clone(), service);
+    if view.rules() == Rules::Original {
+        return source;
+    }
+    for _ in 0..STEPS_MAX {
+        let Some(split) = view.of(&source.0).splitter(source.1).and_then(|s| s.splits.first()) else { break };
+        let nests;
+        (source, nests) = destination(view, &source.0, source.1, split);
+        if !nests {
+            break;
+        }
+    }
+    source
+}
+
+/// The service that a split of `service` leads to, and whether a splitter there applies.
+fn destination<'s>(
+    view: &View<'_>,
+    owner: &Tenancy,
+    service: &'s str,
+    split: &'s Split,
+) -> ((Tenancy, &'s str), bool) {
+    let to = if split.service.is_empty() { service } else { split.service.as_str() };
+    let its = view.owner(owner, &split.namespace, &split.partition);
+    let nests = split.service_subset.is_empty() && (its != *owner || fold(to) != fold(service));
+    ((its, to), nests)
 }
 
 /// A chain on its way.
@@ -48,7 +91,7 @@ struct Compiler<'v, 'a> {
     view: &'v View<'a>,
     request: &'v Request<'v>,
     /// Protocol of the service without overrides.
-    natural: &'v str,
+    natural: Str,
     /// An override made a difference.
     changed: bool,
     nodes: BTreeMap<Str, Node>,
@@ -103,7 +146,7 @@ impl Place {
 
 impl<'v, 'a> Compiler<'v, 'a> {
     fn new(view: &'v View<'a>, request: &'v Request<'v>) -> Self {
-        let natural = view.protocol(request.service);
+        let natural = protocol(view, request.service);
         Self { view, request, natural, changed: false, nodes: BTreeMap::new(), targets: BTreeMap::new() }
     }
 
@@ -118,10 +161,10 @@ impl<'v, 'a> Compiler<'v, 'a> {
     fn compile(mut self) -> Result<Chain, String> {
         let (view, request) = (self.view, self.request);
         let wanted = &request.overrides.protocol;
-        let protocol = if wanted.is_empty() { self.natural } else { wanted };
+        let protocol = if wanted.is_empty() { &self.natural } else { wanted }.clone();
         self.changed = protocol != self.natural;
         // Who speaks no HTTP cannot follow routes and splits that are there for those who do.
-        let plain = !is_http(protocol) && is_http(self.natural);
+        let plain = !is_http(&protocol) && is_http(&self.natural);
         let start = if plain {
             self.resolve(self.place(view.tenancy(), request.service, ""))?
         } else {
@@ -137,7 +180,7 @@ impl<'v, 'a> Compiler<'v, 'a> {
             datacenter: Str::new(request.datacenter),
             customized: if self.changed { mark(request.overrides) } else { Str::default() },
             default: self.is_default(&start),
-            protocol: Str::new(protocol),
+            protocol,
             meta: view.defaults_entry(request.service).map(|d| d.meta.clone()).unwrap_or_default(),
             extensions: of_all.into_iter().chain(defaults).flatten().cloned().collect(),
             route_defaults: view.proxy_defaults().and_then(|d| d.route_defaults.clone()),
@@ -196,7 +239,7 @@ impl<'v, 'a> Compiler<'v, 'a> {
 
     /// Routing and splitting need HTTP.
     fn advanced(&self) -> Result<(), String> {
-        if is_http(self.natural) {
+        if is_http(&self.natural) {
             return Ok(());
         }
         Err(format!(
@@ -218,11 +261,16 @@ impl<'v, 'a> Compiler<'v, 'a> {
         ))
     }
 
+    /// Checks that the splitter of a service fits this chain.
+    fn join_splitter(&self, owner: &Tenancy, service: &str) -> Result<(), String> {
+        let (owner, source) = protocol_source(self.view, owner, service);
+        self.join(&owner, source)?;
+        self.advanced()
+    }
+
     /// The destination of a split, and whether a splitter there applies.
     fn share(&self, owner: &Tenancy, service: &str, split: &Split) -> (Place, bool) {
-        let to = if split.service.is_empty() { service } else { split.service.as_str() };
-        let its = self.view.owner(owner, &split.namespace, &split.partition);
-        let nests = split.service_subset.is_empty() && (its != *owner || fold(to) != fold(service));
+        let ((its, to), nests) = destination(self.view, owner, service, split);
         (self.place(&its, to, &split.service_subset), nests)
     }
 
@@ -251,8 +299,7 @@ impl<'v, 'a> Compiler<'v, 'a> {
         if self.nodes.contains_key(&key) {
             return Ok(key);
         }
-        self.join(owner, service)?;
-        self.advanced()?;
+        self.join_splitter(owner, service)?;
         splitting.push(own);
         let mut splits = Vec::with_capacity(splitter.splits.len());
         for split in &splitter.splits {
@@ -275,12 +322,21 @@ impl<'v, 'a> Compiler<'v, 'a> {
         for key in &keys {
             self.parts(key, &mut flat)?;
         }
+        let mut flattened = Vec::new();
         for (key, parts) in flat {
-            let resolvers = parts.iter().filter_map(|part| match self.nodes.get(&part.next) {
+            let balancer = |next: &Str| match self.nodes.get(next) {
                 Some(Node::Resolver(resolver)) => resolver.load_balancer.as_ref(),
                 _ => None,
-            });
-            let load_balancer = resolvers.into_iter().find(|b| !b.hash_policies.is_empty()).cloned();
+            };
+            let with_policies =
+                parts.iter().filter_map(|part| balancer(&part.next)).find(|b| !b.hash_policies.is_empty());
+            let Some(Node::Splitter { splits: direct, .. }) = self.nodes.get(&key) else { continue };
+            let mut direct = direct.iter().filter_map(|split| balancer(&split.next));
+            let hashes = |b: &&LoadBalancer| matches!(b.policy.as_str(), "maglev" | "ring_hash");
+            let load_balancer = with_policies.or_else(|| direct.find(hashes)).cloned();
+            flattened.push((key, parts, load_balancer));
+        }
+        for (key, parts, load_balancer) in flattened {
             let splits = parts.into_iter().map(Part::into_share).collect();
             self.nodes.insert(key, Node::Splitter { splits, load_balancer });
         }
@@ -353,7 +409,7 @@ impl<'v, 'a> Compiler<'v, 'a> {
             .and_then(|f| f.policy.as_ref())
             .or_else(|| view.proxy_defaults()?.failover_policy.as_ref());
         let node = Resolver {
-            default: resolver.is_none(),
+            default: resolver.is_none_or(|r| *r == ServiceResolver::default()),
             connect_timeout_ns,
             request_timeout_ns: resolver.map_or(0, |r| r.request_timeout.0),
             target,
@@ -387,7 +443,9 @@ impl<'v, 'a> Compiler<'v, 'a> {
             let view = self.view.of(&place.owner);
             let resolver = view.resolver(&place.service);
             if let Some(resolver) = resolver {
-                inside(&view, &place.service, resolver)?;
+                if view.rules() == Rules::Original {
+                    inside(&view, &place.service, resolver)?;
+                }
                 if let Some(r) = resolver.redirect.as_ref().filter(|r| r.sameness_group.is_empty()) {
                     let owner = self.view.owner(&place.owner, &r.namespace, &r.partition);
                     let to = place.to(owner, &r.service, &r.service_subset, &r.datacenter, &r.peer);
@@ -397,6 +455,7 @@ impl<'v, 'a> Compiler<'v, 'a> {
                         continue;
                     }
                 }
+                inside(&view, &place.service, resolver)?;
                 if place.subset.is_empty() {
                     place.subset = resolver.default_subset.clone();
                 }
@@ -465,7 +524,7 @@ impl<'v, 'a> Compiler<'v, 'a> {
             peer: peer.clone(),
             mesh_gateway,
             instances: resolver.and_then(|r| r.subsets.get(subset)).cloned().unwrap_or_default(),
-            dialed_directly: transparent.into_iter().any(|t| t.dialed_directly),
+            dialed_directly: external_sni.is_none() && transparent.into_iter().any(|t| t.dialed_directly),
             connect_timeout_ns,
             policy,
             locality: effective_locality(view.proxy_defaults(), resolver),

@@ -87,7 +87,8 @@ fn validate<'a>(
             let mut entry = api::entry::decode_for(&object.body, &tenancy).map_err(message)?;
             entries::prepare(&mut entry).map_err(message)?;
             let doubts = entries::doubts(&entry);
-            entries.push((id, Command::ConfigEntrySet { entry: entry.into(), cas: None }));
+            let write = Command::ConfigEntrySet { entry: entry.into(), cas: None };
+            entries.push((id, Command::Revised(write.into())));
             return Ok(doubts);
         }
         Kind::Query => {
@@ -156,6 +157,10 @@ mod tests {
             (Kind::Token, json!({"AccessorID": "t", "SecretID": "<hidden>"})),
             (Kind::Config, splitter("http")),
             (Kind::Config, splitter("tcp")),
+            (
+                Kind::Config,
+                json!({"Kind": "service-splitter", "Name": "virtual", "Splits": [{"Weight": 100, "Service": "http"}]}),
+            ),
             (Kind::Config, json!({"Kind": "service-defaults", "Name": "http", "Protocol": "http"})),
             (
                 Kind::Query,

@@ -6,9 +6,11 @@
 //! | [`before_routing`] | Spells a token's accessor ID as it is stored | The stored token decides which datacenter applies the write |
 //! | [`before_forwarding`], [`for_log`] | Replaces a check-and-set index with the stored one | Clients read a derived index of gateways and routes |
 //! | [`Service::permitted`] | Pins tenancies and times of ACL objects and namespaces | Authorization must see the final form |
+//! | [`for_log`] | Spells the names of linked policies and roles as they are stored | Applying compares them exactly |
 //! | [`for_log`] | Chooses the command of a prepared query | Its pattern decides the format |
 //! | [`for_log`] | Batches an `exported-services` entry with the conversion of its resources | Both must apply at one index |
 //! | [`for_log`] | Uses the format 2 form of a config entry write | Format 1 ignores tenancies |
+//! | [`for_log`] | Wraps a command in [`Command::Revised`] | Old logs must replay by the original rules |
 //! | [`for_log`] | Enables virtual IPs before a terminating gateway is written | Old logs must replay without them |
 
 use crate::service::{ServerSide, Service, export_resources};
@@ -76,6 +78,7 @@ pub(super) async fn for_log(
     let is_understood = |format| server.consensus.refusal(format).is_none();
     server.hub.load().admit(&command).map_err(RequestError::Refused)?;
     let command = server.hub.load().with_stored_cas(command);
+    let command = server.hub.load().with_stored_link_names(command);
     let mut command = catalog::prepare(command).map_err(RequestError::Refused)?;
 
     let mut is_wrapped = false;
@@ -91,6 +94,12 @@ pub(super) async fn for_log(
 
     if command.is_dated() && is_understood(RENEWED_FORMAT) {
         command = command.renewed();
+    }
+
+    if let Some(revised) =
+        server.hub.load().revised(&command).filter(|revised| is_understood(revised.format()))
+    {
+        command = revised;
     }
 
     // A write that is refused for its format must not change anything.

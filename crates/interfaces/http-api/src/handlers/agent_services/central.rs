@@ -54,7 +54,7 @@ impl Central {
 
     /// A service as its proxy is configured.
     pub(super) fn fill(&self, service: Arc<NodeService>) -> Arc<NodeService> {
-        match merge::merged(&View::new(&self.entries, &service.tenancy), &service) {
+        match merge::displayed(&View::new(&self.entries, &service.tenancy), &service) {
             Some(mut merged) => {
                 // Only the catalog tells which upstreams nobody registered.
                 let upstreams = merged.proxy.iter_mut().flat_map(|proxy| &mut proxy.upstreams);

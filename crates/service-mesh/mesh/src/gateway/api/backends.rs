@@ -118,7 +118,9 @@ impl Gateway<'_> {
             entries.extend(parts.entries.iter().cloned());
         }
         // The mesh services of an accepted rule have one protocol.
-        let of = |first: ServiceRef| Str::new(View::new(&entries, &first.owner(tenancy)).protocol(&first));
+        let of = |first: ServiceRef| {
+            service_config::chain::protocol(&View::new(&entries, &first.owner(tenancy)), &first)
+        };
         let protocol = in_mesh().next().map_or(Str::new_static("http"), of);
         let http2 = protocol != "http" || backends(rule).any(|s| externals.get(&s).is_some_and(|e| e.http2));
 

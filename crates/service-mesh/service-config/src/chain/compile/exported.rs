@@ -42,8 +42,8 @@ impl ExportValidator {
     /// # Errors
     /// The message for the client.
     pub fn check_change(before: &View<'_>, after: &View<'_>, service: &str) -> Result<(), String> {
-        let protocol = after.protocol(service);
-        if is_http(protocol) {
+        let protocol = super::protocol(after, service);
+        if is_http(&protocol) {
             return Ok(());
         }
         let request = Request { service, datacenter: "", trust_domain: "", overrides: &Default::default() };

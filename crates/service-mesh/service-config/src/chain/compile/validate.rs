@@ -81,7 +81,7 @@ impl Validator {
             return self.resolver(compiler, compiler.place(owner, service, ""));
         };
         // From here on the chain has the splitter's protocol, so the result holds for every chain.
-        compiler.join(owner, service).and_then(|()| compiler.advanced()).ok()?;
+        compiler.join_splitter(owner, service).ok()?;
         let key = (owner.clone(), fold(service));
         if let Some(size) = self.splitters.get(&key) {
             return Some(*size);
