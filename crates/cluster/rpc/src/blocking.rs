@@ -8,6 +8,7 @@ use std::sync::Arc;
 use tokio::{sync::watch, time::Instant};
 use types::{
     RequestError, Str,
+    acl::AclQuery,
     error::text::RIGHTS_CHANGED,
     query::{Query, QueryOptions, QueryResult},
 };
@@ -148,6 +149,9 @@ impl Progress {
             if !caller.rights.allows_everything() {
                 topics.extend(permission_topics(&caller));
                 topics.extend(exports::topics(&caller, query).iter().cloned());
+            }
+            if matches!(query, Query::Acl(AclQuery::Own)) {
+                topics.extend(wake_topics(&store, &reads::own_token(&caller), false));
             }
             *subscription = Some(hub.subscribe(&topics).ok_or(RequestError::Overloaded)?);
             if version(&hub.load(), &topics) == version(&store, &topics)

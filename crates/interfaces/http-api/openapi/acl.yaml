@@ -33,7 +33,9 @@ operations:
   GET /v1/acl/token/self:
     id: acl_get_own_token
     summary: Read the request's token
+    about: In a secondary datacenter without token replication, the read of a global token does not block.
     acl: any valid token
+    blocking: index
     scope: [dc]
     headers: [query]
     responses: *token
@@ -42,6 +44,7 @@ operations:
     summary: Read a token
     about: An unknown token is a 403.
     acl: acl:read; the secret is hidden without acl:write
+    blocking: index
     headers: [query]
     params:
       accessor: &accessor string | Accessor ID.

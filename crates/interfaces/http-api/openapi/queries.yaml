@@ -63,7 +63,7 @@ operations:
   GET /v1/query/{id}/explain:
     id: query_explain
     summary: Show the query that a name resolves to, with its template filled in
-    acl: query:read on its name
+    acl: query:read on its name; acl:write for a plain query without a name
     blocking: never
     scope: [dc]
     params:

@@ -277,7 +277,9 @@ impl Authorizer {
         if self.is_barred(resource, tenancy) {
             return false;
         }
-        if name.is_none() && resource.is_labelled() {
+        // Wildcard intentions apply to every service, so they are readable with the intentions of any.
+        let reads_wildcard = resource == Resource::Intention && level == Level::Read && name == Some("*");
+        if reads_wildcard || (name.is_none() && resource.is_labelled()) {
             return self.allows_any(resource, level, tenancy);
         }
         if level == Level::Write

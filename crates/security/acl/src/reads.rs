@@ -5,6 +5,7 @@ use crate::{
     exports::{self, Exports},
     needs::{Need, keep, need},
     permission::{Level, Permission, Resource},
+    writes,
 };
 use catalog::{Store, cut_keys, lists_service_names, run_query, run_services_filtered};
 use std::sync::Arc;
@@ -79,6 +80,10 @@ pub fn run(
     }
     match query {
         _ if lists_service_names(query) => Ok(services(store, query, node_meta, caller, &mut |_| true)),
+        // The error of a failed check names the key's index or session.
+        Query::Txn(read) if let Err(denials) = writes::txn(store, caller, &read.0) => {
+            Ok((QueryResult::Txn(denials), 0, false))
+        }
         Query::Execute(asked) if asked.limit > 0 => {
             // The limit is for what the caller sees.
             let all = Query::Execute(Box::new(Execute { limit: 0, ..Execute::clone(asked) }));
@@ -133,14 +138,19 @@ pub fn services(
 
 /// The caller's own token.
 fn of_caller(store: &Store, query: &AclQuery, caller: &Caller) -> Seen {
+    if *query == AclQuery::Own {
+        let (result, index) = run_query(store, &own_token(caller), &[]);
+        return (result, index, false);
+    }
     let token = store.acl_token(&caller.accessor);
     let index = token.as_ref().map_or(1, |t| t.index.modify);
-    let answer = if let AclQuery::Resolve = query {
-        AclAnswer::Resolved(token.map(|t| Box::new(store.resolve_token(t))))
-    } else {
-        AclAnswer::Tokens(token.map(|t| store.shown_token(&t)).into_iter().collect())
-    };
+    let answer = AclAnswer::Resolved(token.map(|t| Box::new(store.resolve_token(t))));
     (QueryResult::Acl(answer), index, false)
+}
+
+/// The read that [`AclQuery::Own`] stands for.
+pub fn own_token(caller: &Caller) -> Query {
+    Query::Acl(AclQuery::Token { accessor: caller.accessor.clone() })
 }
 
 pub(crate) fn retain<T>(rows: &mut Vec<T>, keep: impl FnMut(&T) -> bool) -> bool {

@@ -35,6 +35,12 @@ impl From<RequestError> for Refused {
     }
 }
 
+impl From<TxnAnswer> for Refused {
+    fn from(denials: TxnAnswer) -> Self {
+        Self::Answer(CommandResponse::Txn(Box::new(denials)))
+    }
+}
+
 pub(crate) type Checked = Result<(), RequestError>;
 
 pub(crate) fn acl(store: &Store, caller: &Caller, command: &AclCommand) -> Checked {
@@ -222,7 +228,7 @@ pub(crate) fn prepared(caller: &Caller, query: &PreparedQuery) -> Checked {
 }
 
 /// Authorizes each operation against the state that the earlier ones leave. All denials are reported, each with its position.
-pub(crate) fn txn(store: &Store, caller: &Caller, ops: &[TxnOp]) -> Result<(), Refused> {
+pub(crate) fn txn(store: &Store, caller: &Caller, ops: &[TxnOp]) -> Result<(), TxnAnswer> {
     let (mut errors, mut store) = (Vec::new(), Cow::Borrowed(store));
     for (at, op) in (0u32..).zip(ops) {
         if let Err(e) = operation(&store, caller, op) {
@@ -236,7 +242,7 @@ pub(crate) fn txn(store: &Store, caller: &Caller, ops: &[TxnOp]) -> Result<(), R
     if errors.is_empty() {
         return Ok(());
     }
-    Err(Refused::Answer(CommandResponse::Txn(Box::new(TxnAnswer { results: Vec::new(), errors }))))
+    Err(TxnAnswer { results: Vec::new(), errors })
 }
 
 /// The catalog write of an operation, without its index condition: that may hold by the time the transaction is applied.

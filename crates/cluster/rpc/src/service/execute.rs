@@ -1,8 +1,9 @@
 //! Execution of prepared queries: here first, then wherever the query says that there may be more.
 
 use super::Service;
+use std::sync::Arc;
 use types::{
-    DatacenterName, Str, codec,
+    DatacenterName, SecretToken, Str, codec,
     prepared::{Execute, ExecuteTarget, Executed, FailoverTarget, Location, PreparedQuery},
     query::{Query, QueryOptions, QueryResponse, QueryResult},
 };
@@ -34,6 +35,10 @@ impl Service {
         }
         if fails_over && found.wants_failover() {
             self.look_further(&asked, &options, found).await;
+        }
+        // Only the failover needs the query's token, and executing needs no permission.
+        if let Some(query) = found.query.as_mut().filter(|query| !asked.explain && !query.token.is_empty()) {
+            Arc::make_mut(query).token = SecretToken::default();
         }
         response
     }

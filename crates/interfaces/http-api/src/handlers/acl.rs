@@ -39,10 +39,12 @@ const NO_TOKEN: &str = "token does not exist: ACL not found";
 
 pub(super) type Answer<'a> = BoxFuture<'a, Result<Reply, HttpError>>;
 
+fn options(ctx: &Ctx<'_>) -> Result<QueryOptions, HttpError> {
+    Ok(QueryOptions { filter: None, ..query_options(ctx, Family::Other)? })
+}
+
 fn plan_read(ctx: &Ctx<'_>, query: AclQuery, shape: Shape) -> Result<Read, HttpError> {
-    let mut options = query_options(ctx, Family::Other)?;
-    options.filter = None;
-    Ok(Read { shape, ..Read::plain(Query::Acl(query), options) })
+    Ok(Read { shape, ..Read::plain(Query::Acl(query), options(ctx)?) })
 }
 
 /// A read of one object.
@@ -118,6 +120,14 @@ async fn read(
         token: token.clone(),
         ..QueryOptions::default()
     };
+    read_with(ctx, options, query).await
+}
+
+async fn read_with(
+    ctx: &Ctx<'_>,
+    options: QueryOptions,
+    query: AclQuery,
+) -> Result<(AclAnswer, QueryMeta), RequestError> {
     let response = ctx.server.query.query(Query::Acl(query), options).await?;
     match response.result {
         QueryResult::Acl(answer) => Ok((answer, response.meta)),

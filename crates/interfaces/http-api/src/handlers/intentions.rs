@@ -94,6 +94,18 @@ fn unexpected() -> HttpError {
     RequestError::Malformed("configuration entries expected".into()).into()
 }
 
+fn deletion(tenancy: &Tenancy, destination: &Str, cas: Option<u64>) -> Command {
+    let kind = EntryKind::ServiceIntentions;
+    Command::ConfigEntryDelete { tenancy: tenancy.clone(), kind, name: destination.clone(), cas }
+}
+
+/// Checks the permission for a request that writes nothing. Only the primary datacenter knows which policies apply, so it gets a
+/// deletion at an index that no entry has.
+async fn require_write(ctx: &Ctx<'_>, tenancy: &Tenancy, destination: &Str) -> Result<(), HttpError> {
+    ctx.server.submit.submit(None, &ctx.token(), deletion(tenancy, destination, Some(0))).await?;
+    Ok(())
+}
+
 /// Changes the entry of a destination, again and again while others change it, too.
 async fn change(
     ctx: &Ctx<'_>,
@@ -104,16 +116,13 @@ async fn change(
     for _ in 0..ATTEMPTS {
         let stored = entry_of(ctx, primary(ctx), tenancy, destination).await?;
         let cas = Some(stored.as_ref().map_or(0, |entry| entry.index.modify));
-        let change = wanted(stored.as_deref())?;
-        let command = match change {
-            Change::None => return Ok(()),
-            Change::Set(entry) => Command::ConfigEntrySet { entry, cas },
-            Change::Delete => Command::ConfigEntryDelete {
-                tenancy: tenancy.clone(),
-                kind: EntryKind::ServiceIntentions,
-                name: destination.clone(),
-                cas,
-            },
+        let command = match wanted(stored.as_deref()) {
+            Ok(Change::Set(entry)) => Command::ConfigEntrySet { entry, cas },
+            Ok(Change::Delete) => deletion(tenancy, destination, cas),
+            unchanged => {
+                require_write(ctx, tenancy, destination).await?;
+                return Ok(unchanged.map(drop)?);
+            }
         };
         let (_, answer) = ctx.server.submit.submit(None, &ctx.token(), command).await?;
         if answer != CommandResponse::Bool(false) {

@@ -9,8 +9,9 @@ use types::{
     PeerName, ServiceName, Tenancy,
     command::{Command, KvOp, Register},
     entry::{ConfigEntry, EntryBody, EntryKind, LinkedService, ServiceRef, TerminatingGateway},
-    query::{Query, QueryResult, ServiceLookup},
+    query::{Query, QueryResult, ServiceLookup, TxnRead},
     record::{HealthCheck, NodeService},
+    txn::{KvVerb, TxnOp},
 };
 
 const NAMES: [&str; 6] = ["", "a", "ab", "abc", "b", "ac"];
@@ -52,6 +53,18 @@ fn model(rules: &[Written], resource: &str, name: &str, wanted: &str, default: b
 
 fn authorizer(rules: &[Written], allow: bool) -> Authorizer {
     Authorizer::new(&read(rules), Defaults { allow, lists_keys: false })
+}
+
+fn failing_check(verb: KvVerb, key: &str) -> TxnOp {
+    TxnOp::Kv {
+        tenancy: Tenancy::default(),
+        verb,
+        key: key.into(),
+        value: Default::default(),
+        flags: 0,
+        index: u64::MAX,
+        session: "none".into(),
+    }
 }
 
 proptest! {
@@ -124,6 +137,12 @@ proptest! {
         for name in &NAMES[1..] {
             let single = ask(Query::KvGet { tenancy: own(), key: (*name).into() });
             prop_assert_eq!(single.is_ok(), keys.iter().any(|e| e.key == *name));
+            for verb in [KvVerb::CheckIndex, KvVerb::CheckSession, KvVerb::CheckNotExists] {
+                let Ok(QueryResult::Txn(answer)) = ask(Query::Txn(TxnRead(vec![failing_check(verb, name)]))) else {
+                    panic!("no transaction")
+                };
+                prop_assert_eq!(answer.errors[0].1.starts_with("Permission denied"), single.is_err());
+            }
             let instances = ask(Query::ServiceHealth {
                 tenancy: own(),
                 peer: PeerName::default(),
@@ -188,6 +207,10 @@ fn what_one_rule_gives_beside_itself() {
     let service = rights("service \"web\" { policy = \"write\" }", false);
     assert!(service.allows(Resource::Intention, Level::Read, &own, Some("web")));
     assert!(!service.allows(Resource::Intention, Level::Write, &own, Some("web")));
+    assert!(service.allows(Resource::Intention, Level::Read, &own, Some("*")));
+    assert!(!service.allows(Resource::Intention, Level::Read, &own, Some("db")));
+    assert!(!service.allows(Resource::Service, Level::Read, &own, Some("*")));
+    assert!(!rights("", false).allows(Resource::Intention, Level::Read, &own, Some("*")));
     let operator = rights("operator = \"write\"", false);
     assert!(operator.allows(Resource::Mesh, Level::Write, &own, None));
     assert!(!operator.allows(Resource::Keyring, Level::Read, &own, None));

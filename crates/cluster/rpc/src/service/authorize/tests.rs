@@ -15,6 +15,7 @@ use types::{
     acl::{AclCommand, AclGrants, AclLink, AclPolicy, AclToken, NamespaceDefaults, TokenWrite},
     command::{Command, KvOp, Writer},
     login::LoginRequest,
+    prepared::{Execute, ExecuteTarget, HIDDEN_TOKEN, PreparedQuery},
     query::{Query, QueryOptions, QueryResult},
     record::Namespace,
 };
@@ -71,6 +72,37 @@ async fn nothing_is_done_or_told_without_its_permission() {
             assert_eq!(denied, own || (!open && who != "all"), "{name} by {who}: {answer:?}");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn executing_or_explaining_a_query_does_not_reveal_its_token() {
+    let (world, [all, other]) = secured().await;
+    let service = &world.dc1(0).service;
+    let mut query = PreparedQuery { id: uuid(6), token: all.clone(), ..PreparedQuery::default() };
+    query.template.kind = "name_prefix_match".into();
+    query.service.service = "web".into();
+    service
+        .submit(None, &all, Command::PreparedQuerySet { query: Box::new(query), create: true })
+        .await
+        .unwrap();
+    let token_seen_by = async |token: &SecretToken, explain| -> Result<String, RequestError> {
+        let asked = Execute { explain, ..Execute::new(ExecuteTarget::Named("any".into())) };
+        let options = QueryOptions { token: token.clone(), ..QueryOptions::default() };
+        let response = service.query(Query::Execute(Box::new(asked)), options).await?;
+        let QueryResult::Executed(found) = response.result else { panic!("not an execution") };
+        Ok(found.query.unwrap().token.expose().to_owned())
+    };
+    assert_eq!(token_seen_by(&other, false).await.unwrap(), "");
+    assert!(matches!(token_seen_by(&other, true).await, Err(RequestError::PermissionDenied(_))));
+    assert_eq!(token_seen_by(&all, true).await.unwrap(), all.expose());
+
+    let rules = r#"query_prefix "" { policy = "write" }"#.into();
+    let policy = Box::new(AclPolicy { id: uuid(4), name: "other".into(), rules, ..AclPolicy::default() });
+    service
+        .submit(None, &all, Command::Acl(Box::new(AclCommand::PolicySet { policy, create: false })))
+        .await
+        .unwrap();
+    assert_eq!(token_seen_by(&other, true).await.unwrap(), HIDDEN_TOKEN);
 }
 
 #[tokio::test(start_paused = true)]

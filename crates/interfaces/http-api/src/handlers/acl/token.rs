@@ -1,8 +1,8 @@
 //! ACL tokens: bootstrap, logout, and the `/v1/acl/token` endpoints.
 
 use super::{
-    Answer, add_default_tenancy, bad, no_token, plan_list, read, resolve, stored, stored_token, submit,
-    submit_as, template::synthetic, uuid, written,
+    Answer, add_default_tenancy, bad, no_token, options, plan_list, read_with, resolve, stored, stored_token,
+    submit, submit_as, template::synthetic, uuid, written,
 };
 use crate::{
     context::Ctx,
@@ -13,7 +13,7 @@ use crate::{
 use api::{encode as e, request};
 use bytes::Bytes;
 use http::StatusCode;
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 use types::{
     Denial, SecretToken, Str,
     acl::{ANONYMOUS, AclAnswer, AclCommand, AclQuery, AclToken, TokenPurpose, TokenWrite},
@@ -88,7 +88,7 @@ pub(crate) fn tokens(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
 
 pub(crate) fn own_token<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
     Box::pin(async move {
-        let (answer, meta) = match read(ctx, ctx.datacenter(), &ctx.token(), AclQuery::Own).await {
+        let (answer, meta) = match read_with(ctx, options(ctx)?, AclQuery::Own).await {
             Ok(found) => found,
             // Clients look for the whole text.
             Err(error) if Denial::of(&error) == Some(Denial::UnknownToken) => {
@@ -116,9 +116,9 @@ pub(crate) fn token<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
     Box::pin(async move {
         ctx.required_tail("Missing token AccessorID")?;
         let found = match accessor(ctx) {
-            Ok(accessor) => read(ctx, ctx.datacenter(), &ctx.token(), AclQuery::Token { accessor })
-                .await
-                .map_err(HttpError::from),
+            Ok(accessor) => {
+                read_with(ctx, options(ctx)?, AclQuery::Token { accessor }).await.map_err(HttpError::from)
+            }
             Err(error) => Err(error),
         };
         let (answer, meta) = match found {
@@ -142,6 +142,8 @@ pub(crate) fn token<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
         for grants in std::iter::once(&token.grants).chain(resolved.roles.clone().iter().map(|r| &r.grants)) {
             resolved.policies.extend(synthetic(grants).into_iter().map(Arc::new));
         }
+        let mut listed = BTreeSet::new();
+        resolved.policies.retain(|policy| listed.insert((policy.id.clone(), policy.datacenters.clone())));
         let mut out = Vec::with_capacity(2048);
         let expansion = e::Expansion {
             resolved: &resolved,
