@@ -370,8 +370,11 @@ impl ServiceView {
             let own = address::of_service(&row.service, wan);
             let by_node = address::of_node(&row.node, wan);
             let choice = own.as_ref().unwrap_or(&by_node);
-            v4.extend(choice.v4);
-            v6.extend(choice.v6);
+            // An instance that has only a tagged address uses its node's for the other family.
+            let fallback =
+                if row.service.address.is_empty() && choice.host.is_none() { &by_node } else { choice };
+            v4.extend(choice.v4.or(fallback.v4));
+            v6.extend(choice.v6.or(fallback.v6));
             if let Some(Target::Ip(ip)) = &choice.any {
                 any.push(*ip);
             }
@@ -386,7 +389,7 @@ impl ServiceView {
                 },
                 (_, Some(Target::Host(name))) => SrvTarget::Host(name.clone()),
             };
-            let key = (row.node.name.clone(), row.service.address.clone(), port);
+            let key = (row.node.name.clone(), own.as_ref().map(|own| own.any_text.clone()), port);
             let next = identities.len() as u32;
             let identity = *identities.entry(key).or_insert(next);
             let txt = node_txt(&row.node).into();

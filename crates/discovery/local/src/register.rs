@@ -131,6 +131,11 @@ impl Registry {
             limits::check(&check).map_err(|e| rules::bad("", e))?;
             checks.push((Key::new(&row.tenancy, &id), c.clone(), check));
         }
+        // Of several checks with one ID, the last counts.
+        let mut seen = BTreeSet::new();
+        checks.reverse();
+        checks.retain(|(key, ..)| seen.insert(key.clone()));
+        checks.reverse();
         let (token, token_origin) = TokenOrigin::select(&d.token, token, source);
         Ok(Prepared { row, token, token_origin, is_sidecar, checks })
     }
