@@ -30,15 +30,23 @@ class Answer(NamedTuple):
     body: Json
     filtered_by_acls: bool = False
     text: str = ""
+    has_index: bool = False
 
 
 def comparable(value: Json) -> Json:
-    """Drops what depends on the run. Of a record's indexes, it keeps whether the record was changed after it was created."""
+    """Drops what depends on the run, and sorts what Consul takes from a map. Of a record's indexes, it keeps whether they are equal."""
     if isinstance(value, list):
         return [comparable(item) for item in value]
     if not isinstance(value, dict):
         return value
     fields = {name: comparable(item) for name, item in value.items() if name not in VOLATILE}
+    if "What" in value:
+        fields["Denied"] = "Permission denied" in value["What"]
+    sort_by(fields.get("ServiceIdentities"), lambda identity: identity["ServiceName"])
+    sort_by(fields.get("ExpandedPolicies"), lambda policy: (policy["Rules"].strip(), policy["Name"]))
+    sort_by(fields.get("ExpandedRoles"), lambda role: role["Name"])
+    if fields.get("Mode") == "transparent":
+        sort_by(fields.get("Upstreams"), lambda upstream: upstream["DestinationName"] if upstream.get("CentrallyConfigured") else "")
     if fields.get("Kind") in KINDS_WITH_STATUS:
         fields.pop("Status", None)
     elif "CreateIndex" in value and not is_own(value):
@@ -84,7 +92,8 @@ def of_dns(response: dns.message.Message, rename: Callable[[str], str]) -> Answe
 
     def records(section: Json) -> list[str]:
         lines = [f"{rrset.name} SOA" if rrset.rdtype == dns.rdatatype.SOA else rrset.to_text() for rrset in section]
-        return sorted(rename("\n".join(lines)).splitlines())
+        # By the last fields first, so that the weight of an SRV record does not move it.
+        return sorted(rename("\n".join(lines)).splitlines(), key=lambda line: line.split()[::-1])
 
     sections = {"Answer": response.answer, "Authority": response.authority, "Additional": response.additional}
     body = {name: records(section) for name, section in sections.items()} | {"Flags": dns.flags.to_text(response.flags)}

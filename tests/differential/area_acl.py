@@ -34,7 +34,8 @@ def rules(r: Dice) -> str:
 
 
 def identities(r: Dice) -> Json:
-    services = [{"ServiceName": name} | r.some(0.2, Datacenters=r.few(["dc1", "dc2"])) for name in r.choices(SERVICES, k=r.one(1, 2))]
+    # No service has identities both with and without datacenters: see "Duplicate identities" in the compatibility page.
+    services = [{"ServiceName": name} | r.some(name == "db", Datacenters=r.few(["dc1", "dc2"])) for name in r.choices(SERVICES, k=r.one(1, 2))]
     nodes = [{"NodeName": name, "Datacenter": r.one("dc1", "dc1", "dc2")} for name in r.choices(NODES, k=r.one(1, 2))]
     template = r.one({"TemplateName": "builtin/dns"}, {"TemplateName": "builtin/service", "TemplateVariables": {"Name": r.choice(SERVICES)}})
     return r.some(0.2, ServiceIdentities=services, NodeIdentities=nodes, TemplatedPolicies=[template])

@@ -7,6 +7,7 @@ import base64
 from steps import (
     CHECKS,
     KEYS,
+    MANAGEMENT_TOKEN,
     NODE_IDS,
     NODES,
     SERVICES,
@@ -34,7 +35,8 @@ def service(r: Dice) -> Json:
         Meta={"v": r.choice("12")},
         Weights={"Passing": r.one(1, 5), "Warning": r.one(0, 1)},
     )
-    fields |= r.some(0.1, EnableTagOverride=True, TaggedAddresses={r.one("wan", "lan_ipv4"): {"Address": "192.0.2.9", "Port": 90}})
+    tag, address = r.one(("wan", "192.0.2.9"), ("lan_ipv4", "192.0.2.9"), ("lan_ipv6", "2001:db8::7"))
+    fields |= r.some(0.1, EnableTagOverride=True, TaggedAddresses={tag: {"Address": address, "Port": 90}})
     upstreams = [{"DestinationName": r.choice(SERVICES), "LocalBindPort": 9000}]
     proxy = {"DestinationServiceName": name} | r.some(0.4, Upstreams=upstreams, LocalServicePort=80)
     return fields | r.weighted(
@@ -183,6 +185,7 @@ def query_write(r: Dice) -> Step:
         0.2, OnlyPassing=True, Tags=r.few(tags), ServiceMeta={"v": "1"}, NodeMeta={"rack": "1"}, IgnoreCheckIDs=r.few(CHECKS), Connect=True
     )
     body = {"Service": selection} | template | r.some(0.7, Name=r.choice(QUERIES)) | r.some(0.15, Session=r.created("S"), DNS={"TTL": "7s"})
+    body |= r.some(0.2, Token=MANAGEMENT_TOKEN)
     return r.weighted(
         (3, write("query create", "POST", "query", body)),
         (1, write("query update", "PUT", "query/" + r.created("Q"), body)),

@@ -34,6 +34,7 @@ def parser(description: str | None, default_seeds: range, *, with_consul: bool) 
     if with_consul:
         flags.add_argument("consul", type=binary, nargs="?", help="without it, the recordings are replayed")
         flags.add_argument("--record", action="store_true", help="replace the recordings with Consul's answers for these seeds")
+        flags.add_argument("--recordings", type=Path, default=RECORDINGS, metavar="DIR", help="where they are")
     flags.add_argument("--seeds", type=seeds, default=default_seeds, help=f"FIRST:END; the default is 0:{default_seeds.stop}")
     return flags
 
@@ -49,10 +50,10 @@ def parse(flags: argparse.ArgumentParser) -> argparse.Namespace:
     return parsed
 
 
-def record(name: str, rows: Iterable[Json]) -> None:
+def record(directory: Path, name: str, rows: Iterable[Json]) -> None:
     text = "".join(json.dumps(row, sort_keys=True) + "\n" for row in rows)
-    (RECORDINGS / f"{name}.jsonl.xz").write_bytes(lzma.compress(text.encode()))
+    (directory / f"{name}.jsonl.xz").write_bytes(lzma.compress(text.encode()))
 
 
-def replay(name: str) -> Iterator[Json]:
-    return map(json.loads, lzma.decompress((RECORDINGS / f"{name}.jsonl.xz").read_bytes()).splitlines())
+def replay(directory: Path, name: str) -> Iterator[Json]:
+    return map(json.loads, lzma.decompress((directory / f"{name}.jsonl.xz").read_bytes()).splitlines())

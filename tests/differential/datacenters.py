@@ -91,6 +91,8 @@ def configuration(name: str, address: str, server: str) -> Json:
         "log_level": "warn",
         "disable_update_check": True,
         "disable_coordinates": True,
+        # Consul's cache of central defaults would outlive the reset between episodes.
+        "enable_central_service_config": False,
         "performance": {"raft_multiplier": 1},
         "connect": {"enabled": True},
         "acl": {"enabled": True, "default_policy": "deny", "tokens": tokens} | caches,

@@ -10,6 +10,7 @@ import area_catalog
 import area_dns
 import area_entries
 import area_filters
+from departures import comparable_steps
 from steps import CLIENT, SERVER, Dice, Step
 
 if TYPE_CHECKING:
@@ -57,4 +58,4 @@ def generate(name: str, seed: int) -> Episode:
         steps[first:] = [step._replace(token=r.weighted((4, r.choice(area_acl.SECRETS)), (1, ""))) for step in steps[first:]]
     if name in (RULES, "acl-objects"):
         steps = area_acl.grants(r) + steps
-    return Episode(CLIENT if seed % 2 else SERVER, steps + area.state)
+    return Episode(CLIENT if seed % 2 else SERVER, comparable_steps(steps) + area.state)

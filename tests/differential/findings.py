@@ -9,14 +9,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from answers import Answer, differences
+from departures import CONDITIONS, LEFT_OUT
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
 
     from steps import Json, Step
 
 KNOWN = Path(__file__).with_name("known.txt")
-GAPS = Path(__file__).with_name("known_gaps.txt")
 COMPATIBILITY = Path(__file__).parents[2] / "docs/reference/compatibility.md"
 
 
@@ -30,7 +30,9 @@ class Finding(NamedTuple):
 
     @property
     def kind(self) -> str:
-        return re.sub(r"^txn [^:]*", "txn", self.heading).replace(" with a token", "")
+        """Errors are of one kind if they begin with the same words."""
+        error = re.sub(r'rpc error making call: |"[^"]*"|\'[^\']*\'|[\W\d]', "", self.praetor + self.consul) if ": status " in self.heading else ""
+        return re.sub(r"^txn [^:]*", "txn", self.heading).replace(" with a token", "") + error[:30]
 
     def print(self, where: str, steps: list[Step]) -> None:
         print(f"\n== {self.heading}  ({where})", *steps, sep="\n   ")
@@ -51,6 +53,8 @@ def compare(steps: list[Step], praetor: Answer, consul: Answer) -> Iterator[Find
     if praetor.status != consul.status:
         yield Finding(f"{request}: status {praetor.status}, Consul {consul.status}", praetor.text, consul.text, steps)
         return
+    if consul.has_index and not praetor.has_index:
+        yield Finding(f"{request}: no X-Consul-Index", "", "", steps)
     if praetor.filtered_by_acls != consul.filtered_by_acls:
         yield Finding(f"{request}: filtered by ACLs", show(praetor.filtered_by_acls), show(consul.filtered_by_acls), steps)
     for place, ours, theirs in differences(praetor.body, consul.body):
@@ -66,56 +70,56 @@ def states_diverge(step: Step, praetor: Answer, consul: Answer) -> bool:
     return not step.is_read and applied(praetor) != applied(consul)
 
 
-def known_rules() -> Iterator[re.Pattern[str]]:
+class Rule(NamedTuple):
+    pattern: re.Pattern[str]
+    condition: Callable[[list[Step]], bool] | None
+
+    def accepts(self, finding: Finding) -> bool:
+        text = f"{finding.heading} Praetor: {finding.praetor} Consul:  {finding.consul}".replace("\n", " ")
+        return bool(self.pattern.search(text)) and (not self.condition or self.condition(finding.steps))
+
+
+def require_row(name: str | None, place: str) -> None:
+    if f"\n| {name} |" not in COMPATIBILITY.read_text():
+        message = f"{place}: {COMPATIBILITY.name} has no row {name!r}"
+        raise ValueError(message)
+
+
+def known_rules() -> Iterator[Rule]:
     """The rules of `known.txt`. Each must follow the name of its row in the compatibility page."""
-    rows, row = set(re.findall(r"^\| (.+?) \|", COMPATIBILITY.read_text(), re.MULTILINE)), None
+    for name in LEFT_OUT:
+        require_row(name, "departures.py")
+    row, condition = None, None
     for number, line in enumerate(KNOWN.read_text().splitlines(), 1):
         if not line or line.startswith("# Row: "):
-            row = line.removeprefix("# Row: ")
+            row, condition = line.removeprefix("# Row: "), None
+        elif line.startswith("# Only after: "):
+            condition = CONDITIONS[line.removeprefix("# Only after: ")]
         elif not line.startswith("#"):
-            if row not in rows:
-                message = f"{KNOWN}:{number}: the rule has no row in {COMPATIBILITY.name}"
-                raise ValueError(message)
-            yield re.compile(line)
-
-
-def gap_rules(area: str) -> list[re.Pattern[str]]:
-    """The rules of the area's section of `known_gaps.txt`."""
-    section = GAPS.read_text().partition(f"\n[{area}]\n")[2].partition("\n\n")[0]
-    return [re.compile(line) for line in section.splitlines() if not line.startswith("#")]
+            require_row(row, f"{KNOWN}:{number}")
+            yield Rule(re.compile(line), condition)
 
 
 class Report:
     """Counts the episodes of an area, and the kinds of findings that no rule accepts."""
 
-    def __init__(self, area: str, *, is_replay: bool) -> None:
+    def __init__(self, area: str) -> None:
         self.area = area
         self.rules = list(known_rules())
-        self.gaps = gap_rules(area) if is_replay else []
         self.kinds: set[str] = set()
         self.episodes = self.agreeing = 0
 
-    def is_known(self, finding: Finding) -> bool:
-        text = f"{finding.heading} Praetor: {finding.praetor} Consul:  {finding.consul}".replace("\n", " ")
-        return any(rule.search(text) for rule in self.rules)
-
-    def is_gap(self, kind: str) -> bool:
-        return any(gap.search(kind) for gap in self.gaps)
-
     def add(self, episode: Iterable[Finding]) -> Iterator[Finding]:
         """Yields the first finding of each new kind, once the episode has ended."""
-        unknown = [finding for finding in episode if not self.is_known(finding)]
+        unknown = [finding for finding in episode if not any(rule.accepts(finding) for rule in self.rules)]
         self.episodes += 1
         self.agreeing += not unknown
         for finding in unknown:
-            if finding.kind not in self.kinds and not self.is_gap(finding.kind):
+            if finding.kind not in self.kinds:
                 yield finding
             self.kinds.add(finding.kind)
 
     def conclude(self) -> bool:
         """Prints the counts. Returns whether the area passes."""
-        closed = [gap.pattern for gap in self.gaps if not any(map(gap.search, self.kinds))]
-        for pattern in closed:
-            print(f"\n== remove from {GAPS.name}, because nothing matches it: {pattern}")
         print(f"{self.area}: {self.agreeing} of {self.episodes} episodes agree", flush=True)
-        return self.episodes > 0 and not closed and all(map(self.is_gap, self.kinds))
+        return self.agreeing == self.episodes > 0

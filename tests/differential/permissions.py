@@ -114,15 +114,13 @@ def rows(agent: Connection) -> Iterator[tuple[Row, Json]]:
 
 
 def state_of(agent: Connection) -> State:
-    """Without indexes, and without what follows from config entries: statuses, virtual IPs and an agent's central defaults."""
+    """Without indexes, and without what follows from config entries: statuses and virtual IPs."""
 
     def stored(row: Row, record: Json) -> Json:
         fields = {name: value for name, value in record.items() if name != "ModifyIndex" and (name != "Status" or row.table == "check")}
         if row.table == "service":
             tagged = record.get("TaggedAddresses") or {}
             fields["TaggedAddresses"] = {tag: address for tag, address in tagged.items() if not tag.startswith("consul-virtual")}
-            if row.node in AGENTS:
-                fields["Proxy"] = {"DestinationServiceName": (record.get("Proxy") or {}).get("DestinationServiceName")}
         return fields
 
     return {row: stored(row, record) for row, record in rows(agent)}

@@ -59,10 +59,11 @@ class Player:
 
     def read(self, step: Step, response: Response) -> Answer:
         text, filtered = self.rename(response.text), "X-Consul-Results-Filtered-By-ACLs" in response.headers
-        error = "" if response.status == HTTPStatus.OK else text[:300]
+        is_ok = response.status == HTTPStatus.OK
+        body, error = (text, "") if is_ok else (None, text[:600])
         if text and response.headers.get_content_type() == "application/json":
-            return Answer(response.status, answers.of_json(step.label, text), filtered, error)
-        return Answer(response.status, text if response.status == HTTPStatus.OK else None, filtered, error)
+            body = answers.of_json(step.label, text)
+        return Answer(response.status, body, filtered, error, has_index=is_ok and response.change_index > 0)
 
     def play(self, step: Step) -> Answer:
         if step.method == "DNS":

@@ -68,15 +68,15 @@ def live(consul: Datacenter, area: str, seeds: range) -> Iterator[Case]:
         yield seed, episode, answers_of(consul, episode)
 
 
-def recorded(area: str) -> Iterator[Case]:
-    for seed, (agent, steps), answers in command.replay(area):
+def recorded(directory: Path, area: str) -> Iterator[Case]:
+    for seed, (agent, steps), answers in command.replay(directory, area):
         yield seed, Episode(agent, [Step(*step) for step in steps]), [Answer(*answer) for answer in answers]
 
 
 def run(praetor: Datacenter, consul: Datacenter | None, area: str, flags: Namespace) -> bool:
     """Prints each kind of undocumented difference once. Returns whether there is none."""
-    report = Report(area, is_replay=not consul)
-    for seed, episode, expected in live(consul, area, flags.seeds) if consul else recorded(area):
+    report = Report(area)
+    for seed, episode, expected in live(consul, area, flags.seeds) if consul else recorded(flags.recordings, area):
         for finding in report.add(findings_of(praetor, episode, expected)):
             where = f"{area}, seed {seed}, through {episode.agent}"
             if consul and flags.shrink:
@@ -97,7 +97,8 @@ def main() -> bool:
         consul = stack.enter_context(running(flags.consul, directory / "consul", "127.0.2")) if flags.consul else None
         if consul and flags.record:
             for area in flags.areas:
-                command.record(area, ((seed, episode, list(answers)) for seed, episode, answers in live(consul, area, flags.seeds)))
+                cases = ((seed, episode, list(answers)) for seed, episode, answers in live(consul, area, flags.seeds))
+                command.record(flags.recordings, area, cases)
             return True
         praetor = stack.enter_context(running(flags.praetor, directory / "praetor", "127.0.1"))
         results = [run(praetor, consul, area, flags) for area in flags.areas]

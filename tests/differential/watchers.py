@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import select
+from http import HTTPStatus
 from typing import TYPE_CHECKING
 
 from datacenters import Connection
@@ -11,14 +12,15 @@ from datacenters import Connection
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from datacenters import Response
     from player import Player
     from steps import Step
 
 WATCHERS = 4
 # Longer than any scheduling delay, and shorter than the `wait` of the queries.
 WAKE_TIMEOUT = 20
-# Reads that do not block on an index. The error for a missing prepared query or token has none.
-NOT_BLOCKING = re.compile(r"^/v1/(agent/|query/|connect/intentions/check|acl/token/)")
+# Reads that do not block on an index.
+NOT_BLOCKING = re.compile(r"^/v1/(agent/|query/[^/]+/(execute|explain)|connect/intentions/check)")
 
 
 class Watcher:
@@ -33,21 +35,32 @@ class Watcher:
         """Reads again after a write. Returns what is wrong."""
         response = self.player.send(self.step)
         path, answer = self.player.fill(self.step.path), self.player.read(self.step, response)
-        problem = None
-        if path == self.path and self.index and response.change_index:
-            if response.change_index < self.index:
+        index, problem = response.change_index, None
+        # As in Consul, some errors have the index 1, on which no query can block.
+        if response.status != HTTPStatus.OK and index == 1:
+            index = 0
+        if path == self.path and self.index:
+            if not index:
+                problem = self.await_wake(response, None) if answer.body != self.body else None
+            elif index < self.index:
                 problem = "its index fell"
-            elif answer.body == self.body:
+            elif answer.body != self.body:
+                problem = "changed without a higher index" if index == self.index else self.await_wake(response, self.index)
+            elif index == self.index:
                 return None
-            elif response.change_index == self.index:
-                problem = "changed without a higher index"
-            elif not select.select([self.connection.http.sock], [], [], WAKE_TIMEOUT)[0]:
-                problem = "changed without waking its blocking query"
-        self.path, self.index, self.body = path, response.change_index, answer.body
+        self.path, self.index, self.body = path, index, answer.body
         self.close()
         if self.index:
             self.connection.start("GET", f"{path}{'&' if '?' in path else '?'}index={self.index}&wait=5m")
         return problem
+
+    def await_wake(self, current: Response, above: int | None) -> str | None:
+        if not select.select([self.connection.http.sock], [], [], WAKE_TIMEOUT)[0]:
+            return "changed without waking its blocking query"
+        woken = self.connection.finish()
+        if woken.status != current.status or (above and woken.change_index <= above):
+            return f"its blocking query returned {woken.status} without the change"
+        return None
 
     def close(self) -> None:
         self.connection.http.close()

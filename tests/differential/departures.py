@@ -1,0 +1,177 @@
+"""Deliberate differences that depend on earlier requests, which a rule in `known.txt` cannot see."""
+
+from __future__ import annotations
+
+import json
+from typing import TYPE_CHECKING
+from urllib.parse import parse_qs, urlsplit
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from steps import Json, Step
+
+
+def bodies(steps: list[Step], *labels: str) -> Iterator[Json]:
+    return (json.loads(step.body or "") for step in steps if step.label.startswith(labels))
+
+
+def entries(steps: list[Step], kind: str) -> Iterator[Json]:
+    return bodies(steps, "write " + kind, "cas " + kind)
+
+
+def registered(steps: list[Step]) -> Iterator[tuple[str, Json, list[Json]]]:
+    """The node, service and checks of every registration."""
+    for step in steps:
+        for body in bodies([step], "register"):
+            yield body["Node"], body.get("Service"), [body.get("Check", {}), *body.get("Checks", [])]
+        for body in bodies([step], "agent register"):
+            service = body | {"Service": body["Name"]}
+            yield "", service, [{"ServiceID": body.get("ID", body["Name"])}] if {"Check", "Checks"} & body.keys() else []
+        for body in bodies([step], "agent check register"):
+            yield "", None, [body]
+        if step.label == "agent maintenance":
+            yield "", None, [{"ServiceID": urlsplit(step.path).path.rpartition("/")[2]}]
+        for operation in (operation for body in bodies([step], "txn") for operation in body):
+            if fields := operation.get("Service"):
+                yield fields["Node"], fields["Service"], []
+            elif fields := operation.get("Check"):
+                yield fields["Check"]["Node"], None, [fields["Check"]]
+
+
+def a_service_with_checks_changed(steps: list[Step]) -> bool:
+    versions: dict[tuple[str, str], set[str]] = {}
+    checked = set()
+    for node, service, checks in registered(steps):
+        if service:
+            instance = node, service.get("ID", service["Service"])
+            versions.setdefault(instance, set()).add(json.dumps([service["Service"], service.get("Tags")]))
+            if instance in checked and len(versions[instance]) > 1:
+                return True
+        checked |= {(node, check.get("ServiceID")) for check in checks}
+    return False
+
+
+def a_gateway_had_a_wildcard(steps: list[Step]) -> bool:
+    listeners = [listener for entry in entries(steps, "ingress-gateway") for listener in entry["Listeners"]]
+    return any(service["Name"] == "*" for holder in [*listeners, *entries(steps, "terminating-gateway")] for service in holder["Services"])
+
+
+def a_terminating_gateway_was_written(steps: list[Step]) -> bool:
+    return any(entries(steps, "terminating-gateway"))
+
+
+def a_service_may_have_left_the_mesh(steps: list[Step]) -> bool:
+    in_mesh = any(service and {"Proxy", "Connect"} & service.keys() for _, service, _ in registered(steps))
+    return in_mesh or a_terminating_gateway_was_written(steps) or any("delete" in step.label for step in steps)
+
+
+def a_proxy_was_registered(steps: list[Step]) -> bool:
+    return any(service and "Proxy" in service for _, service, _ in registered(steps))
+
+
+def an_instance_had_a_host_name_and_a_tagged_address(steps: list[Step]) -> bool:
+    return any(service and service.get("Address") == "host.example" and "TaggedAddresses" in service for _, service, _ in registered(steps))
+
+
+def a_session_had_a_lock_delay(steps: list[Step]) -> bool:
+    return any(body["LockDelay"] != "0s" for body in bodies(steps, "session create"))
+
+
+def a_destination_was_written(steps: list[Step]) -> bool:
+    return any("Destination" in entry for entry in entries(steps, "service-defaults"))
+
+
+def a_peer_was_a_failover_target(steps: list[Step]) -> bool:
+    return any('"Peer"' in json.dumps(entry.get("Failover")) for entry in entries(steps, "service-resolver"))
+
+
+def a_subset_had_its_own_failover(steps: list[Step]) -> bool:
+    return any(entry.get("Failover", {}).keys() - {"*"} for entry in entries(steps, "service-resolver"))
+
+
+def an_intention_was_put(steps: list[Step]) -> bool:
+    return any(step.label == "intention put" for step in steps)
+
+
+def an_instance_had_another_id(steps: list[Step]) -> bool:
+    return any(service and service.get("ID", service["Service"]) != service["Service"] for _, service, _ in registered(steps))
+
+
+def the_registration_repeats_its_node(steps: list[Step]) -> bool:
+    *earlier, last = bodies(steps, "register")
+    given = {name: last[name] for name in ("Node", "Address", "ID", "TaggedAddresses", "NodeMeta") if name in last}
+    has_node_check = any(check and "ServiceID" not in check for _, _, checks in registered(steps[-1:]) for check in checks)
+    return not has_node_check and any(given.items() <= body.items() for body in earlier)
+
+
+# What `# Only after:` can name in `known.txt`.
+CONDITIONS: dict[str, Callable[[list[Step]], bool]] = {
+    "a service with checks changed": a_service_with_checks_changed,
+    "a gateway had a wildcard": a_gateway_had_a_wildcard,
+    "a terminating gateway was written": a_terminating_gateway_was_written,
+    "a service may have left the mesh": a_service_may_have_left_the_mesh,
+    "a proxy was registered": a_proxy_was_registered,
+    "an instance had a host name and a tagged address": an_instance_had_a_host_name_and_a_tagged_address,
+    "a session had a lock delay": a_session_had_a_lock_delay,
+    "a destination was written": a_destination_was_written,
+    "a peer was a failover target": a_peer_was_a_failover_target,
+    "a subset had its own failover": a_subset_had_its_own_failover,
+    "an intention was put": an_intention_was_put,
+    "an instance had another ID than its name": an_instance_had_another_id,
+    "a registration that repeats its node": the_registration_repeats_its_node,
+}
+
+
+def pair_of(step: Step) -> tuple[str, str] | None:
+    """The source and destination of a request to `intentions/exact`."""
+    url = urlsplit(step.path)
+    query = parse_qs(url.query)
+    return (query["source"][0], query["destination"][0]) if url.path.endswith("/intentions/exact") else None
+
+
+def has_checks_but_no_node_checks(step: Step, _earlier: list[Step]) -> bool:
+    return any("Checks" in body and not body["NodeChecks"] for body in bodies([step], "session create"))
+
+
+def takes_a_suffix_in_another_case(step: Step, earlier: list[Step]) -> bool:
+    def prefixes(steps: list[Step]) -> set[str]:
+        return {body.get("Name", "") for body in bodies(steps, "query create", "query update") if body["Service"]["Service"] == "${name.suffix}"}
+
+    return "Q" in prefixes([step]) or (step.path.startswith("/v1/query/Q/") and "q" in prefixes(earlier))
+
+
+def drops_a_sidecars_port(step: Step, earlier: list[Step]) -> bool:
+    def sidecars(steps: list[Step], *, with_port: bool) -> set[str]:
+        parents = (body for body in bodies(steps, "agent register") if "Connect" in body)
+        return {body.get("ID", body["Name"]) for body in parents if ("Port" in body["Connect"]["SidecarService"]) == with_port}
+
+    return any(name in sidecars(earlier, with_port=True) for name in sidecars([step], with_port=False))
+
+
+def has_the_name_of_a_peers_source(step: Step, earlier: list[Step]) -> bool:
+    sources = ((source, entry) for entry in entries(earlier, "service-intentions") for source in entry["Sources"])
+    return any("Peer" in source and (source["Name"], entry["Name"]) == pair_of(step) for source, entry in sources)
+
+
+def writes_beside_an_intention_with_an_id(step: Step, earlier: list[Step]) -> bool:
+    pair = pair_of(step)
+    return pair is not None and not step.is_read and any(body["DestinationName"] == pair[1] for body in bodies(earlier, "intention create"))
+
+
+# Requests after which the two states would differ in too many ways for a rule, by their row in the compatibility page.
+LEFT_OUT: dict[str, Callable[[Step, list[Step]], bool]] = {
+    "`Checks` of a session": has_checks_but_no_node_checks,
+    "`${name.suffix}` in a query template": takes_a_suffix_in_another_case,
+    "A sidecar's port": drops_a_sidecars_port,
+    "`intentions/exact` and peers": has_the_name_of_a_peers_source,
+    "Intentions that have an ID": writes_beside_an_intention_with_an_id,
+}
+
+
+def comparable_steps(steps: list[Step]) -> list[Step]:
+    kept: list[Step] = []
+    for step in steps:
+        if not any(is_left_out(step, kept) for is_left_out in LEFT_OUT.values()):
+            kept.append(step)
+    return kept
