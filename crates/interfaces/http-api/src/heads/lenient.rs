@@ -1,6 +1,6 @@
 //! Telling heads that hyper takes from others, and making the others smaller.
 
-use http::{HeaderName, HeaderValue, Request, request::Parts};
+use http::{HeaderName, HeaderValue, Method, Request, request::Parts};
 use memchr::{memchr, memchr_iter};
 use std::borrow::Cow;
 
@@ -68,7 +68,7 @@ pub(super) fn look(bytes: &[u8], from: usize) -> Seen {
     // Empty lines in front are allowed.
     let Some(start) = bytes.iter().position(|b| !matches!(b, b'\r' | b'\n')) else { return plain };
     let Some(line_end) = memchr(b'\n', &bytes[start..]).map(|n| start + n) else {
-        return if bytes[start].is_ascii_alphabetic() { Seen::Part } else { plain };
+        return if Method::from_bytes(&bytes[start..=start]).is_ok() { Seen::Part } else { plain };
     };
     let Some((_, target, _)) = words(&bytes[start..line_end]) else { return plain };
     let Some(length) = end(bytes, from.saturating_sub(3).max(line_end)) else { return Seen::Part };
