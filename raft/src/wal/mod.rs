@@ -22,9 +22,7 @@ pub use end_marker::{EndMarker, LogEnd};
 pub use gauge::{Gauge, Reading};
 pub use queue::Wal;
 pub use recover::{Recovered, RecoveredEntry, recover};
-pub use segment::Segments;
-#[cfg(test)]
-pub(crate) use segment::{Fill, HEADER};
+pub use segment::{Fill, HEADER, Segments};
 pub use writer::{NewEntry, Step};
 
 use crc32fast::Hasher;

@@ -31,7 +31,7 @@ pub use health::health;
 pub use listener::{GrpcListener, serve};
 pub use receiver::{ReceiveError, Receiver};
 pub use router::Router;
-pub use streaming::{ResponseStream, SendError, Sender, channel, respond, streaming};
+pub use streaming::{ResponseStream, SendError, Sender, attach, channel, respond, streaming};
 
 /// Declares a module `proto` with the code that `cargo xtask proto` generated for a protobuf package.
 #[macro_export]

@@ -127,7 +127,7 @@ struct PendingStream {
 }
 
 /// If `response` came from [`streaming()`], installs its body and returns the task that fills it.
-pub(crate) fn attach(response: &mut http::Response<Body>) -> Option<BoxFuture<'static, ()>> {
+pub fn attach(response: &mut http::Response<Body>) -> Option<BoxFuture<'static, ()>> {
     let stream = response.extensions_mut().remove::<Arc<Mutex<Option<PendingStream>>>>()?.lock().take()?;
     *response.body_mut() = stream.body;
     Some(stream.task)
