@@ -1,3 +1,0 @@
-//! Fuzz target `log_entry`; see `praetor_fuzz::hostile`.
-#![cfg_attr(fuzzing, no_main)]
-praetor_fuzz::target!("log_entry");

@@ -1,0 +1,29 @@
+//! Inputs that hold several messages.
+
+/// Unlike a length prefix, a separator survives insertions and deletions.
+const SEPARATOR: &[u8] = b"\n--\n";
+/// Bounds the time that one input takes.
+const PARTS_MAX: usize = 16;
+
+/// Splits an input at each line `--`. The last part holds the rest.
+pub(crate) fn parts(mut input: &[u8]) -> Vec<&[u8]> {
+    let mut parts = Vec::new();
+    while parts.len() + 1 < PARTS_MAX
+        && let Some((part, rest)) = split_once(input, SEPARATOR)
+    {
+        parts.push(part);
+        input = rest;
+    }
+    parts.push(input);
+    parts
+}
+
+pub(crate) fn split_once<'a>(bytes: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
+    let at = memchr::memmem::find(bytes, separator)?;
+    Some((&bytes[..at], &bytes[at + separator.len()..]))
+}
+
+/// `bytes` after their length, which is a little-endian `u32`.
+pub(crate) fn with_length(bytes: &[u8]) -> Vec<u8> {
+    [&(bytes.len() as u32).to_le_bytes(), bytes].concat()
+}

@@ -1,0 +1,114 @@
+//! A client's bytes on their way through the built-in proxy to an application.
+
+use crate::fixture::{clock, from_json};
+use http::{Request, Response};
+use http_body_util::BodyExt as _;
+use hyper::{body::Incoming, server::conn::http1, service::service_fn};
+use hyper_util::rt::TokioIo;
+use proxy::{Context, HostNetwork, Proxy};
+use proxy_plan::Update;
+use runtime::{RngSeed, Shutdown, Tasks};
+use serde_json::json;
+use std::{io, path::Path, sync::Arc};
+use tokio::{
+    io::AsyncWriteExt as _,
+    net::{UnixListener, UnixStream},
+};
+
+/// Forwards everything but `/admin` from the socket `in` to the socket `app`.
+fn plan(directory: &Path) -> Update {
+    let address = |name| json!({ "Unix": [directory.join(name), null] });
+    let admin = json!({ "when": { "Path": { "Prefix": ["/admin", true] } }, "allow": false });
+    let rule = json!({ "source": "Plaintext", "decision": { "Conditional": { "permissions": [admin] } } });
+    let host = json!({
+        "domains": ["*"],
+        "routes": [{ "action": { "Forward": { "to": { "Cluster": "app" } } } }],
+        "intentions": { "rules": { "default": true, "rules": [rule] } },
+    });
+    let http = json!({
+        "routes": { "Inline": { "hosts": [host] } },
+        "filters": ["Intentions"],
+        "normalize": { "path": true, "merge_slashes": true, "escaped_slashes": "UnescapeAndForward" },
+    });
+    let resources = json!([
+        { "Cluster": { "name": "app", "discovery": { "Static": address("app") } } },
+        { "Listener": { "name": "in", "address": address("in"), "chains": [{ "handler": { "Http": http } }] } },
+    ]);
+    Update { changed: from_json(resources), removed: Vec::new() }
+}
+
+async fn application(request: Request<Incoming>) -> hyper::Result<Response<String>> {
+    const IDENTITY: &str = "x-forwarded-client-cert";
+    let (head, body) = request.into_parts();
+    let path = head.uri.path().to_ascii_lowercase();
+    assert!(!path.starts_with("/admin") && !path.starts_with("/%61"), "{head:?}");
+    assert!(!["//", "\\", "/../", "/./", "%2f", "%2e"].iter().any(|part| path.contains(part)), "{head:?}");
+    let count = |name| head.headers.get_all(name).iter().count();
+    assert_eq!((count("host"), count(IDENTITY)), (1, 0), "{head:?}");
+    assert!(count("content-length") + count("transfer-encoding") <= 1, "{head:?}");
+    assert!(body.collect().await?.trailers().is_none_or(|trailers| !trailers.contains_key(IDENTITY)));
+    Ok(Response::new("ok".to_owned()))
+}
+
+/// Returns the start of the response.
+async fn exchange(input: &[u8]) -> io::Result<Vec<u8>> {
+    let (directory, tasks) = (tempfile::tempdir()?, Tasks::new(Shutdown::new()));
+    let (listener, connections) = (UnixListener::bind(directory.path().join("app"))?, tasks.clone());
+    tasks.spawn("application", async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let served = http1::Builder::new()
+                .max_headers(1000)
+                .serve_connection(TokioIo::new(stream), service_fn(application));
+            connections.spawn("connection", async {
+                if let Err(error) = served.await {
+                    assert!(!error.is_parse(), "{error}");
+                }
+            });
+        }
+    });
+    let proxy = Proxy::new(Context {
+        tasks: tasks.clone(),
+        workers: tokio::runtime::Handle::current(),
+        clock: clock(),
+        seed: RngSeed::fixed(1),
+        network: Arc::new(HostNetwork),
+        hostname: "n1".into(),
+        environment: Arc::new(|_| None),
+    });
+    assert_eq!(proxy.apply(plan(directory.path())).await, []);
+    let mut client = UnixStream::connect(directory.path().join("in")).await?;
+    client.write_all(input).await?;
+    // The proxy cancels the requests of a client that has closed its connection. All sockets are served by this thread, so turns of the
+    // scheduler measure its progress.
+    for _ in 0..32 {
+        tokio::task::yield_now().await;
+    }
+    let mut response = Vec::with_capacity(1024);
+    // An incomplete request has none.
+    let _ = client.try_read_buf(&mut response);
+    drop(client);
+    proxy.idle().await;
+    Ok(response)
+}
+
+/// The bytes of an HTTP/1 or HTTP/2 connection. The application gets only well-formed, normalized requests that the intentions allow,
+/// without an identity that the client chose. The proxy becomes idle once the client has left.
+pub(super) fn proxy_request(input: &[u8]) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    runtime.block_on(exchange(input)).expect("the temporary directory can hold sockets");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn requests_reach_the_application() {
+        for input in [
+            &include_bytes!("../../corpus/proxy_request/chunked")[..],
+            include_bytes!("../../corpus/proxy_request/http2"),
+        ] {
+            assert!(String::from_utf8_lossy(&exchange(input).await.unwrap()).contains("ok"));
+        }
+    }
+}
