@@ -136,6 +136,8 @@ pub(super) fn reduce(head: &[u8]) -> (Vec<u8>, Odd) {
     let mut lines = head[start..].split(|b| *b == b'\n').map(|l| l.strip_suffix(b"\r").unwrap_or(l));
     let first = lines.next().unwrap_or_default();
     let mut out = Vec::with_capacity(head.len().min(16 << 10));
+    // Hyper may already have the CR of an empty line whose LF is here.
+    out.extend_from_slice(&head[..start]);
     match words(first) {
         Some((method, target, version)) if target.len() > TARGET_MAX || target.iter().any(|b| is_odd(*b)) => {
             odd.target = Some(Target::read(target));
