@@ -128,9 +128,14 @@ pub(super) fn log_recovery(input: &[u8]) {
     let files = MemFiles::new();
     let open = || Segments::new(Arc::new(files.clone()), "/wal".into(), ServerId(1), 1024);
     write_log(&open(), input).expect("writing to memory succeeds");
+    let contents = || {
+        let segments = open();
+        Vec::from_iter(segments.list().into_iter().flatten().map(|number| segments.load(number).ok()))
+    };
+    let written = contents();
     let segments = open();
     let Ok(first) = recover(&segments, 16, |_| Ok(())) else {
-        return assert!(recover(&open(), 0, |_| Ok(())).is_err(), "a restart hides the damage");
+        return assert!(contents() == written, "a refused start changed the log");
     };
     let mut previous = first.purged;
     for entry in &first.entries {

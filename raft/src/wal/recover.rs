@@ -107,17 +107,12 @@ pub fn recover(
         if last {
             accepts(&state)?;
         }
-        check_tail(segments, &mut state, segment, &bytes, at, last)?;
-    }
-    let expected = state.purged.map_or(0, |p| p.index + 1);
-    if let Some(first) = state.entries.front()
-        && first.pos.index > expected
-    {
-        return Err(StartError::Corrupt {
-            path: segments.path(numbers[0]),
-            offset: 0,
-            what: format!("entries {expected} to {} are missing", first.pos.index - 1),
-        });
+        let torn = torn_bytes(segments, &state, segment, &bytes, at, last)?;
+        if last {
+            check_start(segments, &state, numbers[0])?;
+            clear_torn(segments, segment, at, torn)?;
+            state.torn = torn as u64;
+        }
     }
     // After a process crash, the last frame may be only in the page cache, and Raft acknowledges what it finds in the log.
     segments
@@ -127,16 +122,16 @@ pub fn recover(
 }
 
 /// Decides what the bytes after the last readable frame are: nothing, a torn write, or damage.
-fn check_tail(
+fn torn_bytes(
     segments: &Segments,
-    state: &mut Recovered,
+    state: &Recovered,
     segment: u64,
     bytes: &[u8],
     at: usize,
     last: bool,
-) -> Result<(), StartError> {
+) -> Result<usize, StartError> {
     let tail = bytes.get(at..).unwrap_or_default();
-    let Some(used) = tail.iter().rposition(|b| *b != 0) else { return Ok(()) };
+    let Some(used) = tail.iter().rposition(|b| *b != 0) else { return Ok(0) };
     let corrupt = |what: &str| StartError::Corrupt {
         path: segments.path(segment),
         offset: at as u64,
@@ -152,15 +147,35 @@ fn check_tail(
         }
         probe += ALIGN;
     }
+    Ok(used + 1)
+}
+
+/// Checks that the first entry follows the purged ones.
+fn check_start(segments: &Segments, state: &Recovered, first_segment: u64) -> Result<(), StartError> {
+    let expected = state.purged.map_or(0, |p| p.index + 1);
+    match state.entries.front() {
+        Some(first) if first.pos.index > expected => Err(StartError::Corrupt {
+            path: segments.path(first_segment),
+            offset: 0,
+            what: format!("entries {expected} to {} are missing", first.pos.index - 1),
+        }),
+        _ => Ok(()),
+    }
+}
+
+/// The only write of a recovery, so it follows every check.
+fn clear_torn(segments: &Segments, segment: u64, at: usize, bytes: usize) -> Result<(), StartError> {
+    if bytes == 0 {
+        return Ok(());
+    }
     // A write that no sync confirmed: nothing in it was ever acknowledged. Clear it, so that the next start finds only
     // what is written from now on.
     let io = |source| StartError::Io { path: segments.path(segment), source };
     if let Some(file) = segments.file(segment) {
-        file.write_at(&vec![0; used + 1], at as u64).map_err(io)?;
+        file.write_at(&vec![0; bytes], at as u64).map_err(io)?;
         file.sync().map_err(io)?;
     }
-    tracing::warn!(path = %segments.path(segment).display(), offset = at, bytes = used + 1, "cut off a torn write at the end of the Raft log");
-    state.torn = used as u64 + 1;
+    tracing::warn!(path = %segments.path(segment).display(), offset = at, bytes, "cut off a torn write at the end of the Raft log");
     Ok(())
 }
 
@@ -225,6 +240,9 @@ impl Recovered {
         bytes: &Bytes,
     ) -> Result<Option<(u64, usize)>, String> {
         match record {
+            Record::Purge(pos) | Record::Entry { pos, .. } if pos.index == u64::MAX => {
+                return Err("an index that no log reaches".into());
+            }
             Record::Vote(v) => self.vote = Some(v),
             Record::Committed(p) => self.committed = Some(p),
             Record::Truncate(from) => self.truncate(from),
