@@ -324,9 +324,16 @@ impl Authorizer {
         if self.is_barred(resource, tenancy) {
             return false;
         }
-        let mut tables = self.tables(tenancy).filter_map(|table| table.labelled.get(resource));
-        self.covering(resource, tenancy, prefix).map_or_else(|| self.default_for(resource), |l| l >= level)
-            && tables.all(|labels| labels.below(prefix).all(|l| l >= level))
+        for labels in self.tables(tenancy).filter_map(|table| table.labelled.get(resource)) {
+            if labels.below(prefix).any(|l| l < level) {
+                return false;
+            }
+            // This zone decides for every such name, so wider ones have no say.
+            if let Some(covering) = labels.covering(prefix) {
+                return covering >= level;
+            }
+        }
+        self.default_for(resource)
     }
 
     /// Whether there is anything in a namespace that may be seen.

@@ -313,7 +313,9 @@ pub(crate) fn keep(
             let seen = |q: &Arc<PreparedQuery>| {
                 (by_id && q.name.is_empty() && !q.is_template()) || sees_query(caller, q)
             };
-            let dropped = retain(rows, seen);
+            // Hardly any token lists plain queries without a name, so leaving them out is not reported.
+            let dropped = rows.iter().any(|q| !seen(q) && (!q.name.is_empty() || q.is_template()));
+            rows.retain(seen);
             if by_id && dropped {
                 return Err(denied());
             }

@@ -157,6 +157,24 @@ proptest! {
     }
 
     #[test]
+    fn a_prefix_is_allowed_only_with_all_its_names(own in vec(a_rule(), 0..5), wider in vec(a_rule(), 0..5), allow in any::<bool>()) {
+        let mut all = read(&wider);
+        for rule in &mut all {
+            rule.zone.namespace = rules::Label::Prefix("".into());
+        }
+        all.extend(read(&own));
+        let (rights, tenancy) = (Authorizer::new(&all, Defaults { allow, lists_keys: false }), Tenancy::default());
+        for prefix in NAMES {
+            let mut names = NAMES.iter().filter(|name| name.starts_with(prefix)).flat_map(|name| [(*name).to_owned(), format!("{name}z")]);
+            let each = names.all(|name| rights.allows(Resource::Key, Level::Write, &tenancy, Some(&name)));
+            let whole = rights.allows_prefix(Resource::Key, Level::Write, &tenancy, prefix);
+            let hides_wider = own.iter().any(|&(resource, is_prefix, label, _)| resource == "key" && is_prefix && prefix.starts_with(label));
+            prop_assert!(each || !whole);
+            prop_assert!(!hides_wider || whole == each);
+        }
+    }
+
+    #[test]
     fn any_text_is_read_or_refused(text in ".{0,120}", rulish in "[a-z_\" {}=\\n]{0,120}") {
         for text in [text, rulish] {
             let _ = rules::read(&text, &Tenancy::default());
