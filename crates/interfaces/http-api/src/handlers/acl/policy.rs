@@ -1,6 +1,6 @@
 //! ACL policies: list, read, create, update and delete.
 
-use super::{Answer, bad, name, no_token, plan_list, plan_one, submit, uuid, written};
+use super::{Answer, bad, name, no_token, or_submitted, plan_list, plan_one, submit, uuid, written};
 use crate::{context::Ctx, error::HttpError, read::Read, reply::Reply};
 use acl::rules;
 use api::{encode as e, request};
@@ -26,9 +26,12 @@ pub(crate) fn policy_named(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
 
 async fn write_policy(ctx: &Ctx<'_>, policy: AclPolicy, create: bool) -> Result<Reply, HttpError> {
     let (id, tenancy) = (policy.id.clone(), policy.tenancy.clone());
+    let submitted = AclAnswer::Policies(vec![policy.clone().into()]);
     submit(ctx, AclCommand::PolicySet { policy: Box::new(policy), create }).await?;
     let query = AclQuery::Policy { tenancy, id, name: Str::default() };
-    let AclAnswer::Policies(rows) = written(ctx, &ctx.token(), query).await? else { return Err(no_token()) };
+    let AclAnswer::Policies(rows) = or_submitted(written(ctx, &ctx.token(), query).await, submitted)? else {
+        return Err(no_token());
+    };
     let mut out = Vec::with_capacity(512);
     match rows.first() {
         Some(row) => e::acl_policy(&mut out, row),

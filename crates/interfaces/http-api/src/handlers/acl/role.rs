@@ -1,6 +1,6 @@
 //! ACL roles: list, read, create, update and delete.
 
-use super::{Answer, bad, name, no_token, plan_list, plan_one, submit, uuid, written};
+use super::{Answer, bad, name, no_token, or_submitted, plan_list, plan_one, submit, uuid, written};
 use crate::{context::Ctx, error::HttpError, read::Read, reply::Reply};
 use api::{encode as e, request};
 use bytes::Bytes;
@@ -27,9 +27,12 @@ pub(crate) fn role_named(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
 
 async fn write_role(ctx: &Ctx<'_>, role: types::acl::AclRole, create: bool) -> Result<Reply, HttpError> {
     let (id, tenancy) = (role.id.clone(), role.tenancy.clone());
+    let submitted = AclAnswer::Roles(vec![role.clone().into()]);
     submit(ctx, AclCommand::RoleSet { role: Box::new(role), create }).await?;
     let query = AclQuery::Role { tenancy, id, name: Str::default() };
-    let AclAnswer::Roles(rows) = written(ctx, &ctx.token(), query).await? else { return Err(no_token()) };
+    let AclAnswer::Roles(rows) = or_submitted(written(ctx, &ctx.token(), query).await, submitted)? else {
+        return Err(no_token());
+    };
     let mut out = Vec::with_capacity(512);
     match rows.first() {
         Some(row) => e::acl_role(&mut out, row),

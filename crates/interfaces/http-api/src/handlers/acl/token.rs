@@ -1,8 +1,8 @@
 //! ACL tokens: bootstrap, logout, and the `/v1/acl/token` endpoints.
 
 use super::{
-    Answer, add_default_tenancy, bad, no_token, options, plan_list, read_with, resolve, stored, stored_token,
-    submit, submit_as, template::synthetic, uuid, written,
+    Answer, add_default_tenancy, bad, no_token, options, or_submitted, plan_list, read_with, resolve, stored,
+    stored_token, submit, submit_as, template::synthetic, uuid, written,
 };
 use crate::{
     context::Ctx,
@@ -167,11 +167,12 @@ async fn write_token(ctx: &Ctx<'_>, mut write: TokenWrite) -> Result<Reply, Http
         }
     }
     let (accessor, local) = (write.token.accessor.clone(), write.token.local);
+    let submitted = AclAnswer::Tokens(vec![write.token.clone().into()]);
     submit(ctx, AclCommand::TokenSet(Box::new(write))).await?;
-    if local {
-        return Ok(reply_token(&*stored_token(ctx, &ctx.token(), accessor).await?));
-    }
-    match written(ctx, &ctx.token(), AclQuery::Token { accessor }).await? {
+    let query = AclQuery::Token { accessor };
+    let read =
+        if local { stored(ctx, &ctx.token(), query).await } else { written(ctx, &ctx.token(), query).await };
+    match or_submitted(read, submitted)? {
         AclAnswer::Tokens(rows) => rows.first().map(|token| reply_token(token)).ok_or_else(no_token),
         _ => Err(no_token()),
     }
