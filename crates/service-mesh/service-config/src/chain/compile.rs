@@ -43,8 +43,7 @@ pub fn trace(view: &View<'_>, service: &str) {
     // An invalid chain fails in `compile` too, after the same lookups.
     let mut compiler = Compiler::new(view, &request);
     let _ = compiler.start();
-    // An upstream that overrides the protocol with `tcp` skips the router and the splitter.
-    let _ = compiler.resolve(compiler.place(view.tenancy(), service, ""));
+    let _ = compiler.start_plain();
 }
 
 /// The protocol of a service's chain.
@@ -165,11 +164,7 @@ impl<'v, 'a> Compiler<'v, 'a> {
         self.changed = protocol != self.natural;
         // Who speaks no HTTP cannot follow routes and splits that are there for those who do.
         let plain = !is_http(&protocol) && is_http(&self.natural);
-        let start = if plain {
-            self.resolve(self.place(view.tenancy(), request.service, ""))?
-        } else {
-            self.start()?
-        };
+        let start = if plain { self.start_plain()? } else { self.start()? };
         self.flatten()?;
         self.forget_unused(&start);
         let defaults = view.defaults(request.service).map(|d| &d.envoy_extensions);
@@ -198,6 +193,12 @@ impl<'v, 'a> Compiler<'v, 'a> {
             && target.datacenter == self.request.datacenter
             && target.tenancy == *self.view.tenancy()
             && fold(&target.service) == fold(self.request.service)
+    }
+
+    /// The first node for an upstream that overrides the protocol with `tcp`, and so skips the router and the splitter.
+    fn start_plain(&mut self) -> Result<Str, String> {
+        self.natural = Str::new(self.view.protocol(self.request.service));
+        self.resolve(self.place(self.view.tenancy(), self.request.service, ""))
     }
 
     /// Drops what no request can reach.
