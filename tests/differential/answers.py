@@ -21,6 +21,7 @@ VOLATILE |= {"Hash", "ContentHash", "CustomizationHash", "CreateIndex", "ModifyI
 # Consul writes the status of these kinds in the background.
 KINDS_WITH_STATUS = ("api-gateway", "http-route", "tcp-route")
 ABSENT = "(absent)"
+NOT_STORED = "(not stored)"
 
 
 class Answer(NamedTuple):
@@ -84,6 +85,8 @@ def settle_order(label: str, body: Json) -> None:
 def of_json(label: str, text: str) -> Json:
     body = json.loads(text)
     settle_order(label, body)
+    if label.endswith(" update") and isinstance(body, dict) and body.get("CreateIndex") == 0:
+        body[NOT_STORED] = True
     return comparable(body)
 
 

@@ -9,6 +9,10 @@ POLICIES = ["p1", "p2", "p3", "p4"]
 ROLES = ["r1", "r2", "r3"]
 SECRETS = [fixed_id(0x70000001), fixed_id(0x70000002)]
 ACCESSORS = [fixed_id(0x80000001), fixed_id(0x80000002)]
+PUBLIC_KEY = """-----BEGIN PUBLIC KEY-----
+MFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAEmoq3DA5DUFQx0l4tmt8FjXFmu3T1
+cTUdE4SnAGYKnc/f6QMkI/JXP6JeTeLG8f5GFizZs1d2vJrwl+xHUpMFTw==
+-----END PUBLIC KEY-----"""
 NAMED_RESOURCES = {
     "key": KEYS,
     "node": NODES + AGENTS,
@@ -47,8 +51,9 @@ def links(r: Dice, names: list[str]) -> Json:
 
 def grants(r: Dice) -> list[Step]:
     """Creates policies, roles, and the tokens of `SECRETS`."""
-    policies = [{"Name": name, "Rules": rules(r)} | r.some(0.1, Datacenters=["dc2"]) for name in POLICIES[:3]]
-    roles = [{"Name": name, "Policies": links(r, POLICIES[:3])} | identities(r) for name in ROLES[:2]]
+    # No role links a policy of another datacenter: see "Tokens with several policies" in the compatibility page.
+    policies = [{"Name": name, "Rules": rules(r)} | r.some(0.3 * (name == POLICIES[2]), Datacenters=["dc2"]) for name in POLICIES[:3]]
+    roles = [{"Name": name, "Policies": links(r, POLICIES[:2])} | identities(r) for name in ROLES[:2]]
     tokens = [
         {"AccessorID": accessor, "SecretID": secret, "Policies": links(r, POLICIES[:3])} | identities(r) | r.some(0.3, Roles=links(r, ROLES[:2]))
         for accessor, secret in zip(ACCESSORS, SECRETS, strict=True)
@@ -84,8 +89,7 @@ def binding_rule_step(r: Dice) -> Step:
 
 
 def auth_method_step(r: Dice) -> Step:
-    # Neither product fetches the keys before a login.
-    config = {"JWKSURL": "https://idp.example/keys"} | r.some(0.7, ClaimMappings={"sub": "name"})
+    config = {"JWTValidationPubKeys": [PUBLIC_KEY]} | r.some(0.7, ClaimMappings={"sub": "name"})
     body = {"Name": "m1", "Type": "jwt", "Config": config} | r.some(0.2, Description="d", MaxTokenTTL="1h", TokenLocality=r.one("local", "global"))
     return r.weighted(
         (3, write("auth method", "PUT", "acl/auth-method", body)),

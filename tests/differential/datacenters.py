@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import http.client
 import json
+import shutil
 import subprocess
 import time
 from typing import TYPE_CHECKING, NamedTuple
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 TIMEOUT = 60
+GO_PANIC_STATUS = 2
 
 
 def wait_for(what: str, holds: Callable[[], object]) -> None:
@@ -102,10 +104,34 @@ def configuration(name: str, address: str, server: str) -> Json:
 class Datacenter:
     """Agents whose addresses start with `network`."""
 
-    def __init__(self, network: str) -> None:
-        self.network = network
+    def __init__(self, binary: Path, directory: Path, network: str) -> None:
+        self.binary, self.directory, self.network = binary, directory, network
+        self.processes: dict[str, subprocess.Popen[bytes]] = {}
         self.agents = {name: Connection(name, f"{network}.{n}") for n, name in enumerate(AGENTS, 1)}
         self.empty = b""
+
+    def start(self) -> None:
+        """Replaces the agents, if there are any, with empty ones."""
+        self.stop()
+        shutil.rmtree(self.directory, ignore_errors=True)
+        self.directory.mkdir()
+        self.empty = b""
+        for name, agent in self.agents.items():
+            file = self.directory / f"{name}.json"
+            file.write_text(json.dumps(configuration(name, agent.address, self.agents[SERVER].address)))
+            with (self.directory / f"{name}.log").open("w") as log:
+                arguments: list[str | Path] = [self.binary, "agent", "-config-file", file, "-data-dir", self.directory / name]
+                self.processes[name] = subprocess.Popen(arguments, stdout=log, stderr=log)
+        wait_for(f"{self.binary} is ready", self.is_ready)
+
+    def stop(self) -> None:
+        for name, process in self.processes.items():
+            self.agents[name].http.close()
+            process.kill()
+            process.wait()
+
+    def has_panicked(self) -> bool:
+        return self.processes[SERVER].poll() == GO_PANIC_STATUS
 
     def is_ready(self) -> bool:
         """Whether there is a CA, and both agents have synced their nodes."""
@@ -132,21 +158,13 @@ class Datacenter:
 @contextlib.contextmanager
 def running(binary: Path, directory: Path, network: str) -> Iterator[Datacenter]:
     """Starts a datacenter. Its logs are printed if the block raises an error."""
-    datacenter, processes = Datacenter(network), []
-    directory.mkdir()
+    datacenter = Datacenter(binary, directory, network)
     try:
-        for name, agent in datacenter.agents.items():
-            file = directory / f"{name}.json"
-            file.write_text(json.dumps(configuration(name, agent.address, datacenter.agents[SERVER].address)))
-            with (directory / f"{name}.log").open("w") as log:
-                processes.append(subprocess.Popen([binary, "agent", "-config-file", file, "-data-dir", directory / name], stdout=log, stderr=log))
-        wait_for(f"{binary} is ready", datacenter.is_ready)
+        datacenter.start()
         yield datacenter
     except Exception:
         for path in directory.glob("*.log"):
             print(f"== {binary}: {path.name}", *path.read_text().splitlines()[-20:], sep="\n")
         raise
     finally:
-        for process in processes:
-            process.kill()
-            process.wait()
+        datacenter.stop()

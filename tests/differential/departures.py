@@ -66,12 +66,21 @@ def a_service_may_have_left_the_mesh(steps: list[Step]) -> bool:
     return in_mesh or a_terminating_gateway_was_written(steps) or any("delete" in step.label for step in steps)
 
 
-def a_proxy_was_registered(steps: list[Step]) -> bool:
-    return any(service and "Proxy" in service for _, service, _ in registered(steps))
+def a_wildcard_was_exported(steps: list[Step]) -> bool:
+    return any(service["Name"] == "*" for entry in entries(steps, "exported-services") for service in entry["Services"])
 
 
 def an_instance_had_a_host_name_and_a_tagged_address(steps: list[Step]) -> bool:
     return any(service and service.get("Address") == "host.example" and "TaggedAddresses" in service for _, service, _ in registered(steps))
+
+
+def the_read_is_of_passing_instances(steps: list[Step]) -> bool:
+    return "passing=" in steps[-1].path
+
+
+def two_instances_had_one_endpoint(steps: list[Step]) -> bool:
+    instances = {(s.get("ID", s["Service"]), node, s["Service"], s.get("Address"), s.get("Port")) for node, s, _ in registered(steps) if s}
+    return len({instance[1:] for instance in instances}) < len(instances)
 
 
 def a_session_had_a_lock_delay(steps: list[Step]) -> bool:
@@ -111,8 +120,10 @@ CONDITIONS: dict[str, Callable[[list[Step]], bool]] = {
     "a gateway had a wildcard": a_gateway_had_a_wildcard,
     "a terminating gateway was written": a_terminating_gateway_was_written,
     "a service may have left the mesh": a_service_may_have_left_the_mesh,
-    "a proxy was registered": a_proxy_was_registered,
+    "a wildcard was exported": a_wildcard_was_exported,
     "an instance had a host name and a tagged address": an_instance_had_a_host_name_and_a_tagged_address,
+    "a read of passing instances": the_read_is_of_passing_instances,
+    "two instances had one endpoint": two_instances_had_one_endpoint,
     "a session had a lock delay": a_session_had_a_lock_delay,
     "a destination was written": a_destination_was_written,
     "a peer was a failover target": a_peer_was_a_failover_target,

@@ -10,11 +10,12 @@ import area_catalog
 import area_dns
 import area_entries
 import area_filters
+import regressions
 from departures import comparable_steps
 from steps import CLIENT, SERVER, Dice, Step
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
 
 LENGTH = 60
 
@@ -45,7 +46,15 @@ AREAS = {
 }
 # This area runs any of the others with tokens.
 RULES = "acl-rules"
-NAMES = [*AREAS, RULES]
+# This one has fixed episodes, whatever the seeds.
+REGRESSIONS = "regressions"
+NAMES = [*AREAS, RULES, REGRESSIONS]
+
+
+def of_area(name: str, seeds: range) -> Iterator[tuple[int, Episode]]:
+    if name == REGRESSIONS:
+        return enumerate(Episode(CLIENT, steps) for steps in regressions.EPISODES)
+    return ((seed, generate(name, seed)) for seed in seeds)
 
 
 def generate(name: str, seed: int) -> Episode:
@@ -55,7 +64,8 @@ def generate(name: str, seed: int) -> Episode:
     if name == RULES:
         # The first steps keep the management token, so that there is something to deny.
         first = LENGTH // 4
-        steps[first:] = [step._replace(token=r.weighted((4, r.choice(area_acl.SECRETS)), (1, ""))) for step in steps[first:]]
+        # Only one token is used: see "Tokens with several policies" in the compatibility page.
+        steps[first:] = [step._replace(token=r.weighted((4, area_acl.SECRETS[0]), (1, ""))) for step in steps[first:]]
     if name in (RULES, "acl-objects"):
         steps = area_acl.grants(r) + steps
     return Episode(CLIENT if seed % 2 else SERVER, comparable_steps(steps) + area.state)

@@ -8,7 +8,7 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from answers import Answer, differences
+from answers import NOT_STORED, Answer, differences
 from departures import CONDITIONS, LEFT_OUT
 
 if TYPE_CHECKING:
@@ -47,6 +47,10 @@ def show(value: Json) -> str:
     return json.dumps(value, ensure_ascii=False)
 
 
+def is_submitted_object(answer: Answer) -> bool:
+    return isinstance(answer.body, dict) and NOT_STORED in answer.body
+
+
 def compare(steps: list[Step], praetor: Answer, consul: Answer) -> Iterator[Finding]:
     """The differences between the answers to the last step."""
     request = label(steps[-1])
@@ -57,6 +61,9 @@ def compare(steps: list[Step], praetor: Answer, consul: Answer) -> Iterator[Find
         yield Finding(f"{request}: no X-Consul-Index", "", "", steps)
     if praetor.filtered_by_acls != consul.filtered_by_acls:
         yield Finding(f"{request}: filtered by ACLs", show(praetor.filtered_by_acls), show(consul.filtered_by_acls), steps)
+    if is_submitted_object(praetor):
+        yield Finding(f"{request}: the submitted object", show(praetor.body), show(consul.body), steps)
+        return
     for place, ours, theirs in differences(praetor.body, consul.body):
         yield Finding(f"{request}: {place}", show(ours), show(theirs), steps)
 

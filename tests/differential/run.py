@@ -5,13 +5,14 @@ from __future__ import annotations
 import contextlib
 import sys
 import tempfile
+from itertools import takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import command
 import episodes
 from answers import Answer
-from datacenters import Datacenter, running
+from datacenters import Datacenter, running, wait_for
 from episodes import Episode
 from findings import Finding, Report, compare, label, states_diverge
 from player import Player
@@ -27,7 +28,9 @@ Case = tuple[int, Episode, "Iterable[Answer]"]
 
 
 def answers_of(consul: Datacenter, episode: Episode) -> Iterator[Answer]:
-    return map(Player(consul, episode.agent).play, episode.steps)
+    """Ends early if the server has panicked, because its client agent would hold each further request."""
+    player = Player(consul, episode.agent)
+    return (player.play(step) for step in takewhile(lambda _: not consul.has_panicked(), episode.steps))
 
 
 def findings_of(praetor: Datacenter, episode: Episode, expected: Iterable[Answer]) -> Iterator[Finding]:
@@ -63,9 +66,16 @@ def shrink(praetor: Datacenter, consul: Datacenter, agent: str, finding: Finding
 
 
 def live(consul: Datacenter, area: str, seeds: range) -> Iterator[Case]:
-    for seed in seeds:
-        episode = episodes.generate(area, seed)
-        yield seed, episode, answers_of(consul, episode)
+    for seed, episode in episodes.of_area(area, seeds):
+        try:
+            answers = list(answers_of(consul, episode))
+        except ConnectionError:
+            wait_for("Consul's server ends after it dropped a connection", consul.has_panicked)
+        if consul.has_panicked():
+            print(f"{area}, seed {seed}: skipped, because Consul panics", flush=True)
+            consul.start()
+        else:
+            yield seed, episode, answers
 
 
 def recorded(directory: Path, area: str) -> Iterator[Case]:
@@ -97,8 +107,7 @@ def main() -> bool:
         consul = stack.enter_context(running(flags.consul, directory / "consul", "127.0.2")) if flags.consul else None
         if consul and flags.record:
             for area in flags.areas:
-                cases = ((seed, episode, list(answers)) for seed, episode, answers in live(consul, area, flags.seeds))
-                command.record(flags.recordings, area, cases)
+                command.record(flags.recordings, area, live(consul, area, flags.seeds))
             return True
         praetor = stack.enter_context(running(flags.praetor, directory / "praetor", "127.0.1"))
         results = [run(praetor, consul, area, flags) for area in flags.areas]
