@@ -83,6 +83,16 @@ def two_instances_had_one_endpoint(steps: list[Step]) -> bool:
     return len({instance[1:] for instance in instances}) < len(instances)
 
 
+def a_nodes_id_got_another_name(steps: list[Step]) -> bool:
+    last = json.loads(steps[-1].body or "")
+    return "ID" in last and any(last["ID"] in (step.body or "") for step in steps[:-1])
+
+
+def a_template_duplicated_an_identity(steps: list[Step]) -> bool:
+    """Only the identities of `db` have datacenters."""
+    return all(any(text in (step.body or "") for step in steps) for text in ('"ServiceName": "db"', '"TemplateVariables": {"Name": "db"}'))
+
+
 def a_session_had_a_lock_delay(steps: list[Step]) -> bool:
     return any(body["LockDelay"] != "0s" for body in bodies(steps, "session create"))
 
@@ -124,6 +134,8 @@ CONDITIONS: dict[str, Callable[[list[Step]], bool]] = {
     "an instance had a host name and a tagged address": an_instance_had_a_host_name_and_a_tagged_address,
     "a read of passing instances": the_read_is_of_passing_instances,
     "two instances had one endpoint": two_instances_had_one_endpoint,
+    "a node's ID got another name": a_nodes_id_got_another_name,
+    "a template duplicated an identity with datacenters": a_template_duplicated_an_identity,
     "a session had a lock delay": a_session_had_a_lock_delay,
     "a destination was written": a_destination_was_written,
     "a peer was a failover target": a_peer_was_a_failover_target,

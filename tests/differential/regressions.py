@@ -25,6 +25,7 @@ def query(**fields: Json) -> Step:
     return write("query create", "POST", "query", {"Service": {"Service": "web"}, "Token": MANAGEMENT_TOKEN} | fields)
 
 
+NODE = [{"NodeName": "n1", "Datacenter": "dc1"}]
 EXPLAIN = read("query/q/explain", "query explain")
 ALLOW_ALL = write("intention put", "PUT", "connect/intentions/exact?source=web&destination=*", {"Action": "allow"})
 
@@ -33,7 +34,9 @@ EPISODES: list[list[Step]] = [
     [query(Template={"Type": "name_prefix_match"}), *with_token("", EXPLAIN)],
     [write("kv put", "PUT", "kv/a", "1"), *with_token("", transaction([{"KV": {"Verb": "check-index", "Key": "a", "Index": 1}}]))],
     [ALLOW_ALL, *with_token('service "db" { policy = "read" }', read("config/service-intentions"))],
-    with_token('service_prefix "" { policy = "write", intentions = "write" }', ALLOW_ALL, NodeIdentities=[{"NodeName": "n1", "Datacenter": "dc1"}]),
+    with_token('service_prefix "" { policy = "write", intentions = "write" }', ALLOW_ALL, NodeIdentities=NODE),
+    [ALLOW_ALL, *with_token('service_prefix "" { policy = "deny" }', read("connect/intentions"), NodeIdentities=NODE)],
+    [query(Name="q"), *with_token('acl = "write"', read("query"))],
     with_token('service "db" { policy = "read" }', write("intention delete", "DELETE", "connect/intentions/exact?source=web&destination=db")),
     with_token('acl = "write"', write("policy update", "PUT", "acl/policy/$P0", {"Name": "p1", "Rules": ""})),
     with_token('acl = "write"', write("token update", "PUT", "acl/token/" + ACCESSORS[0], {})),

@@ -306,14 +306,16 @@ impl Authorizer {
         if self.is_barred(resource, tenancy) {
             return false;
         }
-        let mut tables = self.tables(tenancy).filter_map(|table| table.labelled.get(resource));
-        self.all || tables.any(|labels| labels.below("").any(|l| l >= level)) || {
-            self.covering(resource, tenancy, "").map_or_else(|| self.default_for(resource), |l| l >= level)
+        for labels in self.tables(tenancy).filter_map(|table| table.labelled.get(resource)) {
+            if labels.below("").any(|l| l >= level) {
+                return true;
+            }
+            // This zone decides for every name, so wider ones have no say.
+            if labels.covering("").is_some() {
+                return false;
+            }
         }
-    }
-
-    fn covering(&self, resource: Resource, tenancy: &Tenancy, prefix: &str) -> Option<Level> {
-        self.tables(tenancy).find_map(|table| table.labelled.get(resource)?.covering(prefix))
+        self.all || self.default_for(resource)
     }
 
     /// Whether every name that begins with `prefix` has this level.

@@ -247,11 +247,9 @@ pub(crate) fn hide_intentions(caller: &Caller, rows: &mut Vec<Arc<ConfigEntry>>)
 /// Whether the caller may know of a prepared query.
 pub(crate) fn sees_query(caller: &Caller, query: &PreparedQuery) -> bool {
     let tenancy = Tenancy::default();
-    if query.name.is_empty() && !query.is_template() {
-        caller.rights.allows(Resource::Acl, Level::Write, &tenancy, None)
-    } else {
-        caller.may(Resource::Query, Level::Read, &tenancy, &query.name)
-    }
+    let has_rule = !query.name.is_empty() || query.is_template();
+    caller.rights.allows(Resource::Acl, Level::Write, &tenancy, None)
+        || (has_rule && caller.may(Resource::Query, Level::Read, &tenancy, &query.name))
 }
 
 pub(crate) fn sees_partition(caller: &Caller, name: &str) -> bool {

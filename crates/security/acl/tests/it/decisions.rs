@@ -165,12 +165,16 @@ proptest! {
         all.extend(read(&own));
         let (rights, tenancy) = (Authorizer::new(&all, Defaults { allow, lists_keys: false }), Tenancy::default());
         for prefix in NAMES {
-            let mut names = NAMES.iter().filter(|name| name.starts_with(prefix)).flat_map(|name| [(*name).to_owned(), format!("{name}z")]);
-            let each = names.all(|name| rights.allows(Resource::Key, Level::Write, &tenancy, Some(&name)));
+            let names = NAMES.iter().filter(|name| name.starts_with(prefix)).flat_map(|name| [(*name).to_owned(), format!("{name}z")]);
+            let allowed: Vec<_> = names.map(|name| rights.allows(Resource::Key, Level::Write, &tenancy, Some(&name))).collect();
+            let each = !allowed.contains(&false);
             let whole = rights.allows_prefix(Resource::Key, Level::Write, &tenancy, prefix);
             let hides_wider = own.iter().any(|&(resource, is_prefix, label, _)| resource == "key" && is_prefix && prefix.starts_with(label));
             prop_assert!(each || !whole);
             prop_assert!(!hides_wider || whole == each);
+            if prefix.is_empty() && hides_wider {
+                prop_assert_eq!(rights.allows_any(Resource::Key, Level::Write, &tenancy), allowed.contains(&true));
+            }
         }
     }
 
