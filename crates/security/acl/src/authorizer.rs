@@ -13,6 +13,7 @@ use ahash::AHashMap;
 use std::{
     cmp::Reverse,
     collections::BTreeMap,
+    iter::once,
     sync::atomic::{AtomicU64, Ordering},
 };
 use types::{
@@ -104,9 +105,8 @@ impl Labels {
         let heads = self.lengths.iter().filter_map(|len| name.get(..*len));
         heads.filter_map(|head| self.prefixes.get(head)).next().copied()
     }
-    fn below<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = Level> + 'a {
-        let all = self.exact.iter().chain(&self.prefixes);
-        all.filter(move |(label, _)| label.starts_with(prefix)).map(|(_, level)| *level)
+    fn grants_anything(&self) -> bool {
+        self.exact.values().chain(self.prefixes.values()).any(|level| *level > Level::Deny)
     }
     fn add(&mut self, label: &Label, level: Level) {
         match label {
@@ -282,18 +282,23 @@ impl Authorizer {
         if reads_wildcard || (name.is_none() && resource.is_labelled()) {
             return self.allows_any(resource, level, tenancy);
         }
-        if level == Level::Write
-            && name.is_some_and(|name| self.guards_other_spelling(resource, tenancy, name))
-        {
-            return false;
+        if let Some(name) = name.filter(|_| resource.is_labelled()) {
+            return self.allows_name(resource, level, tenancy, name);
         }
-        match self.level(resource, tenancy, name) {
+        match self.level(resource, tenancy, None) {
             Some(found) => found >= level,
             None if matches!(resource, Resource::Mesh | Resource::Peering) => {
                 self.allows(Resource::Operator, level, tenancy, None)
             }
             None => self.default_for(resource),
         }
+    }
+
+    fn allows_name(&self, resource: Resource, level: Level, tenancy: &Tenancy, name: &str) -> bool {
+        if level == Level::Write && self.guards_other_spelling(resource, tenancy, name) {
+            return false;
+        }
+        self.level(resource, tenancy, Some(name)).map_or(self.default_for(resource), |found| found >= level)
     }
 
     /// The same for a [`Permission`].
@@ -303,46 +308,47 @@ impl Authorizer {
 
     /// Whether some name has this level.
     pub fn allows_any(&self, resource: Resource, level: Level, tenancy: &Tenancy) -> bool {
-        if self.is_barred(resource, tenancy) {
-            return false;
-        }
-        for labels in self.tables(tenancy).filter_map(|table| table.labelled.get(resource)) {
-            if labels.below("").any(|l| l >= level) {
-                return true;
-            }
-            // This zone decides for every name, so wider ones have no say.
-            if labels.covering("").is_some() {
-                return false;
-            }
-        }
-        self.all || self.default_for(resource)
+        self.all
+            || (!self.is_barred(resource, tenancy)
+                && self.decisions(resource, level, tenancy, "").any(|allowed| allowed))
     }
 
     /// Whether every name that begins with `prefix` has this level.
     pub fn allows_prefix(&self, resource: Resource, level: Level, tenancy: &Tenancy, prefix: &str) -> bool {
-        if self.all {
-            return true;
-        }
-        if self.is_barred(resource, tenancy) {
-            return false;
-        }
-        for labels in self.tables(tenancy).filter_map(|table| table.labelled.get(resource)) {
-            if labels.below(prefix).any(|l| l < level) {
-                return false;
-            }
-            // This zone decides for every such name, so wider ones have no say.
-            if let Some(covering) = labels.covering(prefix) {
-                return covering >= level;
-            }
-        }
-        self.default_for(resource)
+        self.all
+            || (!self.is_barred(resource, tenancy)
+                && self.decisions(resource, level, tenancy, prefix).all(|allowed| allowed))
+    }
+
+    /// One decision for each group of names that begin with `prefix` and match the same labels.
+    fn decisions<'a>(
+        &'a self,
+        resource: Resource,
+        level: Level,
+        tenancy: &'a Tenancy,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = bool> {
+        let zones = move || self.tables(tenancy).filter_map(move |table| table.labelled.get(resource));
+        let labels = move |of: fn(&Labels) -> &AHashMap<Str, Level>| {
+            zones()
+                .flat_map(move |zone| of(zone).keys())
+                .map(Str::as_str)
+                .filter(move |l| l.starts_with(prefix))
+        };
+        let allows_rest = move |prefix| {
+            let found = zones().find_map(|zone| zone.covering(prefix));
+            found.map_or(self.default_for(resource), |found| found >= level)
+        };
+        let names =
+            labels(|zone| &zone.exact).map(move |name| self.allows_name(resource, level, tenancy, name));
+        once(prefix).chain(labels(|zone| &zone.prefixes)).map(allows_rest).chain(names)
     }
 
     /// Whether there is anything in a namespace that may be seen.
     pub fn sees_namespace(&self, tenancy: &Tenancy) -> bool {
         let seen = |table: &Table| {
             table.single.values().any(|l| *l > Level::Deny)
-                || table.labelled.0.iter().flatten().any(|labels| labels.below("").any(|l| l > Level::Deny))
+                || table.labelled.0.iter().flatten().any(|labels| labels.grants_anything())
         };
         self.all || self.defaults.allow || (!self.is_outside(tenancy) && self.tables(tenancy).any(seen))
     }

@@ -1,5 +1,4 @@
 //! Decisions, held against a model that is written out, for random rule sets.
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a failing test panics")]
 
 use acl::{Authorizer, Caller, Defaults, Level, Resource, needs, reads, rules, rules::Rule};
 use catalog::{ApplyCtx, ChangeSet, Store};
@@ -157,7 +156,7 @@ proptest! {
     }
 
     #[test]
-    fn a_prefix_is_allowed_only_with_all_its_names(own in vec(a_rule(), 0..5), wider in vec(a_rule(), 0..5), allow in any::<bool>()) {
+    fn a_prefix_or_any_name_is_decided_as_its_names_are(own in vec(a_rule(), 0..5), wider in vec(a_rule(), 0..5), allow in any::<bool>()) {
         let mut all = read(&wider);
         for rule in &mut all {
             rule.zone.namespace = rules::Label::Prefix("".into());
@@ -169,10 +168,8 @@ proptest! {
             let allowed: Vec<_> = names.map(|name| rights.allows(Resource::Key, Level::Write, &tenancy, Some(&name))).collect();
             let each = !allowed.contains(&false);
             let whole = rights.allows_prefix(Resource::Key, Level::Write, &tenancy, prefix);
-            let hides_wider = own.iter().any(|&(resource, is_prefix, label, _)| resource == "key" && is_prefix && prefix.starts_with(label));
-            prop_assert!(each || !whole);
-            prop_assert!(!hides_wider || whole == each);
-            if prefix.is_empty() && hides_wider {
+            prop_assert_eq!(whole, each, "{}", prefix);
+            if prefix.is_empty() {
                 prop_assert_eq!(rights.allows_any(Resource::Key, Level::Write, &tenancy), allowed.contains(&true));
             }
         }
