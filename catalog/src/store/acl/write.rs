@@ -10,8 +10,8 @@ use types::{
     SecretToken, Str, Tenancy,
     acl::{
         ANONYMOUS, AclCommand, AclGrants, AclLink, AclPolicy, AclReplica, AclRole, AclToken, AuthMethod,
-        BindingRule, GLOBAL_MANAGEMENT, NodeIdentity, NodeToken, TemplatedPolicy, TokenPurpose, TokenWrite,
-        builtin,
+        BOOTSTRAP_DESCRIPTION, BindingRule, NodeIdentity, NodeToken, TemplatedPolicy, TokenPurpose,
+        TokenWrite, builtin,
     },
     error::text::{
         NO_AUTH_METHOD_TO_DELETE, NO_BINDING_RULE_TO_DELETE, NO_POLICY_TO_DELETE, NO_ROLE_TO_DELETE,
@@ -73,7 +73,7 @@ impl AclTable {
                             .into(),
                     );
                 }
-                self.add_management(ctx, accessor, secret, "Bootstrap Token (Global Management)", changes);
+                self.add_management(ctx, accessor, secret, BOOTSTRAP_DESCRIPTION, changes);
                 self.state.bootstrapped = index;
                 Ok(())
             }
@@ -184,14 +184,9 @@ impl AclTable {
         description: &'static str,
         changes: &mut ChangeSet,
     ) {
-        let policy = AclLink { id: Str::new_static(GLOBAL_MANAGEMENT), name: Str::default() };
         let token = AclToken {
-            accessor: accessor.clone(),
-            secret: secret.clone(),
-            description: Str::new_static(description),
-            grants: AclGrants { policies: vec![policy], ..AclGrants::default() },
             created_at_ms: ctx.proposed_at_ms,
-            ..AclToken::default()
+            ..AclToken::management(accessor, secret, description)
         };
         self.store_token(ctx.index, token, changes);
     }

@@ -22,6 +22,8 @@ pub const ANONYMOUS: &str = "00000000-0000-0000-0000-000000000002";
 pub const ANONYMOUS_SECRET: &str = "anonymous";
 /// Policy that permits everything.
 pub const GLOBAL_MANAGEMENT: &str = "00000000-0000-0000-0000-000000000001";
+/// The description of the token that a bootstrap creates.
+pub const BOOTSTRAP_DESCRIPTION: &str = "Bootstrap Token (Global Management)";
 /// Policy that permits to read everything.
 pub const GLOBAL_READ_ONLY: &str = "00000000-0000-0000-0000-000000000002";
 /// Ids that begin so are given to nobody.
@@ -117,6 +119,18 @@ extensible! {
 }
 
 impl AclToken {
+    /// A token with the policy `global-management`.
+    pub fn management(accessor: &Str, secret: &SecretToken, description: &'static str) -> Self {
+        let policy = AclLink { id: Str::new_static(GLOBAL_MANAGEMENT), name: Str::default() };
+        Self {
+            accessor: accessor.clone(),
+            secret: secret.clone(),
+            description: Str::new_static(description),
+            grants: AclGrants { policies: vec![policy], ..AclGrants::default() },
+            ..Self::default()
+        }
+    }
+
     /// Whether its time is over.
     pub fn is_expired(&self, now_ms: u64) -> bool {
         self.expires_at_ms.is_some_and(|at| at <= now_ms)
@@ -579,6 +593,29 @@ pub enum AclAnswer {
     Replica(Box<AclReplica>),
     Expired(Vec<Str>),
     ReplicaSummary(Box<ReplicaSummary>),
+}
+
+impl AclAnswer {
+    /// The tokens, if that is what it holds.
+    pub fn tokens(self) -> Option<Vec<Arc<AclToken>>> {
+        if let Self::Tokens(rows) = self { Some(rows) } else { None }
+    }
+    /// The policies, if that is what it holds.
+    pub fn policies(self) -> Option<Vec<Arc<AclPolicy>>> {
+        if let Self::Policies(rows) = self { Some(rows) } else { None }
+    }
+    /// The roles, if that is what it holds.
+    pub fn roles(self) -> Option<Vec<Arc<AclRole>>> {
+        if let Self::Roles(rows) = self { Some(rows) } else { None }
+    }
+    /// The auth methods, if that is what it holds.
+    pub fn auth_methods(self) -> Option<Vec<Arc<AuthMethod>>> {
+        if let Self::AuthMethods(rows) = self { Some(rows) } else { None }
+    }
+    /// The binding rules, if that is what it holds.
+    pub fn binding_rules(self) -> Option<Vec<Arc<BindingRule>>> {
+        if let Self::BindingRules(rows) = self { Some(rows) } else { None }
+    }
 }
 
 /// A token with all that decides what it permits.

@@ -30,6 +30,7 @@ mod openapi;
 mod operator;
 mod peering;
 mod query;
+mod read_back;
 mod session;
 mod snapshot;
 mod status;

@@ -109,14 +109,6 @@ async fn written(ctx: &Ctx<'_>, token: &SecretToken, query: AclQuery) -> Result<
     read(ctx, home, token, query).await.map(|(answer, _)| answer).map_err(HttpError::from)
 }
 
-/// The object that was read back, or else the submitted one: a write that took away its own token's access has still succeeded.
-fn or_submitted(read: Result<AclAnswer, HttpError>, submitted: AclAnswer) -> Result<AclAnswer, HttpError> {
-    match read {
-        Err(error) if error.denial.is_some() => Ok(submitted),
-        read => read,
-    }
-}
-
 async fn read(
     ctx: &Ctx<'_>,
     datacenter: Option<Str>,

@@ -1,6 +1,9 @@
 //! Auth methods, binding rules, and logging in. Servers look at what is written, and at who logs in.
 
-use super::acl::{bad, name, plan_list, plan_one, stored, submit, uuid};
+use super::{
+    acl::{bad, name, plan_list, plan_one, stored, submit, uuid},
+    read_back::or_submitted,
+};
 use crate::{context::Ctx, error::HttpError, read::Read, reply::Reply};
 use api::{encode as e, request};
 use bytes::Bytes;
@@ -42,15 +45,10 @@ pub(crate) fn binding_rule(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
 
 async fn write_method(ctx: &Ctx<'_>, method: AuthMethod) -> Result<Reply, HttpError> {
     let query = AclQuery::AuthMethod { tenancy: method.tenancy.clone(), name: method.name.clone() };
-    ask(ctx, ctx.token(), LoginRequest::SetMethod(Box::new(method))).await?;
-    let AclAnswer::AuthMethods(rows) = stored(ctx, &ctx.token(), query).await? else {
-        return Err(unexpected());
-    };
+    ask(ctx, ctx.token(), LoginRequest::SetMethod(Box::new(method.clone()))).await?;
+    let read = stored(ctx, &ctx.token(), query).await;
     let mut out = Vec::with_capacity(512);
-    match rows.first() {
-        Some(row) => e::auth_method(&mut out, row),
-        None => out.extend_from_slice(b"null"),
-    }
+    e::auth_method(&mut out, &or_submitted(read, AclAnswer::auth_methods, method));
     Ok(Reply::json(out))
 }
 
@@ -82,17 +80,10 @@ pub(crate) fn delete_method<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
 }
 
 async fn write_rule(ctx: &Ctx<'_>, rule: BindingRule, create: bool) -> Result<Reply, HttpError> {
-    let id = rule.id.clone();
-    ask(ctx, ctx.token(), LoginRequest::SetRule { rule: Box::new(rule), create }).await?;
-    let query = AclQuery::BindingRule { id };
-    let AclAnswer::BindingRules(rows) = stored(ctx, &ctx.token(), query).await? else {
-        return Err(unexpected());
-    };
+    ask(ctx, ctx.token(), LoginRequest::SetRule { rule: Box::new(rule.clone()), create }).await?;
+    let read = stored(ctx, &ctx.token(), AclQuery::BindingRule { id: rule.id.clone() }).await;
     let mut out = Vec::with_capacity(512);
-    match rows.first() {
-        Some(row) => e::binding_rule(&mut out, row),
-        None => out.extend_from_slice(b"null"),
-    }
+    e::binding_rule(&mut out, &or_submitted(read, AclAnswer::binding_rules, rule));
     Ok(Reply::json(out))
 }
 

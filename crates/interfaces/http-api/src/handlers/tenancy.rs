@@ -1,5 +1,6 @@
 //! `/v1/partition*`, `/v1/namespace*`, and whether what a request names exists.
 
+use super::read_back::or_submitted;
 use crate::{
     context::Ctx,
     error::HttpError,
@@ -54,20 +55,17 @@ pub(crate) fn set_partition<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, 
         let (mut row, disable_gossip) = api::request::partition(&body).map_err(refuse)?;
         row.name = name(ctx, &row.name)?;
         let query = Query::PartitionDetails { name: Some(row.name.clone()) };
+        let submitted = PartitionDetails { row: Arc::new(row.clone()), disable_gossip };
         let row = Box::new(row);
         // Only what an older server could not store needs the newer command.
         let command =
             if disable_gossip { Command::PartitionWithoutGossipSet(row) } else { Command::PartitionSet(row) };
         submit(ctx, command).await?;
-        match written(ctx, query).await? {
-            QueryResult::PartitionDetails(rows) => {
-                let encode = |out: &mut Vec<u8>, p: &PartitionDetails| {
-                    api::encode::partition(out, &p.row, p.disable_gossip);
-                };
-                Ok(show(rows.first(), encode))
-            }
-            _ => Err(unexpected()),
-        }
+        let rows = |found| if let QueryResult::PartitionDetails(rows) = found { Some(rows) } else { None };
+        let stored = or_submitted(written(ctx, query).await, rows, submitted);
+        let mut out = Vec::new();
+        api::encode::partition(&mut out, &stored.row, stored.disable_gossip);
+        Ok(Reply::json(out))
     })
 }
 
@@ -80,11 +78,12 @@ pub(crate) fn set_namespace<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, 
             given => fold(given),
         };
         let query = Query::Namespaces { partition: row.partition.clone(), name: Some(row.name.clone()) };
-        submit(ctx, Command::NamespaceSet(Box::new(row))).await?;
-        match written(ctx, query).await? {
-            QueryResult::Namespaces(rows) => Ok(show(rows.first().map(|r| &**r), api::encode::namespace)),
-            _ => Err(unexpected()),
-        }
+        submit(ctx, Command::NamespaceSet(Box::new(row.clone()))).await?;
+        let rows = |found| if let QueryResult::Namespaces(rows) = found { Some(rows) } else { None };
+        let stored = or_submitted(written(ctx, query).await, rows, row);
+        let mut out = Vec::new();
+        api::encode::namespace(&mut out, &stored);
+        Ok(Reply::json(out))
     })
 }
 
@@ -155,19 +154,6 @@ async fn lookup(ctx: &Ctx<'_>, query: Query) -> Result<QueryResponse, HttpError>
     let datacenter = ctx.datacenter().map(Into::into);
     let options = QueryOptions { datacenter, token: ctx.token(), ..QueryOptions::default() };
     Ok(ctx.server.query.query(query, options).await?)
-}
-
-fn show<T>(row: Option<&T>, encode: fn(&mut Vec<u8>, &T)) -> Reply {
-    let mut out = Vec::new();
-    match row {
-        Some(row) => encode(&mut out, row),
-        None => out.extend_from_slice(b"null"),
-    }
-    Reply::json(out)
-}
-
-fn unexpected() -> HttpError {
-    types::RequestError::Malformed("partition or namespace expected".into()).into()
 }
 
 /// Whether the owner that a request means exists.

@@ -586,3 +586,25 @@ async fn the_authority_is_configured_and_leaves_are_handed_out() {
     let server = r#"{"Target":"web","ClientCertURI":"spiffe://a.consul/agent/server/dc/dc1"}"#;
     assert_eq!(authorize(server).await, "ClientCertURI not a valid Service identifier");
 }
+
+/// The mock applies every write, but answers none of these reads with the object.
+#[tokio::test]
+async fn an_applied_write_succeeds_although_its_object_cannot_be_read_back() {
+    let s = Running::start(HttpConfig { acl_enabled: true, ..HttpConfig::default() }).await;
+    let generated = "b0000000-0000-4000-8000-000000000001";
+    for (path, body, field, expected) in [
+        ("acl/bootstrap", "", "SecretID", generated),
+        ("acl/token", "{}", "SecretID", generated),
+        ("acl/policy", r#"{"Name": "a"}"#, "Name", "a"),
+        ("acl/role", r#"{"Name": "a"}"#, "ID", generated),
+        ("acl/auth-method", r#"{"Name": "a", "Type": "jwt"}"#, "Name", "a"),
+        ("acl/binding-rule", r#"{"AuthMethod": "a"}"#, "ID", generated),
+        ("partition", r#"{"Name": "a"}"#, "Name", "a"),
+        ("namespace?dc=other", r#"{"Name": "a"}"#, "Name", "a"),
+    ] {
+        let answer = s.ask("PUT", &format!("/v1/{path}"), body).await;
+        assert_eq!(answer.status, 200, "{path}: {}", answer.text());
+        let object: serde_json::Value = serde_json::from_slice(&answer.body).unwrap();
+        assert_eq!(object[field], expected, "{path}");
+    }
+}

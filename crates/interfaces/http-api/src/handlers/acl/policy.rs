@@ -1,7 +1,7 @@
 //! ACL policies: list, read, create, update and delete.
 
-use super::{Answer, bad, name, no_token, or_submitted, plan_list, plan_one, submit, uuid, written};
-use crate::{context::Ctx, error::HttpError, read::Read, reply::Reply};
+use super::{Answer, bad, name, plan_list, plan_one, submit, uuid, written};
+use crate::{context::Ctx, error::HttpError, handlers::read_back::or_submitted, read::Read, reply::Reply};
 use acl::rules;
 use api::{encode as e, request};
 use bytes::Bytes;
@@ -26,20 +26,13 @@ pub(crate) fn policy_named(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
 
 async fn write_policy(ctx: &Ctx<'_>, policy: AclPolicy, create: bool) -> Result<Reply, HttpError> {
     let (id, tenancy) = (policy.id.clone(), policy.tenancy.clone());
-    let submitted = AclAnswer::Policies(vec![policy.clone().into()]);
-    submit(ctx, AclCommand::PolicySet { policy: Box::new(policy), create }).await?;
-    let query = AclQuery::Policy { tenancy, id, name: Str::default() };
-    let AclAnswer::Policies(rows) = or_submitted(written(ctx, &ctx.token(), query).await, submitted)? else {
-        return Err(no_token());
-    };
+    submit(ctx, AclCommand::PolicySet { policy: Box::new(policy.clone()), create }).await?;
+    let read = written(ctx, &ctx.token(), AclQuery::Policy { tenancy, id, name: Str::default() }).await;
+    let policy = or_submitted(read, AclAnswer::policies, policy);
     let mut out = Vec::with_capacity(512);
-    match rows.first() {
-        Some(row) => e::acl_policy(&mut out, row),
-        None => out.extend_from_slice(b"null"),
-    }
+    e::acl_policy(&mut out, &policy);
     let reply = Reply::json(out);
-    let read = rows.first().and_then(|row| rules::read(&row.rules, &row.tenancy).ok());
-    let warnings = read.map(|read| read.warnings).unwrap_or_default();
+    let warnings = rules::read(&policy.rules, &policy.tenancy).map(|read| read.warnings).unwrap_or_default();
     // Clients reject unknown fields, so warnings go in a header.
     Ok(if warnings.is_empty() { reply } else { reply.with("x-praetor-warning", &warnings.join("; ")) })
 }

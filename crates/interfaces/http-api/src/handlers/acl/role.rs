@@ -1,7 +1,7 @@
 //! ACL roles: list, read, create, update and delete.
 
-use super::{Answer, bad, name, no_token, or_submitted, plan_list, plan_one, submit, uuid, written};
-use crate::{context::Ctx, error::HttpError, read::Read, reply::Reply};
+use super::{Answer, bad, name, plan_list, plan_one, submit, uuid, written};
+use crate::{context::Ctx, error::HttpError, handlers::read_back::or_submitted, read::Read, reply::Reply};
 use api::{encode as e, request};
 use bytes::Bytes;
 use types::{
@@ -27,17 +27,10 @@ pub(crate) fn role_named(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
 
 async fn write_role(ctx: &Ctx<'_>, role: types::acl::AclRole, create: bool) -> Result<Reply, HttpError> {
     let (id, tenancy) = (role.id.clone(), role.tenancy.clone());
-    let submitted = AclAnswer::Roles(vec![role.clone().into()]);
-    submit(ctx, AclCommand::RoleSet { role: Box::new(role), create }).await?;
-    let query = AclQuery::Role { tenancy, id, name: Str::default() };
-    let AclAnswer::Roles(rows) = or_submitted(written(ctx, &ctx.token(), query).await, submitted)? else {
-        return Err(no_token());
-    };
+    submit(ctx, AclCommand::RoleSet { role: Box::new(role.clone()), create }).await?;
+    let read = written(ctx, &ctx.token(), AclQuery::Role { tenancy, id, name: Str::default() }).await;
     let mut out = Vec::with_capacity(512);
-    match rows.first() {
-        Some(row) => e::acl_role(&mut out, row),
-        None => out.extend_from_slice(b"null"),
-    }
+    e::acl_role(&mut out, &or_submitted(read, AclAnswer::roles, role));
     Ok(Reply::json(out))
 }
 

@@ -1,12 +1,13 @@
 //! ACL tokens: bootstrap, logout, and the `/v1/acl/token` endpoints.
 
 use super::{
-    Answer, add_default_tenancy, bad, no_token, options, or_submitted, plan_list, read_with, resolve, stored,
-    stored_token, submit, submit_as, template::synthetic, uuid, written,
+    Answer, add_default_tenancy, bad, no_token, options, plan_list, read_with, resolve, stored, stored_token,
+    submit, submit_as, template::synthetic, uuid, written,
 };
 use crate::{
     context::Ctx,
     error::HttpError,
+    handlers::read_back::or_submitted,
     read::Read,
     reply::{MetaHeaders, Reply},
 };
@@ -16,9 +17,12 @@ use http::StatusCode;
 use std::{collections::BTreeSet, sync::Arc};
 use types::{
     Denial, SecretToken, Str,
-    acl::{ANONYMOUS, AclAnswer, AclCommand, AclQuery, AclToken, TokenPurpose, TokenWrite},
+    acl::{
+        ANONYMOUS, AclAnswer, AclCommand, AclQuery, AclToken, BOOTSTRAP_DESCRIPTION, TokenPurpose, TokenWrite,
+    },
     names::fold_id,
     query::QueryMeta,
+    record::RaftIndex,
 };
 
 /// Adds the query metadata headers, also to an error.
@@ -48,7 +52,9 @@ pub(crate) fn bootstrap<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
         let command =
             AclCommand::Bootstrap { accessor: accessor.clone(), secret: secret.clone(), reset: None };
         submit_as(ctx, &SecretToken::default(), command).await?;
-        let token = stored_token(ctx, &secret, accessor).await?;
+        let submitted = AclToken::management(&accessor, &secret, BOOTSTRAP_DESCRIPTION);
+        let read = stored(ctx, &secret, AclQuery::Token { accessor }).await;
+        let token = or_submitted(read, AclAnswer::tokens, submitted);
         let mut out = Vec::with_capacity(512);
         e::bootstrap_token(&mut out, &token);
         Ok(Reply::json(out))
@@ -167,15 +173,12 @@ async fn write_token(ctx: &Ctx<'_>, mut write: TokenWrite) -> Result<Reply, Http
         }
     }
     let (accessor, local) = (write.token.accessor.clone(), write.token.local);
-    let submitted = AclAnswer::Tokens(vec![write.token.clone().into()]);
+    let submitted = write.token.clone();
     submit(ctx, AclCommand::TokenSet(Box::new(write))).await?;
     let query = AclQuery::Token { accessor };
     let read =
         if local { stored(ctx, &ctx.token(), query).await } else { written(ctx, &ctx.token(), query).await };
-    match or_submitted(read, submitted)? {
-        AclAnswer::Tokens(rows) => rows.first().map(|token| reply_token(token)).ok_or_else(no_token),
-        _ => Err(no_token()),
-    }
+    Ok(reply_token(&or_submitted(read, AclAnswer::tokens, submitted)))
 }
 
 pub(crate) fn create_token<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
@@ -211,7 +214,8 @@ async fn clone_token(ctx: &Ctx<'_>, accessor: &str, body: &[u8]) -> Result<Reply
     let description = given.token.description;
     let description = if description.is_empty() { stored.description.clone() } else { description };
     let (accessor, secret) = (Str::default(), SecretToken::default());
-    let token = AclToken { accessor, secret, description, ..AclToken::clone(&stored) };
+    let token =
+        AclToken { accessor, secret, description, index: RaftIndex::default(), ..AclToken::clone(&stored) };
     write_token(ctx, TokenWrite { token, ..TokenWrite::default() }).await
 }
 
