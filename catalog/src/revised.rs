@@ -27,6 +27,9 @@ pub(crate) fn is_revisable(command: &Command) -> bool {
 impl Store {
     /// The revised form of a command, if its result on this state can differ.
     pub fn revised(&self, command: &Command) -> Option<Command> {
+        if let Command::Batch(commands) = command {
+            return self.revised_batch(commands);
+        }
         if !changes_entry(command) && !self.meets_revised_rule(command) {
             return None;
         }
@@ -35,6 +38,17 @@ impl Store {
         // For config entries, the rules differ only in what they refuse.
         let differs = if changes_entry(command) { before != after } else { before || after };
         differs.then_some(revised)
+    }
+
+    /// Decides for each command on the state before the batch, as if they were concurrent writes.
+    fn revised_batch(&self, commands: &[Command]) -> Option<Command> {
+        let mut batch = None;
+        for (at, command) in commands.iter().enumerate() {
+            if let Some(revised) = self.revised(command) {
+                batch.get_or_insert_with(|| commands.to_vec())[at] = revised;
+            }
+        }
+        batch.map(Command::Batch)
     }
 
     fn would_accept(&self, command: &Command) -> bool {

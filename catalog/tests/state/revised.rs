@@ -80,6 +80,19 @@ fn only_a_node_with_an_agent_keeps_its_services_when_it_is_renamed() {
 }
 
 #[test]
+fn a_batch_gives_the_results_of_its_commands() {
+    let mut w = World::default();
+    w.all([policy("1", "a"), policy("2", "b")]);
+    assert_eq!(w.store.revised(&Command::Batch(vec![Command::Noop, role(&["a", "b"])])), None);
+
+    let alone = w.store.revised(&role(&["b", "a"])).unwrap();
+    let batch = w.store.revised(&Command::Batch(vec![Command::Noop, role(&["b", "a"])])).unwrap();
+    assert_eq!((batch.format(), &batch), (5, &Command::Batch(vec![Command::Noop, alone])));
+    w.apply(batch);
+    assert_eq!(w.store.acl_role("r").unwrap().grants.policies[0].id, "2");
+}
+
+#[test]
 fn a_splitter_has_the_protocol_of_its_targets() {
     let mut w = World::default();
     w.all([write(defaults("v1", "http")), write(defaults("v2", "http"))]);

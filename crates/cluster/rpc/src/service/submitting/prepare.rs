@@ -76,9 +76,11 @@ pub(super) async fn for_log(
     deadline: Instant,
 ) -> Result<Prepared, RequestError> {
     let is_understood = |format| server.consensus.refusal(format).is_none();
-    server.hub.load().admit(&command).map_err(RequestError::Refused)?;
-    let command = server.hub.load().with_stored_cas(command);
-    let command = server.hub.load().with_stored_link_names(command);
+    let command = {
+        let store = server.hub.load();
+        store.admit(&command).map_err(RequestError::Refused)?;
+        store.with_stored_link_names(store.with_stored_cas(command))
+    };
     let mut command = catalog::prepare(command).map_err(RequestError::Refused)?;
 
     let mut is_wrapped = false;
