@@ -43,7 +43,7 @@ pub fn verify_chain<'a>(
     let roots: Vec<_> =
         roots.iter().filter_map(|d| X509Certificate::from_der(d).ok()).map(|(_, c)| c).collect();
     let Some((first, others)) = given.split_first() else { return Err(ChainError::Pem) };
-    if leads(first, others, &roots, now, DEPTH_MAX) {
+    if leads(first, others, &roots, now) {
         Ok(())
     } else {
         Err(ChainError::Untrusted(first.tbs_certificate.raw_serial_as_string()))
@@ -59,29 +59,85 @@ fn lives(cert: &X509Certificate<'_>, now: i64) -> bool {
     (life.not_before.timestamp()..=life.not_after.timestamp()).contains(&now)
 }
 
+/// Searches breadth first. Trying every path would take exponential time on CAs that sign each other.
 fn leads(
-    cert: &X509Certificate<'_>,
+    first: &X509Certificate<'_>,
     others: &[X509Certificate<'_>],
     roots: &[X509Certificate<'_>],
     now: i64,
-    depth: usize,
 ) -> bool {
-    if !lives(cert, now) || depth == 0 {
-        return false;
+    let mut level = Vec::from_iter(lives(first, now).then_some(first));
+    let mut unused = Vec::from_iter(others);
+    for _ in 0..DEPTH_MAX {
+        let signs_level = |by: &X509Certificate<'_>| {
+            let signs = |cert: &&X509Certificate<'_>| {
+                by.subject().as_raw() == cert.issuer().as_raw() && is_signed_by(cert, by.public_key())
+            };
+            by.is_ca() && lives(by, now) && level.iter().any(signs)
+        };
+        if roots.iter().any(signs_level) {
+            return true;
+        }
+        (level, unused) = unused.into_iter().partition(|by| signs_level(by));
     }
-    let signs = |by: &X509Certificate<'_>| {
-        by.is_ca()
-            && lives(by, now)
-            && by.subject().as_raw() == cert.issuer().as_raw()
-            && is_signed_by(cert, by.public_key())
-    };
-    roots.iter().any(signs)
-        || others.iter().enumerate().any(|(at, by)| {
-            // Each is used once, so a ring of them ends.
-            signs(by) && {
-                let rest: Vec<_> =
-                    others.iter().enumerate().filter(|(n, _)| *n != at).map(|(_, c)| c.clone()).collect();
-                leads(by, &rest, roots, now, depth - 1)
-            }
-        })
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
+
+    /// In 2025.
+    const NOW: i64 = 1_760_000_000;
+
+    fn ca(name: &str) -> CertificateParams {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params
+    }
+
+    /// All certificates have the same key, so only their names link them.
+    fn issue(key: &KeyPair, subject: &CertificateParams, issuer: &str) -> String {
+        subject.signed_by(key, &Issuer::new(ca(issuer), key)).unwrap().pem()
+    }
+
+    #[test]
+    fn each_issuer_is_a_valid_ca_with_the_right_name() {
+        let key = KeyPair::generate().unwrap();
+        let (root, leaf) = (issue(&key, &ca("root"), "root"), issue(&key, &ca("leaf"), "middle"));
+        let (mut no_ca, mut expired) = (ca("middle"), ca("middle"));
+        no_ca.is_ca = IsCa::ExplicitNoCa;
+        expired.not_after = date_time_ymd(2020, 1, 1);
+        for (middle, is_trusted) in
+            [(ca("middle"), true), (ca("other"), false), (no_ca, false), (expired, false)]
+        {
+            let bundle = format!("{leaf}{}", issue(&key, &middle, "root"));
+            assert_eq!(verify_chain(&bundle, [&*root], NOW).is_ok(), is_trusted, "{middle:?}");
+        }
+    }
+
+    #[test]
+    fn the_length_of_a_chain_is_limited() {
+        let key = KeyPair::generate().unwrap();
+        let link = |n: usize| issue(&key, &ca(&n.to_string()), &n.saturating_sub(1).to_string());
+        let verify =
+            |length: usize| verify_chain(&String::from_iter((1..=length).rev().map(link)), [&*link(0)], NOW);
+        assert_eq!(verify(DEPTH_MAX), Ok(()));
+        assert!(matches!(verify(DEPTH_MAX + 1), Err(ChainError::Untrusted(_))));
+        assert_eq!(verify(0), Err(ChainError::Pem));
+    }
+
+    #[test]
+    fn the_largest_bundle_of_cas_that_sign_each_other_is_decided() {
+        let key = KeyPair::generate().unwrap();
+        let (root, ring) = (issue(&key, &ca("root"), "root"), issue(&key, &ca("ring"), "ring"));
+        assert!(matches!(
+            verify_chain(&ring.repeat(CERTS_MAX - 1), [&*root], NOW),
+            Err(ChainError::Untrusted(_))
+        ));
+        assert_eq!(verify_chain(&ring.repeat(CERTS_MAX), [&*root], NOW), Err(ChainError::Many));
+        assert_eq!(verify_chain(&ring.repeat(CERTS_MAX + 1), [], NOW), Err(ChainError::Many));
+    }
 }
