@@ -105,6 +105,7 @@ SOURCES: dict[str, Callable[[], Iterable[bytes]]] = {
     "gossip_packet": lambda: recorded("gossip/src/formats.txt", "Packet"),
     "gossip_stream": lambda: recorded("gossip/src/formats.txt", "StreamMessage"),
     "hcl": lambda: files("configs/**/*.hcl") + documented(b"hcl"),
+    "http_acl": http_requests,
     "http_register": lambda: bodies(b"/v1/catalog/register"),
     "http_request": http_requests,
     "http_service": lambda: bodies(b"/v1/agent/"),

@@ -7,11 +7,13 @@ mod datacenters;
 mod dns;
 mod gossip;
 mod http;
+mod http_acl;
 mod imports;
 mod kubernetes;
 mod proxy;
 mod proxy_hops;
 mod records;
+mod registry;
 mod rpc;
 mod state;
 mod storage;
@@ -35,10 +37,11 @@ pub(crate) const TARGETS: &[(&str, Target)] = &[
     ("gossip_packet", gossip::gossip_packet),
     ("gossip_stream", gossip::gossip_stream),
     ("hcl", configuration::hcl),
+    ("http_acl", http_acl::http_acl),
     ("http_head", http::http_head),
     ("http_register", http::http_register),
     ("http_request", http::http_request),
-    ("http_service", http::http_service),
+    ("http_service", registry::http_service),
     ("json_config", configuration::json_config),
     ("jwks", credentials::jwks),
     ("jwt", credentials::jwt),

@@ -22,22 +22,30 @@ use types::{
 
 /// Sends each byte stream on its own connection, in order. Returns the responses, and the state if it was written to.
 fn exchange(streams: &[Vec<u8>], piece_bytes: usize) -> (Vec<Vec<u8>>, Option<Store>) {
+    exchange_with(populated(), None, streams, piece_bytes)
+}
+
+/// With the rules of the anonymous token, ACLs are enabled.
+pub(super) fn exchange_with(
+    store: Store,
+    anonymous_rules: Option<&str>,
+    streams: &[Vec<u8>],
+    piece_bytes: usize,
+) -> (Vec<Vec<u8>>, Option<Store>) {
     simulate(async {
-        let server = Server::start(rpc::AccessConfig::default());
+        let enabled = anonymous_rules.is_some();
+        let server = Server::start_with(store, rpc::AccessConfig { enabled, ..Default::default() });
         let config = HttpConfig {
             node_name: "n1".into(),
             connect_enabled: true,
             agent_cache_entries: 4,
+            acl_enabled: enabled,
             ..HttpConfig::default()
         };
+        let agent = MockAgent::default();
+        agent.rules.lock().extend(anonymous_rules.map(|rules| (String::new(), rules.to_owned())));
         let service = &server.service;
-        let http = HttpServer::new(
-            config,
-            service.clone(),
-            service.clone(),
-            Arc::new(MockAgent::default()),
-            clock(),
-        );
+        let http = HttpServer::new(config, service.clone(), service.clone(), Arc::new(agent), clock());
         let mut responses = Vec::new();
         for bytes in streams {
             let (listener, received) = net::client(bytes.clone(), piece_bytes);
@@ -65,7 +73,7 @@ pub(super) fn http_head(input: &[u8]) {
 }
 
 /// Completes a request, which is a line with the method and the target, headers, an empty line and the body.
-fn frame(request: &[u8]) -> Vec<u8> {
+pub(super) fn frame(request: &[u8]) -> Vec<u8> {
     let (head, body) = split_once(request, b"\n\n").unwrap_or((request, b""));
     let mut lines = head.split(|byte| *byte == b'\n');
     let mut framed = lines.next().unwrap_or_default().to_vec();
@@ -103,12 +111,6 @@ pub(super) fn http_register(input: &[u8]) {
     if api::request::register(input).is_ok() {
         check_requests(&[&[b"PUT /v1/catalog/register\n\n", input].concat(), b"GET /v1/internal/ui/nodes"]);
     }
-}
-
-/// The definition of an agent's service or check.
-pub(super) fn http_service(input: &[u8]) {
-    let _ = api::request::service_definition(input);
-    let _ = api::request::check_definition(input);
 }
 
 /// A filter expression over instances, nodes, services and checks. Its negation selects exactly the other rows.
