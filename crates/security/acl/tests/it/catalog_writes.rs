@@ -1,5 +1,4 @@
 //! An authorized catalog write changes only rows that its token may write.
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a failing test panics")]
 
 use acl::{Authorizer, Caller, Defaults, Level, Resource, needs, registrations, rules};
 use catalog::{Store, run_query};

@@ -1,6 +1,15 @@
 //! ACL decisions through the public API.
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a failing test panics")]
 
+mod acl_objects;
 mod catalog_writes;
 mod decisions;
+mod explanations;
 mod permissions;
+mod reads;
+mod resolution;
+mod rule_syntax;
+mod support;
 mod tenancy;
+mod validation;
+mod writes;

@@ -1,5 +1,4 @@
 //! Partitions and namespaces as boundaries of a token's permissions.
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a failing test panics")]
 
 use acl::{
     Authorizer, Caller, Defaults,
