@@ -260,6 +260,42 @@ mod tests {
     }
 
     #[test]
+    fn a_provider_cannot_add_to_what_was_requested() {
+        use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, SanType};
+        let (ca_key, key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
+        let mut root = CertificateParams::default();
+        root.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
+        let ca = CaCert::read(&root.self_signed(&ca_key).unwrap().pem()).unwrap();
+        assert!(ca.check_path_length(1).is_ok() && ca.check_path_length(2).is_err());
+        let issuer = Issuer::new(root, ca_key);
+
+        let id = SpiffeId::signing("c1.consul");
+        let csr = Csr::parse(&leaf_csr(&key, &id, &[], &[]).unwrap()).unwrap();
+        let issue = |change: fn(&mut CertificateParams)| {
+            let mut params = CertificateParams::default();
+            params.distinguished_name = DistinguishedName::new();
+            params.subject_alt_names.push(SanType::URI(id.to_string().try_into().unwrap()));
+            change(&mut params);
+            params.signed_by(&key, &issuer).unwrap().pem()
+        };
+        let (leaf, intermediate) =
+            (issue(|_| {}), issue(|p| p.is_ca = IsCa::Ca(BasicConstraints::Constrained(0))));
+        assert!(ca.check_leaf(&leaf, &csr, &id).is_ok(), "it may end with its CA");
+        for (issued, why) in [
+            (issue(|p| p.distinguished_name.push(DnType::CommonName, "server")), "names"),
+            (issue(|p| p.subject_alt_names.push(SanType::Rfc822Name("a@b.c".try_into().unwrap()))), "names"),
+            (issue(|p| p.not_after += Duration::from_secs(1)), "outlives"),
+            (intermediate.clone(), "a CA certificate"),
+        ] {
+            let error = ca.check_leaf(&issued, &csr, &id).unwrap_err().to_string();
+            assert!(error.contains(why), "{error}");
+        }
+        assert!(ca.check_intermediate(&intermediate, &csr, "c1.consul").is_ok());
+        assert!(ca.check_intermediate(&intermediate, &csr, "c2.consul").is_err());
+        assert!(ca.check_intermediate(&leaf, &csr, "c1.consul").is_err());
+    }
+
+    #[test]
     fn a_cross_signing_request_is_self_issued_and_short_lived() {
         let (old, new) = (root("old"), root("new"));
         let request = old.cross_signing_request(&new.pem(), 7, NOW).unwrap();

@@ -370,6 +370,37 @@ mod tests {
     }
 
     #[test]
+    fn each_lifetime_may_equal_its_limit() {
+        for (leaf, others) in [("1h", "3h"), ("8760h", "26280h")] {
+            let json = serde_json::json!({ "LeafCertTTL": leaf, "IntermediateCertTTL": others, "RootCertTTL": others });
+            assert!(with(&json.to_string()).is_ok(), "{json}");
+        }
+        for (skip, is_valid) in [("true", true), ("false", false)] {
+            assert_eq!(with(&format!(r#"{{"LeafCertTTL":"1m","SkipValidate":"{skip}"}}"#)).is_ok(), is_valid);
+        }
+    }
+
+    #[test]
+    fn a_duration_has_gos_units() {
+        for text in ["1h2m3s", "62.05m", "3723000ms", "3723000000us", "3723000000000ns"] {
+            assert_eq!(duration(&text.into()).map(go_text).as_deref(), Some("1h2m3s"), "{text}");
+        }
+        assert_eq!(["", "1", "1d"].map(|text| duration(&text.into())), [None; 3]);
+    }
+
+    #[test]
+    fn a_stored_configuration_keeps_its_settings_but_no_credentials() {
+        let given = r#"{"LeafCertTTL":"48h","Token":"SECRET","auth_method":"SECRET","RootCert":"pem","cluster_id":"c1"}"#;
+        let (config, _) = with(given).unwrap();
+        assert!(!config.config.as_ref().unwrap().as_json_text().contains("SECRET"));
+        let stored = Settings::of(&config).unwrap();
+        assert_eq!((stored.leaf_ttl.as_secs(), stored.root_cert.as_str()), (48 * HOUR, ""));
+        let given = Opaque::from_json(&serde_json::from_str(given).unwrap());
+        assert_eq!(configured_cluster_id(&given).as_deref(), Some("c1"));
+        assert!(given_config("id", "consul", &Opaque::from_json(&Value::Null)).is_ok());
+    }
+
+    #[test]
     fn settings_come_back_as_they_were_sent() {
         for (given, kept) in [
             (r#"{"LeafCertTTL":"48h"}"#, r#"{"LeafCertTTL":"48h"}"#),

@@ -245,12 +245,27 @@ mod tests {
         assert!(!csr("a_b.example").has_only_names_of(&SpiffeId::signing("c1.consul")));
     }
 
-    fn refused(sans: Vec<SanType>) -> CsrError {
+    fn request(sans: Vec<SanType>) -> Result<Csr, CsrError> {
         let mut params = CertificateParams::default();
         params.subject_alt_names = sans;
         let key = KeyPair::generate().unwrap();
         let der = params.serialize_request(&key).unwrap();
-        Csr::parse(&pem("CERTIFICATE REQUEST", der.der())).unwrap_err()
+        Csr::parse(&pem("CERTIFICATE REQUEST", der.der()))
+    }
+
+    fn refused(sans: Vec<SanType>) -> CsrError {
+        request(sans).unwrap_err()
+    }
+
+    #[test]
+    fn a_request_may_reach_each_limit() {
+        let uri = SanType::URI(id().to_string().try_into().unwrap());
+        let names = (1..NAMES_MAX).map(|n| SanType::DnsName(format!("n{n}").try_into().unwrap()));
+        assert_eq!(request(names.chain([uri]).collect()).unwrap().dns_names.len(), NAMES_MAX - 1);
+
+        let text = leaf_csr(&KeyPair::generate().unwrap(), &id(), &[], &[]).unwrap();
+        let padded = |length: usize| Csr::parse(&format!("{text}{}", "\n".repeat(length - text.len())));
+        assert!(padded(65_536).is_ok() && padded(65_537).is_err());
     }
 
     #[test]

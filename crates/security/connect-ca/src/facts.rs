@@ -102,6 +102,26 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_names_of_a_certificate() {
+        let read = |names: &[&str]| {
+            let mut params =
+                rcgen::CertificateParams::new(Vec::from_iter(names.iter().map(|&name| name.into()))).unwrap();
+            params.distinguished_name.push(rcgen::DnType::CommonName, "Common");
+            CertFacts::read(params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap().der()).unwrap()
+        };
+        let named = read(&["A.example", "*.b.example", "10.0.0.1", "::1"]);
+        assert_eq!(named.server_names(), ["a.example", "*.b.example"]);
+        assert_eq!(named.shown(), "A.example, *.b.example");
+        assert_eq!(named.addresses, ["10.0.0.1", "::1"].map(|text| text.parse::<IpAddr>().unwrap()));
+        assert_eq!(
+            ["a.EXAMPLE", "x.b.example", "Common"].map(|name| named.carries(name)),
+            [true, false, false]
+        );
+        let unnamed = read(&[]);
+        assert_eq!((unnamed.server_names(), unnamed.shown()), (vec!["common".into()], "CN=Common".into()));
+    }
+
+    #[test]
     fn damaged_bytes_are_an_error() {
         for bytes in [&b""[..], b"nope", &[0x30, 0x84, 0xff, 0xff, 0xff, 0xff], &[0x30; 4000]] {
             assert!(CertFacts::read(bytes).is_err());

@@ -210,6 +210,8 @@ mod tests {
         for bad in [
             "spiffe://nodot",
             "spiffe://a.b/",
+            "spiffe://a.b/ap/p",
+            "spiffe://user@a.b",
             "spiffe:///ns/default/dc/dc1/svc/web",
             "spiffe://a.b/ns/default/dc/dc1/svc/",
             "spiffe://a.b/ns/default/dc/dc1/svc/web/x",

@@ -216,3 +216,30 @@ fn an_operators_root_signs_intermediates_and_is_cross_signed() {
         assert!(refused.unwrap_err().to_string().contains("pathlen:0"));
     }
 }
+
+#[test]
+fn a_given_root_is_current_and_of_this_trust_domain() {
+    let ca = ca();
+    let (pem, end) = (ca.roots[0].root_cert.as_str(), ca.roots[0].not_after);
+    let settings = with(serde_json::json!({ "PrivateKey": ca.state.private_key_pem, "RootCert": pem }));
+    for (params, why) in [
+        (RootParams { now: end, ..params() }, "expired"),
+        (RootParams { cluster_id: "other".into(), ..params() }, "this trust domain is"),
+    ] {
+        assert!(new_root(&params, &settings).unwrap_err().to_string().contains(why), "{why}");
+    }
+    assert!(new_root(&params(), &with(serde_json::json!({ "RootCert": pem }))).is_err(), "without its key");
+    assert_eq!(crate::external_root(ID, pem, end - 1).unwrap().id, ca.roots[0].id);
+    assert!(crate::external_root(ID, pem, end).is_err());
+}
+
+#[test]
+fn the_record_of_a_root_describes_its_certificate() {
+    let (root, _) =
+        new_root(&RootParams { serial_number: 0x0103, ..params() }, &with(serde_json::json!({}))).unwrap();
+    assert_eq!((root.serial_number, root.not_before, root.active), (0x0103, NOW - 60, true));
+    assert_eq!((root.name.as_str(), root.external_trust_domain.as_str()), ("Consul CA Primary Cert", ID));
+    let last_second_of_9999 = 253_402_300_799;
+    assert!(crate::root::unix_time(last_second_of_9999).is_ok());
+    assert!(crate::root::unix_time(last_second_of_9999 + 1).is_err());
+}

@@ -186,7 +186,7 @@ pub fn looks_like_http(bytes: &[u8]) -> Option<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::plan;
+    use crate::testing::{mesh_connection, plan};
     use serde_json::json;
 
     #[test]
@@ -215,6 +215,44 @@ mod tests {
     }
 
     #[test]
+    fn a_chain_for_a_protocol_or_for_local_clients_takes_no_others() {
+        let chains =
+            [json!({ "tls": true }), json!({ "http": true }), json!({ "loopback_or": ["10.0.0.1"] })];
+        let listener = plan(json!({ "chains": chains.map(|matches| json!({ "matches": matches })) }));
+        for (looks_like_tls, looks_like_http, remote, expected) in [
+            (true, false, "10.0.0.2:1", Some(0)),
+            (false, true, "10.0.0.2:1", Some(1)),
+            (false, false, "10.0.0.1:1", Some(2)),
+            (false, false, "127.0.0.1:1", Some(2)),
+            (false, false, "10.0.0.2:1", None),
+        ] {
+            let connection = Connection {
+                looks_like_tls,
+                looks_like_http,
+                remote: remote.parse().ok(),
+                ..Connection::default()
+            };
+            assert_eq!(connection.select(&listener), expected, "{connection:?}");
+        }
+    }
+
+    #[test]
+    fn the_full_form_of_a_forwarded_certificate_has_its_chain_and_names() {
+        let mut connection = mesh_connection("web");
+        let peer = connection.session.as_mut().unwrap().peer.as_mut().unwrap();
+        (peer.chain, peer.subject, peer.dns_names) =
+            (vec![vec![1], vec![2]], "CN=a".into(), vec!["a.example".into()]);
+        let pem =
+            |der| format!("-----BEGIN%20CERTIFICATE-----%0A{der}%3D%3D%0A-----END%20CERTIFICATE-----%0A");
+        let (hash, leaf, issuer) = ("0".repeat(64), pem("AQ"), pem("Ag"));
+        let full = format!(
+            r#"By=;Hash={hash};Cert="{leaf}";Chain="{leaf}{issuer}";Subject="CN=a";URI=web;DNS=a.example"#
+        );
+        assert_eq!(connection.forwarded_certificate(true), Some(full));
+        assert_eq!(connection.forwarded_certificate(false), Some(format!("By=;Hash={hash};URI=web")));
+    }
+
+    #[test]
     fn only_one_uri_of_the_mesh_is_an_identity() {
         let with = |auth: ClientAuth, uris: &[&str]| {
             let peer =
@@ -225,7 +263,8 @@ mod tests {
         let mesh = || ClientAuth::Mesh("roots".into());
         assert_eq!(with(mesh(), &["a"]).identity(), Some("a"));
         assert_eq!(with(mesh(), &["a", "b"]).identity(), None);
-        assert_eq!(with(ClientAuth::Peer("roots".into(), "b".into()), &["a"]).identity(), None);
+        let peer = |uri| with(ClientAuth::Peer("roots".into(), "b".into()), &[uri]).identity().is_some();
+        assert_eq!(["a", "b"].map(peer), [false, true]);
         let edge = ClientAuth::Ca { roots: Str::default(), optional: false, accept_untrusted: false };
         assert_eq!(with(edge, &["a"]).identity(), None);
         let element = with(mesh(), &["a;URI=\"b"]).forwarded_certificate(false).unwrap();
@@ -240,5 +279,6 @@ mod tests {
             inputs.map(looks_like_http),
             [Some(true), Some(true), None, Some(false), Some(false), Some(false)]
         );
+        assert_eq!([&b"M-SEARCH * HTTP/1.1\r\n"[..], b" /"].map(looks_like_http), [Some(true), Some(false)]);
     }
 }

@@ -216,47 +216,4 @@ fn forward(provider: &Provider, head: &mut Head, claims: &Json, payload: &[u8]) 
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::testing::{head, plan};
-    use serde_json::json;
-
-    /// `{"iss":"idp","exp":1000,"user":{"id":7}}`, signed with HS256 and the secret `secret`.
-    const TOKEN: &str = "eyJhbGciOiJIUzI1NiJ9.eyJpc3MiOiJpZHAiLCJleHAiOjEwMDAsInVzZXIiOnsiaWQiOjd9fQ.etzJ4n5mBpodsEOSgLlt1uDExuFwVuWjjp0ArI_NAlw";
-
-    fn verify_at(now: u64, keys: &Json, line: &str, headers: &[(&str, &str)]) -> Result<Head, u16> {
-        let provider = json!({ "name": "p", "issuer": "idp", "claims_to_headers": [["user.id", "x-user"]], "cache_size": 1 });
-        let settings =
-            plan(json!({ "providers": [provider], "groups": [{ "providers": ["p"], "reject": true }] }));
-        let keys = Arc::new(KeySet::read(json!({ "keys": [keys] }).to_string().as_bytes()).unwrap());
-        let mut request = head(line, headers);
-        verify(&settings, &mut request, &|_| Some(keys.clone()), now)
-            .map_err(|reply| reply.status.as_u16())?;
-        Ok(request)
-    }
-
-    #[test]
-    fn a_valid_token_becomes_headers_and_any_invalid_one_is_rejected() {
-        let (key, bearer) = (json!({ "kty": "oct", "k": "c2VjcmV0" }), format!("Bearer {TOKEN}"));
-        let header = ("authorization", bearer.as_str());
-        let passed = verify_at(1060, &key, &format!("GET /?a=1&access_token={TOKEN}"), &[header]).unwrap();
-        assert_eq!((passed.target.as_str(), passed.headers.get("authorization")), ("/?a=1", None));
-        assert_eq!(passed.headers["x-user"], "7");
-        assert!(!verify_at(0, &key, "GET /", &[]).unwrap().headers.contains_key("x-user"));
-        assert_eq!(verify_at(1061, &key, "GET /", &[header]).err(), Some(401));
-        assert_eq!(verify_at(0, &key, "GET /?access_token=a.b.c", &[header]).err(), Some(401));
-        let list = format!("{bearer}, Bearer a.b.c");
-        for ambiguous in [&[("authorization", list.as_str())][..], &[header, ("authorization", "Basic YTpi")]]
-        {
-            assert_eq!(verify_at(0, &key, "GET /", ambiguous).err(), Some(401));
-        }
-        let unsigned =
-            format!("GET /?access_token=eyJhbGciOiJub25lIn0.{}.", TOKEN.split('.').nth(1).unwrap());
-        assert_eq!(verify_at(0, &key, &unsigned, &[]).err(), Some(401));
-        for other in
-            [json!({ "kty": "oct", "k": "b3RoZXI" }), json!({ "kty": "RSA", "n": "c2VjcmV0", "e": "AQAB" })]
-        {
-            assert_eq!(verify_at(0, &other, "GET /", &[header]).err(), Some(401));
-        }
-    }
-}
+mod tests;
