@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import re
+from pathlib import Path
+
 from area_catalog import deregister, register_valid
 from steps import NODES, SERVICES, Dice, Json, Step, read, with_query, write
 
 SUBSETS = ["v1", "v2"]
 GATEWAYS = ["in", "out", "out2"]
 NAMES_OR_ALL = [*SERVICES, "*"]
+EXAMPLE_CERTIFICATE = Path(__file__).parents[2] / "configs/entries/inline-certificate.hcl"
+CERTIFICATE, PRIVATE_KEY = re.findall(r"-----BEGIN.*?-----END [A-Z ]+-----\n", EXAMPLE_CERTIFICATE.read_text(), re.DOTALL)
 
 
 def protocol(r: Dice) -> str:
@@ -125,7 +130,7 @@ def jwt_provider(r: Dice) -> Json:
 
 def api_gateway(r: Dice) -> Json:
     def listener() -> Json:
-        tls = {"Certificates": [{"Kind": "file-system-certificate", "Name": "cert"}]}
+        tls = {"Certificates": [{"Kind": r.one("file-system-certificate", "inline-certificate"), "Name": "cert"}]}
         fields = {"Name": r.one("l1", "l2"), "Port": r.one(80, 81), "Protocol": r.one("http", "tcp", "HTTP")}
         return fields | r.some(0.2, Hostname="a.example", TLS=tls)
 
@@ -149,6 +154,12 @@ def tcp_route(r: Dice) -> Json:
 
 def file_system_certificate(r: Dice) -> Json:
     return {"Kind": "file-system-certificate", "Name": "cert"} | r.some(0.8, Certificate="/c.pem", PrivateKey="/k.pem")
+
+
+def inline_certificate(r: Dice) -> Json:
+    certificate = r.weighted((6, CERTIFICATE), (1, CERTIFICATE * 2), (1, PRIVATE_KEY), (1, "text"))
+    key = r.weighted((6, PRIVATE_KEY), (1, CERTIFICATE), (1, "text"))
+    return {"Kind": "inline-certificate", "Name": "cert"} | r.some(0.9, Certificate=certificate, PrivateKey=key)
 
 
 def entry_step(r: Dice, entry: Json) -> Step:
@@ -183,7 +194,7 @@ def chain_read(r: Dice) -> Step:
 
 
 def gateway_entry(r: Dice) -> Step:
-    rare = (mesh, exported_services, jwt_provider, api_gateway, http_route, tcp_route, file_system_certificate)
+    rare = (mesh, exported_services, jwt_provider, api_gateway, http_route, tcp_route, file_system_certificate, inline_certificate)
     return entry_step(r, r.weighted((4, ingress_gateway), (4, terminating_gateway), *((1, kind) for kind in rare))(r))
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from typing import TYPE_CHECKING
 from urllib.parse import parse_qs, urlsplit
 
@@ -124,6 +125,15 @@ def the_registration_repeats_its_node(steps: list[Step]) -> bool:
     return not has_node_check and any(given.items() <= body.items() for body in earlier)
 
 
+def the_registration_may_replace_a_check_or_a_sidecar(steps: list[Step]) -> bool:
+    earlier = "".join(step.body or "" for step in steps[:-1] if step.label.endswith("register") or step.label.startswith("txn "))
+    return "SidecarService" in earlier or any(check in earlier for check in re.findall(r'"c\d"', steps[-1].body or ""))
+
+
+def the_splits_have_headers(steps: list[Step]) -> bool:
+    return "RequestHeaders" in (steps[-1].body or "")
+
+
 # What `# Only after:` can name in `known.txt`.
 CONDITIONS: dict[str, Callable[[list[Step]], bool]] = {
     "a service with checks changed": a_service_with_checks_changed,
@@ -143,6 +153,8 @@ CONDITIONS: dict[str, Callable[[list[Step]], bool]] = {
     "an intention was put": an_intention_was_put,
     "an instance had another ID than its name": an_instance_had_another_id,
     "a registration that repeats its node": the_registration_repeats_its_node,
+    "a registration with a used check ID, or beside a sidecar": the_registration_may_replace_a_check_or_a_sidecar,
+    "splits with headers": the_splits_have_headers,
 }
 
 

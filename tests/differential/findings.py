@@ -51,9 +51,19 @@ def is_submitted_object(answer: Answer) -> bool:
     return isinstance(answer.body, dict) and NOT_STORED in answer.body
 
 
+def blame(step: Step, praetor: Answer, consul: Answer) -> Step:
+    """Labels a transaction with only the first operation whose error differs, so that no rule for another one accepts it."""
+    if not (step.label.startswith("txn ") and isinstance(praetor.body, dict) and isinstance(consul.body, dict)):
+        return step
+    # A denial ends the transaction before any operation can fail otherwise.
+    ours, theirs = ({(not error["Denied"], error["OpIndex"]) for error in answer.body.get("Errors") or []} for answer in (praetor, consul))
+    operations = step.label.removeprefix("txn ").split(", ")
+    return step._replace(label="txn " + operations[min(ours ^ theirs)[1]]) if ours != theirs else step
+
+
 def compare(steps: list[Step], praetor: Answer, consul: Answer) -> Iterator[Finding]:
     """The differences between the answers to the last step."""
-    request = label(steps[-1])
+    request = label(blame(steps[-1], praetor, consul))
     if praetor.status != consul.status:
         yield Finding(f"{request}: status {praetor.status}, Consul {consul.status}", praetor.text, consul.text, steps)
         return
