@@ -98,6 +98,10 @@ def a_session_had_a_lock_delay(steps: list[Step]) -> bool:
     return any(body["LockDelay"] != "0s" for body in bodies(steps, "session create"))
 
 
+def the_transaction_may_meet_a_lock_delay(steps: list[Step]) -> bool:
+    return "KV lock" in steps[-1].label and a_session_had_a_lock_delay(steps)
+
+
 def a_destination_was_written(steps: list[Step]) -> bool:
     return any("Destination" in entry for entry in entries(steps, "service-defaults"))
 
@@ -147,6 +151,7 @@ CONDITIONS: dict[str, Callable[[list[Step]], bool]] = {
     "a node's ID got another name": a_nodes_id_got_another_name,
     "a template duplicated an identity with datacenters": a_template_duplicated_an_identity,
     "a session had a lock delay": a_session_had_a_lock_delay,
+    "a transaction's lock beside a lock delay": the_transaction_may_meet_a_lock_delay,
     "a destination was written": a_destination_was_written,
     "a peer was a failover target": a_peer_was_a_failover_target,
     "a subset had its own failover": a_subset_had_its_own_failover,
