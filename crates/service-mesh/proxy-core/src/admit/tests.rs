@@ -86,12 +86,14 @@ fn a_redirect_for_escaped_slashes_stays_on_the_host() {
 fn a_target_gets_a_path_and_a_host() {
     for (line, headers, target, host) in [
         ("GET http://a:1", &[][..], "/", "a:1"),
+        ("GET http://a#f", &[], "/", "a"),
         ("GET http://A?q", &[HOST], "/?q", "a"),
         ("GET /b?q", &[("host", "[::1]:80")], "/b?q", "[::1]:80"),
         ("GET /", &[("host", "%2Ftmp%2Fa.sock")], "/", "%2Ftmp%2Fa.sock"),
     ] {
         let head = admit(json!({}), line, headers).unwrap().head;
-        assert_eq!((head.target.as_str(), head.authority()), (target, host));
+        let sent = http::Uri::from(head.target.clone()).to_string();
+        assert_eq!((sent.as_str(), head.authority()), (target, host));
     }
     assert!(admit(json!({}), "GET /", &[&[HOST][..], &[("x", ""); HEADER_FIELDS_MAX - 1]].concat()).is_ok());
 }
