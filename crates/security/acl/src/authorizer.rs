@@ -10,6 +10,7 @@ use crate::{
     rules::{Label, Rule, Zone},
 };
 use ahash::AHashMap;
+use parking_lot::Mutex;
 use std::{
     cmp::Reverse,
     collections::BTreeMap,
@@ -32,6 +33,14 @@ pub struct Authorizer {
     links: Vec<Str>,
     /// Everything is allowed, always.
     all: bool,
+    /// The last decisions of [`Self::reads_imports`], which scans the rules and is called for each imported row.
+    imports: Mutex<ImportDecisions>,
+}
+
+#[derive(Default, Debug)]
+struct ImportDecisions {
+    partition: Str,
+    by_resource: [Option<bool>; Resource::ALL.len()],
 }
 
 /// What holds for every token of an agent.
@@ -166,13 +175,14 @@ impl Authorizer {
         // The narrowest first.
         let width = |label: &Label| (matches!(label, Label::Prefix(_)), Reverse(label.text().len()));
         zones.sort_by_key(|(zone, _)| (width(&zone.partition), width(&zone.namespace)));
-        Self { id: fresh_id(), zones, defaults, partition: None, links: Vec::new(), all: false }
+        let imports = Mutex::default();
+        Self { id: fresh_id(), zones, defaults, partition: None, links: Vec::new(), all: false, imports }
     }
 
     /// The same for a token of this partition. Unless that is the default one, rules can only restrict it in other partitions.
     #[must_use]
     pub fn in_partition(self, partition: &str) -> Self {
-        Self { partition: Some(Str::new(partition)), ..self }
+        Self { partition: Some(Str::new(partition)), imports: Mutex::default(), ..self }
     }
 
     /// Records the IDs of the policies and roles that the rules came from.
@@ -203,14 +213,7 @@ impl Authorizer {
 
     /// May do everything.
     pub fn allow_all() -> Self {
-        Self {
-            id: fresh_id(),
-            zones: Vec::new(),
-            defaults: Defaults { allow: true, lists_keys: false },
-            partition: None,
-            links: Vec::new(),
-            all: true,
-        }
+        Self { all: true, ..Self::new([], Defaults { allow: true, lists_keys: false }) }
     }
 
     /// Moves whenever what is permitted may be different: two tokens with the same authorizer get the same answers.
@@ -295,10 +298,8 @@ impl Authorizer {
     }
 
     fn allows_name(&self, resource: Resource, level: Level, tenancy: &Tenancy, name: &str) -> bool {
-        if level == Level::Write && self.guards_other_spelling(resource, tenancy, name) {
-            return false;
-        }
         self.level(resource, tenancy, Some(name)).map_or(self.default_for(resource), |found| found >= level)
+            && !(level == Level::Write && self.guards_other_spelling(resource, tenancy, name))
     }
 
     /// The same for a [`Permission`].
@@ -389,9 +390,13 @@ impl Authorizer {
     /// Whether the token may read the services or nodes that a partition imports: it writes some service there, or reads all of
     /// that resource in one of its namespaces.
     pub fn reads_imports(&self, resource: Resource, partition: &str) -> bool {
-        self.anywhere(Some(partition), |tenancy| {
-            self.allows_prefix(resource, Level::Read, tenancy, "")
-                || self.allows_any(Resource::Service, Level::Write, tenancy)
+        let mut last = self.imports.lock();
+        if last.partition != partition {
+            *last = ImportDecisions { partition: Str::new(partition), ..ImportDecisions::default() };
+        }
+        *last.by_resource[resource as usize].get_or_insert_with(|| {
+            self.anywhere(Some(partition), |tenancy| self.allows_prefix(resource, Level::Read, tenancy, ""))
+                || self.writes_a_service(partition)
         })
     }
 }
