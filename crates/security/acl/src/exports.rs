@@ -3,11 +3,14 @@
 use crate::{
     caller::Caller,
     permission::{Level, Resource},
+    reads::sees_entry,
 };
 use catalog::{Store, Topic};
+use std::{collections::BTreeMap, sync::Arc};
 use types::{
-    Tenancy,
-    entry::EntryKind,
+    Str, Tenancy,
+    entry::{ConfigEntry, EntryBody, EntryKind, ExportConsumer, ExportedService, ExportedServices},
+    names::{ANY, fold},
     query::{Query, ServiceLookup},
     record::{HealthCheck, Node, NodeService, ServiceKind},
 };
@@ -51,6 +54,52 @@ fn reads_elsewhere(query: &Query, home: &str) -> bool {
         Query::Merged(query) | Query::AllNamespaces { query, .. } => reads_elsewhere(query, home),
         _ => false,
     }
+}
+
+/// Reduces the `exported-services` entries of a chain that the caller may not read to what its proxies need: the exports to the
+/// partitions in which it writes a service.
+pub(crate) fn reduce_for_chain(caller: &Caller, entries: &mut Vec<Arc<ConfigEntry>>) {
+    let reduced = |entry: &Arc<ConfigEntry>| {
+        if let EntryBody::ExportedServices(exports) = &entry.body
+            && !sees_entry(caller, entry)
+        {
+            let exports = exports_to_proxies(caller, &entry.tenancy, exports, entries);
+            let body = EntryBody::ExportedServices(Box::new(exports));
+            return Arc::new(ConfigEntry { meta: Default::default(), body, ..ConfigEntry::clone(entry) });
+        }
+        Arc::clone(entry)
+    };
+    *entries = entries.iter().map(reduced).collect();
+}
+
+/// A sameness group counts only if it is one of `entries`, because the chain does not depend on any other.
+fn exports_to_proxies(
+    caller: &Caller,
+    owner: &Tenancy,
+    exports: &ExportedServices,
+    entries: &[Arc<ConfigEntry>],
+) -> ExportedServices {
+    let mut decided = BTreeMap::<Str, bool>::new();
+    let mut has_proxies = |partition: &str| {
+        let decide = |name: &Str| name == ANY || caller.rights.writes_a_service(name);
+        !partition.is_empty() && *decided.entry(fold(partition)).or_insert_with_key(decide)
+    };
+    let mut is_needed = |consumer: &ExportConsumer| {
+        let is_its_group = |entry: &&Arc<ConfigEntry>| {
+            entry.tenancy == *owner && entry.name.eq_ignore_ascii_case(&consumer.sameness_group)
+        };
+        has_proxies(&consumer.partition)
+            || entries.iter().filter(is_its_group).any(|entry| {
+                matches!(&entry.body, EntryBody::SamenessGroup(group)
+                    if group.members.iter().any(|member| has_proxies(&member.partition)))
+            })
+    };
+    let reduced = |service: &ExportedService| {
+        let consumers = Vec::from_iter(service.consumers.iter().filter(|c| is_needed(c)).cloned());
+        (!consumers.is_empty()).then(|| ExportedService { consumers, ..service.clone() })
+    };
+    let services = exports.services.iter().filter_map(reduced).collect();
+    ExportedServices { services, ..ExportedServices::default() }
 }
 
 /// What other partitions export to a caller's partition. The caller's `deny` rules override it.

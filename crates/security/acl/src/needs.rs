@@ -5,7 +5,7 @@
 
 use crate::{
     caller::{Caller, denied},
-    exports::Exports,
+    exports::{Exports, reduce_for_chain},
     permission::{Level, Permission, Resource},
     reads::{
         entry_permission, hide_intentions, hide_tokens, retain, sees_check, sees_entry, sees_instance,
@@ -264,6 +264,7 @@ pub(crate) fn keep(
             if hidden {
                 **parts = ChainParts { trust_domain: parts.trust_domain.clone(), ..ChainParts::default() };
             }
+            reduce_for_chain(caller, &mut parts.entries);
             hidden
         }
         QueryResult::ConfigEntries(rows)

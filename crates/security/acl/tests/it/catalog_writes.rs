@@ -1,6 +1,7 @@
 //! An authorized catalog write changes only rows that its token may write.
 
-use acl::{Authorizer, Caller, Defaults, Level, Resource, needs, registrations, rules};
+use crate::support::caller_hcl;
+use acl::{Caller, Level, Resource, needs, registrations};
 use catalog::{Store, run_query};
 use proptest::{collection::vec, option, prelude::*, sample::select};
 use std::{collections::BTreeMap, sync::Arc};
@@ -130,8 +131,7 @@ fn populated() -> Store {
 }
 
 fn caller(text: &str) -> Caller {
-    let rules = rules::read(text, &Tenancy::default()).unwrap().rules;
-    Caller::named("t".into(), Arc::new(Authorizer::new(&rules, Defaults::default())))
+    caller_hcl("", text)
 }
 
 fn a_token() -> impl Strategy<Value = String> {

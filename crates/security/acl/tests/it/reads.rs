@@ -1,7 +1,7 @@
 //! What each query returns to a token.
 
 use crate::support::*;
-use acl::{Caller, Defaults, exports, reads};
+use acl::{Caller, Defaults, Resource, exports, reads};
 use catalog::Store;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -631,6 +631,60 @@ fn an_export_reveals_its_service_to_the_proxies_of_its_consumer() {
         }
     }
     assert_seen(&store, &Query::Instances { tenancy: other() }, &[(IMPORTER, "…")]);
+}
+
+#[test]
+fn a_chain_reveals_only_the_exports_to_the_callers_proxies() {
+    let there = |value| set_entry(with(value, "Partition", "other"));
+    let group = |name, member| there(json!({ "Kind": "sameness-group", "Name": name, "Members": [member] }));
+    let exports = json!([
+        { "Name": "web", "Consumers": [{ "Peer": "east" }, { "Partition": "default" }, { "SamenessGroup": "peers" }] },
+        { "Name": "web", "Consumers": [{ "Partition": "Team" }, { "SamenessGroup": "teams" }] },
+        { "Name": "db", "Consumers": [{ "Peer": "east" }, { "SamenessGroup": "unrelated" }] },
+        { "Name": "api", "Consumers": [{ "Partition": "*" }] },
+    ]);
+    let store = store([
+        group("peers", json!({ "Peer": "west" })),
+        group("teams", json!({ "Partition": "team" })),
+        group("unrelated", json!({ "Partition": "team" })),
+        there(
+            json!({ "Kind": "exported-services", "Name": "other", "Meta": { "k": "v" }, "Services": exports }),
+        ),
+    ]);
+    let query = Query::Chain { tenancy: at("other"), service: "web".into() };
+    let everything = "web:east,default,peers web:Team,teams db:east,unrelated api:*";
+    for (home, rules, expected) in [
+        ("team", IMPORTER, "web:Team,teams api:*"),
+        ("other", "service web read", "api:*"),
+        ("", "other/ service web read, service app write", "web:default api:*"),
+        ("other", "service web read, mesh read", everything),
+    ] {
+        let (result, _, filtered) = reads::run(&store, &query, &[], &caller_in(home, rules)).unwrap();
+        let QueryResult::Chain(parts) = result else { panic!("{result:?}") };
+        let entry = parts.entries.iter().find(|entry| entry.kind() == EntryKind::ExportedServices).unwrap();
+        let EntryBody::ExportedServices(exports) = &entry.body else { panic!("{entry:?}") };
+        let rows = exports.services.iter().map(|row| {
+            let consumers =
+                row.consumers.iter().map(|c| format!("{}{}{}", c.peer, c.partition, c.sameness_group));
+            format!("{}:{}", row.name, Vec::from_iter(consumers).join(","))
+        });
+        assert_eq!(Vec::from_iter(rows).join(" "), expected, "{rules}");
+        assert_eq!((!entry.meta.is_empty(), filtered), (expected == everything, false), "{rules}");
+    }
+}
+
+#[test]
+fn imports_are_decided_for_each_partition_and_resource() {
+    let rights = caller("team/ node * read, other/ service * read").rights;
+    for (resource, partition, allowed) in [
+        (Resource::Node, "team", true),
+        (Resource::Service, "team", false),
+        (Resource::Node, "other", false),
+        (Resource::Service, "other", true),
+        (Resource::Node, "team", true),
+    ] {
+        assert_eq!(rights.reads_imports(resource, partition), allowed, "{resource:?} in {partition}");
+    }
 }
 
 #[test]

@@ -46,16 +46,14 @@ pub fn hcl(rules: &str) -> String {
 
 /// A token with the accessor `me` and one policy, `p`.
 pub fn resolved(home: &str, rules: &str) -> Resolved {
-    let tenancy = at(home);
+    resolved_hcl(at(home), &hcl(rules))
+}
+
+pub fn resolved_hcl(tenancy: Tenancy, text: &str) -> Resolved {
     let grants = AclGrants { policies: vec![link("p")], ..AclGrants::default() };
     let token = AclToken { accessor: "me".into(), grants, tenancy: tenancy.clone(), ..AclToken::default() };
-    let policy = AclPolicy {
-        id: "p".into(),
-        name: "p".into(),
-        rules: hcl(rules).into(),
-        tenancy,
-        ..Default::default()
-    };
+    let policy =
+        AclPolicy { id: "p".into(), name: "p".into(), rules: text.into(), tenancy, ..Default::default() };
     Resolved { token: Arc::new(token), roles: Vec::new(), policies: vec![Arc::new(policy)] }
 }
 
@@ -64,8 +62,17 @@ pub fn link(id: &str) -> AclLink {
 }
 
 pub fn caller_with(home: &str, rules: &str, defaults: Defaults) -> Caller {
-    let resolved = resolved(home, rules);
-    let rights = resolve::authorizer(&resolved, "dc1", defaults, |_, problem| panic!("{rules}: {problem}"));
+    caller_of(&resolved(home, rules), defaults)
+}
+
+/// Like [`caller_in`], with rules in HCL.
+pub fn caller_hcl(home: &str, text: &str) -> Caller {
+    caller_of(&resolved_hcl(at(home), text), Defaults::default())
+}
+
+fn caller_of(resolved: &Resolved, defaults: Defaults) -> Caller {
+    let rights =
+        resolve::authorizer(resolved, "dc1", defaults, |_, problem| panic!("{resolved:?}: {problem}"));
     Caller::of(&resolved.token, Arc::new(rights))
 }
 

@@ -1,21 +1,22 @@
 //! Partitions and namespaces as boundaries of a token's permissions.
 
+use crate::support::{caller_hcl, link, resolved_hcl, store};
 use acl::{
-    Authorizer, Caller, Defaults,
+    Authorizer, Defaults,
     Level::{Read, Write},
     Resource, needs, objects, reads, resolve,
 };
-use catalog::{ApplyCtx, ChangeSet, Store};
+use catalog::Store;
 use serde_json::json;
 use std::sync::Arc;
 use types::{
     PeerName, Tenancy,
-    acl::{AclCommand, AclGrants, AclLink, AclPolicy, AclToken, NodeIdentity, Resolved, TemplatedPolicy},
-    command::{Command, CommandResponse, Register},
+    acl::{AclCommand, AclGrants, AclPolicy, AclToken, NodeIdentity, TemplatedPolicy},
+    command::{Command, Register},
     entry::ServiceRef,
     peering::PeeringQuery,
     query::{Query, QueryResult, ServiceLookup},
-    record::{NodeService, Partition},
+    record::NodeService,
 };
 
 fn policy(tenancy: &Tenancy, rules: &str) -> AclPolicy {
@@ -25,28 +26,16 @@ fn policy(tenancy: &Tenancy, rules: &str) -> AclPolicy {
 
 /// The permissions of a stored token, which no write has validated.
 fn rights(tenancy: &Tenancy, rules: &str, mut grants: AclGrants, allow: bool) -> Authorizer {
-    grants.policies.push(AclLink { id: "p".into(), ..AclLink::default() });
-    let token = Arc::new(AclToken { tenancy: tenancy.clone(), grants, ..AclToken::default() });
-    let resolved = Resolved { token, roles: Vec::new(), policies: vec![Arc::new(policy(tenancy, rules))] };
+    let mut resolved = resolved_hcl(tenancy.clone(), rules);
+    grants.policies.push(link("p"));
+    Arc::make_mut(&mut resolved.token).grants = grants;
     resolve::authorizer(&resolved, "dc1", Defaults { allow, lists_keys: false }, |_, _| {})
-}
-
-fn caller(partition: &str, namespace: &str, rules: &str) -> Caller {
-    let rights = rights(&Tenancy::new(partition, namespace), rules, AclGrants::default(), false);
-    Caller::named("t".into(), Arc::new(rights))
 }
 
 fn registration(peer: &str, id: &str, name: &str) -> Register {
     let service = NodeService { id: id.into(), service: name.into(), ..NodeService::default() };
     let (node, address, peer) = ("n".into(), "10.0.0.1".into(), PeerName::new(peer));
     Register { node, address, peer, service: Some(Box::new(service)), ..Register::default() }
-}
-
-fn store_with(request: Register) -> Store {
-    let (mut store, ctx) = (Store::new(), ApplyCtx { index: 1, proposed_at_ms: 0 });
-    let answer = store.apply(&ctx, &Command::Register(Box::new(request)), &mut ChangeSet::new());
-    assert_eq!(answer, CommandResponse::Ok);
-    store
 }
 
 #[test]
@@ -118,7 +107,7 @@ fn a_policy_that_reaches_outside_is_refused() {
 
 #[test]
 fn imported_rows_need_a_service_or_all_reads_in_any_namespace_of_the_partition() {
-    let store = store_with(registration("east", "db", "db"));
+    let store = store([Command::Register(Box::new(registration("east", "db", "db")))]);
     let (tenancy, peer) = (Tenancy::default(), PeerName::new("east"));
     let (service, lookup) = ("db".into(), ServiceLookup::Plain);
     let query =
@@ -132,7 +121,8 @@ fn imported_rows_need_a_service_or_all_reads_in_any_namespace_of_the_partition()
         ("", "", r#"service_prefix "" { policy = "read" }"#, 0),
         ("team", "", writer, 0),
     ] {
-        let (result, ..) = reads::run(&store, &query, &[], &caller(partition, namespace, rules)).unwrap();
+        let (result, ..) =
+            reads::run(&store, &query, &[], &caller_hcl(&format!("{partition}/{namespace}"), rules)).unwrap();
         assert!(
             matches!(result, QueryResult::ServiceHealth(found) if found.len() == rows),
             "{partition} {rules}"
@@ -142,18 +132,14 @@ fn imported_rows_need_a_service_or_all_reads_in_any_namespace_of_the_partition()
 
 #[test]
 fn only_operators_of_the_default_partition_see_the_others() {
-    let (mut store, ctx) = (Store::new(), ApplyCtx { index: 1, proposed_at_ms: 0 });
-    for name in ["other", "team"] {
-        let row = Partition { name: name.into(), ..Partition::default() };
-        store.apply(&ctx, &Command::PartitionSet(row.into()), &mut ChangeSet::new());
-    }
+    let store = store([]);
     for (partition, rules, expected) in [
         ("", r#"operator = "read""#, "default other team"),
         ("team", r#"operator = "write""#, "team"),
         ("", r#"mesh = "write""#, "default"),
     ] {
         let query = Query::Partitions { name: None };
-        let (result, ..) = reads::run(&store, &query, &[], &caller(partition, "", rules)).unwrap();
+        let (result, ..) = reads::run(&store, &query, &[], &caller_hcl(partition, rules)).unwrap();
         let QueryResult::Partitions(rows) = result else { panic!("{result:?}") };
         assert_eq!(Vec::from_iter(rows.iter().map(|row| row.name.as_str())).join(" "), expected, "{rules}");
     }
@@ -161,7 +147,7 @@ fn only_operators_of_the_default_partition_see_the_others() {
 
 #[test]
 fn trust_bundles_are_for_the_proxies_of_their_partition() {
-    let proxy = caller("team", "shop", r#"service "web" { policy = "write" }"#);
+    let proxy = caller_hcl("team/shop", r#"service "web" { policy = "write" }"#);
     let of = |name: &str| {
         Some(ServiceRef { name: name.into(), namespace: "shop".into(), partition: "team".into() })
     };
@@ -179,8 +165,8 @@ fn trust_bundles_are_for_the_proxies_of_their_partition() {
 
 #[test]
 fn a_peer_name_does_not_bypass_the_permissions_of_a_registration() {
-    let store = store_with(registration("", "db-1", "db"));
-    let web = caller("", "", r#"service "web" { policy = "write" } node "n" { policy = "write" }"#);
+    let store = store([Command::Register(Box::new(registration("", "db-1", "db")))]);
+    let web = caller_hcl("", r#"service "web" { policy = "write" } node "n" { policy = "write" }"#);
     let allowed = |request| needs::check(&store, &web, &Command::Register(Box::new(request))).is_ok();
     assert!(allowed(registration("", "web-1", "web")));
     assert!(!allowed(registration("east", "web-1", "web")));
@@ -192,7 +178,7 @@ fn a_peer_name_does_not_bypass_the_permissions_of_a_registration() {
 #[test]
 fn a_resolver_needs_read_access_to_its_failover_targets_except_at_peers() {
     let rules = r#"service "web" { policy = "write" } service "cache" { policy = "read" }"#;
-    let web = caller("", "", rules);
+    let web = caller_hcl("", rules);
     for (target, allowed) in [
         (json!({ "Service": "db" }), false),
         (json!({ "Service": "db", "Datacenter": "dc2" }), false),
