@@ -5,7 +5,7 @@ use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 /// Longest way from a leaf to a root.
-const DEPTH_MAX: usize = 8;
+const DEPTH_MAX: u32 = 8;
 /// Certificates that are looked at.
 const CERTS_MAX: usize = 64;
 
@@ -59,7 +59,15 @@ fn lives(cert: &X509Certificate<'_>, now: i64) -> bool {
     (life.not_before.timestamp()..=life.not_after.timestamp()).contains(&now)
 }
 
+/// The number of intermediate CAs that a CA allows below itself, or `None` if the certificate is not that of a CA.
+fn path_length(cert: &X509Certificate<'_>) -> Option<u32> {
+    let constraints = cert.basic_constraints().ok()??.value;
+    constraints.ca.then_some(constraints.path_len_constraint.unwrap_or(u32::MAX))
+}
+
 /// Searches breadth first. Trying every path would take exponential time on CAs that sign each other.
+///
+/// Like Go and rustls, and unlike RFC 5280, it counts self-issued certificates against a path length constraint.
 fn leads(
     first: &X509Certificate<'_>,
     others: &[X509Certificate<'_>],
@@ -68,12 +76,12 @@ fn leads(
 ) -> bool {
     let mut level = Vec::from_iter(lives(first, now).then_some(first));
     let mut unused = Vec::from_iter(others);
-    for _ in 0..DEPTH_MAX {
+    for intermediates in 0..DEPTH_MAX {
         let signs_level = |by: &X509Certificate<'_>| {
             let signs = |cert: &&X509Certificate<'_>| {
                 by.subject().as_raw() == cert.issuer().as_raw() && is_signed_by(cert, by.public_key())
             };
-            by.is_ca() && lives(by, now) && level.iter().any(signs)
+            path_length(by) >= Some(intermediates) && lives(by, now) && level.iter().any(signs)
         };
         if roots.iter().any(signs_level) {
             return true;
@@ -121,12 +129,28 @@ mod tests {
     #[test]
     fn the_length_of_a_chain_is_limited() {
         let key = KeyPair::generate().unwrap();
-        let link = |n: usize| issue(&key, &ca(&n.to_string()), &n.saturating_sub(1).to_string());
+        let link = |n: u32| issue(&key, &ca(&n.to_string()), &n.saturating_sub(1).to_string());
         let verify =
-            |length: usize| verify_chain(&String::from_iter((1..=length).rev().map(link)), [&*link(0)], NOW);
+            |length: u32| verify_chain(&String::from_iter((1..=length).rev().map(link)), [&*link(0)], NOW);
         assert_eq!(verify(DEPTH_MAX), Ok(()));
         assert!(matches!(verify(DEPTH_MAX + 1), Err(ChainError::Untrusted(_))));
         assert_eq!(verify(0), Err(ChainError::Pem));
+    }
+
+    #[test]
+    fn path_length_constraints_apply() {
+        let key = KeyPair::generate().unwrap();
+        let limited = |name, length, issuer| {
+            let mut params = ca(name);
+            params.is_ca = IsCa::Ca(BasicConstraints::Constrained(length));
+            issue(&key, &params, issuer)
+        };
+        let below = issue(&key, &ca("leaf"), "lower") + &limited("lower", 0, "upper");
+        for (root, upper, is_trusted) in [(2, 1, true), (1, 1, false), (2, 0, false)] {
+            let bundle = format!("{below}{}", limited("upper", upper, "root"));
+            let verdict = verify_chain(&bundle, [&*limited("root", root, "root")], NOW);
+            assert_eq!(verdict.is_ok(), is_trusted, "{root}, {upper}");
+        }
     }
 
     #[test]
