@@ -1,6 +1,7 @@
 //! The response to a write whose object is read back, because applying it does not return the object.
 
 use crate::error::HttpError;
+use http::StatusCode;
 
 /// The row that `rows` finds in `read`, or else the submitted one.
 ///
@@ -11,5 +12,14 @@ pub(super) fn or_submitted<A, T>(
     rows: impl FnOnce(A) -> Option<Vec<T>>,
     submitted: impl Into<T>,
 ) -> T {
+    // A denial is the expected result of a write that removes its own access.
+    if let Err(error) = &read
+        && error.status != StatusCode::FORBIDDEN
+    {
+        tracing::warn!(
+            error = error.text,
+            "failed to read back an applied write, responding with the submitted object"
+        );
+    }
     read.ok().and_then(rows).and_then(|rows| rows.into_iter().next()).unwrap_or_else(|| submitted.into())
 }
