@@ -78,3 +78,6 @@ impl Guard {
         http.filters.extend(self.tokens.iter().cloned().chain([Filter::Intentions]));
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -267,3 +267,6 @@ fn source(ca: &TrustedCa) -> Option<Source> {
         .or_else(|| given(&ca.inline_string, Source::Inline))
         .or_else(|| given(&ca.inline_bytes, Source::Base64))
 }
+
+#[cfg(test)]
+mod tests;

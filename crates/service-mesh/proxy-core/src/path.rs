@@ -121,6 +121,7 @@ mod tests {
             assert_eq!(canonical(given).as_deref(), Some(expected), "{given}");
         }
         assert_eq!(canonical("/a%00"), None);
+        assert!(matches!(canonical("/a/b.c"), Some(Cow::Borrowed(_))), "a usual path is not copied");
         assert_eq!(merge_slashes("//a///b/").as_deref(), Some("/a/b/"));
         assert_eq!(unescape_slashes("/a%2Fb%5c%252f").as_deref(), Some(r"/a/b\%252f"));
     }

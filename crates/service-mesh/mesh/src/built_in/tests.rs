@@ -50,12 +50,8 @@ fn sidecar(world: &World, config: Json, of_db: Json) -> Resources {
     world.configure("connect-proxy", proxy).resources.unwrap()
 }
 
-fn plans(resources: &Resources) -> impl Iterator<Item = Resource> {
-    resources.plans().map(|(_, resource)| serde_json::from_slice(&resource.bytes).unwrap())
-}
-
 fn listeners(resources: &Resources) -> Vec<Listener> {
-    let each = plans(resources).filter_map(|plan| match plan {
+    let each = resources.decoded_plans().filter_map(|plan| match plan {
         Resource::Listener(listener) => Some(*listener),
         _ => None,
     });
@@ -68,7 +64,7 @@ fn open(resources: &Resources) -> String {
 
 /// The first label of each cluster without endpoints.
 fn empty_clusters(resources: &Resources) -> String {
-    let each = plans(resources).filter_map(|plan| match plan {
+    let each = resources.decoded_plans().filter_map(|plan| match plan {
         Resource::Cluster(c) if c.discovery == Discovery::Empty => Some(c.name.split('.').next()?.to_owned()),
         _ => None,
     });

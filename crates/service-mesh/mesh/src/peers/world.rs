@@ -51,6 +51,11 @@ impl World {
         Self { bundles: ["alpha", "beta"].map(bundle).into(), ..Self::default() }
     }
 
+    /// Without peers, for the built-in proxy.
+    pub(crate) fn planned() -> Self {
+        Self { kind: Some(ProxyKind::Planned { format: 1, has_bootstrap: true }), ..Self::default() }
+    }
+
     pub(crate) fn write(&mut self, entry: Json) {
         self.entries.push(Arc::new(entries::read(&entry).unwrap()));
     }
@@ -192,6 +197,12 @@ impl World {
             Query::Namespaces { .. } => QueryResult::Namespaces(Vec::new()),
             _ => return None,
         })
+    }
+}
+
+impl Resources {
+    pub(crate) fn decoded_plans(&self) -> impl Iterator<Item = proxy_plan::Resource> {
+        self.plans().map(|(_, resource)| serde_json::from_slice(&resource.bytes).unwrap())
     }
 }
 

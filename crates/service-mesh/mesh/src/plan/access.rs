@@ -333,3 +333,6 @@ fn header(h: &IntentionHeaderMatch, permits: bool) -> Condition {
     let condition = Condition::Header { name, value, invert: h.invert && permits };
     if h.invert && !permits { !condition } else { condition }
 }
+
+#[cfg(test)]
+mod tests;
