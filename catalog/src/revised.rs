@@ -40,6 +40,13 @@ impl Store {
         differs.then_some(revised)
     }
 
+    /// Why the revised rules refuse a change of a config entry. The original rules may refuse it for a reason that no longer holds.
+    pub fn revised_refusal(&self, command: &Command) -> Option<Str> {
+        let revised =
+            changes_entry(command).then(|| Command::Revised(Box::new(command.clone().renewed())))?;
+        if let CommandResponse::Refused(reason) = self.would_answer(&revised) { Some(reason) } else { None }
+    }
+
     /// Decides for each command on the state before the batch, as if they were concurrent writes.
     fn revised_batch(&self, commands: &[Command]) -> Option<Command> {
         let mut batch = None;

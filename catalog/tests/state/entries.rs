@@ -43,7 +43,7 @@ fn proxy_defaults(protocol: &str) -> ConfigEntry {
     let b = ProxyDefaults { config: Some(types::Opaque::from_json(&config)), ..Default::default() };
     entry("global", EntryBody::ProxyDefaults(Box::new(b)))
 }
-fn router(name: &str, to: &str) -> ConfigEntry {
+pub fn router(name: &str, to: &str) -> ConfigEntry {
     let destination = Some(RouteDestination { service: to.into(), ..Default::default() });
     let b = ServiceRouter {
         routes: vec![Route { destination, ..Default::default() }],

@@ -1,7 +1,7 @@
 //! A logged command keeps its original result. The leader asks for the revised rules only where they change it.
 
 use crate::{
-    entries::{defaults, ingress, splitter},
+    entries::{defaults, ingress, router, splitter},
     support::*,
 };
 use types::{
@@ -105,6 +105,18 @@ fn a_splitter_has_the_protocol_of_its_targets() {
         assert!(matches!(w.apply(original), CommandResponse::Refused(_)));
         assert_eq!(w.apply(revised), CommandResponse::Bool(true));
     }
+}
+
+#[test]
+fn a_refusal_names_the_chain_that_the_revised_rules_refuse() {
+    let mut w = World::default();
+    w.all(["web", "api", "db"].map(|name| write(defaults(name, "http"))));
+    w.all([write(splitter("api", &["db"]))]);
+    let change = write(defaults("db", "grpc"));
+    assert_eq!(w.store.revised_refusal(&change), None);
+    w.all([write(router("web", "api"))]);
+    let reason = w.store.revised_refusal(&change).unwrap();
+    assert!(reason.starts_with("discovery chain \"web\""), "{reason}");
 }
 
 #[test]

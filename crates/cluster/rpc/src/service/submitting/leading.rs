@@ -29,7 +29,12 @@ impl Service {
             Err(Refused::Answer(response)) => return Ok((server.hub.applied(), response)),
         };
         let prepared = prepare::for_log(self, server, command, deadline).await?;
-        let (index, response) = propose(server, prepared).await?;
+        let (index, mut response) = propose(server, prepared).await?;
+        if let CommandResponse::Refused(reason) = &mut response
+            && let Some(revised) = server.hub.load().revised_refusal(&write.command)
+        {
+            *reason = revised;
+        }
         let response = complete(caller.as_ref(), response)?;
         if restore::is_commit(&write.command) {
             // The snapshot may lack the management token, the CA or this node. It is restored even if the wait times out.
