@@ -12,6 +12,7 @@ use std::{
 };
 use types::{
     Str, Tenancy,
+    error::text::missing_check,
     record::{HealthCheck, RaftIndex, Session, status},
 };
 
@@ -64,7 +65,7 @@ impl Store {
         let row = row.ok_or_else(|| Str::new_static("Missing node registration"))?;
         for (id, key) in depends_on(session) {
             let check = row.checks.get(&key);
-            let check = check.ok_or_else(|| Str::from(format!("Missing check '{id}' registration")))?;
+            let check = check.ok_or_else(|| Str::from(missing_check(id)))?;
             if check.status.as_str() == status::CRITICAL {
                 return Err(Str::from(format!("Check '{id}' is in {} state", status::CRITICAL)));
             }

@@ -357,3 +357,21 @@ fn a_prepared_query_fails_over_to_a_partition_only_if_it_exports_the_service() -
     ensure!(found["Nodes"][0]["Node"]["Node"] == "in-standby" && found["Failovers"] == 2, "{found}");
     Ok(())
 }
+
+/// `Checks` adds to the default check, which only the node of an agent is sure to have.
+#[test]
+fn a_session_with_checks_depends_on_gossip_where_it_can() -> Result<()> {
+    let cluster = cluster(1, 0)?;
+    let server = &cluster.nodes[0];
+    for (node, checks) in [("agent", vec!["serfHealth", "c"]), ("external", vec!["c"])] {
+        for name in &checks {
+            let check = format!(r#"{{"Name":"{name}","Status":"passing"}}"#);
+            let body = format!(r#"{{"Node":"{node}","Address":"10.0.0.1","Check":{check}}}"#);
+            ensure!(done(server, "/v1/catalog/register", &body));
+        }
+        let id = session(server, &format!(r#"{{"Node":"{node}","Checks":["c"]}}"#))?;
+        let found = server.get(&format!("/v1/session/info/{id}")).context("no session")?;
+        ensure!(found[0]["NodeChecks"] == Value::from(checks), "{found}");
+    }
+    Ok(())
+}

@@ -58,7 +58,7 @@ objects:
       Behavior: (release,delete) | What happens to its locked keys when it ends. By default `release`.
       NodeChecks: string[] | IDs of node checks that end it when critical. By default `serfHealth`.
       ServiceChecks: SessionCheck[] | Service checks that end it when critical.
-      Checks: string[] | Older name of `NodeChecks`.
+      Checks: string[] | More node checks. Deprecated in favour of `NodeChecks`. An empty list removes the default.
   Session:
     about: A session.
     extends: [Tenancy, Indexes]

@@ -34,6 +34,11 @@ pub const NO_AUTH_METHOD_TO_DELETE: &str = "Cannot find auth method to delete";
 /// The binding rule to delete does not exist.
 pub const NO_BINDING_RULE_TO_DELETE: &str = "Cannot find binding rule to delete";
 
+/// The message for a session whose node lacks a check.
+pub fn missing_check(id: &str) -> String {
+    format!("Missing check '{id}' registration")
+}
+
 const BOOTSTRAP_CLOSED: &str = "Permission denied: ACL bootstrap no longer allowed (reset index: ";
 
 /// The message for a repeated ACL bootstrap.

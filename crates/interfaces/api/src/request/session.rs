@@ -21,9 +21,15 @@ const TTL_MAX_NS: i64 = 86_400_000_000_000;
 pub struct SessionRequest {
     session: Session,
     behavior: Str,
+    serf_is_optional: bool,
 }
 
 impl SessionRequest {
+    /// Whether the default check `serfHealth` is to be dropped on a node that does not have it.
+    pub fn serf_is_optional(&self) -> bool {
+        self.serf_is_optional
+    }
+
     /// Applies the rules; the session still lacks id and owner, and node when none was named.
     ///
     /// # Errors
@@ -60,23 +66,23 @@ pub fn session(body: &[u8]) -> Result<SessionRequest, DecodeError> {
             "node" => v.set_str(&mut s.node),
             "behavior" => v.set_str(&mut behavior),
             "ttl" => v.set_str(&mut s.ttl),
-            "nodechecks" => str_list(v).map(|l| node_checks = l).map(|()| true),
-            "checks" => str_list(v).map(|l| checks = l).map(|()| true),
+            "nodechecks" => str_list(v).map(|l| node_checks = Some(l)).map(|()| true),
+            "checks" => str_list(v).map(|l| checks = Some(l)).map(|()| true),
             "servicechecks" => service_checks(v, &mut s.service_checks),
             _ => ignore(v),
         })?;
     }
-    // `Checks` is the older form of `NodeChecks`; either of them takes the default away.
-    s.node_checks = match (node_checks, checks) {
-        (None, None) => vec![Str::new_static(SERF_HEALTH)],
-        (Some(list), None) | (None, Some(list)) => list,
-        (Some(mut list), Some(more)) => {
-            let mut seen: std::collections::BTreeSet<Str> = list.iter().cloned().collect();
-            list.extend(more.into_iter().filter(|id| seen.insert(id.clone())));
-            list
-        }
-    };
-    Ok(SessionRequest { session: s, behavior })
+    let names_checks = node_checks.is_some() || checks.is_some();
+    let (node_checks, checks) = (node_checks.flatten(), checks.flatten());
+    // `Checks` is the older form of `NodeChecks`. It adds to the default, unless it is empty.
+    let has_default = node_checks.is_none() && !checks.as_ref().is_some_and(Vec::is_empty);
+    let checks = checks.unwrap_or_default();
+    let serf_is_optional = has_default && names_checks && !checks.iter().any(|id| id == SERF_HEALTH);
+    s.node_checks = node_checks.unwrap_or_default();
+    s.node_checks.extend(has_default.then_some(Str::new_static(SERF_HEALTH)));
+    let mut seen: std::collections::BTreeSet<Str> = s.node_checks.iter().cloned().collect();
+    s.node_checks.extend(checks.into_iter().filter(|id| seen.insert(id.clone())));
+    Ok(SessionRequest { session: s, behavior, serf_is_optional })
 }
 
 fn lock_delay(v: &Json, to: &mut u64) -> Result<bool, DecodeError> {

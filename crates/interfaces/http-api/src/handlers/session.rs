@@ -13,8 +13,10 @@ use std::sync::Arc;
 use types::{
     NodeName, RequestError,
     command::Command,
+    error::text::missing_check,
     names::fold_id,
     query::{Query, QueryResponse, QueryResult},
+    record::SERF_HEALTH,
 };
 
 const NO_SESSION: &str = "Missing session";
@@ -27,6 +29,7 @@ pub(crate) fn create<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<
             return Err(HttpError::internal("cross datacenter lock must be created at server agent"));
         }
         let ttl_min = i64::try_from(ctx.config.session_ttl_min.as_nanos()).unwrap_or(i64::MAX);
+        let serf_is_optional = request.serf_is_optional();
         let mut session = request.check(ttl_min).map_err(HttpError::internal)?;
         session.id = ctx.agent().fresh_id();
         session.tenancy = ctx.tenancy();
@@ -34,8 +37,17 @@ pub(crate) fn create<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<
             session.node = NodeName::from(ctx.config.node_name.clone());
         }
         let id = session.id.clone();
-        let command = Command::SessionCreate(Box::new(session));
-        let done = ctx.server.submit.submit(datacenter.as_deref(), &ctx.token(), command).await;
+        let (token, fallback) = (ctx.token(), serf_is_optional.then(|| session.clone()));
+        let submit = |session| {
+            ctx.server.submit.submit(datacenter.as_deref(), &token, Command::SessionCreate(Box::new(session)))
+        };
+        let mut done = submit(session).await;
+        if let Some(mut session) = fallback
+            && matches!(&done, Err(RequestError::Refused(text)) if *text == missing_check(SERF_HEALTH))
+        {
+            session.node_checks.retain(|id| id != SERF_HEALTH);
+            done = submit(session).await;
+        }
         done.map_err(|e| match e {
             RequestError::Refused(text) => HttpError::internal(format!("apply failed: {text}")),
             other => other.into(),
