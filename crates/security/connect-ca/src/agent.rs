@@ -213,7 +213,7 @@ fn frame(key: &KeyPair, now: i64, days: i64, serial: u128) -> Result<Certificate
     let mut params = CertificateParams::default();
     params.not_before = time(now)?;
     params.not_after = time(now.saturating_add(days.saturating_mul(DAY_S)))?;
-    // RFC 5280 takes four digits of a year.
+    // RFC 5280 takes four digits of a year. `time` refuses more only without its feature `large-dates`.
     if params.not_after.year() > 9999 {
         return Err(CaError::Config("time out of range: it ends after the year 9999".into()));
     }

@@ -324,6 +324,7 @@ mod tests {
     #[test]
     fn defaults_are_known() {
         let (config, settings) = default_config("id", None).unwrap();
+        assert_eq!(config.cluster_id, "id");
         assert_eq!(
             config.config.unwrap().as_json_text(),
             r#"{"IntermediateCertTTL":"8760h","LeafCertTTL":"72h","RootCertTTL":"87600h"}"#

@@ -180,6 +180,9 @@ fn settings_say_whether_the_root_changes() {
     let (root, state) = make(serde_json::json!({"PrivateKeyType": "rsa"})).unwrap();
     assert_eq!((root.private_key_type.as_str(), root.private_key_bits), ("rsa", 2048));
     let again = state.private_key_pem.clone();
+    let id = SpiffeId::service("c1.consul", &types::Tenancy::default(), "dc1", "web");
+    let request = leaf_csr(&KeyPair::from_pem(&again).unwrap(), &id, &[], &[]).unwrap();
+    assert_eq!(Csr::parse(&request).unwrap().id, id, "a request may have an RSA key");
     assert_eq!(make(serde_json::json!({"PrivateKey": again})).unwrap().0.signing_key_id, root.signing_key_id);
     let words = make(serde_json::json!({"PrivateKeyBits": 521})).unwrap_err().to_string();
     assert!(words.contains("not supported") && words.contains("521"), "{words}");

@@ -4,7 +4,7 @@ use crate::support::caller_hcl;
 use acl::{Caller, Level, Resource, needs, registrations};
 use catalog::{Store, run_query};
 use proptest::{collection::vec, option, prelude::*, sample::select};
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 use types::{
     PeerName, Str, Tenancy,
     acl::AclCommand,

@@ -1,5 +1,6 @@
 //! Decisions, held against a model that is written out, for random rule sets.
 
+use crate::support::caller_with;
 use acl::{Authorizer, Caller, Defaults, Level, Resource, needs, reads, rules, rules::Rule};
 use catalog::{ApplyCtx, ChangeSet, Store};
 use proptest::{collection::vec, prelude::*};
@@ -327,4 +328,23 @@ fn a_wrapper_does_not_bypass_filtering() {
         assert!(reads::run(&Store::new(), &query, &[], &caller).is_err(), "{query:?}");
     }
     assert!(reads::run(&Store::new(), &spanning(names()), &[], &caller).is_ok());
+}
+
+#[test]
+fn only_a_service_rule_that_withholds_write_guards_other_spellings() {
+    let (service, key) = (Resource::Service, Resource::Key);
+    for (rules, allow, resource, name, expected) in [
+        ("service db deny", true, service, "DB", false),
+        ("service * write, service db write", false, service, "DB", true),
+        ("service * write, service d* deny, service DB write", false, service, "Db", false),
+        ("default/default service DB write, */* service db deny", false, service, "DB", true),
+        ("key * write, key a deny", false, key, "A", true),
+    ] {
+        let caller = caller_with("", rules, Defaults { allow, lists_keys: false });
+        assert_eq!(
+            caller.may(resource, Level::Write, &Tenancy::default(), name),
+            expected,
+            "{rules}: {name}"
+        );
+    }
 }

@@ -39,6 +39,7 @@ fn the_narrowest_rule_decides() {
         ("key ab* deny, key ab read", "allow by exact rule | key 'ab' { policy = 'read' } | "),
         ("/* key ab deny, key * read", "allow by prefix rule | key_prefix '' { policy = 'read' } | "),
         ("key ab read, key ab write, key ab list", "allow by exact rule | key 'ab' { policy = 'write' } | "),
+        ("key ab list, key ab write", "allow by exact rule | key 'ab' { policy = 'write' } | "),
         ("key ab read, key ab list", "allow by exact rule | key 'ab' { policy = 'list' } | "),
         (
             "key ab write, key ab deny",

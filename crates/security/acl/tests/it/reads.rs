@@ -8,6 +8,7 @@ use std::sync::Arc;
 use types::{
     PeerName, RequestError,
     acl::AclAnswer,
+    ca::CaConfig,
     command::{Command, KvOp},
     coordinate::CoordinateRow,
     entry::{EntryBody, EntryKind},
@@ -682,9 +683,19 @@ fn imports_are_decided_for_each_partition_and_resource() {
         (Resource::Node, "other", false),
         (Resource::Service, "other", true),
         (Resource::Node, "team", true),
+        (Resource::Node, "", false),
     ] {
         assert_eq!(rights.reads_imports(resource, partition), allowed, "{resource:?} in {partition}");
     }
+}
+
+#[test]
+fn a_hidden_chain_keeps_the_trust_domain() {
+    let config = CaConfig { cluster_id: "c1".into(), ..CaConfig::default() };
+    let store = store([Command::CaSet { expect_index: 0, config, state: Default::default(), roots: vec![] }]);
+    let query = Query::Chain { tenancy: at("other"), service: "db".into() };
+    let (result, _, filtered) = reads::run(&store, &query, &[], &caller_in("team", IMPORTER)).unwrap();
+    assert!(filtered && matches!(result, QueryResult::Chain(parts) if parts.trust_domain == "c1.consul"));
 }
 
 #[test]

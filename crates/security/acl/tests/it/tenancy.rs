@@ -11,7 +11,7 @@ use serde_json::json;
 use std::sync::Arc;
 use types::{
     PeerName, Tenancy,
-    acl::{AclCommand, AclGrants, AclPolicy, AclToken, NodeIdentity, TemplatedPolicy},
+    acl::{AclCommand, AclGrants, AclPolicy, NodeIdentity, TemplatedPolicy},
     command::{Command, Register},
     entry::ServiceRef,
     peering::PeeringQuery,
@@ -57,6 +57,30 @@ fn a_stored_policy_only_restricts_outside_its_partition() {
     assert!(!open.allows(Resource::Key, Read, &default, Some("secret")));
     assert!(!open.allows(Resource::Acl, Read, &default, None));
     assert!(rights(&default, rules, AclGrants::default(), false).allows(Resource::Acl, Write, &team, None));
+}
+
+#[test]
+fn a_decision_about_imports_ends_with_a_change_of_partition() {
+    let rules = r#"service "web" { policy = "write" }"#;
+    let rights = rights(&Tenancy::default(), rules, AclGrants::default(), false);
+    assert!(rights.reads_imports(Resource::Service, "default"));
+    assert!(!rights.in_partition("team").reads_imports(Resource::Service, "default"));
+}
+
+#[test]
+fn the_default_policy_reveals_namespaces() {
+    let sees = |allow| {
+        rights(&Tenancy::default(), "", AclGrants::default(), allow).sees_namespace(&Tenancy::default())
+    };
+    assert_eq!([true, false].map(sees), [true, false]);
+}
+
+#[test]
+fn a_permission_in_any_partition_counts_for_a_token_of_the_default_one() {
+    let anywhere = needs::Need::Anywhere(acl::Permission::of(Resource::Acl, Read));
+    let rules = r#"partition "team" { acl = "read" }"#;
+    assert!(anywhere.check(&caller_hcl("", rules)).is_ok());
+    assert!(anywhere.check(&caller_hcl("", "")).is_err());
 }
 
 #[test]

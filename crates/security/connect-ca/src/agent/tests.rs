@@ -129,3 +129,10 @@ fn mistakes_have_words() {
     let wanted = AgentCert { days: i64::MAX, ..cert(Role::Client) };
     assert!(make(&ca.cert_pem, key_pem, &wanted).contains("out of range"));
 }
+
+#[test]
+fn a_certificate_may_end_in_the_year_9999() {
+    const LAST_DAY: i64 = 253_402_214_400;
+    let key = KeyPair::generate().unwrap();
+    assert_eq!([0, 1].map(|days| frame(&key, LAST_DAY, days, 1).is_ok()), [true, false]);
+}
