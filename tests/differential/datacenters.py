@@ -142,13 +142,16 @@ class Datacenter:
             self.agents[CLIENT].http.close()
             return False
 
-    def reset(self) -> None:
-        """Returns to the state of the first call."""
+    def empty_agents(self, query: str = "") -> None:
         for agent in self.agents.values():
             for kind in ("service", "check"):
                 # Removing a service also removes its sidecar.
-                while left := agent.get(f"/v1/agent/{kind}s"):
-                    agent.require("PUT", f"/v1/agent/{kind}/deregister/{min(left)}")
+                while left := agent.get(f"/v1/agent/{kind}s{query}"):
+                    agent.require("PUT", f"/v1/agent/{kind}/deregister/{min(left)}{query}")
+
+    def reset(self) -> None:
+        """Returns to the state of the first call."""
+        self.empty_agents()
         server = self.agents[SERVER]
         self.empty = self.empty or server.require("GET", "/v1/snapshot").encode("latin-1")
         server.require("PUT", "/v1/snapshot", self.empty)

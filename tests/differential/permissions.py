@@ -199,6 +199,8 @@ def prepare(server: Connection, rights: set[Right]) -> None:
 def episode(datacenter: Datacenter, area: str, seed: int, changes: Counter[str]) -> bool:
     """Prints the first change that the token may not make. Counts those that it may, by table."""
     r = Dice(f"permissions {area} {seed}")
+    # The player's reset empties only the default namespace of the agents, which is all that Consul has.
+    datacenter.empty_agents("?ns=shop")
     rights, player = generate_rights(r), Player(datacenter, CLIENT if seed % 2 else SERVER)
     prepare(datacenter.agents[SERVER], rights)
     writes = [in_tenancy(r, step) for step in (AREAS[area].step(r) for _ in range(2 * LENGTH)) if not step.is_read]
