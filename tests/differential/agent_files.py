@@ -394,7 +394,7 @@ def main() -> bool:
     report = Report("agent-files")
     for origin, file, expected in cases:
         for finding in report.add(
-            compare(file, answer_of(flags.praetor, file), expected)
+            origin, compare(file, answer_of(flags.praetor, file), expected)
         ):
             finding.print(origin, finding.steps)
     return report.conclude()

@@ -43,6 +43,9 @@ def comparable(value: Json) -> Json:
     fields = {name: comparable(item) for name, item in value.items() if name not in VOLATILE}
     if "What" in value:
         fields["Denied"] = "Permission denied" in value["What"]
+    if "NodeChecks" in fields and "Checks" in fields:
+        # See "`Checks` of a session" in the compatibility page.
+        fields["NodeChecks"] = list(dict.fromkeys(fields["NodeChecks"] + fields.pop("Checks")))
     sort_by(fields.get("ServiceIdentities"), lambda identity: identity["ServiceName"])
     sort_by(fields.get("ExpandedPolicies"), lambda policy: (policy["Rules"].strip(), policy["Name"]))
     sort_by(fields.get("ExpandedRoles"), lambda role: role["Name"])

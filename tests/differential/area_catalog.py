@@ -10,6 +10,7 @@ from steps import (
     MANAGEMENT_TOKEN,
     NODE_IDS,
     NODES,
+    SERVER,
     SERVICES,
     STATES,
     TAGS,
@@ -120,12 +121,15 @@ def kv_read(r: Dice) -> Step:
 
 
 def session_create(r: Dice) -> Step:
-    body = (
+    body: Json = (
         {"Node": r.choice(NODES), "LockDelay": r.one("0s", "0s", "50s"), "NodeChecks": r.one([], [], r.few(CHECKS))}
         | r.some(0.3, Name="s", Behavior=r.one("release", "delete"), TTL="600s")
         | r.some(0.15, ServiceChecks=[{"ID": r.choice(CHECKS)}])
         | r.some(0.05, Checks=r.few(CHECKS))
     )
+    if r.chance(0.1):
+        # Only the node of an agent has the default check.
+        body = {"Node": r.one(SERVER, *NODES), "LockDelay": "0s"} | r.some(0.7, Checks=r.few([*CHECKS, "serfHealth"]))
     return write("session create", "PUT", "session/create", body)
 
 

@@ -7,6 +7,8 @@ import re
 from typing import TYPE_CHECKING
 from urllib.parse import parse_qs, urlsplit
 
+from steps import NODE_IDS
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
@@ -67,6 +69,15 @@ def a_service_may_have_left_the_mesh(steps: list[Step]) -> bool:
     return in_mesh or a_terminating_gateway_was_written(steps) or any("delete" in step.label for step in steps)
 
 
+def a_mesh_instance_was_registered_again_after_a_deregistration(steps: list[Step]) -> bool:
+    """Consul may have released its virtual IP in between."""
+
+    def in_mesh(part: list[Step]) -> set[str]:
+        return {json.dumps([node, service], sort_keys=True) for node, service, _ in registered(part) if service and {"Proxy", "Connect"} & service.keys()}
+
+    return any(in_mesh(steps[:n]) & in_mesh(steps[n + 1 :]) for n, step in enumerate(steps) if step.label == "deregister" or "delete" in step.label)
+
+
 def a_wildcard_was_exported(steps: list[Step]) -> bool:
     return any(service["Name"] == "*" for entry in entries(steps, "exported-services") for service in entry["Services"])
 
@@ -85,8 +96,11 @@ def two_instances_had_one_endpoint(steps: list[Step]) -> bool:
 
 
 def a_nodes_id_got_another_name(steps: list[Step]) -> bool:
-    last = json.loads(steps[-1].body or "")
-    return "ID" in last and any(last["ID"] in (step.body or "") for step in steps[:-1])
+    return any(known in (steps[-1].body or "") and known in (step.body or "") for known in NODE_IDS for step in steps[:-1])
+
+
+def the_index_is_fixed(steps: list[Step]) -> bool:
+    return steps[-1].path.endswith(("cas=0", "cas=1"))
 
 
 def a_template_duplicated_an_identity(steps: list[Step]) -> bool:
@@ -110,8 +124,25 @@ def a_peer_was_a_failover_target(steps: list[Step]) -> bool:
     return any('"Peer"' in json.dumps(entry.get("Failover")) for entry in entries(steps, "service-resolver"))
 
 
-def a_subset_had_its_own_failover(steps: list[Step]) -> bool:
-    return any(entry.get("Failover", {}).keys() - {"*"} for entry in entries(steps, "service-resolver"))
+def a_failover_may_redirect_back(steps: list[Step]) -> bool:
+    resolvers = list(entries(steps, "service-resolver"))
+    redirects = [entry["Name"] for entry in resolvers if "Redirect" in entry]
+    return any(f'"{source}"' in json.dumps(entry.get("Failover")) for entry in resolvers for source in redirects)
+
+
+def a_failover_may_be_unused(steps: list[Step]) -> bool:
+    split = {entry["Name"] for entry in entries(steps, "service-splitter")}
+    return any(subset != "*" or entry["Name"] in split for entry in entries(steps, "service-resolver") for subset in entry.get("Failover", {}))
+
+
+def a_chain_reached_the_service_through_another(steps: list[Step]) -> bool:
+    written = json.loads(steps[-1].body)["Name"] if steps[-1].body else urlsplit(steps[-1].path).path.rpartition("/")[2]
+    earlier = [entry for kind in ("service-router", "service-splitter", "service-resolver", "ingress-gateway") for entry in entries(steps[:-1], kind)]
+
+    def callers(service: str) -> set[str]:
+        return {entry["Name"] for entry in earlier if re.search(f'"(Service|Name)": "{service}"', json.dumps(entry))} - {service, written}
+
+    return any(callers(service) for service in callers(written))
 
 
 def an_intention_was_put(steps: list[Step]) -> bool:
@@ -134,6 +165,14 @@ def the_registration_may_replace_a_check_or_a_sidecar(steps: list[Step]) -> bool
     return "SidecarService" in earlier or any(check in earlier for check in re.findall(r'"c\d"', steps[-1].body or ""))
 
 
+def the_session_has_only_checks(steps: list[Step]) -> bool:
+    return any("NodeChecks" not in body and "serfHealth" not in body.get("Checks", ["serfHealth"]) for body in bodies(steps[-1:], "session create"))
+
+
+def a_query_ignored_checks(steps: list[Step]) -> bool:
+    return any("IgnoreCheckIDs" in body["Service"] for body in bodies(steps, "query create", "query update"))
+
+
 def the_splits_have_headers(steps: list[Step]) -> bool:
     return "RequestHeaders" in (steps[-1].body or "")
 
@@ -144,6 +183,7 @@ CONDITIONS: dict[str, Callable[[list[Step]], bool]] = {
     "a gateway had a wildcard": a_gateway_had_a_wildcard,
     "a terminating gateway was written": a_terminating_gateway_was_written,
     "a service may have left the mesh": a_service_may_have_left_the_mesh,
+    "a mesh instance was registered again after a deregistration": a_mesh_instance_was_registered_again_after_a_deregistration,
     "a wildcard was exported": a_wildcard_was_exported,
     "an instance had a host name and a tagged address": an_instance_had_a_host_name_and_a_tagged_address,
     "a read of passing instances": the_read_is_of_passing_instances,
@@ -154,11 +194,16 @@ CONDITIONS: dict[str, Callable[[list[Step]], bool]] = {
     "a transaction's lock beside a lock delay": the_transaction_may_meet_a_lock_delay,
     "a destination was written": a_destination_was_written,
     "a peer was a failover target": a_peer_was_a_failover_target,
-    "a subset had its own failover": a_subset_had_its_own_failover,
+    "a failover beside a redirect": a_failover_may_redirect_back,
+    "a failover may be unused": a_failover_may_be_unused,
+    "a chain reached the service through another": a_chain_reached_the_service_through_another,
     "an intention was put": an_intention_was_put,
     "an instance had another ID than its name": an_instance_had_another_id,
     "a registration that repeats its node": the_registration_repeats_its_node,
     "a registration with a used check ID, or beside a sidecar": the_registration_may_replace_a_check_or_a_sidecar,
+    "a session with only `Checks`": the_session_has_only_checks,
+    "a query ignored checks": a_query_ignored_checks,
+    "a check-and-set with a fixed index": the_index_is_fixed,
     "splits with headers": the_splits_have_headers,
 }
 
@@ -171,7 +216,7 @@ def pair_of(step: Step) -> tuple[str, str] | None:
 
 
 def has_checks_but_no_node_checks(step: Step, _earlier: list[Step]) -> bool:
-    return any("Checks" in body and not body["NodeChecks"] for body in bodies([step], "session create"))
+    return any("Checks" in body and body.get("NodeChecks") == [] for body in bodies([step], "session create"))
 
 
 def takes_a_suffix_in_another_case(step: Step, earlier: list[Step]) -> bool:

@@ -124,19 +124,21 @@ class Report:
         self.area = area
         self.rules = list(known_rules())
         self.kinds: set[str] = set()
-        self.episodes = self.agreeing = 0
+        self.episodes = 0
+        self.differing: list[str] = []
 
-    def add(self, episode: Iterable[Finding]) -> Iterator[Finding]:
+    def add(self, name: str, episode: Iterable[Finding]) -> Iterator[Finding]:
         """Yields the first finding of each new kind, once the episode has ended."""
         unknown = [finding for finding in episode if not any(rule.accepts(finding) for rule in self.rules)]
         self.episodes += 1
-        self.agreeing += not unknown
+        self.differing += [name] if unknown else []
         for finding in unknown:
             if finding.kind not in self.kinds:
                 yield finding
             self.kinds.add(finding.kind)
 
     def conclude(self) -> bool:
-        """Prints the counts. Returns whether the area passes."""
-        print(f"{self.area}: {self.agreeing} of {self.episodes} episodes agree", flush=True)
-        return self.agreeing == self.episodes > 0
+        """Prints the counts, and the episodes that differ. Returns whether the area passes."""
+        others = f"; not {', '.join(self.differing)}" if self.differing else ""
+        print(f"{self.area}: {self.episodes - len(self.differing)} of {self.episodes} episodes agree{others}", flush=True)
+        return self.episodes > 0 and not self.differing

@@ -68,4 +68,11 @@ EPISODES: list[list[Step]] = [
         ),
         read("agent/checks"),
     ],
+    [
+        register(Checks=[{"Name": name, "Status": "passing"} for name in ("c1", "serfHealth")]),
+        write("session create", "PUT", "session/create", {"Node": "n1", "Checks": ["c1"]}),
+        read("session/list"),
+        write("deregister", "PUT", "catalog/deregister", {"Node": "n1", "CheckID": "serfHealth"}),
+        read("session/list"),
+    ],
 ]

@@ -87,7 +87,7 @@ def run(praetor: Datacenter, consul: Datacenter | None, area: str, flags: Namesp
     """Prints each kind of undocumented difference once. Returns whether there is none."""
     report = Report(area)
     for seed, episode, expected in live(consul, area, flags.seeds) if consul else recorded(flags.recordings, area):
-        for finding in report.add(findings_of(praetor, episode, expected)):
+        for finding in report.add(f"seed {seed}", findings_of(praetor, episode, expected)):
             where = f"{area}, seed {seed}, through {episode.agent}"
             if consul and flags.shrink:
                 shortest = shrink(praetor, consul, episode.agent, finding)
