@@ -361,7 +361,7 @@ fn a_prepared_query_fails_over_to_a_partition_only_if_it_exports_the_service() -
 /// `Checks` adds to the default check, which only the node of an agent is sure to have.
 #[test]
 fn a_session_with_checks_depends_on_gossip_where_it_can() -> Result<()> {
-    let cluster = cluster(1, 0)?;
+    let cluster = cluster(3, 0)?;
     let server = &cluster.nodes[0];
     for (node, checks) in [("agent", vec!["serfHealth", "c"]), ("external", vec!["c"])] {
         for name in &checks {
