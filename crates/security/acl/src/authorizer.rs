@@ -13,7 +13,7 @@ use ahash::AHashMap;
 use parking_lot::Mutex;
 use std::{
     cmp::Reverse,
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     iter::once,
     sync::atomic::{AtomicU64, Ordering},
 };
@@ -34,13 +34,17 @@ pub struct Authorizer {
     /// Everything is allowed, always.
     all: bool,
     /// The last decisions of [`Self::reads_imports`], which scans the rules and is called for each imported row.
-    imports: Mutex<ImportDecisions>,
+    imports: Mutex<VecDeque<ImportDecision>>,
 }
 
-#[derive(Default, Debug)]
-struct ImportDecisions {
+/// Requests name the partition, so the cache needs a bound.
+const IMPORT_DECISIONS_MAX: usize = 16;
+
+#[derive(Debug)]
+struct ImportDecision {
+    resource: Resource,
     partition: Str,
-    by_resource: [Option<bool>; Resource::ALL.len()],
+    allowed: bool,
 }
 
 /// What holds for every token of an agent.
@@ -390,14 +394,16 @@ impl Authorizer {
     /// Whether the token may read the services or nodes that a partition imports: it writes some service there, or reads all of
     /// that resource in one of its namespaces.
     pub fn reads_imports(&self, resource: Resource, partition: &str) -> bool {
-        let mut last = self.imports.lock();
-        if last.partition != partition {
-            *last = ImportDecisions { partition: Str::new(partition), ..ImportDecisions::default() };
+        let matches = |known: &&ImportDecision| known.resource == resource && known.partition == partition;
+        if let Some(known) = self.imports.lock().iter().find(matches) {
+            return known.allowed;
         }
-        *last.by_resource[resource as usize].get_or_insert_with(|| {
-            self.anywhere(Some(partition), |tenancy| self.allows_prefix(resource, Level::Read, tenancy, ""))
-                || self.writes_a_service(partition)
-        })
+        let reads_all = |tenancy: &Tenancy| self.allows_prefix(resource, Level::Read, tenancy, "");
+        let allowed = self.anywhere(Some(partition), reads_all) || self.writes_a_service(partition);
+        let mut recent = self.imports.lock();
+        recent.push_front(ImportDecision { resource, partition: Str::new(partition), allowed });
+        recent.truncate(IMPORT_DECISIONS_MAX);
+        allowed
     }
 }
 

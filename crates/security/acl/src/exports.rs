@@ -64,8 +64,12 @@ pub(crate) fn reduce_for_chain(caller: &Caller, entries: &mut Vec<Arc<ConfigEntr
             && !sees_entry(caller, entry)
         {
             let exports = exports_to_proxies(caller, &entry.tenancy, exports, entries);
-            let body = EntryBody::ExportedServices(Box::new(exports));
-            return Arc::new(ConfigEntry { meta: Default::default(), body, ..ConfigEntry::clone(entry) });
+            return Arc::new(ConfigEntry {
+                tenancy: entry.tenancy.clone(),
+                body: EntryBody::ExportedServices(Box::new(exports)),
+                index: entry.index,
+                ..ConfigEntry::new(entry.kind(), &entry.name)
+            });
         }
         Arc::clone(entry)
     };

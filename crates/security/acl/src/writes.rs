@@ -203,9 +203,6 @@ pub(crate) fn change_entry(caller: &Caller, kind: EntryKind, tenancy: &Tenancy, 
 
 pub(crate) fn set_entry(store: &Store, caller: &Caller, entry: &ConfigEntry) -> Checked {
     change_entry(caller, entry.kind(), &entry.tenancy, &entry.name)?;
-    if entry.kind() == EntryKind::ServiceIntentions && entry.name == "*" {
-        return Ok(());
-    }
     // A gateway answers for the services that it names, in whichever partition they are.
     for partition in other_partitions(entry) {
         caller.require(&Permission { tenancy: partition, ..Permission::of(Resource::Mesh, Level::Write) })?;

@@ -101,6 +101,8 @@ fn a_write() -> impl Strategy<Value = Command> {
     prop_oneof![
         a_row_write(),
         vec(a_row_write(), 2..4).prop_map(Command::Batch),
+        (a_row_write(), a_row_write())
+            .prop_map(|(nested, last)| Command::Batch(vec![Command::Batch(vec![nested]), last])),
         vec(an_operation(), 1..4).prop_map(txn)
     ]
 }
@@ -294,6 +296,22 @@ fn a_batch_cannot_bootstrap_acls() {
         reset: Some(1),
     }));
     assert!(submit(&populated(), &caller(""), Command::Batch(vec![bootstrap])).is_none());
+}
+
+/// A nested batch is refused when it is applied, so it does not free the ID of `db`.
+#[test]
+fn a_nested_batch_changes_nothing_for_later_commands() {
+    let caller = caller("node \"a\" { policy = \"write\" }\nservice \"api\" { policy = \"write\" }");
+    let remove = Deregister { node: "a".into(), service_id: "y".into(), ..Default::default() };
+    let remove = Command::Deregister(remove);
+    let service = NodeService { id: "y".into(), service: "api".into(), ..NodeService::default() };
+    let replace = Register { service: Some(Box::new(service)), ..node("a", IDS[1], 7, Tenancy::default()) };
+    let is_allowed_after = |first: Command| {
+        let batch = Command::Batch(vec![first, Command::Register(Box::new(replace.clone()))]);
+        submit(&populated(), &caller, batch).is_some()
+    };
+    assert!(is_allowed_after(remove.clone()));
+    assert!(!is_allowed_after(Command::Batch(vec![remove])));
 }
 
 #[test]

@@ -671,6 +671,8 @@ fn a_chain_reveals_only_the_exports_to_the_callers_proxies() {
         });
         assert_eq!(Vec::from_iter(rows).join(" "), expected, "{rules}");
         assert_eq!((!entry.meta.is_empty(), filtered), (expected == everything, false), "{rules}");
+        assert_eq!((entry.name.as_str(), &entry.tenancy), ("other", &at("other")));
+        assert_ne!(entry.index.modify, 0);
     }
 }
 
