@@ -39,6 +39,7 @@ mod tests {
     /// Self-signed CAs, made with `openssl req -x509`.
     const P521: &str = include_str!("signature/p521.pem");
     const OTHER_P521: &str = include_str!("signature/other-p521.pem");
+    const SHA384_P521: &str = include_str!("signature/sha384-p521.pem");
     const ED25519: &str = include_str!("signature/ed25519.pem");
     const P224: &str = include_str!("signature/p224.pem");
 
@@ -49,6 +50,7 @@ mod tests {
         let now = root.half_life();
         assert_eq!(verify_chain(P521, [P521], now), Ok(()));
         assert_eq!(verify_chain(OTHER_P521, [OTHER_P521], now), Ok(()), "signed with SHA-256");
+        assert_eq!(verify_chain(SHA384_P521, [SHA384_P521], now), Ok(()));
         assert!(verify_chain(P521, [OTHER_P521], now).is_err(), "the same name with another key");
 
         let params = RootParams { cluster_id: "c".into(), name_id: "x".into(), serial_number: 1, now };
@@ -56,6 +58,14 @@ mod tests {
         let old = Signer::read(&state.root_pem, &state.private_key_pem).unwrap();
         let bundle = format!("{P521}{}", old.cross_sign(P521, 2, now).unwrap());
         assert_eq!(verify_chain(&bundle, [state.root_pem.as_str()], now), Ok(()));
+    }
+
+    #[test]
+    fn a_signature_that_names_an_unknown_algorithm_is_invalid() {
+        let der = crate::sign::der(OTHER_P521).unwrap();
+        let mut cert = crate::sign::parse(&der).unwrap();
+        cert.signature_algorithm.algorithm = x509_parser::oid_registry::OID_SIG_ECDSA_WITH_SHA224;
+        assert!(!super::is_signed_by(&cert, cert.public_key()));
     }
 
     #[test]

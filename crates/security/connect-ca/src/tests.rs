@@ -50,6 +50,7 @@ fn a_leaf_has_the_whole_profile() {
     let ca = ca();
     let made = leaf(&signer(&ca), 0x01ab);
     assert_eq!(made.serial_number, "01:ab");
+    assert_eq!(leaf(&signer(&ca), 0).serial_number, "00");
     assert_eq!((made.not_before, made.not_after), (NOW - 60, NOW - 60 + 72 * HOUR));
     let (_, pem) = parse_x509_pem(made.cert_pem.as_bytes()).unwrap();
     let cert = pem.parse_x509().unwrap();
@@ -103,6 +104,8 @@ fn an_intermediate_signs_for_its_own_datacenter() {
     let root = ca.roots[0].root_cert.as_str();
     let (below, state) = take_intermediate(&cert_pem, &key, DOMAIN, root, NOW).unwrap();
     assert!(!format!("{below:?}{state:?}").contains("PRIVATE"));
+    assert!(format!("{below:?}").contains(below.key_id()));
+    assert_eq!(Signer::read(&state.root_pem, &state.private_key_pem).unwrap().key_id(), below.key_id());
     assert!(!below.is_past_half(NOW + 4000 * HOUR) && below.is_past_half(NOW + 4400 * HOUR));
     let bytes = crate::sign::der(&cert_pem).unwrap();
     let (_, cert) = X509Certificate::from_der(&bytes).unwrap();
@@ -183,16 +186,28 @@ fn settings_say_whether_the_root_changes() {
     let id = SpiffeId::service("c1.consul", &types::Tenancy::default(), "dc1", "web");
     let request = leaf_csr(&KeyPair::from_pem(&again).unwrap(), &id, &[], &[]).unwrap();
     assert_eq!(Csr::parse(&request).unwrap().id, id, "a request may have an RSA key");
-    assert_eq!(make(serde_json::json!({"PrivateKey": again})).unwrap().0.signing_key_id, root.signing_key_id);
+    // In PKCS #8, a key of this size follows a header of 26 bytes.
+    let pkcs1 = crate::pem("RSA PRIVATE KEY", &KeyPair::from_pem(&again).unwrap().serialized_der()[26..]);
+    for key in [again.as_str(), &pkcs1] {
+        assert_eq!(
+            make(serde_json::json!({"PrivateKey": key})).unwrap().0.signing_key_id,
+            root.signing_key_id
+        );
+    }
     let words = make(serde_json::json!({"PrivateKeyBits": 521})).unwrap_err().to_string();
     assert!(words.contains("not supported") && words.contains("521"), "{words}");
 }
 
-/// A root as an operator makes it: without a trust domain, and with an attribute type twice in its name.
+/// A root as an operator makes it: without a trust domain, with its own key ID, and with an attribute type twice in its name.
 fn operator_root(constraint: rcgen::BasicConstraints) -> (String, Signer) {
     let key = KeyPair::generate().unwrap();
     let mut params = rcgen::CertificateParams::default();
     params.is_ca = rcgen::IsCa::Ca(constraint);
+    params.key_identifier_method = rcgen::KeyIdMethod::PreSpecified(vec![0xab; 4]);
+    let domain_component = rcgen::DnType::CustomDnType(vec![0, 9, 2342, 19_200_300, 100, 1, 25]);
+    params
+        .distinguished_name
+        .push(domain_component, rcgen::DnValue::Ia5String("example".try_into().unwrap()));
     params.distinguished_name.push(rcgen::DnType::OrganizationalUnitName, "Platform");
     params.distinguished_name.push(rcgen::DnType::CustomDnType(vec![2, 5, 4, 11]), "Security");
     let pem = params.self_signed(&key).unwrap().pem();
@@ -211,6 +226,7 @@ fn an_operators_root_signs_intermediates_and_is_cross_signed() {
 
     let old = ca();
     let cross = signer(&old).cross_sign(&root, 4, NOW).unwrap();
+    assert_eq!(crate::sign::key_id_of(&crate::sign::der(&cross).unwrap()).unwrap(), "ab:ab:ab:ab");
     verify_chain(&(leaf(&by, 5).cert_pem + &cross), [old.roots[0].root_cert.as_str()], NOW).unwrap();
 
     let (_, constrained) = operator_root(rcgen::BasicConstraints::Constrained(0));
@@ -231,7 +247,8 @@ fn a_given_root_is_current_and_of_this_trust_domain() {
     ] {
         assert!(new_root(&params, &settings).unwrap_err().to_string().contains(why), "{why}");
     }
-    assert!(new_root(&params(), &with(serde_json::json!({ "RootCert": pem }))).is_err(), "without its key");
+    let without_key = new_root(&params(), &with(serde_json::json!({ "RootCert": pem }))).unwrap_err();
+    assert!(without_key.to_string().contains("must provide a private key"), "{without_key}");
     assert_eq!(crate::external_root(ID, pem, end - 1).unwrap().id, ca.roots[0].id);
     assert!(crate::external_root(ID, pem, end).is_err());
 }

@@ -46,7 +46,8 @@ fn a_secret_is_never_shown_and_follows_no_new_destination() {
     ] {
         let first = given(login).unwrap();
         assert!(!format!("{first:?}").contains("SECRET") && first.warnings.len() == 1, "{first:?}");
-        let state = first.vault.as_ref().unwrap().state("");
+        let state = first.vault.as_ref().unwrap().state("intermediate");
+        assert_eq!(state.root_pem, "intermediate");
         assert_eq!(Provider::stored(&first.config, &state).unwrap().vault, first.vault);
         let keeps = |key: &str, value: Value| {
             let mut shown = first.config.config.as_ref().unwrap().to_json();
@@ -101,14 +102,18 @@ fn bad_settings_are_refused_by_name() {
         (json!({ "token": "t", "auth_method": { "type": "jwt" } }), "but not both"),
         (json!({ "token": 5 }), "Token must be a string"),
         (json!({ "auth_method": "jwt" }), "AuthMethod must be an object"),
+        (json!({ "auth_method": [{ "type": "jwt" }, { "type": "jwt" }] }), "AuthMethod must be an object"),
         (method("aws", json!({ "role": "r" })), "auth method \"aws\" is not supported"),
         (method("approle", json!({})), "needs role_id or role_id_file_path"),
         (method("kubernetes", json!({})), "needs role"),
         (method("jwt", json!({ "jwt": "j", "path": "p" })), "both jwt and path"),
+        (json!({ "token": "t", "address": " " }), "must provide a Vault address"),
         (json!({ "token": "t", "address": "vault:8200" }), "Address must have the form"),
         (json!({ "token": "t", "address": "https://u:SECRET@vault" }), "Address must have the form"),
         (json!({ "token": "t", "root_pki_path": "" }), "RootPKIPath"),
         (json!({ "token": "t", "root_pki_path": "a/../sys" }), "RootPKIPath is not a valid Vault path"),
+        (json!({ "token": "t", "root_pki_path": "a%2f" }), "RootPKIPath is not a valid Vault path"),
+        (json!({ "token": "t", "root_pki_path": "a b" }), "RootPKIPath is not a valid Vault path"),
         (json!({ "token": "t", "root_pki_path": "mesh/dc1" }), "must be different mounts"),
         (json!({ "token": "t", "cert_file": "c" }), "CertFile and KeyFile"),
         (json!({ "token": "t", "private_key_bits": 521 }), "256 or 384 bits"),
@@ -120,6 +125,32 @@ fn bad_settings_are_refused_by_name() {
     let secondary = object(config(json!({ "token": "t", "root_pki_path": null })).to_json()).unwrap();
     assert!(check_provider(VAULT, &secondary, false).is_ok());
     assert!(check_provider("aws-pca", &Map::new(), true).unwrap_err().to_string().contains("aws-pca"));
+}
+
+#[test]
+fn an_empty_auth_method_leaves_the_token_in_use() {
+    let login = |more| given(more).unwrap().vault.unwrap().login;
+    assert_eq!(login(json!({ "token": "t", "auth_method": [{}] })), login(json!({ "token": "t" })));
+}
+
+#[test]
+fn the_initial_provider_is_vault_only_if_it_is_named() {
+    let vault = Provider::initial(VAULT, Some(&config(json!({ "token": "t" }))), true).unwrap();
+    assert!(vault.vault.is_some() && Provider::initial("consul", None, true).unwrap().vault.is_none());
+}
+
+#[test]
+fn an_import_keeps_the_credential_and_the_intermediate_that_signs() {
+    let certs = [include_str!("../signature/p521.pem"), include_str!("../signature/other-p521.pem")];
+    let root = CaRoot {
+        active: true,
+        signing_key_id: CaCert::read(certs[0]).unwrap().key_id().into(),
+        intermediate_certs: certs.map(Str::new).into(),
+        ..CaRoot::default()
+    };
+    let (config, state) = import_vault("id", &config(json!({ "token": "SECRET" })), &[root]);
+    assert_eq!((config.cluster_id.as_str(), config.provider.as_str()), ("id", VAULT));
+    assert_eq!((state.vault_credential.expose(), state.root_pem.as_str()), ("SECRET", certs[0]));
 }
 
 #[test]

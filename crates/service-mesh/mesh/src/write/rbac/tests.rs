@@ -259,12 +259,71 @@ fn rules_grow_with_the_number_of_permissions() {
     for (kind, actions, most) in [
         ("PathRegex", ["allow", "allow"], 1),
         ("PathExact", ["deny", "allow"], 1),
+        ("PathPrefix", ["deny", "allow"], 1),
         ("PathRegex", ["deny", "allow"], 4),
     ] {
-        let permission = |i: usize| json!({ "Action": actions[i % 2], "HTTP": { kind: format!("/{i}") } });
+        let permission = |i: usize| json!({ "Action": actions[i % 2], "HTTP": { kind: format!("/{i}/") } });
         let rules = rules(&with_permissions((0..2000).map(permission).collect(), Json::Null), false, true);
         let matchers = rules.to_string().matches("url_path").count();
         assert!((1000..=most * 2000).contains(&matchers), "{kind} {actions:?}: {matchers}");
         envoy::encode("envoy.config.rbac.v3.RBAC", &rules).unwrap();
     }
+}
+
+#[test]
+fn a_required_token_allows_only_requests_that_have_it() {
+    let (provider, path) = ("okta".into(), vec!["iss".into()]);
+    let claim = access::Condition::Claim { provider, path, value: "issuer".into(), in_list: false };
+    let rules = WRITER.require(&claim);
+    for (issuer, expected) in [("issuer", true), ("other", false)] {
+        let request = Request { tokens: &[("okta".into(), json!({ "iss": issuer }))], ..Request::default() };
+        assert_eq!(envoy_allows(&rules, Caller::default(), Some(&request)), expected, "{issuer}");
+    }
+}
+
+/// Consul writes the same policy.
+#[test]
+fn a_path_is_matched_by_the_permissions_of_a_policy() {
+    let permissions = json!([{ "Action": "allow", "HTTP": { "PathPrefix": "/x" } }]);
+    let rules = rules(&with_permissions(permissions, Json::Null), false, true);
+    let policy = &rules["policies"]["consul-intentions-layer7-0"];
+    assert_eq!(policy["permissions"], json!([{ "url_path": { "path": { "prefix": "/x" } } }]));
+}
+
+#[test]
+fn mapped_addresses_are_excluded_only_from_ipv6_networks_that_contain_them() {
+    let written = |network: &str| client_address(network.parse().unwrap()).alternatives(&PRINCIPALS);
+    assert_eq!(
+        written("2001:db8::/32"),
+        [json!({ "remote_ip": { "address_prefix": "2001:db8::", "prefix_len": 32 } })]
+    );
+    for (client, expected) in [("2001:db8::1", true), ("::ffff:10.1.2.3", false)] {
+        let request = Request { client: client.parse().ok(), ..Request::default() };
+        assert_eq!(holds(&written("::/0")[0], Caller::default(), Some(&request)), expected, "{client}");
+    }
+}
+
+#[test]
+fn a_gateways_unknown_callers_are_denied_once_an_intention_denies_a_peer() {
+    let gateway = format!("spiffe://{TRUST}/gateway/mesh/dc/dc1");
+    for (peer, action, expected) in [("west", "deny", false), ("west", "allow", true), ("", "deny", true)] {
+        let sources = json!([{ "Name": "web", "Peer": peer, "Action": action }]);
+        let entry = json!({ "Kind": "service-intentions", "Name": "db", "Sources": sources });
+        let rules = rules(&[Arc::new(entries::read(&entry).unwrap())], true, false);
+        let allowed = envoy_allows(&rules, Caller { id: Some(&gateway), address: None }, None);
+        assert_eq!(allowed, expected, "{action} of peer {peer:?}");
+    }
+}
+
+/// The principals that Consul also writes keep their positions.
+#[test]
+fn a_gateways_unknown_callers_are_the_last_principal() {
+    let sources =
+        json!([{ "Name": "web", "Peer": "west", "Action": "deny" }, { "Name": "api", "Action": "allow" }]);
+    let jwt = json!({ "Providers": [{ "Name": "okta" }] });
+    let entry = json!({ "Kind": "service-intentions", "Name": "db", "Sources": sources, "JWT": jwt });
+    let rules = rules(&[Arc::new(entries::read(&entry).unwrap())], true, true);
+    let principals = rules["policies"]["consul-intentions-layer4"]["principals"].as_array().unwrap();
+    let is_gateway = |principal: &Json| principal.to_string().contains("/gateway/mesh/");
+    assert_eq!(Vec::from_iter(principals.iter().map(is_gateway)), [false, true]);
 }
