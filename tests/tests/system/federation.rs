@@ -182,6 +182,17 @@ fn shared(world: &World) -> Result<()> {
     let read = world.of("dc2-c1")?.call("GET", "/v1/kv/far?raw", "");
     ensure!(read.body == "from dc3", "{read:?}");
     world.of("dc1-c1")?.put("/v1/kv/key", "value")?;
+    // The refusal of `serfHealth` on an external node is recognized after it crossed datacenters.
+    let (server, own) = (world.of("dc1-s1")?, "?dc=dc2&ns=sessions");
+    server.put("/v1/namespace", r#"{"Name": "sessions"}"#)?;
+    world
+        .told(wait_for("the namespace in dc2", || world.of("dc2-s1").ok()?.get("/v1/namespace/sessions")))?;
+    let node = r#"{"Node": "external", "Address": "10.9.9.8", "Check": {"Name": "c", "Status": "passing"}}"#;
+    world.of("dc2-s1")?.put("/v1/catalog/register", node)?;
+    server.put(&format!("/v1/session/create{own}"), r#"{"Node": "external", "Checks": ["c"]}"#)?;
+    let sessions = server.get(&format!("/v1/session/node/external{own}")).context("no sessions")?;
+    ensure!(sessions[0]["NodeChecks"] == Value::from(["c"]), "{sessions}");
+    world.of("dc2-s1")?.put("/v1/catalog/deregister", r#"{"Node": "external"}"#)?;
     // Configuration written in a secondary is everywhere.
     world
         .of("dc3-c1")?
