@@ -119,7 +119,9 @@ def differences(praetor: Json, consul: Json, place: str = "") -> Iterator[Differ
         if named and praetor.keys() != consul.keys():
             yield Difference(place + " names", sorted(praetor), sorted(consul))
             return
-        for key in consul | praetor:
+        # Two different checks differ in any field, so only their identity is reported.
+        identity = [key for key in ("Node", "CheckID") if "CheckID" in praetor and praetor.get(key) != consul.get(key)]
+        for key in identity or consul | praetor:
             yield from differences(praetor.get(key, ABSENT), consul.get(key, ABSENT), f"{place}.{'*' if named else key}")
     elif isinstance(praetor, list) and isinstance(consul, list) and praetor != consul:
         if len(praetor) != len(consul):

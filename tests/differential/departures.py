@@ -135,14 +135,19 @@ def a_failover_may_be_unused(steps: list[Step]) -> bool:
     return any(subset != "*" or entry["Name"] in split for entry in entries(steps, "service-resolver") for subset in entry.get("Failover", {}))
 
 
-def a_chain_reached_the_service_through_another(steps: list[Step]) -> bool:
+def a_chain_reached_the_service_through_another(steps: list[Step], chain: str | None = None) -> bool:
+    """The `chain` that an error names must be one that leads to the written service."""
     written = json.loads(steps[-1].body)["Name"] if steps[-1].body else urlsplit(steps[-1].path).path.rpartition("/")[2]
     earlier = [entry for kind in ("service-router", "service-splitter", "service-resolver", "ingress-gateway") for entry in entries(steps[:-1], kind)]
 
     def callers(service: str) -> set[str]:
         return {entry["Name"] for entry in earlier if re.search(f'"(Service|Name)": "{service}"', json.dumps(entry))} - {service, written}
 
-    return any(callers(service) for service in callers(written))
+    reaching = callers(written)
+    is_distant = any(callers(service) for service in reaching)
+    while further := {caller for service in reaching for caller in callers(service)} - reaching:
+        reaching |= further
+    return is_distant and chain in {*reaching, None}
 
 
 def an_intention_was_put(steps: list[Step]) -> bool:
@@ -177,8 +182,8 @@ def the_splits_have_headers(steps: list[Step]) -> bool:
     return "RequestHeaders" in (steps[-1].body or "")
 
 
-# What `# Only after:` can name in `known.txt`.
-CONDITIONS: dict[str, Callable[[list[Step]], bool]] = {
+# What `# Only after:` can name in `known.txt`. A condition gets the steps, and the named groups of its rule.
+CONDITIONS: dict[str, Callable[..., bool]] = {
     "a service with checks changed": a_service_with_checks_changed,
     "a gateway had a wildcard": a_gateway_had_a_wildcard,
     "a terminating gateway was written": a_terminating_gateway_was_written,

@@ -89,11 +89,12 @@ def states_diverge(step: Step, praetor: Answer, consul: Answer) -> bool:
 
 class Rule(NamedTuple):
     pattern: re.Pattern[str]
-    condition: Callable[[list[Step]], bool] | None
+    condition: Callable[..., bool] | None
 
     def accepts(self, finding: Finding) -> bool:
         text = f"{finding.heading} Praetor: {finding.praetor} Consul:  {finding.consul}".replace("\n", " ")
-        return bool(self.pattern.search(text)) and (not self.condition or self.condition(finding.steps))
+        match = self.pattern.search(text)
+        return match is not None and (not self.condition or self.condition(finding.steps, **match.groupdict()))
 
 
 def require_row(name: str | None, place: str) -> None:
