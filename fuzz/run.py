@@ -14,7 +14,6 @@ import shutil
 import subprocess
 import sys
 import tarfile
-import time
 from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
@@ -92,15 +91,22 @@ def libfuzzer(work: Path, *arguments: str) -> str:
     return (work / "log").read_text(errors="replace")
 
 
+def cpu_seconds() -> float:
+    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return usage.ru_utime + usage.ru_stime
+
+
 def fuzz(work: Path, seconds: int) -> Result:
     corpus = HERE / "corpus" / work.name
     named = [file.read_bytes() for file in corpus.iterdir() if file.name != ARCHIVE]
     # What a failed run has generated stays in `found` for the next one.
     fill(work / "found", [*named, *unpack(corpus / ARCHIVE), *seeds.derive(work.name)])
-    start = time.monotonic()
-    log = libfuzzer(work, f"-max_total_time={seconds}", "found")
-    elapsed = round(time.monotonic() - start)
-    executions, edges = re.findall(r"#(\d+)\s+DONE\s+cov: (\d+)", log)[-1]
+    start, executions, edges = cpu_seconds(), 0, 0
+    # libFuzzer limits only wall time, which on a busy machine is less work.
+    while (elapsed := int(cpu_seconds() - start)) < seconds:
+        log = libfuzzer(work, f"-max_total_time={seconds - elapsed}", "found")
+        count, edges = map(int, re.findall(r"#(\d+)\s+DONE\s+cov: (\d+)", log)[-1])
+        executions += count
 
     # Every edge is kept, but not every hit count, so that the replay stays short.
     fill(work / "kept", [])
@@ -109,7 +115,7 @@ def fuzz(work: Path, seconds: int) -> Result:
     pack(corpus / ARCHIVE, generated)
     for directory in ("found", "kept"):
         shutil.rmtree(work / directory)
-    return Result(elapsed, int(executions), int(edges), len(named) + len(generated))
+    return Result(elapsed, executions, edges, len(named) + len(generated))
 
 
 def record(target: str, result: Result) -> None:
@@ -126,7 +132,7 @@ def record(target: str, result: Result) -> None:
 def main() -> int:
     known = sorted(directory.name for directory in (HERE / "corpus").iterdir())
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--seconds", type=int, default=600, help="time for each target (default: %(default)s)")
+    parser.add_argument("--seconds", type=int, default=600, help="CPU time for each target (default: %(default)s)")
     parser.add_argument("--no-build", action="store_true", help="use the program of the previous run")
     parser.add_argument("targets", nargs="*", metavar="TARGET", default=known, help=f"default: {' '.join(known)}")
     arguments = parser.parse_args()
