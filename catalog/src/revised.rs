@@ -17,6 +17,11 @@ fn changes_entry(command: &Command) -> bool {
     )
 }
 
+fn is_failure(response: &CommandResponse) -> bool {
+    matches!(response, CommandResponse::Refused(_))
+        || matches!(response, CommandResponse::Txn(txn) if !txn.errors.is_empty())
+}
+
 /// Whether any revised rule concerns commands of this kind.
 pub(crate) fn is_revisable(command: &Command) -> bool {
     changes_entry(command)
@@ -40,11 +45,18 @@ impl Store {
         differs.then_some(revised)
     }
 
-    /// Why the revised rules refuse a change of a config entry. The original rules may refuse it for a reason that no longer holds.
-    pub fn revised_refusal(&self, command: &Command) -> Option<Str> {
-        let revised =
-            changes_entry(command).then(|| Command::Revised(Box::new(command.clone().renewed())))?;
-        if let CommandResponse::Refused(reason) = self.would_answer(&revised) { Some(reason) } else { None }
+    /// Replaces the failure of a config entry or a transaction with that of the revised rules. A command that fails under both is
+    /// proposed in its original form, whose reasons may no longer hold.
+    pub fn revise_failure(&self, command: &Command, response: &mut CommandResponse) {
+        let may_differ = || {
+            changes_entry(command) || matches!(command, Command::Txn { ops, .. } if self.uses_node_ids(ops))
+        };
+        if is_failure(response) && may_differ() {
+            let revised = self.would_answer(&Command::Revised(Box::new(command.clone().renewed())));
+            if is_failure(&revised) {
+                *response = revised;
+            }
+        }
     }
 
     /// Decides for each command on the state before the batch, as if they were concurrent writes.
@@ -59,9 +71,7 @@ impl Store {
     }
 
     fn would_accept(&self, command: &Command) -> bool {
-        let answer = self.would_answer(command);
-        !matches!(answer, CommandResponse::Refused(_))
-            && !matches!(answer, CommandResponse::Txn(txn) if !txn.errors.is_empty())
+        !is_failure(&self.would_answer(command))
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the revised rules concern only these commands")]

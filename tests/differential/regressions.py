@@ -75,4 +75,14 @@ EPISODES: list[list[Step]] = [
         write("deregister", "PUT", "catalog/deregister", {"Node": "n1", "CheckID": "serfHealth"}),
         read("session/list"),
     ],
+    [
+        register(ID=NODE_IDS[0], Service={"Service": "db"}),
+        transaction(
+            [
+                {"Node": {"Verb": "set", "Node": {"Node": "n2", "Address": "10.0.0.2", "ID": NODE_IDS[0]}}},
+                {"KV": {"Verb": "check-index", "Key": "a", "Index": 1}},
+                {"Check": {"Verb": "set", "Check": {"CheckID": "c1", "Name": "check", "Node": "n2", "ServiceID": "db"}}},
+            ]
+        ),
+    ],
 ]

@@ -113,10 +113,18 @@ fn a_refusal_names_the_chain_that_the_revised_rules_refuse() {
     w.all(["web", "api", "db"].map(|name| write(defaults(name, "http"))));
     w.all([write(splitter("api", &["db"]))]);
     let change = write(defaults("db", "grpc"));
-    assert_eq!(w.store.revised_refusal(&change), None);
+    let reason = |w: &World| {
+        let mut response = CommandResponse::Refused("original".into());
+        w.store.revise_failure(&change, &mut response);
+        format!("{response:?}")
+    };
+    assert!(reason(&w).contains("original"), "the revised rules accept it");
     w.all([write(router("web", "api"))]);
-    let reason = w.store.revised_refusal(&change).unwrap();
-    assert!(reason.starts_with("discovery chain \"web\""), "{reason}");
+    assert!(reason(&w).contains(r#"discovery chain \"web\""#), "{}", reason(&w));
+
+    let mut applied = CommandResponse::Bool(true);
+    w.store.revise_failure(&change, &mut applied);
+    assert_eq!(applied, CommandResponse::Bool(true));
 }
 
 #[test]

@@ -30,11 +30,7 @@ impl Service {
         };
         let prepared = prepare::for_log(self, server, command, deadline).await?;
         let (index, mut response) = propose(server, prepared).await?;
-        if let CommandResponse::Refused(reason) = &mut response
-            && let Some(revised) = server.hub.load().revised_refusal(&write.command)
-        {
-            *reason = revised;
-        }
+        server.hub.load().revise_failure(&write.command, &mut response);
         let response = complete(caller.as_ref(), response)?;
         if restore::is_commit(&write.command) {
             // The snapshot may lack the management token, the CA or this node. It is restored even if the wait times out.
