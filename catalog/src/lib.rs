@@ -50,6 +50,7 @@ pub use export_resources::writes_exports;
 pub use query::{
     all_namespaces::spans_namespaces, lists_service_names, run_query, run_services_filtered, sort_near,
 };
+pub use revised::{RevisedFailures, Revision};
 pub use scope::Scope;
 pub use store::{Store, kv::cut_keys};
 pub use topic::{AclTopic, CheckState, TableTopic, Topic};

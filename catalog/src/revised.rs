@@ -1,7 +1,11 @@
 //! Decides which commands the leader proposes as [`Command::Revised`]. That ends the rollback, so it is used only where it matters.
 
-use crate::{catalog::has_agent, store::Store};
-use std::collections::BTreeMap;
+use crate::{
+    ApplyCtx, ChangeSet,
+    catalog::has_agent,
+    store::{Store, nodes::NodeRow},
+};
+use std::{collections::BTreeMap, slice, sync::Arc};
 use types::{
     NodeName, Str, Tenancy,
     acl::AclCommand,
@@ -9,6 +13,9 @@ use types::{
     names::fold,
     txn::{RowVerb, TxnOp},
 };
+
+/// After every stored lock delay, with room for one that a transaction starts.
+const FAR_FUTURE_MS: u64 = u64::MAX / 2;
 
 fn changes_entry(command: &Command) -> bool {
     matches!(
@@ -29,72 +36,111 @@ pub(crate) fn is_revisable(command: &Command) -> bool {
         || matches!(command, Command::Acl(change) if matches!(**change, AclCommand::TokenSet(_) | AclCommand::RoleSet { .. }))
 }
 
-impl Store {
-    /// The revised form of a command, if its result on this state can differ.
-    pub fn revised(&self, command: &Command) -> Option<Command> {
-        if let Command::Batch(commands) = command {
-            return self.revised_batch(commands);
-        }
-        if !changes_entry(command) && !self.meets_revised_rule(command) {
-            return None;
-        }
-        let revised = Command::Revised(Box::new(command.clone()));
-        let (before, after) = (self.would_accept(command), self.would_accept(&revised));
-        // For config entries, the rules differ only in what they refuse.
-        let differs = if changes_entry(command) { before != after } else { before || after };
-        differs.then_some(revised)
-    }
+/// How the revised rules affect a write.
+#[derive(Default, Debug)]
+pub struct Revision {
+    /// The revised form of the command, if its result can differ.
+    pub command: Option<Command>,
+    /// What to correct in the response.
+    pub failures: RevisedFailures,
+}
 
-    /// Replaces the failure of a config entry or a transaction with that of the revised rules. A command that fails under both is
-    /// proposed in its original form, whose reasons may no longer hold.
-    pub fn revise_failure(&self, command: &Command, response: &mut CommandResponse) {
-        let may_differ = || {
-            changes_entry(command) || matches!(command, Command::Txn { ops, .. } if self.uses_node_ids(ops))
+/// A command that fails under both rules is proposed in its original form, but the client gets the reasons of the revised rules.
+#[derive(Default, Debug)]
+pub struct RevisedFailures(Vec<Failure>);
+
+#[derive(Debug)]
+struct Failure {
+    /// The command's position in its batch, or 0.
+    position: usize,
+    original: CommandResponse,
+    revised: CommandResponse,
+}
+
+impl RevisedFailures {
+    /// Replaces the predicted failures. Any other response stays, because a concurrent write or a lock delay has caused it.
+    pub fn correct(self, response: &mut CommandResponse) {
+        let responses = if let CommandResponse::Batch(responses) = response {
+            responses.as_mut_slice()
+        } else {
+            slice::from_mut(response)
         };
-        if is_failure(response) && may_differ() {
-            let revised = self.would_answer(&Command::Revised(Box::new(command.clone().renewed())));
-            if is_failure(&revised) {
+        for Failure { position, original, revised } in self.0 {
+            if let Some(response) = responses.get_mut(position).filter(|response| **response == original) {
                 *response = revised;
             }
         }
     }
+}
 
-    /// Decides for each command on the state before the batch, as if they were concurrent writes.
-    fn revised_batch(&self, commands: &[Command]) -> Option<Command> {
-        let mut batch = None;
-        for (at, command) in commands.iter().enumerate() {
-            if let Some(revised) = self.revised(command) {
-                batch.get_or_insert_with(|| commands.to_vec())[at] = revised;
+impl Store {
+    /// Compares the rules on this state. The commands of a batch are compared one by one, as if they were concurrent writes.
+    pub fn revise(&self, command: &Command) -> Revision {
+        let mut failures = RevisedFailures::default();
+        let command = if let Command::Batch(commands) = command {
+            let mut batch = None;
+            for (position, command) in commands.iter().enumerate() {
+                if let Some(revised) = self.revise_one(command, position, &mut failures) {
+                    batch.get_or_insert_with(|| commands.clone())[position] = revised;
+                }
             }
-        }
-        batch.map(Command::Batch)
+            batch.map(Command::Batch)
+        } else {
+            self.revise_one(command, 0, &mut failures)
+        };
+        Revision { command, failures }
     }
 
-    fn would_accept(&self, command: &Command) -> bool {
-        !is_failure(&self.would_answer(command))
+    fn revise_one(
+        &self,
+        command: &Command,
+        position: usize,
+        failures: &mut RevisedFailures,
+    ) -> Option<Command> {
+        if !changes_entry(command) && !self.meets_revised_rule(command) {
+            return None;
+        }
+        let wrapped = Command::Revised(Box::new(command.clone()));
+        let (original, revised) = (self.predict(command), self.predict(&wrapped));
+        match (is_failure(&original), is_failure(&revised)) {
+            (true, true) => {
+                failures.0.push(Failure { position, original, revised });
+                None
+            }
+            // For config entries, the rules differ only in what they refuse.
+            (false, false) if changes_entry(command) => None,
+            _ => Some(wrapped),
+        }
+    }
+
+    /// The response once all lock delays have ended. The state keeps expired delays, and the log's time is not known yet.
+    fn predict(&self, command: &Command) -> CommandResponse {
+        let ctx = ApplyCtx { index: self.index() + 1, proposed_at_ms: FAR_FUTURE_MS };
+        self.clone().apply(&ctx, command, &mut ChangeSet::new())
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the revised rules concern only these commands")]
     fn meets_revised_rule(&self, command: &Command) -> bool {
         match command {
             Command::Acl(change) => self.acl.has_unsorted_links(change),
-            Command::Register(request) => {
-                self.renames_external_node(&request.tenancy, &request.id, &request.node)
-            }
+            Command::Register(request) => self
+                .renamed_node(&request.tenancy, &request.id, &request.node)
+                .is_some_and(|row| !has_agent(row)),
             Command::Txn { ops, .. } => self.uses_node_ids(ops),
             _ => false,
         }
     }
 
-    fn renames_external_node(&self, tenancy: &Tenancy, id: &Str, name: &NodeName) -> bool {
-        self.node_with_id(tenancy, id)
-            .is_some_and(|row| row.node.name.folded() != name.folded() && !has_agent(row))
+    fn renamed_node(&self, tenancy: &Tenancy, id: &Str, name: &NodeName) -> Option<&Arc<NodeRow>> {
+        self.node_with_id(tenancy, id).filter(|row| row.node.name.folded() != name.folded())
     }
 
-    /// Whether a transaction gets a node by its ID, or renames one, possibly after creating it.
+    /// Whether a transaction gets a node by its ID, or renames one without an agent, possibly after creating it or deleting its `serfHealth`.
     fn uses_node_ids(&self, ops: &[TxnOp]) -> bool {
-        let mut names = BTreeMap::new();
+        let (mut names, mut has_deleted_check) = (BTreeMap::new(), false);
         ops.iter().any(|op| {
+            has_deleted_check |=
+                matches!(op, TxnOp::Check { verb: RowVerb::Delete | RowVerb::DeleteCas, .. });
             let TxnOp::Node { verb, node } = op else { return false };
             let mut is_named_twice = || {
                 names
@@ -105,7 +151,10 @@ impl Store {
                 && match verb {
                     RowVerb::Get => true,
                     RowVerb::Set | RowVerb::Cas => {
-                        is_named_twice() || self.renames_external_node(&node.tenancy, &node.id, &node.name)
+                        is_named_twice()
+                            || self
+                                .renamed_node(&node.tenancy, &node.id, &node.name)
+                                .is_some_and(|row| has_deleted_check || !has_agent(row))
                     }
                     RowVerb::Delete | RowVerb::DeleteCas | RowVerb::Unknown(_) => false,
                 }

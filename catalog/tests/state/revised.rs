@@ -2,13 +2,16 @@
 
 use crate::{
     entries::{defaults, ingress, router, splitter},
+    sessions::op,
     support::*,
 };
+use proptest::{collection::vec, proptest};
 use types::{
     acl::{AclCommand, AclGrants, AclLink, AclPolicy, AclRole},
-    command::{Command, CommandResponse},
+    command::{Command, CommandResponse, Register},
     entry::ConfigEntry,
-    record::SERF_HEALTH,
+    record::{HealthCheck, Node, SERF_HEALTH, Session},
+    txn::{KvVerb, RowVerb, TxnOp},
 };
 
 fn write(entry: ConfigEntry) -> Command {
@@ -36,11 +39,15 @@ fn links_after(w: &mut World, command: Command) -> Vec<String> {
 fn links_keep_their_order() {
     let mut w = World::default();
     w.all([policy("1", "a"), policy("2", "b")]);
-    assert_eq!(w.store.revised(&role(&["a", "b"])), None, "the order is that of the IDs");
-    assert_eq!(w.store.revised(&role(&["b", "missing"])), None, "a refused write keeps the rollback open");
+    assert_eq!(w.store.revise(&role(&["a", "b"])).command, None, "the order is that of the IDs");
+    assert_eq!(
+        w.store.revise(&role(&["b", "missing"])).command,
+        None,
+        "a refused write keeps the rollback open"
+    );
 
     let original = role(&["b", "a", "b"]);
-    let revised = w.store.revised(&original).unwrap();
+    let revised = w.store.revise(&original).command.unwrap();
     assert_eq!((original.format(), revised.format()), (2, 5));
     assert_eq!(links_after(&mut w, original), ["1", "2"]);
     assert_eq!(links_after(&mut w, revised), ["2", "1"]);
@@ -67,14 +74,14 @@ fn only_a_node_with_an_agent_keeps_its_services_when_it_is_renamed() {
     let rename = |name| Command::Register(Box::new(node(name, 1)));
     let mut w = World::default();
     w.ok(with(node("a", 1), service("web")));
-    assert_eq!(w.store.revised(&rename("A")), None);
+    assert_eq!(w.store.revise(&rename("A")).command, None);
     w.apply(rename("b"));
     assert_eq!(w.node("b").unwrap().1, ["web"], "by the original rules");
-    w.apply(w.store.revised(&rename("c")).unwrap());
+    w.apply(w.store.revise(&rename("c")).command.unwrap());
     assert_eq!((w.node("b"), w.node("c")), (None, Some(("c".into(), Vec::new()))));
 
     w.ok(checked(with(node("c", 1), service("web")), check(SERF_HEALTH, "", "passing")));
-    assert_eq!(w.store.revised(&rename("d")), None);
+    assert_eq!(w.store.revise(&rename("d")).command, None);
     w.apply(Command::Revised(Box::new(rename("d"))));
     assert_eq!(w.node("d").unwrap().1, ["web"]);
 }
@@ -83,10 +90,10 @@ fn only_a_node_with_an_agent_keeps_its_services_when_it_is_renamed() {
 fn a_batch_gives_the_results_of_its_commands() {
     let mut w = World::default();
     w.all([policy("1", "a"), policy("2", "b")]);
-    assert_eq!(w.store.revised(&Command::Batch(vec![Command::Noop, role(&["a", "b"])])), None);
+    assert_eq!(w.store.revise(&Command::Batch(vec![Command::Noop, role(&["a", "b"])])).command, None);
 
-    let alone = w.store.revised(&role(&["b", "a"])).unwrap();
-    let batch = w.store.revised(&Command::Batch(vec![Command::Noop, role(&["b", "a"])])).unwrap();
+    let alone = w.store.revise(&role(&["b", "a"])).command.unwrap();
+    let batch = w.store.revise(&Command::Batch(vec![Command::Noop, role(&["b", "a"])])).command.unwrap();
     assert_eq!((batch.format(), &batch), (5, &Command::Batch(vec![Command::Noop, alone])));
     w.apply(batch);
     assert_eq!(w.store.acl_role("r").unwrap().grants.policies[0].id, "2");
@@ -96,12 +103,12 @@ fn a_batch_gives_the_results_of_its_commands() {
 fn a_splitter_has_the_protocol_of_its_targets() {
     let mut w = World::default();
     w.all([write(defaults("v1", "http")), write(defaults("v2", "http"))]);
-    assert_eq!(w.store.revised(&write(splitter("v1", &["v1", "v2"]))), None, "both rules accept it");
-    assert_eq!(w.store.revised(&write(splitter("web", &["v1", "plain"]))), None, "both refuse it");
+    assert_eq!(w.store.revise(&write(splitter("v1", &["v1", "v2"]))).command, None, "both rules accept it");
+    assert_eq!(w.store.revise(&write(splitter("web", &["v1", "plain"]))).command, None, "both refuse it");
 
     for entry in [splitter("web", &["v1", "v2"]), ingress("in", "http", "web")] {
         let original = write(entry);
-        let revised = w.store.revised(&original).unwrap();
+        let revised = w.store.revise(&original).command.unwrap();
         assert!(matches!(w.apply(original), CommandResponse::Refused(_)));
         assert_eq!(w.apply(revised), CommandResponse::Bool(true));
     }
@@ -113,18 +120,124 @@ fn a_refusal_names_the_chain_that_the_revised_rules_refuse() {
     w.all(["web", "api", "db"].map(|name| write(defaults(name, "http"))));
     w.all([write(splitter("api", &["db"]))]);
     let change = write(defaults("db", "grpc"));
-    let reason = |w: &World| {
-        let mut response = CommandResponse::Refused("original".into());
-        w.store.revise_failure(&change, &mut response);
-        format!("{response:?}")
-    };
-    assert!(reason(&w).contains("original"), "the revised rules accept it");
     w.all([write(router("web", "api"))]);
-    assert!(reason(&w).contains(r#"discovery chain \"web\""#), "{}", reason(&w));
+    let CommandResponse::Refused(reason) = lead(&mut w, change) else { panic!("it was applied") };
+    assert!(reason.starts_with("discovery chain \"web\""), "{reason}");
+}
 
-    let mut applied = CommandResponse::Bool(true);
-    w.store.revise_failure(&change, &mut applied);
-    assert_eq!(applied, CommandResponse::Bool(true));
+/// Applies a write as the leader proposes it, and returns the client's response.
+fn lead(w: &mut World, command: Command) -> CommandResponse {
+    let revision = w.store.revise(&command);
+    let mut response = w.apply(revision.command.unwrap_or(command));
+    revision.failures.correct(&mut response);
+    response
+}
+
+/// Checks that a client cannot tell which form the leader proposes, alone or in a batch.
+fn assert_revised_result(w: &World, command: &Command) {
+    let fork = || World { store: w.store.clone(), changes: Default::default(), ..*w };
+    let (mut expected, mut alone, mut batched) = (fork(), fork(), fork());
+    let response = expected.apply(Command::Revised(Box::new(command.clone())));
+    assert_eq!(lead(&mut alone, command.clone()), response, "{command:?}");
+    let batch = lead(&mut batched, Command::Batch(vec![Command::Noop, command.clone()]));
+    assert_eq!(batch, CommandResponse::Batch(vec![CommandResponse::Ok, response]), "{command:?}");
+    assert!(alone.store == expected.store && batched.store == expected.store, "{command:?}");
+}
+
+/// Node `a` has no agent and `b` has one. Both run `web`. The lock delay of key `k` has ended, and `session` can lock it.
+fn two_nodes() -> World {
+    let mut w = World::default();
+    w.ok(with(node("a", 1), service("web")));
+    w.ok(checked(with(node("b", 2), service("web")), check(SERF_HEALTH, "", "passing")));
+    w.ok(node("holder", 3));
+    for id in ["ended", "session"] {
+        let session =
+            Session { id: id.into(), node: "holder".into(), lock_delay_ns: 1_000_000, ..Default::default() };
+        assert_eq!(w.apply(Command::SessionCreate(Box::new(session))), CommandResponse::Ok);
+    }
+    w.apply(txn(vec![op(KvVerb::Lock, "k", "ended", 0)]));
+    w.apply(Command::SessionDestroy { tenancy: Default::default(), id: "ended".into() });
+    w.now_ms = 1;
+    w
+}
+
+fn txn(ops: Vec<TxnOp>) -> Command {
+    Command::Txn { datacenter: "dc1".into(), ops }
+}
+
+fn node_op(verb: RowVerb, name: &str, id: u32) -> TxnOp {
+    let Register { node: name, id, address, .. } = node(name, id);
+    TxnOp::Node { verb, node: Box::new(Node { id, name, address, ..Default::default() }) }
+}
+
+fn check_op(verb: RowVerb, node: &str, id: &str, service: &str) -> TxnOp {
+    TxnOp::Check { verb, check: Box::new(HealthCheck { node: node.into(), ..check(id, service, "passing") }) }
+}
+
+#[test]
+fn every_short_transaction_has_the_result_of_the_revised_rules() {
+    let w = two_nodes();
+    let pool = [
+        node_op(RowVerb::Set, "c", 1),
+        node_op(RowVerb::Set, "c", 2),
+        node_op(RowVerb::Set, "a", 4),
+        node_op(RowVerb::Set, "c", 4),
+        node_op(RowVerb::Get, "a", 2),
+        node_op(RowVerb::Delete, "b", 0),
+        check_op(RowVerb::Set, "c", "ready", "web"),
+        check_op(RowVerb::Set, "a", SERF_HEALTH, ""),
+        check_op(RowVerb::Delete, "b", SERF_HEALTH, ""),
+        op(KvVerb::Lock, "k", "session", 0),
+        op(KvVerb::Get, "missing", "", 0),
+    ];
+    for first in &pool {
+        for second in &pool {
+            for third in &pool {
+                assert_revised_result(&w, &txn(vec![first.clone(), second.clone(), third.clone()]));
+            }
+        }
+    }
+}
+
+#[test]
+fn a_refused_registration_has_the_reason_of_the_revised_rules() {
+    let renamed = checked(node("c", 1), check("ready", "web", "passing"));
+    let other_node = HealthCheck { node: "b".into(), ..check("other", "", "passing") };
+    assert_revised_result(&two_nodes(), &Command::Register(Box::new(checked(renamed, other_node))));
+}
+
+#[test]
+fn a_response_that_a_concurrent_write_changed_is_not_corrected() {
+    let rename = txn(vec![
+        node_op(RowVerb::Set, "c", 1),
+        check_op(RowVerb::Set, "c", "ready", "web"),
+        op(KvVerb::Get, "x", "", 0),
+        op(KvVerb::Get, "y", "", 0),
+    ]);
+    for (written, expected) in [(&[][..], &[1, 2, 3][..]), (&["x"], &[3]), (&["x", "y"], &[])] {
+        let mut w = two_nodes();
+        let revision = w.store.revise(&rename);
+        w.apply(txn(written.iter().map(|key| op(KvVerb::Set, key, "", 0)).collect()));
+        let mut response = w.apply(rename.clone());
+        revision.failures.correct(&mut response);
+        let CommandResponse::Txn(answer) = response else { panic!("{response:?}") };
+        assert_eq!(Vec::from_iter(answer.errors.iter().map(|(position, _)| *position)), expected);
+    }
+}
+
+proptest! {
+    #[test]
+    fn any_write_has_the_result_of_the_revised_rules(commands in vec(any::a_command(), 1..40)) {
+        let mut w = World { store: any::universe(), index: 1, ..World::default() };
+        for command in commands {
+            // The longest lock delay.
+            w.now_ms += 60_000;
+            if matches!(command, Command::Register(_) | Command::Txn { .. } | Command::ConfigEntrySet { .. } | Command::EntryChange(_)) {
+                assert_revised_result(&w, &command);
+            }
+            lead(&mut w, command);
+        }
+    }
 }
 
 #[test]

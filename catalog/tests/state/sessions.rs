@@ -204,7 +204,7 @@ fn a_key_lives_as_long_as_it_was_told() {
     assert!(due(&w).is_empty(), "a plain write takes the end away");
 }
 
-fn op(verb: KvVerb, key: &str, session: &str, index: u64) -> TxnOp {
+pub fn op(verb: KvVerb, key: &str, session: &str, index: u64) -> TxnOp {
     TxnOp::Kv {
         tenancy: Tenancy::default(),
         verb,

@@ -105,7 +105,7 @@ pub(super) fn transaction(input: &[u8]) {
         if store.admit(&command).is_err() {
             return;
         }
-        let command = store.revised(&command).unwrap_or(command);
+        let command = store.revise(&command).command.unwrap_or(command);
         let (CommandResponse::Txn(answer), _) = apply_atomically(&mut store, &through_log(command)) else {
             return;
         };

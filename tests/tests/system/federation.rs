@@ -11,7 +11,7 @@ use harness::{
     federation::{GATEWAY_PORT, Process, World},
     process::{Child, now},
 };
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::{
     io::{BufRead as _, BufReader, Read as _, Write as _},
     net::{SocketAddr, TcpStream},
@@ -193,6 +193,7 @@ fn shared(world: &World) -> Result<()> {
     let sessions = server.get(&format!("/v1/session/node/external{own}")).context("no sessions")?;
     ensure!(sessions[0]["NodeChecks"] == Value::from(["c"]), "{sessions}");
     world.of("dc2-s1")?.put("/v1/catalog/deregister", r#"{"Node": "external"}"#)?;
+    failing_rename(server, own)?;
     // Configuration written in a secondary is everywhere.
     world
         .of("dc3-c1")?
@@ -206,6 +207,22 @@ fn shared(world: &World) -> Result<()> {
     for part in ["through mesh gateways", "dc1", "dc3", "local", "remote", "config-entries", "healthy"] {
         ensure!(shown.contains(part), "{part} is missing:\n{shown}");
     }
+    Ok(())
+}
+
+/// A renamed node loses its services, so a transaction that fails anyway also reports a check of one of them.
+fn failing_rename(agent: &Process, query: &str) -> Result<()> {
+    let id = "b0000000-0000-4000-8000-000000000001";
+    let node = json!({ "Node": "old", "ID": id, "Address": "10.9.9.7", "Service": { "Service": "moved" } });
+    agent.put(&format!("/v1/catalog/register{query}"), &node.to_string())?;
+    let rename =
+        json!({ "Node": { "Verb": "set", "Node": { "Node": "new", "ID": id, "Address": "10.9.9.7" } } });
+    let check = |node| json!({ "Check": { "Verb": "set", "Check": { "Node": node, "CheckID": "c", "Name": "c", "ServiceID": "moved" } } });
+    let ops = json!([check("old"), rename, check("new"), { "KV": { "Verb": "get", "Key": "missing" } }]);
+    let answer = agent.call("PUT", &format!("/v1/txn{query}"), &ops.to_string());
+    let errors = &serde_json::from_str::<Value>(&answer.body)?["Errors"];
+    ensure!(errors[0]["OpIndex"] == 2 && errors[1]["OpIndex"] == 3, "{answer:?}");
+    agent.put(&format!("/v1/catalog/deregister{query}"), r#"{"Node": "old"}"#)?;
     Ok(())
 }
 

@@ -29,8 +29,7 @@ impl Service {
             Err(Refused::Answer(response)) => return Ok((server.hub.applied(), response)),
         };
         let prepared = prepare::for_log(self, server, command, deadline).await?;
-        let (index, mut response) = propose(server, prepared).await?;
-        server.hub.load().revise_failure(&write.command, &mut response);
+        let (index, response) = propose(server, prepared).await?;
         let response = complete(caller.as_ref(), response)?;
         if restore::is_commit(&write.command) {
             // The snapshot may lack the management token, the CA or this node. It is restored even if the wait times out.
@@ -45,7 +44,9 @@ async fn propose(server: &ServerSide, prepared: Prepared) -> Result<(u64, Comman
     if let Some(prerequisite) = prepared.prerequisite {
         server.consensus.propose(prerequisite).await?;
     }
-    match server.consensus.propose(prepared.command).await? {
+    let (index, mut response) = server.consensus.propose(prepared.command).await?;
+    prepared.failures.correct(&mut response);
+    match (index, response) {
         (index, CommandResponse::Batch(mut responses)) if prepared.is_wrapped => {
             Ok((index, responses.pop().ok_or(RequestError::Unknown)?))
         }

@@ -14,6 +14,7 @@
 //! | [`for_log`] | Enables virtual IPs before a terminating gateway is written | Old logs must replay without them |
 
 use crate::service::{ServerSide, Service, export_resources};
+use catalog::{RevisedFailures, Revision};
 use tokio::time::Instant;
 use types::{
     RequestError, SecretToken, Str,
@@ -30,6 +31,7 @@ pub(super) struct Prepared {
     pub command: Command,
     /// Whether `command` is a batch whose last element is the client's write.
     pub is_wrapped: bool,
+    pub failures: RevisedFailures,
 }
 
 impl Service {
@@ -98,14 +100,14 @@ pub(super) async fn for_log(
         command = command.renewed();
     }
 
-    if let Some(revised) =
-        server.hub.load().revised(&command).filter(|revised| is_understood(revised.format()))
-    {
+    let Revision { command: revised, failures } = server.hub.load().revise(&command);
+    if let Some(revised) = revised.filter(|revised| is_understood(revised.format())) {
         command = revised;
     }
 
     // A write that is refused for its format must not change anything.
     let enables_vips = command.writes_terminating_gateway()
         && is_understood(Command::EnableGatewayVips.format().max(command.format()));
-    Ok(Prepared { prerequisite: enables_vips.then_some(Command::EnableGatewayVips), command, is_wrapped })
+    let prerequisite = enables_vips.then_some(Command::EnableGatewayVips);
+    Ok(Prepared { prerequisite, command, is_wrapped, failures })
 }
