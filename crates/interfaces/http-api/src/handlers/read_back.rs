@@ -23,3 +23,27 @@ pub(super) fn or_submitted<A, T>(
     }
     read.ok().and_then(rows).and_then(|rows| rows.into_iter().next()).unwrap_or_else(|| submitted.into())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn log_of(error: HttpError) -> String {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let subscriber = tracing_subscriber::fmt().with_writer(file.reopen().unwrap()).finish();
+        let object: &str =
+            tracing::subscriber::with_default(subscriber, || or_submitted(Err(error), Some, "secret"));
+        assert_eq!(object, "secret");
+        std::fs::read_to_string(file).unwrap()
+    }
+
+    #[test]
+    fn a_failure_other_than_a_denial_is_logged_without_the_object() {
+        assert_eq!(log_of(HttpError::forbidden("Permission denied")), "");
+        let log = log_of(HttpError::internal("No cluster leader"));
+        assert!(
+            log.contains("WARN") && log.contains("No cluster leader") && !log.contains("secret"),
+            "{log}"
+        );
+    }
+}
