@@ -281,7 +281,6 @@ fn a_required_token_allows_only_requests_that_have_it() {
     }
 }
 
-/// Consul writes the same policy.
 #[test]
 fn a_path_is_matched_by_the_permissions_of_a_policy() {
     let permissions = json!([{ "Action": "allow", "HTTP": { "PathPrefix": "/x" } }]);
@@ -315,7 +314,6 @@ fn a_gateways_unknown_callers_are_denied_once_an_intention_denies_a_peer() {
     }
 }
 
-/// The principals that Consul also writes keep their positions.
 #[test]
 fn a_gateways_unknown_callers_are_the_last_principal() {
     let sources =
