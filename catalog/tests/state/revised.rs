@@ -202,8 +202,10 @@ fn every_short_transaction_has_the_result_of_the_revised_rules() {
 #[test]
 fn a_refused_registration_has_the_reason_of_the_revised_rules() {
     let renamed = checked(node("c", 1), check("ready", "web", "passing"));
-    let other_node = HealthCheck { node: "b".into(), ..check("other", "", "passing") };
-    assert_revised_result(&two_nodes(), &Command::Register(Box::new(checked(renamed, other_node))));
+    let request = checked(renamed, check("other", "missing", "passing"));
+    assert!(two_nodes().refused(request.clone()).contains("'missing'"), "by the original rules");
+    let response = lead(&mut two_nodes(), Command::Register(Box::new(request)));
+    assert_eq!(response, CommandResponse::Refused("Unknown service ID 'web' for check ID 'ready'".into()));
 }
 
 #[test]
