@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import re
+from functools import reduce
+from operator import getitem
 from typing import TYPE_CHECKING, NamedTuple
 
 import dns.flags
@@ -20,6 +23,7 @@ VOLATILE = {"CreateTime", "ExpirationTime", "CreatedAt", "UpdatedAt", "LegacyCre
 VOLATILE |= {"Hash", "ContentHash", "CustomizationHash", "CreateIndex", "ModifyIndex", "Index", "What"}
 # Consul writes the status of these kinds in the background.
 KINDS_WITH_STATUS = ("api-gateway", "http-route", "tcp-route")
+IDENTITIES = [("Node", "CheckID"), ("Node", "ServiceID"), ("Node.Node", "Service.ID"), ("Gateway", "Service", "Port"), ("Gateway", "Service")]
 ABSENT = "(absent)"
 NOT_STORED = "(not stored)"
 
@@ -112,24 +116,52 @@ class Difference(NamedTuple):
     consul: Json
 
 
+def identity(row: Json) -> str | None:
+    """What tells a check, an instance or a gateway's service from the others in its list."""
+    for paths in IDENTITIES:
+        with contextlib.suppress(KeyError, TypeError):
+            return json.dumps([reduce(getitem, path.split("."), row) for path in paths])
+    return None
+
+
+def by_identity(rows: list[Json]) -> dict[str | None, Json] | None:
+    found = {identity(row): row for row in rows}
+    return found if None not in found and len(found) == len(rows) else None
+
+
+def list_differences(praetor: list[Json], consul: list[Json], place: str) -> Iterator[Difference]:
+    """Rows are paired by their identity if they have one, so that a rule for a missing row or for the order hides nothing about the others."""
+    ours, theirs = by_identity(praetor), by_identity(consul)
+    pairs = []
+    if len(praetor) != len(consul):
+        yield Difference(place + " length", praetor, consul)
+    if ours and theirs:
+        common = [key for key in ours if key in theirs]
+        if len(common) < len(ours) == len(theirs):
+            yield Difference(place + " rows", list(ours), list(theirs))
+        if common != [key for key in theirs if key in ours]:
+            yield Difference(place + " order", list(ours), list(theirs))
+        pairs = [(ours[key], theirs[key]) for key in common]
+    elif len(praetor) == len(consul):
+        if all(item in consul for item in praetor) and all(item in praetor for item in consul):
+            yield Difference(place + " order", praetor, consul)
+        else:
+            pairs = list(zip(praetor, consul, strict=True))
+    for pair in pairs:
+        yield from differences(*pair, place + "[]")
+
+
 def differences(praetor: Json, consul: Json, place: str = "") -> Iterator[Difference]:
     """Every place where two bodies differ. The keys of a map of names are compared as a set, and are `*` in a place."""
+    if praetor == consul:
+        return
     if isinstance(praetor, dict) and isinstance(consul, dict):
         named = not any(key[:1].isupper() for key in [*praetor, *consul])
         if named and praetor.keys() != consul.keys():
             yield Difference(place + " names", sorted(praetor), sorted(consul))
-            return
-        # Two different checks differ in any field, so only their identity is reported.
-        identity = [key for key in ("Node", "CheckID") if "CheckID" in praetor and praetor.get(key) != consul.get(key)]
-        for key in identity or consul | praetor:
+        for key in sorted(consul.keys() & praetor.keys()) if named else consul | praetor:
             yield from differences(praetor.get(key, ABSENT), consul.get(key, ABSENT), f"{place}.{'*' if named else key}")
-    elif isinstance(praetor, list) and isinstance(consul, list) and praetor != consul:
-        if len(praetor) != len(consul):
-            yield Difference(place + " length", praetor, consul)
-        elif all(item in consul for item in praetor) and all(item in praetor for item in consul):
-            yield Difference(place + " order", praetor, consul)
-        else:
-            for ours, theirs in zip(praetor, consul, strict=True):
-                yield from differences(ours, theirs, place + "[]")
-    elif praetor != consul:
+    elif isinstance(praetor, list) and isinstance(consul, list):
+        yield from list_differences(praetor, consul, place)
+    else:
         yield Difference(place or "body", praetor, consul)

@@ -64,9 +64,17 @@ def a_terminating_gateway_was_written(steps: list[Step]) -> bool:
     return any(entries(steps, "terminating-gateway"))
 
 
-def a_service_may_have_left_the_mesh(steps: list[Step]) -> bool:
-    in_mesh = any(service and {"Proxy", "Connect"} & service.keys() for _, service, _ in registered(steps))
-    return in_mesh or a_terminating_gateway_was_written(steps) or any("delete" in step.label for step in steps)
+def subject(step: Step) -> str:
+    """The name of the config entry or discovery chain that a step writes or reads."""
+    return str(json.loads(step.body or "{}").get("Name", urlsplit(step.path).path.rpartition("/")[2]))
+
+
+def the_service_may_have_left_the_mesh(steps: list[Step]) -> bool:
+    name, instances = subject(steps[-1]), [service for _, service, _ in registered(steps) if service]
+    in_mesh = {s["Proxy"].get("DestinationServiceName") for s in instances if "Proxy" in s} | {s["Service"] for s in instances if "Connect" in s}
+    linked = {service["Name"] for entry in entries(steps, "terminating-gateway") for service in entry["Services"]}
+    deletions = [step for step in steps if step.method == "DELETE"]
+    return name in in_mesh or bool({name, "*"} & linked) or any(name in step.path or step.label == "intention delete by ID" for step in deletions)
 
 
 def a_mesh_instance_was_registered_again_after_a_deregistration(steps: list[Step]) -> bool:
@@ -137,7 +145,7 @@ def a_failover_may_be_unused(steps: list[Step]) -> bool:
 
 def a_chain_reached_the_service_through_another(steps: list[Step], chain: str | None = None) -> bool:
     """The `chain` that an error names must be one that leads to the written service."""
-    written = json.loads(steps[-1].body)["Name"] if steps[-1].body else urlsplit(steps[-1].path).path.rpartition("/")[2]
+    written = subject(steps[-1])
     earlier = [entry for kind in ("service-router", "service-splitter", "service-resolver", "ingress-gateway") for entry in entries(steps[:-1], kind)]
 
     def callers(service: str) -> set[str]:
@@ -148,6 +156,14 @@ def a_chain_reached_the_service_through_another(steps: list[Step], chain: str | 
     while further := {caller for service in reaching for caller in callers(service)} - reaching:
         reaching |= further
     return is_distant and chain in {*reaching, None}
+
+
+def a_distant_chain_used_the_subset(steps: list[Step], service: str, subset: str) -> bool:
+    """The `service` that an error names must be the written one, or one to which its entries lead."""
+    written = subject(steps[-1])
+    chain_entries = [entry for kind in ("service-router", "service-splitter", "service-resolver") for entry in entries(steps, kind)]
+    is_reached = service == written or any(entry["Name"] == written and f'"Service": "{service}"' in json.dumps(entry) for entry in chain_entries)
+    return is_reached and f'"ServiceSubset": "{subset}"' in json.dumps(chain_entries) and a_chain_reached_the_service_through_another(steps)
 
 
 def an_intention_was_put(steps: list[Step]) -> bool:
@@ -187,7 +203,7 @@ CONDITIONS: dict[str, Callable[..., bool]] = {
     "a service with checks changed": a_service_with_checks_changed,
     "a gateway had a wildcard": a_gateway_had_a_wildcard,
     "a terminating gateway was written": a_terminating_gateway_was_written,
-    "a service may have left the mesh": a_service_may_have_left_the_mesh,
+    "the service may have left the mesh": the_service_may_have_left_the_mesh,
     "a mesh instance was registered again after a deregistration": a_mesh_instance_was_registered_again_after_a_deregistration,
     "a wildcard was exported": a_wildcard_was_exported,
     "an instance had a host name and a tagged address": an_instance_had_a_host_name_and_a_tagged_address,
@@ -202,6 +218,7 @@ CONDITIONS: dict[str, Callable[..., bool]] = {
     "a failover beside a redirect": a_failover_may_redirect_back,
     "a failover may be unused": a_failover_may_be_unused,
     "a chain reached the service through another": a_chain_reached_the_service_through_another,
+    "a distant chain used the subset": a_distant_chain_used_the_subset,
     "an intention was put": an_intention_was_put,
     "an instance had another ID than its name": an_instance_had_another_id,
     "a registration that repeats its node": the_registration_repeats_its_node,

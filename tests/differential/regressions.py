@@ -28,6 +28,14 @@ def query(**fields: Json) -> Step:
 NODE = [{"NodeName": "n1", "Datacenter": "dc1"}]
 EXPLAIN = read("query/q/explain", "query explain")
 ALLOW_ALL = write("intention put", "PUT", "connect/intentions/exact?source=web&destination=*", {"Action": "allow"})
+RENAME = {"Node": {"Verb": "set", "Node": {"Node": "n2", "Address": "10.0.0.2", "ID": NODE_IDS[0]}}}
+FAILING_RENAME = transaction(
+    [
+        RENAME,
+        {"KV": {"Verb": "check-index", "Key": "a", "Index": 1}},
+        {"Check": {"Verb": "set", "Check": {"CheckID": "c1", "Name": "check", "Node": "n2", "ServiceID": "db"}}},
+    ]
+)
 
 EPISODES: list[list[Step]] = [
     [query(Name="q"), *with_token('query "q" { policy = "read" }', EXPLAIN)],
@@ -75,14 +83,14 @@ EPISODES: list[list[Step]] = [
         write("deregister", "PUT", "catalog/deregister", {"Node": "n1", "CheckID": "serfHealth"}),
         read("session/list"),
     ],
+    [register(ID=NODE_IDS[0], Service={"Service": "db"}), FAILING_RENAME],
     [
         register(ID=NODE_IDS[0], Service={"Service": "db"}),
-        transaction(
-            [
-                {"Node": {"Verb": "set", "Node": {"Node": "n2", "Address": "10.0.0.2", "ID": NODE_IDS[0]}}},
-                {"KV": {"Verb": "check-index", "Key": "a", "Index": 1}},
-                {"Check": {"Verb": "set", "Check": {"CheckID": "c1", "Name": "check", "Node": "n2", "ServiceID": "db"}}},
-            ]
-        ),
+        *with_token("\n".join(f'{kind}_prefix "" {{ policy = "write" }}' for kind in ("node", "service", "key")), FAILING_RENAME),
+    ],
+    [
+        register(ID=NODE_IDS[0], Service={"Service": "db"}, Check={"Name": "serfHealth", "Status": "passing"}),
+        transaction([{"Check": {"Verb": "delete", "Check": {"Node": "n1", "CheckID": "serfHealth"}}}, RENAME]),
+        read("catalog/services"),
     ],
 ]
