@@ -4,17 +4,21 @@
 from __future__ import annotations
 
 import argparse
+import contextlib
 import gzip
 import io
 import json
+import math
 import os
 import re
 import resource
 import shutil
+import signal
 import subprocess
 import sys
 import tarfile
 from collections.abc import Iterable
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from pathlib import Path
 from typing import NamedTuple
 
@@ -78,22 +82,25 @@ def fill(directory: Path, inputs: Iterable[bytes]) -> None:
         (directory / str(number)).write_bytes(content)
 
 
-def libfuzzer(work: Path, *arguments: str) -> str:
-    """Runs the target that `work` is named after, and returns the log."""
-    with (work / "log").open("wb") as log:
-        subprocess.run(
-            [work.parent / "praetor-fuzz", *LIMITS, f"-artifact_prefix={work}/", *arguments],
-            cwd=work,
-            env=os.environ | {"PRAETOR_FUZZ_TARGET": work.name},
-            stderr=log,
-            check=True,
-        )
+def cpu_seconds(pid: int) -> int:
+    user, system = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]
+    return (int(user) + int(system)) // os.sysconf("SC_CLK_TCK")
+
+
+def libfuzzer(work: Path, *arguments: str, seconds: float = math.inf) -> str:
+    """Runs the target that `work` is named after, until it ends or has had `seconds` of CPU time. Returns the log."""
+    command = [str(work.parent / "praetor-fuzz"), *LIMITS, f"-artifact_prefix={work}/", *arguments]
+    variables = os.environ | {"PRAETOR_FUZZ_TARGET": work.name}
+    with (work / "log").open("wb") as log, subprocess.Popen(command, cwd=work, env=variables, stderr=log) as process:
+        # libFuzzer limits only wall time, which on a busy machine is less work.
+        while process.returncode is None and cpu_seconds(process.pid) < seconds:
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                process.wait(timeout=1)
+        # It finishes its input, and exits with 0.
+        process.send_signal(signal.SIGUSR1)
+    if process.returncode:
+        raise subprocess.CalledProcessError(process.returncode, command)
     return (work / "log").read_text(errors="replace")
-
-
-def cpu_seconds() -> float:
-    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
-    return usage.ru_utime + usage.ru_stime
 
 
 def fuzz(work: Path, seconds: int) -> Result:
@@ -101,12 +108,8 @@ def fuzz(work: Path, seconds: int) -> Result:
     named = [file.read_bytes() for file in corpus.iterdir() if file.name != ARCHIVE]
     # What a failed run has generated stays in `found` for the next one.
     fill(work / "found", [*named, *unpack(corpus / ARCHIVE), *seeds.derive(work.name)])
-    start, executions, edges = cpu_seconds(), 0, 0
-    # libFuzzer limits only wall time, which on a busy machine is less work.
-    while (elapsed := int(cpu_seconds() - start)) < seconds:
-        log = libfuzzer(work, f"-max_total_time={seconds - elapsed}", "found")
-        count, edges = map(int, re.findall(r"#(\d+)\s+DONE\s+cov: (\d+)", log)[-1])
-        executions += count
+    log = libfuzzer(work, "-print_final_stats=1", "found", seconds=seconds)
+    executions, edges = (int(re.findall(rf"\b{name}: (\d+)", log)[-1]) for name in ("number_of_executed_units", "cov"))
 
     # Every edge is kept, but not every hit count, so that the replay stays short.
     fill(work / "kept", [])
@@ -115,7 +118,7 @@ def fuzz(work: Path, seconds: int) -> Result:
     pack(corpus / ARCHIVE, generated)
     for directory in ("found", "kept"):
         shutil.rmtree(work / directory)
-    return Result(elapsed, executions, edges, len(named) + len(generated))
+    return Result(seconds, executions, edges, len(named) + len(generated))
 
 
 def record(target: str, result: Result) -> None:
@@ -129,17 +132,36 @@ def record(target: str, result: Result) -> None:
     readme.write_text(ROW.sub("", text) + "".join(lines))
 
 
+def fuzz_all(directories: list[Path], seconds: int, jobs: int) -> int:
+    """Reports each target as it ends. Returns the exit status."""
+    status, pool = 0, ThreadPoolExecutor(jobs)
+    runs = {pool.submit(fuzz, work, seconds): work for work in directories}
+    try:
+        for run in as_completed(runs):
+            work, error = runs[run], run.exception()
+            if isinstance(error, subprocess.CalledProcessError):
+                print(f"{work.name}: FAILED with status {error.returncode}, see {work / 'log'}", flush=True)
+                status = 1
+            else:
+                record(work.name, run.result())
+                print(f"{work.name}:", ", ".join(f"{value:,} {name}" for name, value in run.result()._asdict().items()), flush=True)
+    finally:
+        pool.shutdown(cancel_futures=True)
+    return status
+
+
 def main() -> int:
     known = sorted(directory.name for directory in (HERE / "corpus").iterdir())
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seconds", type=int, default=600, help="CPU time for each target (default: %(default)s)")
+    parser.add_argument("--jobs", type=int, default=1, help="targets that run at once (default: %(default)s)")
     parser.add_argument("--no-build", action="store_true", help="use the program of the previous run")
     parser.add_argument("targets", nargs="*", metavar="TARGET", default=known, help=f"default: {' '.join(known)}")
     arguments = parser.parse_args()
     if unknown := set(arguments.targets) - set(known):
         parser.error(f"unknown target {min(unknown)}")
-    if arguments.seconds < 1:
-        parser.error("--seconds must be positive")
+    if min(arguments.seconds, arguments.jobs) < 1:
+        parser.error("--seconds and --jobs must be positive")
 
     metadata = subprocess.check_output(["cargo", "metadata", "--format-version=1", "--no-deps"], cwd=HERE)
     target_directory = Path(json.loads(metadata)["target_directory"])
@@ -147,18 +169,7 @@ def main() -> int:
     if not arguments.no_build:
         build(target_directory)
     resource.setrlimit(resource.RLIMIT_STACK, (STACK_BYTES, STACK_BYTES))
-    status = 0
-    for target in arguments.targets:
-        work = target_directory / "fuzz" / target
-        try:
-            result = fuzz(work, arguments.seconds)
-        except subprocess.CalledProcessError as error:
-            print(f"{target}: FAILED with status {error.returncode}, see {work / 'log'}", flush=True)
-            status = 1
-        else:
-            record(target, result)
-            print(f"{target}:", ", ".join(f"{value:,} {name}" for name, value in result._asdict().items()), flush=True)
-    return status
+    return fuzz_all([target_directory / "fuzz" / target for target in dict.fromkeys(arguments.targets)], arguments.seconds, arguments.jobs)
 
 
 if __name__ == "__main__":
