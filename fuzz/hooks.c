@@ -18,4 +18,6 @@ __attribute__((constructor)) static void prepare_signals(void) {
   // After a stack overflow, the handler that saves the input needs another stack.
   static char memory[1 << 18];
   sigaltstack(&(stack_t){.ss_sp = memory, .ss_size = sizeof memory}, NULL);
+  // libFuzzer's handler uses that stack only if the action that it replaces did.
+  sigaction(SIGSEGV, &(struct sigaction){.sa_handler = SIG_DFL, .sa_flags = SA_ONSTACK}, NULL);
 }
