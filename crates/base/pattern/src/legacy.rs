@@ -2,7 +2,7 @@
 //!
 //! What they stored keeps working, and their log entries must be accepted or refused exactly as they were then.
 
-use crate::{Budget, Error, Regex, class};
+use crate::{Budget, Error, Regex, class, with_stack_for};
 use regex_automata::meta;
 use regex_syntax::{
     ast::{self, Ast, ClassSetItem, Flag},
@@ -11,6 +11,8 @@ use regex_syntax::{
 
 /// The limit of those releases on a compiled expression.
 const COMPILED_BYTES: usize = 1 << 20;
+/// The default limit of `regex-syntax` on nesting.
+pub(crate) const NESTING: usize = 250;
 /// Ranges of the largest Unicode classes.
 const TABLE_SIZE: u64 = 800;
 /// Code points whose case is folded for one unit of a budget.
@@ -22,8 +24,12 @@ const FOLDED_PER_UNIT: u64 = 64;
 /// Why they refuse the expression.
 pub fn compile(text: &str) -> Result<Regex, Error> {
     let config = meta::Config::new().nfa_size_limit(Some(COMPILED_BYTES));
-    let built = meta::Builder::new().configure(config).build(text);
-    built.map(Regex).map_err(|e| e.syntax_error().map_or(Error::TooLarge, |e| Error::Syntax(e.to_string())))
+    with_stack_for(text.len().min(NESTING), || {
+        let built = meta::Builder::new().configure(config).build(text);
+        built
+            .map(Regex)
+            .map_err(|e| e.syntax_error().map_or(Error::TooLarge, |e| Error::Syntax(e.to_string())))
+    })
 }
 
 /// Whether those releases accept the expression, and [`compile`] finds that out quickly.

@@ -144,7 +144,13 @@ impl Regex {
         // The lazy DFA grows while it matches. Tying its cache to the size makes the budget bound that, too.
         let cache = (size * 256).clamp(32 << 10, 4 << 20) as usize;
         let config = meta::Config::new().which_captures(captures).hybrid_cache_capacity(cache);
-        meta::Builder::new().configure(config).build_from_hir(hir).map(Self).map_err(|_size| Error::TooLarge)
+        with_stack_for(depth(hir), || {
+            meta::Builder::new()
+                .configure(config)
+                .build_from_hir(hir)
+                .map(Self)
+                .map_err(|_size| Error::TooLarge)
+        })
     }
 
     /// Whether `text` matches.
@@ -179,6 +185,17 @@ impl Regex {
         }
         out + &text[copied..]
     }
+}
+
+fn depth(hir: &Hir) -> usize {
+    1 + hir.kind().subs().iter().map(depth).max().unwrap_or(0)
+}
+
+/// Runs the compiler, on a temporary stack if the thread's own is too small. It recurses for each level of nesting, which takes up to
+/// 14 KiB in an unoptimised build. A lower limit on nesting would break what earlier releases stored.
+fn with_stack_for<T>(depth: usize, compile: impl FnOnce() -> T) -> T {
+    let bytes = (512 + 32 * depth) << 10;
+    stacker::maybe_grow(bytes, bytes, compile)
 }
 
 /// A syntax error that quotes the start of the offending text.

@@ -202,6 +202,22 @@ fn nesting_is_limited() {
 }
 
 #[test]
+fn the_deepest_expressions_compile_on_a_small_stack() {
+    let repetitions = ["+", "*", "+?", "{1,}", "{0,1}"].map(|suffix| ("", suffix, 1));
+    let groups = [("(", ")", 1), ("(", ")+", 2), ("(a|c", ")", 3), ("(a|c", ")*", 4)];
+    let compile_all = move || {
+        for (before, after, levels) in repetitions.into_iter().chain(groups) {
+            let nested = |n| format!("{}a{}", before.repeat(n), after.repeat(n));
+            let deepest = nested(legacy::NESTING / levels);
+            assert!(Regex::capturing(&deepest, Dialect::Stored).unwrap().is_match("a"), "{deepest}");
+            assert!(legacy::compile(&deepest).unwrap().is_match("a"), "{deepest}");
+            assert!(legacy::compile(&nested(legacy::NESTING / levels + 1)).is_err(), "{deepest}");
+        }
+    };
+    std::thread::Builder::new().stack_size(512 << 10).spawn(compile_all).unwrap().join().unwrap();
+}
+
+#[test]
 fn expressions_stored_by_earlier_releases_still_match() {
     for pattern in [r"(?xi) ^ [\w-]+ $", r"^\p{Alphabetic}+$", r"^\u0077eb$", r"^[a-z]{1,2000}$"] {
         assert!(legacy::accepts(pattern) && Regex::new(pattern).is_err(), "{pattern}");
