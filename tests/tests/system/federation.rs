@@ -213,7 +213,7 @@ fn shared(world: &World) -> Result<()> {
 /// A renamed node loses its services, so a transaction that fails anyway also reports a check of one of them.
 fn failing_rename(agent: &Process, query: &str) -> Result<()> {
     let id = "b0000000-0000-4000-8000-000000000001";
-    let node = json!({ "Node": "old", "ID": id, "Address": "10.9.9.7", "Service": { "Service": "moved" } });
+    let node = json!({ "Datacenter": "dc2", "Node": "old", "ID": id, "Address": "10.9.9.7", "Service": { "Service": "moved" } });
     agent.put(&format!("/v1/catalog/register{query}"), &node.to_string())?;
     let rename =
         json!({ "Node": { "Verb": "set", "Node": { "Node": "new", "ID": id, "Address": "10.9.9.7" } } });
@@ -222,7 +222,7 @@ fn failing_rename(agent: &Process, query: &str) -> Result<()> {
     let answer = agent.call("PUT", &format!("/v1/txn{query}"), &ops.to_string());
     let errors = &serde_json::from_str::<Value>(&answer.body)?["Errors"];
     ensure!(errors[0]["OpIndex"] == 2 && errors[1]["OpIndex"] == 3, "{answer:?}");
-    agent.put(&format!("/v1/catalog/deregister{query}"), r#"{"Node": "old"}"#)?;
+    agent.put(&format!("/v1/catalog/deregister{query}"), r#"{"Datacenter": "dc2", "Node": "old"}"#)?;
     Ok(())
 }
 
