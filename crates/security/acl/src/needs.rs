@@ -505,9 +505,14 @@ fn batch(store: &Store, caller: &Caller, commands: &[Command]) -> Result<(), Ref
             caller.require(&scope::permission(Level::Write, &Tenancy::default()))?;
         }
         check(&store, caller, command)?;
-        let writes_rows =
-            matches!(command, Command::Register(_) | Command::Deregister(_) | Command::Txn { .. });
-        if writes_rows && at + 1 < commands.len() {
+        if at + 1 == commands.len() {
+            break;
+        }
+        // Its outcome depends on keys and on the time, so the catalog after it is unknown. No agent sends such a batch.
+        if matches!(command, Command::Txn { .. }) {
+            return Err(denied().into());
+        }
+        if matches!(command, Command::Register(_) | Command::Deregister(_)) {
             store.to_mut().simulate(command);
         }
     }

@@ -298,9 +298,9 @@ fn a_batch_cannot_bootstrap_acls() {
     assert!(submit(&populated(), &caller(""), Command::Batch(vec![bootstrap])).is_none());
 }
 
-/// A nested batch is refused when it is applied, so it does not free the ID of `db`.
+/// A nested batch is refused when it is applied, and a transaction may fail, so neither frees the ID of `db`.
 #[test]
-fn a_nested_batch_changes_nothing_for_later_commands() {
+fn a_nested_batch_or_a_transaction_grants_nothing_to_later_commands() {
     let caller = caller("node \"a\" { policy = \"write\" }\nservice \"api\" { policy = \"write\" }");
     let remove = Deregister { node: "a".into(), service_id: "y".into(), ..Default::default() };
     let remove = Command::Deregister(remove);
@@ -312,6 +312,10 @@ fn a_nested_batch_changes_nothing_for_later_commands() {
     };
     assert!(is_allowed_after(remove.clone()));
     assert!(!is_allowed_after(Command::Batch(vec![remove])));
+    let node = Box::new(Node { name: "a".into(), ..Default::default() });
+    let remove = txn(vec![TxnOp::Node { verb: RowVerb::Delete, node }]);
+    assert!(submit(&populated(), &caller, remove.clone()).is_some());
+    assert!(!is_allowed_after(remove));
 }
 
 #[test]
