@@ -1,7 +1,6 @@
 //! Decides which commands the leader proposes as [`Command::Revised`]. That ends the rollback, so it is used only where it matters.
 
 use crate::{
-    ApplyCtx, ChangeSet,
     catalog::has_agent,
     store::{Store, nodes::NodeRow},
 };
@@ -11,11 +10,9 @@ use types::{
     acl::AclCommand,
     command::{Command, CommandResponse},
     names::fold,
+    record::SERF_HEALTH,
     txn::{RowVerb, TxnOp},
 };
-
-/// After every stored lock delay, with room for one that a transaction starts.
-const FAR_FUTURE_MS: u64 = u64::MAX / 2;
 
 fn changes_entry(command: &Command) -> bool {
     matches!(
@@ -101,7 +98,7 @@ impl Store {
             return None;
         }
         let wrapped = Command::Revised(Box::new(command.clone()));
-        let (original, revised) = (self.predict(command), self.predict(&wrapped));
+        let (original, revised) = (self.would_answer(command), self.would_answer(&wrapped));
         match (is_failure(&original), is_failure(&revised)) {
             (true, true) => {
                 failures.0.push(Failure { position, original, revised });
@@ -111,12 +108,6 @@ impl Store {
             (false, false) if changes_entry(command) => None,
             _ => Some(wrapped),
         }
-    }
-
-    /// The response once all lock delays have ended. The state keeps expired delays, and the log's time is not known yet.
-    fn predict(&self, command: &Command) -> CommandResponse {
-        let ctx = ApplyCtx { index: self.index() + 1, proposed_at_ms: FAR_FUTURE_MS };
-        self.clone().apply(&ctx, command, &mut ChangeSet::new())
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the revised rules concern only these commands")]
@@ -139,8 +130,9 @@ impl Store {
     fn uses_node_ids(&self, ops: &[TxnOp]) -> bool {
         let (mut names, mut has_deleted_check) = (BTreeMap::new(), false);
         ops.iter().any(|op| {
-            has_deleted_check |=
-                matches!(op, TxnOp::Check { verb: RowVerb::Delete | RowVerb::DeleteCas, .. });
+            if let TxnOp::Check { verb: RowVerb::Delete | RowVerb::DeleteCas, check } = op {
+                has_deleted_check |= fold(&check.check_id) == fold(SERF_HEALTH);
+            }
             let TxnOp::Node { verb, node } = op else { return false };
             let mut is_named_twice = || {
                 names

@@ -51,8 +51,11 @@ impl Store {
         table.rows.get(table.by_id.get(&fold(id))?).map(|row| &row.node)
     }
     /// Applies a command outside the log, to a copy of the state, to see what it would do.
+    /// Every lock delay counts as ended: the state keeps expired ones, and the log's time is not known yet.
     pub fn simulate(&mut self, command: &Command) -> CommandResponse {
-        let ctx = ApplyCtx { index: self.index() + 1, proposed_at_ms: 0 };
+        /// Leaves room for a delay that the command starts.
+        const FAR_FUTURE_MS: u64 = u64::MAX / 2;
+        let ctx = ApplyCtx { index: self.index() + 1, proposed_at_ms: FAR_FUTURE_MS };
         self.apply(&ctx, command, &mut ChangeSet::new())
     }
     /// The instance with this id on a node.

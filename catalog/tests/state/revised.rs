@@ -200,6 +200,15 @@ fn every_short_transaction_has_the_result_of_the_revised_rules() {
 }
 
 #[test]
+fn renaming_a_node_with_an_agent_is_revised_only_after_deleting_its_serf_check() {
+    for (deleted, is_revised) in [(SERF_HEALTH, true), ("SERFHEALTH", true), ("ready", false)] {
+        let rename = txn(vec![check_op(RowVerb::Delete, "b", deleted, ""), node_op(RowVerb::Set, "c", 2)]);
+        assert_eq!(two_nodes().store.revise(&rename).command.is_some(), is_revised, "{deleted}");
+        assert_revised_result(&two_nodes(), &rename);
+    }
+}
+
+#[test]
 fn a_refused_registration_has_the_reason_of_the_revised_rules() {
     let renamed = checked(node("c", 1), check("ready", "web", "passing"));
     let request = checked(renamed, check("other", "missing", "passing"));
