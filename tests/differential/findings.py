@@ -97,6 +97,10 @@ class Rule(NamedTuple):
         return match is not None and (not self.condition or self.condition(finding.steps, **match.groupdict()))
 
 
+def never(_steps: list[Step]) -> bool:
+    return False
+
+
 def require_row(name: str | None, place: str) -> None:
     if f"\n| {name} |" not in COMPATIBILITY.read_text():
         message = f"{place}: {COMPATIBILITY.name} has no row {name!r}"
@@ -113,6 +117,8 @@ def known_rules() -> Iterator[Rule]:
             row, condition = line.removeprefix("# Row: "), None
         elif line.startswith("# Only after: "):
             condition = CONDITIONS[line.removeprefix("# Only after: ")]
+        elif line == "# Only for a comparison that pairs rows by position":
+            condition = never
         elif not line.startswith("#"):
             require_row(row, f"{KNOWN}:{number}")
             yield Rule(re.compile(line), condition)

@@ -19,6 +19,16 @@ fn run(script: &str, flags: &[&str]) -> Result<()> {
 }
 
 #[test]
+fn a_rule_accepts_only_its_own_difference() -> Result<()> {
+    let Some(tools) = client("python") else { return Ok(()) };
+    let mut command = clean_command(&tools.join("bin/python"));
+    command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("differential"));
+    let out = command.args(["-B", "-m", "unittest", "test_findings"]).output()?;
+    ensure!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
+    Ok(())
+}
+
+#[test]
 fn recorded_episodes_get_consuls_answers() -> Result<()> {
     run("run.py", &[])
 }
