@@ -1,5 +1,6 @@
-//! Access decisions of a plan.
+//! The format of plans, and their access decisions.
 #![allow(clippy::unwrap_used, reason = "a failing test panics")]
 
 mod conditions;
+mod format;
 mod rules;

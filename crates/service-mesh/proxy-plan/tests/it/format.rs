@@ -1,0 +1,107 @@
+//! The JSON form of plans. Agents and proxies of different releases exchange it, so `format-1.jsonl` only ever gains lines.
+
+use proxy_plan::{access, *};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+/// One resource on each line.
+const FORMAT_1: &str = include_str!("format-1.jsonl");
+
+#[test]
+fn format_1_is_read_and_written_as_recorded() {
+    let mut changed = Vec::new();
+    for line in FORMAT_1.lines() {
+        let plan: Resource = serde_json::from_str(line).unwrap();
+        changed.extend(Some(serde_json::to_string(&plan).unwrap()).filter(|written| written != line));
+    }
+    assert!(changed.is_empty(), "now written as:\n{}", changed.join("\n"));
+}
+
+/// The variants of an enum, which serde lists in its error for an unknown one.
+fn variants<T: DeserializeOwned>() -> Vec<String> {
+    let error = serde_json::from_str::<T>("\"\"").err().map(|error| error.to_string()).unwrap_or_default();
+    error.split('`').skip(3).step_by(2).map(str::to_owned).collect()
+}
+
+#[test]
+fn every_variant_is_recorded() {
+    macro_rules! all {
+        ($($name:ty),*) => { [$((stringify!($name), variants::<$name>())),*] };
+    }
+    let enums = all![
+        Resource,
+        Discovery,
+        UpstreamProtocol,
+        Balancer,
+        Protocol,
+        Routes,
+        ForwardCert,
+        ForwardedFor,
+        EscapedSlashes,
+        Underscores,
+        Filter,
+        Keys,
+        Address,
+        Direction,
+        Ports,
+        Handler,
+        LogSink,
+        LogFormat,
+        Collector,
+        PathMatch,
+        ValueMatch,
+        Action,
+        Destination,
+        PathRewrite,
+        RetryOn,
+        HashKey,
+        Status,
+        RouteAccess,
+        Source,
+        SecretValue,
+        Certificate,
+        TlsVersion,
+        ClientAuth,
+        Trust,
+        AltName,
+        access::Source,
+        access::Decision,
+        access::Condition,
+        access::Text
+    ];
+    for (name, variants) in enums {
+        assert!(!variants.is_empty(), "{name}");
+        for variant in variants {
+            assert!(FORMAT_1.contains(&format!("\"{variant}\"")), "{name}::{variant}");
+        }
+    }
+}
+
+/// The JSON pointer of each object in a value.
+fn objects(value: &Value, at: &str) -> Vec<String> {
+    let inner = |(key, value): (String, &Value)| objects(value, &format!("{at}/{key}"));
+    match value {
+        Value::Object(fields) => fields
+            .iter()
+            .map(|(key, value)| (key.clone(), value))
+            .flat_map(inner)
+            .chain([at.to_owned()])
+            .collect(),
+        Value::Array(items) => {
+            items.iter().enumerate().map(|(i, item)| (i.to_string(), item)).flat_map(inner).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+#[test]
+fn an_unknown_field_is_refused_anywhere() {
+    for line in FORMAT_1.lines() {
+        let plan: Value = serde_json::from_str(line).unwrap();
+        for at in objects(&plan, "") {
+            let mut later = plan.clone();
+            later.pointer_mut(&at).unwrap()["later"] = true.into();
+            assert!(serde_json::from_value::<Resource>(later).is_err(), "{at}");
+        }
+    }
+}
