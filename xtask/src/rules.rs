@@ -44,6 +44,7 @@ const PURE: &[(&str, &[&str])] = &[
 const SHELLS: &[(&str, &[&str])] = &[
     ("runtime", &[]),
     ("disk", &["runtime"]),
+    ("http-heads", &[]),
     ("telemetry", &["runtime"]),
     ("gossip-driver", &["disk", "gossip", "types", "runtime", "telemetry"]),
     ("raft", &["types", "catalog", "faults", "runtime", "telemetry"]),
@@ -101,6 +102,7 @@ const SHELLS: &[(&str, &[&str])] = &[
     (
         "http-api",
         &[
+            "http-heads",
             "types",
             "acl",
             "api",
@@ -134,7 +136,7 @@ const SHELLS: &[(&str, &[&str])] = &[
         "gateway-process",
         &["pattern", "api", "api-client", "config", "poll", "gateway", "runtime", "telemetry"],
     ),
-    ("proxy", &["connect-ca", "gateway", "proxy-core", "proxy-plan", "runtime", "tls"]),
+    ("proxy", &["connect-ca", "gateway", "http-heads", "proxy-core", "proxy-plan", "runtime", "tls"]),
     (
         "proxy-process",
         &[

@@ -1,28 +1,41 @@
-//! Finds the end of a chunked body. Hyper decodes and validates it; this only has to know where the next head begins.
+//! Finds the extensions and the end of a chunked body. hyper decodes and validates it.
+
+/// The part of each chunk's extensions that is ignored. The rest counts towards hyper's limit of 16 KiB for a body.
+const EXTENSION_BYTES_MAX: usize = 1 << 10;
 
 /// A position in a chunked body.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Chunks {
     /// In the digits of a chunk size.
     Size(u64),
+    /// Between those and the first semicolon.
+    AfterSize(u64),
+    /// In the extensions, of which `room` more bytes may be skipped.
+    Extension { size: u64, room: usize },
     /// In the rest of that line.
-    Extension(u64),
+    LineEnd(u64),
     /// So many bytes before the next size.
     Data(u64),
-    /// After the last chunk, before the empty line.
+    /// After the last chunk, before a trailer or the empty line.
     Last,
-    /// Before the line feed of that line.
+    /// In a trailer.
+    Trailer,
+    /// Before the line feed of a trailer.
+    TrailerLineFeed,
+    /// Before the line feed of the empty line.
     LastLineFeed,
 }
 
-/// What some bytes of a body were.
+/// What the first `length` bytes were.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Scanned {
-    /// The body goes on.
-    Part(Chunks),
-    /// It ends after so many of them.
+    /// A part of the body.
+    Part { next: Chunks, length: usize },
+    /// Extensions, without their first semicolon. They never include a line break, so skipping them does not change the framing.
+    Extension { next: Chunks, length: usize },
+    /// The end of the body.
     End { length: usize },
-    /// It has trailers or is malformed.
+    /// Something malformed.
     Unknown,
 }
 
@@ -30,28 +43,43 @@ impl Chunks {
     pub(super) const START: Self = Self::Size(0);
 
     pub(super) fn scan(mut self, bytes: &[u8]) -> Scanned {
+        if let Self::Extension { size, room } = self {
+            let length = bytes.iter().take(room).take_while(|byte| !matches!(byte, b'\r' | b'\n')).count();
+            if length > 0 {
+                return Scanned::Extension { next: Self::Extension { size, room: room - length }, length };
+            }
+            self = Self::LineEnd(size);
+        }
         let mut at = 0;
         while let Some(&byte) = bytes.get(at) {
             let mut taken = 1;
             self = match (self, byte) {
+                (Self::Extension { .. }, _) => break,
                 (Self::Data(left), _) => {
                     taken = usize::try_from(left).unwrap_or(usize::MAX).min(bytes.len() - at);
                     if left == taken as u64 { Self::START } else { Self::Data(left - taken as u64) }
                 }
-                (Self::Size(0) | Self::Extension(0), b'\n') => Self::Last,
-                // A line end follows the data.
-                (Self::Size(size) | Self::Extension(size), b'\n') => Self::Data(size.saturating_add(2)),
+                (Self::Size(size) | Self::AfterSize(size) | Self::LineEnd(size), b'\n') => {
+                    // A line end follows the data.
+                    if size == 0 { Self::Last } else { Self::Data(size.saturating_add(2)) }
+                }
+                (Self::Size(size) | Self::AfterSize(size), b';') => {
+                    Self::Extension { size, room: EXTENSION_BYTES_MAX }
+                }
                 (Self::Size(size), _) => match char::from(byte).to_digit(16) {
                     Some(digit) => Self::Size(size.saturating_mul(16).saturating_add(digit.into())),
-                    None => Self::Extension(size),
+                    None => Self::AfterSize(size),
                 },
-                (Self::Extension(_), _) => self,
+                (Self::AfterSize(_) | Self::LineEnd(_), _) => self,
                 (Self::Last, b'\r') => Self::LastLineFeed,
+                (Self::Trailer, b'\r') => Self::TrailerLineFeed,
+                (Self::TrailerLineFeed, b'\n') => Self::Last,
                 (Self::LastLineFeed, b'\n') => return Scanned::End { length: at + 1 },
-                (Self::Last | Self::LastLineFeed, _) => return Scanned::Unknown,
+                (Self::TrailerLineFeed | Self::LastLineFeed, _) | (_, b'\n') => return Scanned::Unknown,
+                (Self::Last | Self::Trailer, _) => Self::Trailer,
             };
             at += taken;
         }
-        Scanned::Part(self)
+        Scanned::Part { next: self, length: at }
     }
 }

@@ -1,6 +1,6 @@
 //! Telling heads that hyper takes from others, and making the others smaller.
 
-use http::{HeaderName, HeaderValue, Method, Request, request::Parts};
+use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use memchr::{memchr, memchr_iter};
 use std::borrow::Cow;
 
@@ -30,33 +30,24 @@ pub(super) enum Seen {
 
 /// What was taken out of a head.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub(crate) struct Odd {
+pub struct Odd {
     /// The client greets as if this were HTTPS, and there is no request.
-    pub(crate) tls: bool,
+    pub tls: bool,
     /// What is asked for, if hyper only got `/`.
-    pub(crate) target: Option<Target>,
+    pub(crate) target: Option<Vec<u8>>,
     /// Headers that hyper did not get.
     pub(crate) headers: Vec<(HeaderName, HeaderValue)>,
 }
 
 impl Odd {
-    /// Gives a request back what was taken out of it.
-    pub(crate) fn restore<B>(self, request: &mut Request<B>) {
+    /// Gives a request its headers back. Returns the target as the client sent it, if hyper got `/` instead.
+    pub fn restore(self, headers: &mut HeaderMap) -> Option<Vec<u8>> {
         for (name, value) in self.headers {
             // There are fewer than a map can hold.
-            let _ = request.headers_mut().try_append(name, value);
+            let _ = headers.try_append(name, value);
         }
-        if let Some(target) = self.target {
-            request.extensions_mut().insert(target);
-        }
+        self.target
     }
-}
-
-/// Path and query, encoded.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Target {
-    pub(crate) path: String,
-    pub(crate) query: Option<String>,
 }
 
 /// Looks at bytes where a head is due; those before `from` were looked at before and had no end of a head.
@@ -122,7 +113,7 @@ fn end(bytes: &[u8], from: usize) -> Option<usize> {
 }
 
 /// What an `http::Uri` refuses, or takes for the end.
-fn is_odd(byte: u8) -> bool {
+pub fn is_odd(byte: u8) -> bool {
     matches!(byte, b'"' | b'<' | b'>' | b'`' | b'#') || !byte.is_ascii()
 }
 
@@ -140,7 +131,7 @@ pub(super) fn reduce(head: &[u8]) -> (Vec<u8>, Odd) {
     out.extend_from_slice(&head[..start]);
     match words(first) {
         Some((method, target, version)) if target.len() > TARGET_MAX || target.iter().any(|b| is_odd(*b)) => {
-            odd.target = Some(Target::read(target));
+            odd.target = Some(target.to_vec());
             for part in [method, b" / ", version] {
                 out.extend_from_slice(part);
             }
@@ -181,7 +172,7 @@ fn unfolded<'a>(lines: impl Iterator<Item = &'a [u8]>) -> Vec<Cow<'a, [u8]>> {
     out
 }
 
-/// A header that only the API looks at. What concerns the connection, or is none, is hyper's to judge.
+/// A header that hyper does not need. What concerns the connection, or is none, is hyper's to judge.
 fn header(line: &[u8]) -> Option<(HeaderName, HeaderValue)> {
     let colon = line.iter().position(|b| *b == b':')?;
     let name = HeaderName::from_bytes(&line[..colon]).ok()?;
@@ -191,38 +182,6 @@ fn header(line: &[u8]) -> Option<(HeaderName, HeaderValue)> {
         return None;
     }
     Some((name, HeaderValue::from_bytes(line[colon + 1..].trim_ascii()).ok()?))
-}
-
-impl Target {
-    /// Path and query of a request, whoever read them.
-    pub(crate) fn of(parts: &Parts) -> (&str, Option<&str>) {
-        match parts.extensions.get::<Self>() {
-            Some(own) => (&own.path, own.query.as_deref()),
-            None => (parts.uri.path(), parts.uri.query()),
-        }
-    }
-
-    fn read(target: &[u8]) -> Self {
-        let mut text = String::with_capacity(target.len() + 16);
-        for byte in target {
-            if is_odd(*byte) {
-                text.push_str(&format!("%{byte:02X}"));
-            } else {
-                text.push(char::from(*byte));
-            }
-        }
-        // Proxies are asked for whole addresses, and some hand them on.
-        let path = match text.split_once("://") {
-            Some((scheme, rest)) if scheme.bytes().all(|b| b.is_ascii_alphanumeric()) => {
-                rest.find(['/', '?']).map_or("/", |at| &rest[at..])
-            }
-            _ => &text,
-        };
-        match path.split_once('?') {
-            Some((path, query)) => Self { path: path.to_owned(), query: Some(query.to_owned()) },
-            None => Self { path: path.to_owned(), query: None },
-        }
-    }
 }
 
 #[cfg(test)]
@@ -264,9 +223,7 @@ mod tests {
         let (head, odd) =
             reduce(b"GET http://h:1/v1/a<b>?filter=x==\"y\"&z=%20# HTTP/1.1\r\nHost: h\r\n\r\n");
         assert_eq!(head, b"GET / HTTP/1.1\r\nHost: h\r\n\r\n");
-        let target = odd.target.unwrap();
-        assert_eq!(target.path, "/v1/a%3Cb%3E");
-        assert_eq!(target.query.as_deref(), Some("filter=x==%22y%22&z=%20%23"));
+        assert_eq!(odd.target.unwrap(), b"http://h:1/v1/a<b>?filter=x==\"y\"&z=%20#");
 
         let mut many = "PUT /x HTTP/1.1\r\n".to_owned();
         (0..150).for_each(|i| many.push_str(&format!("X-{i}: {i}\r\n")));

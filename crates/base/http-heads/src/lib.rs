@@ -1,5 +1,5 @@
-//! What hyper would refuse in the head of a request though it is honest: plain quotes in a query, an address of 70,000 bytes,
-//! 150 headers.
+//! Lets hyper read requests that it has no option to accept: with plain quotes in a query, a target of 70,000 bytes, folded headers,
+//! 150 headers, or more than 16 KiB of chunk extensions. hyper still parses each request, and decides where it ends.
 //!
 //! [`Heads`] stands between a connection and hyper. Most heads pass as they came; of others hyper gets a smaller one, and what
 //! was taken out waits in [`Line`] for the request that hyper makes of it. Hyper gets nothing beyond a head until it has told how long
@@ -9,7 +9,7 @@
 mod chunks;
 mod lenient;
 
-pub(crate) use lenient::{Odd, Target};
+pub use lenient::{Odd, is_odd};
 
 use bytes::{Buf as _, BytesMut};
 use chunks::{Chunks, Scanned};
@@ -24,8 +24,6 @@ use std::{
 };
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Most bytes of a head.
-const HEAD_MAX: usize = 1 << 20;
 /// Most bytes of later requests that are read while one waits.
 const READ_AHEAD_MAX: usize = 64 << 10;
 /// Longest answer that is gathered before it is written: up to here, to copy it costs less than to tell the kernel of its parts.
@@ -47,11 +45,12 @@ enum Next {
 }
 
 /// What the reader of a connection and its requests tell each other.
-pub(crate) struct Line(Mutex<State>);
+pub struct Line(Mutex<State>);
 
 struct State {
     next: Next,
     odd: Option<Box<Odd>>,
+    head_bytes_max: usize,
 }
 
 /// What to do with the bytes that come next.
@@ -62,6 +61,8 @@ enum Step {
     Wait,
     /// So many of them are a head that must be made smaller.
     Reduce(usize),
+    /// So many of them are a chunk extension, which hyper does not get.
+    Skip(usize, Chunks),
 }
 
 impl State {
@@ -71,17 +72,18 @@ impl State {
             // Some clients end a body with an empty line.
             Next::Head if bytes.iter().all(|b| matches!(b, b'\r' | b'\n')) => (Next::Head, bytes.len()),
             Next::Head => match lenient::look(bytes, searched) {
-                Seen::Part if bytes.len() <= HEAD_MAX => return Step::Wait,
+                Seen::Part if bytes.len() <= self.head_bytes_max => return Step::Wait,
                 Seen::Part => (Next::Anything, bytes.len()),
-                Seen::Plain { length } => (Next::Request, length),
-                Seen::Odd { length } => return Step::Reduce(length),
+                Seen::Odd { length } if length <= self.head_bytes_max => return Step::Reduce(length),
+                Seen::Plain { length } | Seen::Odd { length } => (Next::Request, length),
             },
             Next::Body(left) => match usize::try_from(left) {
                 Ok(left) if left <= bytes.len() => (Next::Head, left),
                 _ => (Next::Body(left - bytes.len() as u64), bytes.len()),
             },
             Next::Chunked(chunks) => match chunks.scan(bytes) {
-                Scanned::Part(chunks) => (Next::Chunked(chunks), bytes.len()),
+                Scanned::Part { next, length } => (Next::Chunked(next), length),
+                Scanned::Extension { next, length } => return Step::Skip(length, next),
                 Scanned::End { length } => (Next::Head, length),
                 Scanned::Unknown => (Next::Anything, bytes.len()),
             },
@@ -95,7 +97,7 @@ impl State {
 
 impl Line {
     /// Hyper has made a request of the last head, whose body has `length` bytes or is chunked. Answers what was taken out.
-    pub(crate) fn requested(&self, length: Option<u64>) -> Option<Box<Odd>> {
+    pub fn requested(&self, length: Option<u64>) -> Option<Box<Odd>> {
         let mut state = self.0.lock();
         if state.next == Next::Request {
             state.next = match length {
@@ -106,11 +108,21 @@ impl Line {
         }
         state.odd.take()
     }
+
+    /// Passes all further bytes unchanged, because they may belong to another protocol.
+    pub fn upgrading(&self) {
+        self.0.lock().next = Next::Anything;
+    }
+
+    /// Whether hyper has all of the last request, and nothing of the next.
+    pub fn is_between_requests(&self) -> bool {
+        self.0.lock().next == Next::Head
+    }
 }
 
 /// What [`Heads::poll_ahead`] found.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Ahead {
+pub enum Ahead {
     /// More bytes.
     Input,
     /// The client sends nothing more.
@@ -120,7 +132,7 @@ pub(crate) enum Ahead {
 }
 
 /// A connection, as hyper reads it.
-pub(crate) struct Heads<I> {
+pub struct Heads<I> {
     io: I,
     line: Arc<Line>,
     /// What was read and hyper does not have yet.
@@ -132,15 +144,21 @@ pub(crate) struct Heads<I> {
 }
 
 impl<I> Heads<I> {
-    pub(crate) fn new(io: I) -> (Self, Arc<Line>) {
-        let line = Arc::new(Line(Mutex::new(State { next: Next::Head, odd: None })));
+    /// A head that exceeds `head_bytes_max` passes unchanged, so that hyper refuses it.
+    pub fn new(io: I, head_bytes_max: usize) -> (Self, Arc<Line>) {
+        let line = Arc::new(Line(Mutex::new(State { next: Next::Head, odd: None, head_bytes_max })));
         (Self { io, line: line.clone(), held: BytesMut::new(), passed: 0, searched: 0 }, line)
     }
 
     /// The transport, if the client may still be sending a request body or further requests.
-    pub(crate) fn unfinished(&mut self) -> Option<&mut I> {
+    pub fn unfinished(&mut self) -> Option<&mut I> {
         let at_rest = matches!(self.line.0.lock().next, Next::Head | Next::Request) && self.held.is_empty();
         (!at_rest).then_some(&mut self.io)
+    }
+
+    /// The transport, and the bytes from it that hyper does not have.
+    pub fn into_parts(self) -> (I, BytesMut) {
+        (self.io, self.held)
     }
 
     fn give(&mut self, buf: &mut ReadBuf<'_>) {
@@ -160,6 +178,10 @@ impl<I> Heads<I> {
         match state.step(&self.held, std::mem::take(&mut self.searched)) {
             Step::Pass(length) => self.passed = length,
             Step::Wait => self.searched = self.held.len(),
+            Step::Skip(length, next) => {
+                state.next = Next::Chunked(next);
+                self.held.advance(length);
+            }
             Step::Reduce(length) => {
                 let (mut head, odd) = lenient::reduce(&self.held[..length]);
                 (state.next, state.odd, self.passed) = (Next::Request, Some(Box::new(odd)), head.len());
@@ -172,7 +194,7 @@ impl<I> Heads<I> {
 
 impl<I: AsyncRead + Unpin> Heads<I> {
     /// Reads while hyper does not, to learn whether the client is still there. What it reads is kept for hyper.
-    pub(crate) fn poll_ahead(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Ahead>> {
+    pub fn poll_ahead(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Ahead>> {
         if self.held.len() >= READ_AHEAD_MAX {
             return Poll::Ready(Ok(Ahead::Full));
         }

@@ -13,13 +13,13 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 /// enough to be cut there.
 async fn read(requests: &[&[u8]], cut: usize) -> String {
     let (mut client, server) = tokio::io::duplex(4 << 20);
-    let (heads, line) = Heads::new(server);
+    let (heads, line) = Heads::new(server, 1 << 20);
     let service = service_fn(move |request: Request<Incoming>| {
         let odd = line.requested(hyper::body::Body::size_hint(request.body()).exact()).unwrap_or_default();
         async move {
             let target = odd.target.as_ref().map_or_else(
                 || request.uri().to_string(),
-                |t| format!("{}?{}", t.path, t.query.clone().unwrap_or_default()),
+                |target| String::from_utf8_lossy(target).into_owned(),
             );
             let headers = request.headers().len() + odd.headers.len();
             let method = request.method().clone();
@@ -75,7 +75,7 @@ async fn requests_are_read_one_after_another() {
     let long = format!("GET /long?{} 0 ", "a".repeat(34));
     let taken = [
         "GET /plain 1 ",
-        "PUT /%22odd%22?x=%3C1%3E 1 GET /\"no\" HTTP/1.1",
+        "PUT /\"odd\"?x=<1> 1 GET /\"no\" HTTP/1.1",
         &long,
         "PUT /many 151 hi",
         "GET /last 0 ",
@@ -90,22 +90,34 @@ async fn pipelined_requests_are_read_like_single_ones() {
     let odd = "GET /?\"2\" HTTP/1.1\r\n\r\n";
     for (first, taken) in [
         ("GET /1 HTTP/1.1\r\n\r\n", "GET /1 0 "),
-        ("GET /?<1> HTTP/1.1\r\n\r\n", "GET /?%3C1%3E 0 "),
+        ("GET /?<1> HTTP/1.1\r\n\r\n", "GET /?<1> 0 "),
         ("PUT /1 HTTP/1.1\r\nContent-Length: 2\r\n\r\nhi\r\n", "PUT /1 1 hi"),
+        ("PUT /1 HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\nA: b\r\n\r\n", "PUT /1 1 "),
         (
             "PUT /1 HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n2;a=1\r\nhi\r\n0A\r\n0123456789\r\n0\r\n\r\n",
             "PUT /1 1 hi0123456789",
         ),
     ] {
         let all = [first, odd, first, odd].concat();
-        let expected = format!("{taken}\nGET /?%222%22 0 \n{taken}\nGET /?%222%22 0 ");
+        let expected = format!("{taken}\nGET /?\"2\" 0 \n{taken}\nGET /?\"2\" 0 ");
         for cut in 0..all.len() {
             assert_eq!(read(&[all.as_bytes()], cut).await, expected, "cut at {cut}");
         }
     }
-    let trailers =
-        "PUT /1 HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\nA: b\r\n\r\nGET /2 HTTP/1.1\r\n\r\n";
-    assert_eq!(read(&[trailers.as_bytes()], 0).await, "PUT /1 1 \nGET /2 0 ");
+}
+
+#[tokio::test]
+async fn chunk_extensions_are_limited_one_by_one() {
+    for (extension, count, is_accepted) in
+        [("a".repeat(1024), 40, true), ("a".repeat(20_000), 1, false), ("a\nb".into(), 1, false)]
+    {
+        let chunks = format!("1 ;{extension}\r\n;\r\n").repeat(count);
+        let request = format!("PUT / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n{chunks}0;a\r\n\r\n");
+        let body = ";".repeat(if is_accepted { count } else { 0 });
+        for cut in 44..52 {
+            assert_eq!(read(&[request.as_bytes()], cut).await, format!("PUT / 1 {body}"), "cut at {cut}");
+        }
+    }
 }
 
 #[test]

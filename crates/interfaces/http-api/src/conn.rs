@@ -7,7 +7,7 @@ mod transport;
 use crate::{
     accept::Io,
     dispatch::{Dispatcher, answer},
-    heads::{Heads, Line},
+    heads::{HEAD_MAX, Target},
     reply::ReplyBody,
     respond::Outcome,
     timer::PatientTimer,
@@ -18,6 +18,7 @@ use futures_util::{
     future::{Either, Map},
 };
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use http_heads::{Heads, Line};
 use hyper::{
     body::{Body as _, Incoming},
     rt::Timer as _,
@@ -88,7 +89,7 @@ pub(crate) async fn drive(
     peer: Option<IpAddr>,
     shutdown: Shutdown,
 ) {
-    let (stream, line) = Heads::new(io);
+    let (stream, line) = Heads::new(io, HEAD_MAX);
     let mut transport = Transport::new(stream);
     let timer = PatientTimer::default();
     let connection = Connection { dispatcher: &dispatcher, peer, shutdown: &shutdown, line, timer };
@@ -251,7 +252,9 @@ impl<'a> Connection<'a> {
             if odd.tls {
                 return Either::Left(ready(not_http()));
             }
-            odd.restore(&mut request);
+            if let Some(target) = odd.restore(request.headers_mut()) {
+                request.extensions_mut().insert(Target::read(&target));
+            }
         }
         let (mut parts, body) = request.into_parts();
         let reads = length == Some(0) && parts.method == Method::GET;

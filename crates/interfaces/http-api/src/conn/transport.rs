@@ -1,10 +1,8 @@
 //! The byte stream of a connection, which outlives the hyper connections that serve it.
 
-use crate::{
-    accept::Io,
-    heads::{Ahead, Heads},
-};
+use crate::accept::Io;
 use bytes::{Buf as _, Bytes};
+use http_heads::{Ahead, Heads};
 use std::{
     io,
     mem::MaybeUninit,
