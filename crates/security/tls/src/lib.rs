@@ -33,6 +33,7 @@ pub use client::plain_client;
 pub use handshake::{Lane, Peer, Refused};
 pub use host::HostAuthorities;
 pub use listen::{Accepted, linger};
+pub use load::key_pair;
 pub use material::{Material, OwnCertificate};
 pub use p521::algorithms as signature_algorithms;
 pub use peering::{PeeringCertificate, connect_peer};
@@ -42,5 +43,6 @@ pub use settings::{LoadError, Part, Settings, server_name};
 pub use state::{Fingerprint, Tls};
 pub use stream::Prefixed;
 pub use suites::install_default_provider;
+pub use verify::{ClientVerifier, verify_server_chain};
 #[doc(hidden)]
 pub use verify::{signed_tls12, signed_tls13};

@@ -158,6 +158,17 @@ pub(crate) fn own(part: &Part, provider: &CryptoProvider) -> Result<Option<Local
     Ok(Some(LocalIdentity { key, facts, file: cert_file.clone() }))
 }
 
+/// Like `CertifiedKey::from_der`, and also for X.509 version 1 and P-521.
+///
+/// # Errors
+/// The key is not supported, or is not that of the first certificate.
+pub fn key_pair(
+    chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+) -> Result<CertifiedKey, Error> {
+    certified(chain, crate::suites::all().key_provider.load_private_key(key)?)
+}
+
 /// A chain with its key.
 ///
 /// # Errors

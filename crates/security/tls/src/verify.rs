@@ -64,20 +64,7 @@ impl ServerCertVerifier for ServerVerifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        match lenient::verify(end_entity, &self.roots, &self.algorithms, Role::Server, now) {
-            Some(verified) => verified?,
-            None => {
-                let cert = ParsedCertificate::try_from(end_entity)?;
-                let algorithms = self.algorithms.all;
-                verify_server_cert_signed_by_trust_anchor(
-                    &cert,
-                    &self.roots,
-                    intermediates,
-                    now,
-                    algorithms,
-                )?;
-            }
-        }
+        verify_server_chain(end_entity, intermediates, &self.roots, &self.algorithms, now)?;
         if self.names {
             // Version 1 has no place for names.
             let cert =
@@ -89,16 +76,38 @@ impl ServerCertVerifier for ServerVerifier {
     crate::signature_methods!();
 }
 
-/// Demands a certificate of a client.
+/// Verifies a server's chain, but not its names. A leaf that a root has signed may be of X.509 version 1, or marked as a CA.
+///
+/// # Errors
+/// The chain is invalid, or does not lead to one of `roots`.
+pub fn verify_server_chain(
+    leaf: &CertificateDer<'_>,
+    intermediates: &[CertificateDer<'_>],
+    roots: &RootCertStore,
+    algorithms: &WebPkiSupportedAlgorithms,
+    now: UnixTime,
+) -> Result<(), Error> {
+    if let Some(verified) = lenient::verify(leaf, roots, algorithms, Role::Server, now) {
+        return Ok(verified?);
+    }
+    let leaf = ParsedCertificate::try_from(leaf)?;
+    verify_server_cert_signed_by_trust_anchor(&leaf, roots, intermediates, now, algorithms.all)
+}
+
+/// Demands a certificate of a client. One that a root has signed may be of X.509 version 1, or marked as a CA.
 #[derive(Debug)]
-pub(crate) struct ClientVerifier {
+pub struct ClientVerifier {
     strict: Arc<dyn ClientCertVerifier>,
     roots: Arc<RootCertStore>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl ClientVerifier {
-    pub(crate) fn new(
+    /// Trusts these roots.
+    ///
+    /// # Errors
+    /// There is none.
+    pub fn new(
         roots: &Arc<RootCertStore>,
         provider: &Arc<CryptoProvider>,
     ) -> Result<Self, VerifierBuilderError> {

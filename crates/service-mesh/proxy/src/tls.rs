@@ -74,7 +74,7 @@ impl Server {
             }
             ClientAuth::Ca { roots, optional, accept_untrusted } => {
                 let pinned = secrets::certificates(roots)?;
-                trusting(verify::store(roots)?).build().map(|by_chain| {
+                tls::ClientVerifier::new(&verify::store(roots)?, &provider).map(|by_chain| {
                     let (optional, accept_untrusted) = (*optional, *accept_untrusted);
                     Arc::new(verify::EdgeClient { by_chain, pinned, optional, accept_untrusted, algorithms })
                         as _

@@ -135,9 +135,7 @@ impl Secrets {
         let key = PrivateKeyDer::from_pem_slice(self.read(&pair.key)?.as_bytes())
             .ok()
             .ok_or("the key is not in PEM")?;
-        CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider())
-            .map(Arc::new)
-            .map_err(|e| e.to_string())
+        tls::key_pair(chain, key).map(Arc::new).map_err(|e| e.to_string())
     }
 }
 

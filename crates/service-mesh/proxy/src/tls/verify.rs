@@ -57,21 +57,24 @@ impl ServerCertVerifier for Upstream {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let parsed = ParsedCertificate::try_from(leaf)?;
+        let parse = || ParsedCertificate::try_from(leaf);
         let facts = CertFacts::read(leaf).map_err(|_e| CertificateError::BadEncoding)?;
-        if !is_pinned(&self.pinned, leaf, now) {
-            verify_server_cert_signed_by_trust_anchor(
-                &parsed,
-                &self.roots,
+        let Self { roots, algorithms, .. } = self;
+        match self.trust {
+            Trust::Mesh(..) => verify_server_cert_signed_by_trust_anchor(
+                &parse()?,
+                roots,
                 intermediates,
                 now,
-                self.algorithms.all,
-            )?;
+                algorithms.all,
+            )?,
+            Trust::External(..) if is_pinned(&self.pinned, leaf, now) => {}
+            Trust::External(..) => tls::verify_server_chain(leaf, intermediates, roots, algorithms, now)?,
         }
         let has = |name: &AltName| match name {
             AltName::Uri(uri) => facts.uris.iter().any(|own| own == uri.as_str()),
             AltName::Dns(host) | AltName::Ip(host) => ServerName::try_from(host.as_str())
-                .is_ok_and(|host| verify_server_name(&parsed, &host).is_ok()),
+                .is_ok_and(|host| parse().and_then(|leaf| verify_server_name(&leaf, &host)).is_ok()),
             AltName::Email(_) => false,
         };
         let is_wanted = match &self.trust {
@@ -100,7 +103,7 @@ fn is_pinned(pinned: &[CertificateDer<'_>], leaf: &CertificateDer<'_>, now: Unix
 /// Verifies clients outside the mesh.
 #[derive(Debug)]
 pub(super) struct EdgeClient {
-    pub(super) by_chain: Arc<dyn ClientCertVerifier>,
+    pub(super) by_chain: tls::ClientVerifier,
     pub(super) pinned: Vec<CertificateDer<'static>>,
     pub(super) optional: bool,
     pub(super) accept_untrusted: bool,
