@@ -30,6 +30,7 @@ mod listener;
 mod observe;
 mod pattern;
 mod route;
+pub mod sni;
 mod tls;
 
 pub use self::{cluster::*, http::*, jwt::*, listener::*, observe::*, pattern::Pattern, route::*, tls::*};

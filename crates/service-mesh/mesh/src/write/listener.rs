@@ -123,11 +123,13 @@ fn chain_match(plan: &ChainMatch) -> Json {
         let others = plan.loopback_or.iter().filter(|ip| **ip != Ipv6Addr::LOCALHOST).map(single);
         [range("127.0.0.1", 8)].into_iter().chain(others).chain([range("::1", 128)]).collect::<Json>()
     });
+    let aliases = plan.server_names.iter().filter_map(|name| proxy_plan::sni::alias(name));
+    let server_names: Vec<_> = plan.server_names.iter().cloned().chain(aliases.map(Into::into)).collect();
     let addresses: Vec<Json> = plan.addresses.iter().map(single).collect();
     some(json!({
         "destination_port": plan.port,
         "prefix_ranges": list(&addresses),
-        "server_names": list(&plan.server_names),
+        "server_names": list(&server_names),
         "transport_protocol": plan.tls.then_some("tls"),
         "application_protocols": plan.http.then_some(["http/1.0", "http/1.1", "h2c"]),
         "source_prefix_ranges": sources,

@@ -4,3 +4,4 @@
 mod conditions;
 mod format;
 mod rules;
+mod sni;
