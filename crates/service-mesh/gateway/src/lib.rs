@@ -13,6 +13,7 @@ pub mod balance;
 pub mod follow;
 pub mod hello;
 mod limits;
+mod liveness;
 mod log;
 mod metrics;
 mod pipes;
@@ -22,7 +23,8 @@ mod serve;
 mod tunnel;
 
 pub use limits::{Limits, raise_open_files};
+pub use liveness::{Liveness, MonitoredStream, enable_keepalive};
 pub use metrics::{Metrics, Refusal};
 pub use pipes::Pipes;
-pub use pump::{Count, carry};
+pub use pump::{Count, LAST_BYTES_TIMEOUT, carry, follows_orderly_close};
 pub use serve::{Gateway, State};

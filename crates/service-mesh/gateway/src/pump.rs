@@ -5,8 +5,8 @@ use rustix::{
     buffer::spare_capacity,
     net::{Shutdown, shutdown},
 };
-use std::io;
-use tokio::{io::Interest, net::TcpStream};
+use std::{io, pin::pin, time::Duration};
+use tokio::{io::Interest, net::TcpStream, time::timeout};
 
 /// Size of the buffer where bytes are copied.
 const COPY_BYTES: usize = 32 << 10;
@@ -20,10 +20,19 @@ const TURN: u32 = 16;
 /// Counts the bytes that were forwarded in one direction.
 pub type Count<'a> = dyn Fn(usize) + Sync + 'a;
 
+/// How long the last bytes of an aborted connection may take to reach its other end.
+pub const LAST_BYTES_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The side of a direction that has failed.
+enum Failed {
+    Read(io::Error),
+    Write(io::Error),
+}
+
 /// Carries until both directions have ended, or one fails. Dropping it leaves bytes on their way behind.
 ///
 /// # Errors
-/// Of either socket.
+/// Of either socket. What its peer had sent before is forwarded first.
 pub async fn carry(
     client: &TcpStream,
     backend: &TcpStream,
@@ -31,35 +40,59 @@ pub async fn carry(
     bytes_out: &Count<'_>,
     pipes: &Pipes,
 ) -> io::Result<()> {
-    let there = one_way(client, backend, bytes_in, pipes);
-    let back = one_way(backend, client, bytes_out, pipes);
-    tokio::try_join!(there, back).map(drop)
+    let mut there = pin!(one_way(client, backend, bytes_in, pipes));
+    let mut back = pin!(one_way(backend, client, bytes_out, pipes));
+    let (first, from, to, opposite) = tokio::select! {
+        ended = &mut there => (ended, client, backend, back),
+        ended = &mut back => (ended, backend, client, there),
+    };
+    match first {
+        Ok(()) => {
+            end(to)?;
+            opposite.await.map_err(|(Failed::Read(error) | Failed::Write(error))| error)?;
+            end(from)
+        }
+        Err(Failed::Read(error)) => Err(error),
+        Err(Failed::Write(error)) => {
+            let has_ended = matches!(Box::pin(timeout(LAST_BYTES_TIMEOUT, opposite)).await, Ok(Ok(())));
+            if has_ended && follows_orderly_close(&error) {
+                end(from)?;
+            }
+            Err(error)
+        }
+    }
+}
+
+/// Whether the peer had closed its direction before a write failed. The kernel reports a reset only once, so after any other error
+/// of a write, the EOF that a read returns is false.
+pub fn follows_orderly_close(write_error: &io::Error) -> bool {
+    write_error.kind() == io::ErrorKind::BrokenPipe
 }
 
 /// A little is copied: that is one call for each side. What does not fit the buffer goes through a pipe.
-async fn one_way(from: &TcpStream, to: &TcpStream, bytes: &Count<'_>, pipes: &Pipes) -> io::Result<()> {
+async fn one_way(from: &TcpStream, to: &TcpStream, bytes: &Count<'_>, pipes: &Pipes) -> Result<(), Failed> {
     let mut bulk = false;
     loop {
-        from.readable().await?;
+        from.readable().await.map_err(Failed::Read)?;
         if !bulk {
             let mut buffer = Vec::with_capacity(LITTLE_BYTES);
             match read_little(from, &mut buffer) {
-                Ok(0) => return end(to),
+                Ok(0) => return Ok(()),
                 Ok(n) => {
-                    write_all(to, &buffer).await?;
+                    write_all(to, &buffer).await.map_err(Failed::Write)?;
                     bytes(n);
                     if n < LITTLE_BYTES {
                         continue;
                     }
                 }
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => continue,
-                Err(e) => return Err(e),
+                Err(e) => return Err(Failed::Read(e)),
             }
         }
         let Some(pipe) = pipes.take() else { return copy(from, to, bytes).await };
         match through(pipe, from, to, bytes).await? {
             Burst::Idle(moved) => bulk = moved >= BULK_BYTES,
-            Burst::End => return end(to),
+            Burst::End => return Ok(()),
             Burst::NoSplice => return copy(from, to, bytes).await,
         }
     }
@@ -95,19 +128,19 @@ async fn through(
     from: &TcpStream,
     to: &TcpStream,
     bytes: &Count<'_>,
-) -> io::Result<Burst> {
+) -> Result<Burst, Failed> {
     let (mut turn, mut moved) = (0_u32, 0);
     loop {
         match from.try_io(Interest::READABLE, || pipe.fill(from)) {
             Ok(0) => return Ok(Burst::End),
             Ok(n) => {
-                empty(&mut pipe, to).await?;
+                empty(&mut pipe, to).await.map_err(Failed::Write)?;
                 bytes(n);
                 moved += n;
             }
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Ok(Burst::Idle(moved)),
             Err(e) if cannot_splice(&e) => return Ok(Burst::NoSplice),
-            Err(e) => return Err(e),
+            Err(e) => return Err(Failed::Read(e)),
         }
         turn = turn.wrapping_add(1);
         if turn.is_multiple_of(TURN) {
@@ -137,21 +170,21 @@ fn cannot_splice(error: &io::Error) -> bool {
 }
 
 /// The same by way of a buffer.
-async fn copy(from: &TcpStream, to: &TcpStream, bytes: &Count<'_>) -> io::Result<()> {
+async fn copy(from: &TcpStream, to: &TcpStream, bytes: &Count<'_>) -> Result<(), Failed> {
     let mut buffer = Vec::new();
     let mut turn = 0_u32;
     loop {
-        from.readable().await?;
+        from.readable().await.map_err(Failed::Read)?;
         buffer.resize(COPY_BYTES, 0);
         match from.try_read(&mut buffer) {
-            Ok(0) => return end(to),
+            Ok(0) => return Ok(()),
             Ok(n) => {
-                write_all(to, &buffer[..n]).await?;
+                write_all(to, &buffer[..n]).await.map_err(Failed::Write)?;
                 bytes(n);
             }
             // Idle: give the memory back.
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => buffer = Vec::new(),
-            Err(e) => return Err(e),
+            Err(e) => return Err(Failed::Read(e)),
         }
         turn = turn.wrapping_add(1);
         if turn.is_multiple_of(TURN) {

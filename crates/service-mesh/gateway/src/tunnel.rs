@@ -9,7 +9,7 @@ use crate::{
     route::{Kind, Place},
     serve::Shared,
 };
-use socket2::{SockRef, TcpKeepalive};
+use socket2::SockRef;
 use std::{
     io,
     net::{IpAddr, SocketAddr},
@@ -18,11 +18,6 @@ use std::{
 };
 use tokio::{net::TcpStream, time::Instant};
 
-/// After so long without a byte the kernel asks whether the other side is still there, and gives up a minute later.
-const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
-    .with_time(Duration::from_secs(60))
-    .with_interval(Duration::from_secs(15))
-    .with_retries(4);
 /// Most bytes that wait in a socket beyond what the network carries, so that a peer that does not read holds little memory.
 #[cfg(target_os = "linux")]
 const UNSENT_BYTES: u32 = 512 << 10;
@@ -61,7 +56,7 @@ fn tune(stream: &TcpStream) {
     let socket = SockRef::from(stream);
     // Failures only cost speed, or patience with a dead peer.
     let _ = socket.set_tcp_nodelay(true);
-    let _ = socket.set_tcp_keepalive(&KEEPALIVE);
+    let _ = crate::enable_keepalive(stream);
     #[cfg(target_os = "linux")]
     let _ = socket.set_tcp_notsent_lowat(UNSENT_BYTES);
 }

@@ -1,0 +1,142 @@
+//! Ends the TCP connections of peers that have vanished.
+//!
+//! Keepalive covers only an idle connection: with unacknowledged data, the kernel retransmits for 15 minutes. `TCP_USER_TIMEOUT` would
+//! shorten that, but it also ends the connection of a live peer that has paused reading. So [`Liveness::sweep`] reads the kernel's
+//! counters, which tell the two apart.
+#![expect(unsafe_code, reason = "our socket crates offer neither TCP_INFO nor SIOCOUTQ")]
+
+use parking_lot::Mutex;
+use socket2::{SockRef, TcpKeepalive};
+use std::{
+    collections::BTreeSet,
+    io,
+    ops::Deref,
+    os::fd::{AsFd, AsRawFd as _, BorrowedFd, RawFd},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::net::{
+    TcpStream,
+    tcp::{ReadHalf, WriteHalf},
+};
+
+/// Gives up after 50 s of silence, and survives an outage of less than 30 s.
+const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_secs(15))
+    .with_interval(Duration::from_secs(5))
+    .with_retries(7);
+/// Unanswered probes of a closed window that count as silence. A live peer is probed only every two minutes.
+const WINDOW_PROBES: u8 = 3;
+/// Time for the answer to a retransmission.
+const ANSWER_MS: u32 = 2000;
+/// `tcpi_state` after a reset or a complete close.
+const CLOSED: u8 = 7;
+
+/// Sets the default keepalive of proxied connections. Those that a listener accepts inherit it.
+///
+/// # Errors
+/// The system refuses it.
+pub fn enable_keepalive(socket: &impl AsFd) -> io::Result<()> {
+    SockRef::from(socket).set_tcp_keepalive(&KEEPALIVE)
+}
+
+/// The descriptors of all [`MonitoredStream`]s.
+#[derive(Default)]
+pub struct Liveness(Mutex<BTreeSet<RawFd>>);
+
+impl Liveness {
+    /// How often [`Self::sweep`] is to be called.
+    pub const INTERVAL: Duration = Duration::from_secs(3);
+
+    /// Includes a connection in the sweeps until it is dropped.
+    pub fn monitor(self: &Arc<Self>, stream: TcpStream) -> MonitoredStream {
+        self.0.lock().insert(stream.as_raw_fd());
+        MonitoredStream { stream, liveness: self.clone() }
+    }
+
+    /// Resets each connection whose peer owes an answer, and has been silent for as long as the socket's keepalive allows.
+    pub fn sweep(&self) {
+        let mut next = 0;
+        loop {
+            // One at a time, so that new connections do not wait for the sweep.
+            let open = self.0.lock();
+            let Some(&descriptor) = open.range(next..).next() else { return };
+            // SAFETY: its stream cannot be replaced, and takes this lock to leave the set before it closes.
+            let socket = unsafe { BorrowedFd::borrow_raw(descriptor) };
+            if let Err(error) = reset_if_dead(socket) {
+                tracing::debug!(%error, "cannot check a connection");
+            }
+            next = descriptor + 1;
+        }
+    }
+}
+
+fn reset_if_dead(descriptor: BorrowedFd<'_>) -> io::Result<()> {
+    let info = info(descriptor)?;
+    let silence_ms = info.tcpi_last_ack_recv.min(info.tcpi_last_data_recv);
+    let ignores_data =
+        info.tcpi_retransmits > 0 && (ANSWER_MS..silence_ms).contains(&info.tcpi_last_data_sent);
+    if info.tcpi_state == CLOSED || !ignores_data && info.tcpi_probes < WINDOW_PROBES {
+        return Ok(());
+    }
+    let socket = SockRef::from(&descriptor);
+    let limit =
+        socket.tcp_keepalive_time()? + socket.tcp_keepalive_interval()? * socket.tcp_keepalive_retries()?;
+    if Duration::from_millis(silence_ms.into()) >= limit {
+        // Unlike a shutdown, this wakes the reader with an error.
+        rustix::net::connect_unspec(descriptor)?;
+    }
+    Ok(())
+}
+
+fn info(socket: BorrowedFd<'_>) -> io::Result<libc::tcp_info> {
+    // SAFETY: it consists of integers.
+    let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
+    let mut length = size_of_val(&info) as libc::socklen_t;
+    // SAFETY: the kernel writes at most `length` bytes.
+    let status = unsafe {
+        libc::getsockopt(
+            socket.as_raw_fd(),
+            libc::IPPROTO_TCP,
+            libc::TCP_INFO,
+            (&raw mut info).cast(),
+            &raw mut length,
+        )
+    };
+    if status == 0 { Ok(info) } else { Err(io::Error::last_os_error()) }
+}
+
+/// A connection that is reset if its peer vanishes.
+pub struct MonitoredStream {
+    stream: TcpStream,
+    liveness: Arc<Liveness>,
+}
+
+impl MonitoredStream {
+    /// For reading and writing.
+    pub fn split(&mut self) -> (ReadHalf<'_>, WriteHalf<'_>) {
+        self.stream.split()
+    }
+
+    /// Whether a reset would discard bytes that are still on their way to the peer.
+    pub fn is_delivering(&self) -> bool {
+        let mut queued: libc::c_int = 0;
+        // SAFETY: this request writes one `int`.
+        let status = unsafe { libc::ioctl(self.as_raw_fd(), libc::TIOCOUTQ, &raw mut queued) };
+        status == 0 && queued > 0 && info(self.as_fd()).is_ok_and(|info| info.tcpi_state != CLOSED)
+    }
+}
+
+impl Deref for MonitoredStream {
+    type Target = TcpStream;
+
+    fn deref(&self) -> &TcpStream {
+        &self.stream
+    }
+}
+
+impl Drop for MonitoredStream {
+    fn drop(&mut self) {
+        self.liveness.0.lock().remove(&self.stream.as_raw_fd());
+    }
+}
