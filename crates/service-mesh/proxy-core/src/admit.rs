@@ -6,9 +6,10 @@ use crate::{
     headers::{is_token_in, remove_hop_by_hop},
     path,
     reply::Reply,
+    target::{self, RawTarget, Target},
 };
 use http::{
-    HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version, header,
+    HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, Version, header,
     request::Parts,
     uri::{Authority, PathAndQuery},
 };
@@ -45,7 +46,7 @@ pub struct Arrival<'a> {
 }
 
 /// An accepted request.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Admitted {
     /// Its head.
     pub head: Head,
@@ -172,7 +173,16 @@ fn request_id(rng: &mut dyn RngCore) -> HeaderValue {
     HeaderValue::from_bytes(&out).unwrap_or(HeaderValue::from_static(""))
 }
 
-fn validate(Parts { method, uri, version, mut headers, .. }: Parts) -> Result<Head, Reply> {
+fn validate(Parts { method, uri, version, mut headers, extensions, .. }: Parts) -> Result<Head, Reply> {
+    // HTTP/2 keeps the white space around a value, which an HTTP/1 application would not see.
+    for value in headers.values_mut().filter(|value| value.as_bytes().trim_ascii().len() < value.len()) {
+        *value = HeaderValue::from_bytes(value.as_bytes().trim_ascii())
+            .map_err(|_e| Reply::bad_request("invalid_header"))?;
+    }
+    // An HTTP/2 client sends each cookie as a field.
+    if headers.get_all(header::COOKIE).iter().nth(1).is_some() {
+        join(&mut headers, header::COOKIE, b"; ");
+    }
     if headers.len() > HEADER_FIELDS_MAX {
         let status = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
         return Err(Reply::new(status, "Request Header Fields Too Large", "DPE", "http2.too_many_headers"));
@@ -191,32 +201,22 @@ fn validate(Parts { method, uri, version, mut headers, .. }: Parts) -> Result<He
     {
         return Err(Reply::bad_request("http1.connection_header_rejected"));
     }
-    // HTTP/2 keeps the white space around a value, which an HTTP/1 application would not see.
-    for value in headers.values_mut().filter(|value| value.as_bytes().trim_ascii().len() < value.len()) {
-        *value = HeaderValue::from_bytes(value.as_bytes().trim_ascii())
-            .map_err(|_e| Reply::bad_request("invalid_header"))?;
-    }
-    let host = authority(uri.authority(), &headers)?;
-    let target = uri.path_and_query().filter(|target| target.path().starts_with('/'));
-    let target =
-        target.ok_or_else(|| Reply::new(StatusCode::NOT_FOUND, "", "NR", "absolute_path_rejected"))?;
-    // The path of `http://host` and `http://host?query` is implied. The first only looks like `/`, and would be sent empty.
-    let target = match target.as_str() {
-        "/" => PathAndQuery::from_static("/"),
-        query if query.starts_with('?') => format!("/{query}").parse().map_err(|_e| invalid_path())?,
-        _ => target.clone(),
+    let (uri, target) = match extensions.get() {
+        Some(RawTarget(raw)) => target::read(raw).ok_or_else(invalid_path)?,
+        None => parsed_target(uri)?,
     };
+    if !target.path().starts_with('/') {
+        return Err(not_a_path());
+    }
+    let host = authority(uri.authority(), version, &headers)?;
     let length = length(&headers)?;
     let websocket = is_websocket(&method, version, &headers, length)?;
     let accepts_trailers = is_token_in(&headers, &header::TE, "trailers");
     remove_hop_by_hop(&mut headers);
     // The proxy answers `100-continue` itself.
     headers.remove(header::EXPECT);
-    if !headers.contains_key(header::HOST) {
+    if uri.authority().is_some() || !headers.contains_key(header::HOST) {
         headers.insert(header::HOST, host);
-    }
-    if headers.get_all(header::COOKIE).iter().nth(1).is_some() {
-        join(&mut headers, header::COOKIE, b"; ");
     }
     // The client's address counts from the end of the whole list, so no rule may match one field of it alone.
     if headers.get_all(FORWARDED_FOR).iter().nth(1).is_some() {
@@ -225,8 +225,29 @@ fn validate(Parts { method, uri, version, mut headers, .. }: Parts) -> Result<He
     Ok(Head { method, target, version, headers, length, websocket, accepts_trailers })
 }
 
+fn not_a_path() -> Reply {
+    Reply::new(StatusCode::NOT_FOUND, "", "NR", "absolute_path_rejected")
+}
+
+fn parsed_target(uri: Uri) -> Result<(Uri, Target), Reply> {
+    let parsed = uri.path_and_query().ok_or_else(not_a_path)?;
+    // The path of `http://host` and `http://host?query` is implied. The first only looks like `/`, and would be sent empty.
+    let target = match parsed.as_str() {
+        "/" => PathAndQuery::from_static("/"),
+        text if text.starts_with('?') || !text.is_ascii() => {
+            return target::read(uri.to_string().as_bytes()).ok_or_else(invalid_path);
+        }
+        _ => parsed.clone(),
+    };
+    Ok((uri, target.into()))
+}
+
 /// The only authority of a request.
-fn authority(in_target: Option<&Authority>, headers: &HeaderMap) -> Result<HeaderValue, Reply> {
+fn authority(
+    in_target: Option<&Authority>,
+    version: Version,
+    headers: &HeaderMap,
+) -> Result<HeaderValue, Reply> {
     let mut hosts = headers.get_all(header::HOST).iter();
     let host = match (in_target, hosts.next(), hosts.next()) {
         (None, Some(host), None) => Some(host.clone()),
@@ -236,6 +257,8 @@ fn authority(in_target: Option<&Authority>, headers: &HeaderMap) -> Result<Heade
         {
             Some(host.clone())
         }
+        // RFC 9112, section 3.2.2.
+        (Some(named), Some(_), None) if version < Version::HTTP_2 => named.as_str().parse().ok(),
         _ => None,
     };
     host.filter(|host| is_authority(text(Some(host)))).ok_or_else(|| Reply::bad_request("invalid_authority"))
@@ -246,8 +269,11 @@ fn is_authority(text: &str) -> bool {
     let (host, _) = split_port(text);
     match host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
         Some(address) => address.parse::<std::net::Ipv6Addr>().is_ok(),
-        // gRPC clients send the escaped path of a Unix socket.
-        None => !host.is_empty() && host.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._~%*".contains(&b)),
+        // gRPC clients send the escaped path of a Unix socket. A comma could pass for two `Host` headers.
+        None => {
+            !host.is_empty()
+                && host.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._~%!$&'()*+;=".contains(&b))
+        }
     }
 }
 
@@ -346,7 +372,7 @@ fn normalize_path(head: &mut Head, settings: &Normalization) -> Result<(), Reply
         return Err(Reply { status: StatusCode::TEMPORARY_REDIRECT, ..invalid_path() }
             .with(header::LOCATION, location));
     }
-    head.target = target.try_into().map_err(|_e| invalid_path())?;
+    head.target = target.parse().map_err(|_e| invalid_path())?;
     Ok(())
 }
 

@@ -3,7 +3,7 @@
 //! Ring hash and Maglev are both rendezvous hashing: it needs no table, spreads keys exactly by weight, and moves only the keys of an
 //! endpoint that comes or goes.
 
-use crate::eject::{self, Ejections};
+use crate::eject::{self, Ejections, Observation};
 use proxy_plan::{Balancer as Policy, Cluster, Ejection, Ppm, WarmUp, defaults};
 use rand::{Rng as _, RngCore};
 use std::{collections::HashMap, hash::Hasher as _, time::Duration};
@@ -106,7 +106,8 @@ pub struct Balancer<H> {
     is_uniform: bool,
     /// When `candidates` must be made again.
     valid_until: Duration,
-    turn: u64,
+    /// It starts at random, so that new proxies do not all choose the same endpoint.
+    turn: Option<u64>,
 }
 
 impl<H> Default for Balancer<H> {
@@ -116,7 +117,7 @@ impl<H> Default for Balancer<H> {
             candidates: Vec::new(),
             is_uniform: true,
             valid_until: Duration::ZERO,
-            turn: 0,
+            turn: None,
         }
     }
 }
@@ -151,9 +152,12 @@ impl<H: Host> Balancer<H> {
     }
 
     /// Ejects an endpoint, unless too many are. Returns whether it did.
-    pub fn eject(&mut self, key: u64, plan: &Ejection, now: Duration) -> bool {
+    pub fn eject(&mut self, key: u64, plan: &Ejection, cause: Observation, now: Duration) -> bool {
         let ejected = self.members.iter().filter(|member| member.is_ejected(now)).count();
-        let has_room = eject::has_room(plan, ejected, self.members.len());
+        let has_substitute =
+            self.members.iter().any(|other| other.host.key() != key && other.is_available(now));
+        let has_room = eject::has_room(plan, ejected, self.members.len())
+            || has_substitute && eject::exceeds_default_limit(plan, cause, ejected);
         let found =
             self.members.iter_mut().find(|member| member.host.key() == key && !member.is_ejected(now));
         let Some(member) = found.filter(|_| has_room) else { return false };
@@ -229,8 +233,11 @@ impl<H: Host> Balancer<H> {
             _ if count == 1 => return Some(&self.members[last].host),
             (None | Some(Policy::RoundRobin), _) => {
                 // A retry must not shift the turns of first tries.
-                let turn = if criteria.avoid.is_empty() { self.turn } else { rng.next_u64() };
-                self.turn = self.turn.wrapping_add(criteria.avoid.is_empty().into());
+                let is_first_try = criteria.avoid.is_empty();
+                let turn = self.turn.filter(|_| is_first_try).unwrap_or_else(|| rng.next_u32().into());
+                if is_first_try {
+                    self.turn = Some(turn + 1);
+                }
                 // Multiples of the golden ratio spread evenly over any interval.
                 let weighted = || by_weight(fraction(turn.wrapping_mul(0x9e37_79b9_7f4a_7c15)));
                 if self.is_uniform { (turn % count as u64) as usize } else { weighted() }
@@ -319,9 +326,45 @@ mod tests {
     fn an_ejection_survives_an_update_and_ends() {
         let (mut two, half) =
             (balancer(&[PLAIN, PLAIN]), Ejection { max_percent: Some(50), ..Ejection::default() });
-        assert_eq!([0, 1].map(|host: usize| two.eject(host.key(), &half, Duration::ZERO)), [true, false]);
+        assert_eq!(
+            [0, 1].map(|host: usize| two.eject(
+                host.key(),
+                &half,
+                Observation::ConnectFailure,
+                Duration::ZERO
+            )),
+            [true, false]
+        );
         two.replace([(0, PLAIN), (1, PLAIN), (1, PLAIN)], Duration::ZERO);
         assert_eq!([29, 30].map(|second| tenths(&mut two, json!({}), second)), [[0, 10], [5, 5]]);
+    }
+
+    #[test]
+    fn dead_endpoints_of_a_small_service_are_ejected_but_not_the_last() {
+        for (max_percent, cause, expected) in [
+            (None, Observation::ConnectFailure, [true, true, false]),
+            (None, Observation::LocalFailure, [true, false, false]),
+            (None, Observation::Status(503), [true, false, false]),
+            (None, Observation::Status(500), [false; 3]),
+            (Some(10), Observation::ConnectFailure, [false; 3]),
+        ] {
+            let mut all = balancer(&[PLAIN, PLAIN, PLAIN, DOWN]);
+            let plan = Ejection { max_percent, ..Ejection::default() };
+            let ejected = [0, 1, 2].map(|host: usize| all.eject(host.key(), &plan, cause, Duration::ZERO));
+            assert_eq!(ejected, expected, "{cause:?}");
+        }
+    }
+
+    #[test]
+    fn round_robin_starts_anywhere_and_then_takes_turns() {
+        let mut rng = rng();
+        let orders = (0..30).map(|_| {
+            let mut all = balancer(&[PLAIN; 3]);
+            [(); 3].map(|()| {
+                *all.choose(&Cluster::default(), Criteria::default(), Duration::ZERO, &mut rng).unwrap()
+            })
+        });
+        assert_eq!(std::collections::BTreeSet::from_iter(orders), [[0, 1, 2], [1, 2, 0], [2, 0, 1]].into());
     }
 
     #[test]

@@ -10,7 +10,9 @@ use std::time::Duration;
 pub enum Observation {
     /// It answered with this status. A TCP connection that it accepts counts as 200.
     Status(u16),
-    /// The connection failed, was reset or timed out.
+    /// No connection was made.
+    ConnectFailure,
+    /// The connection was reset, or the request timed out.
     LocalFailure,
 }
 
@@ -27,8 +29,10 @@ impl Streaks {
     pub fn record(&mut self, plan: &Ejection, observation: Observation, rng: &mut dyn RngCore) -> bool {
         let status = match observation {
             Observation::Status(status) => status,
-            Observation::LocalFailure if plan.local_failures.is_none() => 503,
-            Observation::LocalFailure => return reaches(&mut self.local_failures, true, plan.local_failures),
+            _ if plan.local_failures.is_none() => 503,
+            Observation::ConnectFailure | Observation::LocalFailure => {
+                return reaches(&mut self.local_failures, true, plan.local_failures);
+            }
         };
         self.local_failures = 0;
         let failures = plan.failures.unwrap_or(defaults::EJECTION_FAILURES);
@@ -74,6 +78,17 @@ impl Ejections {
 pub(crate) fn has_room(plan: &Ejection, ejected: usize, total: usize) -> bool {
     let percent = plan.max_percent.unwrap_or(defaults::EJECTION_PERCENT) as usize;
     (ejected + 1) * 100 <= percent * total || ejected == 0 && plan.by_policy && plan.max_percent.is_none()
+}
+
+/// Whether an endpoint that seems dead is ejected beyond the default limit, which permits no ejection among fewer than ten.
+pub(crate) fn exceeds_default_limit(plan: &Ejection, cause: Observation, ejected: usize) -> bool {
+    plan.max_percent.is_none()
+        && match cause {
+            Observation::ConnectFailure => true,
+            // A sidecar answers 503 for a dead application. Overload looks the same, and more ejections would spread it.
+            Observation::LocalFailure | Observation::Status(502..=504) => ejected == 0,
+            Observation::Status(_) => false,
+        }
 }
 
 #[cfg(test)]

@@ -309,7 +309,7 @@ mod tests {
             trace_id: Some(1),
             ..Record::default()
         };
-        let request = head("GET /é?q", &[("grpc-status", "3")]);
+        let request = Head { target: "/é?q".parse().unwrap(), ..head("GET /", &[("grpc-status", "3")]) };
         let (response, trailers) = (Some((StatusCode::OK, &request.headers)), Some(&request.headers));
         check(Facts { request: Some(&request), response, trailers, ..Facts::new(&connection, &record, "h") });
     }

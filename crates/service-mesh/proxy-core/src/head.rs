@@ -1,6 +1,7 @@
 //! The head of a request.
 
-use http::{HeaderMap, HeaderValue, Method, Version, header, uri::PathAndQuery};
+use crate::target::{self, RawTarget, Target};
+use http::{HeaderMap, HeaderValue, Method, Version, header, request::Parts, uri::PathAndQuery};
 use proxy_plan::access::HeaderLookup;
 use std::borrow::Cow;
 
@@ -10,7 +11,7 @@ pub struct Head {
     /// The method.
     pub method: Method,
     /// The normalized path, and the query.
-    pub target: PathAndQuery,
+    pub target: Target,
     /// The client's HTTP version.
     pub version: Version,
     /// The headers.
@@ -24,6 +25,21 @@ pub struct Head {
 }
 
 impl Head {
+    /// A request as it arrived, for the log line of a refusal.
+    pub fn unvalidated(parts: &Parts) -> Self {
+        let raw = parts.extensions.get().and_then(|RawTarget(raw)| target::read(raw));
+        let parsed = || parts.uri.path_and_query().cloned().unwrap_or(PathAndQuery::from_static("*")).into();
+        Self {
+            method: parts.method.clone(),
+            target: raw.map_or_else(parsed, |(_, target)| target),
+            version: parts.version,
+            headers: parts.headers.clone(),
+            length: None,
+            websocket: false,
+            accepts_trailers: false,
+        }
+    }
+
     /// The host and optional port.
     pub fn authority(&self) -> &str {
         text(self.headers.get(header::HOST))

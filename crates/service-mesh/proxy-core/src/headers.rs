@@ -4,7 +4,9 @@ use crate::{
     format::{self, Facts},
     head::Head,
 };
-use http::{HeaderMap, HeaderName, HeaderValue, Request, Uri, Version, header, response::Parts};
+use http::{
+    HeaderMap, HeaderName, HeaderValue, Request, Uri, Version, header, response::Parts, uri::Authority,
+};
 use proxy_plan::HeaderChanges;
 
 fn is_hop_by_hop(name: &HeaderName) -> bool {
@@ -120,10 +122,13 @@ pub fn upstream_request(head: &Head, http2: bool, has_body: bool) -> Option<Requ
         true => {
             headers.remove(header::HOST);
             *out.version_mut() = Version::HTTP_2;
-            let uri = Uri::builder().scheme(head.scheme()).authority(head.authority());
-            uri.path_and_query(head.target.clone()).build().ok()?
+            // `frames` does the same for an HTTP/2 client.
+            let without_escapes = |_| head.authority().replace('%', "_").parse();
+            let authority: Authority = head.authority().parse().or_else(without_escapes).ok()?;
+            let uri = Uri::builder().scheme(head.scheme()).authority(authority);
+            uri.path_and_query(head.target.escaped()?).build().ok()?
         }
-        false => head.target.clone().into(),
+        false => head.target.masked().clone().into(),
     };
     (*out.method_mut(), *out.headers_mut()) = (head.method.clone(), headers);
     Some(out)
@@ -151,12 +156,12 @@ pub fn accept_response(response: &mut Parts, websocket: bool) -> bool {
         }
         headers.remove(header::CONTENT_LENGTH);
     }
-    let mut lengths = headers.get_all(header::CONTENT_LENGTH).iter();
-    if let (Some(first), Some(_)) = (lengths.next(), lengths.next()) {
-        if headers.get_all(header::CONTENT_LENGTH).iter().any(|other| other != first) {
-            return false;
-        }
-        headers.insert(header::CONTENT_LENGTH, first.clone());
+    let lengths = || tokens(headers, &header::CONTENT_LENGTH);
+    let repeated = lengths().nth(1);
+    if let Some(length) = repeated {
+        let single = HeaderValue::from_bytes(length).ok().filter(|_| lengths().all(|other| other == length));
+        let Some(single) = single else { return false };
+        headers.insert(header::CONTENT_LENGTH, single);
     }
     remove_hop_by_hop(headers);
     if upgrades {

@@ -10,6 +10,7 @@ pub mod cors;
 pub mod decide;
 pub mod eject;
 pub mod format;
+pub mod frames;
 pub mod head;
 pub mod headers;
 pub mod jwt;
@@ -19,6 +20,7 @@ pub mod reply;
 pub mod retry;
 pub mod rewrite;
 pub mod routing;
+pub mod target;
 pub mod trace;
 
 #[cfg(test)]

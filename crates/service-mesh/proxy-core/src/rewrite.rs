@@ -6,7 +6,7 @@ use crate::{
     path::has_parent_segment,
     reply::Reply,
 };
-use http::{HeaderName, HeaderValue, header, uri::PathAndQuery};
+use http::{HeaderName, HeaderValue, header};
 use proxy_plan::{HashKey, HashPolicy, PathMatch, PathRewrite, Redirect, Share};
 use rand::{Rng as _, RngCore};
 use std::{hash::Hasher as _, net::IpAddr};
@@ -50,7 +50,7 @@ pub fn path(head: &mut Head, matched: &PathMatch, rewrite: &PathRewrite) -> Resu
         return Err(refuse());
     }
     let new = if new.starts_with('/') { new } else { format!("/{new}") };
-    let target = PathAndQuery::try_from(with_query(new, head.target.query())).map_err(|_e| refuse())?;
+    let target = with_query(new, head.target.query()).parse().map_err(|_e| refuse())?;
     let old = std::mem::replace(&mut head.target, target);
     head.headers
         .insert(ORIGINAL_PATH, HeaderValue::from_bytes(old.as_str().as_bytes()).map_err(|_e| refuse())?);
@@ -152,7 +152,7 @@ mod tests {
             let mut request = head(line, &[]);
             path(&mut request, &PathMatch::Prefix("/a".into()), &plan(rewrite))
                 .ok()
-                .map(|()| request.target.to_string())
+                .map(|()| request.target.as_str().to_owned())
         };
         assert_eq!(rewritten("GET /a/b?q", json!({ "Prefix": "/c" })).as_deref(), Some("/c/b?q"));
         assert_eq!(rewritten("GET /a../b", json!({ "Prefix": "/c/" })), None);

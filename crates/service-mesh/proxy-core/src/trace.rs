@@ -21,13 +21,14 @@ pub struct Span {
 fn parse(header: &str) -> Option<(u128, u64, bool)> {
     let mut fields = header.split('-');
     let mut field = |digits: usize| {
-        let text = fields
-            .next()
-            .filter(|text| text.len() == digits && text.bytes().all(|b| b.is_ascii_hexdigit()))?;
+        let text = fields.next().filter(|text| {
+            text.len() == digits && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
+        })?;
         u128::from_str_radix(text, 16).ok()
     };
     let (version, trace, parent, flags) = (field(2)?, field(32)?, field(16)?, field(2)?);
-    (version != 0xff && trace != 0 && parent != 0).then_some((trace, parent.try_into().ok()?, flags & 1 == 1))
+    let is_known = version != 0xff && (version > 0 || fields.next().is_none());
+    (is_known && trace != 0 && parent != 0).then_some((trace, parent.try_into().ok()?, flags & 1 == 1))
 }
 
 impl Span {
@@ -54,6 +55,18 @@ impl Span {
 mod tests {
     use super::*;
     use crate::testing::rng;
+
+    #[test]
+    fn only_a_later_version_may_have_further_fields() {
+        let ids = format!("{}-{}-01", "a".repeat(32), "b".repeat(16));
+        let headers = [
+            format!("00-{ids}"),
+            format!("01-{ids}-x"),
+            format!("00-{ids}-x"),
+            format!("00-{ids}").to_uppercase(),
+        ];
+        assert_eq!(headers.map(|header| parse(&header).is_some()), [true, true, false, false]);
+    }
 
     #[test]
     fn the_first_proxy_decides_about_sampling() {

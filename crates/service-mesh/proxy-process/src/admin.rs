@@ -11,6 +11,7 @@ mod stats;
 use crate::{AdminAddress, RunError, Tags, plans::Plans};
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use proxy::Network;
 use proxy_plan::{Address, Discovery, Resource};
 use runtime::{Shutdown, Tasks};
 use std::{
@@ -47,10 +48,13 @@ pub(crate) struct Admin {
     pub(crate) quit: Shutdown,
     /// Triggered when the process begins to exit.
     pub(crate) draining: Shutdown,
+    /// Set by `POST /healthcheck/fail`.
+    is_failing: AtomicBool,
     logs: Logs,
     tags: Tags,
     concurrency: NonZeroUsize,
     started: Instant,
+    slots: Arc<Semaphore>,
 }
 
 impl Admin {
@@ -59,16 +63,24 @@ impl Admin {
             plans,
             quit: Shutdown::new(),
             draining: Shutdown::new(),
+            is_failing: AtomicBool::new(false),
             logs,
             tags,
             concurrency,
             started: Instant::now(),
+            slots: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
         }
+    }
+
+    /// Waits until the accepted requests are answered.
+    pub(crate) async fn idle(&self) {
+        let _all = self.slots.acquire_many(CONNECTIONS_MAX as u32).await;
     }
 
     /// Envoy's name for the state of the process.
     fn state(&self) -> &'static str {
-        match (self.draining.is_triggered(), self.plans.is_ready()) {
+        match (self.draining.is_triggered() || self.is_failing.load(Ordering::Relaxed), self.plans.is_ready())
+        {
             (true, _) => "DRAINING",
             (false, true) => "LIVE",
             (false, false) => "INITIALIZING",
@@ -80,10 +92,15 @@ impl Admin {
 pub(crate) async fn bind(
     wanted: Option<AdminAddress>,
     resources: &mut [Resource],
+    network: &dyn Network,
 ) -> Result<Option<TcpListener>, RunError> {
     let mut listener = None;
     if let Some(AdminAddress { address, required }) = wanted {
-        match TcpListener::bind(address).await {
+        let bound = match network.inherit(&address.into()) {
+            Some(inherited) => TcpListener::from_std(inherited.into()),
+            None => TcpListener::bind(address).await,
+        };
+        match bound {
             Ok(bound) => listener = Some(bound),
             Err(error) if required => return Err(RunError::Admin(address, error)),
             Err(error) => tracing::warn!(%address, %error, "no admin API; set -admin-bind to a free address"),
@@ -105,10 +122,11 @@ pub(crate) async fn bind(
     Ok(listener)
 }
 
-pub(crate) async fn serve(listener: TcpListener, admin: Arc<Admin>, tasks: Tasks) {
-    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+/// Runs until it is dropped.
+pub(crate) async fn serve(listener: Option<&TcpListener>, admin: &Arc<Admin>, tasks: &Tasks) {
+    let Some(listener) = listener else { return std::future::pending().await };
     let mut is_failing = false;
-    while let Ok(slot) = slots.clone().acquire_owned().await {
+    while let Ok(slot) = admin.slots.clone().acquire_owned().await {
         let accepted = listener.accept().await;
         let was_failing = std::mem::replace(&mut is_failing, accepted.is_err());
         match accepted {

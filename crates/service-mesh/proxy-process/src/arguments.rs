@@ -1,7 +1,7 @@
 //! Envoy's command line. Pure.
 
 use crate::Options;
-use std::{num::NonZeroUsize, time::Duration};
+use std::{num::NonZeroUsize, path::PathBuf, time::Duration};
 use telemetry::Level;
 use thiserror::Error;
 
@@ -16,6 +16,7 @@ pub struct Arguments {
     json: bool,
     concurrency: Option<NonZeroUsize>,
     drain_time: Option<Duration>,
+    hot_restart_socket: Option<PathBuf>,
     ignored: Vec<String>,
 }
 
@@ -67,13 +68,14 @@ impl Arguments {
                     let seconds: u32 = needed()?.parse().ok().ok_or_else(invalid)?;
                     out.drain_time = Some(Duration::from_secs(seconds.into()));
                 }
+                "--hot-restart-socket" => out.hot_restart_socket = Some(needed()?.into()),
                 "--mode" => match needed()? {
                     "serve" => {}
                     "validate" => out.validate = true,
                     _ => return Err(invalid()),
                 },
                 "--log-format" if needed()?.starts_with('{') => out.json = true,
-                // These describe what the proxy always does.
+                // These describe the proxy's defaults.
                 "--disable-hot-restart" => {}
                 "--drain-strategy" if needed()? == "immediate" => {}
                 _ => out.ignored.push(option.to_owned()),
@@ -88,6 +90,7 @@ impl Arguments {
         options.log.json |= self.json;
         options.concurrency = self.concurrency.unwrap_or(options.concurrency);
         options.drain_time = self.drain_time.unwrap_or(options.drain_time);
+        options.hot_restart_socket.clone_from(&self.hot_restart_socket);
         let ignored = self.ignored.iter();
         options
             .warnings

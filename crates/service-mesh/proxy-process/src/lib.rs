@@ -5,6 +5,7 @@
 mod admin;
 mod arguments;
 mod bootstrap;
+mod hot_restart;
 mod json;
 mod legacy;
 mod options;

@@ -3,7 +3,7 @@
 use crate::{Bootstrap, Tags, XdsSource};
 use proxy_plan::Resource;
 use serde_json::Value as Json;
-use std::{net::SocketAddr, num::NonZeroUsize, sync::Arc, time::Duration};
+use std::{net::SocketAddr, num::NonZeroUsize, path::PathBuf, sync::Arc, time::Duration};
 use telemetry::LogConfig;
 
 /// Looks up a variable of the process's environment.
@@ -25,6 +25,8 @@ pub struct Options {
     pub concurrency: NonZeroUsize,
     /// How long open connections may last after SIGTERM.
     pub drain_time: Duration,
+    /// The Unix socket through which a new process takes over the listeners.
+    pub hot_restart_socket: Option<PathBuf>,
     /// How failures at startup are handled.
     pub startup: Startup,
     /// The log's settings.
@@ -93,6 +95,7 @@ impl Options {
             resources: Vec::new(),
             concurrency: NonZeroUsize::MIN,
             drain_time: Duration::from_secs(30),
+            hot_restart_socket: None,
             startup: Startup::Retry,
             log: LogConfig::default(),
             warnings: Vec::new(),
@@ -108,6 +111,17 @@ impl Options {
         let ignored = bootstrap.ignored.iter();
         self.warnings
             .extend(ignored.map(|part| format!("the built-in proxy ignores {part} of the bootstrap")));
+    }
+
+    /// The proxy's namespace and service ID. A process takes over only from one with the same name.
+    pub(crate) fn name(&self) -> String {
+        let id = match self.http.as_ref().map(|http| &http.identity) {
+            Some(ProxyIdentity::Registered(id) | ProxyIdentity::OnNode { id, .. }) => id,
+            Some(ProxyIdentity::Unregistered(definition)) => definition["ID"].as_str().unwrap_or_default(),
+            None => self.xds.as_ref().map_or("", |xds| &xds.id),
+        };
+        let namespace = self.tags.fixed.get("consul.source.namespace");
+        format!("{}/{id}", namespace.map_or("default", String::as_str))
     }
 
     /// Uses one worker for each core.

@@ -8,10 +8,11 @@ use parking_lot::{Mutex, MutexGuard};
 use proxy::Proxy;
 use proxy_plan::{Resource, Str, Update};
 use runtime::{SystemClock, WallClock as _};
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 /// The most problems that one NACK names.
 const PROBLEMS_MAX: usize = 20;
+const READY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The proxy and its plans.
 pub(crate) struct Plans {
@@ -133,6 +134,13 @@ impl Plans {
         let problems = self.problems();
         let lines = problems.iter().take(PROBLEMS_MAX).map(|(key, reason)| format!("{key}: {reason}"));
         (!problems.is_empty()).then(|| Vec::from_iter(lines).join("; "))
+    }
+
+    /// Waits for [`Self::is_ready`]. The proxy retries failed binds without reporting them.
+    pub(crate) async fn ready(&self) {
+        while !self.is_ready() {
+            tokio::time::sleep(READY_INTERVAL).await;
+        }
     }
 
     /// Whether the first plans are in force and their listeners are bound.

@@ -3,17 +3,21 @@
 use crate::{
     HttpSource, Options,
     admin::{self, Admin},
+    hot_restart::{HotRestart, Inherited},
     plans::Plans,
     source::{self, agent::Agent, registration::Registration},
     workers::Workers,
 };
 use api_client::{Client, ClientError, SetupError};
-use proxy::{Context, Drain, HostNetwork, Proxy};
+use proxy::{Context, Drain, Proxy};
 use runtime::{RngSeed, Shutdown, SystemClock, Tasks};
-use std::{future::pending, io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    future::pending, io, net::SocketAddr, os::fd::AsFd as _, path::PathBuf, sync::Arc, time::Duration,
+};
 use telemetry::logs::{LogError, Logs};
 use thiserror::Error;
 use tokio::{
+    net::TcpListener,
     runtime::{Builder, Handle},
     signal::unix::{Signal, SignalKind, signal},
     time::{sleep, timeout},
@@ -37,6 +41,9 @@ pub enum RunError {
     /// The admin address cannot be bound.
     #[error("cannot listen for the admin API on {0}: {1}")]
     Admin(SocketAddr, io::Error),
+    /// The socket for hot restarts, or the process behind it.
+    #[error("cannot use the hot restart socket {path}: {1}", path = .0.display())]
+    HotRestart(PathBuf, io::Error),
     /// The proxy's own registration.
     #[error("Error registering the proxy: {0}")]
     Register(ClientError),
@@ -57,7 +64,7 @@ pub enum RunError {
     Failed,
 }
 
-/// Runs the proxy until SIGTERM, SIGINT or `POST /quitquitquit`. Must not be called within a runtime.
+/// Runs the proxy until SIGTERM, SIGINT, `POST /quitquitquit` or a hot restart. Must not be called within a runtime.
 ///
 /// # Errors
 /// [`RunError`]
@@ -76,10 +83,18 @@ pub fn run(options: Options) -> Result<(), RunError> {
     outcome
 }
 
+enum Exit {
+    Requested,
+    /// A new process has the listeners.
+    Replaced,
+}
+
 struct Signals([Signal; 2]);
 
 impl Signals {
     fn new() -> io::Result<Self> {
+        // Log rotation sends these, and each write opens the access log anew. The handlers outlive their streams.
+        drop((signal(SignalKind::user_defined1())?, signal(SignalKind::hangup())?));
         Ok(Self([signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?]))
     }
 
@@ -94,27 +109,26 @@ impl Signals {
 
 async fn serve(mut options: Options, workers: Handle, logs: Logs) -> Result<(), RunError> {
     let (tasks, mut signals) = (Tasks::new(Shutdown::new()), Signals::new()?);
+    let inherited = Arc::new(Inherited::default());
+    let mut restart = start_hot_restart(&options, &inherited).await?;
     let http = match options.http {
         Some(HttpSource { settings, identity, registration }) => {
             Some((Agent::new(Client::new(settings, tasks.clone())?), identity, registration))
         }
         None => None,
     };
-    let listener = admin::bind(options.admin, &mut options.resources).await?;
+    let listener = admin::bind(options.admin, &mut options.resources, &*inherited).await?;
     let proxy = Proxy::new(Context {
         tasks: tasks.clone(),
         workers,
         clock: Arc::new(SystemClock),
         seed: RngSeed::from_os(),
-        network: Arc::new(HostNetwork),
+        network: inherited.clone(),
         hostname: rustix::system::uname().nodename().to_string_lossy().as_ref().into(),
         environment: options.environment,
     });
     let plans = Plans::new(proxy.clone(), options.startup, options.resources).await;
     let admin = Arc::new(Admin::new(plans, logs, options.tags, options.concurrency));
-    if let Some(listener) = listener {
-        tasks.spawn_critical("admin", admin::serve(listener, admin.clone(), tasks.clone()));
-    }
     let registration = http
         .as_ref()
         .and_then(|(agent, _, definition)| Some(Registration { agent, definition: definition.as_ref()? }));
@@ -130,33 +144,81 @@ async fn serve(mut options: Options, workers: Handle, logs: Logs) -> Result<(), 
     let http = http.as_ref().map(|(agent, identity, _)| (agent, identity));
     let mut follow = Box::pin(source::follow(&admin.plans, options.xds, http));
     let outcome = tokio::select! {
-        () = signals.next() => Ok(()),
-        () = admin.quit.wait() => Ok(()),
+        () = signals.next() => Ok(Exit::Requested),
+        () = admin.quit.wait() => Ok(Exit::Requested),
+        () = hold_listeners(restart.as_mut(), &inherited, listener.as_ref(), &admin, &tasks) => Ok(Exit::Replaced),
         () = tasks.shutdown().wait() => Err(RunError::Failed),
         error = &mut follow => Err(error),
         never = heartbeat => match never {},
     };
-    admin.draining.trigger();
+    // If another process serves, the registration and the admin API are its own.
+    let is_last =
+        restart.is_none_or(|restart| !restart.has_predecessor()) && !matches!(outcome, Ok(Exit::Replaced));
+    let registration = registration.filter(|_| is_last);
+    let listener = listener.filter(|_| is_last);
+    inherited.close_unused();
+    if is_last {
+        admin.draining.trigger();
+    }
     let end = async {
         if let Some(registration) = &registration {
             registration.deregister().await;
         }
-        if outcome.is_ok() {
-            proxy.drain(Drain { inbound_only: false, stop_accepting: true });
+        if outcome.is_ok() || !is_last {
             // Intentions still apply to the open connections. Without its registration, the proxy would lose its plans.
             tokio::select! {
-                () = proxy.idle() => {}
+                () = drain(&admin, is_last) => {}
                 () = sleep(options.drain_time) => {}
                 () = admin.quit.wait() => {}
-                _ = follow, if registration.is_none() => {}
+                _ = follow, if outcome.is_ok() && registration.is_none() => {}
             }
         }
     };
     tokio::select! {
         () = end => {}
         () = signals.next() => {}
+        () = admin::serve(listener.as_ref(), &admin, &tasks) => {}
     }
     let _lost = timeout(FLUSH_TIMEOUT, proxy.flush()).await;
     tasks.shutdown().trigger();
-    outcome
+    outcome.map(drop)
+}
+
+async fn start_hot_restart(options: &Options, inherited: &Inherited) -> Result<Option<HotRestart>, RunError> {
+    let Some(path) = &options.hot_restart_socket else { return Ok(None) };
+    let started = HotRestart::start(path, options.name(), inherited).await;
+    started.map(Some).map_err(|error| RunError::HotRestart(path.clone(), error))
+}
+
+/// Takes over from a predecessor, and then serves the admin API until a successor takes over.
+async fn hold_listeners(
+    restart: Option<&mut HotRestart>,
+    inherited: &Inherited,
+    listener: Option<&TcpListener>,
+    admin: &Arc<Admin>,
+    tasks: &Tasks,
+) {
+    let Some(restart) = restart else { return admin::serve(listener, admin, tasks).await };
+    restart.take_over(admin.plans.ready()).await;
+    inherited.close_unused();
+    let sockets = || {
+        let mut sockets = admin.plans.proxy.listening_sockets()?;
+        sockets.extend(listener.map(|listener| listener.as_fd().try_clone_to_owned()).transpose()?);
+        Ok(sockets)
+    };
+    tokio::select! {
+        () = admin::serve(listener, admin, tasks) => {}
+        () = restart.replaced(sockets) => {}
+    }
+}
+
+async fn drain(admin: &Admin, is_last: bool) {
+    let proxy = &admin.plans.proxy;
+    if is_last {
+        return proxy.finish().await;
+    }
+    // The ports stay open in the other process, so even idle connections get the whole drain time.
+    proxy.drain(Drain { stop_accepting: true, ..Drain::default() });
+    proxy.idle().await;
+    admin.idle().await;
 }

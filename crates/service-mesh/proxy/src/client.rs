@@ -1,6 +1,7 @@
 //! An accepted connection, and what the current plans say about it.
 
 use crate::{
+    drain::Role,
     shared::Shared,
     snapshot::{Chain, Snapshot},
 };
@@ -17,6 +18,7 @@ pub(crate) struct Client {
     pub(crate) facts: Connection,
     /// The address of its listener.
     pub(crate) address: Str,
+    pub(crate) role: Role,
 }
 
 impl Client {

@@ -3,6 +3,7 @@
 use crate::{
     budget::Reserved,
     client::Client,
+    drain::Role,
     network,
     shared::Shared,
     snapshot::{Chain, Listener},
@@ -14,7 +15,7 @@ use proxy_core::{
     connection::{Connection, looks_like_http},
     format::{Facts, LogLine, Record},
 };
-use proxy_plan::{self as plan, ClientAuth, Handler, Ports, Str};
+use proxy_plan::{self as plan, ClientAuth, Handler, Ports, Str, sni};
 use rustls::server::Acceptor;
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{io::AsyncReadExt as _, time::timeout};
@@ -24,13 +25,15 @@ use tokio_rustls::LazyConfigAcceptor;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest request line by which the built-in proxy recognizes HTTP.
 const INSPECTED_BYTES_MAX: usize = 16 << 10;
+/// The type of the record that begins a TLS connection.
+const TLS_HANDSHAKE: u8 = 22;
 
 pub(crate) async fn serve(
     shared: Arc<Shared>,
     listener: Arc<Listener>,
     io: Io,
     remote: Option<SocketAddr>,
-    _permit: Reserved,
+    _permits: [Reserved; 2],
 ) {
     let stats = listener.stats.clone();
     let _open = stats.open.hold(u64::MAX);
@@ -38,6 +41,11 @@ pub(crate) async fn serve(
     let (open, edge) = (chain.state().open.clone(), chain.listener.plan.edge);
     let limit = chain.plan().max_connections.or(edge.and_then(|edge| edge.connections));
     let Some(_counted) = open.hold(limit.map_or(u64::MAX, u64::from)) else {
+        chain.listener.log_refusal(
+            client.shared.common.now(),
+            remote,
+            &"the listener has too many connections",
+        );
         return stats.overflows.increment();
     };
     let mut client = Box::new(client);
@@ -45,17 +53,15 @@ pub(crate) async fn serve(
         None => Stream::plain(socket),
         Some(plan) => {
             let limit = edge.map_or(HANDSHAKE_TIMEOUT, |edge| edge.headers_timeout.unwrap_or(Duration::MAX));
-            match Box::pin(timeout(limit, handshake(&mut client, &chain, plan, socket))).await {
-                Ok(Ok(stream)) => {
+            let result = Box::pin(timeout(limit, handshake(&mut client, &chain, plan, socket))).await;
+            match result.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+                Ok(stream) => {
                     stats.handshakes.increment();
                     stream
                 }
-                failed => {
+                Err(error) => {
                     stats.handshake_errors.increment();
-                    let why = failed.map_or("timeout".to_owned(), |done| {
-                        done.err().map(|e| e.to_string()).unwrap_or_default()
-                    });
-                    return tracing::debug!(listener = %client.facts.listener, "a TLS handshake failed: {why}");
+                    return log_failure(&client.shared, &chain.listener, remote, "the TLS handshake", &error);
                 }
             }
         }
@@ -65,13 +71,29 @@ pub(crate) async fn serve(
     let changes = client.shared.changes.subscribe();
     let Some(chain) = client.chain(&client.shared.snapshot.load()) else { return };
     if !authorize(&client, &chain) {
-        return;
+        return stream.close(b"").await;
     }
     match chain.plan().handler {
-        Handler::Close => {}
+        Handler::Close => {
+            chain.listener.log_refusal(client.shared.common.now(), remote, &"its destination is closed");
+        }
         Handler::Tcp(_) => Box::pin(crate::tcp::serve(&client, chain, stream, changes)).await,
         Handler::Http(_) => Box::pin(crate::http::serve(*client, chain, stream, changes)).await,
     }
+}
+
+fn log_failure(
+    shared: &Shared,
+    listener: &Listener,
+    client: Option<SocketAddr>,
+    step: &str,
+    error: &io::Error,
+) {
+    // TCP health checks connect and leave.
+    if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) {
+        return tracing::debug!(listener = %listener.plan.name, "{step} failed: {error}");
+    }
+    listener.log_refusal(shared.common.now(), client, &format_args!("{step} failed: {error}"));
 }
 
 async fn select(
@@ -94,10 +116,20 @@ async fn select(
         |ports: &Option<Ports>| ports.as_ref().is_some_and(|ports| ports.contains(local.map(|at| at.port())));
     let (tls, http) = (inspects(&plan.inspect_tls), inspects(&plan.inspect_http));
     if tls || http {
-        timeout(HANDSHAKE_TIMEOUT, inspect(&mut socket, &mut facts, tls, http)).await.ok()?.ok()?;
+        let result = timeout(HANDSHAKE_TIMEOUT, inspect(&mut socket, &mut facts, tls, http)).await;
+        if let Err(error) = result.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+            listener.stats.inspection_errors.increment();
+            log_failure(&shared, &listener, remote, "reading its first bytes", &error);
+            return None;
+        }
     }
     let Some(chain) = listener.select(&facts) else {
         listener.stats.unmatched.increment();
+        let why = format!(
+            "no destination matches its address and its SNI, {:?}",
+            facts.server_name.as_deref().unwrap_or_default()
+        );
+        listener.log_refusal(shared.common.now(), remote, &why);
         if let Some(log) = &plan.access_log {
             let record = Record {
                 start_ms,
@@ -114,7 +146,7 @@ async fn select(
         }
         return None;
     };
-    Some((Client { shared, facts, address: listener.address.clone() }, chain, socket))
+    Some((Client { shared, facts, address: listener.address.clone(), role: Role::of(plan) }, chain, socket))
 }
 
 /// Reads the first bytes of a connection until they show what it is, and puts them back.
@@ -137,7 +169,7 @@ async fn inspect(
                 Ok(None) => {}
                 Ok(Some(hello)) => {
                     (tls, facts.looks_like_tls, facts.server_name) =
-                        (false, true, hello.server_name.map(Str::from));
+                        (false, true, hello.server_name.map(sni::resolve).map(Str::from));
                 }
                 Err(gateway::hello::HelloError::NotTls) => tls = false,
                 // Its name is unknown, so no chain may take it.
@@ -156,12 +188,29 @@ async fn inspect(
     Ok(())
 }
 
+async fn first_byte(socket: &mut Socket) -> io::Result<u8> {
+    if socket.unread.is_empty() {
+        let mut first = Vec::with_capacity(4 << 10);
+        socket.read_buf(&mut first).await?;
+        socket.unread = first.into();
+    }
+    socket.unread.first().copied().ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
+}
+
 async fn handshake(
     client: &mut Client,
     chain: &Chain,
     plan: &plan::ServerTls,
-    socket: Socket,
+    mut socket: Socket,
 ) -> io::Result<Stream> {
+    // rustls would send an alert, which the client would take for a response.
+    if first_byte(&mut socket).await? != TLS_HANDSHAKE {
+        return Err(io::Error::other(
+            "the client sent plaintext; a transparent proxy does that without an intention",
+        ));
+    }
+    let is_mesh = matches!(plan.clients, ClientAuth::Mesh(_) | ClientAuth::Peer(..));
+    socket.may_omit_close_notify = !is_mesh;
     let start = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;
     let secrets = &client.shared.common.secrets;
     let server = chain.state().tls.get(secrets, || tls::Server::new(plan, secrets));
@@ -170,10 +219,12 @@ async fn handshake(
     let stream = start.into_stream(config).await?;
     let (facts, tls) = (&mut client.facts, stream.get_ref().1);
     facts.looks_like_tls = true;
-    facts.server_name =
-        facts.server_name.take().or_else(|| tls.server_name().map(|name| name.to_ascii_lowercase().into()));
+    facts.server_name = facts
+        .server_name
+        .take()
+        .or_else(|| tls.server_name().map(|name| sni::resolve(name.to_ascii_lowercase()).into()));
     facts.session = Some(Box::new(server.session(plan, tls)));
-    if matches!(plan.clients, ClientAuth::Mesh(_) | ClientAuth::Peer(..)) && facts.identity().is_none() {
+    if is_mesh && facts.identity().is_none() {
         return Err(io::Error::other("the certificate has no identity in its CA's trust domain"));
     }
     Ok(Stream::tls(stream))

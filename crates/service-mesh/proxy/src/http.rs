@@ -11,8 +11,10 @@ mod limits;
 mod peer;
 mod replay;
 mod request;
+mod routed;
 mod source;
 mod tunnel;
+mod watched;
 
 pub(crate) use {
     corked::Corked,
@@ -24,7 +26,7 @@ pub(crate) use {
 
 use crate::{
     client::Client,
-    shared::Drain,
+    drain::Drain,
     snapshot::{Chain, ChainStats},
     stream::Stream,
 };

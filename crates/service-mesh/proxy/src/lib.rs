@@ -8,6 +8,7 @@ mod budget;
 mod client;
 mod common;
 mod connection;
+mod drain;
 mod http;
 mod key_sets;
 mod listen;
@@ -20,14 +21,15 @@ mod spans;
 pub mod stats;
 mod stream;
 mod tcp;
+mod throttle;
 mod tls;
 mod upstream;
 
 pub use self::{
     common::Context,
+    drain::{Drain, Listeners},
     listen::BindError,
     network::{HostNetwork, Network},
     proxy::Proxy,
-    shared::Drain,
     upstream::HostStatus,
 };

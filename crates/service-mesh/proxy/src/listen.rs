@@ -1,6 +1,6 @@
 //! Keeps a listening socket for each listener, and accepts its connections.
 
-use crate::{connection, network::Bound, shared::Shared, snapshot::Listener, stream::Io};
+use crate::{connection, drain::Role, network::Bound, shared::Shared, snapshot::Listener, stream::Io};
 use parking_lot::Mutex;
 use proxy_plan::{Address, Str};
 use runtime::Shutdown;
@@ -8,7 +8,8 @@ use std::{
     collections::BTreeMap,
     fmt, io,
     net::{Ipv4Addr, SocketAddr},
-    sync::Arc,
+    os::fd::{AsFd as _, OwnedFd},
+    sync::{Arc, Weak},
     time::Duration,
 };
 use tokio::sync::oneshot;
@@ -40,6 +41,8 @@ struct Open {
     address: Address,
     dual_stack: bool,
     stop: Shutdown,
+    /// Their tasks own them.
+    sockets: Vec<Weak<Bound>>,
     /// For each socket, resolves when it is closed.
     closed: Vec<oneshot::Receiver<()>>,
 }
@@ -62,6 +65,12 @@ impl Sockets {
         self.errors.lock().len()
     }
 
+    pub(crate) fn duplicate(&self) -> io::Result<Vec<OwnedFd>> {
+        let open = self.open.lock();
+        let sockets = open.values().flat_map(|open| &open.sockets).filter_map(Weak::upgrade);
+        sockets.map(|bound| bound.as_fd().try_clone_to_owned()).collect()
+    }
+
     /// Closes the sockets that no listener needs, and binds the missing ones.
     pub(crate) async fn reconcile(&self, shared: &Arc<Shared>) -> Vec<BindError> {
         let mut reconciled = self.reconciled.lock().await;
@@ -70,7 +79,7 @@ impl Sockets {
             return Vec::new();
         }
         let accepts =
-            |one: &Listener| !drains.iter().any(|how| how.stop_accepting && how.covers(one.plan.direction));
+            |one: &Listener| !drains.iter().any(|how| how.stop_accepting && how.covers(Role::of(&one.plan)));
         let is_obsolete = |address: &Str, open: &mut Open| {
             let listener = snapshot.by_address.get(address).filter(|listener| accepts(listener));
             listener
@@ -103,13 +112,13 @@ fn open(shared: &Arc<Shared>, listener: &Listener) -> io::Result<Open> {
     let _workers = shared.common.context.workers.enter();
     let (network, address, dual_stack) =
         (&*shared.common.context.network, listener.plan.address.clone(), listener.plan.dual_stack);
-    let mut sockets = vec![Bound::new(network, &address, false)?];
+    let mut sockets = vec![Arc::new(Bound::new(network, &address, false)?)];
     if let Address::Tcp(host, port) = &address
         && let Some(ip) = host.parse::<Ipv4Addr>().ok().filter(|_| dual_stack)
     {
         let host = if ip.is_loopback() { "::1" } else { "::" };
         match Bound::new(network, &Address::Tcp(host.into(), *port), true) {
-            Ok(bound) => sockets.push(bound),
+            Ok(bound) => sockets.push(Arc::new(bound)),
             Err(e) if e.kind() == io::ErrorKind::AddrInUse => {
                 tracing::warn!("cannot listen on [{host}]:{port}: {e}");
             }
@@ -117,33 +126,43 @@ fn open(shared: &Arc<Shared>, listener: &Listener) -> io::Result<Open> {
         }
     }
     let stop = Shutdown::new();
+    let handles = sockets.iter().map(Arc::downgrade).collect();
     let closed = sockets.into_iter().map(|bound| {
         let (done, closed) = oneshot::channel();
         let task = accept(shared.clone(), listener.address.clone(), bound, stop.clone(), done);
         shared.common.spawn("listener", task);
         closed
     });
-    Ok(Open { closed: closed.collect(), address, dual_stack, stop })
+    Ok(Open { closed: closed.collect(), sockets: handles, address, dual_stack, stop })
 }
 
-async fn accept(shared: Arc<Shared>, address: Str, bound: Bound, stop: Shutdown, done: oneshot::Sender<()>) {
+async fn accept(
+    shared: Arc<Shared>,
+    address: Str,
+    bound: Arc<Bound>,
+    stop: Shutdown,
+    done: oneshot::Sender<()>,
+) {
     let serve = |(io, from): (Io, Option<SocketAddr>)| {
         let Some(listener) = shared.snapshot.load().by_address.get(&address).cloned() else { return };
         listener.stats.connections.increment();
-        match shared.common.connections.take(1) {
+        match shared.admit(Role::of(&listener.plan)) {
             Some(permit) => {
                 shared
                     .common
                     .spawn("connection", connection::serve(shared.clone(), listener, io, from, permit));
             }
-            None => listener.stats.overflows.increment(),
+            None => {
+                listener.stats.overflows.increment();
+                listener.log_refusal(shared.common.now(), from, &"the proxy has too many connections");
+            }
         }
     };
     let mut is_failing = false;
     loop {
         tokio::select! {
             () = stop.wait() => break,
-            accepted = bound.accept() => match accepted {
+            accepted = bound.accept(&shared.common.liveness) => match accepted {
                 Ok(accepted) => {
                     is_failing = false;
                     serve(accepted);
@@ -158,6 +177,8 @@ async fn accept(shared: Arc<Shared>, address: Str, bound: Bound, stop: Shutdown,
         }
     }
     // Closing the socket would reset them.
-    std::iter::from_fn(|| bound.accept_queued()).take(LAST_CONNECTIONS).for_each(serve);
+    std::iter::from_fn(|| bound.accept_queued(&shared.common.liveness))
+        .take(LAST_CONNECTIONS)
+        .for_each(serve);
     drop((bound, done));
 }

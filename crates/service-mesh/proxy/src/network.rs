@@ -1,12 +1,17 @@
 //! Creates listening and upstream sockets.
 
-use crate::stream::Io;
+use crate::{common::Common, stream::Io};
+use gateway::{Liveness, enable_keepalive};
 use proxy_plan::{Address, Keepalive};
-use socket2::{SockRef, TcpKeepalive};
+use socket2::{SockAddr, SockRef, TcpKeepalive};
 use std::{
     io,
     net::{SocketAddr, ToSocketAddrs as _},
-    os::unix::fs::{FileTypeExt as _, PermissionsExt as _},
+    os::{
+        fd::{AsFd, BorrowedFd, OwnedFd},
+        unix::fs::{FileTypeExt as _, PermissionsExt as _},
+    },
+    sync::Arc,
     time::Duration,
 };
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream, lookup_host};
@@ -21,6 +26,11 @@ pub trait Network: Send + Sync + 'static {
     /// # Errors
     /// The system refuses it.
     fn socket(&self, address: SocketAddr) -> io::Result<TcpSocket>;
+
+    /// Takes the non-blocking socket on which a predecessor listens at `address`.
+    fn inherit(&self, _address: &SockAddr) -> Option<OwnedFd> {
+        None
+    }
 }
 
 /// The network of the process.
@@ -45,9 +55,13 @@ impl Bound {
         match address {
             Address::Tcp(host, port) => {
                 let at = (host.as_str(), *port).to_socket_addrs()?.next().ok_or(io::ErrorKind::NotFound)?;
+                if let Some(inherited) = network.inherit(&at.into()) {
+                    return TcpListener::from_std(inherited.into()).map(Self::Tcp);
+                }
                 let socket = network.socket(at)?;
                 socket.set_reuseaddr(true)?;
-                // Accepted sockets inherit it.
+                // Accepted sockets inherit these.
+                enable_keepalive(&socket)?;
                 socket.set_nodelay(true)?;
                 if at.is_ipv6() {
                     SockRef::from(&socket).set_only_v6(only_v6)?;
@@ -57,6 +71,9 @@ impl Bound {
             }
             Address::Unix(path, mode) => {
                 let path = path.as_str();
+                if let Some(inherited) = network.inherit(&SockAddr::unix(path)?) {
+                    return UnixListener::from_std(inherited.into()).map(Self::Unix);
+                }
                 let is_abandoned = std::fs::metadata(path).is_ok_and(|file| file.file_type().is_socket())
                     && std::os::unix::net::UnixStream::connect(path)
                         .is_err_and(|e| e.kind() == io::ErrorKind::ConnectionRefused);
@@ -73,21 +90,32 @@ impl Bound {
     }
 
     /// The next connection, and its client's address.
-    pub(crate) async fn accept(&self) -> io::Result<(Io, Option<SocketAddr>)> {
+    pub(crate) async fn accept(&self, liveness: &Arc<Liveness>) -> io::Result<(Io, Option<SocketAddr>)> {
         match self {
-            Self::Tcp(listener) => {
-                listener.accept().await.map(|(stream, from)| (Io::Tcp(stream), Some(canonical(from))))
-            }
+            Self::Tcp(listener) => listener
+                .accept()
+                .await
+                .map(|(stream, from)| (Io::Tcp(liveness.monitor(stream)), Some(canonical(from)))),
             Self::Unix(listener) => Ok((Io::Unix(listener.accept().await?.0), None)),
         }
     }
 
     /// A connection that the kernel has completed, whether or not the runtime has noticed.
-    pub(crate) fn accept_queued(&self) -> Option<(Io, Option<SocketAddr>)> {
+    pub(crate) fn accept_queued(&self, liveness: &Arc<Liveness>) -> Option<(Io, Option<SocketAddr>)> {
         let Self::Tcp(listener) = self else { return None };
         let (socket, from) = SockRef::from(listener).accept().ok()?;
         socket.set_nonblocking(true).ok()?;
-        Some((Io::Tcp(TcpStream::from_std(socket.into()).ok()?), from.as_socket().map(canonical)))
+        let stream = TcpStream::from_std(socket.into()).ok()?;
+        Some((Io::Tcp(liveness.monitor(stream)), from.as_socket().map(canonical)))
+    }
+}
+
+impl AsFd for Bound {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        match self {
+            Self::Tcp(listener) => listener.as_fd(),
+            Self::Unix(listener) => listener.as_fd(),
+        }
     }
 }
 
@@ -99,7 +127,7 @@ fn canonical(address: SocketAddr) -> SocketAddr {
 /// The address that a client dialed: with `original`, the one before a redirection.
 pub(crate) fn destination(io: &Io, original: bool) -> Option<SocketAddr> {
     let Io::Tcp(stream) = io else { return None };
-    let (local, socket) = (canonical(stream.local_addr().ok()?), SockRef::from(stream));
+    let (local, socket) = (canonical(stream.local_addr().ok()?), SockRef::from(&**stream));
     let before =
         original.then(|| if local.is_ipv4() { socket.original_dst_v4() } else { socket.original_dst_v6() });
     Some(before.and_then(|found| found.ok()?.as_socket()).map_or(local, canonical))
@@ -107,7 +135,7 @@ pub(crate) fn destination(io: &Io, original: bool) -> Option<SocketAddr> {
 
 /// Connects to the first address of a host that accepts.
 pub(crate) async fn connect(
-    network: &dyn Network,
+    common: &Common,
     address: &Address,
     keepalive: Option<Keepalive>,
 ) -> io::Result<Io> {
@@ -117,7 +145,7 @@ pub(crate) async fn connect(
     };
     let mut error = io::ErrorKind::NotFound.into();
     for at in lookup_host((host, port)).await? {
-        let socket = network.socket(at)?;
+        let socket = common.context.network.socket(at)?;
         socket.set_nodelay(true)?;
         if let Some(Keepalive { time_seconds, interval_seconds, probes }) = keepalive {
             let seconds = |n: u32| Duration::from_secs(n.into());
@@ -126,9 +154,11 @@ pub(crate) async fn connect(
             settings = interval_seconds.map_or(settings.clone(), |n| settings.with_interval(seconds(n)));
             settings = probes.map_or(settings.clone(), |n| settings.with_retries(n));
             SockRef::from(&socket).set_tcp_keepalive(&settings)?;
+        } else {
+            enable_keepalive(&socket)?;
         }
         match socket.connect(at).await {
-            Ok(stream) => return Ok(Io::Tcp(stream)),
+            Ok(stream) => return Ok(Io::Tcp(common.liveness.monitor(stream))),
             Err(e) => error = e,
         }
     }

@@ -1,17 +1,20 @@
 //! The handle of a proxy.
 
 use crate::{
+    budget::Budget,
     common::Context,
+    drain::{Drain, Listeners},
     key_sets::KeyRegistry,
     listen::{BindError, Sockets},
-    shared::{Drain, Shared},
+    shared::Shared,
     snapshot, spans,
     stats::{Scope, Value, Visitor},
     upstream::HostStatus,
 };
+use gateway::Liveness;
 use parking_lot::Mutex;
 use proxy_plan::{Address, Resource, Str, Update};
-use std::{sync::Arc, time::Duration};
+use std::{io, os::fd::OwnedFd, sync::Arc, time::Duration};
 
 /// How often idle connections are closed, files are read again and failed binds are retried.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
@@ -32,6 +35,13 @@ impl Proxy {
             Self { shared: Arc::new(Shared::new(context)), sockets: Arc::default(), keys: Arc::default() };
         let shared = &proxy.shared;
         shared.common.spawn("maintenance", proxy.clone().maintain());
+        let liveness = shared.common.liveness.clone();
+        shared.common.spawn("liveness", async move {
+            loop {
+                tokio::time::sleep(Liveness::INTERVAL).await;
+                liveness.sweep();
+            }
+        });
         shared.common.spawn("access logs", crate::access_log::write_continuously(shared.common.clone()));
         shared.common.spawn("spans", spans::export::continuously(shared.clone()));
         proxy
@@ -125,6 +135,29 @@ impl Proxy {
     pub async fn idle(&self) {
         self.sockets.reconcile(&self.shared).await;
         self.shared.common.connections.unused().await;
+    }
+
+    /// Drains for an exit, and returns when no client is left. The application reaches its upstreams until its callers have gone and
+    /// its own earlier connections have ended.
+    pub async fn finish(&self) {
+        let closing = Drain { listeners: Listeners::All, stop_accepting: true, ends_idle_tunnels: true };
+        self.drain(Drain { listeners: Listeners::Public, ..closing });
+        self.sockets.reconcile(&self.shared).await;
+        self.shared.public_connections.unused().await;
+
+        self.drain(Drain { stop_accepting: false, ..closing });
+        self.shared.application_connections.swap(Budget::new(usize::MAX)).unused().await;
+
+        self.drain(closing);
+        self.idle().await;
+    }
+
+    /// Duplicates of the listening sockets, for the [`Network`](crate::Network) of a successor.
+    ///
+    /// # Errors
+    /// The process has no descriptors left.
+    pub fn listening_sockets(&self) -> io::Result<Vec<OwnedFd>> {
+        self.sockets.duplicate()
     }
 
     /// Writes the buffered access logs and exports the buffered spans.

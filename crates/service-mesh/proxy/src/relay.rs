@@ -4,7 +4,7 @@
 //! an idle connection holds none. A stalled direction keeps the unsent rest of one batch and reads nothing until that is written.
 
 use crate::tls::RECORD_BYTES;
-use gateway::Count;
+use gateway::{Count, LAST_BYTES_TIMEOUT};
 use rustls::{Connection, SupportedCipherSuite};
 use std::{
     cell::RefCell,
@@ -13,7 +13,10 @@ use std::{
     pin::Pin,
     task::{Context, Poll, ready},
 };
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    time::timeout,
+};
 
 /// Bytes read at once in one direction. With TLS overhead a batch still fits four 64 KiB TCP segments.
 const BATCH_BYTES_MAX: usize = 254 << 10;
@@ -24,10 +27,9 @@ const YIELD_BYTES: usize = 512 << 10;
 /// Records of a TLS 1.2 key that are left to the handshake and to alerts.
 const RECORDS_RESERVED: u64 = 16;
 
+/// A TCP or Unix socket. It must not buffer writes: it is never flushed.
 pub(crate) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
-/// A TCP or Unix socket. It must not buffer writes: it is never flushed.
-pub(crate) type Socket = Box<dyn Io>;
 
 /// Used only within one poll.
 #[derive(Default)]
@@ -43,14 +45,30 @@ thread_local! {
 /// Forwards until both directions are closed. EOF in one direction is passed on as a half-close.
 ///
 /// # Errors
-/// A socket or TLS error, or `UnexpectedEof` if a TLS peer closes without `close_notify`. No `close_notify` is sent for it.
-pub(crate) async fn relay(
-    a: &mut Endpoint,
-    b: &mut Endpoint,
+/// A socket or TLS error, or `UnexpectedEof` for a missing `close_notify`. No `close_notify` is sent for it. What the failed side had
+/// sent before is forwarded first.
+pub(crate) async fn relay<S: Io>(
+    a: &mut Endpoint<S>,
+    b: &mut Endpoint<S>,
+    counts: [&Count<'_>; 2],
+) -> io::Result<()> {
+    let mut directions = [Direction::Open; 2];
+    let result = forward(&mut directions, a, b, counts).await;
+    if let Some(failed) = directions.iter_mut().find(|direction| **direction == Direction::Unwritable) {
+        *failed = Direction::Closed;
+        let _ = Box::pin(timeout(LAST_BYTES_TIMEOUT, forward(&mut directions, a, b, counts))).await;
+    }
+    result
+}
+
+async fn forward<S: Io>(
+    [a_to_b, b_to_a]: &mut [Direction; 2],
+    a: &mut Endpoint<S>,
+    b: &mut Endpoint<S>,
     [from_a, from_b]: [&Count<'_>; 2],
 ) -> io::Result<()> {
-    let (mut a_to_b, mut b_to_a, mut since_yield) = (Direction::Open, Direction::Open, 0);
-    while (a_to_b, b_to_a) != (Direction::Closed, Direction::Closed) {
+    let mut since_yield = 0;
+    while (*a_to_b, *b_to_a) != (Direction::Closed, Direction::Closed) {
         // The directions alternate, so that neither starves the other.
         since_yield +=
             poll_fn(|cx| match (a_to_b.poll_step(cx, a, b, from_a)?, b_to_a.poll_step(cx, b, a, from_b)?) {
@@ -75,27 +93,32 @@ enum Direction {
     Open,
     Closing,
     Closed,
+    /// A read has failed.
     Failed(ErrorKind),
+    /// A write has failed.
+    Unwritable,
 }
 
 impl Direction {
     /// Forwards one batch or completes the close. Returns the bytes forwarded.
-    fn poll_step(
+    fn poll_step<S: Io>(
         &mut self,
         cx: &mut Context<'_>,
-        from: &mut Endpoint,
-        to: &mut Endpoint,
+        from: &mut Endpoint<S>,
+        to: &mut Endpoint<S>,
         count: &Count<'_>,
     ) -> Poll<io::Result<usize>> {
         if *self != Self::Closed {
-            ready!(to.poll_flush(cx))?;
+            ready!(to.poll_flush(cx)).inspect_err(|_| *self = Self::Unwritable)?;
         }
         match *self {
             Self::Open => BUFFERS.with_borrow_mut(|buffers| {
                 let (data, next) = ready!(from.poll_receive(cx, buffers));
                 *self = next;
                 count(data.len());
-                Poll::Ready(to.send(cx, data, next == Self::Closing).map(|()| data.len()))
+                to.count_records(data.len())?;
+                to.send(cx, data, next == Self::Closing).inspect_err(|_| *self = Self::Unwritable)?;
+                Poll::Ready(Ok(data.len()))
             }),
             Self::Closing => match ready!(Pin::new(&mut to.socket).poll_shutdown(cx)) {
                 Err(e) if e.kind() != ErrorKind::NotConnected => Poll::Ready(Err(e)),
@@ -104,15 +127,16 @@ impl Direction {
                     Poll::Ready(Ok(0))
                 }
             },
-            Self::Closed => Poll::Pending,
+            Self::Closed | Self::Unwritable => Poll::Pending,
             Self::Failed(kind) => Poll::Ready(Err(kind.into())),
         }
     }
 }
 
 /// One side of a proxied connection.
-pub(crate) struct Endpoint {
-    socket: Socket,
+pub(crate) struct Endpoint<S> {
+    pub(crate) socket: S,
+    needs_close_notify: bool,
     /// Also queues the records that the socket has not accepted yet.
     tls: Option<Box<Connection>>,
     /// Without TLS: the bytes that the socket has not accepted yet.
@@ -121,13 +145,19 @@ pub(crate) struct Endpoint {
     records_left: u64,
 }
 
-impl Endpoint {
-    pub(crate) fn plain(socket: Socket) -> Self {
-        Self { socket, tls: None, unsent: io::Cursor::default(), records_left: u64::MAX }
+impl<S: Io> Endpoint<S> {
+    pub(crate) fn plain(socket: S) -> Self {
+        Self {
+            socket,
+            needs_close_notify: false,
+            tls: None,
+            unsent: io::Cursor::default(),
+            records_left: u64::MAX,
+        }
     }
 
     /// Takes over a connection whose handshake is complete.
-    pub(crate) fn tls((socket, tls): (Socket, impl Into<Connection>)) -> Self {
+    pub(crate) fn tls((socket, tls): (S, impl Into<Connection>), needs_close_notify: bool) -> Self {
         let mut tls = Box::new(tls.into());
         // The queue is bounded by the batch size: nothing is read until it is empty.
         tls.set_buffer_limit(None);
@@ -138,7 +168,7 @@ impl Endpoint {
             // TLS 1.3 replaces its keys.
             _ => u64::MAX,
         };
-        Self { tls: Some(tls), records_left, ..Self::plain(socket) }
+        Self { tls: Some(tls), needs_close_notify, records_left, ..Self::plain(socket) }
     }
 
     /// Reads one batch. Returns its plaintext and the next state of the direction.
@@ -161,6 +191,9 @@ impl Endpoint {
         // Data or a close_notify may have arrived with the handshake.
         let read = match tls.wants_read().then(|| poll_read(&mut self.socket, cx, received)) {
             None => Ok(0),
+            Some(Poll::Ready(Ok(0))) if !self.needs_close_notify => {
+                return Poll::Ready((&[], Direction::Closing));
+            }
             Some(Poll::Ready(Ok(0))) => Err(ErrorKind::UnexpectedEof.into()),
             Some(Poll::Ready(read)) => read,
             Some(Poll::Pending) => {
@@ -178,16 +211,20 @@ impl Endpoint {
         Poll::Ready((decrypted, next))
     }
 
+    fn count_records(&mut self, bytes: usize) -> io::Result<()> {
+        let Some(left) = self.records_left.checked_sub(bytes.div_ceil(RECORD_BYTES) as u64) else {
+            tracing::warn!(
+                "a connection is aborted at the record limit of TLS 1.2 with AES-GCM; permit ChaCha20 or TLS 1.3"
+            );
+            return Err(ErrorKind::ConnectionAborted.into());
+        };
+        self.records_left = left;
+        Ok(())
+    }
+
     /// Writes what the socket accepts now and queues the rest. The queue must be empty. `last` adds a `close_notify`.
     fn send(&mut self, cx: &mut Context<'_>, mut data: &[u8], last: bool) -> io::Result<()> {
         if let Some(tls) = &mut self.tls {
-            let Some(left) = self.records_left.checked_sub(data.len().div_ceil(RECORD_BYTES) as u64) else {
-                tracing::warn!(
-                    "a connection is aborted at the record limit of TLS 1.2 with AES-GCM; permit ChaCha20 or TLS 1.3"
-                );
-                return Err(ErrorKind::ConnectionAborted.into());
-            };
-            self.records_left = left;
             tls.writer().write_all(data)?;
             if last {
                 tls.send_close_notify();
@@ -224,7 +261,7 @@ impl Endpoint {
     }
 }
 
-fn poll_read(socket: &mut Socket, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
+fn poll_read(socket: &mut impl Io, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
     let mut buffer = ReadBuf::new(buffer);
     Pin::new(socket).poll_read(cx, &mut buffer).map_ok(|()| buffer.filled().len())
 }
@@ -264,7 +301,7 @@ impl io::Read for NoData {
 
 /// Adapts a socket to the synchronous interface of rustls: `Pending` becomes `WouldBlock`.
 struct Writer<'a, 'b> {
-    socket: &'a mut Socket,
+    socket: &'a mut dyn Io,
     cx: &'a mut Context<'b>,
 }
 

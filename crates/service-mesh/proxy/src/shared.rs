@@ -1,35 +1,25 @@
 //! What the connections of one proxy share: its current plans, and whether it drains.
 
 use crate::{
+    budget::{Budget, Reserved},
     common::{Common, Context},
+    drain::{Drain, Role},
     snapshot::Snapshot,
     upstream::Cluster,
 };
 use arc_swap::ArcSwap;
-use proxy_plan::Direction;
 use std::sync::Arc;
 use tokio::sync::watch;
-
-/// How a proxy prepares to exit. HTTP clients are asked to close their connections.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub struct Drain {
-    /// Only the inbound listeners are drained.
-    pub inbound_only: bool,
-    /// Drained listeners are closed.
-    pub stop_accepting: bool,
-}
-
-impl Drain {
-    pub(crate) fn covers(self, direction: Option<Direction>) -> bool {
-        !self.inbound_only || direction == Some(Direction::Inbound)
-    }
-}
 
 pub(crate) struct Shared {
     pub(crate) snapshot: ArcSwap<Snapshot>,
     /// The drains so far. It also changes with the listeners and routes.
     pub(crate) changes: watch::Sender<Vec<Drain>>,
     pub(crate) common: Arc<Common>,
+    /// Counts the connections of clients other than the application.
+    pub(crate) public_connections: Arc<Budget>,
+    /// Counts the application's. It is replaced at exit, to tell earlier connections from later ones.
+    pub(crate) application_connections: ArcSwap<Budget>,
 }
 
 impl Shared {
@@ -38,7 +28,18 @@ impl Shared {
             snapshot: ArcSwap::default(),
             changes: watch::Sender::default(),
             common: Arc::new(Common::new(context)),
+            public_connections: Budget::new(usize::MAX),
+            application_connections: Budget::new(usize::MAX).into(),
         }
+    }
+
+    /// Counts a new connection, unless there are too many.
+    pub(crate) fn admit(&self, role: Role) -> Option<[Reserved; 2]> {
+        let by_role = match role {
+            Role::Upstream => self.application_connections.load().take(1),
+            Role::Inbound | Role::Other => self.public_connections.take(1),
+        };
+        Some([self.common.connections.take(1)?, by_role?])
     }
 
     /// The cluster of this name, or else the one in an earlier snapshot.

@@ -4,6 +4,7 @@ use crate::{
     key_sets::{KeyRegistry, KeySource},
     shared::Shared,
     stats::{Gauge, HttpStats, ListenerStats, TcpStats},
+    throttle::Throttle,
     tls::{self, Cached},
     upstream::Cluster,
 };
@@ -12,7 +13,10 @@ use proxy_core::{format::LogLine, routing::Router};
 use proxy_plan::{self as plan, Filter, Handler, Resource, RouteTable, Routes, Str, Update};
 use std::{
     collections::BTreeMap,
+    fmt::Display,
+    net::SocketAddr,
     sync::{Arc, OnceLock},
+    time::Duration,
 };
 
 #[derive(Clone, Default)]
@@ -37,6 +41,7 @@ pub(crate) struct Listener {
     /// Its address as text.
     pub(crate) address: Str,
     pub(crate) stats: Arc<ListenerStats>,
+    refusals: Throttle,
     /// For each of [`plan::Listener::all_chains`].
     chains: Box<[ChainState]>,
 }
@@ -97,7 +102,18 @@ impl Listener {
             chains: plan.all_chains().map(chain).collect(),
             address: plan.address.to_string().into(),
             stats: previous.map(|old| old.stats.clone()).unwrap_or_default(),
+            refusals: Throttle::default(),
             plan,
+        }
+    }
+
+    /// Logs why a connection was refused before it had a handler.
+    pub(crate) fn log_refusal(&self, now: Duration, client: Option<SocketAddr>, why: &dyn Display) {
+        let client = client.map(tracing::field::display);
+        if self.refusals.admits(now) {
+            tracing::info!(listener = %self.plan.name, client, "a connection was refused: {why}");
+        } else {
+            tracing::debug!(listener = %self.plan.name, client, "a connection was refused: {why}");
         }
     }
 

@@ -197,6 +197,7 @@ stats! {
         requests: Counter = "downstream_rq_total",
         active: Gauge = "downstream_rq_active",
         responses: Responses = "downstream_rq",
+        resets: Counter = "downstream_rq_tx_reset",
         overloads: Counter = "downstream_rq_overload_close",
         no_route: Counter = "no_route",
         access: Decisions = "rbac",
@@ -218,6 +219,7 @@ stats! {
         open: Gauge = "downstream_cx_active",
         overflows: Counter = "downstream_cx_overflow",
         unmatched: Counter = "no_filter_chain_match",
+        inspection_errors: Counter = "downstream_listener_filter_error",
         handshakes: Counter = "ssl.handshake",
         handshake_errors: Counter = "ssl.connection_error",
     }

@@ -2,23 +2,29 @@
 
 use crate::{relay::Endpoint, upstream::Slot};
 use bytes::{Buf as _, Bytes, BytesMut};
+use gateway::{MonitoredStream, follows_orderly_close};
 use std::{
     io::{self, IoSlice},
     net::SocketAddr,
     pin::{Pin, pin},
     task::{Context, Poll, ready},
+    time::Duration,
 };
 use tokio::{
-    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf},
-    net::{TcpStream, UnixStream},
+    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf},
+    net::UnixStream,
+    time::timeout,
 };
 use tokio_rustls::TlsStream;
 
 /// What is read at once for rustls, which asks for only 4 KiB at a time.
 const READ_AHEAD_BYTES: usize = 64 << 10;
+/// How long a client's bytes are discarded after the proxy's last. Closing at once would reset the connection, and the client could
+/// lose the response.
+const LINGER: Duration = Duration::from_secs(1);
 
 pub(crate) enum Io {
-    Tcp(TcpStream),
+    Tcp(MonitoredStream),
     Unix(UnixStream),
 }
 
@@ -40,11 +46,22 @@ pub(crate) struct Socket {
     has_more: bool,
     /// Set on an upstream connection.
     pub(crate) slot: Option<Slot>,
+    /// Many TLS peers outside the mesh close in order without that alert.
+    pub(crate) may_omit_close_notify: bool,
+    /// Set by the first failed write: whether the peer had closed in order before.
+    closed_in_order: Option<bool>,
 }
 
 impl Socket {
     pub(crate) fn new(io: Io, slot: Option<Slot>) -> Self {
-        Self { io, unread: Bytes::new(), has_more: false, slot }
+        Self {
+            io,
+            unread: Bytes::new(),
+            has_more: false,
+            slot,
+            may_omit_close_notify: false,
+            closed_in_order: None,
+        }
     }
 
     pub(crate) fn local_address(&self) -> Option<SocketAddr> {
@@ -52,8 +69,38 @@ impl Socket {
         stream.local_addr().ok()
     }
 
-    fn count(&self, received: usize, sent: usize) {
-        self.slot.iter().for_each(|slot| slot.count(received, sent));
+    /// Whether closing it, also by the exit of the process, sends a reset. A Unix socket has none.
+    pub(crate) fn reset_on_close(&self, resets: bool) {
+        if let Io::Tcp(stream) = &self.io
+            && let Err(error) = socket2::SockRef::from(&**stream).set_linger(resets.then_some(Duration::ZERO))
+        {
+            tracing::debug!(%error, "cannot set SO_LINGER");
+        }
+    }
+
+    pub(crate) fn is_delivering(&self) -> bool {
+        matches!(&self.io, Io::Tcp(stream) if stream.is_delivering())
+    }
+
+    fn received(&self, bytes: usize) -> io::Result<()> {
+        if bytes == 0 && self.closed_in_order == Some(false) {
+            return Err(io::ErrorKind::ConnectionReset.into());
+        }
+        if let Some(slot) = &self.slot {
+            slot.count(bytes, 0);
+        }
+        Ok(())
+    }
+
+    fn sent(&mut self, result: io::Result<usize>) -> io::Result<usize> {
+        match (&result, &self.slot) {
+            (Ok(bytes), Some(slot)) => slot.count(0, *bytes),
+            (Ok(_), None) => {}
+            (Err(error), _) => {
+                self.closed_in_order = self.closed_in_order.or(Some(follows_orderly_close(error)));
+            }
+        }
+        result
     }
 }
 
@@ -78,14 +125,16 @@ impl AsyncRead for Socket {
         if this.unread.is_empty() && std::mem::take(&mut this.has_more) {
             let mut ahead = BytesMut::with_capacity(READ_AHEAD_BYTES);
             let n = ready!(
-                either!(&mut this.io, Io::Tcp | Io::Unix, io => pin!(io.read_buf(&mut ahead)).poll(cx))
+                either!(&mut this.io, Io::Tcp | Io::Unix, io => pin!(io.split().0.read_buf(&mut ahead)).poll(cx))
             )?;
-            this.count(n, 0);
+            this.received(n)?;
             (this.unread, this.has_more) = (ahead.freeze(), n == READ_AHEAD_BYTES);
         } else if this.unread.is_empty() {
             let room = buffer.remaining();
-            ready!(either!(&mut this.io, Io::Tcp | Io::Unix, io => Pin::new(io).poll_read(cx, buffer)))?;
-            this.count(room - buffer.remaining(), 0);
+            ready!(
+                either!(&mut this.io, Io::Tcp | Io::Unix, io => Pin::new(&mut io.split().0).poll_read(cx, buffer))
+            )?;
+            this.received(room - buffer.remaining())?;
             this.has_more = buffer.remaining() == 0 && room <= 4 << 10;
             return Poll::Ready(Ok(()));
         }
@@ -96,9 +145,9 @@ impl AsyncRead for Socket {
 
 impl AsyncWrite for Socket {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
-        let n = ready!(either!(&mut self.io, Io::Tcp | Io::Unix, io => Pin::new(io).poll_write(cx, data)))?;
-        self.count(0, n);
-        Poll::Ready(Ok(n))
+        let written =
+            either!(&mut self.io, Io::Tcp | Io::Unix, io => Pin::new(&mut io.split().1).poll_write(cx, data));
+        written.map(|result| self.sent(result))
     }
 
     fn poll_write_vectored(
@@ -110,11 +159,8 @@ impl AsyncWrite for Socket {
         if let [one] = data {
             return self.poll_write(cx, one);
         }
-        let n = ready!(
-            either!(&mut self.io, Io::Tcp | Io::Unix, io => Pin::new(io).poll_write_vectored(cx, data))
-        )?;
-        self.count(0, n);
-        Poll::Ready(Ok(n))
+        let written = either!(&mut self.io, Io::Tcp | Io::Unix, io => Pin::new(&mut io.split().1).poll_write_vectored(cx, data));
+        written.map(|result| self.sent(result))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -126,7 +172,7 @@ impl AsyncWrite for Socket {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        either!(&mut self.io, Io::Tcp | Io::Unix, io => Pin::new(io).poll_shutdown(cx))
+        either!(&mut self.io, Io::Tcp | Io::Unix, io => Pin::new(&mut io.split().1).poll_shutdown(cx))
     }
 }
 
@@ -157,13 +203,25 @@ impl Stream {
         }
     }
 
+    /// Sends the last bytes, and closes in order.
+    pub(crate) async fn close(mut self, last: &[u8]) {
+        let close = async {
+            self.write_all(last).await?;
+            let _ = self.shutdown().await;
+            while self.read(&mut [0; 8 << 10]).await? > 0 {}
+            io::Result::Ok(())
+        };
+        let _gone = Box::pin(timeout(LINGER, close)).await;
+    }
+
     /// For the relay. Nothing may be left in `unread`.
-    pub(crate) fn into_endpoint(self) -> Endpoint {
+    pub(crate) fn into_endpoint(self) -> Endpoint<Box<Socket>> {
+        let needs_close_notify = !self.socket().may_omit_close_notify;
         match self.transport {
             Transport::Plain(socket) => Endpoint::plain(socket),
             Transport::Tls(stream) => either!(*stream, TlsStream::Client | TlsStream::Server, stream => {
                 let (socket, tls) = stream.into_inner();
-                Endpoint::tls((Box::new(socket), tls))
+                Endpoint::tls((Box::new(socket), tls), needs_close_notify)
             }),
         }
     }
@@ -179,7 +237,13 @@ impl AsyncRead for Stream {
             give(&mut self.unread, buffer);
             return Poll::Ready(Ok(()));
         }
-        either!(&mut self.transport, Transport::Plain | Transport::Tls, io => Pin::new(io).poll_read(cx, buffer))
+        let read = either!(&mut self.transport, Transport::Plain | Transport::Tls, io => Pin::new(io).poll_read(cx, buffer));
+        Poll::Ready(match ready!(read) {
+            Err(e) if e.kind() == io::ErrorKind::UnexpectedEof && self.socket().may_omit_close_notify => {
+                Ok(())
+            }
+            read => read,
+        })
     }
 }
 

@@ -3,18 +3,27 @@
 use crate::{
     client::Client,
     common::unless_zero,
+    drain::{Drain, Role},
     relay::relay,
-    shared::{Drain, Shared},
+    shared::Shared,
     snapshot::{Chain, ChainStats},
     stats::{Counter, TcpStats},
-    stream::{Io, Stream, Transport},
+    stream::{Io, Socket, Stream, Transport},
     upstream::{Call, Failure},
 };
-use gateway::Count;
+use gateway::{Count, LAST_BYTES_TIMEOUT};
 use proxy_core::format::Record;
 use proxy_plan::{Handler, Tcp};
-use std::{future::pending, io, time::Duration};
+use std::{
+    future::pending,
+    io,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::Duration,
+};
 use tokio::{io::AsyncWriteExt as _, sync::watch, time::sleep};
+
+/// Idle time of a TCP or WebSocket connection while the built-in proxy exits.
+const EXIT_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) async fn serve(
     client: &Client,
@@ -49,9 +58,15 @@ pub(crate) async fn serve(
                 Handler::Tcp(_) => client.is_allowed_by(chain.plan()),
             }
         };
-        let (received, sent) = (Counter::default(), Counter::default());
-        let from_client = |n| [&received, &stats.received].iter().for_each(|bytes| bytes.add(n));
-        let to_client = |n| [&sent, &stats.sent].iter().for_each(|bytes| bytes.add(n));
+        let traffic = Traffic::default();
+        let from_client = |bytes| {
+            traffic.receive(bytes);
+            stats.received.add(bytes);
+        };
+        let to_client = |bytes| {
+            traffic.send(bytes);
+            stats.sent.add(bytes);
+        };
         let [idle, total] =
             [lifetime.idle, lifetime.total].map(|limit| unless_zero(limit.unwrap_or_default()));
         tokio::select! {
@@ -61,9 +76,13 @@ pub(crate) async fn serve(
                 tracing::info!(listener = %client.facts.listener, "a connection was closed: {caller} is no longer allowed");
                 record.details = "rbac_access_denied_matched_policy[none]";
             }
-            // How a connection ends concerns only its ends.
-            _ = forward(shared, stream, upstream, [&from_client, &to_client]) => {}
-            () = silence(idle, || received.get() + sent.get()) => {
+            result = forward(shared, stream, upstream, [&from_client, &to_client]) => {
+                if result.is_err() {
+                    record.details = "connection_reset";
+                }
+            }
+            () = traffic.idle_at_exit(shared, client.role) => record.details = "idle_at_exit",
+            () = silence(idle, || traffic.total()) => {
                 stats.idle_timeouts.increment();
                 record.details = "tcp_session_idle_timeout";
             }
@@ -72,7 +91,9 @@ pub(crate) async fn serve(
                 record.flag("DT");
             }
         }
-        (record.received, record.sent) = (received.get(), sent.get());
+        (record.received, record.sent) = (traffic.received.get(), traffic.sent.get());
+    } else {
+        stream.close(b"").await;
     }
     if let Some(chain) = logged {
         record.duration = Some(shared.common.now() - start);
@@ -132,6 +153,8 @@ async fn silence(limit: Duration, progress: impl Fn() -> u64) {
 }
 
 /// Forwards both directions until they are closed. Between plain TCP sockets, the kernel moves the bytes.
+///
+/// After an error, or if it is dropped, both ends get a reset, so that neither takes a part of the data for the whole.
 pub(crate) async fn forward(
     shared: &Shared,
     mut client: Stream,
@@ -139,10 +162,12 @@ pub(crate) async fn forward(
     counts: [&Count<'_>; 2],
 ) -> io::Result<()> {
     let [from_client, to_client] = counts;
+    client.socket().reset_on_close(true);
+    upstream.socket().reset_on_close(true);
     pass_unread(&mut client, &mut upstream, from_client).await?;
     pass_unread(&mut upstream, &mut client, to_client).await?;
     if let (Transport::Plain(near), Transport::Plain(far)) = (&client.transport, &upstream.transport)
-        && let (Io::Tcp(near), Io::Tcp(to), Some(slot)) = (&near.io, &far.io, &far.slot)
+        && let (Io::Tcp(from), Io::Tcp(to), Some(slot)) = (&near.io, &far.io, &far.slot)
     {
         let sent = |n| {
             from_client(n);
@@ -152,9 +177,66 @@ pub(crate) async fn forward(
             to_client(n);
             slot.count(n, 0);
         };
-        return Box::pin(gateway::carry(near, to, &sent, &received, &shared.common.pipes)).await;
+        let result = Box::pin(gateway::carry(from, to, &sent, &received, &shared.common.pipes)).await;
+        return finish([near, far], result).await;
     }
-    relay(&mut client.into_endpoint(), &mut upstream.into_endpoint(), counts).await
+    let mut client = client.into_endpoint();
+    let mut upstream = upstream.into_endpoint();
+    let result = relay(&mut client, &mut upstream, counts).await;
+    finish([&client.socket, &upstream.socket], result).await
+}
+
+/// Prepares an orderly close, or waits until a reset would discard no forwarded bytes. The kernel has no event for that.
+async fn finish(sockets: [&Socket; 2], result: io::Result<()>) -> io::Result<()> {
+    if result.is_ok() {
+        sockets.iter().for_each(|socket| socket.reset_on_close(false));
+        return result;
+    }
+    let mut waited = Duration::ZERO;
+    while waited < LAST_BYTES_TIMEOUT && sockets.iter().any(|socket| socket.is_delivering()) {
+        let pause = waited.clamp(Duration::from_millis(1), Duration::from_millis(100));
+        after(pause).await;
+        waited += pause;
+    }
+    result
+}
+
+/// Which end of a connection has sent last, and how much both have sent.
+#[derive(Default)]
+pub(crate) struct Traffic {
+    received: Counter,
+    sent: Counter,
+    awaits_answer: AtomicBool,
+}
+
+impl Traffic {
+    pub(crate) fn receive(&self, bytes: usize) {
+        self.received.add(bytes);
+        self.awaits_answer.fetch_or(bytes > 0, Relaxed);
+    }
+
+    pub(crate) fn send(&self, bytes: usize) {
+        self.sent.add(bytes);
+        self.awaits_answer.fetch_and(bytes == 0, Relaxed);
+    }
+
+    fn total(&self) -> u64 {
+        self.received.get() + self.sent.get()
+    }
+
+    /// Resolves when the proxy is exiting and the connection is idle, as those in a pool are.
+    pub(crate) async fn idle_at_exit(&self, shared: &Shared, role: Role) {
+        let is_exiting =
+            |drains: &Vec<Drain>| drains.iter().any(|how| how.ends_idle_tunnels && how.covers(role));
+        // `shared` holds the sender.
+        let _ = shared.changes.subscribe().wait_for(is_exiting).await;
+        loop {
+            silence(EXIT_IDLE_TIMEOUT, || self.total()).await;
+            if !self.awaits_answer.load(Relaxed) {
+                return;
+            }
+        }
+    }
 }
 
 /// Passes on the plaintext that was read ahead.

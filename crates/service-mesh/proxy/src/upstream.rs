@@ -15,7 +15,7 @@ pub(crate) use {
     call::{Answer, Call, fetch},
     cluster::Cluster,
     failure::Failure,
-    http1::UntilRead,
+    http1::Wire,
     pool::Lease,
     slot::Slot,
 };

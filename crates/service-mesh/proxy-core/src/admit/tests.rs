@@ -12,12 +12,29 @@ fn admit_in_mesh(http: Value, edge: bool, headers: &[(&str, &str)]) -> HeaderMap
 }
 
 #[test]
+fn an_absolute_target_replaces_the_host_only_in_http_1() {
+    let request = || crate::testing::parts("GET http://a+b:80/é?é", &[("host", "c")]);
+    let head = validate(request()).unwrap();
+    assert_eq!((head.authority(), head.target.as_str()), ("a+b:80", "/%C3%A9?%C3%A9"));
+    let mut http2 = request();
+    http2.version = Version::HTTP_2;
+    assert_eq!(validate(http2).unwrap_err().status, 400);
+}
+
+#[test]
+fn cookies_count_as_one_field() {
+    let head = crate::testing::head("GET /", &[("cookie", "a=b"); 200]);
+    assert_eq!(head.cookies("a").count(), 200);
+}
+
+#[test]
 fn ambiguous_requests_are_refused() {
     let host = ("host", "a");
     for (target, headers, status) in [
         ("GET /", &[][..], 400),
         ("GET /", &[host, host], 400),
-        ("GET http://b/", &[host], 400),
+        ("GET http://b/", &[host, host], 400),
+        ("GET /", &[("host", "a,b")], 400),
         ("GET /", &[("host", "user@a")], 400),
         ("GET /", &[("host", "a:1:2")], 400),
         ("delete /", &[host], 400),
@@ -33,7 +50,7 @@ fn ambiguous_requests_are_refused() {
         ("GET /", &[("host", "[a]")], 400),
         ("POST /", &[host, ("transfer-encoding", "chunked"), ("content-length", "1")], 400),
         ("POST /", &[host, ("connection", "upgrade"), ("upgrade", "websocket")], 400),
-        ("GET /", &[("cookie", "a=b"); 101], 431),
+        ("GET /", &[("accept", "a"); 101], 431),
     ] {
         let refused = admit(json!({}), target, headers).map(drop).map_err(|reply| reply.status.as_u16());
         assert_eq!(refused, Err(status), "{target} {headers:?}");
@@ -92,7 +109,7 @@ fn a_target_gets_a_path_and_a_host() {
         ("GET /", &[("host", "%2Ftmp%2Fa.sock")], "/", "%2Ftmp%2Fa.sock"),
     ] {
         let head = admit(json!({}), line, headers).unwrap().head;
-        let sent = http::Uri::from(head.target.clone()).to_string();
+        let sent = Uri::from(head.target.masked().clone()).to_string();
         assert_eq!((sent.as_str(), head.authority()), (target, host));
     }
     assert!(admit(json!({}), "GET /", &[&[HOST][..], &[("x", ""); HEADER_FIELDS_MAX - 1]].concat()).is_ok());

@@ -11,18 +11,19 @@ use http::{HeaderValue, Method, Response, StatusCode, Uri, header::CONTENT_TYPE}
 use http_body_util::Full;
 use pattern::Regex;
 use proxy::{
-    Drain,
+    Drain, Listeners,
     stats::{Scope, Value},
 };
 use proxy_plan::Address;
 use runtime::{SystemClock, WallClock as _};
 use serde_json::{Value as Json, json};
+use std::sync::atomic::Ordering::Relaxed;
 use telemetry::Level;
 
 pub(super) const QUIT: &str = "/quitquitquit";
 const HELP: &str = "The admin API of Praetor's built-in proxy:
   GET /certs, /clusters, /config_dump, /listeners, /ready, /server_info, /stats, /stats/prometheus
-  POST /drain_listeners, /logging, /quitquitquit
+  POST /drain_listeners, /healthcheck/fail, /healthcheck/ok, /logging, /quitquitquit, /reopen_logs
 ";
 
 type Reply = Response<Full<Bytes>>;
@@ -46,7 +47,10 @@ pub(super) fn respond(admin: &Admin, method: &Method, uri: &Uri) -> Reply {
     let (query, proxy) = (Query(uri.query().unwrap_or_default()), &admin.plans.proxy);
     let format = query.get("format");
     match (uri.path(), format.as_deref()) {
-        ("/drain_listeners" | "/logging" | QUIT, _) if method != Method::POST => {
+        (
+            "/drain_listeners" | "/healthcheck/fail" | "/healthcheck/ok" | "/logging" | "/reopen_logs" | QUIT,
+            _,
+        ) if method != Method::POST => {
             text(StatusCode::METHOD_NOT_ALLOWED, format!("Method {method} not allowed, POST required.\n"))
         }
         ("/ready", _) => match admin.state() {
@@ -86,12 +90,18 @@ pub(super) fn respond(admin: &Admin, method: &Method, uri: &Uri) -> Reply {
         ("/logging", _) => logging(admin, query),
         ("/drain_listeners", _) => {
             proxy.drain(Drain {
-                inbound_only: query.has("inboundonly"),
+                listeners: if query.has("inboundonly") { Listeners::Inbound } else { Listeners::All },
+                ends_idle_tunnels: false,
                 stop_accepting: !query.has("skip_exit"),
             });
             text(StatusCode::OK, "OK\n")
         }
-        (QUIT, _) => text(StatusCode::OK, "OK\n"),
+        (path @ ("/healthcheck/fail" | "/healthcheck/ok"), _) => {
+            admin.is_failing.store(path == "/healthcheck/fail", Relaxed);
+            text(StatusCode::OK, "OK\n")
+        }
+        // Each write opens the access log anew.
+        (QUIT | "/reopen_logs", _) => text(StatusCode::OK, "OK\n"),
         ("/" | "/help", _) => text(StatusCode::OK, HELP),
         _ => text(StatusCode::NOT_FOUND, HELP),
     }

@@ -5,9 +5,14 @@
 
 use crate::stream::Stream;
 use bytes::{Buf as _, BytesMut};
+use proxy_core::frames::Frames;
 use std::{
     io::{self, IoSlice},
     pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     task::{Context, Poll, ready},
 };
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -20,8 +25,16 @@ const DIRECT_BYTES: usize = 32 << 10;
 /// h2 decodes all that it can read before any stream runs, so the task yields after this much.
 const TURN_BYTES: usize = 128 << 10;
 
+/// Follows the frames of a client.
+pub(crate) struct Inspector {
+    pub(super) frames: Frames,
+    /// The requests that h2 has accepted or refused.
+    pub(super) decoded: Arc<AtomicU64>,
+}
+
 pub(crate) struct Corked {
     stream: Stream,
+    inspector: Option<Inspector>,
     batch: BytesMut,
     /// The stream has bytes that were not flushed.
     is_dirty: bool,
@@ -32,8 +45,8 @@ pub(crate) struct Corked {
 }
 
 impl Corked {
-    pub(crate) fn new(stream: Stream) -> Self {
-        Self { stream, batch: BytesMut::new(), is_dirty: false, is_scheduled: false, turn: 0 }
+    pub(crate) fn new(stream: Stream, inspector: Option<Inspector>) -> Self {
+        Self { stream, inspector, batch: BytesMut::new(), is_dirty: false, is_scheduled: false, turn: 0 }
     }
 
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -63,12 +76,19 @@ impl AsyncRead for Corked {
         if let Poll::Ready(Err(_)) = self.poll_send(cx) {
             (self.batch, self.is_dirty, self.is_scheduled) = (BytesMut::new(), false, false);
         }
+        // h2 reads only when it has decoded all complete frames.
+        if let Some(Inspector { frames, decoded }) = &self.inspector {
+            decoded.store(frames.requests(), Relaxed);
+        }
         let (turn, before) = (std::mem::take(&mut self.turn), buffer.filled().len());
         if turn >= TURN_BYTES {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
         ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
+        if let Some(inspector) = &mut self.inspector {
+            inspector.frames.pass(&mut buffer.filled_mut()[before..]);
+        }
         self.turn = turn + buffer.filled().len() - before;
         Poll::Ready(Ok(()))
     }

@@ -52,6 +52,7 @@ pub(super) struct Exchange {
     /// The named routes of that chain, from the same snapshot.
     pub(super) table: Option<Arc<Table>>,
     pub(super) start: Duration,
+    is_observed: bool,
     pub(super) state: Mutex<State>,
 }
 
@@ -109,7 +110,32 @@ impl Exchange {
             snapshot: Some(snapshot),
             recording: Weak::new(),
         };
-        Arc::new(Self { peer, chain, table, start, state: Mutex::new(state) })
+        Arc::new(Self { peer, chain, table, start, is_observed, state: Mutex::new(state) })
+    }
+
+    /// Counts and logs a request that was refused before its head was parsed.
+    pub(super) fn record_refusal(
+        peer: &Arc<Peer>,
+        status: Option<StatusCode>,
+        flag: &'static str,
+        details: &'static str,
+    ) {
+        let exchange = Self::new(peer.clone(), false);
+        exchange.state.lock().record.details = details;
+        match status {
+            Some(status) => exchange.respond(status, &HeaderMap::new()),
+            None => peer.stats.resets.increment(),
+        }
+        exchange.end(flag);
+    }
+
+    /// Keeps the current form of the request, if there is a log or a span for it.
+    pub(super) fn note_request(&self, head: impl FnOnce() -> Head) {
+        if self.is_observed
+            && let Some(details) = &mut self.state.lock().details
+        {
+            details.request = Some(head());
+        }
     }
 
     pub(super) fn shared(&self) -> &Arc<Shared> {
@@ -158,7 +184,9 @@ impl Exchange {
             _ => state.timeout = Duration::MAX,
         }
         state.record.response_duration = state.cluster.as_ref().map(|_| now - self.start);
-        state.details.iter_mut().for_each(|details| details.response = headers.clone());
+        if let Some(details) = &mut state.details {
+            details.response = headers.clone();
+        }
     }
 
     /// Notes that the response has ended, or why it has not.

@@ -1,27 +1,27 @@
-//! Serves an HTTP/1 connection.
+//! Serves an HTTP/1 connection. An idle one is parked without hyper, whose buffers would be most of its memory.
 
 use super::{
     BUFFER_BYTES,
+    body::ResponseBody,
     exchange::Exchange,
     peer::{Peer, poll_closing},
-    request::{self, FREE_HEAD_BYTES},
+    request,
     source::Source,
+    watched::Watched,
 };
-use crate::{
-    budget::Reserved,
-    stream::{Io, Stream},
-};
-use http::{HeaderValue, Request, Version, header};
+use crate::stream::Stream;
+use http::{HeaderValue, Request, Response, StatusCode, Version, header};
+use http_heads::{Ahead, Heads, Line};
 use hyper::{
     body::{Body as _, Incoming},
     server::conn::http1::Builder,
     service::service_fn,
 };
 use hyper_util::rt::TokioIo;
-use proxy_core::admit::HEAD_BYTES_MAX;
+use proxy_core::{admit::HEAD_BYTES_MAX, headers::is_token_in, target::RawTarget};
 use std::{
     future::poll_fn,
-    io::{self, IoSlice},
+    io,
     pin::{Pin, pin},
     sync::{
         Arc,
@@ -30,143 +30,189 @@ use std::{
     task::{Context, Poll, ready},
     time::Duration,
 };
-use tokio::{
-    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf},
-    time::timeout,
-};
+use tokio::time::{Sleep, sleep};
 
-/// How long the rest of a request is discarded after an early response. Closing at once would reset the connection, and the client
-/// could lose the response.
-const LINGER: Duration = Duration::from_secs(1);
+/// A client that returns within this time keeps hyper's buffers for as long. Others are parked after each response.
+const BUSY: Duration = Duration::from_millis(500);
 /// hyper cannot respond to a request whose head is incomplete.
 const HEAD_TIMED_OUT: &[u8] =
     b"HTTP/1.1 408 Request Timeout\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
+
+pub(super) type Transport = Heads<Watched>;
+
+/// Why hyper no longer serves a connection.
+enum End {
+    Idle,
+    Expired,
+    Closed,
+    Failed(hyper::Error),
+}
+
+/// What the requests of a connection share.
+struct Session<'a> {
+    peer: &'a Arc<Peer>,
+    line: Arc<Line>,
+    is_http10: AtomicBool,
+}
 
 pub(super) async fn serve(
     peer: &Arc<Peer>,
     stream: Stream,
     mut closing: Pin<&mut (dyn Future<Output = ()> + Send)>,
 ) {
-    let is_http10 = AtomicBool::new(false);
-    let service = service_fn(|request: Request<Incoming>| {
-        is_http10.store(request.version() == Version::HTTP_10, Relaxed);
-        let exchange = Exchange::new(peer.clone(), !request.body().is_end_stream());
-        peer.activity.lock().current = Arc::downgrade(&exchange);
-        Box::pin(async move {
+    let (mut transport, line) = Heads::new(Watched::new(stream, peer.clone()), HEAD_BYTES_MAX);
+    let session = Session { peer, line, is_http10: AtomicBool::new(false) };
+    let mut timer = pin!(peer.timer());
+    let mut is_busy = false;
+    let end = loop {
+        let served = Box::pin(session.run(transport, is_busy, closing.as_mut(), timer.as_mut()));
+        let Some((returned, end)) = served.await else { return };
+        transport = returned;
+        if !matches!(end, End::Idle) {
+            break end;
+        }
+        let parked_at = peer.shared().common.now();
+        let woken = poll_fn(|cx| {
+            poll_closing(peer, cx, closing.as_mut());
+            match transport.poll_ahead(cx) {
+                Poll::Ready(Ok(Ahead::Input | Ahead::Full)) => Poll::Ready(None),
+                Poll::Ready(Ok(Ahead::End) | Err(_)) => Poll::Ready(Some(End::Closed)),
+                Poll::Pending => peer.poll_expired(cx, timer.as_mut()).map(|()| Some(End::Expired)),
+            }
+        });
+        if let Some(end) = woken.await {
+            break end;
+        }
+        is_busy = peer.shared().common.now() - parked_at < BUSY;
+    };
+    Box::pin(session.close(transport.into_parts().0, end)).await;
+}
+
+impl Session<'_> {
+    /// Lets hyper serve requests. Returns `None` after an upgrade.
+    async fn run(
+        &self,
+        transport: Transport,
+        is_busy: bool,
+        mut closing: Pin<&mut (dyn Future<Output = ()> + Send)>,
+        mut timer: Pin<&mut Sleep>,
+    ) -> Option<(Transport, End)> {
+        let peer = self.peer;
+        let mut settings = Builder::new();
+        settings.max_header_size(HEAD_BYTES_MAX).max_buf_size(BUFFER_BYTES).header_read_timeout(None);
+        let service = service_fn(|request| Box::pin(self.respond(request)));
+        let mut connection = settings.serve_connection(TokioIo::new(transport), service).with_upgrades();
+        let mut poll_hyper = |cx: &mut Context<'_>| {
+            Pin::new(&mut connection).poll(cx).map(|result| result.map_or_else(End::Failed, |()| End::Closed))
+        };
+        let mut idle_timer = pin!(is_busy.then(|| sleep(BUSY)));
+        let end = poll_fn(|cx| {
+            poll_closing(peer, cx, closing.as_mut());
+            let mut polled = poll_hyper(cx);
+            if polled.is_pending() && self.poll_idle(cx, idle_timer.as_mut().as_pin_mut()).is_ready() {
+                // hyper does not tell whether it is idle. It is, if it now only asks for input.
+                peer.awaits_input.store(false, Relaxed);
+                polled = poll_hyper(cx);
+                if polled.is_pending() && peer.awaits_input.load(Relaxed) && self.idle_since().is_some() {
+                    return Poll::Ready(End::Idle);
+                }
+            }
+            if polled.is_ready() {
+                polled
+            } else {
+                peer.poll_expired(cx, timer.as_mut()).map(|()| End::Expired)
+            }
+        });
+        let end = end.await;
+        let parts = connection.into_parts()?;
+        let has_lost_input = matches!(end, End::Idle) && !parts.read_buf.trim_ascii().is_empty();
+        Some((parts.io.into_inner(), if has_lost_input { End::Closed } else { end }))
+    }
+
+    /// The end of the last exchange, if all its bytes have passed and no other has begun.
+    fn idle_since(&self) -> Option<Duration> {
+        let activity = self.peer.activity.lock();
+        let is_idle =
+            activity.open == 0 && !self.peer.is_blocked.load(Relaxed) && self.line.is_between_requests();
+        is_idle.then_some(activity.idle_since)
+    }
+
+    /// Ready when the connection is idle, and with a timer once it has been so for [`BUSY`].
+    fn poll_idle(&self, cx: &mut Context<'_>, timer: Option<Pin<&mut Sleep>>) -> Poll<()> {
+        let Some(since) = self.idle_since() else { return Poll::Pending };
+        let Some(mut timer) = timer else { return Poll::Ready(()) };
+        ready!(timer.as_mut().poll(cx));
+        let due = self.peer.shared().common.instant(since + BUSY);
+        if due > timer.deadline() {
+            timer.as_mut().reset(due);
+        }
+        timer.poll(cx)
+    }
+
+    /// Its first part must run before hyper reads on.
+    fn respond(
+        &self,
+        mut request: Request<Incoming>,
+    ) -> impl Future<Output = io::Result<Response<ResponseBody>>> + use<> {
+        let removed = self.line.requested(request.body().size_hint().exact());
+        if let Some(target) = removed.and_then(|removed| removed.restore(request.headers_mut())) {
+            request.extensions_mut().insert(RawTarget(target));
+        }
+        if is_token_in(request.headers(), &header::UPGRADE, "websocket") {
+            self.line.upgrading();
+        }
+        let is_http10 = request.version() == Version::HTTP_10;
+        self.is_http10.store(is_http10, Relaxed);
+        let exchange = Exchange::new(self.peer.clone(), !request.body().is_end_stream());
+        self.peer.activity.lock().current = Arc::downgrade(&exchange);
+        async move {
             // Without a response, the client tries a new connection.
             exchange.chain.as_ref().ok_or(io::Error::from(io::ErrorKind::ConnectionAborted))?;
             let mut response = request::handle(&exchange, request.map(Source::Http1)).await;
-            if exchange.peer.is_closing() && !response.status().is_informational() {
+            let ends_by_closing = is_http10
+                && !response.body().is_end_stream()
+                && !response.headers().contains_key(header::CONTENT_LENGTH);
+            if ends_by_closing || exchange.peer.is_closing() && !response.status().is_informational() {
                 response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+                if is_http10 {
+                    // Otherwise hyper replaces the header with `keep-alive`.
+                    *response.version_mut() = Version::HTTP_10;
+                }
             }
-            Ok::<_, io::Error>(response)
-        })
-    });
-    let io = TokioIo::new(Watched { stream, peer: peer.clone(), head: (0, None) });
-    let mut settings = Builder::new();
-    settings.max_header_size(HEAD_BYTES_MAX).max_buf_size(BUFFER_BYTES).header_read_timeout(None);
-    let (mut connection, mut timer) =
-        (settings.serve_connection(io, service).with_upgrades(), pin!(peer.timer()));
-    let ended = poll_fn(|cx| {
-        poll_closing(peer, cx, closing.as_mut());
-        match Pin::new(&mut connection).poll(cx) {
-            Poll::Pending => peer.poll_expired(cx, timer.as_mut()).map(|()| None),
-            ended => ended.map(Some),
+            Ok(response)
         }
-    });
-    let ended = ended.await;
-    if matches!(&ended, Some(Err(error)) if error.is_parse()) {
-        peer.stats.protocol_errors.increment();
     }
-    let was_cut = match &ended {
-        Some(Ok(())) => false,
-        Some(Err(error)) => !error.is_parse(),
-        None => peer.activity.lock().open > 0 || peer.is_blocked.load(Relaxed),
-    };
-    // There is none after an upgrade.
-    let Some(parts) = connection.into_parts() else { return };
-    let Watched { mut stream, head: (received, _), .. } = parts.io.into_inner();
-    if !was_cut {
-        let is_late = ended.is_none() && received > 0 && peer.activity.lock().head_since.is_some();
-        let _ =
-            Box::pin(timeout(LINGER, close(&mut stream, if is_late { HEAD_TIMED_OUT } else { b"" }))).await;
-    } else if let Io::Tcp(socket) = &stream.socket().io
-        && is_http10.load(Relaxed)
-    {
-        // An orderly close would mark the end of the body.
-        let _ = socket2::SockRef::from(socket).set_linger(Some(Duration::ZERO));
-    }
-}
 
-/// Sends the last bytes, and discards what the client still sends.
-async fn close(stream: &mut Stream, last: &[u8]) -> io::Result<()> {
-    stream.write_all(last).await?;
-    let _ = stream.shutdown().await;
-    while stream.read(&mut [0; 8 << 10]).await? > 0 {}
-    Ok(())
-}
-
-/// Notes when a request's head begins, and charges a large one to the budget while it arrives.
-pub(super) struct Watched {
-    pub(super) stream: Stream,
-    peer: Arc<Peer>,
-    head: (usize, Option<Reserved>),
-}
-
-impl AsyncRead for Watched {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let (this, before) = (&mut *self, buffer.filled().len());
-        let read = Pin::new(&mut this.stream).poll_read(cx, buffer);
-        if read.is_pending() && this.head.0 == 0 {
-            return read;
-        }
-        let (shared, mut activity) = (this.peer.shared(), this.peer.activity.lock());
-        if activity.head_since.is_none() {
-            this.head = (0, None);
-        }
-        ready!(read)?;
-        if activity.open == 0 {
-            activity.head_since.get_or_insert_with(|| shared.common.now());
-            this.head.0 += buffer.filled().len() - before;
-            if let Some(excess @ 1..) = this.head.0.checked_sub(FREE_HEAD_BYTES) {
-                this.head.1 = None;
-                this.head.1 = Some(shared.common.heads.take(excess).ok_or(io::ErrorKind::OutOfMemory)?);
+    async fn close(&self, connection: Watched, end: End) {
+        let peer = self.peer;
+        let is_responding = peer.activity.lock().open > 0 || peer.is_blocked.load(Relaxed);
+        let last = match end {
+            End::Failed(error) if error.is_parse() => {
+                tracing::debug!(listener = %peer.client.facts.listener, "a request is malformed: {error}");
+                peer.stats.protocol_errors.increment();
+                let (status, details) = match error.is_parse_too_large() {
+                    true => (StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "http1.headers_too_large"),
+                    false => (StatusCode::BAD_REQUEST, "http1.codec_error"),
+                };
+                Exchange::record_refusal(peer, Some(status), "DPE", details);
+                &[]
             }
-        }
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl AsyncWrite for Watched {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
-        self.as_mut().poll_write_vectored(cx, &[IoSlice::new(data)])
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        data: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.stream).poll_write_vectored(cx, data);
-        self.peer.is_blocked.store(written.is_pending(), Relaxed);
-        written
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        true
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let flushed = Pin::new(&mut self.stream).poll_flush(cx);
-        self.peer.is_blocked.store(flushed.is_pending(), Relaxed);
-        flushed
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
+            End::Expired if !is_responding && connection.has_partial_head() => {
+                Exchange::record_refusal(
+                    peer,
+                    Some(StatusCode::REQUEST_TIMEOUT),
+                    "",
+                    "request_header_timeout",
+                );
+                HEAD_TIMED_OUT
+            }
+            End::Expired if !is_responding => &[],
+            End::Idle | End::Closed => &[],
+            // For HTTP/1.0, an orderly close would mark the end of the body.
+            End::Expired | End::Failed(_) => {
+                return connection.stream.socket().reset_on_close(self.is_http10.load(Relaxed));
+            }
+        };
+        connection.stream.close(last).await;
     }
 }

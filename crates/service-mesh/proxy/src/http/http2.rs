@@ -2,20 +2,27 @@
 
 use super::{
     Chunk, Corked, FRAME_BYTES_MAX, SEND_BUFFER_BYTES, STREAM_WINDOW, STREAMS_MAX,
+    corked::Inspector,
     exchange::Exchange,
     peer::{Peer, poll_closing},
     request, send_body,
     source::Source,
 };
-use crate::stream::Stream;
-use h2::{Reason, RecvStream, server::SendResponse};
+use crate::stream::{Io, Stream};
+use h2::{
+    Reason, RecvStream,
+    server::{Builder, SendResponse},
+};
 use http::{Request, Response};
 use hyper::body::Body as _;
-use proxy_core::admit::HEAD_BYTES_MAX;
+use proxy_core::{admit::HEAD_BYTES_MAX, frames::Frames, headers::is_token_in};
 use std::{
     future::poll_fn,
     pin::{Pin, pin},
-    sync::{Arc, atomic::Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     task::Poll,
 };
 use tokio::{sync::Semaphore, task::JoinSet};
@@ -34,6 +41,27 @@ const MESH: Windows =
 const EDGE: Windows = Windows { stream: 256 << 10, connection: 4 << 20, small_frames: 4 << 20 };
 /// Response data that the built-in proxy queues for one HTTP/2 client.
 const QUEUE_BYTES_MAX: usize = 512 << 10;
+/// Clients assume a limit of so many streams until they have the settings.
+const RESETS_MIN: u32 = 100;
+
+fn settings(is_edge: bool, streams: u32) -> Builder {
+    let windows = if is_edge { EDGE } else { MESH };
+    let mut settings = Builder::new();
+    settings
+        .initial_window_size(windows.stream)
+        .initial_connection_window_size(windows.connection)
+        .data_frame_budget(windows.small_frames)
+        .max_concurrent_streams(streams)
+        .max_header_list_size(HEAD_BYTES_MAX as u32)
+        .max_send_buffer_size(SEND_BUFFER_BYTES);
+    // A browser or a proxy may cancel all its requests at once.
+    let resets = streams.clamp(RESETS_MIN, STREAMS_MAX) as usize;
+    settings.max_pending_accept_reset_streams(resets).max_concurrent_reset_streams(resets);
+    if !is_edge {
+        settings.max_frame_size(FRAME_BYTES_MAX);
+    }
+    settings
+}
 
 pub(super) async fn serve(
     peer: &Arc<Peer>,
@@ -41,28 +69,18 @@ pub(super) async fn serve(
     mut closing: Pin<&mut (dyn Future<Output = ()> + Send)>,
 ) {
     let limit = peer.edge.map_or(STREAMS_MAX, |edge| edge.streams.unwrap_or(u32::MAX >> 1));
-    let windows = if peer.edge.is_some() { EDGE } else { MESH };
     // After a GOAWAY, h2 closes the connection itself once everything is sent.
     peer.is_blocked.store(true, Relaxed);
-    let mut settings = h2::server::Builder::new();
-    settings
-        .initial_window_size(windows.stream)
-        .initial_connection_window_size(windows.connection)
-        .data_frame_budget(windows.small_frames)
-        .max_concurrent_streams(limit)
-        .max_header_list_size(HEAD_BYTES_MAX as u32)
-        .max_send_buffer_size(SEND_BUFFER_BYTES);
-    if peer.edge.is_none() {
-        settings.max_frame_size(FRAME_BYTES_MAX);
-        // A proxy cancels many requests at once when its own clients go.
-        settings
-            .max_pending_accept_reset_streams(STREAMS_MAX as usize)
-            .max_concurrent_reset_streams(STREAMS_MAX as usize);
-    }
+    let decoded = Arc::<AtomicU64>::default();
+    let frames = Frames::new(matches!(stream.socket().io, Io::Unix(_)));
+    let stream = Corked::new(stream, Some(Inspector { frames, decoded: decoded.clone() }));
     // The preface has arrived, so this does not wait.
-    let Ok(mut connection) = settings.handshake::<_, Chunk>(Corked::new(stream)).await else { return };
+    let Ok(mut connection) = settings(peer.edge.is_some(), limit).handshake::<_, Chunk>(stream).await else {
+        return;
+    };
     let (mut streams, queue) = (JoinSet::new(), Arc::new(Semaphore::new(QUEUE_BYTES_MAX)));
     let (mut timer, mut has_sent_goaway) = (pin!(peer.timer()), false);
+    let mut recorded = 0;
     poll_fn(|cx| {
         while let Poll::Ready(Some(ended)) = streams.poll_join_next(cx) {
             if let Some(panic) = ended.err().and_then(|error| error.try_into_panic().ok()) {
@@ -77,6 +95,7 @@ pub(super) async fn serve(
                 Some(Ok(accepted)) => accepted,
                 Some(Err(error)) if error.is_library() => {
                     peer.stats.protocol_errors.increment();
+                    Exchange::record_refusal(peer, None, "DPE", "http2.connection_error");
                     return Poll::Ready(());
                 }
                 _ => return Poll::Ready(()),
@@ -86,6 +105,7 @@ pub(super) async fn serve(
                 respond.send_reset(Reason::REFUSED_STREAM);
                 continue;
             }
+            recorded += 1;
             let exchange = Exchange::new(peer.clone(), !request.body().is_end_stream());
             if exchange.chain.is_none() {
                 respond.send_reset(Reason::REFUSED_STREAM);
@@ -96,6 +116,10 @@ pub(super) async fn serve(
                 answer(&exchange, request, respond, &queue).await;
                 exchange.abandon_request();
             });
+        }
+        while recorded < decoded.load(Relaxed) {
+            recorded += 1;
+            Exchange::record_refusal(peer, None, "DPE", "http2.stream_refused");
         }
         peer.poll_expired(cx, timer.as_mut())
     })
@@ -108,7 +132,7 @@ async fn answer(
     mut respond: SendResponse<Chunk>,
     queue: &Arc<Semaphore>,
 ) {
-    if request.headers().get(http::header::EXPECT).is_some_and(|value| value == "100-continue") {
+    if is_token_in(request.headers(), &http::header::EXPECT, "100-continue") {
         let mut interim = Response::new(());
         *interim.status_mut() = http::StatusCode::CONTINUE;
         let _ = respond.send_informational(interim);

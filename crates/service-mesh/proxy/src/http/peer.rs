@@ -3,7 +3,8 @@
 use super::{exchange::Exchange, tunnel::Tunnel};
 use crate::{
     client::Client,
-    shared::{Drain, Shared},
+    drain::Drain,
+    shared::Shared,
     snapshot::{Chain, Snapshot},
     stats::HttpStats,
 };
@@ -48,6 +49,8 @@ pub(super) struct Peer {
     closing_since: OnceLock<Duration>,
     /// A response may still be unsent although its request has ended.
     pub(super) is_blocked: AtomicBool,
+    /// The last operation on an HTTP/1 connection was a read that found nothing.
+    pub(super) awaits_input: AtomicBool,
     /// Set by a request that was upgraded.
     pub(super) tunnel: Mutex<Option<Box<Tunnel>>>,
 }
@@ -78,6 +81,7 @@ impl Peer {
             rng: Mutex::new(client.shared.common.rng()),
             closing_since: OnceLock::new(),
             is_blocked: AtomicBool::new(false),
+            awaits_input: AtomicBool::new(false),
             tunnel: Mutex::new(None),
             client,
         }
@@ -123,7 +127,7 @@ impl Peer {
     /// Resolves when the client should open a new connection: at a drain, or when the plans no longer serve this one.
     pub(super) async fn closing(&self, changes: &mut watch::Receiver<Vec<Drain>>) {
         loop {
-            let is_drained = changes.borrow_and_update().iter().any(|how| how.covers(self.direction));
+            let is_drained = changes.borrow_and_update().iter().any(|how| how.covers(self.client.role));
             if is_drained || self.chain(&self.shared().snapshot.load()).is_none() {
                 self.closing_since.get_or_init(|| self.shared().common.now());
                 return;

@@ -1,45 +1,37 @@
 //! One request, from its parsed head to the head of its response.
 
 use super::{
-    body::{Content, ResponseBody},
+    body::ResponseBody,
     exchange::Exchange,
-    forward::{self, Forwarded},
+    routed::{Prepared, Routed, local},
     source::Source,
-    tunnel::Tunnel,
 };
-use crate::{snapshot::Chain, upstream::Answer};
-use http::{
-    HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Version, header, request::Parts,
-};
+use crate::snapshot::Chain;
+use http::{Request, Response, StatusCode, Version, request::Parts};
 use hyper::upgrade::OnUpgrade;
 use proxy_core::{
     admit::Admitted,
     connection::Connection,
-    decide::{Decision, Environment, Event, Rules, final_status},
-    format::Facts,
-    head::{Head, split_port, text},
-    headers::Expanded,
+    decide::{Decision, Environment, Event, Rules},
+    head::{Head, split_port},
     jwt,
     reply::Reply,
-    rewrite,
+    target::RawTarget,
     trace::Span,
 };
-use proxy_plan::{Action, Destination, Filter, HeaderChanges, Headers, Http, Keys, Protocol};
+use proxy_plan::{Filter, Http, Keys};
 use rand::rngs::SmallRng;
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 /// The part of a head that is not charged to the budget, so that large heads cannot crowd out ordinary ones.
 pub(super) const FREE_HEAD_BYTES: usize = 8 << 10;
-
-/// The header changes of a weighted cluster, a route and a virtual host, in that order.
-type Levels<'a> = [Option<&'a Headers>; 3];
 
 pub(super) async fn handle(exchange: &Arc<Exchange>, request: Request<Source>) -> Response<ResponseBody> {
     let (mut parts, body) = request.into_parts();
     let (upgrade, mut rng) = (parts.extensions.remove::<OnUpgrade>(), exchange.peer.rng());
     let (mut head, content) = match admit(exchange, parts, &mut rng) {
         Err(reply) => local(exchange, reply, None),
-        Ok((chain, mut request)) => route(exchange, chain, &mut request, (body, upgrade), rng).await,
+        Ok((chain, mut request)) => route(exchange, chain, &mut request, body, upgrade, rng).await,
     };
     // hyper answers in the client's version.
     (head.version, head.extensions) = (Version::HTTP_11, Default::default());
@@ -47,19 +39,53 @@ pub(super) async fn handle(exchange: &Arc<Exchange>, request: Request<Source>) -
     Response::from_parts(head, ResponseBody::new(content, exchange.clone()))
 }
 
-type Prepared = (http::response::Parts, Content);
-
-fn local(exchange: &Exchange, reply: Reply, request: Option<&Head>) -> Prepared {
-    let record = &mut exchange.state.lock().record;
-    record.flag(reply.flag);
-    record.details = reply.details;
-    let is_malformed = reply.flag == "DPE";
-    let (mut head, body) = reply.into_response(request).into_parts();
-    if is_malformed && exchange.peer.activity.lock().current.strong_count() > 0 {
-        // It is not clear where the next HTTP/1 request would begin.
-        head.headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
+async fn route(
+    exchange: &Arc<Exchange>,
+    chain: &Chain,
+    request: &mut Admitted,
+    body: Source,
+    upgrade: Option<OnUpgrade>,
+    mut rng: SmallRng,
+) -> Prepared {
+    let Some(rules) = rules(exchange, chain) else {
+        let reply = Reply::unavailable("the routes are missing", "NR", "route_not_found");
+        return local(exchange, reply, Some(&request.head));
+    };
+    start_span(exchange, rules.http, request, &mut rng);
+    if chain.state().keys.iter().any(|source| source.is_pending()) {
+        Box::pin(await_keys(chain, rules.http, &request.head)).await;
     }
-    (head, Content::Whole(body))
+    let decision = decide(exchange, chain, rules, request, &mut rng);
+    inject_delay(exchange, decision.delay).await;
+
+    let mut routed = Routed::new(exchange, rules, request, decision, upgrade);
+    let answer = routed.run_action(body, rng).await;
+    let (mut head, content) = routed.prepare_response(answer).await;
+    routed.change_response_headers(&mut head);
+    (head, content)
+}
+
+fn rules<'a>(exchange: &'a Exchange, chain: &'a Chain) -> Option<Rules<'a>> {
+    let (table, router) = chain.routes(exchange.table.as_deref())?;
+    Some(Rules { http: chain.plan().http()?, table, router, connection: &exchange.peer.client.facts })
+}
+
+fn start_span(exchange: &Exchange, http: &Http, request: &mut Admitted, rng: &mut SmallRng) {
+    let span = http.tracing.as_ref().map(|plan| Span::start(&mut request.head.headers, plan.sampling, rng));
+    let mut state = exchange.state.lock();
+    state.record.client = request.client;
+    state.record.trace_id = span.map(|span| span.trace_id);
+    if let Some(details) = &mut state.details {
+        details.span = span;
+        details.request = Some(request.head.clone());
+    }
+}
+
+async fn inject_delay(exchange: &Exchange, delay: Duration) {
+    if !delay.is_zero() {
+        exchange.state.lock().record.flag("DI");
+        Box::pin(tokio::time::sleep(delay)).await;
+    }
 }
 
 fn admit<'a>(
@@ -68,8 +94,10 @@ fn admit<'a>(
     rng: &mut SmallRng,
 ) -> Result<(&'a Chain, Admitted), Reply> {
     let shared = exchange.shared();
+    exchange.note_request(|| Head::unvalidated(&parts));
     let size = parts.headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum::<usize>()
-        + parts.uri.path_and_query().map_or(0, |target| target.as_str().len());
+        + parts.uri.path_and_query().map_or(0, |target| target.as_str().len())
+        + parts.extensions.get().map_or(0, |RawTarget(target)| target.len());
     let excess = size.checked_sub(FREE_HEAD_BYTES).map(|excess| shared.common.heads.take(excess));
     let (Some(counted), None | Some(Some(_))) = (shared.common.requests.take(1), &excess) else {
         exchange.peer.stats.overloads.increment();
@@ -135,149 +163,4 @@ fn is_misdirected(chain: &Chain, rules: Rules<'_>, head: &Head) -> bool {
     rules.connection.server_name.is_some()
         && rules.router.host(rules.table, head).is_none()
         && own.is_some_and(|own| !own.is(chain) && !own.plan().matches.server_names.is_empty())
-}
-
-async fn route(
-    exchange: &Arc<Exchange>,
-    chain: &Chain,
-    request: &mut Admitted,
-    (body, upgrade): (Source, Option<OnUpgrade>),
-    mut rng: SmallRng,
-) -> Prepared {
-    let (Some(http), Some((table, router))) = (chain.plan().http(), chain.routes(exchange.table.as_deref()))
-    else {
-        return local(
-            exchange,
-            Reply::unavailable("the routes are missing", "NR", "route_not_found"),
-            Some(&request.head),
-        );
-    };
-    let span =
-        http.tracing.as_ref().map(|plan| Span::start(&mut request.head.headers, plan.sampling, &mut rng));
-    {
-        let mut state = exchange.state.lock();
-        (state.record.client, state.record.trace_id) = (request.client, span.map(|span| span.trace_id));
-        state
-            .details
-            .iter_mut()
-            .for_each(|details| (details.span, details.request) = (span, Some(request.head.clone())));
-    }
-    if chain.state().keys.iter().any(|source| source.is_pending()) {
-        Box::pin(await_keys(chain, http, &request.head)).await;
-    }
-    let rules = Rules { http, table, router, connection: &exchange.peer.client.facts };
-    let Decision { route, delay, reply, response_headers, tokens } =
-        decide(exchange, chain, rules, request, &mut rng);
-    if !delay.is_zero() {
-        exchange.state.lock().record.flag("DI");
-        Box::pin(tokio::time::sleep(delay)).await;
-    }
-    let found = route.map(|(host, route)| (&table.hosts[host], &table.hosts[host].routes[route]));
-    let mut levels: Levels<'_> =
-        [None, found.map(|(_, route)| &route.headers), found.map(|(host, _)| &host.headers)];
-    let authorized = request
-        .head
-        .websocket
-        .then(|| Box::new((Admitted { head: request.head.clone(), client: request.client }, tokens)));
-    let (head, mut cookies) = (&mut request.head, Vec::new());
-    rules.finish(head);
-    let answer = match (reply, found) {
-        (Some(reply), _) => Err(*reply),
-        (None, None) => Err(Reply::denied()),
-        (None, Some((_, route))) => match &route.action {
-            Action::Respond(status, text) => {
-                let body = text.as_bytes().to_vec().into();
-                Err(Reply { body, ..Reply::new(final_status(*status), "", "", "direct_response") })
-            }
-            Action::Redirect(to) => Err(rewrite::redirect(head, &route.matches.path, to)),
-            Action::Forward(plan) => {
-                let (cluster, host) = match &plan.to {
-                    Destination::Cluster(name) => (Some(name), None),
-                    Destination::Weighted(shares) => {
-                        rewrite::draw(shares, &mut rng).map_or((None, None), |share| {
-                            levels[0] = Some(&share.headers);
-                            (Some(&share.cluster), share.host.as_ref())
-                        })
-                    }
-                };
-                exchange.state.lock().record.cluster = cluster.cloned();
-                for changes in levels.iter().flatten().map(|level| &level.request) {
-                    expand(exchange, changes, head, None).apply(&mut head.headers);
-                }
-                host.or(plan.host.as_ref()).iter().for_each(|host| rewrite::host(head, host));
-                let rewritten =
-                    plan.path.as_ref().map_or(Ok(()), |how| rewrite::path(head, &route.matches.path, how));
-                exchange
-                    .state
-                    .lock()
-                    .details
-                    .iter_mut()
-                    .for_each(|details| details.request = Some(head.clone()));
-                let client = request.client.or(rules.connection.remote.map(|from| from.ip()));
-                let hash;
-                (hash, cookies) = rewrite::affinity(&plan.hash, head, client, &mut rng);
-                match rewritten {
-                    Ok(()) => {
-                        forward::forward(exchange, Forwarded { plan, cluster, hash, rng }, head, body).await
-                    }
-                    Err(reply) => Err(reply),
-                }
-            }
-        },
-    };
-    let bridges = http.protocol == Protocol::Grpc && head.version != Version::HTTP_2 && head.is_grpc();
-    let (mut response, content) = match answer {
-        Err(reply) => local(exchange, reply, Some(head)),
-        Ok(answer) if bridges => match Box::pin(forward::bridge(exchange, answer)).await {
-            Ok((response, body)) => (response, Content::Whole(body)),
-            Err(reply) => local(exchange, reply, Some(head)),
-        },
-        Ok(Answer { head: mut response, lease, .. }) if response.status.is_informational() => {
-            match (upgrade, response.extensions.remove(), authorized) {
-                (Some(client), Some(upstream), Some(authorized)) => {
-                    let tunnel = Tunnel {
-                        client,
-                        upstream,
-                        exchange: exchange.clone(),
-                        authorized: *authorized,
-                        _lease: lease,
-                    };
-                    *exchange.peer.tunnel.lock() = Some(Box::new(tunnel));
-                    (response, Content::Whole(Default::default()))
-                }
-                _ => local(exchange, crate::upstream::Failure::Protocol.reply(), Some(head)),
-            }
-        }
-        Ok(Answer { head: response, body, lease, .. }) => {
-            let promised = text(response.headers.get(header::CONTENT_LENGTH)).parse().ok();
-            (response, Content::Upstream(body, lease, promised))
-        }
-    };
-    for changes in levels.iter().flatten().map(|level| &level.response) {
-        expand(exchange, changes, head, Some((response.status, &response.headers)))
-            .apply(&mut response.headers);
-    }
-    add(&mut response.headers, response_headers, cookies);
-    (response, content)
-}
-
-fn expand(
-    exchange: &Exchange,
-    changes: &HeaderChanges,
-    request: &Head,
-    response: Option<(StatusCode, &HeaderMap)>,
-) -> Expanded {
-    if changes.add.is_empty() && changes.remove.is_empty() {
-        return Expanded::default();
-    }
-    let (state, hostname) = (exchange.state.lock(), &exchange.shared().common.context.hostname);
-    let facts = Facts::new(&exchange.peer.client.facts, &state.record, hostname);
-    Expanded::new(changes, &Facts { request: Some(request), response, ..facts })
-}
-
-fn add(headers: &mut HeaderMap, set: Vec<(HeaderName, HeaderValue)>, cookies: Vec<HeaderValue>) {
-    set.into_iter().for_each(|(name, value)| drop(headers.insert(name, value)));
-    for cookie in cookies {
-        headers.append(header::SET_COOKIE, cookie);
-    }
 }

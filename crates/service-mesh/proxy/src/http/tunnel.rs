@@ -1,11 +1,11 @@
 //! A connection after its upgrade to WebSocket.
 
-use super::{exchange::Exchange, http1::Watched, peer::Peer};
+use super::{exchange::Exchange, http1::Transport, peer::Peer};
 use crate::{
-    shared::Drain,
+    drain::Drain,
     stream::Stream,
     tcp,
-    upstream::{Lease, UntilRead},
+    upstream::{Lease, Wire},
 };
 use bytes::Bytes;
 use hyper::upgrade::OnUpgrade;
@@ -43,12 +43,21 @@ impl Tunnel {
                 Rules { http, table, router, connection: &peer.client.facts }.still_allow(&request, &tokens)
             })
         };
+        let traffic = tcp::Traffic::default();
         let forward = async {
-            let client = client.await.ok()?.downcast::<TokioIo<Watched>>().ok()?;
-            let upstream = upstream.await.ok()?.downcast::<TokioIo<UntilRead>>().ok()?;
-            let client = with_unread(client.io.into_inner().stream, &client.read_buf);
-            let upstream = with_unread(upstream.io.into_inner().0, &upstream.read_buf);
-            let (received, sent) = (|n| exchange.receive(n, false), |n| exchange.send(n));
+            let client = client.await.ok()?.downcast::<TokioIo<Transport>>().ok()?;
+            let upstream = upstream.await.ok()?.downcast::<TokioIo<Wire>>().ok()?;
+            let (watched, held) = client.io.into_inner().into_parts();
+            let client = with_unread(with_unread(watched.stream, &held), &client.read_buf);
+            let upstream = with_unread(upstream.io.into_inner().stream, &upstream.read_buf);
+            let received = |bytes| {
+                traffic.receive(bytes);
+                exchange.receive(bytes, false);
+            };
+            let sent = |bytes| {
+                traffic.send(bytes);
+                exchange.send(bytes);
+            };
             tcp::forward(shared, client, upstream, [&received, &sent]).await.ok()
         };
         changes.mark_changed();
@@ -58,6 +67,7 @@ impl Tunnel {
                 exchange.state.lock().record.details = "rbac_access_denied_matched_policy[none]";
             }
             _ = forward => {}
+            () = traffic.idle_at_exit(shared, peer.client.role) => exchange.state.lock().record.details = "idle_at_exit",
             timeout = exchange.expired(None) => exchange.abort(timeout),
         }
     }

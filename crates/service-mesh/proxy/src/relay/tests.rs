@@ -14,6 +14,9 @@ use tokio::{
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector, client::TlsStream};
 
+type Socket = Box<dyn Io>;
+type Endpoint = super::Endpoint<Socket>;
+
 const STALL: Duration = Duration::from_secs(1);
 /// Capacity of a socket that never fills.
 const LARGE: usize = 8 << 20;
@@ -59,7 +62,7 @@ async fn handshake_with(
     };
     let (client, server) =
         tokio::join!(connect, TlsAcceptor::from(Arc::new(server)).accept(Box::new(far) as Socket));
-    (client, Endpoint::tls(server.unwrap().into_inner()))
+    (client, Endpoint::tls(server.unwrap().into_inner(), true))
 }
 
 async fn path(version: &'static SupportedProtocolVersion, capacity: usize) -> Path {
@@ -189,6 +192,17 @@ async fn a_failed_application_is_not_a_clean_close() {
     assert_eq!(relay(&mut mesh, &mut local, [&drop, &drop]).await.unwrap_err().kind(), ErrorKind::BrokenPipe);
     drop(mesh);
     assert_eq!(client.read(&mut [0]).await.unwrap_err().kind(), ErrorKind::UnexpectedEof);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_early_answer_arrives_although_the_upload_fails() {
+    let Path { mut client, mut mesh, mut local, app } = path(&TLS13, LARGE).await;
+    let answer = random(2 * BATCH_BYTES_MAX);
+    send(app, &answer, usize::MAX).await;
+    client.write_all(b"upload").await.unwrap();
+    assert_eq!(relay(&mut mesh, &mut local, [&drop, &drop]).await.unwrap_err().kind(), ErrorKind::BrokenPipe);
+    drop(mesh);
+    assert!(receive_slowly(client, LARGE).await == answer);
 }
 
 #[tokio::test(start_paused = true)]

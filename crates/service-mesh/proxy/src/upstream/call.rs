@@ -67,18 +67,17 @@ struct Unreachable(Vec<(u64, u64)>);
 
 impl<'a> Call<'a> {
     pub(crate) fn new(shared: &'a Arc<Shared>, cluster: Arc<Cluster>, rng: SmallRng) -> Self {
-        let (hash, destination, avoided, chosen, awaited) = Default::default();
         Self {
             shared,
             cluster,
             rng,
-            hash,
-            destination,
+            hash: None,
+            destination: None,
             rewrites_host: false,
             earlier: None,
-            avoided,
-            chosen,
-            awaited,
+            avoided: Vec::new(),
+            chosen: None,
+            awaited: Weak::new(),
         }
     }
 
@@ -93,7 +92,9 @@ impl<'a> Call<'a> {
 
     /// Counts a try that was abandoned against its endpoint.
     pub(crate) fn timed_out(&mut self) {
-        self.awaited.upgrade().iter().for_each(|connection| connection.request_ping());
+        if let Some(connection) = self.awaited.upgrade() {
+            connection.request_ping();
+        }
         self.observe(Observation::LocalFailure);
     }
 
@@ -127,7 +128,7 @@ impl<'a> Call<'a> {
                     shared.common.now(),
                 );
                 let healthy = members.clone().filter(|member| member.has_available(now));
-                // The others may be in a panic.
+                // Below its panic threshold, a member uses unhealthy endpoints too.
                 Some(healthy.chain(members).find_map(|member| self.choose_in(&member, failed))?)
             }
             _ => {
@@ -169,16 +170,15 @@ impl<'a> Call<'a> {
         let (mut failed, mut last) = (Unreachable::default(), None);
         while let Some((cluster, host)) = self.choose(&failed).await {
             let slot = host.slot(&cluster, true).ok_or(Failure::Overflow)?;
-            let connected = host.connect(&self.shared.common, &cluster, slot).await;
-            self.observe(if connected.is_ok() {
-                Observation::Status(200)
-            } else {
-                Observation::LocalFailure
-            });
-            match connected {
-                Ok(stream) => return Ok(stream),
+            match host.connect(&self.shared.common, &cluster, slot).await {
+                Ok(stream) => {
+                    self.observe(Observation::Status(200));
+                    return Ok(stream);
+                }
+                Err(Failure::Overflow) => return Err(Failure::Overflow),
                 Err(failure) => last = Some(failure),
             }
+            self.observe(Observation::ConnectFailure);
             failed.0.push((cluster.serial, host.key));
         }
         Err(self.no_host(last))
@@ -205,7 +205,7 @@ impl<'a> Call<'a> {
             match failure {
                 Failure::Overflow | Failure::Client => return Err(failure),
                 Failure::Connect(_) => {
-                    self.observe(Observation::LocalFailure);
+                    self.observe(Observation::ConnectFailure);
                     failed.0.push((cluster.serial, host.key));
                 }
                 Failure::Refused | Failure::Stale
@@ -250,7 +250,9 @@ impl<'a> Call<'a> {
             request.map(|(request, body)| request.map(|()| body)).ok_or(Failure::Client)?
         };
         let (response, local) = match &mut lease.link {
-            Some(Link::Http1(connection)) => (connection.send(request).await?, connection.local),
+            Some(Link::Http1(connection)) => {
+                (connection.send(request, &head.target).await?, connection.local)
+            }
             Some(Link::Http2(connection)) => {
                 self.awaited = Arc::downgrade(connection);
                 (connection.send(&self.shared.common, request).await?, connection.local())
@@ -289,7 +291,7 @@ pub(crate) async fn fetch(
     }
     let head = Head {
         method: if body.is_some() { Method::POST } else { Method::GET },
-        target: url.path_and_query().cloned().unwrap_or(http::uri::PathAndQuery::from_static("/")),
+        target: url.path_and_query().cloned().unwrap_or(http::uri::PathAndQuery::from_static("/")).into(),
         version: Version::HTTP_11,
         headers,
         length: body.as_ref().map(|(_, bytes)| bytes.len() as u64),

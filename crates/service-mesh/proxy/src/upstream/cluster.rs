@@ -1,9 +1,10 @@
 //! A cluster's plan with its endpoints and metrics. These stay when the plan changes.
 
-use super::{dns, host::Host};
+use super::{Failure, dns, host::Host};
 use crate::{
     common::Common,
     stats::{ClusterStats, Scope, Value, Visitor},
+    throttle::Throttle,
     tls::Cached,
 };
 use parking_lot::Mutex;
@@ -13,7 +14,7 @@ use proxy_core::{
 };
 use proxy_plan::{self as plan, Address, Breakers, Discovery, Endpoint, Endpoints, Group, Str};
 use rand::RngCore;
-use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fmt::Display, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::sync::SetOnce;
 
 /// An endpoint, for the admin API.
@@ -54,6 +55,7 @@ pub(crate) struct Cluster {
     pub(super) serial: u64,
     /// Set once its host names were looked up.
     pub(super) resolved: Option<Box<SetOnce<()>>>,
+    warnings: Throttle,
 }
 
 #[derive(Default)]
@@ -80,6 +82,7 @@ impl Cluster {
             stats: previous.map(|old| old.stats.clone()).unwrap_or_default(),
             members: alike.map(|old| old.members.clone()).unwrap_or_default(),
             tls: Cached::default(),
+            warnings: Throttle::default(),
             epoch: previous.filter(|old| old.plan.tls == plan.tls).map_or(serial, |old| old.epoch),
             resolved: matches!(plan.discovery, Discovery::Dns { .. })
                 .then(|| SetOnce::new_with(is_resolved.then_some(())).into()),
@@ -198,9 +201,22 @@ impl Cluster {
         if !host.streaks.lock().record(plan, observation, rng) {
             return;
         }
-        match self.members.lock().balancer.eject(host.key, plan, common.now()) {
+        match self.members.lock().balancer.eject(host.key, plan, observation, common.now()) {
             true => self.stats.ejections.increment(),
             false => self.stats.ejection_overflows.increment(),
+        }
+    }
+
+    /// Counts a failed connection whose requests were cancelled. Clients often give up before the connect timeout.
+    pub(super) fn observe_abandoned(&self, common: &Common, host: &Host, failure: &Failure) {
+        if matches!(failure, Failure::Connect(_)) {
+            self.observe(common, host, Observation::ConnectFailure, &mut common.rng());
+        }
+    }
+
+    pub(super) fn log_connect_failure(&self, common: &Common, why: &dyn Display) {
+        if self.warnings.admits(common.now()) {
+            tracing::warn!(cluster = %self.plan.name, "cannot connect to an endpoint: {why}");
         }
     }
 

@@ -14,7 +14,8 @@ use crate::{
 };
 use parking_lot::Mutex;
 use proxy_core::{balance, eject::Streaks};
-use proxy_plan::{Address, Str, defaults};
+use proxy_plan::{Address, Str, Trust, defaults, sni};
+use rustix::io::Errno;
 use rustls_pki_types::ServerName;
 use std::{io, net::Ipv4Addr, sync::Arc};
 use tokio_rustls::TlsConnector;
@@ -45,17 +46,16 @@ impl balance::Host for Host {
 impl Host {
     pub(super) fn new(address: Address, hostname: Option<Str>) -> Arc<Self> {
         let name = Str::from(address.to_string());
-        let (load, streaks, pool, errors, connect_failures) = Default::default();
         Arc::new(Self {
             key: balance::key(&name),
             address,
             name,
             hostname,
-            load,
-            streaks,
-            pool,
-            errors,
-            connect_failures,
+            load: Arc::default(),
+            streaks: Mutex::default(),
+            pool: Mutex::default(),
+            errors: Counter::default(),
+            connect_failures: Counter::default(),
         })
     }
 
@@ -93,6 +93,12 @@ impl Host {
             .unwrap_or(defaults::CONNECT_TIMEOUT);
         let why = match tokio::time::timeout(limit, self.open(common, cluster, slot)).await {
             Ok(Ok(stream)) => return Ok(stream),
+            // That is no reason to eject the endpoint.
+            Ok(Err(error)) if matches!(Errno::from_io_error(&error), Some(Errno::MFILE | Errno::NFILE)) => {
+                cluster.stats.connection_overflows.increment();
+                cluster.log_connect_failure(common, &error);
+                return Err(Failure::Overflow);
+            }
             Ok(Err(error)) => format!("{}: {error}", self.name),
             Err(_elapsed) => {
                 cluster.stats.connect_timeouts.increment();
@@ -101,17 +107,20 @@ impl Host {
         };
         cluster.stats.connect_failures.increment();
         self.connect_failures.increment();
+        cluster.log_connect_failure(common, &why);
         Err(Failure::Connect(why.into()))
     }
 
     async fn open(&self, common: &Common, cluster: &Cluster, slot: Slot) -> io::Result<Stream> {
-        let io = network::connect(&*common.context.network, &self.address, cluster.plan.keepalive).await?;
-        let socket = Socket::new(io, Some(slot));
+        let io = network::connect(common, &self.address, cluster.plan.keepalive).await?;
+        let mut socket = Socket::new(io, Some(slot));
         let Some(plan) = &cluster.plan.tls else { return Ok(Stream::plain(socket)) };
+        socket.may_omit_close_notify = matches!(plan.trust, Trust::External(..));
         let config = cluster.tls.get(&common.secrets, || tls::client(plan, &common.secrets));
         let config = config.map_err(|why| io::Error::other(why.to_string()))?;
+        let name = sni::alias(&plan.sni).unwrap_or_else(|| plan.sni.to_string());
         // No SNI is sent for an address.
-        let name = ServerName::try_from(plan.sni.to_string()).unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+        let name = ServerName::try_from(name).unwrap_or(Ipv4Addr::UNSPECIFIED.into());
         TlsConnector::from(config).connect(name, socket).await.map(Stream::tls)
     }
 }

@@ -6,20 +6,27 @@ use crate::{
     http::{BUFFER_BYTES, RequestBody, Source},
     stream::Stream,
 };
+use bytes::{Buf as _, Bytes};
 use http::{Request, Response};
 use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper_util::rt::TokioIo;
-use proxy_core::admit::{HEAD_BYTES_MAX, HEADER_FIELDS_MAX};
+use parking_lot::Mutex;
+use proxy_core::{
+    admit::{HEAD_BYTES_MAX, HEADER_FIELDS_MAX},
+    target::Target,
+};
 use std::{
     io::{self, ErrorKind, IoSlice},
     net::SocketAddr,
     pin::Pin,
-    task::{Context, Poll},
+    sync::Arc,
+    task::{Context, Poll, ready},
 };
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 pub(super) struct Http1 {
     sender: SendRequest<RequestBody>,
+    request_line: Arc<Mutex<RequestLine>>,
     pub(super) age: Age,
     pub(super) local: Option<SocketAddr>,
 }
@@ -36,15 +43,16 @@ impl Http1 {
         let local = stream.socket().local_address();
         // hyper's own limit is the same, and setting it would cost an allocation for each response.
         const { assert!(HEADER_FIELDS_MAX == 100) };
+        let request_line = Arc::<Mutex<RequestLine>>::default();
         let handshake = Builder::new()
             .max_header_size(HEAD_BYTES_MAX)
             .max_buf_size(BUFFER_BYTES)
             .allow_obsolete_multiline_headers_in_responses(true)
-            .handshake(TokioIo::new(UntilRead(stream)));
+            .handshake(TokioIo::new(Wire { stream, request_line: request_line.clone() }));
         let (sender, connection) = handshake.await.map_err(|e| Failure::Connect(e.to_string().into()))?;
         // Requests report the connection's error.
         common.spawn("upstream connection", async move { drop(connection.with_upgrades().await) });
-        Ok(Self { sender, age, local })
+        Ok(Self { sender, request_line, age, local })
     }
 
     pub(super) fn is_ready(&self) -> bool {
@@ -60,7 +68,16 @@ impl Http1 {
         self.sender.ready().await.is_ok()
     }
 
-    pub(super) async fn send(&mut self, request: Request<RequestBody>) -> Result<Response<Source>, Failure> {
+    pub(super) async fn send(
+        &mut self,
+        request: Request<RequestBody>,
+        target: &Target,
+    ) -> Result<Response<Source>, Failure> {
+        if target.is_masked() {
+            let line = |target: &str| format!("{} {target}", request.method()).into();
+            *self.request_line.lock() =
+                RequestLine { masked: line(target.masked().as_str()), real: line(target.as_str()) };
+        }
         let is_reused = self.age.requests > 0;
         self.age.requests = self.age.requests.saturating_add(1);
         match self.sender.try_send_request(request).await {
@@ -76,10 +93,37 @@ impl Http1 {
     }
 }
 
-/// Reports a closed connection only to its reader. A server may respond and close before it has the whole request, and hyper would
-/// drop that response at the first failed write.
-pub(crate) struct UntilRead(pub(crate) Stream);
+/// The unsent part of a request line whose target hyper cannot hold. Both forms have the same length.
+#[derive(Default)]
+struct RequestLine {
+    masked: Bytes,
+    real: Bytes,
+}
 
+/// The connection as hyper sees it.
+pub(crate) struct Wire {
+    pub(crate) stream: Stream,
+    request_line: Arc<Mutex<RequestLine>>,
+}
+
+impl Wire {
+    fn poll_send(&mut self, cx: &mut Context<'_>, data: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+        let mut line = self.request_line.lock();
+        if line.masked.is_empty() {
+            return Pin::new(&mut self.stream).poll_write_vectored(cx, data);
+        }
+        if !data.first().is_some_and(|head| head.starts_with(&line.masked)) {
+            return Poll::Ready(Err(io::Error::other("the previous request is incomplete")));
+        }
+        let written = ready!(Pin::new(&mut self.stream).poll_write(cx, &line.real))?;
+        line.masked.advance(written);
+        line.real.advance(written);
+        Poll::Ready(Ok(written))
+    }
+}
+
+/// Leaves it to the reader to report a closed connection. A server may respond and close before it has the whole request, and hyper
+/// would drop that response at the first failed write.
 fn unless_closed<T>(result: Poll<io::Result<T>>, discarded: impl FnOnce() -> T) -> Poll<io::Result<T>> {
     match result {
         Poll::Ready(Err(e)) if matches!(e.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset) => {
@@ -89,17 +133,17 @@ fn unless_closed<T>(result: Poll<io::Result<T>>, discarded: impl FnOnce() -> T) 
     }
 }
 
-impl AsyncRead for UntilRead {
+impl AsyncRead for Wire {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buffer)
+        Pin::new(&mut self.stream).poll_read(cx, buffer)
     }
 }
 
-impl AsyncWrite for UntilRead {
+impl AsyncWrite for Wire {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
         self.poll_write_vectored(cx, &[IoSlice::new(data)])
     }
@@ -109,19 +153,19 @@ impl AsyncWrite for UntilRead {
         cx: &mut Context<'_>,
         data: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.0).poll_write_vectored(cx, data);
+        let written = self.poll_send(cx, data);
         unless_closed(written, || data.iter().map(|part| part.len()).sum())
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.0.is_write_vectored()
+        self.stream.is_write_vectored()
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        unless_closed(Pin::new(&mut self.0).poll_flush(cx), || ())
+        unless_closed(Pin::new(&mut self.stream).poll_flush(cx), || ())
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
+        Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }

@@ -194,8 +194,13 @@ async fn run(
     (common, cluster, host): (Arc<Common>, Arc<Cluster>, Arc<Host>),
     slot: Slot,
 ) {
+    let is_awaited = || owner.upgrade().is_some_and(|this| this.streams.get() > 0);
     let connected = Box::pin(async move {
-        let stream = host.connect(&common, &cluster, slot).await?;
+        let stream = host.connect(&common, &cluster, slot).await.inspect_err(|failure| {
+            if !is_awaited() {
+                cluster.observe_abandoned(&common, &host, failure);
+            }
+        })?;
         let local = stream.socket().local_address();
         let mut settings = h2::client::Builder::new();
         settings
@@ -207,7 +212,7 @@ async fn run(
             .max_send_buffer_size(SEND_BUFFER_BYTES)
             .max_concurrent_reset_streams(STREAMS_MAX as usize)
             .enable_push(false);
-        let handshake = settings.handshake(Corked::new(stream)).await;
+        let handshake = settings.handshake(Corked::new(stream, None)).await;
         let (sender, connection) = handshake.map_err(|e| Failure::Connect(e.to_string().into()))?;
         Ok((Established { sender, local }, connection))
     });
@@ -229,14 +234,24 @@ async fn run(
         }
         ended
     });
+    let retire = || {
+        if let Some(this) = owner.upgrade() {
+            this.closed.store(true, Relaxed);
+        }
+        let _ = settled.set(());
+    };
+    let watch = async {
+        unanswered(pings, &ping_requested).await;
+        // A busy server may still answer the open streams. TCP ends the connection if its host is gone.
+        retire();
+        std::future::pending::<()>().await;
+    };
     tokio::select! {
         biased;
         // Streams report the connection's error.
-        _ = driven => {}
-        () = unanswered(pings, &ping_requested) => {}
+        _ = driven => retire(),
+        () = watch => {}
     }
-    owner.upgrade().iter().for_each(|this| this.closed.store(true, Relaxed));
-    let _ = settled.set(());
 }
 
 /// Resolves when a ping gets no answer.

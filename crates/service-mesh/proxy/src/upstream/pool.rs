@@ -1,9 +1,10 @@
 //! The HTTP connections to one endpoint, and the cluster's limits on requests.
 
-use super::{Cluster, Failure, host::Host, http1::Http1, http2::Http2};
+use super::{Cluster, Failure, Slot, host::Host, http1::Http1, http2::Http2};
 use crate::common::{Common, unless_zero};
 use proxy_plan::{Discovery, defaults};
 use std::{pin::pin, sync::Arc, time::Duration};
+use tokio::sync::oneshot;
 
 /// Idle time of a connection to the application. Common servers close theirs after 2 s or more, and a request sent just then would fail.
 const APPLICATION_IDLE: Duration = Duration::from_secs(1);
@@ -176,7 +177,7 @@ impl Lease {
                 }
             };
             match slot {
-                Some(slot) => *link = Some(Link::Http1(Http1::connect(common, cluster, host, slot).await?)),
+                Some(slot) => *link = Some(Link::Http1(connect_http1(common, cluster, host, slot).await?)),
                 None if link.is_none() => freed.await,
                 None => {}
             }
@@ -189,11 +190,6 @@ impl Lease {
         else {
             return;
         };
-        let put = |host: &Host, common: &Common, mut connection: Http1| {
-            connection.age.used = common.now();
-            host.pool.lock().idle.push(connection);
-            host.load.freed.notify_one();
-        };
         if connection.is_ready() {
             put(&self.host, common, connection);
         } else if !connection.is_closed() {
@@ -205,6 +201,35 @@ impl Lease {
             });
         }
     }
+}
+
+fn put(host: &Host, common: &Common, mut connection: Http1) {
+    connection.age.used = common.now();
+    host.pool.lock().idle.push(connection);
+    host.load.freed.notify_one();
+}
+
+/// The attempt outlives a cancelled request, so that outlier detection learns its result. `slot` bounds these tasks.
+async fn connect_http1(
+    common: &Arc<Common>,
+    cluster: &Arc<Cluster>,
+    host: &Arc<Host>,
+    slot: Slot,
+) -> Result<Http1, Failure> {
+    let (sender, receiver) = oneshot::channel();
+    let (owner, cluster, host) = (common.clone(), cluster.clone(), host.clone());
+    common.spawn("upstream connection", async move {
+        match sender.send(Http1::connect(&owner, &cluster, &host, slot).await) {
+            Ok(()) => {}
+            Err(Ok(mut unused)) => {
+                if unused.ready().await {
+                    put(&host, &owner, unused);
+                }
+            }
+            Err(Err(failure)) => cluster.observe_abandoned(&owner, &host, &failure),
+        }
+    });
+    receiver.await.unwrap_or(Err(Failure::Reset))
 }
 
 impl Drop for Lease {

@@ -184,7 +184,7 @@ async fn a_drain_waits_for_a_slow_download() {
         )
         .await
         .unwrap();
-    rig.proxy.drain(proxy::Drain { inbound_only: false, stop_accepting: true });
+    rig.proxy.drain(proxy::Drain { stop_accepting: true, ..Default::default() });
     tokio::time::pause();
     // The end of the body waits in the proxy, unless the sockets hold more than they do by default.
     let _ = timeout(std::time::Duration::from_secs(10), rig.proxy.idle()).await;

@@ -7,7 +7,7 @@ use crate::{
 };
 use proxy_process::{Options, ProxyIdentity, Startup};
 use serde_json::{Value as Json, json};
-use std::num::NonZeroUsize;
+use std::{num::NonZeroUsize, time::Duration};
 use telemetry::logs::UnknownLevel;
 
 pub(crate) static COMMAND: Command = Command {
@@ -54,6 +54,12 @@ pub(crate) static COMMAND: Command = Command {
             "grpc-addr",
             Kind::Text,
             "Follow the agent's xDS server at [https://]host:port or unix:///path instead of its HTTP API.",
+        ),
+        Flag::new("drain-time-s", Kind::Uint, "Seconds that open connections may last at exit. Default: 30."),
+        Flag::new(
+            "hot-restart-socket",
+            Kind::Text,
+            "Path of a Unix socket. A new process with the same path takes over the listeners, and this one drains.",
         ),
         Flag::new("pprof-addr", Kind::Text, "Ignored."),
         Flag::new("log-level", Kind::Text, "Log level: TRACE, DEBUG, INFO (default), WARN or ERR."),
@@ -133,6 +139,12 @@ fn options(session: &Context<'_, '_>) -> Result<Options, Failure> {
     options.log.json = flags.bool("log-json");
     options.startup = Startup::FailFast;
     options.admin = flags.given("admin-bind").map(|address| built_in::admin(address, true)).transpose()?;
+    options.hot_restart_socket = flags.given("hot-restart-socket").map(Into::into);
+    if flags.given("drain-time-s").is_some() {
+        let seconds =
+            flags.number::<u32>("drain-time-s").ok_or_else(|| Failure::new("-drain-time-s is too large"))?;
+        options.drain_time = Duration::from_secs(seconds.into());
+    }
     if flags.given("concurrency").is_some() {
         let count = flags
             .number::<NonZeroUsize>("concurrency")

@@ -1,0 +1,193 @@
+//! Hands the listening sockets of a running proxy to a new process, so that an upgrade refuses no connection.
+//!
+//! The successor connects to a Unix socket and sends the length and text of its name. The predecessor answers with one byte for each
+//! descriptor, and then [`END`]. Both accept connections until the successor sends [`READY`]. If it exits before, nothing has changed.
+//! Different releases speak this protocol with each other.
+
+use parking_lot::Mutex;
+use proxy::{HostNetwork, Network};
+use rustix::net::{
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
+    SendFlags, recvmsg, sendmsg,
+};
+use socket2::{SockAddr, SockRef};
+use std::{
+    fs,
+    io::{self, ErrorKind, IoSlice, IoSliceMut},
+    mem::MaybeUninit,
+    net::SocketAddr,
+    os::{
+        fd::{AsFd as _, OwnedFd},
+        unix::fs::{FileTypeExt as _, PermissionsExt as _},
+    },
+    path::Path,
+    time::Duration,
+};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _, Interest},
+    net::{TcpSocket, UnixListener, UnixStream},
+    time::{sleep, timeout},
+};
+
+const SOCKET: u8 = b'S';
+const END: u8 = b'E';
+const OTHER_PROXY: u8 = b'O';
+const READY: u8 = b'R';
+/// For the transfer of all sockets.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// After a failed attempt.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// The host's network, with the sockets of a predecessor that no listener has taken yet.
+#[derive(Default)]
+pub(crate) struct Inherited(Mutex<Vec<(SockAddr, OwnedFd)>>);
+
+impl Inherited {
+    pub(crate) fn close_unused(&self) {
+        self.0.lock().clear();
+    }
+}
+
+impl Network for Inherited {
+    fn socket(&self, address: SocketAddr) -> io::Result<TcpSocket> {
+        HostNetwork.socket(address)
+    }
+
+    fn inherit(&self, address: &SockAddr) -> Option<OwnedFd> {
+        let mut sockets = self.0.lock();
+        let at = sockets.iter().position(|(own, _)| own == address)?;
+        Some(sockets.swap_remove(at).1)
+    }
+}
+
+/// The Unix socket of a proxy. It passes from one process to the next with the listeners.
+pub(crate) struct HotRestart {
+    name: String,
+    listener: UnixListener,
+    predecessor: Option<UnixStream>,
+}
+
+impl HotRestart {
+    /// Takes the sockets of the process that listens at `path`, if there is one.
+    pub(crate) async fn start(path: &Path, name: String, inherited: &Inherited) -> io::Result<Self> {
+        let mut predecessor = match UnixStream::connect(path).await {
+            Ok(stream) => stream,
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused) => {
+                return Ok(Self { name, listener: bind(path)?, predecessor: None });
+            }
+            Err(error) => return Err(error),
+        };
+        let received = timeout(TIMEOUT, request(&mut predecessor, &name)).await;
+        let mut sockets = received
+            .map_err(|_elapsed| io::Error::other("no answer; another restart may be in progress"))??;
+        let listener = UnixListener::from_std(sockets.pop().ok_or(ErrorKind::InvalidData)?.into())?;
+        for socket in sockets {
+            let address = SockRef::from(&socket).local_addr()?;
+            inherited.0.lock().push((address, socket));
+        }
+        Ok(Self { name, listener, predecessor: Some(predecessor) })
+    }
+
+    /// Whether another process is still responsible for the listeners.
+    pub(crate) fn has_predecessor(&self) -> bool {
+        self.predecessor.is_some()
+    }
+
+    /// Tells the predecessor to drain once `ready` resolves. Returns earlier if the predecessor exits.
+    pub(crate) async fn take_over(&mut self, ready: impl Future<Output = ()>) {
+        let Some(predecessor) = &mut self.predecessor else { return };
+        tokio::select! {
+            _ = predecessor.read_u8() => tracing::warn!("the previous process has exited before this one was ready"),
+            () = ready => {
+                let _gone = predecessor.write_u8(READY).await;
+                tracing::info!("took over the listeners of the previous process");
+            }
+        }
+        self.predecessor = None;
+    }
+
+    /// Offers the sockets to one process at a time, and returns when one has taken over.
+    pub(crate) async fn replaced(&self, sockets: impl Fn() -> io::Result<Vec<OwnedFd>>) {
+        let attempt = async || {
+            let (mut successor, _) = self.listener.accept().await?;
+            timeout(TIMEOUT, self.offer(&mut successor, sockets()?)).await??;
+            match successor.read_u8().await {
+                Ok(READY) => Ok(()),
+                _ => Err(io::Error::other("the new process has exited before it was ready")),
+            }
+        };
+        while let Err(error) = attempt().await {
+            tracing::warn!("a hot restart has failed, and this process keeps serving: {error}");
+            sleep(PAUSE).await;
+        }
+        tracing::info!("a new process has taken over the listeners");
+    }
+
+    async fn offer(&self, successor: &mut UnixStream, sockets: Vec<OwnedFd>) -> io::Result<()> {
+        require_same_user(successor)?;
+        let mut name = vec![0; successor.read_u16().await?.into()];
+        successor.read_exact(&mut name).await?;
+        if name != self.name.as_bytes() {
+            successor.write_u8(OTHER_PROXY).await?;
+            return Err(io::Error::other("the new process runs another proxy"));
+        }
+        for socket in sockets.iter().map(OwnedFd::as_fd).chain([self.listener.as_fd()]) {
+            let send = || {
+                let sockets = [socket];
+                let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+                let mut control = SendAncillaryBuffer::new(&mut space);
+                control.push(SendAncillaryMessage::ScmRights(&sockets));
+                Ok(sendmsg(&*successor, &[IoSlice::new(&[SOCKET])], &mut control, SendFlags::NOSIGNAL)?)
+            };
+            successor.async_io(Interest::WRITABLE, send).await?;
+        }
+        successor.write_u8(END).await
+    }
+}
+
+fn bind(path: &Path) -> io::Result<UnixListener> {
+    match fs::symlink_metadata(path) {
+        Ok(file) if file.file_type().is_socket() => fs::remove_file(path)?,
+        Ok(_) => return Err(io::Error::other("it exists, and is not a socket")),
+        Err(_) => {}
+    }
+    let listener = UnixListener::bind(path)?;
+    fs::set_permissions(path, fs::Permissions::from_mode(0o600))?;
+    Ok(listener)
+}
+
+/// A process with the listeners can read the application's traffic.
+fn require_same_user(stream: &UnixStream) -> io::Result<()> {
+    match stream.peer_cred()?.uid() {
+        user if user == rustix::process::geteuid().as_raw() => Ok(()),
+        user => Err(io::Error::other(format!("the other process runs as another user, {user}"))),
+    }
+}
+
+/// Returns the predecessor's sockets. The last is the one for hot restarts.
+async fn request(predecessor: &mut UnixStream, name: &str) -> io::Result<Vec<OwnedFd>> {
+    require_same_user(predecessor)?;
+    predecessor.write_u16(name.len().try_into().map_err(io::Error::other)?).await?;
+    predecessor.write_all(name.as_bytes()).await?;
+    let mut sockets = Vec::new();
+    loop {
+        match predecessor.async_io(Interest::READABLE, || receive(predecessor)).await? {
+            (SOCKET, Some(socket)) => sockets.push(socket),
+            (END, _) => return Ok(sockets),
+            (OTHER_PROXY, _) => return Err(io::Error::other("it belongs to another proxy")),
+            _ => return Err(io::Error::other("the transfer of the listeners is incomplete")),
+        }
+    }
+}
+
+fn receive(stream: &UnixStream) -> io::Result<(u8, Option<OwnedFd>)> {
+    let mut byte = [0];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut control = RecvAncillaryBuffer::new(&mut space);
+    recvmsg(stream, &mut [IoSliceMut::new(&mut byte)], &mut control, RecvFlags::CMSG_CLOEXEC)?;
+    let socket = control.drain().find_map(|message| match message {
+        RecvAncillaryMessage::ScmRights(mut sockets) => sockets.next(),
+        _ => None,
+    });
+    Ok((byte[0], socket))
+}

@@ -1,0 +1,89 @@
+//! An HTTP/1 client's connection, which reports its progress to the [`Peer`].
+
+use super::{peer::Peer, request::FREE_HEAD_BYTES};
+use crate::{budget::Reserved, stream::Stream};
+use std::{
+    io::{self, IoSlice},
+    pin::Pin,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    task::{Context, Poll, ready},
+};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// Notes when a request's head begins, and charges a large one to the budget while it arrives.
+pub(super) struct Watched {
+    pub(super) stream: Stream,
+    peer: Arc<Peer>,
+    head: (usize, Option<Reserved>),
+}
+
+impl Watched {
+    pub(super) fn new(stream: Stream, peer: Arc<Peer>) -> Self {
+        Self { stream, peer, head: (0, None) }
+    }
+
+    pub(super) fn has_partial_head(&self) -> bool {
+        self.head.0 > 0 && self.peer.activity.lock().head_since.is_some()
+    }
+}
+
+impl AsyncRead for Watched {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let (this, before) = (&mut *self, buffer.filled().len());
+        let read = Pin::new(&mut this.stream).poll_read(cx, buffer);
+        this.peer.awaits_input.store(read.is_pending(), Relaxed);
+        if read.is_pending() && this.head.0 == 0 {
+            return read;
+        }
+        let (shared, mut activity) = (this.peer.shared(), this.peer.activity.lock());
+        if activity.head_since.is_none() {
+            this.head = (0, None);
+        }
+        ready!(read)?;
+        if activity.open == 0 {
+            activity.head_since.get_or_insert_with(|| shared.common.now());
+            this.head.0 += buffer.filled().len() - before;
+            if let Some(excess @ 1..) = this.head.0.checked_sub(FREE_HEAD_BYTES) {
+                this.head.1 = None;
+                this.head.1 = Some(shared.common.heads.take(excess).ok_or(io::ErrorKind::OutOfMemory)?);
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Watched {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+        self.as_mut().poll_write_vectored(cx, &[IoSlice::new(data)])
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        data: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.peer.awaits_input.store(false, Relaxed);
+        let written = Pin::new(&mut self.stream).poll_write_vectored(cx, data);
+        self.peer.is_blocked.store(written.is_pending(), Relaxed);
+        written
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let flushed = Pin::new(&mut self.stream).poll_flush(cx);
+        self.peer.is_blocked.store(flushed.is_pending(), Relaxed);
+        flushed
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.peer.awaits_input.store(false, Relaxed);
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}

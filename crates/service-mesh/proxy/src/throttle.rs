@@ -1,0 +1,21 @@
+//! Limits the log lines that traffic can cause.
+
+use parking_lot::Mutex;
+use std::time::Duration;
+
+const INTERVAL: Duration = Duration::from_secs(10);
+
+/// The earliest time of the next line.
+#[derive(Default)]
+pub(crate) struct Throttle(Mutex<Duration>);
+
+impl Throttle {
+    pub(crate) fn admits(&self, now: Duration) -> bool {
+        let mut next = self.0.lock();
+        let is_due = now >= *next;
+        if is_due {
+            *next = now + INTERVAL;
+        }
+        is_due
+    }
+}
