@@ -79,7 +79,7 @@ class Mesh:
 def inbound(mesh: Mesh) -> None:
     """None of the extensions is `Required`."""
     dc = mesh.dc
-    authz = {"HttpService": {"Target": {"URI": f"127.0.0.1:{mesh.helper}"}}}
+    authz = {"HttpService": {"Target": {"URI": f"127.0.0.1:{mesh.helper}"}}, "MetadataContextNamespaces": ["envoy.filters.http.jwt_authn"]}
     plugin = {"VmConfig": {"Code": {"Local": {"Filename": str(dc.dir / "plugin.wasm")}}}}
     mesh.closes_api("builtin/ext-authz", "api", extension("ext-authz", Config=authz))
     mesh.closes_api("builtin/lua", "api", lua("inbound"))

@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import io
+from collections import defaultdict
+from typing import Any
+
 
 def number(value: int) -> bytes:
     """An unsigned number in groups of seven bits (protobuf, WebAssembly)."""
@@ -18,11 +22,29 @@ def sized(value: bytes) -> bytes:
     return number(len(value)) + value
 
 
-def message(*fields: tuple[int, bytes | str]) -> bytes:
-    """A protobuf message of texts, bytes and other messages."""
-    return b"".join(
-        number(field << 3 | 2) + sized(value.encode() if isinstance(value, str) else value) for field, value in fields
-    )
+def message(*values: tuple[int, bytes | str | int]) -> bytes:
+    """A protobuf message of numbers, texts, bytes and other messages."""
+    out = b""
+    for field, value in values:
+        if isinstance(value, int):
+            out += number(field << 3) + number(value)
+        else:
+            out += number(field << 3 | 2) + sized(value.encode() if isinstance(value, str) else value)
+    return out
+
+
+def fields(data: bytes) -> defaultdict[int, list[Any]]:
+    """The values of such a message, by field number."""
+    stream, found = io.BytesIO(data), defaultdict(list)
+
+    def read_number() -> int:
+        byte = stream.read(1)[0]
+        return byte & 0x7F | (read_number() << 7 if byte & 0x80 else 0)
+
+    while stream.tell() < len(data):
+        key, value = read_number(), read_number()
+        found[key >> 3].append(stream.read(value) if key & 7 else value)
+    return found
 
 
 def _vector(*items: bytes) -> bytes:

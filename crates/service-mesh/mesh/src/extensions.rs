@@ -3,6 +3,7 @@
 //! They change finished resources, one after another. One that cannot is left out, and what it would have changed stays as it was; if it is
 //! `Required`, the resource is refused instead.
 
+mod authorizer;
 mod built_in;
 mod filters;
 
@@ -48,6 +49,8 @@ struct Extension {
 enum Change {
     /// Looks at requests or connections on their way.
     Filter(Filter),
+    /// Calls an authorizer. With a plan, the built-in proxy can do so too.
+    Authorize(Filter, Option<Box<authorizer::Planned>>),
     /// Injects a fault into every request.
     Fault(Side, Fault),
     /// Tells of requests and connections.
@@ -206,7 +209,7 @@ fn read(
         function::NAME => Ok(Change::Nothing),
         FAULT_EXTENSION => filters::fault(extension),
         "builtin/lua" => filters::lua(given),
-        "builtin/ext-authz" => filters::ext_authz(given, required, near, clusters),
+        "builtin/ext-authz" => authorizer::read(given, required, near, clusters),
         "builtin/wasm" => filters::wasm(given, required, version, near, clusters),
         OTEL_LOG => filters::otel_log(given, version, near, clusters),
         "builtin/property-override" => {
@@ -256,7 +259,9 @@ impl Change {
         let (mut out, mut changed) = (value.clone(), false);
         match self {
             Self::Nothing => {}
-            Self::Filter(filter) if kind == Kind::Listener && of == Some(filter.side) => {
+            Self::Filter(filter) | Self::Authorize(filter, _)
+                if kind == Kind::Listener && of == Some(filter.side) =>
+            {
                 changed = filter.add(&mut out)?;
             }
             Self::Log { side, log } if kind == Kind::Listener && of == Some(*side) => {
@@ -265,7 +270,7 @@ impl Change {
             Self::Fault(side, fault) if kind == Kind::Listener && of == Some(*side) => {
                 changed = Filter::of_fault(*side, *fault).add(&mut out)?;
             }
-            Self::Filter(_) | Self::Fault(..) | Self::Log { .. } => {}
+            Self::Filter(_) | Self::Authorize(..) | Self::Fault(..) | Self::Log { .. } => {}
             Self::Override(patches) => {
                 let concerned = |patch: &&Patch| {
                     let named = patch.services.is_empty()

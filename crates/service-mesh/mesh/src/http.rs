@@ -53,7 +53,13 @@ pub(crate) fn tcp(
     logs: Option<&AccessLogs>,
 ) -> Handler {
     let (stat_prefix, cluster) = (stat_prefix.into(), cluster.map(Str::new));
-    Handler::Tcp(Box::new(Tcp { stat_prefix, cluster, lifetime, access_log: access_log::of_traffic(logs) }))
+    Handler::Tcp(Box::new(Tcp {
+        stat_prefix,
+        cluster,
+        authorizers: Vec::new(),
+        lifetime,
+        access_log: access_log::of_traffic(logs),
+    }))
 }
 
 /// Forwards bytes to a cluster, without limits of its own.

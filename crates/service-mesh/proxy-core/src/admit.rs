@@ -1,6 +1,7 @@
 //! Validates and normalizes a request, and removes the headers that its client must not set.
 
 use crate::{
+    authorize,
     connection::Connection,
     head::{Head, joined, split_port, text},
     headers::{is_token_in, remove_hop_by_hop},
@@ -105,6 +106,13 @@ impl Arrival<'_> {
     pub fn clean_trailers(&self, trailers: &mut HeaderMap) {
         remove_hop_by_hop(trailers);
         self.remove_untrusted(trailers);
+        for filter in &self.http.filters {
+            if let Filter::Authorize(authorizer) = filter {
+                authorize::owned_headers(authorizer, trailers)
+                    .into_iter()
+                    .for_each(|name| drop(trailers.remove(name)));
+            }
+        }
         for name in [XFCC, FAULT_HEADER, "host", "content-length", "x-forwarded-for", "x-forwarded-proto"] {
             trailers.remove(name);
         }

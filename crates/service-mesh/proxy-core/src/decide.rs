@@ -2,6 +2,7 @@
 
 use crate::{
     admit::{Admitted, FORWARDED_CERT},
+    authorize::{Allowed, HeaderEdit},
     connection::Connection,
     cors, happens,
     head::{Head, split_port, text},
@@ -12,7 +13,7 @@ use crate::{
 };
 use http::{HeaderName, HeaderValue, StatusCode};
 use proxy_plan::{
-    FAULT_HEADER, Fault, Filter, ForwardCert, Http, Keys, Route, RouteAccess, RouteTable, Status,
+    Authorizer, FAULT_HEADER, Fault, Filter, ForwardCert, Http, Keys, Route, RouteAccess, RouteTable, Status,
     VirtualHost, access::Request,
 };
 use rand::RngCore;
@@ -67,6 +68,11 @@ pub struct Decision {
     pub response_headers: Vec<(HeaderName, HeaderValue)>,
     /// The claims of its verified tokens.
     pub tokens: Tokens,
+    /// What authorizers change in the response.
+    pub authorizer_headers: Vec<HeaderEdit>,
+    host: Option<usize>,
+    /// The position of the filter whose authorizer is to be called.
+    paused_at: Option<usize>,
 }
 
 /// The virtual host and the route of a request.
@@ -85,15 +91,75 @@ impl<'a> Rules<'a> {
 
     /// Decides about a request. Tokens become headers, and [`Self::finish`] must follow before it is forwarded.
     pub fn decide(&self, request: &mut Admitted, environment: &mut Environment<'_>) -> Decision {
-        let found = self.find(&request.head);
-        let route = found.host.zip(found.route).map(|((host, _), (route, _))| (host, route));
-        let mut out = Decision { route, ..Decision::default() };
-        let each = |filter| self.apply(filter, found, request, environment, &mut out);
-        let refused = self.http.filters.iter().try_for_each(each).err();
-        let no_route =
-            || route.is_none().then(|| Reply::new(StatusCode::NOT_FOUND, "", "NR", "route_not_found"));
-        out.reply = refused.or_else(no_route).map(Box::new);
-        out
+        let mut decision = Decision::default();
+        self.run(0, self.find(&request.head), request, environment, &mut decision);
+        decision
+    }
+
+    /// The authorizer that a decision waits for. Until it is [resumed](Self::resume), it denies the request.
+    pub fn authorizer(&self, decision: &Decision) -> Option<&'a Authorizer> {
+        match self.http.filters.get(decision.paused_at?)? {
+            Filter::Authorize(authorizer) => Some(authorizer),
+            _ => None,
+        }
+    }
+
+    /// Applies the changes of an authorizer that has allowed the request, and the remaining filters.
+    pub fn resume(
+        &self,
+        allowed: Allowed,
+        request: &mut Admitted,
+        environment: &mut Environment<'_>,
+        decision: &mut Decision,
+    ) {
+        let (Some(authorizer), Some(at)) = (self.authorizer(decision), decision.paused_at.take()) else {
+            return;
+        };
+        let earlier = &self.http.filters[..at];
+        decision.authorizer_headers.extend(allowed.apply(authorizer, earlier, &mut request.head));
+        let host = decision.host.map(|at| (at, &self.table.hosts[at]));
+        let route = decision.route.map(|(host, at)| (at, &self.table.hosts[host].routes[at]));
+        let mut found = Found { host, route };
+        if authorizer.reroutes {
+            found = self.find(&request.head);
+            // The earlier filters have judged the request by its first route.
+            let skips_jwt = |route: Option<(usize, &Route)>| route.is_some_and(|(_, route)| route.skip_jwt);
+            let is_bypassed = |filter: &Filter| match filter {
+                Filter::Jwt(_) => skips_jwt(route) && !skips_jwt(found.route),
+                Filter::RouteAccess => {
+                    self.allows(filter, found, request, &decision.tokens, &|_| {}) == Some(false)
+                }
+                _ => false,
+            };
+            if earlier.iter().any(is_bypassed) {
+                return;
+            }
+        }
+        self.run(at + 1, found, request, environment, decision);
+    }
+
+    /// Applies the filters from `first` on, until one stops the request.
+    fn run(
+        &self,
+        first: usize,
+        found: Found<'_>,
+        request: &mut Admitted,
+        environment: &mut Environment<'_>,
+        out: &mut Decision,
+    ) {
+        out.host = found.host.map(|(host, _)| host);
+        out.route = out.host.zip(found.route.map(|(route, _)| route));
+        for (at, filter) in self.http.filters.iter().enumerate().skip(first) {
+            if let Err(reply) = self.apply(filter, found, request, environment, out) {
+                out.paused_at = matches!(filter, Filter::Authorize(_)).then_some(at);
+                out.reply = Some(Box::new(reply));
+                return;
+            }
+        }
+        out.reply = out
+            .route
+            .is_none()
+            .then(|| Reply::new(StatusCode::NOT_FOUND, "", "NR", "route_not_found").into());
     }
 
     /// Removes what only the rules were to read.
@@ -215,6 +281,7 @@ impl<'a> Rules<'a> {
                 let denied = *host && is_odd || path::has_parent_segment(request.head.target.path());
                 if denied { Err(Reply::denied()) } else { Ok(()) }
             }
+            Filter::Authorize(_) => Err(Reply::denied()),
             Filter::Lambda { .. } => {
                 Err(Reply::unavailable("this upstream needs Envoy", "NR", "unsupported_filter"))
             }

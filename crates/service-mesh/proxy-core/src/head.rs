@@ -25,18 +25,27 @@ pub struct Head {
 }
 
 impl Head {
+    /// A request of the proxy's own.
+    pub fn new(method: Method, target: Target, headers: HeaderMap, length: Option<u64>) -> Self {
+        Self {
+            method,
+            target,
+            version: Version::HTTP_11,
+            headers,
+            length,
+            websocket: false,
+            accepts_trailers: false,
+        }
+    }
+
     /// A request as it arrived, for the log line of a refusal.
     pub fn unvalidated(parts: &Parts) -> Self {
         let raw = parts.extensions.get().and_then(|RawTarget(raw)| target::read(raw));
         let parsed = || parts.uri.path_and_query().cloned().unwrap_or(PathAndQuery::from_static("*")).into();
+        let target = raw.map_or_else(parsed, |(_, target)| target);
         Self {
-            method: parts.method.clone(),
-            target: raw.map_or_else(parsed, |(_, target)| target),
             version: parts.version,
-            headers: parts.headers.clone(),
-            length: None,
-            websocket: false,
-            accepts_trailers: false,
+            ..Self::new(parts.method.clone(), target, parts.headers.clone(), None)
         }
     }
 

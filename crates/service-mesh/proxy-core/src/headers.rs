@@ -23,6 +23,11 @@ fn is_hop_by_hop(name: &HeaderName) -> bool {
     )
 }
 
+/// Whether a header frames or addresses the message, so that no setting may change it.
+pub(crate) fn is_fixed(name: &HeaderName) -> bool {
+    is_hop_by_hop(name) || name == header::CONTENT_LENGTH || name == header::HOST
+}
+
 fn tokens<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a [u8]> + use<'a> {
     let values = headers.get_all(name).into_iter();
     values.flat_map(|value| value.as_bytes().split(|b| *b == b',')).map(<[u8]>::trim_ascii)
@@ -54,7 +59,7 @@ impl Expanded {
     pub fn new(changes: &HeaderChanges, facts: &Facts<'_>) -> Self {
         let name = |text: &str| {
             let name = HeaderName::from_bytes(text.as_bytes()).ok();
-            name.filter(|name| !is_hop_by_hop(name) && name != header::CONTENT_LENGTH && name != header::HOST)
+            name.filter(|name| !is_fixed(name))
         };
         // A replaced header goes even if its new value is empty, so that the sender's cannot pass for it.
         let replaced = changes.add.iter().filter(|added| added.replace).map(|added| &added.name);

@@ -4,6 +4,7 @@
 //! [`rewrite`] and [`headers`] then make the upstream request. Time and randomness are arguments; `proxy` owns the sockets.
 
 pub mod admit;
+pub mod authorize;
 pub mod balance;
 pub mod connection;
 pub mod cors;

@@ -71,7 +71,7 @@ impl Reply {
             if has_body(self.status) {
                 headers.insert(header::CONTENT_LENGTH, self.body.len().into());
                 if !self.body.is_empty() {
-                    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain"));
+                    headers.entry(header::CONTENT_TYPE).or_insert(HeaderValue::from_static("text/plain"));
                 }
                 if request.is_none_or(|head| head.method != Method::HEAD) {
                     *out.body_mut() = self.body;

@@ -1,6 +1,6 @@
 //! What happens to a request before its route applies.
 
-use crate::{AccessLog, Fault, Jwt, Pattern, RouteTable, Tracing};
+use crate::{AccessLog, Authorizer, Fault, Jwt, Pattern, RouteTable, Tracing};
 use types::Str;
 
 /// The header in which a proxy passes on the client's certificate.
@@ -98,6 +98,8 @@ plans! {
             /// Also denies an authority that is not a plain host with an optional numeric port.
             host: bool,
         },
+        /// Calls an external authorizer.
+        Authorize(Box<Authorizer>),
         /// Calls an AWS Lambda function. Only Envoy can.
         Lambda {
             /// The function.

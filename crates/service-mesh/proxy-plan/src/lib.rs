@@ -22,6 +22,7 @@ macro_rules! sparse_plans {
 }
 
 pub mod access;
+mod authorizer;
 mod cluster;
 pub mod defaults;
 mod http;
@@ -33,7 +34,9 @@ mod route;
 pub mod sni;
 mod tls;
 
-pub use self::{cluster::*, http::*, jwt::*, listener::*, observe::*, pattern::Pattern, route::*, tls::*};
+pub use self::{
+    authorizer::*, cluster::*, http::*, jwt::*, listener::*, observe::*, pattern::Pattern, route::*, tls::*,
+};
 pub use types::Str;
 
 /// The messages of the incremental xDS protocol.
@@ -43,7 +46,7 @@ pub mod xds {
 }
 
 /// The version of these types. A proxy states it, and the agent closes whatever that version cannot express.
-pub const FORMAT: u32 = 1;
+pub const FORMAT: u32 = 2;
 /// The key of [`FORMAT`], as a decimal string, in the metadata of an xDS node.
 pub const FORMAT_KEY: &str = "plan_format";
 /// The xDS type of all plans. It is one type, so that one response changes a listener, its routes and their clusters together.

@@ -1,6 +1,6 @@
 //! Listeners, and what happens to a connection.
 
-use crate::{AccessLog, Http, ServerTls, access::Access};
+use crate::{AccessLog, Authorizer, Http, ServerTls, access::Access};
 use std::{fmt, net::IpAddr, time::Duration};
 use types::Str;
 
@@ -132,6 +132,9 @@ sparse_plans! {
         pub stat_prefix: Str,
         /// `None` is the cluster that the SNI names.
         pub cluster: Option<Str>,
+        /// Each must allow a new connection.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub authorizers: Vec<Authorizer>,
         /// Unset or zero, the built-in proxy has no limit.
         pub lifetime: Lifetime,
         /// Gets a line when a connection ends.

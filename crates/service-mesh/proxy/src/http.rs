@@ -1,5 +1,6 @@
 //! HTTP connections of clients, and their requests.
 
+mod authorize;
 mod body;
 mod corked;
 mod exchange;

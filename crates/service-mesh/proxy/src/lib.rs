@@ -4,6 +4,7 @@
 //! so one process can run several. `proxy-process` gets the plans and serves the admin API.
 
 mod access_log;
+mod authorizer;
 mod budget;
 mod client;
 mod common;

@@ -111,7 +111,7 @@ impl Listener {
     pub(crate) fn log_refusal(&self, now: Duration, client: Option<SocketAddr>, why: &dyn Display) {
         let client = client.map(tracing::field::display);
         if self.refusals.admits(now) {
-            tracing::info!(listener = %self.plan.name, client, "a connection was refused: {why}");
+            tracing::warn!(listener = %self.plan.name, client, "a connection was refused: {why}");
         } else {
             tracing::debug!(listener = %self.plan.name, client, "a connection was refused: {why}");
         }

@@ -149,6 +149,33 @@ impl Decisions {
     }
 }
 
+/// The results of authorizers, by their prefixes.
+#[derive(Default)]
+pub(crate) struct Verdicts(Mutex<BTreeMap<Str, Arc<AuthorizerStats>>>);
+
+#[derive(Default)]
+pub(crate) struct AuthorizerStats {
+    pub(crate) allowed: Counter,
+    pub(crate) denied: Counter,
+    pub(crate) errors: Counter,
+    pub(crate) warnings: crate::throttle::Throttle,
+}
+
+impl Verdicts {
+    pub(crate) fn of(&self, prefix: &Str) -> Arc<AuthorizerStats> {
+        self.0.lock().entry(prefix.clone()).or_default().clone()
+    }
+
+    fn visit(&self, name: &str, each: &mut dyn FnMut(&str, Value<'_>)) {
+        for (prefix, stats) in &*self.0.lock() {
+            for (word, count) in [("ok", &stats.allowed), ("denied", &stats.denied), ("error", &stats.errors)]
+            {
+                count.visit(&format!("{name}.{prefix}.{word}"), each);
+            }
+        }
+    }
+}
+
 macro_rules! stats {
     ($($set:ident { $($field:ident: $kind:ident = $name:literal,)* })*) => {$(
         #[derive(Default)]
@@ -201,6 +228,7 @@ stats! {
         overloads: Counter = "downstream_rq_overload_close",
         no_route: Counter = "no_route",
         access: Decisions = "rbac",
+        verdicts: Verdicts = "ext_authz",
         tokens_allowed: Counter = "jwt_authn.allowed",
         tokens_denied: Counter = "jwt_authn.denied",
         delays: Counter = "fault.delays_injected",
@@ -226,6 +254,7 @@ stats! {
     GlobalStats {
         intentions: Decisions = "connect_authz.rbac",
         listener_access: Decisions = "listener_access.rbac",
+        verdicts: Verdicts = "ext_authz",
         within_rate: Counter = "rate_limit.http_local_rate_limit.ok",
         rate_limited: Counter = "rate_limit.http_local_rate_limit.rate_limited",
         logs_dropped: Counter = "access_logs.dropped",

@@ -1,6 +1,7 @@
 //! Forwards TCP connections and upgraded HTTP connections.
 
 use crate::{
+    authorizer,
     client::Client,
     common::unless_zero,
     drain::{Drain, Role},
@@ -12,7 +13,10 @@ use crate::{
     upstream::{Call, Failure},
 };
 use gateway::{Count, LAST_BYTES_TIMEOUT};
-use proxy_core::format::Record;
+use proxy_core::{
+    format::{Facts, Record},
+    reply::Reply,
+};
 use proxy_plan::{Handler, Tcp};
 use std::{
     future::pending,
@@ -43,6 +47,7 @@ pub(crate) async fn serve(
     let upstream = Box::pin(connect(client, plan, &stats, &mut record)).await;
     let is_guarded =
         chain.plan().access.is_some() || chain.plan().tls.is_some() || chain.listener.plan.edge.is_some();
+    let authorizers = plan.authorizers.clone();
     // A connection may outlive many plans, and keeps one only for its log.
     let logged = chain.log().is_some().then_some(chain);
     if let Some(upstream) = upstream {
@@ -52,10 +57,13 @@ pub(crate) async fn serve(
             let Some(chain) = client.chain(&snapshot) else {
                 return !is_guarded && !client.has_listener(&snapshot);
             };
-            match chain.plan().handler {
+            match &chain.plan().handler {
                 Handler::Close => false,
                 Handler::Http(_) => !is_guarded,
-                Handler::Tcp(_) => client.is_allowed_by(chain.plan()),
+                Handler::Tcp(now) => {
+                    now.authorizers.iter().all(|one| authorizers.contains(one))
+                        && client.is_allowed_by(chain.plan())
+                }
             }
         };
         let traffic = Traffic::default();
@@ -101,7 +109,22 @@ pub(crate) async fn serve(
     }
 }
 
+async fn authorize(client: &Client, plan: &Tcp, record: &Record) -> Result<(), Reply> {
+    let common = &client.shared.common;
+    let facts = Facts::new(&client.facts, record, &common.context.hostname);
+    for plan in &plan.authorizers {
+        Box::pin(authorizer::check(&client.shared, plan, &facts, None, &common.stats.global.verdicts))
+            .await?;
+    }
+    Ok(())
+}
+
 async fn connect(client: &Client, plan: &Tcp, stats: &TcpStats, record: &mut Record) -> Option<Stream> {
+    if let Err(denial) = authorize(client, plan, record).await {
+        record.flag(denial.flag);
+        record.details = denial.details;
+        return None;
+    }
     let (shared, name) = (&client.shared, plan.cluster.as_ref().or(client.facts.server_name.as_ref()));
     let cluster = name.and_then(|name| shared.cluster(name, None));
     // A client must not borrow the proxy's certificate by naming a cluster that presents it.

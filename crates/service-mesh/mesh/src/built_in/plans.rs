@@ -134,7 +134,8 @@ impl Plans {
     ) -> (Option<Listener>, BTreeSet<Str>) {
         let (name, mut settings) = (&listener.name, BTreeSet::new());
         for chain in listener.chains.iter_mut().chain(listener.default_chain.as_deref_mut()) {
-            if let Some(setting) = self.closing(name, chain, extensions) {
+            let misplaced = extensions.add_authorizers(name, &mut chain.handler, self.is_gateway);
+            if let Some(setting) = misplaced.or_else(|| self.closing(name, chain, extensions)) {
                 settings.insert(Str::new(setting));
                 *chain = Chain { matches: std::mem::take(&mut chain.matches), ..Chain::default() };
             } else if let Handler::Http(http) = &mut chain.handler {

@@ -123,6 +123,43 @@ fn an_extension_closes_its_side_even_if_it_is_not_required() {
 }
 
 #[test]
+fn a_listener_has_its_authorizer_or_is_closed() {
+    let target = json!({ "Target": { "URI": "127.0.0.1:9191" } });
+    let [http, grpc] = ["HttpService", "GrpcService"].map(|service| json!({ service: target }));
+    let with_metadata = json!({ "GrpcService": target, "MetadataContextNamespaces": ["jwt"] });
+    let before = |name: &str| json!({ "Location": "BeforeFirstMatch", "FilterName": name });
+    for (protocol, config, place, expected) in [
+        ("http", &http, json!({}), Some("Intentions Authorize")),
+        ("http", &grpc, json!({ "Location": "First" }), Some("Authorize Intentions")),
+        ("http", &http, before("envoy.filters.http.rbac"), Some("Authorize Intentions")),
+        ("http", &http, before("missing"), None),
+        ("http", &with_metadata, json!({}), None),
+        ("tcp", &grpc, json!({}), Some("local_ext_authz")),
+        ("tcp", &http, json!({}), None),
+    ] {
+        let mut world = world(
+            protocol,
+            &[extended("builtin/ext-authz", json!({ "Config": config, "InsertOptions": place }))],
+        );
+        world.kind = Some(ProxyKind::Planned { format: 2, has_bootstrap: true });
+        let resources = sidecar(&world, json!({}), json!({}));
+        let name = |filter: &Filter| match filter {
+            Filter::Intentions => Some("Intentions"),
+            Filter::Authorize(_) => Some("Authorize"),
+            _ => None,
+        };
+        let public = listeners(&resources).into_iter().find(|listener| listener.name.starts_with("public"));
+        let steps = public.map(|listener| match &listener.chains[0].handler {
+            Handler::Http(http) => Vec::from_iter(http.filters.iter().filter_map(name)).join(" "),
+            Handler::Tcp(tcp) => tcp.authorizers[0].cluster.to_string(),
+            Handler::Close => String::new(),
+        });
+        assert_eq!(steps.as_deref(), expected, "{protocol} {config} {place}");
+        assert_eq!(resources.refused.is_empty(), expected.is_some());
+    }
+}
+
+#[test]
 fn an_escape_hatch_closes_what_it_replaces() {
     for (key, of_upstream, expected, empty) in [
         ("envoy_public_listener_json", false, "api db exposed_path_up", ""),

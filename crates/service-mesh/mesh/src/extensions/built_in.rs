@@ -1,9 +1,9 @@
-//! What extensions mean for a built-in proxy, which can run none but `praetor/fault`.
+//! What extensions mean for a built-in proxy, which can run none but `builtin/ext-authz` and `praetor/fault`.
 
 use super::{Change, Extension, Extensions, OTEL_LOG, Patch, Side, upstream};
 use crate::kind::Kind;
 use entries::proxy::route_policy::FAULT_EXTENSION;
-use proxy_plan::Fault;
+use proxy_plan::{Cluster, Fault, Handler};
 
 impl Extension {
     /// Whether it is known not to control access.
@@ -20,6 +20,42 @@ impl Patch {
 }
 
 impl Extensions {
+    /// For a proxy that cannot call authorizers. They then need Envoy.
+    pub(crate) fn discard_authorizer_plans(&mut self) {
+        for extension in &mut self.list {
+            if let Ok(Change::Authorize(_, planned)) = &mut extension.does {
+                *planned = None;
+            }
+        }
+    }
+
+    /// The clusters of the authorizers on the proxy's host.
+    pub(crate) fn authorizer_clusters(&self) -> Vec<Cluster> {
+        let each = self.list.iter().filter_map(|extension| match &extension.does {
+            Ok(Change::Authorize(_, Some(planned))) => planned.cluster.clone(),
+            _ => None,
+        });
+        each.collect()
+    }
+
+    /// Adds the authorizers of `listener` to one of its filter chains. Returns the extension of one that has no place there.
+    pub(crate) fn add_authorizers(
+        &self,
+        listener: &str,
+        handler: &mut Handler,
+        either_side: bool,
+    ) -> Option<&str> {
+        for extension in &self.list {
+            if let Ok(Change::Authorize(filter, Some(planned))) = &extension.does
+                && (either_side || Side::of(Kind::Listener, listener) == Some(filter.side))
+                && !planned.add(&filter.place, handler)
+            {
+                return Some(&extension.name);
+            }
+        }
+        None
+    }
+
     /// The first extension that may control access through a filter chain of `listener`. `target` is the cluster or route table that
     /// the chain leads to. A gateway's listeners are both inbound and outbound, so `either_side` is set for them.
     pub(crate) fn needing_envoy(
@@ -38,9 +74,9 @@ impl Extensions {
         let patches =
             |patch: &Patch| patch.side.map_or(either_side || side.is_some(), is_on) && patch.names(&names);
         let concerned = |extension: &&Extension| match &extension.does {
-            Ok(Change::Filter(filter)) => is_on(filter.side),
+            Ok(Change::Filter(filter) | Change::Authorize(filter, None)) => is_on(filter.side),
             Ok(Change::Override(all)) => all.iter().any(patches),
-            Ok(Change::Fault(..) | Change::Log { .. } | Change::Nothing) => false,
+            Ok(Change::Authorize(..) | Change::Fault(..) | Change::Log { .. } | Change::Nothing) => false,
             Err(_) => is_on(extension.side),
         };
         self.list.iter().filter(|e| !e.is_optional()).find(concerned).map(|e| e.name.as_str())

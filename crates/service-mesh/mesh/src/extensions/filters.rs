@@ -10,12 +10,13 @@ use crate::{
         json::{field, filter, http_options, managers, seconds, socket, some, static_cluster, typed},
     },
 };
-use entries::proxy::{check_regex, headers, route_policy::read_fault_extension};
+use entries::proxy::{headers, route_policy::read_fault_extension};
+use proxy_plan::Address;
 use serde_json::{Map, Value as Json, json};
 use service_config::server_name;
 use types::{Tenancy, record::EnvoyExtension};
 
-const ROUTER: &str = "envoy.filters.http.router";
+pub(super) const ROUTER: &str = "envoy.filters.http.router";
 const TCP_PROXY: &str = "envoy.filters.network.tcp_proxy";
 /// How long an answer of another service may take where nothing is said, nanoseconds.
 const TIMEOUT_NS: i64 = 1_000_000_000;
@@ -53,7 +54,7 @@ pub(super) struct Place {
 }
 
 impl Place {
-    fn read(given: &Settings) -> Result<Self, String> {
+    pub(super) fn read(given: &Settings) -> Result<Self, String> {
         const KNOWN: [&str; 6] =
             ["First", "Last", "BeforeFirstMatch", "AfterFirstMatch", "BeforeLastMatch", "AfterLastMatch"];
         let options = given.inner("InsertOptions").unwrap_or_default();
@@ -64,8 +65,13 @@ impl Place {
         Ok(Self { location: location.to_owned(), name: options.text("FilterName").to_owned() })
     }
 
-    /// Puts a filter there. The one that ends the list stays at its end.
     fn insert(&self, filters: &mut Vec<Json>, new: &Json, last: &str) -> Result<(), String> {
+        filters.insert(self.position(filters, last)?, new.clone());
+        Ok(())
+    }
+
+    /// Where a new filter goes. The one that ends the list stays at its end.
+    pub(super) fn position(&self, filters: &[Json], last: &str) -> Result<usize, String> {
         let name = if self.name.is_empty() { last } else { &self.name };
         let mut found = filters.iter().enumerate().filter(|(_, f)| f["name"] == name).map(|(i, _)| i);
         let (first, last) = (found.next(), found.next_back());
@@ -79,8 +85,7 @@ impl Place {
             _ => first,
         };
         let at = at.ok_or_else(|| format!("there is no filter {name}"))?;
-        filters.insert(at.min(filters.len().saturating_sub(1)), new.clone());
-        Ok(())
+        Ok(at.min(filters.len().saturating_sub(1)))
     }
 }
 
@@ -151,7 +156,7 @@ pub(super) fn lua(given: &Settings) -> Result<Change, String> {
     Ok(Change::Filter(Filter { side, http, network: None, place: Place::read(given)? }))
 }
 
-fn inbound(given: &Settings, key: &str) -> Result<Side, String> {
+pub(super) fn inbound(given: &Settings, key: &str) -> Result<Side, String> {
     match given.text(key) {
         "" => Ok(Side::Inbound),
         text => Side::read(text).map_err(|e| format!("{key}: {e}")),
@@ -159,22 +164,34 @@ fn inbound(given: &Settings, key: &str) -> Result<Side, String> {
 }
 
 /// Another service that is asked.
-struct Target {
-    cluster: String,
-    uri: String,
-    timeout: Json,
+pub(super) struct Target {
+    pub(super) cluster: String,
+    pub(super) uri: String,
+    pub(super) timeout_ns: i64,
+    /// Set unless it is an upstream.
+    pub(super) local: Option<Address>,
     /// A cluster to add for it.
-    new: Option<(String, Json)>,
+    pub(super) new: Option<(String, Json)>,
 }
 
 /// Reads `Target`: an upstream, or an address of this machine.
-fn target(of: &Settings, near: &Neighbourhood<'_>, own: &str, http2: bool) -> Result<Target, String> {
+pub(super) fn target(
+    of: &Settings,
+    near: &Neighbourhood<'_>,
+    own: &str,
+    http2: bool,
+) -> Result<Target, String> {
     let target = of.inner("Target").ok_or("Target is missing")?;
-    let timeout = seconds(target.nanos("Timeout").filter(|ns| *ns >= 0).unwrap_or(TIMEOUT_NS));
+    let timeout_ns = target.nanos("Timeout").filter(|ns| *ns >= 0).unwrap_or(TIMEOUT_NS);
     if let Some(service) = target.inner("Service") {
         let name = service.text("Name");
-        let cluster = server_name("", name, near.tenancy, near.datacenter, near.trust_domain).to_string();
-        return Ok(Target { uri: format!("http://{name}"), cluster, timeout, new: None });
+        let or_own = |key, own| Some(service.text(key)).filter(|given| !given.is_empty()).unwrap_or(own);
+        let tenancy = Tenancy::new(
+            or_own("Partition", near.tenancy.partition()),
+            or_own("Namespace", near.tenancy.namespace()),
+        );
+        let cluster = server_name("", name, &tenancy, near.datacenter, near.trust_domain).to_string();
+        return Ok(Target { uri: format!("http://{name}"), cluster, timeout_ns, local: None, new: None });
     }
     let uri = target.text("URI");
     let bad = || format!("Target.URI {uri:?}: write an address of this machine, as localhost:9191");
@@ -192,31 +209,16 @@ fn target(of: &Settings, near: &Neighbourhood<'_>, own: &str, http2: bool) -> Re
         cluster["typed_extension_protocol_options"] = http_options(explicit);
     }
     let uri = if uri.contains("://") { uri.to_owned() } else { format!("http://{uri}") };
-    Ok(Target { cluster: own.to_owned(), uri, timeout, new: Some((own.to_owned(), cluster)) })
+    Ok(Target {
+        cluster: own.to_owned(),
+        uri,
+        timeout_ns,
+        local: Some(Address::Tcp(host.into(), port)),
+        new: Some((own.to_owned(), cluster)),
+    })
 }
 
-/// Texts that are compared: `[{Exact = "a"}, {Prefix = "x-"}]`.
-fn patterns(of: &Settings, key: &str) -> Result<Json, String> {
-    if of.list(key).is_empty() {
-        return Ok(Json::Null);
-    }
-    let one = |value: &Json| {
-        let given = Settings::of(Some(value.clone()));
-        check_regex(key, given.text("SafeRegex"))?;
-        let texts = ["Exact", "Prefix", "Suffix", "Contains"].iter().find(|how| !given.text(how).is_empty());
-        let mut out = match texts {
-            Some(how) => json!({ how.to_lowercase(): given.text(how) }),
-            None => json!({ "safe_regex": { "regex": given.text("SafeRegex") } }),
-        };
-        if given.flag("IgnoreCase") && texts.is_some() {
-            out["ignore_case"] = true.into();
-        }
-        Ok(out)
-    };
-    Ok(json!({ "patterns": of.list(key).iter().map(one).collect::<Result<Json, String>>()? }))
-}
-
-fn pairs(of: &Settings, key: &str) -> Result<Json, String> {
+pub(super) fn pairs(of: &Settings, key: &str) -> Result<Json, String> {
     if of.list(key).is_empty() {
         return Ok(Json::Null);
     }
@@ -229,96 +231,13 @@ fn pairs(of: &Settings, key: &str) -> Result<Json, String> {
     of.list(key).iter().map(one).collect()
 }
 
-fn grpc(of: &Settings, target: &Target) -> Result<Json, String> {
+pub(super) fn grpc(of: &Settings, target: &Target) -> Result<Json, String> {
     let authority = Some(of.text("Authority")).filter(|a| !a.is_empty());
     Ok(some(json!({
         "envoy_grpc": some(json!({ "cluster_name": target.cluster, "authority": authority })),
-        "timeout": target.timeout,
+        "timeout": seconds(target.timeout_ns),
         "initial_metadata": pairs(of, "InitialMetadata")?,
     })))
-}
-
-/// Asks another service whether a request or connection may pass.
-pub(super) fn ext_authz(
-    given: &Settings,
-    required: bool,
-    near: &Neighbourhood<'_>,
-    clusters: &mut Vec<(String, Json)>,
-) -> Result<Change, String> {
-    const OWN: &str = "local_ext_authz";
-    let config = given.inner("Config").ok_or("Config is missing")?;
-    let value = |key: &str| config.get(key).cloned().unwrap_or_default();
-    let text = |of: &Settings, key: &str| match of.text(key) {
-        "" => Json::Null,
-        text => text.into(),
-    };
-    let mut allowed_headers = Json::Null;
-    let (grpc_service, http_service, target) =
-        match (config.inner("GrpcService"), config.inner("HttpService")) {
-            (Some(service), None) => {
-                let target = target(&service, near, OWN, true)?;
-                (grpc(&service, &target)?, Json::Null, target)
-            }
-            (None, Some(service)) => {
-                let target = target(&service, near, OWN, false)?;
-                let r = service.inner("AuthorizationRequest").unwrap_or_default();
-                allowed_headers = patterns(&r, "AllowedHeaders")?;
-                let request = some(json!({ "headers_to_add": pairs(&r, "HeadersToAdd")? }));
-                let r = service.inner("AuthorizationResponse").unwrap_or_default();
-                let response = some(json!({
-                    "allowed_upstream_headers": patterns(&r, "AllowedUpstreamHeaders")?,
-                    "allowed_upstream_headers_to_append": patterns(&r, "AllowedUpstreamHeadersToAppend")?,
-                    "allowed_client_headers": patterns(&r, "AllowedClientHeaders")?,
-                    "allowed_client_headers_on_success": patterns(&r, "AllowedClientHeadersOnSuccess")?,
-                    "dynamic_metadata_from_headers": patterns(&r, "DynamicMetadataFromHeaders")?,
-                }));
-                // Envoy rejects a prefix without its leading slash.
-                let prefix = Some(service.text("PathPrefix")).filter(|path| !path.is_empty());
-                let http = some(json!({
-                    "server_uri": { "uri": target.uri, "cluster": target.cluster, "timeout": target.timeout },
-                    "path_prefix": prefix.map(|path| format!("/{}", path.strip_prefix('/').unwrap_or(path))),
-                    "authorization_request": request,
-                    "authorization_response": response,
-                }));
-                (Json::Null, http, target)
-            }
-            _ => return Err("Config needs either GrpcService or HttpService".to_owned()),
-        };
-    clusters.extend(target.new);
-    let body = config.inner("WithRequestBody").map(|b| {
-        some(json!({
-            "max_request_bytes": b.number("MaxRequestBytes"),
-            "allow_partial_message": b.get("AllowPartialMessage"),
-            "pack_as_bytes": b.get("PackAsBytes"),
-        }))
-    });
-    let namespaces = config.list("MetadataContextNamespaces").iter().cloned();
-    let namespaces: Vec<Json> = std::iter::once("consul".into()).chain(namespaces).collect();
-    let common = json!({
-        "stat_prefix": if config.text("StatPrefix").is_empty() { "response" } else { config.text("StatPrefix") },
-        "grpc_service": grpc_service,
-        // The server of an optional extension may be unavailable.
-        "failure_mode_allow": !required,
-        "include_peer_certificate": value("IncludePeerCertificate"),
-        "transport_api_version": "V3",
-        "bootstrap_metadata_labels_key": text(&config, "BootstrapMetadataLabelsKey"),
-    });
-    let mut http = common.clone();
-    http["http_service"] = http_service.clone();
-    http["allowed_headers"] = allowed_headers;
-    http["with_request_body"] = body.into();
-    http["clear_route_cache"] = value("ClearRouteCache");
-    http["metadata_context_namespaces"] = namespaces.into();
-    http["status_on_error"] = config.number("StatusOnError").map(|code| json!({ "code": code })).into();
-    let asks_by_grpc = http_service.is_null();
-    Ok(Change::Filter(Filter {
-        side: inbound(given, "ListenerType")?,
-        http: Some(filter("envoy.filters.http.ext_authz", "http.ext_authz.v3.ExtAuthz", some(http))),
-        network: asks_by_grpc.then(|| {
-            filter("envoy.filters.network.ext_authz", "network.ext_authz.v3.ExtAuthz", some(common))
-        }),
-        place: Place::read(given)?,
-    }))
 }
 
 /// Runs a program on requests or connections.
@@ -344,7 +263,7 @@ pub(super) fn wasm(
             let mut asked = Map::new();
             asked.insert("Target".into(), json!({ "Service": uri.get("Service"), "Timeout": uri.get("Timeout"), "URI": uri.text("URI") }));
             let target = target(&Settings::of(Some(Json::Object(asked))), near, "local_wasm", false)?;
-            let at = json!({ "uri": uri.text("URI"), "cluster": target.cluster, "timeout": target.timeout });
+            let at = json!({ "uri": uri.text("URI"), "cluster": target.cluster, "timeout": seconds(target.timeout_ns) });
             clusters.extend(target.new);
             json!({ "remote": { "http_uri": at, "sha256": remote.text("SHA256") } })
         }
@@ -432,5 +351,6 @@ pub(super) fn otel_log(
 
 /// Names of clusters that extensions bring with them.
 pub(super) fn is_own(name: &str) -> bool {
-    ["local_ext_authz", "local_wasm", "local_otel_access_logging"].contains(&name)
+    name.starts_with(super::authorizer::CLUSTER) && !name.contains('.')
+        || ["local_wasm", "local_otel_access_logging"].contains(&name)
 }

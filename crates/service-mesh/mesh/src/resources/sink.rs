@@ -16,7 +16,8 @@ use crate::{
     write::{self, SOURCED_METADATA_SINCE, Writer},
 };
 use proxy_plan::{
-    Address, Cluster, Discovery, Endpoints, Listener, Resource as Plan, RouteTable, Routes, Secret,
+    Address, Authorizer, Cluster, Discovery, Endpoints, Listener, Resource as Plan, RouteTable, Routes,
+    Secret,
 };
 use std::{collections::BTreeSet, sync::Arc};
 use types::{
@@ -59,10 +60,16 @@ impl Resources {
         };
         let given = service.proxy.as_deref().map_or(&[][..], |proxy| &proxy.envoy_extensions);
         self.extensions = Extensions::new(given, proxy.version, &near);
+        if !matches!(proxy.kind, ProxyKind::Planned { format: Authorizer::SINCE_FORMAT.., .. }) {
+            self.extensions.discard_authorizer_plans();
+        }
         self.writer.reads_metadata |= self.extensions != Extensions::default();
         if let Some(plans) = &mut self.plans {
             plans.ignored.extend(self.extensions.ignored(true).map(Str::new));
             self.keeps_nothing |= self.extensions.may_control_access();
+            for cluster in self.extensions.authorizer_clusters() {
+                self.store(Kind::Cluster, cluster.name.clone(), &Plan::Cluster(Box::new(cluster)));
+            }
             return;
         }
         for (name, value) in self.extensions.clusters().to_vec() {

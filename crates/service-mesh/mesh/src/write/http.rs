@@ -110,6 +110,8 @@ pub(crate) fn rbac_filter(name: &str, settings: Json) -> Json {
 pub(crate) fn http_filter(plan: &Filter) -> Vec<Json> {
     vec![match plan {
         Filter::Jwt(plan) => return jwt::filters(plan),
+        // Envoy gets its authorizers from the extension, so this only stands in for one, and denies.
+        Filter::Authorize(_) => rbac_filter("envoy.filters.http.ext_authz", json!({ "rules": {} })),
         Filter::Cors => filter(CORS, "http.cors.v3.Cors", json!({})),
         Filter::RouteFault => fault_filter(FAULT, None),
         Filter::CalleeFault(index) => fault_filter(&callee_fault_name(*index), None),

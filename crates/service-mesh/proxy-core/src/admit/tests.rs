@@ -13,7 +13,7 @@ fn admit_in_mesh(http: Value, edge: bool, headers: &[(&str, &str)]) -> HeaderMap
 
 #[test]
 fn an_absolute_target_replaces_the_host_only_in_http_1() {
-    let request = || crate::testing::parts("GET http://a+b:80/é?é", &[("host", "c")]);
+    let request = || parts("GET http://a+b:80/é?é", &[("host", "c")]);
     let head = validate(request()).unwrap();
     assert_eq!((head.authority(), head.target.as_str()), ("a+b:80", "/%C3%A9?%C3%A9"));
     let mut http2 = request();
@@ -23,7 +23,7 @@ fn an_absolute_target_replaces_the_host_only_in_http_1() {
 
 #[test]
 fn cookies_count_as_one_field() {
-    let head = crate::testing::head("GET /", &[("cookie", "a=b"); 200]);
+    let head = head("GET /", &[("cookie", "a=b"); 200]);
     assert_eq!(head.cookies("a").count(), 200);
 }
 

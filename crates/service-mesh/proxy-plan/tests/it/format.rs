@@ -1,16 +1,16 @@
-//! The JSON form of plans. Agents and proxies of different releases exchange it, so `format-1.jsonl` only ever gains lines.
+//! The JSON form of plans. Agents and proxies of different releases exchange it, so the recordings only ever gain lines.
 
 use proxy_plan::{access, *};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 /// One resource on each line.
-const FORMAT_1: &str = include_str!("format-1.jsonl");
+const RECORDED: &str = concat!(include_str!("format-1.jsonl"), include_str!("format-2.jsonl"));
 
 #[test]
-fn format_1_is_read_and_written_as_recorded() {
+fn each_format_is_read_and_written_as_recorded() {
     let mut changed = Vec::new();
-    for line in FORMAT_1.lines() {
+    for line in RECORDED.lines() {
         let plan: Resource = serde_json::from_str(line).unwrap();
         changed.extend(Some(serde_json::to_string(&plan).unwrap()).filter(|written| written != line));
     }
@@ -40,6 +40,7 @@ fn every_variant_is_recorded() {
         EscapedSlashes,
         Underscores,
         Filter,
+        AuthorizerProtocol,
         Keys,
         Address,
         Direction,
@@ -72,7 +73,7 @@ fn every_variant_is_recorded() {
     for (name, variants) in enums {
         assert!(!variants.is_empty(), "{name}");
         for variant in variants {
-            assert!(FORMAT_1.contains(&format!("\"{variant}\"")), "{name}::{variant}");
+            assert!(RECORDED.contains(&format!("\"{variant}\"")), "{name}::{variant}");
         }
     }
 }
@@ -96,7 +97,7 @@ fn objects(value: &Value, at: &str) -> Vec<String> {
 
 #[test]
 fn an_unknown_field_is_refused_anywhere() {
-    for line in FORMAT_1.lines() {
+    for line in RECORDED.lines() {
         let plan: Value = serde_json::from_str(line).unwrap();
         for at in objects(&plan, "") {
             let mut later = plan.clone();

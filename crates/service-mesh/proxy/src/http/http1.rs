@@ -197,6 +197,10 @@ impl Session<'_> {
                 Exchange::record_refusal(peer, Some(status), "DPE", details);
                 &[]
             }
+            _ if connection.is_over_budget() => {
+                peer.stats.overloads.increment();
+                return Exchange::record_refusal(peer, None, "OM", "overload");
+            }
             End::Expired if !is_responding && connection.has_partial_head() => {
                 Exchange::record_refusal(
                     peer,

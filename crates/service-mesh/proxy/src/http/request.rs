@@ -1,6 +1,7 @@
 //! One request, from its parsed head to the head of its response.
 
 use super::{
+    authorize::authorize,
     body::ResponseBody,
     exchange::Exchange,
     routed::{Prepared, Routed, local},
@@ -43,7 +44,7 @@ async fn route(
     exchange: &Arc<Exchange>,
     chain: &Chain,
     request: &mut Admitted,
-    body: Source,
+    mut body: Source,
     upgrade: Option<OnUpgrade>,
     mut rng: SmallRng,
 ) -> Prepared {
@@ -55,7 +56,7 @@ async fn route(
     if chain.state().keys.iter().any(|source| source.is_pending()) {
         Box::pin(await_keys(chain, rules.http, &request.head)).await;
     }
-    let decision = decide(exchange, chain, rules, request, &mut rng);
+    let decision = apply_filters(exchange, chain, rules, request, &mut body, &mut rng).await;
     inject_delay(exchange, decision.delay).await;
 
     let mut routed = Routed::new(exchange, rules, request, decision, upgrade);
@@ -124,13 +125,43 @@ async fn await_keys(chain: &Chain, http: &Http, head: &Head) {
     }
 }
 
-fn decide(
+/// Chooses the route, and runs the filters in their order.
+async fn apply_filters(
     exchange: &Exchange,
     chain: &Chain,
     rules: Rules<'_>,
     request: &mut Admitted,
+    body: &mut Source,
     rng: &mut SmallRng,
 ) -> Decision {
+    let mut decision =
+        with_environment(exchange, chain, rng, |environment| rules.decide(request, environment));
+    while let Some(authorizer) = rules.authorizer(&decision) {
+        match Box::pin(authorize(exchange, authorizer, &request.head, body)).await {
+            Ok(allowed) => with_environment(exchange, chain, rng, |environment| {
+                rules.resume(allowed, request, environment, &mut decision);
+            }),
+            Err(reply) => {
+                decision.reply = Some(Box::new(reply));
+                break;
+            }
+        }
+    }
+    if let Some(reply) = decision.reply.as_mut().filter(|reply| reply.flag == "NR") {
+        exchange.peer.stats.no_route.increment();
+        if is_misdirected(chain, rules, &request.head) {
+            reply.status = StatusCode::MISDIRECTED_REQUEST;
+        }
+    }
+    decision
+}
+
+fn with_environment<T>(
+    exchange: &Exchange,
+    chain: &Chain,
+    rng: &mut SmallRng,
+    run: impl FnOnce(&mut Environment<'_>) -> T,
+) -> T {
     let (shared, stats) = (exchange.shared(), &exchange.peer.stats);
     let count = |event| match event {
         Event::Access(allowed) => stats.access.count(false, allowed),
@@ -146,14 +177,7 @@ fn decide(
     let unix_seconds = || shared.common.context.clock.unix_ms() / 1000;
     let mut environment =
         Environment { now: exchange.start, unix_seconds: &unix_seconds, rng, keys: &keys, count: &count };
-    let mut decision = rules.decide(request, &mut environment);
-    if let Some(reply) = decision.reply.as_mut().filter(|reply| reply.flag == "NR") {
-        stats.no_route.increment();
-        if is_misdirected(chain, rules, &request.head) {
-            reply.status = StatusCode::MISDIRECTED_REQUEST;
-        }
-    }
-    decision
+    run(&mut environment)
 }
 
 /// Whether a client has reused a connection for a host that another chain of the listener serves.

@@ -182,6 +182,9 @@ impl<'a> Routed<'a> {
             expand(self.exchange, &level.response, &self.request.head, Some((*status, headers)))
                 .apply(headers);
         }
+        for edit in self.decision.authorizer_headers {
+            edit.apply(headers);
+        }
         for (name, value) in self.decision.response_headers {
             headers.insert(name, value);
         }

@@ -45,6 +45,22 @@ pub(crate) enum Source {
     Http1(Incoming),
     /// With whether its data has ended.
     Http2(RecvStream, bool),
+    Buffered(Box<Buffered>),
+}
+
+/// A body whose start was read for an authorizer.
+pub(crate) struct Buffered {
+    data: Bytes,
+    trailers: Option<HeaderMap>,
+    /// `None` if it has ended.
+    rest: Option<Source>,
+    _reserved: Reserved,
+}
+
+/// Why the start of a body could not be read.
+pub(super) enum PeekError {
+    Broken,
+    Overloaded,
 }
 
 impl Source {
@@ -56,11 +72,21 @@ impl Source {
         match self {
             Self::Http1(body) => body.is_end_stream(),
             Self::Http2(stream, _) => stream.is_end_stream(),
+            Self::Buffered(body) => {
+                body.data.is_empty() && body.trailers.is_none() && body.rest.as_ref().is_none_or(Self::is_end)
+            }
         }
     }
 
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Next {
         Poll::Ready(match self {
+            Self::Buffered(body) if !body.data.is_empty() => {
+                Some(Ok(Frame::data(std::mem::take(&mut body.data))))
+            }
+            Self::Buffered(body) => match &mut body.rest {
+                Some(rest) => ready!(rest.poll(cx)),
+                None => body.trailers.take().map(|trailers| Ok(Frame::trailers(trailers))),
+            },
             Self::Http1(body) => match ready!(Pin::new(body).poll_frame(cx)) {
                 // HTTP/1 trailers are dropped, as in Envoy.
                 Some(Ok(frame)) => frame.is_data().then_some(Ok(frame)),
@@ -77,6 +103,30 @@ impl Source {
                 ready!(stream.poll_trailers(cx))?.map(|trailers| Ok(Frame::trailers(trailers)))
             }
         })
+    }
+
+    /// Returns all its data, or more than `limit` bytes. They remain to be read, unless it fails or is cancelled.
+    pub(super) async fn peek(&mut self, limit: usize, mut reserved: Reserved) -> Result<Bytes, PeekError> {
+        let mut data = Vec::new();
+        let (has_ended, trailers) = loop {
+            if data.len() > limit {
+                break (false, None);
+            }
+            let frame = poll_fn(|cx| self.poll(cx)).await.transpose().map_err(|_broken| PeekError::Broken)?;
+            match frame.map(Frame::into_data) {
+                Some(Ok(more)) if reserved.grow(more.len(), usize::MAX) => data.extend_from_slice(&more),
+                Some(Ok(_)) => return Err(PeekError::Overloaded),
+                Some(Err(frame)) => break (true, frame.into_trailers().ok()),
+                None => break (true, None),
+            }
+        };
+        let data = Bytes::from(data);
+        let buffered = Buffered { data: data.clone(), trailers, rest: None, _reserved: reserved };
+        let rest = std::mem::replace(self, Self::Buffered(Box::new(buffered)));
+        if let Self::Buffered(buffered) = self {
+            buffered.rest = (!has_ended).then_some(rest);
+        }
+        Ok(data)
     }
 
     /// Reads all of it; `None` if it breaks off, or does not fit the limit or the budget.

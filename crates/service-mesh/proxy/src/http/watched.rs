@@ -22,6 +22,10 @@ impl Watched {
         Self { stream, peer, head: (0, None) }
     }
 
+    pub(super) fn is_over_budget(&self) -> bool {
+        self.head.0 > FREE_HEAD_BYTES && self.head.1.is_none()
+    }
+
     pub(super) fn has_partial_head(&self) -> bool {
         self.head.0 > 0 && self.peer.activity.lock().head_since.is_some()
     }

@@ -289,15 +289,9 @@ pub(crate) async fn fetch(
     if cluster.plan.tls.is_some() {
         headers.insert("x-forwarded-proto", http::HeaderValue::from_static("https"));
     }
-    let head = Head {
-        method: if body.is_some() { Method::POST } else { Method::GET },
-        target: url.path_and_query().cloned().unwrap_or(http::uri::PathAndQuery::from_static("/")).into(),
-        version: Version::HTTP_11,
-        headers,
-        length: body.as_ref().map(|(_, bytes)| bytes.len() as u64),
-        websocket: false,
-        accepts_trailers: false,
-    };
+    let method = if body.is_some() { Method::POST } else { Method::GET };
+    let target = url.path_and_query().cloned().unwrap_or(http::uri::PathAndQuery::from_static("/"));
+    let head = Head::new(method, target.into(), headers, body.as_ref().map(|(_, bytes)| bytes.len() as u64));
     let body = Replayable::Whole(body.map(|(_, bytes)| bytes).unwrap_or_default());
     let mut answer = Call::new(shared, cluster, shared.common.rng())
         .send(&head, &body)

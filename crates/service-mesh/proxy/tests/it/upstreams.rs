@@ -46,6 +46,27 @@ async fn a_cancelled_request_reveals_a_silent_connection() {
 }
 
 #[tokio::test]
+async fn a_busy_server_loses_no_stream_to_an_unanswered_ping() {
+    let rig = Rig::new();
+    let (mut client, upstream) = start(&rig, "Http2").await;
+    let forward =
+        json!({ "to": { "Cluster": "app" }, "timeout": Duration::ZERO, "idle_timeout": Duration::ZERO });
+    rig.apply(json!([rig.listener("in", json!([forwarding(forward)]))])).await;
+    let response = get(&mut client);
+    let mut busy = h2::server::handshake(upstream.accept().await.unwrap().0).await.unwrap();
+    let (_request, mut respond) = busy.accept().await.unwrap().unwrap();
+    tokio::time::pause();
+    tokio::time::sleep(Duration::from_secs(400)).await;
+    tokio::time::resume();
+
+    let _next = get(&mut client);
+    timeout(PATIENCE, upstream.accept()).await.expect("it takes a new connection").unwrap();
+    respond.send_response(Response::new(()), true).unwrap();
+    rig.tasks.spawn("application", async move { drop(busy.accept().await) });
+    assert_eq!(timeout(PATIENCE, response).await.unwrap().unwrap().status(), 200);
+}
+
+#[tokio::test]
 async fn a_burst_stays_within_the_stream_limit_of_a_new_connection() {
     let rig = Rig::new();
     let (mut client, upstream) = start(&rig, "Http2").await;

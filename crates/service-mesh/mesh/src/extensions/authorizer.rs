@@ -1,0 +1,256 @@
+//! `builtin/ext-authz`, as Envoy's filters and as a plan.
+
+use super::{
+    Change, Neighbourhood, Side,
+    filters::{Filter, Place, ROUTER, Target, grpc, inbound, pairs, target},
+};
+use crate::{
+    plan,
+    settings::Settings,
+    write::{
+        http::http_filter,
+        json::{filter, seconds, some},
+    },
+};
+use entries::proxy::check_regex;
+use proxy_plan::{
+    Authorizer, AuthorizerProtocol, CheckedBody, Cluster, Discovery, Handler, HttpAuthorizer,
+    UpstreamProtocol, access::Text,
+};
+use serde_json::{Value as Json, json};
+use types::record::ServiceKind;
+
+/// The cluster of the first authorizer on the proxy's host. Further ones are numbered.
+pub(super) const CLUSTER: &str = "local_ext_authz";
+
+/// Reads the extension's arguments.
+pub(super) fn read(
+    given: &Settings,
+    required: bool,
+    near: &Neighbourhood<'_>,
+    clusters: &mut Vec<(String, Json)>,
+) -> Result<Change, String> {
+    let own = &match clusters.iter().filter(|(name, _)| name.starts_with(CLUSTER)).count() {
+        0 => CLUSTER.to_owned(),
+        earlier => format!("{CLUSTER}_{earlier}"),
+    };
+    let config = given.inner("Config").ok_or("Config is missing")?;
+    let value = |key: &str| config.get(key).cloned().unwrap_or_default();
+    let text = |of: &Settings, key: &str| match of.text(key) {
+        "" => Json::Null,
+        text => text.into(),
+    };
+    let mut allowed_headers = Json::Null;
+    let (grpc_service, http_service, target) = match (
+        config.inner("GrpcService"),
+        config.inner("HttpService"),
+    ) {
+        (Some(service), None) => {
+            let target = target(&service, near, own, true)?;
+            (grpc(&service, &target)?, Json::Null, target)
+        }
+        (None, Some(service)) => {
+            let target = target(&service, near, own, false)?;
+            let r = service.inner("AuthorizationRequest").unwrap_or_default();
+            allowed_headers = patterns(&r, "AllowedHeaders")?;
+            let request = some(json!({ "headers_to_add": pairs(&r, "HeadersToAdd")? }));
+            let r = service.inner("AuthorizationResponse").unwrap_or_default();
+            let response = some(json!({
+                "allowed_upstream_headers": patterns(&r, "AllowedUpstreamHeaders")?,
+                "allowed_upstream_headers_to_append": patterns(&r, "AllowedUpstreamHeadersToAppend")?,
+                "allowed_client_headers": patterns(&r, "AllowedClientHeaders")?,
+                "allowed_client_headers_on_success": patterns(&r, "AllowedClientHeadersOnSuccess")?,
+                "dynamic_metadata_from_headers": patterns(&r, "DynamicMetadataFromHeaders")?,
+            }));
+            let http = some(json!({
+                "server_uri": { "uri": target.uri, "cluster": target.cluster, "timeout": seconds(target.timeout_ns) },
+                "path_prefix": path_prefix(&service),
+                "authorization_request": request,
+                "authorization_response": response,
+            }));
+            (Json::Null, http, target)
+        }
+        _ => return Err("Config needs either GrpcService or HttpService".to_owned()),
+    };
+    let planned = Planned::new(&config, &target).map(Box::new);
+    clusters.extend(target.new);
+    let body = config.inner("WithRequestBody").map(|b| {
+        some(json!({
+            "max_request_bytes": b.number("MaxRequestBytes"),
+            "allow_partial_message": b.get("AllowPartialMessage"),
+            "pack_as_bytes": b.get("PackAsBytes"),
+        }))
+    });
+    let namespaces = config.list("MetadataContextNamespaces").iter().cloned();
+    let namespaces: Vec<Json> = std::iter::once("consul".into()).chain(namespaces).collect();
+    let common = json!({
+        "stat_prefix": stat_prefix(&config),
+        "grpc_service": grpc_service,
+        // The server of an optional extension may be unavailable.
+        "failure_mode_allow": !required,
+        "include_peer_certificate": value("IncludePeerCertificate"),
+        "transport_api_version": "V3",
+        "bootstrap_metadata_labels_key": text(&config, "BootstrapMetadataLabelsKey"),
+    });
+    let mut http = common.clone();
+    http["http_service"] = http_service.clone();
+    http["allowed_headers"] = allowed_headers;
+    http["with_request_body"] = body.into();
+    http["clear_route_cache"] = value("ClearRouteCache");
+    http["metadata_context_namespaces"] = namespaces.into();
+    http["status_on_error"] = config.number("StatusOnError").map(|code| json!({ "code": code })).into();
+    let asks_by_grpc = http_service.is_null();
+    let side = inbound(given, "ListenerType")?;
+    let filter = Filter {
+        // A gateway has one kind of listener.
+        side: if near.proxy == ServiceKind::ConnectProxy.as_str() { side } else { Side::Outbound },
+        http: Some(filter("envoy.filters.http.ext_authz", "http.ext_authz.v3.ExtAuthz", some(http))),
+        network: asks_by_grpc.then(|| {
+            filter("envoy.filters.network.ext_authz", "network.ext_authz.v3.ExtAuthz", some(common))
+        }),
+        place: Place::read(given)?,
+    };
+    Ok(Change::Authorize(filter, planned))
+}
+
+/// Texts that are compared: `[{Exact = "a"}, {Prefix = "x-"}]`.
+fn patterns(of: &Settings, key: &str) -> Result<Json, String> {
+    if of.list(key).is_empty() {
+        return Ok(Json::Null);
+    }
+    let one = |value: &Json| {
+        let given = Settings::of(Some(value.clone()));
+        check_regex(key, given.text("SafeRegex"))?;
+        let texts = ["Exact", "Prefix", "Suffix", "Contains"].iter().find(|how| !given.text(how).is_empty());
+        let mut out = match texts {
+            Some(how) => json!({ how.to_lowercase(): given.text(how) }),
+            None => json!({ "safe_regex": { "regex": given.text("SafeRegex") } }),
+        };
+        if given.flag("IgnoreCase") && texts.is_some() {
+            out["ignore_case"] = true.into();
+        }
+        Ok(out)
+    };
+    Ok(json!({ "patterns": of.list(key).iter().map(one).collect::<Result<Json, String>>()? }))
+}
+
+/// Envoy rejects a prefix without its leading slash.
+fn path_prefix(service: &Settings) -> Option<String> {
+    let path = service.text("PathPrefix");
+    (!path.is_empty()).then(|| format!("/{}", path.strip_prefix('/').unwrap_or(path)))
+}
+
+fn stat_prefix(config: &Settings) -> &str {
+    Some(config.text("StatPrefix")).filter(|prefix| !prefix.is_empty()).unwrap_or("response")
+}
+
+/// An authorizer for the built-in proxy.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Planned {
+    authorizer: Authorizer,
+    /// Set unless it is an upstream.
+    pub(super) cluster: Option<Cluster>,
+}
+
+impl Planned {
+    /// `None` if the authorizer expects Envoy's metadata.
+    fn new(config: &Settings, target: &Target) -> Option<Self> {
+        let needs_metadata = config.list("MetadataContextNamespaces").iter().any(|name| name != "consul");
+        if needs_metadata || !config.text("BootstrapMetadataLabelsKey").is_empty() {
+            return None;
+        }
+        let (protocol, headers, version) = match config.inner("GrpcService") {
+            Some(service) => {
+                let authority =
+                    Some(service.text("Authority")).filter(|name| !name.is_empty()).map(Into::into);
+                let includes_certificate = config.flag("IncludePeerCertificate");
+                (
+                    AuthorizerProtocol::Grpc { authority, includes_certificate },
+                    headers(&service, "InitialMetadata"),
+                    UpstreamProtocol::Http2,
+                )
+            }
+            None => {
+                let service = config.inner("HttpService")?;
+                let request = service.inner("AuthorizationRequest").unwrap_or_default();
+                let response = service.inner("AuthorizationResponse").unwrap_or_default();
+                let http = HttpAuthorizer {
+                    path_prefix: path_prefix(&service).unwrap_or_default().into(),
+                    to_authorizer: names(&request, "AllowedHeaders"),
+                    to_upstream: names(&response, "AllowedUpstreamHeaders"),
+                    appended_to_upstream: names(&response, "AllowedUpstreamHeadersToAppend"),
+                    to_allowed_client: names(&response, "AllowedClientHeadersOnSuccess"),
+                    to_denied_client: names(&response, "AllowedClientHeaders"),
+                };
+                (AuthorizerProtocol::Http(http), headers(&request, "HeadersToAdd"), UpstreamProtocol::Http1)
+            }
+        };
+        let authorizer = Authorizer {
+            cluster: target.cluster.as_str().into(),
+            timeout: plan::nanos(target.timeout_ns),
+            protocol,
+            headers,
+            body: config.inner("WithRequestBody").map(|body| CheckedBody {
+                bytes_max: plan::clamped(body.number("MaxRequestBytes").unwrap_or(0)),
+                allows_partial: body.flag("AllowPartialMessage"),
+                as_bytes: body.flag("PackAsBytes"),
+            }),
+            status_on_error: config
+                .number("StatusOnError")
+                .and_then(|code| code.try_into().ok())
+                .filter(|code| *code > 0)
+                .unwrap_or(403),
+            reroutes: config.flag("ClearRouteCache"),
+            stat_prefix: stat_prefix(config).into(),
+        };
+        let cluster = target.local.clone().map(|address| Cluster {
+            name: authorizer.cluster.clone(),
+            discovery: Discovery::Static(address),
+            protocol: version,
+            ..Cluster::default()
+        });
+        Some(Self { authorizer, cluster })
+    }
+
+    /// Adds it to a filter chain. Returns false if it has no place there.
+    pub(super) fn add(&self, place: &Place, handler: &mut Handler) -> bool {
+        match (handler, &self.authorizer.protocol) {
+            (Handler::Close, _) => {}
+            (Handler::Tcp(_), AuthorizerProtocol::Http(_)) => return false,
+            (Handler::Tcp(tcp), AuthorizerProtocol::Grpc { .. }) => {
+                tcp.authorizers.push(self.authorizer.clone());
+            }
+            (Handler::Http(http), _) => {
+                // `InsertOptions` has the names of Envoy's filters.
+                let of_step = |(step, plan)| http_filter(plan).into_iter().map(move |filter| (step, filter));
+                let router = (http.filters.len(), json!({ "name": ROUTER }));
+                let (steps, filters): (Vec<usize>, Vec<_>) =
+                    http.filters.iter().enumerate().flat_map(of_step).chain([router]).unzip();
+                let Ok(at) = place.position(&filters, ROUTER) else { return false };
+                let splits_step = steps[..at].last() == Some(&steps[at]);
+                let filter = proxy_plan::Filter::Authorize(Box::new(self.authorizer.clone()));
+                http.filters.insert(steps[at] + usize::from(splits_step), filter);
+            }
+        }
+        true
+    }
+}
+
+fn headers(of: &Settings, key: &str) -> Vec<(types::Str, types::Str)> {
+    let each = of.list(key).iter().map(|pair| Settings::of(Some(pair.clone())));
+    each.map(|pair| (pair.text("Key").into(), envoy::format::escape(pair.text("Value")).into())).collect()
+}
+
+/// Header names always ignore case here. In Envoy, a name with capitals matches nothing, which lets the client's own header pass.
+fn names(of: &Settings, key: &str) -> Vec<Text> {
+    let one = |value: &Json| {
+        let given = Settings::of(Some(value.clone()));
+        let text = |how| Some(given.text(how)).filter(|text| !text.is_empty()).map(Into::into);
+        (text("Exact").map(|text| Text::Exact(text, true)))
+            .or_else(|| text("Prefix").map(|text| Text::Prefix(text, true)))
+            .or_else(|| text("Suffix").map(|text| Text::Suffix(text, true)))
+            .or_else(|| text("Contains").map(|text| Text::Contains(text, true)))
+            .unwrap_or_else(|| Text::Regex(given.text("SafeRegex").into()))
+    };
+    of.list(key).iter().map(one).collect()
+}

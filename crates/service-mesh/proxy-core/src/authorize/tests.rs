@@ -1,0 +1,158 @@
+use super::*;
+use crate::{
+    admit::{Admitted, Arrival},
+    connection::Connection,
+    decide::{Environment, Rules},
+    routing::Router,
+    testing::{head, plan, rng},
+};
+use proptest::{collection::vec, prelude::*};
+use serde_json::{Value as Json, json};
+use std::time::Duration;
+
+fn authorizer(protocol: Json) -> Json {
+    json!({ "cluster": "c", "timeout": Duration::ZERO, "protocol": protocol, "headers": [], "status_on_error": 403, "reroutes": true, "stat_prefix": "" })
+}
+
+fn owning(prefix: &str) -> Json {
+    json!({ "Authorize": authorizer(json!({ "Http": { "to_upstream": [{ "Prefix": [prefix, true] }] } })) })
+}
+
+fn fields(pairs: &[(&str, &str)]) -> HeaderMap {
+    pairs.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect()
+}
+
+fn grpc_verdict(body: &[u8], status: &str) -> Option<Verdict> {
+    let response = CheckResponse {
+        body: body.to_vec().into(),
+        trailers: fields(&[("grpc-status", status)]),
+        ..Default::default()
+    };
+    let authorizer = plan(authorizer(json!({ "Grpc": { "includes_certificate": false } })));
+    verdict(&authorizer, Some(&head("GET /?b=1&%61=2&a=3", &[])), response)
+}
+
+fn framed(message: &[u8]) -> Vec<u8> {
+    [&[0, 0, 0, 0, message.len() as u8], message].concat()
+}
+
+#[test]
+fn only_one_complete_message_without_an_objection_allows() {
+    for (body, status, expected) in [
+        (framed(b"\x0a\0"), "0", Some(true)),
+        (framed(b"\x0a\x02\x08\x07"), "0", Some(false)),
+        (framed(b"\x12\0"), "0", Some(false)),
+        (framed(b"\x2a\0"), "0", None),
+        (framed(b""), "13", None),
+        (framed(b""), "", None),
+        (framed(b"\x0a"), "0", None),
+        (framed(b"").repeat(2), "0", None),
+        (framed(b"\x0a\x02\x08\x07")[..5].to_vec(), "0", None),
+        (vec![1, 0, 0, 0, 0], "0", None),
+        (vec![], "0", None),
+    ] {
+        let allowed = grpc_verdict(&body, status).map(|verdict| matches!(verdict, Verdict::Allowed(_)));
+        assert_eq!(allowed, expected, "{body:?} {status}");
+    }
+}
+
+#[test]
+fn a_removed_parameter_has_no_other_spelling() {
+    let Some(Verdict::Allowed(allowed)) = grpc_verdict(&framed(b"\x1a\x03\x42\x01a"), "0") else {
+        panic!("not allowed")
+    };
+    assert_eq!(allowed.target.unwrap().as_str(), "/?b=1");
+}
+
+/// The forwarded headers and the route, after each authorizer has allowed the request with the next of `answers`.
+fn decided(
+    filters: Json,
+    routes: Json,
+    sent: &[(&str, &str)],
+    answers: &[&[(&str, &str)]],
+) -> Option<(HeaderMap, usize)> {
+    let table = plan(json!({ "hosts": [{ "domains": ["*"], "routes": routes }] }));
+    let rules = Rules {
+        http: &plan(json!({ "filters": filters })),
+        table: &table,
+        router: &Router::new(&table),
+        connection: &Connection::default(),
+    };
+    let mut environment = Environment {
+        now: Duration::ZERO,
+        unix_seconds: &|| 0,
+        rng: &mut rng(),
+        keys: &|_| None,
+        count: &|_| {},
+    };
+    let mut request = Admitted { head: head("GET /", sent), client: None };
+    let mut decision = rules.decide(&mut request, &mut environment);
+    for answer in answers {
+        let response = CheckResponse { headers: fields(answer), ..Default::default() };
+        let Verdict::Allowed(allowed) = verdict(rules.authorizer(&decision)?, None, response)? else {
+            return None;
+        };
+        rules.resume(allowed, &mut request, &mut environment, &mut decision);
+    }
+    decision.reply.is_none().then_some((request.head.headers, decision.route?.1))
+}
+
+#[test]
+fn every_authorizer_and_every_other_filter_must_allow() {
+    let passes = |filters, answers| decided(filters, json!([{}]), &[], &vec![&[][..]; answers]).is_some();
+    assert_eq!(
+        [0, 1, 2].map(|answers| passes(json!([owning("a"), owning("b")]), answers)),
+        [false, false, true]
+    );
+    assert!(!passes(json!([owning("a"), "Intentions"]), 1));
+    assert!(!passes(json!(["Intentions", owning("a")]), 1));
+}
+
+#[test]
+fn the_authorizers_headers_never_come_from_the_client() {
+    let forged = [("x-user", "root"), ("x-user-group", "root")];
+    let answers = [&[("x-user", "ada")][..], &[("host", "b"), ("content-length", "9")]];
+    let filters = json!([owning("X-User"), owning("")]);
+    assert_eq!(
+        decided(filters.clone(), json!([{}]), &forged, &answers).unwrap().0,
+        fields(&[("host", "a"), ("x-user", "ada")])
+    );
+
+    let arrival = Arrival {
+        http: &plan(json!({ "filters": filters })),
+        connection: &Connection::default(),
+        edge: false,
+        certificate: None,
+    };
+    let mut trailers = fields(&forged);
+    arrival.clean_trailers(&mut trailers);
+    assert_eq!(trailers, HeaderMap::new());
+}
+
+#[test]
+fn a_new_route_does_not_escape_its_own_rules() {
+    let matches = json!({ "headers": [{ "name": "x-user" }] });
+    let denying = json!({ "Rules": { "default": false, "rules": [] } });
+    for (earlier, second, expected) in [
+        (json!("RouteAccess"), json!({ "matches": matches }), Some(0)),
+        (json!("RouteAccess"), json!({ "matches": matches, "access": denying }), None),
+        (json!({ "Jwt": {} }), json!({ "matches": matches, "skip_jwt": true }), Some(0)),
+        (json!({ "Jwt": {} }), json!({ "matches": matches }), None),
+    ] {
+        let result = decided(
+            json!([earlier, owning("x-user")]),
+            json!([second, { "skip_jwt": true }]),
+            &[],
+            &[&[("x-user", "ada")]],
+        );
+        assert_eq!(result.map(|(_, route)| route), expected, "{earlier} {second}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn no_message_that_ends_with_a_denying_status_allows(inner in vec(0..0x50_u8, 0..12)) {
+        let message = [&[0x1a, inner.len() as u8], &inner[..], b"\x0a\x02\x08\x07"].concat();
+        prop_assert!(!matches!(grpc_verdict(&framed(&message), "0"), Some(Verdict::Allowed(_))));
+    }
+}

@@ -1,0 +1,67 @@
+//! Calls an external authorizer.
+
+use crate::{common::unless_zero, http::Replayable, shared::Shared, stats::Verdicts, upstream::Call};
+use proxy_core::{
+    authorize::{self, Allowed, BodyPrefix, CheckResponse, Verdict},
+    format::Facts,
+    reply::Reply,
+};
+use proxy_plan::Authorizer;
+use std::sync::Arc;
+use tokio::time::timeout;
+
+/// Largest response of an external authorizer.
+const VERDICT_BYTES_MAX: usize = 1 << 20;
+
+/// Asks about a request, or without one about a connection. Whatever fails denies it.
+pub(crate) async fn check(
+    shared: &Arc<Shared>,
+    authorizer: &Authorizer,
+    facts: &Facts<'_>,
+    body: Option<&BodyPrefix>,
+    stats: &Verdicts,
+) -> Result<Allowed, Reply> {
+    let result = timeout(unless_zero(authorizer.timeout), call(shared, authorizer, facts, body)).await;
+    let stats = stats.of(&authorizer.stat_prefix);
+    match result.unwrap_or_else(|_elapsed| Err("timeout".to_owned())) {
+        Ok(Verdict::Allowed(allowed)) => {
+            stats.allowed.increment();
+            Ok(allowed)
+        }
+        Ok(Verdict::Denied(reply)) => {
+            stats.denied.increment();
+            Err(reply)
+        }
+        Err(why) => {
+            stats.errors.increment();
+            if stats.warnings.admits(shared.common.now()) {
+                tracing::warn!(cluster = %authorizer.cluster, "traffic is denied, because its authorizer has failed: {why}");
+            }
+            Err(authorize::failure(authorizer))
+        }
+    }
+}
+
+async fn call(
+    shared: &Arc<Shared>,
+    authorizer: &Authorizer,
+    facts: &Facts<'_>,
+    body: Option<&BodyPrefix>,
+) -> Result<Verdict, String> {
+    let cluster = shared.cluster(&authorizer.cluster, None).ok_or("it is not an upstream of this proxy")?;
+    let (head, body) =
+        authorize::check_request(authorizer, facts, body).ok_or("its path or a header is invalid")?;
+    let mut reserved = shared.common.bodies.take(body.len()).ok_or("the proxy holds too many bodies")?;
+    let limit = body.len() + VERDICT_BYTES_MAX;
+    let mut call = Call::new(shared, cluster, shared.common.rng());
+    let mut answer =
+        call.send(&head, &Replayable::Whole(body)).await.map_err(|failure| failure.to_string())?;
+    let status = answer.head.status;
+    call.cluster.stats.responses.count(status);
+    let (body, trailers) =
+        answer.body.collect(&mut reserved, limit).await.ok_or("its response is incomplete or too large")?;
+    answer.lease.release(&shared.common);
+    let response = CheckResponse { status, headers: answer.head.headers, body: body.into(), trailers };
+    authorize::verdict(authorizer, facts.request, response)
+        .ok_or_else(|| format!("its response, with status {status}, has no valid decision"))
+}
