@@ -4,6 +4,7 @@
 //! list of permissions for the callers that it stands for. Whatever cannot be decided or expressed counts against the caller: it
 //! matches in a DENY rule, and does not in an ALLOW rule.
 
+pub(super) mod custom;
 mod gateway;
 mod identity;
 #[cfg(test)]
@@ -80,7 +81,9 @@ impl<'a> Converter<'_, 'a> {
         let (mut policies, mut scoped) = (Vec::new(), Scoped::new());
         for object in self.cx.objects(SECURITY, "AuthorizationPolicy") {
             let scope = self.restriction_scope(&object.spec().get("selector"), "matchLabels");
-            if let Some(policy) = Policy::read(object, &self.config.trust_domains) {
+            if let Some(policy) = Policy::read(object, &self.config.trust_domains)
+                && !(policy.is_custom && self.convert_custom(&policy, &scope, plaintext))
+            {
                 scoped.insert(scope, &policies.len());
                 policies.push(policy);
             }

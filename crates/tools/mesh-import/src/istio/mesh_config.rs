@@ -1,5 +1,6 @@
 //! Istio's mesh configuration, from the ConfigMap `istio` or an IstioOperator.
 
+use super::authorization::custom::Provider;
 use crate::{
     Context,
     object::{Data, Field, Node},
@@ -28,6 +29,8 @@ pub(super) struct MeshConfig {
     /// The addresses of OpenTelemetry tracing providers, by name.
     pub collectors: BTreeMap<String, Str>,
     pub default_collector: Option<String>,
+    /// By name.
+    pub authorizers: BTreeMap<String, Provider>,
 }
 
 /// A value of the input as JSON, where whatever reads as a number or a Boolean is one. This does not consume it.
@@ -63,6 +66,7 @@ impl MeshConfig {
             trusted_hops: 0,
             collectors: BTreeMap::new(),
             default_collector: None,
+            authorizers: BTreeMap::new(),
         };
         for object in cx.objects("install.istio.io", "IstioOperator") {
             let spec = object.spec();
@@ -137,9 +141,10 @@ impl MeshConfig {
                 }
                 "extensionProviders" => {
                     for provider in list {
-                        carried &= collector(provider)
-                            .map(|(name, address)| self.collectors.insert(name, address))
-                            .is_some();
+                        let (collector, authorizer) = (collector(provider), Provider::read(provider));
+                        carried &= collector.is_some() || authorizer.is_some();
+                        self.collectors.extend(collector);
+                        self.authorizers.extend(authorizer);
                     }
                 }
                 "defaultProviders" => {

@@ -280,6 +280,55 @@ fn a_lost_authorization_filter_denies() {
 }
 
 #[test]
+fn a_custom_policy_gets_its_authorizer_or_denies() {
+    let custom = |provider: &str, port: &str, more: &str| {
+        let config = format!("meshConfig: {{extensionProviders: [{{name: opa, {provider}}}]}}");
+        let policy =
+            "selector: {matchLabels: {app: web}}, action: CUSTOM, provider: {name: opa}, rules: [{}]";
+        let import = import(&[
+            &document("install.istio.io/v1alpha1", "IstioOperator", "istio", &config),
+            &document(
+                "v1",
+                "Service",
+                "web",
+                &format!("selector: {{app: web}}, ports: [{{name: {port}, port: 80}}]"),
+            ),
+            &document("security.istio.io/v1", "AuthorizationPolicy", "p", policy),
+            more,
+        ]);
+        let extension = import.json("service-defaults", "web")["EnvoyExtensions"][0].clone();
+        let is_denied = import.json("service-intentions", "web")["Sources"][0]["Action"] == "deny";
+        assert_eq!(extension.is_null(), is_denied, "{provider} {port}");
+        extension
+    };
+    let http =
+        "envoyExtAuthzHttp: {service: opa.ops.svc, port: 80, headersToUpstreamOnAllow: [X-User, x-auth-*]}";
+    let extension = custom(http, "http", "");
+    let service = &extension["Arguments"]["Config"]["HttpService"];
+    assert_eq!(extension["Required"], true);
+    assert_eq!(service["Target"]["Service"], json!({ "Name": "opa", "Namespace": "ops" }));
+    assert_eq!(
+        service["AuthorizationResponse"]["AllowedUpstreamHeaders"],
+        json!([{ "Exact": "x-user" }, { "Prefix": "x-auth-" }])
+    );
+    assert!(
+        custom("envoyExtAuthzGrpc: {service: opa.ops.svc}", "tcp", "")["Arguments"]["Config"]["GrpcService"]
+            .is_object()
+    );
+
+    let permissive = document("security.istio.io/v1", "PeerAuthentication", "p", "mtls: {mode: PERMISSIVE}");
+    for (provider, port, more) in [
+        (http, "tcp", ""),
+        (http, "http", permissive.as_str()),
+        ("envoyExtAuthzHttp: {service: auth.example.com}", "http", ""),
+        ("envoyExtAuthzHttp: {service: opa.ops.svc, later: 1}", "http", ""),
+        ("envoyExtAuthzHttp: {service: web.default.svc}", "http", ""),
+    ] {
+        assert!(custom(provider, port, more).is_null(), "{provider} {port} {more}");
+    }
+}
+
+#[test]
 fn tracing_takes_its_collector_from_the_mesh_configuration() {
     let config = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: istio, namespace: istio-system}\n\
                   data: {mesh: 'extensionProviders: [{name: otel, opentelemetry: {service: otel.ops.svc, port: 4317}}]'}\n";

@@ -65,6 +65,8 @@ pub(super) struct Policy<'a> {
     pub object: &'a Object,
     /// Otherwise it denies.
     pub allows: bool,
+    /// An external authorizer decides about the requests that match.
+    pub is_custom: bool,
     pub dry_run: bool,
     /// Its namespace and labels. Policies for which these are equal select the same pods.
     pub selector: (&'a str, Labels<'a>),
@@ -234,6 +236,7 @@ impl<'a> Policy<'a> {
         Self {
             object,
             allows,
+            is_custom: false,
             dry_run: matches!(dry_run, Some("true" | "True" | "TRUE" | "t" | "T" | "1")),
             selector: (&object.namespace, object.spec().at("selector.matchLabels").labels()),
             has_conditions: any(|attribute| !matches!(attribute, Attribute::Caller(_))),
@@ -274,10 +277,8 @@ impl<'a> Policy<'a> {
             spec.differs("it has an unknown or malformed field, so it denies everything");
             return Some(Self::deny_all(object));
         }
-        if action == Some("CUSTOM") {
-            spec.get("provider").lost("use builtin/ext-authz in EnvoyExtensions; until then, the requests that it checked are denied");
-        }
         let clauses = rules.items().iter().flat_map(|rule| Reader { trust_domains }.clauses(rule)).collect();
-        Some(Self::new(object, matches!(action, None | Some("ALLOW")), clauses))
+        let policy = Self::new(object, matches!(action, None | Some("ALLOW")), clauses);
+        Some(Self { is_custom: action == Some("CUSTOM"), ..policy })
     }
 }
