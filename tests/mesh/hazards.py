@@ -344,8 +344,8 @@ def hosts(site: Site, at: Entrance) -> None:
     for host in (None, "", "a b", "a/b", "user@x", "x:port", "x,admin.test:1:2", "[::1"):
         site.refuses(at, {400}, host=host)
     site.refuses(at, {400}, "Host: admin.test")
-    site.refuses(at, {400}, path="http://admin.test/")
-    site.refuses(at, {400}, path="http://x/", host="admin.test")
+    site.refuses(at, {403}, path="http://admin.test/")
+    assert site.forwards(at, path="http://x/", host="admin.test").values("host") == ["x"]
     site.refuses2(at, {0, 400}, [("host", "admin.test")])
     site.refuses2(at, {0, 400}, [], authority="user@x")
     for host in ("admin.test", "ADMIN.test", "admin.test:80", "admin.test.", "admin.test.:80"):
@@ -383,7 +383,7 @@ def header_sizes(site: Site, at: Entrance) -> None:
     site.refuses(at, {431}, f"X-Large: {oversized}")
     site.refuses(at, {414, 431}, path=f"/{oversized}")
     site.refuses(at, {431}, *(f"X-{number}: 1" for number in range(120)))
-    for fields in ([("x-large", oversized)], [(f"x-{number}", "1") for number in range(120)], [("cookie", "a=1")] * 120):
+    for fields in ([("x-large", oversized)], [(f"x-{number}", "1") for number in range(120)], [("cookie", "a=1")] * 2000):
         site.refuses2(at, {0, 431}, fields)
     assert large.encode() in at.exchange(head("/large-head", CLOSE))
     for path in ("/oversized-head", "/many-fields"):

@@ -1,6 +1,6 @@
 """The process around the built-in proxy: `proxy_process.py PRAETOR`, as root.
 
-It covers the sources of plans, Envoy's command line, the admin API, draining, and the transparent proxy over IPv6.
+It covers the sources of plans, Envoy's command line, the admin API, signals, hot restarts, draining, and the transparent proxy over IPv6.
 """
 
 from __future__ import annotations
@@ -14,10 +14,12 @@ import socket
 import threading
 import urllib.request
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from datacenter import Json, ask
 from deployment import TIMEOUT, Deployment, answers, isolated, wait_for
+from scripted_tcp import receive
 
 TOKEN = str(uuid.uuid4())
 AGENT = f"""
@@ -162,7 +164,7 @@ class OlderAgent(http.server.BaseHTTPRequestHandler):
     """Passes on requests without the parameter that an agent of release 0.1 does not know."""
 
     def do_GET(self) -> None:
-        url = f"http://127.0.0.1:8500{self.path.replace('plan=1', 'unknown=1')}"
+        url = f"http://127.0.0.1:8500{self.path.replace('plan=', 'unknown=')}"
         request = urllib.request.Request(url, headers={"X-Consul-Token": TOKEN})
         # After an error status, or at the end of the test, the connection is just closed.
         with contextlib.suppress(OSError), urllib.request.urlopen(request) as response:
@@ -232,15 +234,70 @@ def check_transparent_proxy(d: Deployment) -> None:
     check_ipv6(d, "ip")
 
 
+def check_signals(d: Deployment) -> None:
+    for rotation in (signal.SIGUSR1, signal.SIGHUP):
+        d.processes["web"].send_signal(rotation)
+    for path, ready in (("/reopen_logs", 200), ("/healthcheck/fail", 503), ("/healthcheck/ok", 200)):
+        assert (ask(WEB_ADMIN, path, method="POST").status, ask(WEB_ADMIN, "/ready").status) == (200, ready), path
+        assert answers(UPSTREAM, "api")
+
+
+def check_hot_restart(d: Deployment) -> None:
+    """No connection is refused while processes replace each other, or fail to."""
+    command = "praetor connect proxy -hot-restart-socket hot.sock -admin-bind 127.0.0.1:19006 -register -listen 127.0.0.1:21020"
+    command += " -service-addr 127.0.0.1:8080 -upstream api:9500"
+    d.start("hot-0", f"{command} -service hot -upstream db:9501")
+    wait_for("the first process serves", lambda: answers(9500, "api"))
+    done = threading.Event()
+
+    def load() -> None:
+        while not done.is_set():
+            assert answers(9500, "api")
+            assert ask(19006, "/ready").status == 200
+
+    with ThreadPoolExecutor(1) as pool, contextlib.ExitStack() as stack:
+        stack.callback(done.set)
+        loading = pool.submit(load)
+        assert "another proxy" in d.run(f"{command} -service other", fails=True)
+        assert "not a socket" in d.run("praetor connect proxy -sidecar-for web -hot-restart-socket agent.hcl", fails=True)
+        assert "cannot listen" in d.run(f"{command} -service hot -upstream db:8500", fails=True)
+        for number in range(3):
+            assert d.processes[f"hot-{number}"].poll() is None
+            d.start(f"hot-{number + 1}", f"{command} -service hot")
+            assert d.processes[f"hot-{number}"].wait(TIMEOUT) == 0
+    loading.result()
+    assert "hot-proxy" in d.run("praetor catalog services")
+    assert ":9501 " not in d.run("ss -ltn")
+
+    os.chmod(d.dir / "hot.sock", 0o777)
+    steal = "import socket; s = socket.socket(socket.AF_UNIX); s.connect('hot.sock'); print(s.recv(1))"
+    assert d.run(f'setpriv --reuid 1000 python3 -c "{steal}"') == "b''"
+    wait_for("another user is refused", lambda: "runs as another user" in log(d, "hot-3"))
+    d.kill("hot-3")
+    d.start("hot-4", f"{command} -service hot")
+    wait_for("a process starts after a crash", lambda: answers(9500, "api"))
+
+
 def check_drain(d: Deployment) -> None:
-    """After SIGTERM a request in progress completes, and the proxy exits long before its drain time ends."""
-    d.start("slow", f"curl -fsS 127.0.0.1:{UPSTREAM}/slow")
-    wait_for("a request is in progress", lambda: stat(API_ADMIN, "public_listener.downstream_rq_active") == "1")
-    d.processes["web"].send_signal(signal.SIGTERM)
-    wait_for("web drains", lambda: ask(WEB_ADMIN, "/ready").text == "DRAINING\n" and ask(UPSTREAM).status == 0)
+    """After SIGTERM a request in progress completes, and the application keeps its upstreams. An idle connection does not delay the exit."""
+    upstreams = [{"DestinationName": "api", "LocalBindPort": 9600}, {"DestinationName": "db", "LocalBindPort": 9601}]
+    register("leaving", 21030, Upstreams=upstreams)
+    d.run("praetor intention create leaving db")
+    d.start("leaving", "praetor connect proxy -sidecar-for leaving -admin-bind 127.0.0.1:19007 -drain-time-s 3600")
+    wait_for("it reaches its upstreams", lambda: answers(9600, "api") and answers(9601, "api"))
+    with socket.create_connection(("127.0.0.1", 9601), TIMEOUT) as waiting, socket.create_connection(("127.0.0.1", 9601), TIMEOUT) as idle:
+        waiting.sendall(b"GET / HTTP/1.0\r\n")
+        d.start("slow", "curl -fsS 127.0.0.1:9600/slow")
+        wait_for("a request is in progress", lambda: stat(API_ADMIN, "public_listener.downstream_rq_active") == "1")
+        d.processes["leaving"].send_signal(signal.SIGTERM)
+        wait_for("its public port closes", lambda: ask(19007, "/ready").text == "DRAINING\n" and ":21030 " not in d.run("ss -ltn"))
+        assert receive(idle) == (b"", "reset")
+        assert answers(9600, "api")
+        waiting.sendall(b"\r\n")
+        assert b"i am api" in receive(waiting)[0]
     (d.dir / "www/slow").write_text("")
     assert d.processes["slow"].wait(TIMEOUT) == 0
-    assert d.processes["web"].wait(20) == 0
+    assert d.processes["leaving"].wait(TIMEOUT) == 0
 
 
 if __name__ == "__main__":
@@ -252,5 +309,7 @@ if __name__ == "__main__":
         check_busy_port(deployment)
         check_fallback(deployment)
         check_older_agent(deployment)
+        check_signals(deployment)
+        check_hot_restart(deployment)
         check_drain(deployment)
         check_transparent_proxy(deployment)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
-    from typing import Self
+    from typing import IO, Self
 
     from recorder import Fields
 
@@ -80,6 +80,13 @@ def statuses(responses: bytes) -> list[int]:
 def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
     """An HTTP/2 frame."""
     return len(payload).to_bytes(3, "big") + bytes([kind, flags]) + stream.to_bytes(4, "big") + payload
+
+
+def read_frames(stream: IO[bytes]) -> Iterator[tuple[int, int, int, bytes]]:
+    """The type, flags, stream and payload of each frame, until the connection is closed."""
+    with contextlib.suppress(*CLOSED):
+        while len(start := stream.read(9)) == 9:
+            yield start[3], start[4], int.from_bytes(start[5:], "big"), stream.read(int.from_bytes(start[:3], "big"))
 
 
 def _string(text: str) -> bytes:
@@ -164,10 +171,7 @@ class Http2:
             self.connection.sendall(data)
 
     def frames(self) -> Iterator[tuple[int, int, int, bytes]]:
-        """The type, flags, stream and payload of each frame, until the connection is closed."""
-        with contextlib.suppress(*CLOSED):
-            while len(start := self.stream.read(9)) == 9:
-                yield start[3], start[4], int.from_bytes(start[5:], "big"), self.stream.read(int.from_bytes(start[:3], "big"))
+        return read_frames(self.stream)
 
     def outcome(self, stream: int) -> Outcome:
         """Waits for the end of a stream. Frames of other streams are discarded."""

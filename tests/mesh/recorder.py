@@ -24,6 +24,8 @@ CANNED = {
     "/truncated-length": OK + b"Content-Length: 100\r\n\r\npartial",
     "/truncated-chunks": OK + CHUNKED + b"\r\n7\r\npartial\r\n",
     "/two-lengths": OK + b"Content-Length: 1\r\nContent-Length: 2\r\n\r\nab",
+    "/repeated-length": OK + b"Content-Length: 2, 2\r\nConnection: close\r\n\r\nab",
+    "/until-close": OK + b"\r\nwhole",
     "/coded": OK + b"Transfer-Encoding: gzip, chunked\r\n\r\n1\r\na\r\n0\r\n\r\n",
     "/large-head": OK + b"X-Large: " + b"a" * (50 << 10) + b"\r\n" + EMPTY,
     "/oversized-head": OK + b"X-Large: " + b"a" * (70 << 10) + b"\r\n" + EMPTY,

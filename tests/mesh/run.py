@@ -17,7 +17,9 @@ from pathlib import Path
 
 import access_policy  # noqa: F401
 import api_gateway  # noqa: F401
+import authorizers  # noqa: F401
 import chains  # noqa: F401
+import connections  # noqa: F401
 import destination_policy  # noqa: F401
 import differential  # noqa: F401
 import disruptions  # noqa: F401
@@ -32,7 +34,9 @@ import observing
 import random_entries  # noqa: F401
 import route_policy  # noqa: F401
 import sidecars  # noqa: F401
+import survival  # noqa: F401
 import telemetry  # noqa: F401
+import unusual_peers  # noqa: F401
 from cases import CASES, Case
 from datacenter import PROXIES, Programs, rotation
 

@@ -1,0 +1,177 @@
+"""Generated HTTP exchanges in which either end may break off. A whole message must arrive whole, and a broken one never."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import queue
+import socket
+import threading
+from dataclasses import dataclass, field
+from typing import IO, TYPE_CHECKING
+
+import raw_http as raw
+from datacenter import PATIENCE
+from raw_http import frame, head, header_frames
+from recorder import Request, read_body, read_fields
+from scripted_tcp import pattern, reset
+
+if TYPE_CHECKING:
+    import random
+
+SIZES = (2, 900, 40_000)
+QUERIES = ("a=b", 'q=up{job="api"}', "price>1&price<9", "a=`|^\\[]", "%22%zz")
+FAULTS = ("", "", "", "upload", "no response", "response")
+BROKEN = "broken"
+
+
+def chunked(body: bytes, extension: bytes = b"") -> bytes:
+    parts = [body[start : start + 100] for start in range(0, len(body), 100)]
+    return b"".join(b"%x%s\r\n%s\r\n" % (len(part), extension, part) for part in [*parts, b""])
+
+
+def data_frames(stream: int, body: bytes, *, end: bool) -> bytes:
+    parts = [body[start : start + raw.FRAME_BYTES] for start in range(0, len(body), raw.FRAME_BYTES)]
+    return b"".join(frame(raw.DATA, end and number == len(parts), stream, part) for number, part in enumerate(parts, 1))
+
+
+@dataclass
+class Exchange:
+    """What the client and the application do."""
+
+    query: str
+    upload: int
+    upload_framing: str
+    download: int
+    download_framing: str
+    fault: str
+    is_reset: bool
+    """The fault is a reset of the connection or stream, and not an orderly close."""
+    is_last: bool
+    """The application closes its connection afterwards, with notice."""
+    first_piece: int
+    """Bytes of the request that are sent by themselves."""
+    begun: threading.Event = field(default_factory=threading.Event, repr=False)
+    uploads: queue.Queue[bytes | str] = field(default_factory=queue.Queue, repr=False)
+    target: str | None = None
+    """As an HTTP/1 application got it."""
+
+    @classmethod
+    def generate(cls, rng: random.Random, fault: str) -> Exchange:
+        framing = rng.choice(("length", "chunks", "close"))
+        return cls(
+            query=rng.choice(QUERIES),
+            upload=rng.choice(SIZES),
+            upload_framing=rng.choice(("length", "chunks", "extensions")),
+            download=rng.choice(SIZES),
+            download_framing=framing,
+            fault=fault,
+            is_reset=framing == "close" or rng.random() < 0.5,
+            is_last=rng.random() < 0.3,
+            first_piece=rng.randrange(90),
+        )
+
+    def request(self) -> bytes:
+        body, framing = pattern(self.upload), f"Content-Length: {self.upload}"
+        if self.upload_framing != "length":
+            body, framing = chunked(body, b";signature=" + b"a" * 64 if self.upload_framing == "extensions" else b""), "Transfer-Encoding: chunked"
+        return head(f"/?{self.query}", framing, method="POST") + (body[: len(body) // 2] if self.fault == "upload" else body)
+
+    def response(self) -> bytes:
+        body = chunked(pattern(self.download)) if self.download_framing == "chunks" else pattern(self.download)
+        fields = {"length": b"Content-Length: %d\r\n" % self.download, "chunks": b"Transfer-Encoding: chunked\r\n", "close": b""}[self.download_framing]
+        fields += b"Connection: close\r\n" if self.is_last else b""
+        return b"HTTP/1.1 200 OK\r\n" + fields + b"\r\n" + (body[: len(body) // 2] if self.fault == "response" else body)
+
+    def play(self, client: socket.socket) -> list[str]:
+        """Returns what differs from a direct exchange. After a fault, the connection is closed."""
+        request = self.request()
+        client.sendall(request[: self.first_piece])
+        client.sendall(request[self.first_piece :])
+        download: bytes | str = BROKEN
+        if self.fault == "upload":
+            assert self.begun.wait(PATIENCE)
+        else:
+            with contextlib.suppress(ConnectionError, http.client.HTTPException), http.client.HTTPResponse(client) as response:
+                response.begin()
+                download = BROKEN if response.status in (502, 503) else response.read()
+        if self.fault:
+            (reset if self.is_reset else socket.socket.close)(client)
+        checks = {
+            "download": download == (BROKEN if self.fault else pattern(self.download)),
+            "upload": self.uploads.get(timeout=PATIENCE) == (BROKEN if self.fault == "upload" else pattern(self.upload)),
+            "target": self.target in (None, f"/?{self.query}"),
+        }
+        return [name for name, holds in checks.items() if not holds]
+
+
+class Application:
+    """Plays its part of `exchange` in either HTTP version. Without one, it answers 200."""
+
+    def __init__(self) -> None:
+        self.exchange: Exchange | None = None
+        self.listener = socket.create_server(("127.0.0.1", 0))
+        self.port: int = self.listener.getsockname()[1]
+        threading.Thread(target=self.accept, daemon=True).start()
+
+    def accept(self) -> None:
+        while True:
+            threading.Thread(target=self.serve, args=(self.listener.accept()[0],), daemon=True).start()
+
+    def serve(self, connection: socket.socket) -> None:
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        with contextlib.suppress(OSError, EOFError), connection, connection.makefile("rb") as stream:
+            (self.serve_http2 if stream.peek(3).startswith(b"PRI") else self.serve_http1)(connection, stream)
+
+    def serve_http1(self, connection: socket.socket, stream: IO[bytes]) -> None:
+        while line := stream.readline():
+            request = Request("", line.decode().split(" ")[1], read_fields(stream))
+            if not (exchange := self.exchange):
+                connection.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+                continue
+            exchange.target = request.target
+            exchange.begun.set()
+            with contextlib.suppress(OSError, EOFError, ValueError):
+                read_body(stream, request)
+            exchange.uploads.put(request.body if request.complete else BROKEN)
+            if exchange.fault in ("", "response"):
+                connection.sendall(exchange.response())
+            if exchange.fault and exchange.is_reset:
+                reset(connection)
+            if exchange.fault or exchange.is_last or exchange.download_framing == "close":
+                return
+
+    def serve_http2(self, connection: socket.socket, stream: IO[bytes]) -> None:
+        stream.read(24)
+        connection.sendall(frame(raw.SETTINGS, 0, 0) + frame(raw.WINDOW_UPDATE, 0, 0, (1 << 30).to_bytes(4, "big")))
+        uploads: dict[int, bytes] = {}
+        for kind, flags, number, payload in raw.read_frames(stream):
+            exchange = self.exchange
+            if kind in (raw.SETTINGS, raw.PING) and not flags & raw.ACK:
+                connection.sendall(frame(kind, raw.ACK, 0, payload if kind == raw.PING else b""))
+            elif kind == raw.HEADERS and not exchange:
+                connection.sendall(header_frames(number, [(":status", "200")]))
+            elif kind == raw.HEADERS and exchange:
+                uploads[number] = b""
+                exchange.begun.set()
+            elif kind == raw.RST_STREAM and exchange and number in uploads:
+                exchange.uploads.put(BROKEN)
+            elif kind == raw.DATA and exchange:
+                uploads[number] += payload
+                if flags & raw.END_STREAM:
+                    exchange.uploads.put(uploads.pop(number))
+                    connection.sendall(http2_response(exchange, number))
+                    if exchange.fault and not exchange.is_reset:
+                        return
+
+
+def http2_response(exchange: Exchange, stream: int) -> bytes:
+    frames = frame(raw.GOAWAY, 0, 0, stream.to_bytes(4, "big") + bytes(4)) if exchange.is_last else b""
+    if exchange.fault != "no response":
+        length = [("content-length", str(exchange.download))] if exchange.download_framing == "length" else []
+        body = pattern(exchange.download // 2 if exchange.fault else exchange.download)
+        frames += header_frames(stream, [(":status", "200"), *length], end=False) + data_frames(stream, body, end=not exchange.fault)
+    if exchange.fault and exchange.is_reset:
+        # NO_ERROR, INTERNAL_ERROR or CANCEL.
+        frames += frame(raw.RST_STREAM, 0, stream, (0, 2, 8)[exchange.first_piece % 3].to_bytes(4, "big"))
+    return frames
