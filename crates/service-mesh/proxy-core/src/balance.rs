@@ -153,17 +153,33 @@ impl<H: Host> Balancer<H> {
 
     /// Ejects an endpoint, unless too many are. Returns whether it did.
     pub fn eject(&mut self, key: u64, plan: &Ejection, cause: Observation, now: Duration) -> bool {
-        let ejected = self.members.iter().filter(|member| member.is_ejected(now)).count();
-        let has_substitute =
-            self.members.iter().any(|other| other.host.key() != key && other.is_available(now));
-        let has_room = eject::has_room(plan, ejected, self.members.len())
-            || has_substitute && eject::exceeds_default_limit(plan, cause, ejected);
         let found =
-            self.members.iter_mut().find(|member| member.host.key() == key && !member.is_ejected(now));
-        let Some(member) = found.filter(|_| has_room) else { return false };
-        member.ejections.eject(plan, now);
+            self.members.iter().position(|member| member.host.key() == key && !member.is_ejected(now));
+        let Some(at) = found else { return false };
+        let ejected = self.members.iter().filter(|member| member.is_ejected(now)).count();
+        let has_room = eject::has_room(plan, ejected, self.members.len());
+        if !(has_room || plan.max_percent.is_none() && self.make_room(key, cause, now)) {
+            return false;
+        }
+        let ejections = &mut self.members[at].ejections;
+        ejections.eject(plan, now);
+        ejections.is_provisional = !has_room && cause != Observation::ConnectFailure;
         self.invalidate();
         true
+    }
+
+    /// Whether an endpoint that seems dead is ejected beyond the default limit, which permits no ejection among fewer than ten.
+    fn make_room(&mut self, key: u64, cause: Observation, now: Duration) -> bool {
+        if matches!(cause, Observation::Status(..502 | 505..)) {
+            return false;
+        }
+        // A sidecar answers 503 for a dead application. Overload looks the same, and more ejections would spread it. So the last such
+        // endpoint returns, which also suits a rolling restart.
+        for member in self.members.iter_mut().filter(|member| member.ejections.is_provisional) {
+            member.ejections.until = member.ejections.until.min(now);
+        }
+        self.invalidate();
+        self.members.iter().any(|other| other.host.key() != key && other.is_available(now))
     }
 
     /// Whether any endpoint is healthy and not ejected.
@@ -343,14 +359,17 @@ mod tests {
     fn dead_endpoints_of_a_small_service_are_ejected_but_not_the_last() {
         for (max_percent, cause, expected) in [
             (None, Observation::ConnectFailure, [true, true, false]),
-            (None, Observation::LocalFailure, [true, false, false]),
-            (None, Observation::Status(503), [true, false, false]),
+            (None, Observation::LocalFailure, [false, false, true]),
+            (None, Observation::Status(503), [false, false, true]),
             (None, Observation::Status(500), [false; 3]),
             (Some(10), Observation::ConnectFailure, [false; 3]),
         ] {
             let mut all = balancer(&[PLAIN, PLAIN, PLAIN, DOWN]);
             let plan = Ejection { max_percent, ..Ejection::default() };
-            let ejected = [0, 1, 2].map(|host: usize| all.eject(host.key(), &plan, cause, Duration::ZERO));
+            for host in 0..3_usize {
+                all.eject(host.key(), &plan, cause, Duration::ZERO);
+            }
+            let ejected = [0, 1, 2].map(|host| all.members[host].is_ejected(Duration::ZERO));
             assert_eq!(ejected, expected, "{cause:?}");
         }
     }

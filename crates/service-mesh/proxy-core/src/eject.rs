@@ -57,6 +57,8 @@ fn reaches(streak: &mut u32, failed: bool, limit: Option<u32>) -> bool {
 pub(crate) struct Ejections {
     /// The end of the last one.
     pub(crate) until: Duration,
+    /// It ends early if another endpoint needs its place.
+    pub(crate) is_provisional: bool,
     recent: u32,
 }
 
@@ -78,17 +80,6 @@ impl Ejections {
 pub(crate) fn has_room(plan: &Ejection, ejected: usize, total: usize) -> bool {
     let percent = plan.max_percent.unwrap_or(defaults::EJECTION_PERCENT) as usize;
     (ejected + 1) * 100 <= percent * total || ejected == 0 && plan.by_policy && plan.max_percent.is_none()
-}
-
-/// Whether an endpoint that seems dead is ejected beyond the default limit, which permits no ejection among fewer than ten.
-pub(crate) fn exceeds_default_limit(plan: &Ejection, cause: Observation, ejected: usize) -> bool {
-    plan.max_percent.is_none()
-        && match cause {
-            Observation::ConnectFailure => true,
-            // A sidecar answers 503 for a dead application. Overload looks the same, and more ejections would spread it.
-            Observation::LocalFailure | Observation::Status(502..=504) => ejected == 0,
-            Observation::Status(_) => false,
-        }
 }
 
 #[cfg(test)]
