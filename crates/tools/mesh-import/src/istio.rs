@@ -4,6 +4,7 @@
 //! gateways ([`gateway_route`]). Policies come last, because they depend on the protocols and gateways that routing settled.
 
 mod authorization;
+mod authorizer;
 mod destination_rule;
 mod extension;
 pub(crate) mod gateway;

@@ -4,7 +4,7 @@
 //! list of permissions for the callers that it stands for. Whatever cannot be decided or expressed counts against the caller: it
 //! matches in a DENY rule, and does not in an ALLOW rule.
 
-pub(super) mod custom;
+mod custom;
 mod gateway;
 mod identity;
 #[cfg(test)]

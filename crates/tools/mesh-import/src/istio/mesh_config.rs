@@ -1,6 +1,6 @@
 //! Istio's mesh configuration, from the ConfigMap `istio` or an IstioOperator.
 
-use super::authorization::custom::Provider;
+use super::authorizer::Provider;
 use crate::{
     Context,
     object::{Data, Field, Node},

@@ -3,116 +3,11 @@
 use super::rule::Policy;
 use crate::{
     budget::size,
-    cluster::Cluster,
-    istio::{Converter, extension::whole_services, scope::Target},
+    istio::{Converter, authorizer::Provider, extension::whole_services, scope::Target},
     names::Name,
 };
-use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
-use types::{
-    entry::{EntryBody, EntryKind},
-    names::Opaque,
-    record::EnvoyExtension,
-};
-
-/// Istio's default.
-const TIMEOUT: &str = "600s";
-const CONVERTED_KEYS: [&str; 13] = [
-    "service",
-    "port",
-    "timeout",
-    "failOpen",
-    "statusOnError",
-    "pathPrefix",
-    "includeRequestBodyInCheck",
-    "includeHeadersInCheck",
-    "includeRequestHeadersInCheck",
-    "includeAdditionalHeadersInCheck",
-    "headersToUpstreamOnAllow",
-    "headersToDownstreamOnAllow",
-    "headersToDownstreamOnDeny",
-];
-
-/// An external authorizer of the mesh configuration.
-#[derive(Clone)]
-pub(in crate::istio) struct Provider {
-    service: Name,
-    is_grpc: bool,
-    extension: EnvoyExtension,
-}
-
-impl Provider {
-    /// `None` for another kind of provider, one outside the cluster, or one with an unknown setting.
-    pub fn read(provider: &Json) -> Option<(String, Self)> {
-        let is_grpc = provider["envoyExtAuthzGrpc"].is_object();
-        let settings = &provider[if is_grpc { "envoyExtAuthzGrpc" } else { "envoyExtAuthzHttp" }];
-        let host = settings["service"].as_str()?.rsplit('/').next().filter(|host| host.contains('.'))?;
-        let service = Cluster::host(host, "", |_| false)?;
-        if !settings.as_object()?.keys().all(|key| CONVERTED_KEYS.contains(&key.as_str())) {
-            return None;
-        }
-        let target = json!({
-            "Service": { "Name": service.name, "Namespace": service.namespace },
-            "Timeout": settings["timeout"].as_str().unwrap_or(TIMEOUT),
-        });
-        let mut config = match is_grpc {
-            true => json!({ "GrpcService": { "Target": target } }),
-            false => json!({ "HttpService": http_service(settings, &target) }),
-        };
-        if let Some(status) = settings.get("statusOnError") {
-            config["StatusOnError"] = text(status).parse::<u16>().ok()?.into();
-        }
-        if let Some(body) = settings.get("includeRequestBodyInCheck") {
-            config["WithRequestBody"] = json!({
-                "MaxRequestBytes": body["maxRequestBytes"].as_u64()?,
-                "AllowPartialMessage": body["allowPartialMessage"] == true,
-                "PackAsBytes": body["packAsBytes"] == true,
-            });
-        }
-        // As in Istio, the other policies see the authorizer's headers.
-        let arguments = json!({ "InsertOptions": { "Location": "First" }, "Config": config });
-        let extension = EnvoyExtension {
-            name: "builtin/ext-authz".into(),
-            required: settings["failOpen"] != true,
-            arguments: Some(Opaque::from_json(&arguments)),
-            ..EnvoyExtension::default()
-        };
-        Some((provider["name"].as_str()?.to_owned(), Self { service, is_grpc, extension }))
-    }
-}
-
-fn text(value: &Json) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
-}
-
-fn http_service(settings: &Json, target: &Json) -> Json {
-    let matcher = |name: &Json| {
-        let name = text(name).to_ascii_lowercase();
-        match (name.strip_prefix('*'), name.strip_suffix('*')) {
-            (Some(""), _) => json!({ "SafeRegex": ".+" }),
-            (Some(suffix), _) => json!({ "Suffix": suffix }),
-            (_, Some(prefix)) => json!({ "Prefix": prefix }),
-            _ => json!({ "Exact": name }),
-        }
-    };
-    let names = |keys: &[&str]| -> Json {
-        keys.iter().filter_map(|key| settings[key].as_array()).flatten().map(matcher).collect()
-    };
-    let added = settings["includeAdditionalHeadersInCheck"].as_object().into_iter().flatten();
-    json!({
-        "Target": target,
-        "PathPrefix": settings["pathPrefix"].as_str().unwrap_or_default(),
-        "AuthorizationRequest": {
-            "AllowedHeaders": names(&["includeRequestHeadersInCheck", "includeHeadersInCheck"]),
-            "HeadersToAdd": added.map(|(key, value)| json!({ "Key": key, "Value": text(value) })).collect::<Json>(),
-        },
-        "AuthorizationResponse": {
-            "AllowedUpstreamHeaders": names(&["headersToUpstreamOnAllow"]),
-            "AllowedClientHeaders": names(&["headersToDownstreamOnDeny"]),
-            "AllowedClientHeadersOnSuccess": names(&["headersToDownstreamOnAllow"]),
-        },
-    })
-}
+use types::entry::{EntryBody, EntryKind};
 
 impl<'a> Converter<'_, 'a> {
     /// Returns whether the policy became an extension. Otherwise it is to deny what it would have checked.
