@@ -8,7 +8,7 @@ from __future__ import annotations
 import contextlib
 import os
 import random
-import select
+import selectors
 import socket
 import subprocess
 from functools import partial
@@ -77,8 +77,8 @@ def build(near: Datacenter, far: Datacenter, applications: dict[str, int]) -> di
 def tcp_differences(rng: random.Random, address: Address, listener: socket.socket, *, has_envoy: bool) -> Iterator[str]:
     for ending in ENDINGS:
         life = Life.generate(rng, ending)
-        # Envoy loses the data before a reset, and often turns the reset into an orderly close.
-        if has_envoy and "close" not in ending:
+        # Envoy loses the data before a reset.
+        if has_envoy and ending in ("reset behind data", "early answer"):
             continue
         direct, proxied = (life.play(connect(to, listener)) for to in (listener.getsockname(), address))
         if direct != proxied:
@@ -114,7 +114,7 @@ def compare(near: Datacenter, far: Datacenter) -> None:
                 near.until(f"TCP passes the {path}", partial(is_forwarded, (host, port), listener), bool)
             else:
                 near.ends(port, 200, address=host)
-        has_envoy, differences = not all(near.built_in.values()), []
+        has_envoy, differences = near.programs.proxies != "built-in", []
         for (path, protocol), address in list(entrances.items()) * int(os.environ.get("PRAETOR_ROUNDS") or ROUNDS):
             if protocol == "tcp":
                 found = tcp_differences(rng, address, listener, has_envoy=has_envoy)
@@ -125,8 +125,10 @@ def compare(near: Datacenter, far: Datacenter) -> None:
 
 
 def is_forwarded(address: Address, listener: socket.socket) -> bool:
-    with contextlib.suppress(ConnectionError), socket.create_connection(address, PATIENCE) as client:
-        if listener in select.select([client, listener], [], [], PATIENCE)[0]:
+    with contextlib.suppress(ConnectionError), socket.create_connection(address, PATIENCE) as client, selectors.DefaultSelector() as selector:
+        for one in (client, listener):
+            selector.register(one, selectors.EVENT_READ)
+        if any(key.fileobj is listener for key, _ in selector.select(PATIENCE)):
             listener.accept()[0].close()
             return True
     return False
@@ -137,6 +139,6 @@ def connections_end_as_without_proxies(near: Datacenter, far: Datacenter) -> Non
     compare(near, far)
 
 
-@case(datacenters=2, isolated=True, proxies="envoy")
-def connections_end_alike_with_envoy(near: Datacenter, far: Datacenter) -> None:
+@case(datacenters=2, isolated=True)
+def connections_end_alike_with_any_proxies(near: Datacenter, far: Datacenter) -> None:
     compare(near, far)

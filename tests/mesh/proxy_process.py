@@ -283,9 +283,14 @@ def check_drain(d: Deployment) -> None:
     upstreams = [{"DestinationName": "api", "LocalBindPort": 9600}, {"DestinationName": "db", "LocalBindPort": 9601}]
     register("leaving", 21030, Upstreams=upstreams)
     d.run("praetor intention create leaving db")
-    d.start("leaving", "praetor connect proxy -sidecar-for leaving -admin-bind 127.0.0.1:19007 -drain-time-s 3600")
+    command = "praetor connect proxy -sidecar-for leaving -admin-bind 127.0.0.1:19007 -drain-time-s 3600 -hot-restart-socket leaving.sock"
+    d.start("leaving", command)
+    (d.dir / "www/large").write_bytes(bytes(30 << 20))
     wait_for("it reaches its upstreams", lambda: answers(9600, "api") and answers(9601, "api"))
-    with socket.create_connection(("127.0.0.1", 9601), TIMEOUT) as waiting, socket.create_connection(("127.0.0.1", 9601), TIMEOUT) as idle:
+    waiting, paused, idle = (socket.create_connection(("127.0.0.1", 9601), TIMEOUT) for _ in range(3))
+    with waiting, paused, idle:
+        paused.sendall(b"GET /large HTTP/1.0\r\n\r\n")
+        paused.recv(1)
         waiting.sendall(b"GET / HTTP/1.0\r\n")
         d.start("slow", "curl -fsS 127.0.0.1:9600/slow")
         wait_for("a request is in progress", lambda: stat(API_ADMIN, "public_listener.downstream_rq_active") == "1")
@@ -295,6 +300,9 @@ def check_drain(d: Deployment) -> None:
         assert answers(9600, "api")
         waiting.sendall(b"\r\n")
         assert b"i am api" in receive(waiting)[0]
+        d.start("successor", command)
+        wait_for("a process that starts during the drain takes over", lambda: ask(19007, "/ready").status == 200)
+        assert receive(paused)[1] == "closed"
     (d.dir / "www/slow").write_text("")
     assert d.processes["slow"].wait(TIMEOUT) == 0
     assert d.processes["leaving"].wait(TIMEOUT) == 0

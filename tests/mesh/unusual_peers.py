@@ -98,6 +98,7 @@ def unusual_http_peers(dc: Datacenter) -> None:
     assert [(one.target, one.values("x-folded")) for one in app.received("/odd")] == [('/odd%3C%E9?"%E9"', ["a b"]), ("/odd?<2>", [])]
     assert ask(gateway.port, "/repeated-length").text == "ab"
     assert b"keep-alive" not in gateway.exchange(b"GET /until-close HTTP/1.0\r\nHost: x\r\nConnection: keep-alive\r\n\r\n")
+    assert statuses(gateway.exchange(head("/", "Connection: Upgrade", "Upgrade: websocket"))) == [200], "a refused upgrade is the last request"
     with Http2(gateway) as client:
         cancelled = range(3, 150, 2)
         burst = [header_frames(n, pseudo("/")) for n in (1, *cancelled)] + [frame(raw.RST_STREAM, 0, n, b"\0\0\0\x08") for n in cancelled]

@@ -33,6 +33,8 @@ pub(super) enum Seen {
 pub struct Odd {
     /// The client greets as if this were HTTPS, and there is no request.
     pub tls: bool,
+    /// A folded header mentions the length of the body, so another server may have seen the request end elsewhere.
+    pub has_folded_framing: bool,
     /// What is asked for, if hyper only got `/`.
     pub(crate) target: Option<Vec<u8>>,
     /// Headers that hyper did not get.
@@ -140,6 +142,8 @@ pub(super) fn reduce(head: &[u8]) -> (Vec<u8>, Odd) {
     }
     out.extend_from_slice(b"\r\n");
     let lines = unfolded(lines.take_while(|l| !l.is_empty()));
+    odd.has_folded_framing =
+        lines.iter().any(|line| matches!(line, Cow::Owned(joined) if mentions_framing(joined)));
     let takes_out = (lines.len() > HEADERS_PLAIN || head.len() > BYTES_PLAIN) && lines.len() <= HEADERS_MAX;
     for (at, line) in lines.into_iter().enumerate() {
         if takes_out
@@ -154,6 +158,11 @@ pub(super) fn reduce(head: &[u8]) -> (Vec<u8>, Odd) {
     }
     out.extend_from_slice(b"\r\n");
     (out, odd)
+}
+
+fn mentions_framing(line: &[u8]) -> bool {
+    let line = String::from_utf8_lossy(line).to_ascii_lowercase();
+    line.contains("content-length") || line.contains("transfer-encoding")
 }
 
 /// Headers on a line each; some senders go on in the next line after a blank.

@@ -23,7 +23,7 @@ mod serve;
 mod tunnel;
 
 pub use limits::{Limits, raise_open_files};
-pub use liveness::{Liveness, MonitoredStream, enable_keepalive};
+pub use liveness::{Liveness, MonitoredStream, SendQueue, enable_keepalive};
 pub use metrics::{Metrics, Refusal};
 pub use pipes::Pipes;
 pub use pump::{Count, LAST_BYTES_TIMEOUT, carry, follows_orderly_close};

@@ -1,7 +1,7 @@
 //! Ends the TCP connections of peers that have vanished.
 //!
 //! Keepalive covers only an idle connection: with unacknowledged data, the kernel retransmits for 15 minutes. `TCP_USER_TIMEOUT` would
-//! shorten that, but it also ends the connection of a live peer that has paused reading. So [`Liveness::sweep`] reads the kernel's
+//! shorten that, but it also ends the connection of a live peer that has paused reading. So [`Liveness::run`] reads the kernel's
 //! counters, which tell the two apart.
 #![expect(unsafe_code, reason = "our socket crates offer neither TCP_INFO nor SIOCOUTQ")]
 
@@ -10,7 +10,7 @@ use socket2::{SockRef, TcpKeepalive};
 use std::{
     collections::BTreeSet,
     io,
-    ops::Deref,
+    ops::{Deref, RangeBounds},
     os::fd::{AsFd, AsRawFd as _, BorrowedFd, RawFd},
     sync::Arc,
     time::Duration,
@@ -25,6 +25,7 @@ const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(15))
     .with_interval(Duration::from_secs(5))
     .with_retries(7);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(3);
 /// Unanswered probes of a closed window that count as silence. A live peer is probed only every two minutes.
 const WINDOW_PROBES: u8 = 3;
 /// Time for the answer to a retransmission.
@@ -41,13 +42,10 @@ pub fn enable_keepalive(socket: &impl AsFd) -> io::Result<()> {
 }
 
 /// The descriptors of all [`MonitoredStream`]s.
-#[derive(Default)]
+#[derive(Default, Debug)]
 pub struct Liveness(Mutex<BTreeSet<RawFd>>);
 
 impl Liveness {
-    /// How often [`Self::sweep`] is to be called.
-    pub const INTERVAL: Duration = Duration::from_secs(3);
-
     /// Includes a connection in the sweeps until it is dropped.
     pub fn monitor(self: &Arc<Self>, stream: TcpStream) -> MonitoredStream {
         self.0.lock().insert(stream.as_raw_fd());
@@ -55,19 +53,37 @@ impl Liveness {
     }
 
     /// Resets each connection whose peer owes an answer, and has been silent for as long as the socket's keepalive allows.
-    pub fn sweep(&self) {
-        let mut next = 0;
+    /// Runs until it is dropped.
+    pub async fn run(self: Arc<Self>) {
         loop {
-            // One at a time, so that new connections do not wait for the sweep.
-            let open = self.0.lock();
-            let Some(&descriptor) = open.range(next..).next() else { return };
-            // SAFETY: its stream cannot be replaced, and takes this lock to leave the set before it closes.
-            let socket = unsafe { BorrowedFd::borrow_raw(descriptor) };
+            tokio::time::sleep(SWEEP_INTERVAL).await;
+            self.sweep();
+        }
+    }
+
+    fn sweep(&self) {
+        let check = |socket: BorrowedFd<'_>| {
             if let Err(error) = reset_if_dead(socket) {
                 tracing::debug!(%error, "cannot check a connection");
             }
-            next = descriptor + 1;
+            socket.as_raw_fd()
+        };
+        // One at a time, so that new connections do not wait for the sweep.
+        let mut next = 0;
+        while let Some(checked) = self.with_first(next.., check) {
+            next = checked + 1;
         }
+    }
+
+    fn with_first<T>(
+        &self,
+        among: impl RangeBounds<RawFd>,
+        visit: impl FnOnce(BorrowedFd<'_>) -> T,
+    ) -> Option<T> {
+        let open = self.0.lock();
+        let descriptor = *open.range(among).next()?;
+        // SAFETY: its stream cannot be replaced, and takes this lock to leave the set before it closes.
+        Some(visit(unsafe { BorrowedFd::borrow_raw(descriptor) }))
     }
 }
 
@@ -118,12 +134,29 @@ impl MonitoredStream {
         self.stream.split()
     }
 
-    /// Whether a reset would discard bytes that are still on their way to the peer.
-    pub fn is_delivering(&self) -> bool {
-        let mut queued: libc::c_int = 0;
-        // SAFETY: this request writes one `int`.
-        let status = unsafe { libc::ioctl(self.as_raw_fd(), libc::TIOCOUTQ, &raw mut queued) };
-        status == 0 && queued > 0 && info(self.as_fd()).is_ok_and(|info| info.tcpi_state != CLOSED)
+    /// A handle that can be used while the stream is borrowed. It is meaningless once the stream is dropped.
+    pub fn send_queue(&self) -> SendQueue {
+        SendQueue { descriptor: self.as_raw_fd(), liveness: self.liveness.clone() }
+    }
+}
+
+/// What the kernel still has to deliver on a connection.
+pub struct SendQueue {
+    descriptor: RawFd,
+    liveness: Arc<Liveness>,
+}
+
+impl SendQueue {
+    /// The bytes that a reset would discard.
+    pub fn bytes(&self) -> u64 {
+        let queued = |socket: BorrowedFd<'_>| {
+            let mut bytes: libc::c_int = 0;
+            // SAFETY: this request writes one `int`.
+            let status = unsafe { libc::ioctl(socket.as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) };
+            let is_open = status == 0 && info(socket).is_ok_and(|info| info.tcpi_state != CLOSED);
+            if is_open { bytes.unsigned_abs().into() } else { 0 }
+        };
+        self.liveness.with_first(self.descriptor..=self.descriptor, queued).unwrap_or(0)
     }
 }
 

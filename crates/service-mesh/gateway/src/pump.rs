@@ -208,6 +208,8 @@ pub(crate) async fn write_all(to: &TcpStream, mut data: &[u8]) -> io::Result<()>
 
 /// Tells the other side that no more bytes come this way. A side that is gone already needs no telling.
 fn end(to: &TcpStream) -> io::Result<()> {
+    // The data is complete, so a later abort must not discard it.
+    socket2::SockRef::from(to).set_linger(None)?;
     match shutdown(to, Shutdown::Write) {
         Ok(()) | Err(rustix::io::Errno::NOTCONN) => Ok(()),
         Err(e) => Err(e.into()),

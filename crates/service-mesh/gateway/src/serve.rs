@@ -1,7 +1,7 @@
 //! Listeners, and the end of them all.
 
 use crate::{
-    Limits, Metrics, Refusal, balance::Backends, limits::Sources, log::RefusalLog, pipes::Pipes,
+    Limits, Liveness, Metrics, Refusal, balance::Backends, limits::Sources, log::RefusalLog, pipes::Pipes,
     route::Table, tunnel,
 };
 use arc_swap::ArcSwap;
@@ -11,6 +11,7 @@ use runtime::{RngSeed, Shutdown, Tasks};
 use std::{
     io,
     net::SocketAddr,
+    pin::pin,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
@@ -39,6 +40,7 @@ pub(crate) struct Shared {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) routes: ArcSwap<Routes>,
     pub(crate) pipes: Pipes,
+    pub(crate) liveness: Arc<Liveness>,
     pub(crate) log: RefusalLog,
     pub(crate) rng: Mutex<SmallRng>,
     /// No new tunnels.
@@ -89,6 +91,7 @@ impl Gateway {
             metrics: Arc::default(),
             routes: ArcSwap::default(),
             pipes: Pipes::new(limits.pipes_max),
+            liveness: Arc::default(),
             log: RefusalLog::default(),
             rng: Mutex::new(SmallRng::from_rng(&mut seed.fork("gateway"))),
             refusing: Shutdown::new(),
@@ -163,11 +166,13 @@ impl Gateway {
     pub fn listen(&self, listener: TcpListener) {
         let this = self.clone();
         self.tasks.spawn("gateway listener", async move {
+            let mut sweeps = pin!(this.shared.liveness.clone().run());
             loop {
                 // A connection that was accepted as the wait ended is dropped, as it would be a moment later.
                 let accepted = tokio::select! {
                     biased;
                     () = this.shared.refusing.wait() => return,
+                    () = &mut sweeps => return,
                     accepted = listener.accept() => accepted,
                 };
                 match accepted {

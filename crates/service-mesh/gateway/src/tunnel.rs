@@ -33,6 +33,7 @@ struct Refused(Refusal, String);
 /// Serves one connection to its end.
 pub(crate) async fn serve(shared: &Shared, client: TcpStream, peer: SocketAddr) {
     tune(&client);
+    let client = shared.liveness.monitor(client);
     match open(shared, &client, peer).await {
         Ok(open) => open.carry(shared, &client, peer).await,
         Err(Refused(why, detail)) => {
@@ -63,7 +64,7 @@ fn tune(stream: &TcpStream) {
 
 /// A tunnel that is about to carry.
 struct Open {
-    backend: TcpStream,
+    backend: crate::MonitoredStream,
     kind: Kind,
     name: String,
     place: Place,
@@ -108,7 +109,14 @@ async fn open(shared: &Shared, client: &TcpStream, peer: SocketAddr) -> Result<O
                 backend.succeeded();
                 tracing::debug!(%peer, name, %place, route = route.kind.label(), "tunnel opens");
                 let (kind, place) = (route.kind, place.clone());
-                return Ok(Open { backend: stream, kind, name, place, hello, _active: active });
+                return Ok(Open {
+                    backend: shared.liveness.monitor(stream),
+                    kind,
+                    name,
+                    place,
+                    hello,
+                    _active: active,
+                });
             }
             Err(e) => {
                 shared.metrics.connect_failed();

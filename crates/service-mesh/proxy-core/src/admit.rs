@@ -46,6 +46,10 @@ pub struct Arrival<'a> {
     pub certificate: Option<&'a HeaderValue>,
 }
 
+/// A request extension for a head whose body may have another length for a server in front of the proxy.
+#[derive(Clone, Copy)]
+pub struct AmbiguousFraming;
+
 /// An accepted request.
 #[derive(Clone, Debug)]
 pub struct Admitted {
@@ -97,8 +101,10 @@ impl Arrival<'_> {
     }
 
     fn remove_untrusted(&self, headers: &mut HeaderMap) {
-        let untrusted: Vec<_> =
-            headers.keys().filter(|name| self.is_untrusted(name.as_str())).cloned().collect();
+        let is_forged = |name: &&HeaderName| {
+            self.is_untrusted(name.as_str()) || authorize::is_only_an_output(&self.http.filters, name)
+        };
+        let untrusted: Vec<_> = headers.keys().filter(is_forged).cloned().collect();
         untrusted.into_iter().for_each(|name| drop(headers.remove(name)));
     }
 
@@ -217,12 +223,17 @@ fn validate(Parts { method, uri, version, mut headers, extensions, .. }: Parts) 
         return Err(not_a_path());
     }
     let host = authority(uri.authority(), version, &headers)?;
+    if extensions.get::<AmbiguousFraming>().is_some() {
+        return Err(Reply::bad_request("http1.folded_framing"));
+    }
     let length = length(&headers)?;
     let websocket = is_websocket(&method, version, &headers, length)?;
     let accepts_trailers = is_token_in(&headers, &header::TE, "trailers");
     remove_hop_by_hop(&mut headers);
     // The proxy answers `100-continue` itself.
-    headers.remove(header::EXPECT);
+    if is_token_in(&headers, &header::EXPECT, "100-continue") {
+        headers.remove(header::EXPECT);
+    }
     if uri.authority().is_some() || !headers.contains_key(header::HOST) {
         headers.insert(header::HOST, host);
     }

@@ -122,13 +122,31 @@ impl Allowed {
     }
 }
 
-fn is_listed(names: &[Text], name: &HeaderName) -> bool {
-    names.iter().any(|listed| listed.matches(name.as_str()) == Some(true))
+fn is_listed(names: &[Text], name: impl AsRef<str>) -> bool {
+    names.iter().any(|listed| listed.matches(name.as_ref()) == Some(true))
 }
 
 fn owns(authorizer: &Authorizer, name: &HeaderName) -> bool {
     let AuthorizerProtocol::Http(http) = &authorizer.protocol else { return false };
-    is_listed(&http.to_upstream, name) && !is_fixed(name) && name != XFCC
+    // CGI servers read an underscore as a hyphen.
+    let is_owned =
+        is_listed(&http.to_upstream, name) || is_listed(&http.to_upstream, name.as_str().replace('_', "-"));
+    is_owned && !is_fixed(name) && ![XFCC, "x-forwarded-for", "x-forwarded-proto"].contains(&name.as_str())
+}
+
+fn is_sent(plan: &HttpAuthorizer, name: &HeaderName) -> bool {
+    [header::HOST, header::AUTHORIZATION, PARTIAL_BODY].contains(name)
+        || !is_fixed(name) && is_listed(&plan.to_authorizer, name)
+}
+
+/// Whether an authorizer sets this header and none reads the client's, which routes and rules must then not see either.
+pub(crate) fn is_only_an_output(filters: &[Filter], name: &HeaderName) -> bool {
+    let mut authorizers = filters
+        .iter()
+        .filter_map(|filter| if let Filter::Authorize(one) = filter { Some(one) } else { None });
+    authorizers.clone().any(|one| owns(one, name))
+        && authorizers
+            .all(|one| matches!(&one.protocol, AuthorizerProtocol::Http(http) if !is_sent(http, name)))
 }
 
 /// The headers that the application takes for the authorizer's.
@@ -166,13 +184,9 @@ pub fn check_request(
 }
 
 fn http_request(plan: &HttpAuthorizer, request: &Head, length: usize) -> Option<Head> {
-    let is_sent = |name: &HeaderName| {
-        [header::HOST, header::AUTHORIZATION, PARTIAL_BODY].contains(name)
-            || !is_fixed(name) && is_listed(&plan.to_authorizer, name)
-    };
     let mut headers = HeaderMap::new();
     // As one field, so that the authorizer cannot overlook a second value.
-    for name in request.headers.keys().filter(|name| is_sent(name)) {
+    for name in request.headers.keys().filter(|name| is_sent(plan, name)) {
         headers
             .insert(name, HeaderValue::from_bytes(joined(&request.headers, name.as_str())?.as_bytes()).ok()?);
     }

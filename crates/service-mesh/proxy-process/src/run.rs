@@ -152,10 +152,11 @@ async fn serve(mut options: Options, workers: Handle, logs: Logs) -> Result<(), 
         never = heartbeat => match never {},
     };
     // If another process serves, the registration and the admin API are its own.
-    let is_last =
-        restart.is_none_or(|restart| !restart.has_predecessor()) && !matches!(outcome, Ok(Exit::Replaced));
+    let is_last = restart.as_ref().is_none_or(|restart| !restart.has_predecessor())
+        && !matches!(outcome, Ok(Exit::Replaced));
     let registration = registration.filter(|_| is_last);
     let listener = listener.filter(|_| is_last);
+    let mut restart = restart.filter(|_| is_last);
     inherited.close_unused();
     if is_last {
         admin.draining.trigger();
@@ -174,10 +175,16 @@ async fn serve(mut options: Options, workers: Handle, logs: Logs) -> Result<(), 
             }
         }
     };
+    // A process that starts during the drain gets the sockets that are still open.
+    let hand_over = async {
+        hold_listeners(restart.as_mut(), &inherited, listener.as_ref(), &admin, &tasks).await;
+        drop((restart, listener));
+        drain(&admin, false).await;
+    };
     tokio::select! {
         () = end => {}
         () = signals.next() => {}
-        () = admin::serve(listener.as_ref(), &admin, &tasks) => {}
+        () = hand_over => {}
     }
     let _lost = timeout(FLUSH_TIMEOUT, proxy.flush()).await;
     tasks.shutdown().trigger();

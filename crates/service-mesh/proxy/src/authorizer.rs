@@ -4,7 +4,7 @@ use crate::{common::unless_zero, http::Replayable, shared::Shared, stats::Verdic
 use proxy_core::{
     authorize::{self, Allowed, BodyPrefix, CheckResponse, Verdict},
     format::Facts,
-    reply::Reply,
+    reply::{Reply, grpc_status},
 };
 use proxy_plan::Authorizer;
 use std::sync::Arc;
@@ -48,7 +48,9 @@ async fn call(
     facts: &Facts<'_>,
     body: Option<&BodyPrefix>,
 ) -> Result<Verdict, String> {
-    let cluster = shared.cluster(&authorizer.cluster, None).ok_or("it is not an upstream of this proxy")?;
+    let cluster = shared
+        .cluster(&authorizer.cluster, None)
+        .ok_or("it is not an upstream, the token cannot read it, or a resolver redirects it")?;
     let (head, body) =
         authorize::check_request(authorizer, facts, body).ok_or("its path or a header is invalid")?;
     let mut reserved = shared.common.bodies.take(body.len()).ok_or("the proxy holds too many bodies")?;
@@ -61,6 +63,12 @@ async fn call(
     let (body, trailers) =
         answer.body.collect(&mut reserved, limit).await.ok_or("its response is incomplete or too large")?;
     answer.lease.release(&shared.common);
+    if let Some(code @ 1..) = grpc_status(&trailers)
+        .or(grpc_status(&answer.head.headers))
+        .filter(|_| head.is_grpc() && status.is_success())
+    {
+        return Err(format!("gRPC status {code}"));
+    }
     let response = CheckResponse { status, headers: answer.head.headers, body: body.into(), trailers };
     authorize::verdict(authorizer, facts.request, response)
         .ok_or_else(|| format!("its response, with status {status}, has no valid decision"))

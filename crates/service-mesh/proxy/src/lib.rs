@@ -24,6 +24,7 @@ mod stream;
 mod tcp;
 mod throttle;
 mod tls;
+mod traffic;
 mod upstream;
 
 pub use self::{

@@ -11,7 +11,6 @@ use crate::{
     stats::{Scope, Value, Visitor},
     upstream::HostStatus,
 };
-use gateway::Liveness;
 use parking_lot::Mutex;
 use proxy_plan::{Address, Resource, Str, Update};
 use std::{io, os::fd::OwnedFd, sync::Arc, time::Duration};
@@ -35,13 +34,7 @@ impl Proxy {
             Self { shared: Arc::new(Shared::new(context)), sockets: Arc::default(), keys: Arc::default() };
         let shared = &proxy.shared;
         shared.common.spawn("maintenance", proxy.clone().maintain());
-        let liveness = shared.common.liveness.clone();
-        shared.common.spawn("liveness", async move {
-            loop {
-                tokio::time::sleep(Liveness::INTERVAL).await;
-                liveness.sweep();
-            }
-        });
+        shared.common.spawn("liveness", shared.common.liveness.clone().run());
         shared.common.spawn("access logs", crate::access_log::write_continuously(shared.common.clone()));
         shared.common.spawn("spans", spans::export::continuously(shared.clone()));
         proxy

@@ -11,7 +11,7 @@ use std::{
     future::poll_fn,
     io::{self, BufRead as _, ErrorKind, IoSlice, Read as _, Write as _},
     pin::Pin,
-    task::{Context, Poll, ready},
+    task::{Context, Poll, Waker, ready},
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
@@ -135,7 +135,7 @@ impl Direction {
 
 /// One side of a proxied connection.
 pub(crate) struct Endpoint<S> {
-    pub(crate) socket: S,
+    socket: S,
     needs_close_notify: bool,
     /// Also queues the records that the socket has not accepted yet.
     tls: Option<Box<Connection>>,
@@ -209,6 +209,17 @@ impl<S: Io> Endpoint<S> {
             Direction::Failed(e.kind())
         });
         Poll::Ready((decrypted, next))
+    }
+
+    /// Closes an idle endpoint in order, if its socket takes that at once.
+    pub(crate) fn close_now(mut self) {
+        let cx = &mut Context::from_waker(Waker::noop());
+        if let Some(tls) = &mut self.tls {
+            tls.send_close_notify();
+        }
+        if let Poll::Ready(Ok(())) = self.poll_flush(cx) {
+            let _ = Pin::new(&mut self.socket).poll_shutdown(cx);
+        }
     }
 
     fn count_records(&mut self, bytes: usize) -> io::Result<()> {

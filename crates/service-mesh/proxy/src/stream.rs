@@ -2,7 +2,7 @@
 
 use crate::{relay::Endpoint, upstream::Slot};
 use bytes::{Buf as _, Bytes, BytesMut};
-use gateway::{MonitoredStream, follows_orderly_close};
+use gateway::{MonitoredStream, SendQueue, follows_orderly_close};
 use std::{
     io::{self, IoSlice},
     net::SocketAddr,
@@ -78,8 +78,9 @@ impl Socket {
         }
     }
 
-    pub(crate) fn is_delivering(&self) -> bool {
-        matches!(&self.io, Io::Tcp(stream) if stream.is_delivering())
+    pub(crate) fn send_queue(&self) -> Option<SendQueue> {
+        let Io::Tcp(stream) = &self.io else { return None };
+        Some(stream.send_queue())
     }
 
     fn received(&self, bytes: usize) -> io::Result<()> {
@@ -172,6 +173,8 @@ impl AsyncWrite for Socket {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // The data is complete, so a later abort must not discard it.
+        self.reset_on_close(false);
         either!(&mut self.io, Io::Tcp | Io::Unix, io => Pin::new(&mut io.split().1).poll_shutdown(cx))
     }
 }

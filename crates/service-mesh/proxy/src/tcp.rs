@@ -4,30 +4,23 @@ use crate::{
     authorizer,
     client::Client,
     common::unless_zero,
-    drain::{Drain, Role},
+    drain::Drain,
     relay::relay,
     shared::Shared,
     snapshot::{Chain, ChainStats},
-    stats::{Counter, TcpStats},
-    stream::{Io, Socket, Stream, Transport},
+    stats::TcpStats,
+    stream::{Io, Stream, Transport},
+    traffic::{End, Traffic, after},
     upstream::{Call, Failure},
 };
-use gateway::{Count, LAST_BYTES_TIMEOUT};
+use gateway::Count;
 use proxy_core::{
     format::{Facts, Record},
     reply::Reply,
 };
 use proxy_plan::{Handler, Tcp};
-use std::{
-    future::pending,
-    io,
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
-    time::Duration,
-};
-use tokio::{io::AsyncWriteExt as _, sync::watch, time::sleep};
-
-/// Idle time of a TCP or WebSocket connection while the built-in proxy exits.
-const EXIT_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+use std::{future::pending, io, pin::pin, time::Duration};
+use tokio::{io::AsyncWriteExt as _, sync::watch};
 
 pub(crate) async fn serve(
     client: &Client,
@@ -66,7 +59,7 @@ pub(crate) async fn serve(
                 }
             }
         };
-        let traffic = Traffic::default();
+        let traffic = Traffic::new([&stream, &upstream]);
         let from_client = |bytes| {
             traffic.receive(bytes);
             stats.received.add(bytes);
@@ -84,16 +77,15 @@ pub(crate) async fn serve(
                 tracing::info!(listener = %client.facts.listener, "a connection was closed: {caller} is no longer allowed");
                 record.details = "rbac_access_denied_matched_policy[none]";
             }
-            result = forward(shared, stream, upstream, [&from_client, &to_client]) => {
-                if result.is_err() {
-                    record.details = "connection_reset";
+            end = forward(shared, stream, upstream, &traffic, idle, [&from_client, &to_client]) => match end {
+                Ok(End::Closed) => {}
+                Ok(End::Idle) => {
+                    stats.idle_timeouts.increment();
+                    record.details = "tcp_session_idle_timeout";
                 }
-            }
+                Err(_) => record.details = "connection_reset",
+            },
             () = traffic.idle_at_exit(shared, client.role) => record.details = "idle_at_exit",
-            () = silence(idle, || traffic.total()) => {
-                stats.idle_timeouts.increment();
-                record.details = "tcp_session_idle_timeout";
-            }
             () = after(total) => {
                 stats.expirations.increment();
                 record.flag("DT");
@@ -162,28 +154,17 @@ pub(crate) async fn denied(changes: &mut watch::Receiver<Vec<Drain>>, is_allowed
     pending::<()>().await;
 }
 
-async fn after(limit: Duration) {
-    if limit == Duration::MAX { pending().await } else { Box::pin(sleep(limit)).await }
-}
-
-/// Resolves when `progress` has not changed for `limit`, at most a quarter late.
-async fn silence(limit: Duration, progress: impl Fn() -> u64) {
-    let (mut seen, mut quarters) = (progress(), 0);
-    while quarters < 4 {
-        after(if limit == Duration::MAX { limit } else { limit / 4 }).await;
-        quarters = if std::mem::replace(&mut seen, progress()) == seen { quarters + 1 } else { 0 };
-    }
-}
-
-/// Forwards both directions until they are closed. Between plain TCP sockets, the kernel moves the bytes.
+/// Forwards both directions until they are closed, or silent for `idle`. Between plain TCP sockets, the kernel moves the bytes.
 ///
-/// After an error, or if it is dropped, both ends get a reset, so that neither takes a part of the data for the whole.
+/// After an error, or if it is dropped, each end whose data is incomplete gets a reset, so that it cannot take a part for the whole.
 pub(crate) async fn forward(
     shared: &Shared,
     mut client: Stream,
     mut upstream: Stream,
+    traffic: &Traffic,
+    idle: Duration,
     counts: [&Count<'_>; 2],
-) -> io::Result<()> {
+) -> io::Result<End> {
     let [from_client, to_client] = counts;
     client.socket().reset_on_close(true);
     upstream.socket().reset_on_close(true);
@@ -200,66 +181,22 @@ pub(crate) async fn forward(
             to_client(n);
             slot.count(n, 0);
         };
-        let result = Box::pin(gateway::carry(from, to, &sent, &received, &shared.common.pipes)).await;
-        return finish([near, far], result).await;
+        let carried = Box::pin(gateway::carry(from, to, &sent, &received, &shared.common.pipes));
+        let end = traffic.supervise(carried, idle).await?;
+        if end == End::Idle && traffic.queued() == 0 {
+            near.reset_on_close(false);
+            far.reset_on_close(false);
+        }
+        return Ok(end);
     }
     let mut client = client.into_endpoint();
     let mut upstream = upstream.into_endpoint();
-    let result = relay(&mut client, &mut upstream, counts).await;
-    finish([&client.socket, &upstream.socket], result).await
-}
-
-/// Prepares an orderly close, or waits until a reset would discard no forwarded bytes. The kernel has no event for that.
-async fn finish(sockets: [&Socket; 2], result: io::Result<()>) -> io::Result<()> {
-    if result.is_ok() {
-        sockets.iter().for_each(|socket| socket.reset_on_close(false));
-        return result;
+    let end = traffic.supervise(pin!(relay(&mut client, &mut upstream, counts)), idle).await?;
+    if end == End::Idle && traffic.queued() == 0 {
+        client.close_now();
+        upstream.close_now();
     }
-    let mut waited = Duration::ZERO;
-    while waited < LAST_BYTES_TIMEOUT && sockets.iter().any(|socket| socket.is_delivering()) {
-        let pause = waited.clamp(Duration::from_millis(1), Duration::from_millis(100));
-        after(pause).await;
-        waited += pause;
-    }
-    result
-}
-
-/// Which end of a connection has sent last, and how much both have sent.
-#[derive(Default)]
-pub(crate) struct Traffic {
-    received: Counter,
-    sent: Counter,
-    awaits_answer: AtomicBool,
-}
-
-impl Traffic {
-    pub(crate) fn receive(&self, bytes: usize) {
-        self.received.add(bytes);
-        self.awaits_answer.fetch_or(bytes > 0, Relaxed);
-    }
-
-    pub(crate) fn send(&self, bytes: usize) {
-        self.sent.add(bytes);
-        self.awaits_answer.fetch_and(bytes == 0, Relaxed);
-    }
-
-    fn total(&self) -> u64 {
-        self.received.get() + self.sent.get()
-    }
-
-    /// Resolves when the proxy is exiting and the connection is idle, as those in a pool are.
-    pub(crate) async fn idle_at_exit(&self, shared: &Shared, role: Role) {
-        let is_exiting =
-            |drains: &Vec<Drain>| drains.iter().any(|how| how.ends_idle_tunnels && how.covers(role));
-        // `shared` holds the sender.
-        let _ = shared.changes.subscribe().wait_for(is_exiting).await;
-        loop {
-            silence(EXIT_IDLE_TIMEOUT, || self.total()).await;
-            if !self.awaits_answer.load(Relaxed) {
-                return;
-            }
-        }
-    }
+    Ok(end)
 }
 
 /// Passes on the plaintext that was read ahead.
@@ -274,17 +211,4 @@ async fn pass_unread(from: &mut Stream, to: &mut Stream, count: &Count<'_>) -> i
         to.flush().await?;
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use tokio::time::Instant;
-
-    #[tokio::test(start_paused = true)]
-    async fn silence_counts_from_the_last_progress() {
-        let start = Instant::now();
-        silence(Duration::from_secs(8), || start.elapsed().as_secs().min(20)).await;
-        assert_eq!(start.elapsed().as_secs(), 28);
-    }
 }

@@ -22,6 +22,12 @@ fn an_absolute_target_replaces_the_host_only_in_http_1() {
 }
 
 #[test]
+fn only_the_expectation_that_the_proxy_meets_is_removed() {
+    let is_kept = |value| head("GET /", &[("expect", value)]).headers.contains_key("expect");
+    assert_eq!(["100-Continue", "other"].map(is_kept), [false, true]);
+}
+
+#[test]
 fn cookies_count_as_one_field() {
     let head = head("GET /", &[("cookie", "a=b"); 200]);
     assert_eq!(head.cookies("a").count(), 200);

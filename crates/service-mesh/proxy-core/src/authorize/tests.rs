@@ -4,7 +4,7 @@ use crate::{
     connection::Connection,
     decide::{Environment, Rules},
     routing::Router,
-    testing::{head, plan, rng},
+    testing::{admit, head, plan, rng},
 };
 use proptest::{collection::vec, prelude::*};
 use serde_json::{Value as Json, json};
@@ -110,12 +110,12 @@ fn every_authorizer_and_every_other_filter_must_allow() {
 
 #[test]
 fn the_authorizers_headers_never_come_from_the_client() {
-    let forged = [("x-user", "root"), ("x-user-group", "root")];
+    let forged = [("x-user", "root"), ("x-user-group", "root"), ("authorization", "root")];
     let answers = [&[("x-user", "ada")][..], &[("host", "b"), ("content-length", "9")]];
     let filters = json!([owning("X-User"), owning("")]);
     assert_eq!(
         decided(filters.clone(), json!([{}]), &forged, &answers).unwrap().0,
-        fields(&[("host", "a"), ("x-user", "ada")])
+        fields(&[("host", "a"), ("x-forwarded-proto", "http"), ("x-user", "ada")])
     );
 
     let arrival = Arrival {
@@ -127,6 +127,14 @@ fn the_authorizers_headers_never_come_from_the_client() {
     let mut trailers = fields(&forged);
     arrival.clean_trailers(&mut trailers);
     assert_eq!(trailers, HeaderMap::new());
+}
+
+#[test]
+fn routes_and_rules_see_only_the_copies_that_the_authorizer_checks() {
+    let names = ["host", "x-user", "x_user", "authorization", "x-other"];
+    let http = json!({ "filters": [owning("x-user"), owning("auth")] });
+    let admitted = admit(http, "GET /", &names.map(|name| (name, "a"))).unwrap();
+    assert_eq!(names.map(|name| admitted.head.headers.contains_key(name)), [true, false, false, true, true]);
 }
 
 #[test]

@@ -8,6 +8,7 @@ use crate::authorizer;
 use http::StatusCode;
 use proxy_core::{
     authorize::{Allowed, BodyPrefix},
+    decide::Rules,
     format::{Facts, Record},
     head::Head,
     reply::Reply,
@@ -19,17 +20,20 @@ const CHECKED_BYTES_MAX: usize = 8 << 20;
 
 pub(super) async fn authorize(
     exchange: &Exchange,
+    rules: Rules<'_>,
     plan: &Authorizer,
     head: &Head,
     body: &mut Source,
 ) -> Result<Allowed, Reply> {
     let shared = exchange.shared();
+    let mut head = head.clone();
+    rules.finish(&mut head);
     let record = {
         let own = &exchange.state.lock().record;
         Record { start_ms: own.start_ms, client: own.client, trace_id: own.trace_id, ..Record::default() }
     };
     let facts = Facts {
-        request: Some(head),
+        request: Some(&head),
         ..Facts::new(&exchange.peer.client.facts, &record, &shared.common.context.hostname)
     };
     let check = async {

@@ -7,7 +7,7 @@ use super::{
     peer::{Peer, poll_closing},
     request,
     source::Source,
-    watched::Watched,
+    watched::{Transport, Watched},
 };
 use crate::stream::Stream;
 use http::{HeaderValue, Request, Response, StatusCode, Version, header};
@@ -18,7 +18,11 @@ use hyper::{
     service::service_fn,
 };
 use hyper_util::rt::TokioIo;
-use proxy_core::{admit::HEAD_BYTES_MAX, headers::is_token_in, target::RawTarget};
+use proxy_core::{
+    admit::{AmbiguousFraming, HEAD_BYTES_MAX},
+    headers::is_token_in,
+    target::RawTarget,
+};
 use std::{
     future::poll_fn,
     io,
@@ -37,8 +41,6 @@ const BUSY: Duration = Duration::from_millis(500);
 /// hyper cannot respond to a request whose head is incomplete.
 const HEAD_TIMED_OUT: &[u8] =
     b"HTTP/1.1 408 Request Timeout\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
-
-pub(super) type Transport = Heads<Watched>;
 
 /// Why hyper no longer serves a connection.
 enum End {
@@ -155,10 +157,14 @@ impl Session<'_> {
         mut request: Request<Incoming>,
     ) -> impl Future<Output = io::Result<Response<ResponseBody>>> + use<> {
         let removed = self.line.requested(request.body().size_hint().exact());
+        if removed.as_ref().is_some_and(|removed| removed.has_folded_framing) {
+            request.extensions_mut().insert(AmbiguousFraming);
+        }
         if let Some(target) = removed.and_then(|removed| removed.restore(request.headers_mut())) {
             request.extensions_mut().insert(RawTarget(target));
         }
-        if is_token_in(request.headers(), &header::UPGRADE, "websocket") {
+        let asks_for_upgrade = is_token_in(request.headers(), &header::UPGRADE, "websocket");
+        if asks_for_upgrade {
             self.line.upgrading();
         }
         let is_http10 = request.version() == Version::HTTP_10;
@@ -172,7 +178,8 @@ impl Session<'_> {
             let ends_by_closing = is_http10
                 && !response.body().is_end_stream()
                 && !response.headers().contains_key(header::CONTENT_LENGTH);
-            if ends_by_closing || exchange.peer.is_closing() && !response.status().is_informational() {
+            let is_last = ends_by_closing || asks_for_upgrade || exchange.peer.is_closing();
+            if is_last && !response.status().is_informational() {
                 response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
                 if is_http10 {
                     // Otherwise hyper replaces the header with `keep-alive`.

@@ -4,6 +4,7 @@ use super::{
     authorize::authorize,
     body::ResponseBody,
     exchange::Exchange,
+    limits::FREE_HEAD_BYTES,
     routed::{Prepared, Routed, local},
     source::Source,
 };
@@ -23,9 +24,6 @@ use proxy_core::{
 use proxy_plan::{Filter, Http, Keys};
 use rand::rngs::SmallRng;
 use std::{sync::Arc, time::Duration};
-
-/// The part of a head that is not charged to the budget, so that large heads cannot crowd out ordinary ones.
-pub(super) const FREE_HEAD_BYTES: usize = 8 << 10;
 
 pub(super) async fn handle(exchange: &Arc<Exchange>, request: Request<Source>) -> Response<ResponseBody> {
     let (mut parts, body) = request.into_parts();
@@ -137,7 +135,7 @@ async fn apply_filters(
     let mut decision =
         with_environment(exchange, chain, rng, |environment| rules.decide(request, environment));
     while let Some(authorizer) = rules.authorizer(&decision) {
-        match Box::pin(authorize(exchange, authorizer, &request.head, body)).await {
+        match Box::pin(authorize(exchange, rules, authorizer, &request.head, body)).await {
             Ok(allowed) => with_environment(exchange, chain, rng, |environment| {
                 rules.resume(allowed, request, environment, &mut decision);
             }),

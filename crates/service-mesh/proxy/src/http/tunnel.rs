@@ -1,10 +1,11 @@
 //! A connection after its upgrade to WebSocket.
 
-use super::{exchange::Exchange, http1::Transport, peer::Peer};
+use super::{exchange::Exchange, peer::Peer, watched::Transport};
 use crate::{
     drain::Drain,
     stream::Stream,
     tcp,
+    traffic::Traffic,
     upstream::{Lease, Wire},
 };
 use bytes::Bytes;
@@ -12,7 +13,7 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use proxy_core::{admit::Admitted, decide::Rules, jwt::Tokens};
 use proxy_plan::{Filter, Http};
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
 
 pub(super) struct Tunnel {
@@ -54,13 +55,13 @@ impl Tunnel {
                         .still_allow(&request, &tokens)
             })
         };
-        let traffic = tcp::Traffic::default();
         let forward = async {
             let client = client.await.ok()?.downcast::<TokioIo<Transport>>().ok()?;
             let upstream = upstream.await.ok()?.downcast::<TokioIo<Wire>>().ok()?;
             let (watched, held) = client.io.into_inner().into_parts();
             let client = with_unread(with_unread(watched.stream, &held), &client.read_buf);
             let upstream = with_unread(upstream.io.into_inner().stream, &upstream.read_buf);
+            let traffic = Traffic::new([&client, &upstream]);
             let received = |bytes| {
                 traffic.receive(bytes);
                 exchange.receive(bytes, false);
@@ -69,7 +70,11 @@ impl Tunnel {
                 traffic.send(bytes);
                 exchange.send(bytes);
             };
-            tcp::forward(shared, client, upstream, [&received, &sent]).await.ok()
+            tokio::select! {
+                _ = tcp::forward(shared, client, upstream, &traffic, Duration::MAX, [&received, &sent]) => {}
+                () = traffic.idle_at_exit(shared, peer.client.role) => exchange.state.lock().record.details = "idle_at_exit",
+            }
+            Some(())
         };
         changes.mark_changed();
         tokio::select! {
@@ -78,7 +83,6 @@ impl Tunnel {
                 exchange.state.lock().record.details = "rbac_access_denied_matched_policy[none]";
             }
             _ = forward => {}
-            () = traffic.idle_at_exit(shared, peer.client.role) => exchange.state.lock().record.details = "idle_at_exit",
             timeout = exchange.expired(None) => exchange.abort(timeout),
         }
     }

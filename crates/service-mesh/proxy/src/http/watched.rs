@@ -1,6 +1,6 @@
 //! An HTTP/1 client's connection, which reports its progress to the [`Peer`].
 
-use super::{peer::Peer, request::FREE_HEAD_BYTES};
+use super::{limits::FREE_HEAD_BYTES, peer::Peer};
 use crate::{budget::Reserved, stream::Stream};
 use std::{
     io::{self, IoSlice},
@@ -9,6 +9,9 @@ use std::{
     task::{Context, Poll, ready},
 };
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// What hyper reads from.
+pub(super) type Transport = http_heads::Heads<Watched>;
 
 /// Notes when a request's head begins, and charges a large one to the budget while it arrives.
 pub(super) struct Watched {
