@@ -188,9 +188,9 @@ class _Server(ThreadingHTTPServer):
         """A caller that goes away early shows in the case."""
 
 
-def application(name: str, address: str = "127.0.0.1") -> int:
+def application(name: str, address: str = "127.0.0.1", port: int = 0) -> int:
     """Starts an application that says its name to everybody, and gives its port."""
-    server = _Server((address, 0), type("Named", (_Application,), {"name": name}))
+    server = _Server((address, port), type("Named", (_Application,), {"name": name}))
     threading.Thread(target=server.serve_forever, daemon=True).start()
     return server.server_port
 
