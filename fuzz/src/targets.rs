@@ -1,6 +1,7 @@
 //! The targets, by subject. The comment of each describes its input and the properties that it asserts.
 
 mod access;
+mod authorizer;
 mod configuration;
 mod credentials;
 mod datacenters;
@@ -49,6 +50,7 @@ pub(crate) const TARGETS: &[(&str, Target)] = &[
     ("log_recovery", storage::log_recovery),
     ("mesh_import", imports::mesh_import),
     ("peering", datacenters::peering),
+    ("authorizer_response", authorizer::authorizer_response),
     ("proxy_hops", proxy_hops::proxy_hops),
     ("proxy_request", proxy::proxy_request),
     ("recursor_answer", dns::recursor_answer),

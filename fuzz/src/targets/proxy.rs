@@ -3,7 +3,12 @@
 use crate::fixture::{clock, from_json};
 use http::{Request, Response};
 use http_body_util::BodyExt as _;
-use hyper::{body::Incoming, server::conn::http1, service::service_fn};
+use http_heads::Heads;
+use hyper::{
+    body::{Body as _, Incoming},
+    server::conn::http1,
+    service::service_fn,
+};
 use hyper_util::rt::TokioIo;
 use proxy::{Context, HostNetwork, Proxy};
 use proxy_plan::Update;
@@ -37,10 +42,12 @@ fn plan(directory: &Path) -> Update {
     Update { changed: from_json(resources), removed: Vec::new() }
 }
 
-async fn application(request: Request<Incoming>) -> hyper::Result<Response<String>> {
+async fn application(request: Request<Incoming>, target: Option<Vec<u8>>) -> hyper::Result<Response<String>> {
     const IDENTITY: &str = "x-forwarded-client-cert";
     let (head, body) = request.into_parts();
-    let path = head.uri.path().to_ascii_lowercase();
+    let target = target.map_or_else(|| head.uri.to_string(), |raw| String::from_utf8_lossy(&raw).into());
+    assert!(target.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#'), "{target}");
+    let path = target.split('?').next().unwrap_or_default().to_ascii_lowercase();
     assert!(!path.starts_with("/admin") && !path.starts_with("/%61"), "{head:?}");
     assert!(!["//", "\\", "/../", "/./", "%2f", "%2e"].iter().any(|part| path.contains(part)), "{head:?}");
     let count = |name| head.headers.get_all(name).iter().count();
@@ -56,6 +63,12 @@ async fn exchange(input: &[u8]) -> io::Result<Vec<u8>> {
     let (listener, connections) = (UnixListener::bind(directory.path().join("app"))?, tasks.clone());
     tasks.spawn("application", async move {
         while let Ok((stream, _)) = listener.accept().await {
+            let (stream, line) = Heads::new(stream, 1 << 20);
+            let application = move |mut request: Request<Incoming>| {
+                let removed = line.requested(request.body().size_hint().exact());
+                let target = removed.and_then(|removed| removed.restore(request.headers_mut()));
+                application(request, target)
+            };
             let served = http1::Builder::new()
                 .max_headers(1000)
                 .serve_connection(TokioIo::new(stream), service_fn(application));
@@ -107,6 +120,7 @@ mod tests {
         for input in [
             &include_bytes!("../../corpus/proxy_request/chunked")[..],
             include_bytes!("../../corpus/proxy_request/http2"),
+            include_bytes!("../../corpus/proxy_request/quotes-folds-and-extensions"),
         ] {
             assert!(String::from_utf8_lossy(&exchange(input).await.unwrap()).contains("ok"));
         }
