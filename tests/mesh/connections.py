@@ -18,11 +18,11 @@ import api_gateway
 import gateways
 from cases import case
 from datacenter import PATIENCE, SYSTEM_PATH, Datacenter, free_port, upstream
-from scripted_http import FAULTS, Application, Exchange
+from scripted_http import FAULTS, QUERIES, QUOTED_QUERIES, Application, Exchange
 from scripted_tcp import ENDINGS, Life, connect
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Sequence
 
 ROUNDS = 2
 PROTOCOLS = ("tcp", "http", "http2")
@@ -85,10 +85,10 @@ def tcp_differences(rng: random.Random, address: Address, listener: socket.socke
             yield f"{life}: {proxied}, directly {direct}"
 
 
-def http_differences(rng: random.Random, address: Address, application: Application, *, has_envoy: bool) -> Iterator[str]:
+def http_differences(rng: random.Random, address: Address, application: Application, queries: Sequence[str], *, has_envoy: bool) -> Iterator[str]:
     client = None
     for fault in rng.sample(FAULTS, len(FAULTS)):
-        exchange = application.exchange = Exchange.generate(rng, fault)
+        exchange = application.exchange = Exchange.generate(rng, fault, queries)
         if has_envoy and (fault, exchange.download_framing) == ("response", "close"):
             # Envoy takes the reset for the end of the body.
             continue
@@ -119,7 +119,9 @@ def compare(near: Datacenter, far: Datacenter) -> None:
             if protocol == "tcp":
                 found = tcp_differences(rng, address, listener, has_envoy=has_envoy)
             else:
-                found = http_differences(rng, address, application, has_envoy=has_envoy)
+                # A documented limit: over HTTP/2, Envoy forwards quotes as they are, and the built-in proxy refuses them.
+                refuses_quotes = protocol == "http2" and near.programs.proxies.startswith("mixed")
+                found = http_differences(rng, address, application, QUERIES + (() if refuses_quotes else QUOTED_QUERIES), has_envoy=has_envoy)
             differences += [f"{path}, {protocol}: {difference}" for difference in found]
     assert not differences, "\n".join([f"seed {seed}: {len(differences)} differences", *differences[:20]])
 

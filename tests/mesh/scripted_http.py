@@ -18,11 +18,13 @@ from scripted_tcp import pattern, reset
 
 if TYPE_CHECKING:
     import random
+    from collections.abc import Sequence
 
 SIZES = (2, 900, 40_000)
-QUERIES = ("a=b", 'q=up{job="api"}', "price>1&price<9", "a=`|^\\[]", "%22%zz")
+QUOTED_QUERIES = ('q=up{job="api"}', "price>1&price<9")
+QUERIES = ("a=b", "a=`|^\\[]", "%22%zz")
 FAULTS = ("", "", "", "upload", "no response", "response")
-BROKEN = "broken"
+BROKEN = b"broken"
 
 
 def chunked(body: bytes, extension: bytes = b"") -> bytes:
@@ -52,15 +54,15 @@ class Exchange:
     first_piece: int
     """Bytes of the request that are sent by themselves."""
     begun: threading.Event = field(default_factory=threading.Event, repr=False)
-    uploads: queue.Queue[bytes | str] = field(default_factory=queue.Queue, repr=False)
+    uploads: queue.Queue[bytes] = field(default_factory=queue.Queue, repr=False)
     target: str | None = None
     """As an HTTP/1 application got it."""
 
     @classmethod
-    def generate(cls, rng: random.Random, fault: str) -> Exchange:
+    def generate(cls, rng: random.Random, fault: str, queries: Sequence[str]) -> Exchange:
         framing = rng.choice(("length", "chunks", "close"))
         return cls(
-            query=rng.choice(QUERIES),
+            query=rng.choice(queries),
             upload=rng.choice(SIZES),
             upload_framing=rng.choice(("length", "chunks", "extensions")),
             download=rng.choice(SIZES),
@@ -83,26 +85,28 @@ class Exchange:
         fields += b"Connection: close\r\n" if self.is_last else b""
         return b"HTTP/1.1 200 OK\r\n" + fields + b"\r\n" + (body[: len(body) // 2] if self.fault == "response" else body)
 
-    def play(self, client: socket.socket) -> list[str]:
+    def play(self, client: socket.socket) -> str | None:
         """Returns what differs from a direct exchange. After a fault, the connection is closed."""
         request = self.request()
         client.sendall(request[: self.first_piece])
         client.sendall(request[self.first_piece :])
-        download: bytes | str = BROKEN
+        status, download, upload = 0, BROKEN, b"missing"
         if self.fault == "upload":
-            assert self.begun.wait(PATIENCE)
+            self.begun.wait(PATIENCE)
         else:
             with contextlib.suppress(ConnectionError, http.client.HTTPException), http.client.HTTPResponse(client) as response:
                 response.begin()
-                download = BROKEN if response.status in (502, 503) else response.read()
+                status, download = response.status, response.read()
         if self.fault:
             (reset if self.is_reset else socket.socket.close)(client)
-        checks = {
-            "download": download == (BROKEN if self.fault else pattern(self.download)),
-            "upload": self.uploads.get(timeout=PATIENCE) == (BROKEN if self.fault == "upload" else pattern(self.upload)),
-            "target": self.target in (None, f"/?{self.query}"),
-        }
-        return [name for name, holds in checks.items() if not holds]
+        with contextlib.suppress(queue.Empty):
+            upload = self.uploads.get(timeout=PATIENCE)
+        is_broken = download == BROKEN or status in (502, 503)
+        is_download_right = is_broken if self.fault else download == pattern(self.download)
+        is_upload_right = upload == (BROKEN if self.fault == "upload" else pattern(self.upload))
+        if is_download_right and is_upload_right and self.target in (None, f"/?{self.query}"):
+            return None
+        return f"the client got {status} {download[:120]!r}, and the application {upload[:20]!r}"
 
 
 class Application:

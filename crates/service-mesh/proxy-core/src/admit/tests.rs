@@ -28,6 +28,20 @@ fn only_the_expectation_that_the_proxy_meets_is_removed() {
 }
 
 #[test]
+fn what_was_taken_out_of_a_head_is_validated_too() {
+    let with_target = |raw: &[u8]| {
+        let mut request = parts("GET /", &[("host", "a")]);
+        request.extensions.insert(RawTarget(raw.to_vec()));
+        request
+    };
+    assert_eq!(validate(with_target(b"/b?<")).unwrap().target.as_str(), "/b?<");
+    assert_eq!(validate(with_target(b"/b?<\r")).unwrap_err().status, 400);
+    let mut folded = with_target(b"/");
+    folded.extensions.insert(AmbiguousFraming);
+    assert_eq!(validate(folded).unwrap_err().status, 400);
+}
+
+#[test]
 fn cookies_count_as_one_field() {
     let head = head("GET /", &[("cookie", "a=b"); 200]);
     assert_eq!(head.cookies("a").count(), 200);
