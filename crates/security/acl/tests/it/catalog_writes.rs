@@ -314,7 +314,7 @@ fn a_nested_batch_or_a_transaction_grants_nothing_to_later_commands() {
     assert!(!is_allowed_after(Command::Batch(vec![remove])));
     let node = Box::new(Node { name: "a".into(), ..Default::default() });
     let remove = txn(vec![TxnOp::Node { verb: RowVerb::Delete, node }]);
-    assert!(submit(&populated(), &caller, remove.clone()).is_some());
+    assert!(submit(&populated(), &caller, Command::Batch(vec![remove.clone()])).is_some());
     assert!(!is_allowed_after(remove));
 }
 
