@@ -22,11 +22,12 @@ if TYPE_CHECKING:
 KINDS = ("envoy", "built-in")
 COMPARED = ("x-user", "x-list", "x-secret", "x-other", "x-added", "x-envoy-auth-partial-body", "authorization", "location", "content-type")
 SENT = {"X-User": "forged", "X-List": "a", "X-Secret": "1", "Authorization": "Bearer t", "X-Other": "1"}
-VERDICTS = {"allow": 200, "anonymous": 200, "deny": 401, "error": 502}
+VERDICTS = {"allow": 200, "anonymous": 200, "empty": 200, "deny": 401, "error": 502}
 """The client's status, by the word in its path."""
 HTTP_ANSWERS = {
     "allow": "200 OK\r\nX-User: ada\r\nX-List: b\r\nX-Other: 2\r\nX-Envoy-Auth-Headers-To-Remove: x-secret, host",
     "anonymous": "200 OK",
+    "empty": "200 OK\r\nX-User: ",
     "deny": "401 Unauthorized\r\nLocation: /login\r\nX-User: none\r\nX-Other: 2\r\nContent-Type: text/html",
     "error": "500 Internal Server Error",
 }
@@ -40,6 +41,7 @@ CHANGES = [(2, header("x-user", "ada")), (2, header("x-list", "b", (2, message((
 GRPC_ANSWERS = {
     "allow": message((1, b""), (3, message(*CHANGES, (7, message((1, "a"), (2, "set"))), (8, "key")))),
     "anonymous": message((1, b"")),
+    "empty": b"",
     "deny": message((1, message((1, 7))), (2, message((1, message((1, 401))), (2, header("location", "/login")), (3, "no")))),
 }
 
@@ -170,6 +172,20 @@ def failures_deny(site: Site) -> None:
     site.dc.counts("built-in", "http.public_listener.ext_authz.response", "error")
 
 
+def silent_instances_are_ejected(site: Site) -> None:
+    dc, port = site.dc, free_port()
+    dc.service("checker", ident="silent", port=site.authorizer.port)
+    dc.service("checker", ident="allowing")
+    site.protect("guarded", {"HttpService": {"Target": {"Service": {"Name": "checker"}, "Timeout": "200ms"}}})
+    dc.service("guarded", upstream("checker", free_port()), upstream("guarded", port))
+
+    def ejections() -> int:
+        ask(port, "/silence")
+        return sum(dc.stats("guarded", "cluster.checker.*ejections_active").values())
+
+    dc.until("timeouts eject an authorizer", ejections, bool)
+
+
 def connections_agree(site: Site) -> None:
     for kind in KINDS:
         site.authorizer.for_connections = "anonymous"
@@ -191,4 +207,5 @@ if grpc:
             differences = [line for protocol in ("http", "grpc") for body in bodies for line in requests_agree(site, protocol, body)]
             assert not differences, "\n".join(["as (Envoy, built-in):", *differences])
             failures_deny(site)
+            silent_instances_are_ejected(site)
             connections_agree(site)

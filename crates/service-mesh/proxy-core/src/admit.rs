@@ -101,8 +101,10 @@ impl Arrival<'_> {
     }
 
     fn remove_untrusted(&self, headers: &mut HeaderMap) {
+        let has_authorizer = self.http.filters.iter().any(|filter| matches!(filter, Filter::Authorize(_)));
         let is_forged = |name: &&HeaderName| {
-            self.is_untrusted(name.as_str()) || authorize::is_only_an_output(&self.http.filters, name)
+            self.is_untrusted(name.as_str())
+                || has_authorizer && authorize::is_only_an_output(&self.http.filters, name)
         };
         let untrusted: Vec<_> = headers.keys().filter(is_forged).cloned().collect();
         untrusted.into_iter().for_each(|name| drop(headers.remove(name)));

@@ -16,6 +16,7 @@ use crate::{
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use proxy_plan::{Authorizer, AuthorizerProtocol, Filter, HttpAuthorizer, XFCC, access::Text};
+use std::borrow::Cow;
 
 const PARTIAL_BODY: HeaderName = HeaderName::from_static("x-envoy-auth-partial-body");
 const HEADERS_TO_REMOVE: &str = "x-envoy-auth-headers-to-remove";
@@ -160,17 +161,18 @@ pub fn check_request(
     facts: &Facts<'_>,
     body: Option<&BodyPrefix>,
 ) -> Option<(Head, Bytes)> {
-    let mut request = facts.request.cloned();
+    let mut request = facts.request.map(Cow::Borrowed);
     if let Some((request, body)) = request.as_mut().zip(body) {
         request
+            .to_mut()
             .headers
             .insert(PARTIAL_BODY, HeaderValue::from_static(if body.is_partial { "true" } else { "false" }));
     }
     let body = body.map(|body| body.bytes.clone()).unwrap_or_default();
     let (mut head, body) = match &authorizer.protocol {
-        AuthorizerProtocol::Http(http) => (http_request(http, &request?, body.len())?, body),
+        AuthorizerProtocol::Http(http) => (http_request(http, request.as_deref()?, body.len())?, body),
         AuthorizerProtocol::Grpc { authority, includes_certificate } => {
-            let facts = Facts { request: request.as_ref(), ..*facts };
+            let facts = Facts { request: request.as_deref(), ..*facts };
             let as_bytes = authorizer.body.is_some_and(|body| body.as_bytes);
             let attributes = grpc::attributes(&facts, *includes_certificate, &body, as_bytes);
             grpc::request(authority.as_ref().unwrap_or(&authorizer.cluster), attributes)?

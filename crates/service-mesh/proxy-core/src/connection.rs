@@ -94,6 +94,13 @@ impl Connection {
         }
     }
 
+    /// Whether the listener refuses client certificates that it does not trust.
+    pub(crate) fn verifies_certificate(&self) -> bool {
+        self.session
+            .as_ref()
+            .is_some_and(|session| !matches!(session.auth, ClientAuth::Ca { accept_untrusted: true, .. }))
+    }
+
     /// The client, for access rules.
     pub fn caller(&self) -> Caller<'_> {
         Caller { id: self.identity(), address: self.remote.map(|address| address.ip()) }

@@ -70,6 +70,8 @@ pub struct Decision {
     pub tokens: Tokens,
     /// What authorizers change in the response.
     pub authorizer_headers: Vec<HeaderEdit>,
+    /// A WebSocket request before the changes of each authorizer, for [`Rules::still_allow`].
+    pub stages: Vec<Admitted>,
     host: Option<usize>,
     /// The position of the filter whose authorizer is to be called.
     paused_at: Option<usize>,
@@ -115,6 +117,9 @@ impl<'a> Rules<'a> {
         let (Some(authorizer), Some(at)) = (self.authorizer(decision), decision.paused_at.take()) else {
             return;
         };
+        if request.head.websocket {
+            decision.stages.push(request.clone());
+        }
         let earlier = &self.http.filters[..at];
         decision.authorizer_headers.extend(allowed.apply(authorizer, earlier, &mut request.head));
         let host = decision.host.map(|at| (at, &self.table.hosts[at]));
@@ -170,12 +175,32 @@ impl<'a> Rules<'a> {
     }
 
     /// Whether these rules allow a request that earlier ones did. Its tokens are not verified again.
-    pub fn still_allow(&self, request: &Admitted, tokens: &Tokens) -> bool {
-        let found = self.find(&request.head);
-        self.http
-            .filters
-            .iter()
-            .all(|filter| self.allows(filter, found, request, tokens, &|_| {}) != Some(false))
+    ///
+    /// `stages` has the request before each authorizer and after the last, so that each filter judges the form that reaches it.
+    pub fn still_allow(&self, stages: &[Admitted], tokens: &Tokens) -> bool {
+        let mut stages = stages.iter();
+        let Some(mut request) = stages.next() else { return false };
+        let mut found = self.find(&request.head);
+        let denies = |filter: &Filter, found, request: &Admitted| {
+            self.allows(filter, found, request, tokens, &|_| {}) == Some(false)
+        };
+        for (at, filter) in self.http.filters.iter().enumerate() {
+            if denies(filter, found, request) {
+                return false;
+            }
+            let Filter::Authorize(authorizer) = filter else { continue };
+            let Some(changed) = stages.next() else { return false };
+            request = changed;
+            if authorizer.reroutes {
+                found = self.find(&request.head);
+                if self.http.filters[..at].contains(&Filter::RouteAccess)
+                    && denies(&Filter::RouteAccess, found, request)
+                {
+                    return false;
+                }
+            }
+        }
+        true
     }
 
     /// `None` for a filter without access rules for this request.
@@ -277,7 +302,12 @@ impl<'a> Rules<'a> {
             }
             Filter::DenyAmbiguous { host } => {
                 let (name, port) = split_port(request.head.authority());
-                let is_odd = name.ends_with('.') || port.is_some_and(|port| !(1..=5).contains(&port.len()));
+                // URL parsers disagree on where a host with other characters ends.
+                let is_plain = name.starts_with('[')
+                    || name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._~".contains(&b));
+                let is_odd = !is_plain
+                    || name.ends_with('.')
+                    || port.is_some_and(|port| !(1..=5).contains(&port.len()));
                 let denied = *host && is_odd || path::has_parent_segment(request.head.target.path());
                 if denied { Err(Reply::denied()) } else { Ok(()) }
             }

@@ -21,9 +21,9 @@ pub(crate) async fn check(
     body: Option<&BodyPrefix>,
     stats: &Verdicts,
 ) -> Result<Allowed, Reply> {
-    let result = timeout(unless_zero(authorizer.timeout), call(shared, authorizer, facts, body)).await;
+    let result = call(shared, authorizer, facts, body).await;
     let stats = stats.of(&authorizer.stat_prefix);
-    match result.unwrap_or_else(|_elapsed| Err("timeout".to_owned())) {
+    match result {
         Ok(Verdict::Allowed(allowed)) => {
             stats.allowed.increment();
             Ok(allowed)
@@ -51,11 +51,26 @@ async fn call(
     let cluster = shared
         .cluster(&authorizer.cluster, None)
         .ok_or("it is not an upstream, the token cannot read it, or a resolver redirects it")?;
+    let mut call = Call::new(shared, cluster, shared.common.rng());
+    let result =
+        timeout(unless_zero(authorizer.timeout), exchange(shared, &mut call, authorizer, facts, body)).await;
+    result.unwrap_or_else(|_elapsed| {
+        call.timed_out();
+        Err("timeout".to_owned())
+    })
+}
+
+async fn exchange(
+    shared: &Shared,
+    call: &mut Call<'_>,
+    authorizer: &Authorizer,
+    facts: &Facts<'_>,
+    body: Option<&BodyPrefix>,
+) -> Result<Verdict, String> {
     let (head, body) =
         authorize::check_request(authorizer, facts, body).ok_or("its path or a header is invalid")?;
     let mut reserved = shared.common.bodies.take(body.len()).ok_or("the proxy holds too many bodies")?;
     let limit = body.len() + VERDICT_BYTES_MAX;
-    let mut call = Call::new(shared, cluster, shared.common.rng());
     let mut answer =
         call.send(&head, &Replayable::Whole(body)).await.map_err(|failure| failure.to_string())?;
     let status = answer.head.status;

@@ -241,7 +241,7 @@ fn headers(of: &Settings, key: &str) -> Vec<(types::Str, types::Str)> {
     each.map(|pair| (pair.text("Key").into(), envoy::format::escape(pair.text("Value")).into())).collect()
 }
 
-/// Header names always ignore case here. In Envoy, a name with capitals matches nothing, which lets the client's own header pass.
+/// Header names always ignore case. A name that matched nothing would let the client's own header pass.
 fn names(of: &Settings, key: &str) -> Vec<Text> {
     let one = |value: &Json| {
         let given = Settings::of(Some(value.clone()));

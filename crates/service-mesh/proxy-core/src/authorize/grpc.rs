@@ -48,9 +48,12 @@ pub(super) fn attributes(
     };
     let (mut source, mut destination) = (peer(connection.remote), peer(connection.local));
     if let Some(client) = connection.peer() {
-        source
-            .principal
-            .clone_from(client.uris.first().or(client.dns_names.first()).unwrap_or(&client.subject));
+        // Anyone can put a name into an untrusted certificate.
+        if connection.verifies_certificate() {
+            source
+                .principal
+                .clone_from(client.uris.first().or(client.dns_names.first()).unwrap_or(&client.subject));
+        }
         source.certificate = client.encoded(includes_certificate.into());
     }
     if let Some(session) = &connection.session {
@@ -84,7 +87,7 @@ fn http_request(head: &Head, body: &[u8], as_bytes: bool) -> HttpRequest {
         path: head.target.as_str().into(),
         host: head.authority().into(),
         scheme: head.scheme().into(),
-        size: head.length.unwrap_or(body.len() as u64).cast_signed(),
+        size: head.length.unwrap_or(body.len() as u64).try_into().unwrap_or(i64::MAX),
         protocol: protocol.into(),
         body: if as_bytes { String::new() } else { String::from_utf8_lossy(body).into() },
         raw_body: if as_bytes { body.into() } else { Vec::new() },
@@ -126,7 +129,8 @@ pub(super) fn verdict(request: Option<&Head>, response: &CheckResponse) -> Optio
 
 fn field(option: &HeaderOption) -> Option<(HeaderName, HeaderValue)> {
     let header = option.header.as_ref()?;
-    Some((header.key.parse().ok()?, HeaderValue::from_bytes(header.value.as_bytes()).ok()?))
+    let value = if header.value.is_empty() { &header.raw_value } else { header.value.as_bytes() };
+    Some((header.key.parse().ok()?, HeaderValue::from_bytes(value).ok()?))
 }
 
 fn allowed(request: Option<&Head>, changes: &OkResponse) -> Option<Allowed> {

@@ -144,4 +144,7 @@ pub(super) struct Pair {
     pub(super) key: String,
     #[prost(string, tag = "2")]
     pub(super) value: String,
+    /// The alternative to `value` in a header.
+    #[prost(bytes = "vec", tag = "3")]
+    pub(super) raw_value: Vec<u8>,
 }

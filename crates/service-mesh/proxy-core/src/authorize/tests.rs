@@ -1,12 +1,13 @@
 use super::*;
 use crate::{
     admit::{Admitted, Arrival},
-    connection::Connection,
+    connection::{Connection, PeerCertificate, Session},
     decide::{Environment, Rules},
     routing::Router,
     testing::{admit, head, plan, rng},
 };
 use proptest::{collection::vec, prelude::*};
+use proxy_plan::ClientAuth;
 use serde_json::{Value as Json, json};
 use std::time::Duration;
 
@@ -86,6 +87,7 @@ fn decided(
         count: &|_| {},
     };
     let mut request = Admitted { head: head("GET /", sent), client: None };
+    request.head.websocket = true;
     let mut decision = rules.decide(&mut request, &mut environment);
     for answer in answers {
         let response = CheckResponse { headers: fields(answer), ..Default::default() };
@@ -94,6 +96,11 @@ fn decided(
         };
         rules.resume(allowed, &mut request, &mut environment, &mut decision);
     }
+    decision.stages.push(request.clone());
+    assert!(
+        decision.reply.is_some() || rules.still_allow(&decision.stages, &decision.tokens),
+        "unchanged rules close a WebSocket"
+    );
     decision.reply.is_none().then_some((request.head.headers, decision.route?.1))
 }
 
@@ -155,6 +162,62 @@ fn a_new_route_does_not_escape_its_own_rules() {
         );
         assert_eq!(result.map(|(_, route)| route), expected, "{earlier} {second}");
     }
+}
+
+#[test]
+fn a_websocket_is_checked_again_as_each_filter_saw_it() {
+    let with_user = json!({ "headers": [{ "name": "x-user" }] });
+    let denying = json!({ "Rules": { "default": false, "rules": [] } });
+    let table = plan(
+        json!({ "hosts": [{ "domains": ["*"], "routes": [{ "matches": with_user, "access": denying }, {}] }] }),
+    );
+    for (reroutes, sent, set, expected) in [
+        (false, "x-user", "x-other", false),
+        (false, "x-other", "x-user", true),
+        (true, "x-other", "x-user", false),
+        (true, "x-other", "x-other", true),
+    ] {
+        let mut authorizer = owning("x-");
+        authorizer["Authorize"]["reroutes"] = reroutes.into();
+        let http = plan(json!({ "filters": ["RouteAccess", authorizer] }));
+        let rules = Rules {
+            http: &http,
+            table: &table,
+            router: &Router::new(&table),
+            connection: &Connection::default(),
+        };
+        let stages = [sent, set].map(|name| Admitted { head: head("GET /", &[(name, "a")]), client: None });
+        assert_eq!(rules.still_allow(&stages, &Default::default()), expected, "{reroutes} {sent} {set}");
+        assert!(!rules.still_allow(&stages[..1], &Default::default()));
+    }
+}
+
+#[test]
+fn a_client_chooses_neither_its_principal_nor_a_negative_size() {
+    for (accept_untrusted, expected) in [(false, "CN=root"), (true, "")] {
+        let session = Session {
+            auth: ClientAuth::Ca { roots: "".into(), optional: true, accept_untrusted },
+            peer: Some(PeerCertificate { subject: "CN=root".into(), ..Default::default() }),
+            ..Session::default()
+        };
+        let connection = Connection { session: Some(session.into()), ..Connection::default() };
+        let request = Head { length: Some(u64::MAX - 9), ..head("POST /", &[]) };
+        let record = format::Record::default();
+        let facts = Facts { request: Some(&request), ..Facts::new(&connection, &record, "") };
+        let sent = grpc::attributes(&facts, false, b"", false);
+        assert_eq!(sent.source.unwrap().principal, expected);
+        assert_eq!(sent.request.unwrap().http.unwrap().size, i64::MAX);
+    }
+}
+
+#[test]
+fn a_header_may_have_a_raw_value() {
+    let Some(Verdict::Allowed(allowed)) =
+        grpc_verdict(&framed(b"\x1a\x0a\x12\x08\x0a\x06\x0a\x01a\x1a\x01b"), "0")
+    else {
+        panic!("not allowed")
+    };
+    assert_eq!(allowed.request[0].2, "b");
 }
 
 proptest! {

@@ -124,7 +124,7 @@ fn each_access_filter_decides_new_requests_and_running_ones() {
         for (line, status) in [("GET /", 0), ("PUT /", put)] {
             assert_eq!(chain.status(line, &[]), status, "{filter} {line}");
             let running = Admitted { head: head(line, &[]), client: None };
-            assert_eq!(chain.rules().still_allow(&running, &Tokens::new()), status == 0, "{filter} {line}");
+            assert_eq!(chain.rules().still_allow(&[running], &Tokens::new()), status == 0, "{filter} {line}");
         }
     }
 }
@@ -190,6 +190,10 @@ fn ambiguous_hosts_and_paths_are_denied() {
     for (line, host, expected) in [
         ("GET /", "a:65535", [0, 0]),
         ("GET /", "a.", [0, 403]),
+        ("GET /", "[::1]:80", [0, 0]),
+        ("GET /", "a;.b", [0, 403]),
+        ("GET /", "%61", [0, 403]),
+        ("GET http://a;.b/", "a", [0, 403]),
         ("GET /", "a:", [0, 403]),
         ("GET /", "a:000080", [0, 403]),
         ("GET /a/..%2fb", "a", [403, 403]),

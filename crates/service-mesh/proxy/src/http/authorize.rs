@@ -55,8 +55,10 @@ async fn read_prefix(
     body: &mut Source,
 ) -> Result<BodyPrefix, Reply> {
     let limit = CHECKED_BYTES_MAX.min(wanted.bytes_max as usize);
-    let mut bytes =
-        body.peek(limit, exchange.shared().common.bodies.account()).await.map_err(|error| match error {
+    let mut bytes = body
+        .peek(limit, exchange.shared().common.bodies.account(), || exchange.receive(0, false))
+        .await
+        .map_err(|error| match error {
             PeekError::Broken => Reply::bad_request("invalid_request"),
             PeekError::Overloaded => Reply::unavailable("the proxy is overloaded", "OM", "overload"),
         })?;

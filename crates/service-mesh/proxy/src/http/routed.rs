@@ -165,11 +165,13 @@ impl<'a> Routed<'a> {
     /// Leaves a tunnel for the connection to run once the response is sent.
     fn open_tunnel(&mut self, mut answer: Answer) -> Option<Prepared> {
         let (client, request) = *self.upgrade.take()?;
+        let mut stages = std::mem::take(&mut self.decision.stages);
+        stages.push(request);
         let tunnel = Tunnel {
             client,
             upstream: answer.head.extensions.remove()?,
             exchange: self.exchange.clone(),
-            authorized: (request, std::mem::take(&mut self.decision.tokens)),
+            authorized: (stages, std::mem::take(&mut self.decision.tokens)),
             _lease: answer.lease,
         };
         *self.exchange.peer.tunnel.lock() = Some(Box::new(tunnel));

@@ -106,13 +106,19 @@ impl Source {
     }
 
     /// Returns all its data, or more than `limit` bytes. They remain to be read, unless it fails or is cancelled.
-    pub(super) async fn peek(&mut self, limit: usize, mut reserved: Reserved) -> Result<Bytes, PeekError> {
+    pub(super) async fn peek(
+        &mut self,
+        limit: usize,
+        mut reserved: Reserved,
+        on_progress: impl Fn(),
+    ) -> Result<Bytes, PeekError> {
         let mut data = Vec::new();
         let (has_ended, trailers) = loop {
             if data.len() > limit {
                 break (false, None);
             }
             let frame = poll_fn(|cx| self.poll(cx)).await.transpose().map_err(|_broken| PeekError::Broken)?;
+            on_progress();
             match frame.map(Frame::into_data) {
                 Some(Ok(more)) if reserved.grow(more.len(), usize::MAX) => data.extend_from_slice(&more),
                 Some(Ok(_)) => return Err(PeekError::Overloaded),

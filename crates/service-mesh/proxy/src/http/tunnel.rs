@@ -20,8 +20,8 @@ pub(super) struct Tunnel {
     pub(super) client: OnUpgrade,
     pub(super) upstream: OnUpgrade,
     pub(super) exchange: Arc<Exchange>,
-    /// The request as the rules saw it.
-    pub(super) authorized: (Admitted, Tokens),
+    /// The arguments of [`Rules::still_allow`].
+    pub(super) authorized: (Vec<Admitted>, Tokens),
     pub(super) _lease: Lease,
 }
 
@@ -38,7 +38,7 @@ fn authorizers(http: &Http) -> impl Iterator<Item = &Filter> {
 impl Tunnel {
     /// Forwards bytes until either side closes, or new rules deny the request.
     pub(super) async fn run(self, peer: &Peer, mut changes: watch::Receiver<Vec<Drain>>) {
-        let Self { client, upstream, exchange, authorized: (request, tokens), _lease } = self;
+        let Self { client, upstream, exchange, authorized: (stages, tokens), _lease } = self;
         let shared = peer.shared();
         let was_asked = |wanted: &Filter| {
             let earlier = exchange.chain.as_ref().and_then(|chain| chain.plan().http());
@@ -52,7 +52,7 @@ impl Tunnel {
             routes.is_some_and(|(http, (table, router))| {
                 authorizers(http).all(was_asked)
                     && Rules { http, table, router, connection: &peer.client.facts }
-                        .still_allow(&request, &tokens)
+                        .still_allow(&stages, &tokens)
             })
         };
         let forward = async {

@@ -6,21 +6,6 @@ use types::{names::Opaque, record::EnvoyExtension};
 
 /// Istio's default.
 const TIMEOUT: &str = "600s";
-const CONVERTED_KEYS: [&str; 13] = [
-    "service",
-    "port",
-    "timeout",
-    "failOpen",
-    "statusOnError",
-    "pathPrefix",
-    "includeRequestBodyInCheck",
-    "includeHeadersInCheck",
-    "includeRequestHeadersInCheck",
-    "includeAdditionalHeadersInCheck",
-    "headersToUpstreamOnAllow",
-    "headersToDownstreamOnAllow",
-    "headersToDownstreamOnDeny",
-];
 
 #[derive(Clone)]
 pub(super) struct Provider {
@@ -30,13 +15,13 @@ pub(super) struct Provider {
 }
 
 impl Provider {
-    /// `None` for another kind of provider, one outside the cluster, or one with an unknown setting.
+    /// `None` for another kind of provider, one outside the cluster, or one with an unknown or malformed setting.
     pub fn read(provider: &Json) -> Option<(String, Self)> {
         let is_grpc = provider["envoyExtAuthzGrpc"].is_object();
         let settings = &provider[if is_grpc { "envoyExtAuthzGrpc" } else { "envoyExtAuthzHttp" }];
         let host = settings["service"].as_str()?.rsplit('/').next().filter(|host| host.contains('.'))?;
         let service = Cluster::host(host, "", |_| false)?;
-        if !settings.as_object()?.keys().all(|key| CONVERTED_KEYS.contains(&key.as_str())) {
+        if !settings.as_object()?.iter().all(|(key, value)| is_convertible(key, value)) {
             return None;
         }
         let target = json!({
@@ -66,6 +51,21 @@ impl Provider {
             ..EnvoyExtension::default()
         };
         Some((provider["name"].as_str()?.to_owned(), Self { service, is_grpc, extension }))
+    }
+}
+
+fn is_convertible(key: &str, value: &Json) -> bool {
+    match key {
+        "service" | "port" | "statusOnError" => true,
+        "timeout" | "pathPrefix" => value.is_string(),
+        "failOpen" => value.is_boolean(),
+        "includeRequestBodyInCheck" | "includeAdditionalHeadersInCheck" => value.is_object(),
+        "includeHeadersInCheck"
+        | "includeRequestHeadersInCheck"
+        | "headersToUpstreamOnAllow"
+        | "headersToDownstreamOnAllow"
+        | "headersToDownstreamOnDeny" => value.is_array() || value.is_null(),
+        _ => false,
     }
 }
 

@@ -322,6 +322,7 @@ fn a_custom_policy_gets_its_authorizer_or_denies() {
         (http, "http", permissive.as_str()),
         ("envoyExtAuthzHttp: {service: auth.example.com}", "http", ""),
         ("envoyExtAuthzHttp: {service: opa.ops.svc, later: 1}", "http", ""),
+        ("envoyExtAuthzHttp: {service: opa.ops.svc, headersToUpstreamOnAllow: x-user}", "http", ""),
         ("envoyExtAuthzHttp: {service: web.default.svc}", "http", ""),
     ] {
         assert!(custom(provider, port, more).is_null(), "{provider} {port} {more}");
