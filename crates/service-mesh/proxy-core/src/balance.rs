@@ -164,6 +164,7 @@ impl<H: Host> Balancer<H> {
         let ejections = &mut self.members[at].ejections;
         ejections.eject(plan, now);
         ejections.is_provisional = !has_room && cause != Observation::ConnectFailure;
+        ejections.exceeds_limit = !has_room;
         self.invalidate();
         true
     }
@@ -179,7 +180,22 @@ impl<H: Host> Balancer<H> {
             member.ejections.until = member.ejections.until.min(now);
         }
         self.invalidate();
-        self.members.iter().any(|other| other.host.key() != key && other.is_available(now))
+        let has_room = self.members.iter().any(|other| other.host.key() != key && other.is_available(now));
+        if !has_room {
+            // The last endpoint fails too, and the others may have recovered.
+            for member in self.members.iter_mut().filter(|member| member.ejections.exceeds_limit) {
+                member.ejections.until = member.ejections.until.min(now);
+            }
+        }
+        has_room
+    }
+
+    /// A healthy endpoint that is ejected only beyond the default limit, for when [`Self::choose`] has no other.
+    pub fn last_resort(&self, avoid: &[u64]) -> Option<&H> {
+        let candidates = self.members.iter().filter(|member| {
+            member.placement.healthy && member.ejections.exceeds_limit && !avoid.contains(&member.host.key())
+        });
+        candidates.min_by_key(|member| member.ejections.until).map(|member| &member.host)
     }
 
     /// Whether any endpoint is healthy and not ejected.
@@ -356,21 +372,42 @@ mod tests {
     }
 
     #[test]
-    fn dead_endpoints_of_a_small_service_are_ejected_but_not_the_last() {
+    fn dead_endpoints_of_a_small_service_are_ejected() {
         for (max_percent, cause, expected) in [
-            (None, Observation::ConnectFailure, [true, true, false]),
+            (None, Observation::ConnectFailure, [true; 3]),
             (None, Observation::LocalFailure, [false, false, true]),
             (None, Observation::Status(503), [false, false, true]),
             (None, Observation::Status(500), [false; 3]),
             (Some(10), Observation::ConnectFailure, [false; 3]),
         ] {
-            let mut all = balancer(&[PLAIN, PLAIN, PLAIN, DOWN]);
+            let mut all = balancer(&[PLAIN, PLAIN, PLAIN, PLAIN, DOWN]);
             let plan = Ejection { max_percent, ..Ejection::default() };
             for host in 0..3_usize {
                 all.eject(host.key(), &plan, cause, Duration::ZERO);
             }
             let ejected = [0, 1, 2].map(|host| all.members[host].is_ejected(Duration::ZERO));
             assert_eq!(ejected, expected, "{cause:?}");
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn default_ejection_never_hides_the_only_live_endpoint(
+            count in 2..10_usize,
+            failures in proptest::collection::vec((0..10_usize, proptest::bool::ANY), 0..20),
+        ) {
+            let mut all = balancer(&vec![PLAIN; count]);
+            for (host, connects) in failures {
+                let cause = if connects { Observation::Status(503) } else { Observation::ConnectFailure };
+                all.eject(host.key(), &Ejection::default(), cause, Duration::ZERO);
+                proptest::prop_assert!(all.has_available(Duration::ZERO));
+            }
+            let cluster = Cluster { panic_percent: Some(0), ..Cluster::default() };
+            for live in 0..count {
+                let avoid = &Vec::from_iter((0..count).filter(|host| *host != live).map(|host| host.key()));
+                let chosen = all.choose(&cluster, Criteria { hash: None, avoid }, Duration::ZERO, &mut rng()).copied();
+                proptest::prop_assert_eq!(chosen.or(all.last_resort(avoid).copied()), Some(live));
+            }
         }
     }
 

@@ -59,6 +59,8 @@ pub(crate) struct Ejections {
     pub(crate) until: Duration,
     /// It ends early if another endpoint needs its place.
     pub(crate) is_provisional: bool,
+    /// Envoy would not have ejected it.
+    pub(crate) exceeds_limit: bool,
     recent: u32,
 }
 

@@ -153,8 +153,9 @@ impl<'a> Call<'a> {
         avoid.extend(&self.avoided);
         let (hash, now) = (self.hash, self.shared.common.now());
         let mut choose = |avoid| cluster.choose(Criteria { hash, avoid }, now, &mut self.rng);
-        let host =
-            choose(&avoid).or_else(|| (required < avoid.len()).then(|| choose(&avoid[..required]))?)?;
+        let host = choose(&avoid)
+            .or_else(|| (required < avoid.len()).then(|| choose(&avoid[..required]))?)
+            .or_else(|| cluster.last_resort(&avoid[..required]))?;
         Some((cluster.clone(), host))
     }
 

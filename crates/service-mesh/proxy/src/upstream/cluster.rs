@@ -180,6 +180,10 @@ impl Cluster {
         self.members.lock().balancer.choose(&self.plan, criteria, now, rng).cloned()
     }
 
+    pub(super) fn last_resort(&self, avoid: &[u64]) -> Option<Arc<Host>> {
+        self.members.lock().balancer.last_resort(avoid).cloned()
+    }
+
     /// The endpoint for an original destination.
     pub(super) fn dialed(&self, at: SocketAddr) -> Arc<Host> {
         let new = || Host::new(Address::Tcp(at.ip().to_string().into(), at.port()), None);
