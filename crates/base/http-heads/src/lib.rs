@@ -156,6 +156,11 @@ impl<I> Heads<I> {
         (!at_rest).then_some(&mut self.io)
     }
 
+    /// The transport, and the number of bytes from it that hyper does not have.
+    pub fn held(&mut self) -> (&mut I, usize) {
+        (&mut self.io, self.held.len())
+    }
+
     /// The transport, and the bytes from it that hyper does not have.
     pub fn into_parts(self) -> (I, BytesMut) {
         (self.io, self.held)

@@ -26,5 +26,5 @@ pub use limits::{Limits, raise_open_files};
 pub use liveness::{Liveness, MonitoredStream, SendQueue, enable_keepalive};
 pub use metrics::{Metrics, Refusal};
 pub use pipes::Pipes;
-pub use pump::{Count, LAST_BYTES_TIMEOUT, carry, follows_orderly_close};
+pub use pump::{Count, carry, follows_orderly_close};
 pub use serve::{Gateway, State};

@@ -147,14 +147,17 @@ pub struct SendQueue {
 }
 
 impl SendQueue {
-    /// The bytes that a reset would discard.
+    /// The bytes that a reset would discard. An unknown number counts as one, so that a connection is not taken for complete.
     pub fn bytes(&self) -> u64 {
         let queued = |socket: BorrowedFd<'_>| {
             let mut bytes: libc::c_int = 0;
             // SAFETY: this request writes one `int`.
             let status = unsafe { libc::ioctl(socket.as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) };
-            let is_open = status == 0 && info(socket).is_ok_and(|info| info.tcpi_state != CLOSED);
-            if is_open { bytes.unsigned_abs().into() } else { 0 }
+            match info(socket) {
+                Ok(info) if info.tcpi_state == CLOSED => 0,
+                _ if status == 0 => bytes.unsigned_abs().into(),
+                _ => 1,
+            }
         };
         self.liveness.with_first(self.descriptor..=self.descriptor, queued).unwrap_or(0)
     }

@@ -5,8 +5,8 @@ use rustix::{
     buffer::spare_capacity,
     net::{Shutdown, shutdown},
 };
-use std::{io, pin::pin, time::Duration};
-use tokio::{io::Interest, net::TcpStream, time::timeout};
+use std::{io, pin::pin};
+use tokio::{io::Interest, net::TcpStream};
 
 /// Size of the buffer where bytes are copied.
 const COPY_BYTES: usize = 32 << 10;
@@ -20,9 +20,6 @@ const TURN: u32 = 16;
 /// Counts the bytes that were forwarded in one direction.
 pub type Count<'a> = dyn Fn(usize) + Sync + 'a;
 
-/// How long the last bytes of an aborted connection may take to reach its other end.
-pub const LAST_BYTES_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// The side of a direction that has failed.
 enum Failed {
     Read(io::Error),
@@ -32,13 +29,14 @@ enum Failed {
 /// Carries until both directions have ended, or one fails. Dropping it leaves bytes on their way behind.
 ///
 /// # Errors
-/// Of either socket. What its peer had sent before is forwarded first.
-pub async fn carry(
+/// Of either socket. What its peer had sent before is forwarded first, until the future of `stalled` resolves.
+pub async fn carry<F: Future<Output = ()>>(
     client: &TcpStream,
     backend: &TcpStream,
     bytes_in: &Count<'_>,
     bytes_out: &Count<'_>,
     pipes: &Pipes,
+    stalled: impl FnOnce() -> F,
 ) -> io::Result<()> {
     let mut there = pin!(one_way(client, backend, bytes_in, pipes));
     let mut back = pin!(one_way(backend, client, bytes_out, pipes));
@@ -54,7 +52,11 @@ pub async fn carry(
         }
         Err(Failed::Read(error)) => Err(error),
         Err(Failed::Write(error)) => {
-            let has_ended = matches!(Box::pin(timeout(LAST_BYTES_TIMEOUT, opposite)).await, Ok(Ok(())));
+            let has_ended = tokio::select! {
+                biased;
+                ended = opposite => ended.is_ok(),
+                () = Box::pin(stalled()) => false,
+            };
             if has_ended && follows_orderly_close(&error) {
                 end(from)?;
             }

@@ -186,7 +186,10 @@ impl Open {
                     bytes.fetch_add(n as u64, Relaxed);
                 }
             });
-            pump::carry(client, &self.backend, &received, &sent, &shared.pipes).await
+            pump::carry(client, &self.backend, &received, &sent, &shared.pipes, || {
+                tokio::time::sleep(Duration::from_secs(5))
+            })
+            .await
         };
         // What is on its way is given up when the gateway ends.
         let ended = tokio::select! {

@@ -4,7 +4,7 @@
 //! an idle connection holds none. A stalled direction keeps the unsent rest of one batch and reads nothing until that is written.
 
 use crate::tls::RECORD_BYTES;
-use gateway::{Count, LAST_BYTES_TIMEOUT};
+use gateway::Count;
 use rustls::{Connection, SupportedCipherSuite};
 use std::{
     cell::RefCell,
@@ -13,10 +13,7 @@ use std::{
     pin::Pin,
     task::{Context, Poll, Waker, ready},
 };
-use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
-    time::timeout,
-};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Bytes read at once in one direction. With TLS overhead a batch still fits four 64 KiB TCP segments.
 const BATCH_BYTES_MAX: usize = 254 << 10;
@@ -46,17 +43,22 @@ thread_local! {
 ///
 /// # Errors
 /// A socket or TLS error, or `UnexpectedEof` for a missing `close_notify`. No `close_notify` is sent for it. What the failed side had
-/// sent before is forwarded first.
-pub(crate) async fn relay<S: Io>(
+/// sent before is forwarded first, until the future of `stalled` resolves.
+pub(crate) async fn relay<S: Io, F: Future<Output = ()>>(
     a: &mut Endpoint<S>,
     b: &mut Endpoint<S>,
     counts: [&Count<'_>; 2],
+    stalled: impl FnOnce() -> F,
 ) -> io::Result<()> {
     let mut directions = [Direction::Open; 2];
     let result = forward(&mut directions, a, b, counts).await;
     if let Some(failed) = directions.iter_mut().find(|direction| **direction == Direction::Unwritable) {
         *failed = Direction::Closed;
-        let _ = Box::pin(timeout(LAST_BYTES_TIMEOUT, forward(&mut directions, a, b, counts))).await;
+        tokio::select! {
+            biased;
+            _ = forward(&mut directions, a, b, counts) => {}
+            () = Box::pin(stalled()) => {}
+        }
     }
     result
 }
@@ -109,7 +111,12 @@ impl Direction {
         count: &Count<'_>,
     ) -> Poll<io::Result<usize>> {
         if *self != Self::Closed {
-            ready!(to.poll_flush(cx)).inspect_err(|_| *self = Self::Unwritable)?;
+            let flushed = to.poll_flush(cx);
+            if std::mem::take(&mut to.has_written) && flushed.is_pending() {
+                // The reader is slow, but has not stalled.
+                count(0);
+            }
+            ready!(flushed).inspect_err(|_| *self = Self::Unwritable)?;
         }
         match *self {
             Self::Open => BUFFERS.with_borrow_mut(|buffers| {
@@ -141,6 +148,7 @@ pub(crate) struct Endpoint<S> {
     tls: Option<Box<Connection>>,
     /// Without TLS: the bytes that the socket has not accepted yet.
     unsent: io::Cursor<Vec<u8>>,
+    has_written: bool,
     /// Records that may still be sent. At the limit of a TLS 1.2 key, rustls would send `close_notify` and discard further writes.
     records_left: u64,
 }
@@ -152,6 +160,7 @@ impl<S: Io> Endpoint<S> {
             needs_close_notify: false,
             tls: None,
             unsent: io::Cursor::default(),
+            has_written: false,
             records_left: u64::MAX,
         }
     }
@@ -211,6 +220,11 @@ impl<S: Io> Endpoint<S> {
         Poll::Ready((decrypted, next))
     }
 
+    /// Whether its socket has accepted all that was forwarded to it.
+    pub(crate) fn is_flushed(&self) -> bool {
+        self.unsent.get_ref().is_empty() && self.tls.as_ref().is_none_or(|tls| !tls.wants_write())
+    }
+
     /// Closes an idle endpoint in order, if its socket takes that at once.
     pub(crate) fn close_now(mut self) {
         let cx = &mut Context::from_waker(Waker::noop());
@@ -262,7 +276,7 @@ impl<S: Io> Endpoint<S> {
             };
             match written {
                 Ok(0) => return Poll::Ready(Err(ErrorKind::WriteZero.into())),
-                Ok(_) => {}
+                Ok(_) => self.has_written = true,
                 Err(e) if e.kind() == ErrorKind::WouldBlock => return Poll::Pending,
                 Err(e) => return Poll::Ready(Err(e)),
             }

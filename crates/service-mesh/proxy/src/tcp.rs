@@ -181,7 +181,8 @@ pub(crate) async fn forward(
             to_client(n);
             slot.count(n, 0);
         };
-        let carried = Box::pin(gateway::carry(from, to, &sent, &received, &shared.common.pipes));
+        let carried =
+            Box::pin(gateway::carry(from, to, &sent, &received, &shared.common.pipes, || traffic.stalled()));
         let end = traffic.supervise(carried, idle).await?;
         if end == End::Idle && traffic.queued() == 0 {
             near.reset_on_close(false);
@@ -191,8 +192,10 @@ pub(crate) async fn forward(
     }
     let mut client = client.into_endpoint();
     let mut upstream = upstream.into_endpoint();
-    let end = traffic.supervise(pin!(relay(&mut client, &mut upstream, counts)), idle).await?;
-    if end == End::Idle && traffic.queued() == 0 {
+    let end = traffic
+        .supervise(pin!(relay(&mut client, &mut upstream, counts, || traffic.stalled())), idle)
+        .await?;
+    if end == End::Idle && traffic.queued() == 0 && client.is_flushed() && upstream.is_flushed() {
         client.close_now();
         upstream.close_now();
     }

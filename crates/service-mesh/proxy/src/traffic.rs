@@ -6,7 +6,7 @@ use crate::{
     stats::Counter,
     stream::Stream,
 };
-use gateway::{LAST_BYTES_TIMEOUT, SendQueue};
+use gateway::SendQueue;
 use std::{
     future::pending,
     io,
@@ -17,6 +17,8 @@ use tokio::time::sleep;
 
 /// Idle time of a TCP or WebSocket connection while the built-in proxy exits.
 const EXIT_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a reader may stall before the last bytes of an aborted connection are discarded.
+const LAST_BYTES_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum End {
@@ -29,6 +31,8 @@ pub(crate) enum End {
 pub(crate) struct Traffic {
     pub(crate) received: Counter,
     pub(crate) sent: Counter,
+    /// Counts each report of progress, also one without new bytes.
+    steps: Counter,
     queues: [Option<SendQueue>; 2],
     awaits_answer: AtomicBool,
 }
@@ -39,6 +43,7 @@ impl Traffic {
         Self {
             received: Counter::default(),
             sent: Counter::default(),
+            steps: Counter::default(),
             queues,
             awaits_answer: AtomicBool::new(false),
         }
@@ -46,11 +51,13 @@ impl Traffic {
 
     pub(crate) fn receive(&self, bytes: usize) {
         self.received.add(bytes);
+        self.steps.increment();
         self.awaits_answer.fetch_or(bytes > 0, Relaxed);
     }
 
     pub(crate) fn send(&self, bytes: usize) {
         self.sent.add(bytes);
+        self.steps.increment();
         self.awaits_answer.fetch_and(bytes == 0, Relaxed);
     }
 
@@ -60,7 +67,12 @@ impl Traffic {
 
     /// Resolves when nothing was read or delivered for `limit`.
     async fn silent_for(&self, limit: Duration) {
-        silence(limit, || (self.received.get() + self.sent.get(), self.queued())).await;
+        silence(limit, || (self.steps.get(), self.queued())).await;
+    }
+
+    /// Resolves when the last bytes of an aborted connection have stopped moving.
+    pub(crate) async fn stalled(&self) {
+        self.silent_for(LAST_BYTES_TIMEOUT).await;
     }
 
     /// Runs the forwarding until it ends, or is silent for `idle`.

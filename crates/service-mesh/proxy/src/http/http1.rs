@@ -73,6 +73,11 @@ pub(super) async fn serve(
         if !matches!(end, End::Idle) {
             break end;
         }
+        if let (connection, bytes @ 1..) = transport.held()
+            && connection.continue_head(bytes).is_err()
+        {
+            break End::Closed;
+        }
         let parked_at = peer.shared().common.now();
         let woken = poll_fn(|cx| {
             poll_closing(peer, cx, closing.as_mut());

@@ -25,6 +25,21 @@ impl Watched {
         Self { stream, peer, head: (0, None) }
     }
 
+    /// Applies the timeout and the budget to a partial head that arrived during the previous request.
+    pub(super) fn continue_head(&mut self, bytes: usize) -> io::Result<()> {
+        self.peer.activity.lock().head_since.get_or_insert_with(|| self.peer.shared().common.now());
+        self.charge(bytes)
+    }
+
+    fn charge(&mut self, bytes: usize) -> io::Result<()> {
+        self.head = (bytes, None);
+        if let Some(excess @ 1..) = bytes.checked_sub(FREE_HEAD_BYTES) {
+            self.head.1 =
+                Some(self.peer.shared().common.heads.take(excess).ok_or(io::ErrorKind::OutOfMemory)?);
+        }
+        Ok(())
+    }
+
     pub(super) fn is_over_budget(&self) -> bool {
         self.head.0 > FREE_HEAD_BYTES && self.head.1.is_none()
     }
@@ -53,11 +68,8 @@ impl AsyncRead for Watched {
         ready!(read)?;
         if activity.open == 0 {
             activity.head_since.get_or_insert_with(|| shared.common.now());
-            this.head.0 += buffer.filled().len() - before;
-            if let Some(excess @ 1..) = this.head.0.checked_sub(FREE_HEAD_BYTES) {
-                this.head.1 = None;
-                this.head.1 = Some(shared.common.heads.take(excess).ok_or(io::ErrorKind::OutOfMemory)?);
-            }
+            drop(activity);
+            this.charge(this.head.0 + buffer.filled().len() - before)?;
         }
         Poll::Ready(Ok(()))
     }

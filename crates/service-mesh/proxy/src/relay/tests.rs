@@ -98,7 +98,7 @@ async fn receive_slowly(mut from: impl AsyncRead + Unpin, piece: usize) -> Vec<u
 
 /// Runs the relay until `ends` is done too.
 async fn relayed<T>(a: &mut Endpoint, b: &mut Endpoint, ends: impl Future<Output = T>) -> T {
-    let both = async { tokio::join!(relay(a, b, [&drop, &drop]), ends) };
+    let both = async { tokio::join!(relay(a, b, [&drop, &drop], || tokio::time::sleep(STALL)), ends) };
     let (result, out) = timeout(STALL * 60, both).await.expect("deadlock");
     result.unwrap();
     out
@@ -171,8 +171,12 @@ async fn truncation_and_corruption_fail_after_the_authentic_data() {
         let ((local, app), data) = (duplex(1000), random(40_000));
         client.write_all(&data).await.unwrap();
         send(client.get_mut().0, tail, usize::MAX).await;
-        let proxy =
-            async move { relay(&mut mesh, &mut Endpoint::plain(Box::new(local)), [&drop, &drop]).await };
+        let proxy = async move {
+            relay(&mut mesh, &mut Endpoint::plain(Box::new(local)), [&drop, &drop], || {
+                tokio::time::sleep(STALL)
+            })
+            .await
+        };
         let (result, at_app) = tokio::join!(proxy, receive_slowly(app, 1000));
         assert_eq!(result.unwrap_err().kind(), kind);
         assert!(at_app == data, "{} bytes before {kind}", at_app.len());
@@ -189,7 +193,10 @@ async fn a_failed_application_is_not_a_clean_close() {
     let mut local = Endpoint::plain(Box::new(tokio::io::join(silent, local.socket)));
     drop(app);
     client.write_all(b"lost").await.unwrap();
-    assert_eq!(relay(&mut mesh, &mut local, [&drop, &drop]).await.unwrap_err().kind(), ErrorKind::BrokenPipe);
+    assert_eq!(
+        relay(&mut mesh, &mut local, [&drop, &drop], || tokio::time::sleep(STALL)).await.unwrap_err().kind(),
+        ErrorKind::BrokenPipe
+    );
     drop(mesh);
     assert_eq!(client.read(&mut [0]).await.unwrap_err().kind(), ErrorKind::UnexpectedEof);
 }
@@ -200,7 +207,10 @@ async fn an_early_answer_arrives_although_the_upload_fails() {
     let answer = random(2 * BATCH_BYTES_MAX);
     send(app, &answer, usize::MAX).await;
     client.write_all(b"upload").await.unwrap();
-    assert_eq!(relay(&mut mesh, &mut local, [&drop, &drop]).await.unwrap_err().kind(), ErrorKind::BrokenPipe);
+    assert_eq!(
+        relay(&mut mesh, &mut local, [&drop, &drop], || tokio::time::sleep(STALL)).await.unwrap_err().kind(),
+        ErrorKind::BrokenPipe
+    );
     drop(mesh);
     assert!(receive_slowly(client, LARGE).await == answer);
 }
@@ -231,7 +241,10 @@ async fn the_record_limit_of_tls_1_2_is_not_a_clean_close() {
     let provider = CryptoProvider { cipher_suites: vec![suite], ..ring::default_provider() };
     let ((mut client, mut mesh), (local, mut app)) =
         (handshake_with(provider, &TLS12, LARGE, None).await, duplex(LARGE));
-    let proxy = async move { relay(&mut mesh, &mut Endpoint::plain(Box::new(local)), [&drop, &drop]).await };
+    let proxy = async move {
+        relay(&mut mesh, &mut Endpoint::plain(Box::new(local)), [&drop, &drop], || tokio::time::sleep(STALL))
+            .await
+    };
     let ends = async {
         for byte in 0..3 {
             app.write_u8(byte).await.unwrap();
@@ -265,9 +278,10 @@ async fn a_stalled_direction_holds_one_batch_and_an_idle_one_nothing() {
         client_out.flush().await.unwrap();
     });
     // Nobody reads.
-    let stalled =
-        timeout(STALL, async { tokio::join!(relay(&mut mesh, &mut local, [&drop, &drop]), &mut writers) })
-            .await;
+    let stalled = timeout(STALL, async {
+        tokio::join!(relay(&mut mesh, &mut local, [&drop, &drop], || tokio::time::sleep(STALL)), &mut writers)
+    })
+    .await;
     assert!(stalled.is_err());
     for held in [queued(&mut mesh), queued(&mut local)] {
         assert!((1..=BATCH_BYTES_MAX + OVERHEAD_BYTES + RECORD_BYTES).contains(&held), "{held}");
@@ -277,7 +291,11 @@ async fn a_stalled_direction_holds_one_batch_and_an_idle_one_nothing() {
     let idle = timeout(STALL, async {
         let readers =
             async { tokio::try_join!(app_in.read_exact(&mut at_app), client_in.read_exact(&mut at_client)) };
-        tokio::join!(relay(&mut mesh, &mut local, [&drop, &drop]), writers, readers)
+        tokio::join!(
+            relay(&mut mesh, &mut local, [&drop, &drop], || tokio::time::sleep(STALL)),
+            writers,
+            readers
+        )
     });
     assert!(idle.await.is_err());
     assert!(at_app == data && at_client == data);

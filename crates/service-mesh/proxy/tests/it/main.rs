@@ -7,4 +7,5 @@ mod generated;
 mod mutual_tls;
 mod rig;
 mod spans;
+mod stalls;
 mod upstreams;

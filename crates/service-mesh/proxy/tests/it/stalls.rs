@@ -1,0 +1,49 @@
+//! Peers that are slow, or stop in the middle.
+
+use crate::rig::{PATIENCE, Rig, forwarding};
+use serde_json::json;
+use std::time::Duration;
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    time::{sleep, timeout},
+};
+
+#[tokio::test]
+async fn a_partial_head_times_out_behind_any_number_of_requests() {
+    let rig = Rig::new();
+    let mut listener = rig.listener("in", json!([forwarding(json!({ "to": { "Cluster": "missing" } }))]));
+    listener["Listener"]["edge"] = json!({ "headers_timeout": Duration::from_secs(1) });
+    rig.apply(json!([listener])).await;
+    for complete in 0..3 {
+        let mut client = rig.connect("in").await;
+        let requests = "GET / HTTP/1.1\r\nHost: a\r\n\r\n".repeat(complete) + "GET / HTTP/1.1\r\nHo";
+        client.write_all(requests.as_bytes()).await.unwrap();
+        let mut responses = String::new();
+        timeout(PATIENCE, client.read_to_string(&mut responses)).await.unwrap().unwrap();
+        assert!(responses.split("HTTP/1.1 ").nth(complete + 1).unwrap().starts_with("408"), "{responses}");
+    }
+}
+
+#[tokio::test]
+async fn a_slow_reader_gets_all_that_was_sent_before_a_failed_write() {
+    let rig = Rig::new();
+    let application = rig.listen("app");
+    let chains = json!([{ "handler": { "Tcp": { "cluster": "app" } } }]);
+    rig.apply(json!([rig.cluster("app", json!({})), rig.listener("in", chains)])).await;
+    let mut client = rig.connect("in").await;
+    let (mut server, _) = application.accept().await.unwrap();
+    tokio::time::pause();
+    let mut sent = 0;
+    while let Ok(written) = timeout(Duration::from_secs(1), server.write(&[0; 1 << 16])).await {
+        sent += written.unwrap();
+    }
+    drop(server);
+    client.write_all(b"too late").await.unwrap();
+
+    let (mut received, mut piece) = (0, [0; 4096]);
+    while let Ok(bytes @ 1..) = client.read(&mut piece).await {
+        received += bytes;
+        sleep(Duration::from_millis(80)).await;
+    }
+    assert_eq!(received, sent);
+}
