@@ -416,15 +416,15 @@ fn expand(text: &str, env: &dyn Fn(&str) -> Option<String>) -> String {
 /// Metric tags extracted from cluster and listener names.
 ///
 /// Envoy's main thread runs each through a backtracking matcher for every metric of a new cluster. So labels that are not captured are
-/// counted: each optional group would double the time of a failed match.
+/// counted, because each optional group would double the time of a failed match. Lazy quantifiers try the usual, shortest name first.
 const TAGS: [(&str, &str); 16] = [
     (
         "consul.destination.custom_hash",
-        r"^cluster\.(?:passthrough~)?((?:([^.]+)~)?[^.]+\.(?:[^.]+\.){4,6}consul\.)",
+        r"^cluster\.(?:passthrough~)?((?:([^.]+)~)?[^.]+\.(?:[^.]+\.){4,6}?consul\.)",
     ),
     (
         "consul.destination.service_subset",
-        r"^cluster\.(?:passthrough~)?((?:[^.]+~)?(?:([^.]+)\.)?[^.]+\.(?:[^.]+\.){4,5}consul\.)",
+        r"^cluster\.(?:passthrough~)?((?:[^.]+~)?(?:([^.]+)\.(?:[^.]+\.)??)??(?:[^.]+\.){5}consul\.)",
     ),
     (
         "consul.destination.service",
@@ -436,23 +436,23 @@ const TAGS: [(&str, &str); 16] = [
     ),
     (
         "consul.destination.partition",
-        r"^cluster\.(?:passthrough~)?((?:[^.]+\.){2,3}(?:([^.]+)\.)?[^.]+\.internal[^.]*\.[^.]+\.consul\.)",
+        r"^cluster\.(?:passthrough~)?((?:[^.]+\.){2}(?:[^.]+\.(?:([^.]+)\.)??)??[^.]+\.internal[^.]*\.[^.]+\.consul\.)",
     ),
     (
         "consul.destination.datacenter",
-        r"^cluster\.(?:passthrough~)?((?:[^.]+\.){2,4}([^.]+)\.internal[^.]*\.[^.]+\.consul\.)",
+        r"^cluster\.(?:passthrough~)?((?:[^.]+\.){2,4}?([^.]+)\.internal[^.]*\.[^.]+\.consul\.)",
     ),
     ("consul.destination.peer", r"^cluster\.([^.]+\.(?:[^.]+\.)?([^.]+)\.external\.[^.]+\.consul\.)"),
     (
         "consul.destination.routing_type",
-        r"^cluster\.(?:passthrough~)?((?:[^.]+\.){3,5}([^.]+)\.[^.]+\.consul\.)",
+        r"^cluster\.(?:passthrough~)?((?:[^.]+\.){3,5}?([^.]+)\.[^.]+\.consul\.)",
     ),
-    ("consul.destination.trust_domain", r"^cluster\.(?:passthrough~)?((?:[^.]+\.){4,6}([^.]+)\.consul\.)"),
+    ("consul.destination.trust_domain", r"^cluster\.(?:passthrough~)?((?:[^.]+\.){4,6}?([^.]+)\.consul\.)"),
     (
         "consul.destination.target",
-        r"^cluster\.(?:passthrough~)?(((?:[^.]+\.){2,4}[^.]+)\.[^.]+\.[^.]+\.consul\.)",
+        r"^cluster\.(?:passthrough~)?(((?:[^.]+\.){2,4}?[^.]+)\.[^.]+\.[^.]+\.consul\.)",
     ),
-    ("consul.destination.full_target", r"^cluster\.(?:passthrough~)?(((?:[^.]+\.){4,6}[^.]+)\.consul\.)"),
+    ("consul.destination.full_target", r"^cluster\.(?:passthrough~)?(((?:[^.]+\.){4,6}?[^.]+)\.consul\.)"),
     (
         "consul.upstream.service",
         r"^(?:tcp|http)\.upstream(?:_peered)?\.(([^.]+)(?:\.[^.]+)?(?:\.[^.]+)?\.[^.]+\.)",
@@ -467,15 +467,15 @@ const TAGS: [(&str, &str); 16] = [
 ];
 /// Deprecated names of those tags.
 const DEPRECATED_TAGS: [(&str, &str); 9] = [
-    ("consul.custom_hash", r"^cluster\.((?:([^.]+)~)?[^.]+\.(?:[^.]+\.){4,6}consul\.)"),
-    ("consul.service_subset", r"^cluster\.((?:[^.]+~)?(?:([^.]+)\.)?[^.]+\.(?:[^.]+\.){4,5}consul\.)"),
+    ("consul.custom_hash", r"^cluster\.((?:([^.]+)~)?[^.]+\.(?:[^.]+\.){4,6}?consul\.)"),
+    ("consul.service_subset", r"^cluster\.((?:[^.]+~)?(?:([^.]+)\.(?:[^.]+\.)??)??(?:[^.]+\.){5}consul\.)"),
     ("consul.service", r"^cluster\.((?:[^.]+~)?(?:[^.]+\.)?([^.]+)\.(?:[^.]+\.){4,5}consul\.)"),
     ("consul.namespace", r"^cluster\.((?:[^.]+\.){1,2}([^.]+)\.(?:[^.]+\.){3,4}consul\.)"),
-    ("consul.datacenter", r"^cluster\.((?:[^.]+\.){2,4}([^.]+)\.internal[^.]*\.[^.]+\.consul\.)"),
-    ("consul.routing_type", r"^cluster\.((?:[^.]+\.){3,5}([^.]+)\.[^.]+\.consul\.)"),
-    ("consul.trust_domain", r"^cluster\.((?:[^.]+\.){4,6}([^.]+)\.consul\.)"),
-    ("consul.target", r"^cluster\.(((?:[^.]+\.){2,4}[^.]+)\.[^.]+\.[^.]+\.consul\.)"),
-    ("consul.full_target", r"^cluster\.(((?:[^.]+\.){4,6}[^.]+)\.consul\.)"),
+    ("consul.datacenter", r"^cluster\.((?:[^.]+\.){2,4}?([^.]+)\.internal[^.]*\.[^.]+\.consul\.)"),
+    ("consul.routing_type", r"^cluster\.((?:[^.]+\.){3,5}?([^.]+)\.[^.]+\.consul\.)"),
+    ("consul.trust_domain", r"^cluster\.((?:[^.]+\.){4,6}?([^.]+)\.consul\.)"),
+    ("consul.target", r"^cluster\.(((?:[^.]+\.){2,4}?[^.]+)\.[^.]+\.[^.]+\.consul\.)"),
+    ("consul.full_target", r"^cluster\.(((?:[^.]+\.){4,6}?[^.]+)\.consul\.)"),
 ];
 
 #[cfg(test)]
