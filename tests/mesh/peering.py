@@ -282,16 +282,13 @@ class Peers:
         for uri in (east.spiffe_id("web"), edge.spiffe_id("web"), west.spiffe_id("web")):
             assert self.call(east, edge, "db", east.issue(uri)) == "0", uri
 
-    def builtin_gateway_refuses_http(self) -> None:
-        edge = self.edge
-        edge.api("PUT", "agent/service/register", {"Name": "api", "Port": 1, "Connect": {"Native": True}})
-        client = self.west.issue(self.west.spiffe_id("web"))
-
-        def attempt() -> str:
-            assert self.call(self.west, edge, "api", client) == "0"
-            return edge.log("gateway")
-
-        until("the log has the remedy", attempt, lambda log: "needs_envoy" in log and "connect envoy -gateway=mesh" in log)
+    def builtin_gateway_exports_http(self) -> None:
+        west, edge = self.west, self.edge
+        edge.service("api", builtin=edge.is_praetor)
+        edge.allow("api", source("web", west))
+        web, stranger = (west.issue(west.spiffe_id(name)) for name in ("web", "stranger"))
+        until("the export is reachable", lambda: self.call(west, edge, "api", web), lambda seen: seen == "edge/api")
+        assert self.call(west, edge, "api", stranger) == "403"
 
     def call(self, here: Cluster, there: Cluster, service: str, client: SSLContext, headers: dict[str, str] | None = None) -> str:
         """Calls an exported service at the other cluster's gateway."""
@@ -435,7 +432,7 @@ class Peers:
             (self.builtin_gateway_carries_the_control_plane, True),
             (self.builtin_proxy_and_gateway_carry_tcp, True),
             (self.builtin_proxy_checks_peer_and_trust_domain, True),
-            (self.builtin_gateway_refuses_http, True),
+            (self.builtin_gateway_exports_http, True),
             (self.unexported_service_and_wrong_peer_are_refused, True),
             (self.peer_ca_vouches_only_for_its_trust_domain, True),
             (self.second_identity_in_a_certificate_is_ignored, self.east.is_praetor),

@@ -213,6 +213,26 @@ def check_grpc_services(d: Deployment) -> None:
     secondary.refuses("PERMISSION_DENIED", SIGN, other, token=TOKEN["web"])
 
 
+def check_default_gateway(d: Deployment) -> None:
+    """Without Envoy, the same command routes servers and a namespace, and has Envoy's admin pages besides its own."""
+    d.kill("dc1-gateway")
+    (d.dir / "bin/envoy").unlink()
+    start_gateway(d, "dc1-client")
+    wait_for("web reaches api through the built-in gateway", lambda: answers(WEB_TO_API, "api"))
+    check_discovery(d)
+    admin = f"{ADDRESS['dc1-client']}:{19000 + list(TOKEN).index('gateway')}"
+    kinds = {name.partition(".internal.")[0]: route["Route"] for name, route in d.json(f"curl -sS {admin}/routes").items()}
+    assert kinds == {
+        "api.shop.dc1": "local_service",
+        "*.dc2": "remote_service",
+        "server.dc1.consul": "local_server",
+        "dc1-server.server.dc1.consul": "local_server",
+        "server.dc2.consul": "remote_server",
+        "*.server.dc2.consul": "remote_server",
+    }, kinds
+    assert 'consul_source_service="gateway"' in d.run(f"curl -sS {admin}/stats/prometheus")
+
+
 def check_gateways_are_the_only_path(d: Deployment) -> None:
     """Without the primary's gateway nothing gets through."""
     d.kill("dc1-gateway")
@@ -238,6 +258,7 @@ if __name__ == "__main__":
             check_intentions,
             check_restart,
             check_grpc_services,
+            check_default_gateway,
             check_gateways_are_the_only_path,
             check_logs,
         ]:

@@ -277,6 +277,16 @@ def check_hot_restart(d: Deployment) -> None:
     d.start("hot-4", f"{command} -service hot")
     wait_for("a process starts after a crash", lambda: answers(9500, "api"))
 
+    with socket.socket(socket.AF_UNIX) as successor:
+        successor.connect(str(d.dir / "hot.sock"))
+        successor.sendall(b"\0\x11default/hot-proxy")
+        while (message := successor.recv(1)) != b"E":
+            assert message == b"S"
+        d.processes["hot-4"].terminate()
+        assert d.processes["hot-4"].wait(TIMEOUT) == 0
+    registered = ask(8500, "/v1/agent/service/hot-proxy", headers={"X-Consul-Token": TOKEN})
+    assert registered.status == 200, "a signal during a takeover leaves the registration to the successor"
+
 
 def check_drain(d: Deployment) -> None:
     """After SIGTERM a request in progress completes, and the application keeps its upstreams. An idle connection does not delay the exit."""

@@ -96,6 +96,5 @@ pub(super) fn tls_preface(input: &[u8]) {
     }
     if let Some(Ok(gateway::hello::Hello { server_name: Some(name) })) = whole {
         assert!((1..=gateway::hello::NAME_BYTES_MAX).contains(&name.len()), "{name}");
-        let _ = gateway::route::Table::default().find(&name);
     }
 }

@@ -80,6 +80,8 @@ async fn exchange(input: &[u8]) -> io::Result<Vec<u8>> {
         }
     });
     let proxy = Proxy::new(Context {
+        limits: proxy::Limits::default(),
+        observer: None,
         tasks: tasks.clone(),
         workers: tokio::runtime::Handle::current(),
         clock: clock(),

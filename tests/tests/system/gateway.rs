@@ -135,9 +135,12 @@ struct Gateway {
 impl Gateway {
     fn start(agent: &Agent, args: &[&str]) -> Result<Self> {
         let ports = free_ports(2)?;
-        let (addr, admin) = (local(ports[0]), local(ports[1]));
+        Self::start_at(agent, local(ports[0]), local(ports[1]), args)
+    }
+
+    fn start_at(agent: &Agent, addr: SocketAddr, admin: SocketAddr, args: &[&str]) -> Result<Self> {
         let log = agent.dir.path().join("gateway.log");
-        let file = File::create(&log)?;
+        let file = File::options().create(true).append(true).open(&log)?;
         let mut command = clean_command(&agent.binary);
         command
             .args(["connect", "gateway", "-mesh", "-register", "-service", "gw"])
@@ -343,6 +346,68 @@ fn a_registration_that_is_lost_without_an_outage_is_restored() -> Result<()> {
     agent.put("/v1/agent/service/deregister/gw", &Value::Null)?;
     wait_for("it registers again", || agent.get("/v1/agent/service/gw")).with_context(|| gateway.logged())?;
     Ok(())
+}
+
+/// Registers an instance of `web`, and waits until the gateway routes to it. Returns its SNI.
+fn moves_to(agent: &Agent, gateway: &Gateway, who: &'static str) -> Result<String> {
+    agent.put("/v1/agent/service/register", &web(tls_server(who)?.0, "1", "web"))?;
+    let (name, _) = wait_for(who, || {
+        let name = format!(
+            "web.default.dc1.internal.{}",
+            agent.get("/v1/connect/ca/roots")?["TrustDomain"].as_str()?
+        );
+        (said(&mut tls_client(gateway.addr, &name).ok()?, 3).ok()? == who).then_some(name)
+    })
+    .with_context(|| gateway.logged())?;
+    Ok(name)
+}
+
+#[test]
+fn routes_come_from_the_catalog_while_the_agent_has_no_plans() -> Result<()> {
+    let agent = Agent::start(false)?;
+    let ports = free_ports(2)?;
+    let register = |has_plans: bool| {
+        let proxy = json!({ "Config": { "envoy_gateway_no_default_bind": !has_plans } });
+        let service = json!({ "Kind": "mesh-gateway", "Name": "gw", "Address": "127.0.0.1", "Port": ports[0], "Proxy": proxy });
+        agent.put("/v1/agent/service/register", &service)
+    };
+    register(false)?;
+    let gateway = Gateway::start_at(&agent, local(ports[0]), local(ports[1]), &["-register=false"])?;
+    let mut open = tls_client(gateway.addr, &moves_to(&agent, &gateway, "one")?)?;
+    ensure!(said(&mut open, 3)? == "one");
+
+    register(true)?;
+    wait_for("plans", || gateway.logged().contains("source: the agent's plans").then_some(()))?;
+    moves_to(&agent, &gateway, "two")?;
+    register(false)?;
+    wait_for("the catalog", || gateway.logged().matches("source: the catalog").nth(1).map(drop))?;
+    moves_to(&agent, &gateway, "six")?;
+    open.write_all(b"still")?;
+    ensure!(said(&mut open, 5)? == "still");
+    Ok(())
+}
+
+#[test]
+fn a_new_process_takes_over_and_the_old_one_drains() -> Result<()> {
+    let agent = Agent::start(false)?;
+    let socket = format!("-hot-restart-socket={}", agent.dir.path().join("hot").display());
+    let mut old = Gateway::start(&agent, &[&socket, "-drain=1h"])?;
+    ensure!(call(old.admin, "POST", "/quitquitquit", "", "").status == 405);
+    let name = moves_to(&agent, &old, "one")?;
+    let mut open = tls_client(old.addr, &name)?;
+    ensure!(said(&mut open, 3)? == "one");
+
+    let new = Gateway::start_at(&agent, old.addr, old.admin, &[&socket])?;
+    wait_for("the takeover", || {
+        assert_eq!(said(&mut tls_client(new.addr, &name).unwrap(), 3).unwrap(), "one");
+        new.logged().contains("a new process has taken over").then_some(())
+    })?;
+    open.write_all(b"still")?;
+    ensure!(said(&mut open, 5)? == "still");
+    drop(open);
+    ensure!(old.child.wait_end(PATIENCE).context("the old process does not end")?.success());
+    ensure!(agent.get("/v1/agent/service/gw").is_some() && new.ask("/ready").status == 200);
+    moves_to(&agent, &new, "two").map(drop)
 }
 
 /// The agent dies, and comes back with nothing: the old routes serve on, and the gateway registers again.

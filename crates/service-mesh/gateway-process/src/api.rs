@@ -1,8 +1,12 @@
 //! The agent as a gateway sees it.
 
-use crate::{Failure, keeper, plan::Plan};
+use crate::{
+    Failure,
+    catalog::{AgentApi, Reply},
+    keeper,
+    plan::Plan,
+};
 use api_client::{Answer, Client, ClientError, Path};
-use gateway::follow::{AgentApi, Reply};
 use http::Method;
 use runtime::BoxFuture;
 use serde_json::Value;
@@ -18,8 +22,8 @@ const LIMIT: Duration = Duration::from_secs(15);
 
 /// The agent, and what this gateway has registered with it.
 pub(crate) struct Agent {
-    pub(crate) client: Client,
-    plan: Plan,
+    pub(crate) api: proxy_process::Agent,
+    pub(crate) plan: Plan,
     registered: AtomicBool,
     /// Signalled when the agent answers again after an outage.
     returned: Notify,
@@ -33,8 +37,12 @@ impl AgentApi for Agent {
         limit: Duration,
     ) -> BoxFuture<'a, Result<Reply, String>> {
         Box::pin(async move {
-            let answer =
-                self.client.call(Method::GET, path, query, "", limit).await.map_err(|e| e.to_string())?;
+            let answer = self
+                .api
+                .client()
+                .call(Method::GET, path, query, "", limit)
+                .await
+                .map_err(|e| e.to_string())?;
             Ok(Reply { status: answer.status, index: answer.index, body: answer.body })
         })
     }
@@ -46,7 +54,12 @@ impl AgentApi for Agent {
 
 impl Agent {
     pub(crate) fn new(client: Client, plan: Plan) -> Self {
-        Self { client, plan, registered: AtomicBool::new(false), returned: Notify::new() }
+        Self {
+            api: proxy_process::Agent::new(client),
+            plan,
+            registered: AtomicBool::new(false),
+            returned: Notify::new(),
+        }
     }
 
     /// Restores the registration whenever the agent loses it. Drop this future before [`Self::deregister`].
@@ -60,7 +73,8 @@ impl Agent {
     /// Registers the gateway if the agent does not have it.
     async fn restore(&self) -> Result<(), ClientError> {
         let path = Path::of("/v1/agent/service/", &self.plan.id);
-        let answer = self.client.call(Method::GET, path, &self.client.tenancy(), "", LIMIT).await?;
+        let answer =
+            self.api.client().call(Method::GET, path, &self.api.client().tenancy(), "", LIMIT).await?;
         if answer.status != 404 {
             return good(answer).map(drop);
         }
@@ -72,9 +86,9 @@ impl Agent {
     /// Registers the gateway unless the plan says that somebody else did.
     pub(crate) async fn register(&self) -> Result<(), ClientError> {
         let Some(body) = &self.plan.registration else { return Ok(()) };
-        let query = self.client.tenancy();
+        let query = self.api.client().tenancy();
         let body = body.to_string();
-        good(self.client.call(Method::PUT, "/v1/agent/service/register", &query, body, LIMIT).await?)?;
+        good(self.api.client().call(Method::PUT, "/v1/agent/service/register", &query, body, LIMIT).await?)?;
         self.registered.store(true, Relaxed);
         Ok(())
     }
@@ -85,7 +99,7 @@ impl Agent {
             return Ok(false);
         }
         let path = Path::of("/v1/agent/service/deregister/", &self.plan.id);
-        good(self.client.call(Method::PUT, path, &self.client.tenancy(), "", LIMIT).await?)?;
+        good(self.api.client().call(Method::PUT, path, &self.api.client().tenancy(), "", LIMIT).await?)?;
         Ok(true)
     }
 }

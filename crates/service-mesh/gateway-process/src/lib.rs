@@ -1,39 +1,40 @@
-//! The built-in mesh gateway as a process beside an agent: what it registers there, where it listens, and its life from the flags
-//! to the last tunnel.
+//! `connect gateway`: runs the built-in proxy as a mesh gateway, with that command's flags, registration, admin pages and metrics.
 //!
-//! Owns: what the flags of `connect gateway` mean, the registration, signals and the order of the end. Refuses to parse a command
-//! line, and to route: that is [`gateway`]'s. Start with [`run`].
+//! It forwards no traffic itself, and parses no command line. Start with [`run`].
 
+mod admin;
 mod api;
+mod catalog;
 mod keeper;
+mod limits;
+mod metrics;
+mod overrides;
 mod place;
 mod plan;
+mod routes;
 mod run;
+mod source;
+mod table;
+#[cfg(test)]
+mod tests;
 
+pub use limits::limits;
 pub use place::bindable;
 pub use plan::{Plan, Registration};
 pub use run::run;
 
 use api_client::ClientError;
-use gateway::Limits;
-use std::{fmt::Display, net::SocketAddr, time::Duration};
-use telemetry::LogConfig;
+use std::{fmt::Display, time::Duration};
 
-/// What a user asks of a gateway.
+/// The settings of a gateway, besides those of its proxy.
 #[derive(Debug)]
 pub struct Options {
     /// What to register; `None` for the gateway that the agent has.
     pub plan: Option<Plan>,
     /// Name of that gateway's service, if there are several.
     pub service: Option<String>,
-    /// Where `/metrics`, `/ready` and `/routes` are served, if at all.
-    pub admin: Option<SocketAddr>,
-    /// Time that open tunnels have at the end.
-    pub drain: Duration,
-    /// Bounds of tunnels.
-    pub limits: Limits,
-    /// Where its log goes.
-    pub log: LogConfig,
+    /// Replaces the connect timeouts of all clusters.
+    pub connect_timeout: Option<Duration>,
 }
 
 /// Whoever started the gateway and reads what it says beside its log.

@@ -1,8 +1,10 @@
 //! What a gateway registers and where it listens.
 
-use crate::place::{self, Address, PORT};
+use crate::{
+    place::{self, Address, PORT},
+    table::Place,
+};
 use config::sockaddr::IfAddr;
-use gateway::route::Place;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use std::{

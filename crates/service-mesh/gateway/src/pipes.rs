@@ -2,7 +2,6 @@
 //!
 //! A tunnel holds one only while bytes are on their way in that direction, so idle tunnels cost none.
 
-use crate::Limits;
 use parking_lot::Mutex;
 use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice};
 use std::{
@@ -11,6 +10,8 @@ use std::{
     sync::atomic::{AtomicUsize, Ordering::Relaxed},
 };
 
+/// The size that is requested for each pipe.
+const PIPE_BYTES: usize = 256 << 10;
 /// Empty pipes that are kept for the next.
 const KEPT_MAX: usize = 32;
 
@@ -58,13 +59,13 @@ impl Pipes {
         let mut lent = Lent { pipe: None, pipes: self, filled: 0 };
         let (read, write) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK).ok()?;
         // The kernel may allow this user no more than the default; that is slower and else the same.
-        let _ = fcntl_setpipe_size(&write, Limits::PIPE_BYTES);
+        let _ = fcntl_setpipe_size(&write, PIPE_BYTES);
         lent.pipe = Some(Pipe { read, write });
         Some(lent)
     }
 
     /// Pipes in use.
-    pub(crate) fn in_use(&self) -> usize {
+    pub fn in_use(&self) -> usize {
         self.made.load(Relaxed).saturating_sub(self.kept.lock().len())
     }
 }
@@ -74,7 +75,7 @@ impl Lent<'_> {
     pub(crate) fn fill(&mut self, from: impl AsFd) -> io::Result<usize> {
         let Some(pipe) = &self.pipe else { return Err(io::ErrorKind::NotConnected.into()) };
         let flags = SpliceFlags::MOVE | SpliceFlags::NONBLOCK;
-        self.filled = splice(from, None, &pipe.write, None, Limits::PIPE_BYTES, flags)?;
+        self.filled = splice(from, None, &pipe.write, None, PIPE_BYTES, flags)?;
         Ok(self.filled)
     }
 

@@ -196,7 +196,7 @@ async fn copy(from: &TcpStream, to: &TcpStream, bytes: &Count<'_>) -> Result<(),
 }
 
 /// Writes all of `data`.
-pub(crate) async fn write_all(to: &TcpStream, mut data: &[u8]) -> io::Result<()> {
+async fn write_all(to: &TcpStream, mut data: &[u8]) -> io::Result<()> {
     while !data.is_empty() {
         match to.try_write(data) {
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),

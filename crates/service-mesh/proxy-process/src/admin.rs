@@ -8,20 +8,24 @@ mod query;
 mod routes;
 mod stats;
 
-use crate::{AdminAddress, RunError, Tags, plans::Plans};
+use crate::{AdminAddress, Options, RunError, Tags, plans::Plans};
+use http::Response;
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use proxy::Network;
+use proxy::{Network, Proxy};
 use proxy_plan::{Address, Discovery, Resource};
-use runtime::{Shutdown, Tasks};
+use runtime::{Shutdown, Tasks, wildcard};
 use std::{
     convert::Infallible,
+    future::poll_fn,
+    io,
     net::{Ipv4Addr, SocketAddr},
     num::NonZeroUsize,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
+    task::Poll,
     time::Duration,
 };
 use telemetry::logs::Logs;
@@ -41,9 +45,27 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
+/// The state of the process.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Phase {
+    /// Its first plans are not in force yet.
+    Initializing,
+    /// It serves.
+    Live,
+    /// It is about to exit, or was told to fail its health checks.
+    Draining,
+}
+
+/// Pages that a command adds to the admin API, or replaces.
+pub trait AdminPages: Send + Sync + 'static {
+    /// `None` leaves the path to the admin API.
+    fn get(&self, path: &str, proxy: &Proxy, phase: Phase) -> Option<Response<String>>;
+}
+
 /// What the admin API shows and controls.
 pub(crate) struct Admin {
-    pub(crate) plans: Plans,
+    pub(crate) plans: Arc<Plans>,
+    pages: Option<Arc<dyn AdminPages>>,
     /// Triggered once `POST /quitquitquit` is answered.
     pub(crate) quit: Shutdown,
     /// Triggered when the process begins to exit.
@@ -58,15 +80,16 @@ pub(crate) struct Admin {
 }
 
 impl Admin {
-    pub(crate) fn new(plans: Plans, logs: Logs, tags: Tags, concurrency: NonZeroUsize) -> Self {
+    pub(crate) fn new(plans: Plans, logs: Logs, options: &Options) -> Self {
         Self {
-            plans,
+            plans: Arc::new(plans),
+            pages: options.admin_pages.clone(),
             quit: Shutdown::new(),
             draining: Shutdown::new(),
             is_failing: AtomicBool::new(false),
             logs,
-            tags,
-            concurrency,
+            tags: options.tags.clone(),
+            concurrency: options.concurrency,
             started: Instant::now(),
             slots: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
         }
@@ -77,57 +100,69 @@ impl Admin {
         let _all = self.slots.acquire_many(CONNECTIONS_MAX as u32).await;
     }
 
-    /// Envoy's name for the state of the process.
+    /// Envoy's name for the phase.
     fn state(&self) -> &'static str {
+        match self.phase() {
+            Phase::Initializing => "INITIALIZING",
+            Phase::Live => "LIVE",
+            Phase::Draining => "DRAINING",
+        }
+    }
+
+    fn phase(&self) -> Phase {
         match (self.draining.is_triggered() || self.is_failing.load(Ordering::Relaxed), self.plans.is_ready())
         {
-            (true, _) => "DRAINING",
-            (false, true) => "LIVE",
-            (false, false) => "INITIALIZING",
+            (true, _) => Phase::Draining,
+            (false, true) => Phase::Live,
+            (false, false) => Phase::Initializing,
         }
     }
 }
 
 /// Binds the admin address, and points the static listeners at it. Without that address they get a free loopback port.
-pub(crate) async fn bind(
-    wanted: Option<AdminAddress>,
-    resources: &mut [Resource],
-    network: &dyn Network,
-) -> Result<Option<TcpListener>, RunError> {
-    let mut listener = None;
-    if let Some(AdminAddress { address, required }) = wanted {
-        let bound = match network.inherit(&address.into()) {
-            Some(inherited) => TcpListener::from_std(inherited.into()),
-            None => TcpListener::bind(address).await,
+pub(crate) fn bind(options: &mut Options, network: &dyn Network) -> Result<Vec<TcpListener>, RunError> {
+    let listen = |address: SocketAddr, bind: fn(SocketAddr) -> io::Result<std::net::TcpListener>| {
+        let socket = network
+            .inherit(&address.into())
+            .map_or_else(|| bind(address), |inherited| Ok(inherited.into()))?;
+        socket.set_nonblocking(true)?;
+        TcpListener::from_std(socket)
+    };
+    let mut listeners = Vec::new();
+    if let Some(AdminAddress { address, required }) = options.admin {
+        let bound = match options.admin_pages {
+            Some(_) => wildcard::bind_each(&[address], |address| listen(address, wildcard::tcp)),
+            None => listen(address, std::net::TcpListener::bind).map(|one| vec![one]),
         };
         match bound {
-            Ok(bound) => listener = Some(bound),
+            Ok(bound) => listeners = bound,
             Err(error) if required => return Err(RunError::Admin(address, error)),
             Err(error) => tracing::warn!(%address, %error, "no admin API; set -admin-bind to a free address"),
         }
     }
-    for resource in resources {
+    for resource in &mut options.resources {
         if let Resource::Cluster(cluster) = resource
             && cluster.name == CLUSTER
         {
-            let bound = match listener.take() {
-                Some(bound) => bound,
-                None => TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).await?,
-            };
-            let address = listener.insert(bound).local_addr()?;
+            if listeners.is_empty() {
+                listeners.push(listen((Ipv4Addr::LOCALHOST, 0).into(), wildcard::tcp)?);
+            }
+            let address = listeners[0].local_addr()?;
             cluster.discovery =
                 Discovery::Static(Address::Tcp(address.ip().to_string().into(), address.port()));
         }
     }
-    Ok(listener)
+    Ok(listeners)
 }
 
 /// Runs until it is dropped.
-pub(crate) async fn serve(listener: Option<&TcpListener>, admin: &Arc<Admin>, tasks: &Tasks) {
-    let Some(listener) = listener else { return std::future::pending().await };
+pub(crate) async fn serve(listeners: &[TcpListener], admin: &Arc<Admin>, tasks: &Tasks) {
     let mut is_failing = false;
     while let Ok(slot) = admin.slots.clone().acquire_owned().await {
-        let accepted = listener.accept().await;
+        let accepted = poll_fn(|cx| {
+            listeners.iter().map(|one| one.poll_accept(cx)).find(Poll::is_ready).unwrap_or(Poll::Pending)
+        })
+        .await;
         let was_failing = std::mem::replace(&mut is_failing, accepted.is_err());
         match accepted {
             Ok((stream, _)) => {

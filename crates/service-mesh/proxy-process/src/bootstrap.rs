@@ -35,7 +35,7 @@ pub struct XdsSource {
 }
 
 /// The labels of all metrics.
-#[derive(Default, Debug)]
+#[derive(Clone, Default, Debug)]
 pub struct Tags {
     /// Values by Envoy's tag name.
     pub fixed: BTreeMap<String, String>,

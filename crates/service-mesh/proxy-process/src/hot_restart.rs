@@ -6,6 +6,7 @@
 
 use parking_lot::Mutex;
 use proxy::{HostNetwork, Network};
+use runtime::wildcard;
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
     SendFlags, recvmsg, sendmsg,
@@ -38,11 +39,24 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// After a failed attempt.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// The host's network, with the sockets of a predecessor that no listener has taken yet.
+/// The host's network, with the inherited and reserved sockets that no listener has taken yet.
 #[derive(Default)]
 pub(crate) struct Inherited(Mutex<Vec<(SockAddr, OwnedFd)>>);
 
 impl Inherited {
+    /// Binds an address for a later listener, unless the predecessor has passed its socket.
+    pub(crate) fn reserve(&self, address: SocketAddr) -> io::Result<()> {
+        let mut sockets = self.0.lock();
+        if !sockets.iter().any(|(own, _)| *own == address.into()) {
+            sockets.push((address.into(), wildcard::tcp(address)?.into()));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn duplicate(&self) -> io::Result<Vec<OwnedFd>> {
+        self.0.lock().iter().map(|(_, socket)| socket.try_clone()).collect()
+    }
+
     pub(crate) fn close_unused(&self) {
         self.0.lock().clear();
     }
@@ -65,6 +79,8 @@ pub(crate) struct HotRestart {
     name: String,
     listener: UnixListener,
     predecessor: Option<UnixStream>,
+    /// A process that has got the sockets.
+    successor: Option<UnixStream>,
 }
 
 impl HotRestart {
@@ -73,7 +89,7 @@ impl HotRestart {
         let mut predecessor = match UnixStream::connect(path).await {
             Ok(stream) => stream,
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused) => {
-                return Ok(Self { name, listener: bind(path)?, predecessor: None });
+                return Ok(Self { name, listener: bind(path)?, predecessor: None, successor: None });
             }
             Err(error) => return Err(error),
         };
@@ -85,12 +101,12 @@ impl HotRestart {
             let address = SockRef::from(&socket).local_addr()?;
             inherited.0.lock().push((address, socket));
         }
-        Ok(Self { name, listener, predecessor: Some(predecessor) })
+        Ok(Self { name, listener, predecessor: Some(predecessor), successor: None })
     }
 
-    /// Whether another process is still responsible for the listeners.
-    pub(crate) fn has_predecessor(&self) -> bool {
-        self.predecessor.is_some()
+    /// Whether another process has the listeners too.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.predecessor.is_some() || self.successor.is_some()
     }
 
     /// Tells the predecessor to drain once `ready` resolves. Returns earlier if the predecessor exits.
@@ -107,20 +123,22 @@ impl HotRestart {
     }
 
     /// Offers the sockets to one process at a time, and returns when one has taken over.
-    pub(crate) async fn replaced(&self, sockets: impl Fn() -> io::Result<Vec<OwnedFd>>) {
-        let attempt = async || {
-            let (mut successor, _) = self.listener.accept().await?;
-            timeout(TIMEOUT, self.offer(&mut successor, sockets()?)).await??;
-            match successor.read_u8().await {
-                Ok(READY) => Ok(()),
-                _ => Err(io::Error::other("the new process has exited before it was ready")),
-            }
-        };
-        while let Err(error) = attempt().await {
+    pub(crate) async fn replaced(&mut self, sockets: impl Fn() -> io::Result<Vec<OwnedFd>>) {
+        while let Err(error) = self.hand_over(&sockets).await {
+            self.successor = None;
             tracing::warn!("a hot restart has failed, and this process keeps serving: {error}");
             sleep(PAUSE).await;
         }
         tracing::info!("a new process has taken over the listeners");
+    }
+
+    async fn hand_over(&mut self, sockets: impl Fn() -> io::Result<Vec<OwnedFd>>) -> io::Result<()> {
+        let (mut successor, _) = self.listener.accept().await?;
+        timeout(TIMEOUT, self.offer(&mut successor, sockets()?)).await??;
+        match self.successor.insert(successor).read_u8().await {
+            Ok(READY) => Ok(()),
+            _ => Err(io::Error::other("the new process has exited before it was ready")),
+        }
     }
 
     async fn offer(&self, successor: &mut UnixStream, sockets: Vec<OwnedFd>) -> io::Result<()> {

@@ -5,17 +5,27 @@
 mod admin;
 mod arguments;
 mod bootstrap;
+mod error;
 mod hot_restart;
 mod json;
 mod legacy;
 mod options;
 mod plans;
+mod process;
 mod run;
 mod source;
 mod store;
 mod workers;
 
+pub use admin::{AdminPages, Phase};
 pub use arguments::{ArgumentError, Arguments};
 pub use bootstrap::{Bootstrap, BootstrapError, Tags, XdsSource};
+pub use error::RunError;
 pub use options::{AdminAddress, Environment, HttpSource, Options, ProxyIdentity, Startup};
-pub use run::{RunError, run};
+pub use plans::Plans;
+pub use process::{Process, Threads, raise_open_files};
+pub use run::run;
+pub use source::{
+    agent::Agent,
+    http::{Fetched, fetch},
+};

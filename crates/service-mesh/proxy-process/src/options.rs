@@ -1,6 +1,7 @@
 //! The settings that a command passes to the process.
 
-use crate::{Bootstrap, Tags, XdsSource};
+use crate::{AdminPages, Bootstrap, Tags, XdsSource};
+use proxy::{Limits, Observer};
 use proxy_plan::Resource;
 use serde_json::Value as Json;
 use std::{net::SocketAddr, num::NonZeroUsize, path::PathBuf, sync::Arc, time::Duration};
@@ -17,6 +18,14 @@ pub struct Options {
     pub http: Option<HttpSource>,
     /// `None` serves no admin API, unless a static listener needs one.
     pub admin: Option<AdminAddress>,
+    /// Further pages of the admin API. With them it is read-only, and a wildcard address covers both address families.
+    pub admin_pages: Option<Arc<dyn AdminPages>>,
+    /// For further metrics.
+    pub observer: Option<Arc<dyn Observer>>,
+    /// Of the proxy's connections.
+    pub limits: Limits,
+    /// Idle TCP connections get the whole drain time too.
+    pub keeps_idle_connections: bool,
     /// The labels of all metrics.
     pub tags: Tags,
     /// The listeners for metrics and readiness, and their clusters.
@@ -91,6 +100,10 @@ impl Options {
             xds: None,
             http: None,
             admin: None,
+            admin_pages: None,
+            observer: None,
+            limits: Limits::default(),
+            keeps_idle_connections: false,
             tags: Tags::default(),
             resources: Vec::new(),
             concurrency: NonZeroUsize::MIN,
@@ -113,13 +126,17 @@ impl Options {
             .extend(ignored.map(|part| format!("the built-in proxy ignores {part} of the bootstrap")));
     }
 
-    /// The proxy's namespace and service ID. A process takes over only from one with the same name.
-    pub(crate) fn name(&self) -> String {
-        let id = match self.http.as_ref().map(|http| &http.identity) {
+    /// The proxy's service ID.
+    pub(crate) fn id(&self) -> &str {
+        match self.http.as_ref().map(|http| &http.identity) {
             Some(ProxyIdentity::Registered(id) | ProxyIdentity::OnNode { id, .. }) => id,
             Some(ProxyIdentity::Unregistered(definition)) => definition["ID"].as_str().unwrap_or_default(),
             None => self.xds.as_ref().map_or("", |xds| &xds.id),
-        };
+        }
+    }
+
+    /// A process takes over only from one with the same name.
+    pub(crate) fn name(&self, id: &str) -> String {
         let namespace = self.tags.fixed.get("consul.source.namespace");
         format!("{}/{id}", namespace.map_or("default", String::as_str))
     }

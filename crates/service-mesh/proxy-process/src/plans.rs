@@ -7,18 +7,24 @@ use crate::{
 use parking_lot::{Mutex, MutexGuard};
 use proxy::Proxy;
 use proxy_plan::{Resource, Str, Update};
-use runtime::{SystemClock, WallClock as _};
-use std::{collections::BTreeSet, time::Duration};
+use runtime::{Shutdown, SystemClock, WallClock as _};
+use std::{
+    collections::BTreeSet,
+    hash::{BuildHasher as _, RandomState},
+};
 
 /// The most problems that one NACK names.
 const PROBLEMS_MAX: usize = 20;
-const READY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The proxy and its plans.
-pub(crate) struct Plans {
+pub struct Plans {
     pub(crate) proxy: Proxy,
     pub(crate) startup: Startup,
     state: Mutex<State>,
+    /// Triggered when the first plans are in force.
+    first: Shutdown,
+    /// Hashes the plans that come without a version.
+    versions: RandomState,
 }
 
 #[derive(Default)]
@@ -45,7 +51,13 @@ impl Plans {
         for error in proxy.apply(Update { changed: resources, removed: Vec::new() }).await {
             tracing::warn!("{error}");
         }
-        Self { proxy, startup, state: Mutex::new(State { store, ..State::default() }) }
+        Self {
+            proxy,
+            startup,
+            state: Mutex::new(State { store, ..State::default() }),
+            first: Shutdown::new(),
+            versions: RandomState::new(),
+        }
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
@@ -93,7 +105,30 @@ impl Plans {
             tracing::info!(listeners = listeners(), "the proxy is serving");
         }
         state.ready |= failed.is_empty() && is_first;
+        self.first.trigger();
         Ok(())
+    }
+
+    /// Replaces all plans but the static ones. `omitted` has the reasons for those that their source left out.
+    ///
+    /// # Errors
+    /// With [`Startup::FailFast`], the first plans are unusable.
+    pub async fn replace(&self, resources: &[Resource], omitted: BTreeSet<String>) -> Result<(), RunError> {
+        self.report(omitted);
+        let encode = |resource: &Resource| {
+            // The store rejects an empty plan.
+            let json = serde_json::to_vec(resource).unwrap_or_default();
+            (resource.key(), format!("{:016x}", self.versions.hash_one(&json)), json)
+        };
+        let encoded: Vec<_> = resources.iter().map(encode).collect();
+        let all: Vec<_> = encoded.iter().map(|(key, version, json)| Encoded { key, version, json }).collect();
+        let removed = self.state().store.missing_from(&all);
+        self.apply(&all, &removed, true).await
+    }
+
+    /// Sets the gauge `control_plane.connected_state`.
+    pub fn set_connected(&self, is_connected: bool) {
+        self.state().connected = is_connected;
     }
 
     fn decode(&self, changed: &[Encoded<'_>], removed: &[String]) -> Update {
@@ -136,11 +171,12 @@ impl Plans {
         (!problems.is_empty()).then(|| Vec::from_iter(lines).join("; "))
     }
 
-    /// Waits for [`Self::is_ready`]. The proxy retries failed binds without reporting them.
-    pub(crate) async fn ready(&self) {
-        while !self.is_ready() {
-            tokio::time::sleep(READY_INTERVAL).await;
-        }
+    /// Waits until the first plans are in force and their listeners are bound.
+    pub async fn ready(&self) {
+        self.first.wait().await;
+        // The proxy holds the sender.
+        let mut binds = self.proxy.watch_unbound();
+        while !self.is_ready() && binds.changed().await.is_ok() {}
     }
 
     /// Whether the first plans are in force and their listeners are bound.

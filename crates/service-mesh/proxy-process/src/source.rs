@@ -2,7 +2,7 @@
 
 pub(crate) mod agent;
 mod dial;
-mod http;
+pub(crate) mod http;
 pub(crate) mod registration;
 mod xds;
 

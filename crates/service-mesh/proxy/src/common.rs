@@ -3,7 +3,9 @@
 use crate::{
     access_log::AccessLogs,
     budget::Budget,
+    limits::Limits,
     network::Network,
+    observer::{Observer, Refusal},
     spans::Spans,
     stats::Registry,
     tls::{Environment, Secrets},
@@ -27,16 +29,12 @@ use tokio::{
     time::{Instant, Sleep},
 };
 
-/// Downstream connections of the built-in proxy.
-const CONNECTIONS_MAX: usize = 65_536;
 /// HTTP requests in progress at the built-in proxy.
 const REQUESTS_MAX: usize = 32_768;
 /// Bytes of all request heads at the built-in proxy, beyond the first 8 KiB of each.
 const HEADS_BYTES_MAX: usize = 64 << 20;
 /// Bytes of all bodies that the built-in proxy holds for retries, mirrors and the gRPC bridge.
 const BODIES_BYTES_MAX: usize = 64 << 20;
-/// Pipes for `splice`. Further tunnels copy their bytes.
-const PIPES: usize = 1024;
 /// A timer that is set further ahead is set again then.
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 
@@ -56,6 +54,10 @@ pub struct Context {
     pub hostname: Str,
     /// For certificates that a plan takes from the environment.
     pub environment: Arc<Environment>,
+    /// Of its connections.
+    pub limits: Limits,
+    /// For further metrics.
+    pub observer: Option<Arc<dyn Observer>>,
 }
 
 pub(crate) struct Common {
@@ -82,11 +84,11 @@ impl Common {
             stats: Registry::default(),
             logs: AccessLogs::default(),
             spans: Spans::default(),
-            connections: Budget::new(CONNECTIONS_MAX),
+            connections: Budget::new(context.limits.connections),
             requests: Budget::new(REQUESTS_MAX),
             heads: Budget::new(HEADS_BYTES_MAX),
             bodies: Budget::new(BODIES_BYTES_MAX),
-            pipes: gateway::Pipes::new(PIPES),
+            pipes: gateway::Pipes::new(context.limits.pipes),
             liveness: Arc::default(),
             start: Instant::now(),
             ids: AtomicU64::new(1),
@@ -106,6 +108,12 @@ impl Common {
 
     pub(crate) fn sleep_until(&self, at: Duration) -> Sleep {
         tokio::time::sleep_until(self.instant(at))
+    }
+
+    pub(crate) fn report_refusal(&self, why: Refusal) {
+        if let Some(observer) = &self.context.observer {
+            observer.refused(why);
+        }
     }
 
     /// A number that this proxy has not used.

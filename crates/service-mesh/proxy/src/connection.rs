@@ -1,11 +1,11 @@
 //! A new connection, up to its handler: inspection, the choice of a chain, TLS and access rules.
 
 use crate::{
-    budget::Reserved,
     client::Client,
     drain::Role,
     network,
-    shared::Shared,
+    observer::Refusal,
+    shared::{Permit, Shared},
     snapshot::{Chain, Listener},
     stream::{Io, Socket, Stream},
     tls,
@@ -21,8 +21,6 @@ use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{io::AsyncReadExt as _, time::timeout};
 use tokio_rustls::LazyConfigAcceptor;
 
-/// Time for a client's first bytes at a listener that inspects them, and for its TLS handshake with a sidecar.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest request line by which the built-in proxy recognizes HTTP.
 const INSPECTED_BYTES_MAX: usize = 16 << 10;
 /// The type of the record that begins a TLS connection.
@@ -33,7 +31,7 @@ pub(crate) async fn serve(
     listener: Arc<Listener>,
     io: Io,
     remote: Option<SocketAddr>,
-    _permits: [Reserved; 2],
+    _permit: Permit,
 ) {
     let stats = listener.stats.clone();
     let _open = stats.open.hold(u64::MAX);
@@ -52,7 +50,9 @@ pub(crate) async fn serve(
     let stream = match chain.plan().tls.as_deref() {
         None => Stream::plain(socket),
         Some(plan) => {
-            let limit = edge.map_or(HANDSHAKE_TIMEOUT, |edge| edge.headers_timeout.unwrap_or(Duration::MAX));
+            let limit = edge.map_or(client.shared.common.context.limits.handshake_timeout, |edge| {
+                edge.headers_timeout.unwrap_or(Duration::MAX)
+            });
             let result = Box::pin(timeout(limit, handshake(&mut client, &chain, plan, socket))).await;
             match result.unwrap_or_else(|elapsed| Err(elapsed.into())) {
                 Ok(stream) => {
@@ -76,6 +76,7 @@ pub(crate) async fn serve(
     match chain.plan().handler {
         Handler::Close => {
             chain.listener.log_refusal(client.shared.common.now(), remote, &"its destination is closed");
+            client.shared.common.report_refusal(Refusal::Closed);
         }
         Handler::Tcp(_) => Box::pin(crate::tcp::serve(&client, chain, stream, changes)).await,
         Handler::Http(_) => Box::pin(crate::http::serve(*client, chain, stream, changes)).await,
@@ -116,9 +117,18 @@ async fn select(
         |ports: &Option<Ports>| ports.as_ref().is_some_and(|ports| ports.contains(local.map(|at| at.port())));
     let (tls, http) = (inspects(&plan.inspect_tls), inspects(&plan.inspect_http));
     if tls || http {
-        let result = timeout(HANDSHAKE_TIMEOUT, inspect(&mut socket, &mut facts, tls, http)).await;
+        let result = timeout(
+            shared.common.context.limits.handshake_timeout,
+            inspect(&mut socket, &mut facts, tls, http),
+        )
+        .await;
         if let Err(error) = result.unwrap_or_else(|elapsed| Err(elapsed.into())) {
             listener.stats.inspection_errors.increment();
+            shared.common.report_refusal(match error.kind() {
+                io::ErrorKind::TimedOut => Refusal::HelloTimeout,
+                io::ErrorKind::InvalidData => Refusal::MalformedHello,
+                _ => Refusal::ClosedBeforeHello,
+            });
             log_failure(&shared, &listener, remote, "reading its first bytes", &error);
             return None;
         }
@@ -173,7 +183,7 @@ async fn inspect(
                 }
                 Err(gateway::hello::HelloError::NotTls) => tls = false,
                 // Its name is unknown, so no chain may take it.
-                Err(error) => return Err(io::Error::other(error)),
+                Err(error) => return Err(io::Error::new(io::ErrorKind::InvalidData, error)),
             }
         }
         if http

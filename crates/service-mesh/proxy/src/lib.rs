@@ -12,8 +12,10 @@ mod connection;
 mod drain;
 mod http;
 mod key_sets;
+mod limits;
 mod listen;
 mod network;
+mod observer;
 mod proxy;
 mod relay;
 mod shared;
@@ -30,8 +32,10 @@ mod upstream;
 pub use self::{
     common::Context,
     drain::{Drain, Listeners},
+    limits::Limits,
     listen::BindError,
     network::{HostNetwork, Network},
+    observer::{Observer, Refusal, TunnelCounters},
     proxy::Proxy,
     upstream::HostStatus,
 };

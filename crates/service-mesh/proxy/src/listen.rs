@@ -1,6 +1,9 @@
 //! Keeps a listening socket for each listener, and accepts its connections.
 
-use crate::{connection, drain::Role, network::Bound, shared::Shared, snapshot::Listener, stream::Io};
+use crate::{
+    connection, drain::Role, network::Bound, observer::Refusal, shared::Shared, snapshot::Listener,
+    stream::Io,
+};
 use parking_lot::Mutex;
 use proxy_plan::{Address, Str};
 use runtime::Shutdown;
@@ -12,7 +15,7 @@ use std::{
     sync::{Arc, Weak},
     time::Duration,
 };
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 /// Pause after the system refused another connection.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -51,7 +54,8 @@ struct Open {
 pub(crate) struct Sockets {
     /// By address.
     open: Mutex<BTreeMap<Str, Open>>,
-    errors: Mutex<Vec<BindError>>,
+    /// The number of listeners that could not be bound.
+    pub(crate) unbound: watch::Sender<usize>,
     /// The snapshot's generation and the number of drains that the sockets reflect. Its lock serializes [`Self::reconcile`].
     reconciled: tokio::sync::Mutex<(u64, usize)>,
 }
@@ -62,7 +66,7 @@ impl Sockets {
     }
 
     pub(crate) fn unbound(&self) -> usize {
-        self.errors.lock().len()
+        *self.unbound.borrow()
     }
 
     pub(crate) fn duplicate(&self) -> io::Result<Vec<OwnedFd>> {
@@ -103,21 +107,22 @@ impl Sockets {
             }
         }
         *reconciled = (snapshot.generation, drains.len());
-        self.errors.lock().clone_from(&errors);
+        self.unbound.send_replace(errors.len());
         errors
     }
 }
 
 fn open(shared: &Arc<Shared>, listener: &Listener) -> io::Result<Open> {
     let _workers = shared.common.context.workers.enter();
-    let (network, address, dual_stack) =
-        (&*shared.common.context.network, listener.plan.address.clone(), listener.plan.dual_stack);
-    let mut sockets = vec![Arc::new(Bound::new(network, &address, false)?)];
+    let context = &shared.common.context;
+    let address = listener.plan.address.clone();
+    let dual_stack = listener.plan.dual_stack;
+    let mut sockets = vec![Arc::new(Bound::new(context, &address, false)?)];
     if let Address::Tcp(host, port) = &address
         && let Some(ip) = host.parse::<Ipv4Addr>().ok().filter(|_| dual_stack)
     {
         let host = if ip.is_loopback() { "::1" } else { "::" };
-        match Bound::new(network, &Address::Tcp(host.into(), *port), true) {
+        match Bound::new(context, &Address::Tcp(host.into(), *port), true) {
             Ok(bound) => sockets.push(Arc::new(bound)),
             Err(e) if e.kind() == io::ErrorKind::AddrInUse => {
                 tracing::warn!("cannot listen on [{host}]:{port}: {e}");
@@ -146,15 +151,21 @@ async fn accept(
     let serve = |(io, from): (Io, Option<SocketAddr>)| {
         let Some(listener) = shared.snapshot.load().by_address.get(&address).cloned() else { return };
         listener.stats.connections.increment();
-        match shared.admit(Role::of(&listener.plan)) {
-            Some(permit) => {
+        match shared.admit(Role::of(&listener.plan), from) {
+            Ok(permit) => {
                 shared
                     .common
                     .spawn("connection", connection::serve(shared.clone(), listener, io, from, permit));
             }
-            None => {
+            Err(why) => {
+                shared.common.report_refusal(why);
+                let subject = if why == Refusal::SourceLimit { "its source address" } else { "the proxy" };
                 listener.stats.overflows.increment();
-                listener.log_refusal(shared.common.now(), from, &"the proxy has too many connections");
+                listener.log_refusal(
+                    shared.common.now(),
+                    from,
+                    &format_args!("{subject} has too many connections"),
+                );
             }
         }
     };

@@ -1,6 +1,9 @@
 //! Creates listening and upstream sockets.
 
-use crate::{common::Common, stream::Io};
+use crate::{
+    common::{Common, Context},
+    stream::Io,
+};
 use gateway::{Liveness, enable_keepalive};
 use proxy_plan::{Address, Keepalive};
 use socket2::{SockAddr, SockRef, TcpKeepalive};
@@ -51,18 +54,21 @@ pub(crate) enum Bound {
 
 impl Bound {
     /// Registers it with the current runtime.
-    pub(crate) fn new(network: &dyn Network, address: &Address, only_v6: bool) -> io::Result<Self> {
+    pub(crate) fn new(context: &Context, address: &Address, only_v6: bool) -> io::Result<Self> {
+        let network = &context.network;
         match address {
             Address::Tcp(host, port) => {
                 let at = (host.as_str(), *port).to_socket_addrs()?.next().ok_or(io::ErrorKind::NotFound)?;
                 if let Some(inherited) = network.inherit(&at.into()) {
+                    configure(&inherited, context)?;
+                    enable_keepalive(&inherited)?;
                     return TcpListener::from_std(inherited.into()).map(Self::Tcp);
                 }
                 let socket = network.socket(at)?;
                 socket.set_reuseaddr(true)?;
                 // Accepted sockets inherit these.
                 enable_keepalive(&socket)?;
-                socket.set_nodelay(true)?;
+                configure(&socket, context)?;
                 if at.is_ipv6() {
                     SockRef::from(&socket).set_only_v6(only_v6)?;
                 }
@@ -119,6 +125,15 @@ impl AsFd for Bound {
     }
 }
 
+fn configure(socket: &impl AsFd, context: &Context) -> io::Result<()> {
+    let socket = SockRef::from(socket);
+    if let Some(bytes) = context.limits.unsent_bytes {
+        // Some sandboxes lack it, which only costs memory.
+        let _unsupported = socket.set_tcp_notsent_lowat(bytes);
+    }
+    socket.set_tcp_nodelay(true)
+}
+
 /// IPv4 for an IPv4-mapped address.
 fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
@@ -146,7 +161,7 @@ pub(crate) async fn connect(
     let mut error = io::ErrorKind::NotFound.into();
     for at in lookup_host((host, port)).await? {
         let socket = common.context.network.socket(at)?;
-        socket.set_nodelay(true)?;
+        configure(&socket, &common.context)?;
         if let Some(Keepalive { time_seconds, interval_seconds, probes }) = keepalive {
             let seconds = |n: u32| Duration::from_secs(n.into());
             let mut settings = TcpKeepalive::new();

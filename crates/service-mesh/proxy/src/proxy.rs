@@ -14,6 +14,7 @@ use crate::{
 use parking_lot::Mutex;
 use proxy_plan::{Address, Resource, Str, Update};
 use std::{io, os::fd::OwnedFd, sync::Arc, time::Duration};
+use tokio::sync::watch;
 
 /// How often idle connections are closed, files are read again and failed binds are retried.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
@@ -90,6 +91,16 @@ impl Proxy {
     /// The number of listeners that could not be bound.
     pub fn unbound(&self) -> usize {
         self.sockets.unbound()
+    }
+
+    /// Changes after each attempt to bind listeners.
+    pub fn watch_unbound(&self) -> watch::Receiver<usize> {
+        self.sockets.unbound.subscribe()
+    }
+
+    /// The number of pipes that hold bytes of a connection.
+    pub fn pipes_in_use(&self) -> usize {
+        self.shared.common.pipes.in_use()
     }
 
     /// The endpoints of all clusters.

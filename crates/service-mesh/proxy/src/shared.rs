@@ -4,11 +4,13 @@ use crate::{
     budget::{Budget, Reserved},
     common::{Common, Context},
     drain::{Drain, Role},
+    limits::{SourcePermit, Sources},
+    observer::Refusal,
     snapshot::Snapshot,
     upstream::Cluster,
 };
 use arc_swap::ArcSwap;
-use std::sync::Arc;
+use std::{net::SocketAddr, sync::Arc};
 use tokio::sync::watch;
 
 pub(crate) struct Shared {
@@ -20,6 +22,13 @@ pub(crate) struct Shared {
     pub(crate) public_connections: Arc<Budget>,
     /// Counts the application's. It is replaced at exit, to tell earlier connections from later ones.
     pub(crate) application_connections: ArcSwap<Budget>,
+    sources: Arc<Sources>,
+}
+
+/// Counts a downstream connection until it is dropped.
+pub(crate) struct Permit {
+    _budgets: [Reserved; 2],
+    _source: Option<SourcePermit>,
 }
 
 impl Shared {
@@ -30,16 +39,22 @@ impl Shared {
             common: Arc::new(Common::new(context)),
             public_connections: Budget::new(usize::MAX),
             application_connections: Budget::new(usize::MAX).into(),
+            sources: Arc::default(),
         }
     }
 
     /// Counts a new connection, unless there are too many.
-    pub(crate) fn admit(&self, role: Role) -> Option<[Reserved; 2]> {
+    pub(crate) fn admit(&self, role: Role, client: Option<SocketAddr>) -> Result<Permit, Refusal> {
         let by_role = match role {
             Role::Upstream => self.application_connections.load().take(1),
             Role::Inbound | Role::Other => self.public_connections.take(1),
         };
-        Some([self.common.connections.take(1)?, by_role?])
+        let budgets = self.common.connections.take(1).zip(by_role).ok_or(Refusal::Limit)?;
+        let source = match client.zip(self.common.context.limits.connections_per_source) {
+            Some((client, max)) => Some(self.sources.enter(client.ip(), max).ok_or(Refusal::SourceLimit)?),
+            None => None,
+        };
+        Ok(Permit { _budgets: budgets.into(), _source: source })
     }
 
     /// The cluster of this name, or else the one in an earlier snapshot.

@@ -5,6 +5,7 @@ use crate::{
     client::Client,
     common::unless_zero,
     drain::Drain,
+    observer::{OpenTunnel, Refusal},
     relay::relay,
     shared::Shared,
     snapshot::{Chain, ChainStats},
@@ -13,13 +14,13 @@ use crate::{
     traffic::{End, Traffic, after},
     upstream::{Call, Failure},
 };
-use gateway::Count;
+use gateway::{Count, hello::fatal_alert};
 use proxy_core::{
     format::{Facts, Record},
     reply::Reply,
 };
 use proxy_plan::{Handler, Tcp};
-use std::{future::pending, io, pin::pin, time::Duration};
+use std::{fmt::Display, future::pending, io, pin::pin, time::Duration};
 use tokio::{io::AsyncWriteExt as _, sync::watch};
 
 pub(crate) async fn serve(
@@ -37,68 +38,100 @@ pub(crate) async fn serve(
         Record { start_ms: shared.common.context.clock.unix_ms(), ..Record::default() },
     );
     stats.connections.increment();
-    let upstream = Box::pin(connect(client, plan, &stats, &mut record)).await;
+    let upstream = match Box::pin(connect(client, plan, &stats, &mut record)).await {
+        Ok(upstream) => upstream,
+        Err(why) => {
+            record.duration = Some(shared.common.now() - start);
+            client.log(&chain, &record);
+            return Box::pin(refuse(client, &chain, stream, why)).await;
+        }
+    };
+    let counters = shared
+        .common
+        .context
+        .observer
+        .as_ref()
+        .and_then(|observer| observer.counters(record.cluster.as_ref()?));
+    let tunnel = counters.map(OpenTunnel::new);
     let is_guarded =
         chain.plan().access.is_some() || chain.plan().tls.is_some() || chain.listener.plan.edge.is_some();
     let authorizers = plan.authorizers.clone();
     // A connection may outlive many plans, and keeps one only for its log.
     let logged = chain.log().is_some().then_some(chain);
-    if let Some(upstream) = upstream {
-        // The application's own connections outlive their listener, and a change of its protocol.
-        let is_allowed = || {
-            let snapshot = shared.snapshot.load();
-            let Some(chain) = client.chain(&snapshot) else {
-                return !is_guarded && !client.has_listener(&snapshot);
-            };
-            match &chain.plan().handler {
-                Handler::Close => false,
-                Handler::Http(_) => !is_guarded,
-                Handler::Tcp(now) => {
-                    now.authorizers.iter().all(|one| authorizers.contains(one))
-                        && client.is_allowed_by(chain.plan())
-                }
-            }
+    // The application's own connections outlive their listener, and a change of its protocol.
+    let is_allowed = || {
+        let snapshot = shared.snapshot.load();
+        let Some(chain) = client.chain(&snapshot) else {
+            return !is_guarded && !client.has_listener(&snapshot);
         };
-        let traffic = Traffic::new([&stream, &upstream]);
-        let from_client = |bytes| {
-            traffic.receive(bytes);
-            stats.received.add(bytes);
-        };
-        let to_client = |bytes| {
-            traffic.send(bytes);
-            stats.sent.add(bytes);
-        };
-        let [idle, total] =
-            [lifetime.idle, lifetime.total].map(|limit| unless_zero(limit.unwrap_or_default()));
-        tokio::select! {
-            biased;
-            () = denied(&mut changes, is_allowed) => {
-                let caller = client.facts.identity().unwrap_or("its client");
-                tracing::info!(listener = %client.facts.listener, "a connection was closed: {caller} is no longer allowed");
-                record.details = "rbac_access_denied_matched_policy[none]";
-            }
-            end = forward(shared, stream, upstream, &traffic, idle, [&from_client, &to_client]) => match end {
-                Ok(End::Closed) => {}
-                Ok(End::Idle) => {
-                    stats.idle_timeouts.increment();
-                    record.details = "tcp_session_idle_timeout";
-                }
-                Err(_) => record.details = "connection_reset",
-            },
-            () = traffic.idle_at_exit(shared, client.role) => record.details = "idle_at_exit",
-            () = after(total) => {
-                stats.expirations.increment();
-                record.flag("DT");
+        match &chain.plan().handler {
+            Handler::Close => false,
+            Handler::Http(_) => !is_guarded,
+            Handler::Tcp(now) => {
+                now.authorizers.iter().all(|one| authorizers.contains(one))
+                    && client.is_allowed_by(chain.plan())
             }
         }
-        (record.received, record.sent) = (traffic.received.get(), traffic.sent.get());
-    } else {
-        stream.close(b"").await;
+    };
+    let traffic = Traffic::new([&stream, &upstream]);
+    let from_client = |bytes| {
+        traffic.receive(bytes);
+        stats.received.add(bytes);
+        if let Some(tunnel) = &tunnel {
+            tunnel.receive(bytes);
+        }
+    };
+    let to_client = |bytes| {
+        traffic.send(bytes);
+        stats.sent.add(bytes);
+        if let Some(tunnel) = &tunnel {
+            tunnel.send(bytes);
+        }
+    };
+    let [idle, total] = [lifetime.idle, lifetime.total].map(|limit| unless_zero(limit.unwrap_or_default()));
+    tokio::select! {
+        biased;
+        () = denied(&mut changes, is_allowed) => {
+            let caller = client.facts.identity().unwrap_or("its client");
+            tracing::info!(listener = %client.facts.listener, "a connection was closed: {caller} is no longer allowed");
+            record.details = "rbac_access_denied_matched_policy[none]";
+        }
+        end = forward(shared, stream, upstream, &traffic, idle, [&from_client, &to_client]) => match end {
+            Ok(End::Closed) => {}
+            Ok(End::Idle) => {
+                stats.idle_timeouts.increment();
+                record.details = "tcp_session_idle_timeout";
+            }
+            Err(_) => record.details = "connection_reset",
+        },
+        () = traffic.idle_at_exit(shared, client.role) => record.details = "idle_at_exit",
+        () = after(total) => {
+            stats.expirations.increment();
+            record.flag("DT");
+        }
     }
+    (record.received, record.sent) = (traffic.received.get(), traffic.sent.get());
     if let Some(chain) = logged {
         record.duration = Some(shared.common.now() - start);
         client.log(&chain, &record);
     }
+}
+
+/// Closes a connection without an upstream. A mesh or terminating gateway that would have passed TLS through sends an alert first.
+async fn refuse(client: &Client, chain: &Chain, stream: Stream, why: Refusal) {
+    let Client { shared, facts, .. } = client;
+    shared.common.report_refusal(why);
+    let log = |reason: &dyn Display| chain.listener.log_refusal(shared.common.now(), facts.remote, reason);
+    match (why, &facts.server_name) {
+        (Refusal::NotTls, _) => log(&"it does not begin with TLS"),
+        (Refusal::NoName, _) => log(&"it has no SNI"),
+        (Refusal::UnknownName, Some(name)) => log(&format_args!("there is no route for its SNI, {name:?}")),
+        _ => {}
+    }
+    let sends_alert =
+        chain.listener.plan.direction.is_none() && facts.looks_like_tls && facts.session.is_none();
+    let alert = fatal_alert(why.alert());
+    stream.close(if sends_alert { &alert } else { &[] }).await;
 }
 
 async fn authorize(client: &Client, plan: &Tcp, record: &Record) -> Result<(), Reply> {
@@ -111,11 +144,16 @@ async fn authorize(client: &Client, plan: &Tcp, record: &Record) -> Result<(), R
     Ok(())
 }
 
-async fn connect(client: &Client, plan: &Tcp, stats: &TcpStats, record: &mut Record) -> Option<Stream> {
+async fn connect(
+    client: &Client,
+    plan: &Tcp,
+    stats: &TcpStats,
+    record: &mut Record,
+) -> Result<Stream, Refusal> {
     if let Err(denial) = authorize(client, plan, record).await {
         record.flag(denial.flag);
         record.details = denial.details;
-        return None;
+        return Err(Refusal::Closed);
     }
     let (shared, name) = (&client.shared, plan.cluster.as_ref().or(client.facts.server_name.as_ref()));
     let cluster = name.and_then(|name| shared.cluster(name, None));
@@ -123,7 +161,11 @@ async fn connect(client: &Client, plan: &Tcp, stats: &TcpStats, record: &mut Rec
     let Some(cluster) = cluster.filter(|cluster| plan.cluster.is_some() || cluster.passes_through()) else {
         stats.no_route.increment();
         record.flag("NC");
-        return None;
+        return Err(match name {
+            Some(_) => Refusal::UnknownName,
+            None if client.facts.looks_like_tls => Refusal::NoName,
+            None => Refusal::NotTls,
+        });
     };
     record.cluster = Some(cluster.plan.name.clone());
     let mut call = Call::new(shared, cluster, shared.common.rng());
@@ -133,13 +175,19 @@ async fn connect(client: &Client, plan: &Tcp, stats: &TcpStats, record: &mut Rec
     match connected {
         Ok(stream) => {
             record.local = stream.socket().local_address();
-            Some(stream)
+            Ok(stream)
         }
         Err(failure) => {
-            tracing::info!(listener = %client.facts.listener, cluster = record.cluster.as_deref(), "a connection failed: {failure}");
+            if call.cluster.failures.admits(shared.common.now()) {
+                tracing::info!(listener = %client.facts.listener, cluster = record.cluster.as_deref(), "a connection failed: {failure}");
+            }
             record.flag(failure.reply().flag);
             record.failure = matches!(failure, Failure::Connect(_)).then(|| failure.to_string());
-            None
+            Err(match failure {
+                Failure::NoHealthyHost => Refusal::NoEndpoint,
+                Failure::Overflow => Refusal::Limit,
+                _ => Refusal::ConnectFailed,
+            })
         }
     }
 }

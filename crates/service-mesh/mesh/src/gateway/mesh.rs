@@ -7,7 +7,7 @@ use super::{Dialing, add_by_server_name, binds};
 use crate::{
     endpoints::{self, Endpoint, From},
     http::{self, tcp_proxy},
-    input::{AgentContext, Inputs, Proxy, bodies, mesh, proxy_defaults},
+    input::{AgentContext, Inputs, Proxy, ProxyKind, bodies, mesh, proxy_defaults},
     peers,
     plan::clusters::{self as plan, count, locality::Preference},
     resources::{Resources, Style},
@@ -62,13 +62,16 @@ pub(crate) fn mesh_gateway(
     let QueryResult::Namespaces(namespaces) = &*namespaces else { return None };
     let proxy = service.proxy.as_deref();
     let settings = Settings::new(proxy.and_then(|p| p.config.as_ref()));
+    let mut dialing = Dialing::new(&settings);
+    // Only Envoy is limited to one host name for each cluster.
+    dialing.resolve.all |= matches!(asks.kind, ProxyKind::Planned { .. });
     let gateway = Gateway {
         around,
         inputs,
         trust_domain: &roots.trust_domain,
         limits: limits_of(&own),
         keepalive: keepalive(&settings),
-        dialing: Dialing::new(&settings),
+        dialing,
         logs: proxy.and_then(|p| p.access_logs.as_deref()),
     };
     let mut out = Resources::new(service, &settings, asks);

@@ -45,6 +45,14 @@ fn json(body: &Json) -> Reply {
 
 pub(super) fn respond(admin: &Admin, method: &Method, uri: &Uri) -> Reply {
     let (query, proxy) = (Query(uri.query().unwrap_or_default()), &admin.plans.proxy);
+    if let Some(pages) = &admin.pages {
+        if !matches!(*method, Method::GET | Method::HEAD) {
+            return text(StatusCode::METHOD_NOT_ALLOWED, "This admin API is read-only.\n");
+        }
+        if let Some(page) = pages.get(uri.path(), proxy, admin.phase()) {
+            return page.map(Full::from);
+        }
+    }
     let format = query.get("format");
     match (uri.path(), format.as_deref()) {
         (

@@ -7,15 +7,22 @@ use std::time::Duration;
 use types::SecretToken;
 
 /// A client that reads its token file again before each use.
-pub(crate) struct Agent {
+pub struct Agent {
     pub(super) client: Client,
     /// The problem with the token file that was logged last.
     logged: Mutex<Option<String>>,
 }
 
 impl Agent {
-    pub(crate) fn new(client: Client) -> Self {
+    /// Wraps a client.
+    pub fn new(client: Client) -> Self {
         Self { client, logged: Mutex::default() }
+    }
+
+    /// The client, with the current token.
+    pub fn client(&self) -> &Client {
+        self.reload_token();
+        &self.client
     }
 
     /// The token in the file, or the previous one if the file is unusable.

@@ -5,6 +5,7 @@ use crate::{ProxyIdentity, RunError, Startup, legacy, plans::Plans, store::Encod
 use api_client::{ClientError, Path};
 use bytes::Bytes;
 use http::Method;
+use proxy_plan::Resource;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::{
@@ -63,10 +64,48 @@ pub(super) async fn follow(plans: &Plans, agent: &Agent, identity: &ProxyIdentit
                 }
                 hash = new.or(hash);
             }
-            // The error's own text may quote a key.
-            Err(error) => retry.failed(plans, format!("invalid response at column {}", error.column())).await,
+            Err(error) => retry.failed(plans, describe(&error)).await,
         }
     }
+}
+
+/// One response of the agent, for a caller that changes the plans before it applies them.
+pub struct Fetched {
+    /// For the next query.
+    pub hash: Option<String>,
+    /// Empty if the agent is too old to send plans.
+    pub resources: Vec<Resource>,
+    /// What is left out, and why.
+    pub omitted: BTreeSet<String>,
+}
+
+/// Gets all plans of a proxy. With the `hash` of an earlier response, it blocks until they change.
+///
+/// # Errors
+/// The agent is unreachable, or refuses.
+pub async fn fetch(
+    agent: &Agent,
+    identity: &ProxyIdentity,
+    hash: Option<String>,
+) -> Result<Fetched, ClientError> {
+    let (hash, body) = query(agent, identity, hash).await?;
+    let response: Response = serde_json::from_slice(&body).map_err(|error| ClientError::Decode {
+        url: agent.client.shown().to_owned(),
+        reason: describe(&error),
+    })?;
+    let mut fetched = Fetched { hash, resources: Vec::new(), omitted: response.refused.unwrap_or_default() };
+    for (key, one) in response.resources {
+        match serde_json::from_str(one.plan.get()) {
+            Ok(resource) => fetched.resources.push(resource),
+            Err(error) => drop(fetched.omitted.insert(format!("{key}: {}", describe(&error)))),
+        }
+    }
+    Ok(fetched)
+}
+
+/// The error's own text may quote a private key.
+fn describe(error: &serde_json::Error) -> String {
+    format!("invalid response at column {}", error.column())
 }
 
 /// The hash and the body of the next response.

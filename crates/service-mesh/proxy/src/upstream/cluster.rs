@@ -56,6 +56,8 @@ pub(crate) struct Cluster {
     /// Set once its host names were looked up.
     pub(super) resolved: Option<Box<SetOnce<()>>>,
     warnings: Throttle,
+    /// For TCP connections that got no endpoint.
+    pub(crate) failures: Throttle,
 }
 
 #[derive(Default)]
@@ -83,6 +85,7 @@ impl Cluster {
             members: alike.map(|old| old.members.clone()).unwrap_or_default(),
             tls: Cached::default(),
             warnings: Throttle::default(),
+            failures: Throttle::default(),
             epoch: previous.filter(|old| old.plan.tls == plan.tls).map_or(serial, |old| old.epoch),
             resolved: matches!(plan.discovery, Discovery::Dns { .. })
                 .then(|| SetOnce::new_with(is_resolved.then_some(())).into()),

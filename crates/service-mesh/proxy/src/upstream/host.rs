@@ -91,7 +91,12 @@ impl Host {
             .connect_timeout
             .filter(|limit| !limit.is_zero())
             .unwrap_or(defaults::CONNECT_TIMEOUT);
-        let why = match tokio::time::timeout(limit, self.open(common, cluster, slot)).await {
+        let start = common.now();
+        let opened = tokio::time::timeout(limit, self.open(common, cluster, slot)).await;
+        if let Some(observer) = &common.context.observer {
+            observer.dialed(matches!(opened, Ok(Ok(_))).then(|| common.now() - start));
+        }
+        let why = match opened {
             Ok(Ok(stream)) => return Ok(stream),
             // That is no reason to eject the endpoint.
             Ok(Err(error)) if matches!(Errno::from_io_error(&error), Some(Errno::MFILE | Errno::NFILE)) => {

@@ -1,6 +1,6 @@
 //! A proxy in a temporary directory.
 
-use proxy::{Context, HostNetwork, Proxy, stats::Value};
+use proxy::{Context, HostNetwork, Limits, Proxy, stats::Value};
 use proxy_plan::Update;
 use runtime::{RngSeed, Shutdown, SystemClock, Tasks};
 use serde_json::{Value as Json, json};
@@ -27,6 +27,8 @@ impl Rig {
             network: Arc::new(HostNetwork),
             hostname: "test".into(),
             environment: Arc::new(|_| None),
+            limits: Limits::default(),
+            observer: None,
         });
         Self { proxy, tasks, directory: tempfile::tempdir().unwrap() }
     }

@@ -1,14 +1,15 @@
 //! `connect gateway`: the built-in mesh gateway.
 
+use super::{built_in, envoy};
 use crate::{
     commands::{Command, Common, Context, Failure, Outcome},
     flags::{Flag, Kind},
     io::Io,
 };
-use ::gateway::{Limits, raise_open_files};
 use gateway_process::{Console, Options, Plan, Registration, bindable};
+use proxy_process::{AdminAddress, Arguments, raise_open_files};
 use std::time::Duration;
-use telemetry::{Level, LogConfig};
+use telemetry::Level;
 
 /// Default of `-drain`.
 const DRAIN: Duration = Duration::from_secs(10);
@@ -17,11 +18,11 @@ pub(crate) static COMMAND: Command = Command {
     path: "connect gateway",
     synopsis: "Run the built-in mesh gateway",
     usage: "-mesh [options]",
-    about: "Runs a mesh gateway. It routes TLS connections by server name (SNI), without\n\
-            decrypting them, to servers and mesh services in its datacenter and to\n\
-            gateways in other datacenters. Routes follow the agent's catalog. On SIGTERM\n\
-            or SIGINT it removes any registration it made, stops accepting connections and\n\
-            drains the open ones.\n\n\
+    about: "Runs the built-in proxy as a mesh gateway. It routes TLS connections by server\n\
+            name (SNI) to local servers and services, and to the gateways of other\n\
+            datacenters, partitions and peers. It decrypts only HTTP services that are\n\
+            exported to peers. On SIGTERM or SIGINT it removes any registration it made,\n\
+            stops accepting connections and drains the open ones.\n\n\
             To federate datacenters:\n\n    \
             praetor connect gateway -mesh -register -expose-servers \\\n      \
             -address '{{ GetInterfaceIP \"lo\" }}:9100' \\\n      \
@@ -56,7 +57,11 @@ pub(crate) static COMMAND: Command = Command {
             Kind::Text,
             "Deregister the gateway after it has been unreachable this long. Default: 6h.",
         ),
-        Flag::new("admin-bind", Kind::Text, "Serve /metrics, /ready and /routes on this ip:port."),
+        Flag::new(
+            "admin-bind",
+            Kind::Text,
+            "Serve the read-only admin API, with /metrics, /ready and /routes, on this ip:port.",
+        ),
         Flag::new("drain", Kind::Text, "Drain timeout for open tunnels at shutdown. Default: 10s."),
         Flag::new(
             "max-tunnels",
@@ -68,8 +73,17 @@ pub(crate) static COMMAND: Command = Command {
             Kind::Uint,
             "Maximum concurrent tunnels per source IP address. Default: unlimited.",
         ),
+        Flag::new(
+            "hot-restart-socket",
+            Kind::Text,
+            "Unix socket through which a new process takes over the listeners.",
+        ),
         Flag::new("hello-timeout", Kind::Text, "Timeout for the TLS ClientHello. Default: 10s."),
-        Flag::new("connect-timeout", Kind::Text, "Timeout for connecting to each backend. Default: 5s."),
+        Flag::new(
+            "connect-timeout",
+            Kind::Text,
+            "Timeout for connecting to each backend. Default: from config entries, or 5s.",
+        ),
         Flag::new("no-splice", Kind::Bool, "Copy data in user space instead of using splice(2)."),
         Flag::new("log-level", Kind::Text, "Log level: TRACE, DEBUG, INFO (default), WARN or ERR."),
         Flag::new("log-json", Kind::Bool, "Write logs as JSON lines."),
@@ -80,14 +94,34 @@ pub(crate) static COMMAND: Command = Command {
 
 fn command(session: &mut Context<'_, '_>) -> Outcome {
     session.at_most(0)?;
-    serve(session, session.flags.bool("mesh"))
+    let options = options(session, session.flags.bool("mesh")).map_err(Failure::new)?;
+    let proxy = proxy_options(session).map_err(Failure::new)?;
+    serve(session, options, proxy)
 }
 
-/// Runs the gateway that the flags describe; those that are missing have their defaults.
-pub(super) fn serve(session: &mut Context<'_, '_>, mesh: bool) -> Outcome {
-    let options = options(session, mesh).map_err(Failure::new)?;
+/// `connect envoy -gateway=mesh` without Envoy. It also follows Envoy's arguments, and has the listeners of its bootstrap.
+pub(super) fn replace_envoy(session: &mut Context<'_, '_>) -> Outcome {
+    let options = options(session, true).map_err(Failure::new)?;
+    let mut proxy = proxy_options(session).map_err(Failure::new)?;
+    match Arguments::parse(&session.flags.args) {
+        Ok(arguments) => arguments.apply(&mut proxy),
+        Err(error) => proxy.warnings.push(format!("ignoring Envoy's arguments: {error}")),
+    }
+    proxy.admin = proxy.admin.or_else(|| built_in::admin(envoy::ADMIN, false).ok());
+    let client = session.client()?;
+    let registered = match options.plan.as_ref().and_then(Plan::registration) {
+        Some(definition) => envoy::Registered::from_definition(definition),
+        None => envoy::find(session, &client, Some("mesh-gateway")).ok(),
+    };
+    if let Some(registered) = registered {
+        built_in::configure(session, &client, registered, false, &mut proxy)?;
+    }
+    serve(session, options, proxy)
+}
+
+fn serve(session: &mut Context<'_, '_>, options: Options, proxy: proxy_process::Options) -> Outcome {
     let settings = session.settings()?;
-    gateway_process::run(options, settings, session.io)
+    gateway_process::run(options, proxy, settings, session.io)
         .map_err(|e| Failure { hint: e.hint, ..Failure::new(e.message) })
 }
 
@@ -127,39 +161,48 @@ fn options(session: &Context<'_, '_>, mesh: bool) -> Result<Options, String> {
         deregister_after: text("deregister-after-critical"),
     };
     let plan = register.then(|| Plan::new(&registration, &interfaces)).transpose()?;
-    let mut limits = Limits::for_open_files(raise_open_files());
-    if let Some(max) = flags.number::<u64>("max-tunnels") {
-        limits.tunnels_max = tunnels("max-tunnels", max, limits.tunnels_max)?;
-    }
-    if let Some(max) = flags.number::<u64>("max-tunnels-per-source") {
-        limits.tunnels_per_source_max = tunnels("max-tunnels-per-source", max, limits.tunnels_max)?;
-    }
-    limits.preface = time(session, "hello-timeout", limits.preface)?;
-    limits.connect = time(session, "connect-timeout", limits.connect)?;
-    if limits.preface.is_zero() || limits.connect.is_zero() {
-        return Err("-hello-timeout and -connect-timeout must be longer than 0s".to_owned());
-    }
-    if flags.bool("no-splice") {
-        limits.pipes_max = 0;
-    }
-    let admin = flags.given("admin-bind").map(|text| bindable("-admin-bind", text, &interfaces));
-    let level: Level = flags
-        .given("log-level")
-        .unwrap_or("INFO")
-        .parse()
-        .map_err(|e: telemetry::logs::UnknownLevel| format!("-log-level: {e}"))?;
     Ok(Options {
         plan,
         service: flags.given("service").filter(|s| !s.is_empty()).map(str::to_owned),
-        admin: admin.transpose()?,
-        drain: time(session, "drain", DRAIN)?,
-        limits,
-        log: LogConfig { level, json: flags.bool("log-json"), ..LogConfig::default() },
+        connect_timeout: timeout(session, "connect-timeout")?,
     })
 }
 
-fn tunnels(flag: &str, given: u64, most: u32) -> Result<u32, String> {
-    match u32::try_from(given) {
+fn proxy_options(session: &Context<'_, '_>) -> Result<proxy_process::Options, String> {
+    let flags = &session.flags;
+    let mut limits = gateway_process::limits(raise_open_files());
+    if let Some(max) = flags.number::<u64>("max-tunnels") {
+        limits.connections = tunnels("max-tunnels", max, limits.connections)?;
+    }
+    if let Some(max) = flags.number::<u64>("max-tunnels-per-source") {
+        limits.connections_per_source = Some(tunnels("max-tunnels-per-source", max, limits.connections)?);
+    }
+    limits.handshake_timeout = timeout(session, "hello-timeout")?.unwrap_or(limits.handshake_timeout);
+    if flags.bool("no-splice") {
+        limits.pipes = 0;
+    }
+    let mut options = built_in::defaults(session.env);
+    options.limits = limits;
+    options.use_all_cores();
+    if let Some(text) = flags.given("admin-bind") {
+        options.admin = Some(AdminAddress {
+            address: bindable("-admin-bind", text, &config::load::interfaces())?,
+            required: true,
+        });
+    }
+    options.drain_time = duration(session, "drain")?.unwrap_or(DRAIN);
+    options.hot_restart_socket = flags.given("hot-restart-socket").map(Into::into);
+    options.log.level = flags
+        .given("log-level")
+        .unwrap_or("INFO")
+        .parse::<Level>()
+        .map_err(|e| format!("-log-level: {e}"))?;
+    options.log.json = flags.bool("log-json");
+    Ok(options)
+}
+
+fn tunnels(flag: &str, given: u64, most: usize) -> Result<usize, String> {
+    match usize::try_from(given) {
         Ok(0) => Err(format!("-{flag} must be at least 1")),
         Ok(n) if n <= most => Ok(n),
         _ => Err(format!(
@@ -168,8 +211,16 @@ fn tunnels(flag: &str, given: u64, most: u32) -> Result<u32, String> {
     }
 }
 
-fn time(session: &Context<'_, '_>, flag: &str, default: Duration) -> Result<Duration, String> {
-    let Some(text) = session.flags.given(flag) else { return Ok(default) };
+fn timeout(session: &Context<'_, '_>, flag: &str) -> Result<Option<Duration>, String> {
+    match duration(session, flag)? {
+        Some(Duration::ZERO) => Err(format!("-{flag} must be longer than 0s")),
+        given => Ok(given),
+    }
+}
+
+fn duration(session: &Context<'_, '_>, flag: &str) -> Result<Option<Duration>, String> {
+    let Some(text) = session.flags.given(flag) else { return Ok(None) };
     ::api::duration::parse(text)
+        .map(Some)
         .map_err(|e| format!("-{flag} {text:?}: {e}; write a duration such as 10s or 1m"))
 }

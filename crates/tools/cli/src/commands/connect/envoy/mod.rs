@@ -147,6 +147,13 @@ pub(super) struct Registered {
     proxy: RegisteredProxy,
 }
 
+impl Registered {
+    /// What the API will show once this service definition is registered.
+    pub(super) fn from_definition(definition: &Json) -> Option<Self> {
+        Some(Self { service: definition["Name"].as_str()?.to_owned(), ..Self::deserialize(definition).ok()? })
+    }
+}
+
 #[derive(Clone, Default, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct RegisteredProxy {
@@ -197,11 +204,10 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     }
     let is_built_in = !flags.bool("bootstrap") && (is_forced || !has_binary_flag && !has_envoy(session));
     if is_built_in && !is_forced {
-        if kind == Some("mesh-gateway") && flags.text("proxy-id").is_empty() {
-            session.io.warn("There is no envoy on the PATH: running the built-in mesh gateway.");
-            return super::gateway::serve(session, true);
-        }
         session.io.warn("There is no envoy on the PATH: running the built-in proxy.");
+        if kind == Some("mesh-gateway") && flags.text("proxy-id").is_empty() {
+            return super::gateway::replace_envoy(session);
+        }
     }
     let client = session.client()?;
     if session.flags.bool("register") {

@@ -55,13 +55,14 @@ fn peering(fake: &Fake, state: &str, manual: &[&str]) {
 async fn routes_follow_the_peering() {
     let (fake, gateway, _tasks) = peered();
     peering(&fake, "ACTIVE", &[]);
-    until("ready", || gateway.state() == State::Ready).await;
+    until("ready", || gateway.is_ready()).await;
     assert_eq!(hosts(&gateway, DB).unwrap(), ["10.0.0.7", "10.0.0.8"]);
     assert_eq!(hosts(&gateway, CART).unwrap(), ["198.51.100.1"]);
     assert_eq!(hosts(&gateway, PEER_SERVERS).unwrap(), ["2001:db8::1"]);
-    let servers = gateway.with_table(|t| t.find(LOCAL_SERVERS).unwrap().backends.to_vec());
+    let servers = gateway.with_table(|table| find(table, LOCAL_SERVERS)).unwrap().backends;
+    let servers = Vec::from_iter(servers.into_iter().map(|(host, port)| Place { host: host.into(), port }));
     assert_eq!(servers, [Place { host: "10.0.0.1".to_owned(), port: 8503 }]);
-    assert!(gateway.with_table(|t| t.find(API).is_none() && t.needs_envoy(API) && !t.needs_envoy(DB)));
+    assert_eq!(gateway.with_table(|table| handler(table, API)), Some(proxy_plan::Handler::Close));
     for other in [DB.replace("west", "north"), DB.replace("west", "unknown"), DB.replace("db", "web")] {
         assert_eq!(hosts(&gateway, &other), None, "{other}");
     }
@@ -100,7 +101,7 @@ async fn refused_peering_reads_leave_the_other_routes_alone() {
     }
     fake.set("/v1/internal/federation-states/mesh-gateways", "{}");
     fake.answers.lock().insert("/v1/peerings".to_owned(), (403, "Permission denied".to_owned()));
-    until("ready", || gateway.state() == State::Ready).await;
+    until("ready", || gateway.is_ready()).await;
     assert!(hosts(&gateway, "web.default.dc1.internal.ab.consul").is_some());
-    assert_eq!(gateway.metrics().agent_errors.load(Relaxed), 0);
+    assert_eq!(gateway.metrics.agent_errors.load(Relaxed), 0);
 }

@@ -1,6 +1,6 @@
 //! Routes for cluster peering.
 
-use super::{Kind, Place, Route, Table, World, add};
+use super::{Kind, Place, Table, World};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What a gateway routes to and from peers.
@@ -45,16 +45,19 @@ impl Table {
                 match &export.target {
                     Target::Http => drop(self.http_exports.insert(name)),
                     Target::Tcp(sni) => {
-                        let local = self.local_services.get(&sni.to_ascii_lowercase());
-                        let backends = local.map(|route| route.backends.clone()).unwrap_or_default();
-                        self.peering.insert(name, Route { kind: Kind::ExportedService, backends });
+                        let local = self
+                            .routes
+                            .get(&sni.to_ascii_lowercase())
+                            .filter(|(kind, _)| *kind == Kind::LocalService);
+                        let backends = local.map(|(_, backends)| backends.clone()).unwrap_or_default();
+                        self.add(name, Kind::ExportedService, backends.iter());
                     }
                 }
             }
         }
         if !peering.local_servers.is_empty() {
             let name = format!("server.{}.peering.{trust_domain}", world.datacenter).to_ascii_lowercase();
-            add(&mut self.peering, name, Kind::LocalServer, peering.local_servers.iter());
+            self.add(name, Kind::LocalServer, peering.local_servers.iter());
         }
         let local_suffix = format!(".{trust_domain}");
         for (routes, label, kind) in [
@@ -64,15 +67,16 @@ impl Table {
             for (name, places) in routes {
                 // Peers choose these names and addresses. They may neither take over a local name nor lead back here.
                 let name = name.to_ascii_lowercase();
-                if name.contains(label) && !name.ends_with(&local_suffix) {
-                    add(&mut self.peering, name, kind, places.iter().filter(|p| !world.own.contains(p)));
+                if name.contains(label) && !name.ends_with(&local_suffix) && !self.is_routed(&name) {
+                    self.add(name, kind, places.iter().filter(|p| !world.own.contains(p)));
                 }
             }
         }
     }
 
-    /// Whether the name is that of an exported service for which TLS would have to be terminated.
-    pub fn needs_envoy(&self, name: &str) -> bool {
-        self.http_exports.contains(name)
+    /// Whether a name is a wildcard, or is or lies below one that has a route.
+    fn is_routed(&self, name: &str) -> bool {
+        let mut suffixes = std::iter::successors(Some(name), |name| Some(name.split_once('.')?.1));
+        name.contains('*') || suffixes.any(|suffix| self.routes.contains_key(suffix))
     }
 }

@@ -3,7 +3,7 @@
 pub(super) mod peering;
 
 use super::model::{AgentSelf, Resolver, Subset};
-use crate::route::{Place, RemoteGateway, Server};
+use crate::table::{Place, RemoteGateway, Server};
 use serde::{Deserialize, Deserializer, de::DeserializeOwned};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,87 +1,33 @@
-//! Counters of a gateway, and how Prometheus reads them.
+//! The `praetor_gateway_*` metrics.
 
-use crate::route::Kind;
+use crate::routes::{Kind, Routes};
+use arc_swap::ArcSwap;
+use proxy::{Observer, Refusal, TunnelCounters};
 use std::{
     fmt::Write,
-    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
-/// Why a connection was closed before it became a tunnel.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Refusal {
-    /// As many tunnels as there may be.
-    Limit,
-    /// As many from this source as there may be.
-    SourceLimit,
-    /// The gateway is about to end.
-    Draining,
-    /// It does not begin with TLS.
-    NotTls,
-    /// The TLS hello is malformed or too large.
-    Malformed,
-    /// The hello was not complete in time.
-    PrefaceTimeout,
-    /// The client went away before its hello was complete.
-    PrefaceClosed,
-    /// The hello names no server.
-    NoName,
-    /// No route has this name.
-    UnknownName,
-    /// The route has no healthy backend.
-    NoBackend,
-    /// No backend took the connection.
-    ConnectFailed,
-    /// The name is that of an exported HTTP service, for which TLS would have to be terminated.
-    NeedsEnvoy,
-}
-
-impl Refusal {
-    /// All.
-    pub const ALL: [Self; 12] = [
-        Self::Limit,
-        Self::SourceLimit,
-        Self::Draining,
-        Self::NotTls,
-        Self::Malformed,
-        Self::PrefaceTimeout,
-        Self::PrefaceClosed,
-        Self::NoName,
-        Self::UnknownName,
-        Self::NoBackend,
-        Self::ConnectFailed,
-        Self::NeedsEnvoy,
-    ];
-
-    /// Its name in metrics and logs.
-    pub fn label(self) -> &'static str {
-        match self {
-            Self::Limit => "limit",
-            Self::SourceLimit => "source_limit",
-            Self::Draining => "draining",
-            Self::NotTls => "not_tls",
-            Self::Malformed => "malformed_hello",
-            Self::PrefaceTimeout => "hello_timeout",
-            Self::PrefaceClosed => "closed_before_hello",
-            Self::NoName => "no_server_name",
-            Self::UnknownName => "unknown_server_name",
-            Self::NoBackend => "no_healthy_backend",
-            Self::ConnectFailed => "connect_failed",
-            Self::NeedsEnvoy => "needs_envoy",
-        }
-    }
-}
-
-/// Counts of one kind of route.
-#[derive(Default, Debug)]
-pub(crate) struct OfKind {
-    pub(crate) active: AtomicU64,
-    pub(crate) opened: AtomicU64,
-    /// From the client to the backend.
-    pub(crate) bytes_in: AtomicU64,
-    /// From the backend to the client.
-    pub(crate) bytes_out: AtomicU64,
-}
+/// The values of the label `reason`.
+const REASONS: [(&str, Option<Refusal>); 12] = [
+    ("limit", Some(Refusal::Limit)),
+    ("source_limit", Some(Refusal::SourceLimit)),
+    // A released series. An accepted connection is served also during a drain.
+    ("draining", None),
+    ("not_tls", Some(Refusal::NotTls)),
+    ("malformed_hello", Some(Refusal::MalformedHello)),
+    ("hello_timeout", Some(Refusal::HelloTimeout)),
+    ("closed_before_hello", Some(Refusal::ClosedBeforeHello)),
+    ("no_server_name", Some(Refusal::NoName)),
+    ("unknown_server_name", Some(Refusal::UnknownName)),
+    ("no_healthy_backend", Some(Refusal::NoEndpoint)),
+    ("connect_failed", Some(Refusal::ConnectFailed)),
+    ("needs_envoy", Some(Refusal::Closed)),
+];
 
 /// Upper bounds of the connect time's buckets, microseconds.
 const BUCKETS_US: [u64; 12] =
@@ -90,55 +36,71 @@ const BUCKETS_US: [u64; 12] =
 /// All counters; every method is lock-free.
 #[derive(Default, Debug)]
 pub struct Metrics {
-    kinds: [OfKind; Kind::ALL.len()],
-    refused: [AtomicU64; Refusal::ALL.len()],
+    kinds: [TunnelCounters; Kind::ALL.len()],
+    refused: [AtomicU64; REASONS.len()],
     connect_failures: AtomicU64,
     connect_us: AtomicU64,
     connect_buckets: [AtomicU64; BUCKETS_US.len() + 1],
-    /// Failed and successful reads of the agent's API.
+    /// Failed reads of the agent's API.
     pub(crate) agent_errors: AtomicU64,
     pub(crate) agent_away: AtomicU64,
-    pub(crate) table_changes: AtomicU64,
+    table_changes: AtomicU64,
+    pub(crate) routes: ArcSwap<Routes>,
 }
 
-impl Metrics {
-    pub(crate) fn kind(&self, kind: Kind) -> &OfKind {
-        &self.kinds[kind.index()]
+impl Observer for Metrics {
+    fn refused(&self, why: Refusal) {
+        if let Some(at) = REASONS.iter().position(|(_, reason)| *reason == Some(why)) {
+            self.refused[at].fetch_add(1, Relaxed);
+        }
     }
 
-    pub(crate) fn refused(&self, why: Refusal) {
-        self.refused[why as usize].fetch_add(1, Relaxed);
-    }
-
-    pub(crate) fn connect_failed(&self) {
-        self.connect_failures.fetch_add(1, Relaxed);
-    }
-
-    pub(crate) fn connected(&self, took: Duration) {
-        let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+    fn dialed(&self, duration: Option<Duration>) {
+        let Some(duration) = duration else {
+            self.connect_failures.fetch_add(1, Relaxed);
+            return;
+        };
+        let us = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         self.connect_us.fetch_add(us, Relaxed);
         let bucket = BUCKETS_US.iter().position(|max| us <= *max).unwrap_or(BUCKETS_US.len());
         self.connect_buckets[bucket].fetch_add(1, Relaxed);
     }
 
+    fn counters(&self, cluster: &str) -> Option<&TunnelCounters> {
+        self.routes.load().by_cluster.get(cluster).map(|route| self.kind(route.kind))
+    }
+}
+
+impl Metrics {
+    fn kind(&self, kind: Kind) -> &TunnelCounters {
+        &self.kinds[kind as usize]
+    }
+
+    pub(crate) fn set_routes(&self, routes: Routes) {
+        self.routes.store(Arc::new(routes));
+        self.table_changes.fetch_add(1, Relaxed);
+    }
+
+    /// Counts a request that did not reach the agent, and logs the start of an outage.
+    pub(crate) fn agent_failed(&self, error: &str) {
+        self.agent_errors.fetch_add(1, Relaxed);
+        if self.agent_away.swap(1, Relaxed) == 0 {
+            tracing::warn!(error, "the agent is unreachable; keeping the last routes");
+        }
+    }
+
+    /// Returns whether this ends an outage.
+    pub(crate) fn agent_answered(&self) -> bool {
+        let is_back = self.agent_away.swap(0, Relaxed) == 1;
+        if is_back {
+            tracing::info!("reconnected to the agent");
+        }
+        is_back
+    }
+
     /// Tunnels that are open.
     pub fn active(&self) -> u64 {
         self.kinds.iter().map(|k| k.active.load(Relaxed)).sum()
-    }
-
-    /// Tunnels that were opened for a kind of route.
-    pub fn opened(&self, kind: Kind) -> u64 {
-        self.kind(kind).opened.load(Relaxed)
-    }
-
-    /// Connections that were closed for this reason.
-    pub fn refusals(&self, why: Refusal) -> u64 {
-        self.refused[why as usize].load(Relaxed)
-    }
-
-    /// Attempts to connect to a backend that failed.
-    pub fn connect_failures(&self) -> u64 {
-        self.connect_failures.load(Relaxed)
     }
 
     /// The text format of Prometheus, with `gauges` (name, help, value) of the caller's added.
@@ -150,7 +112,7 @@ impl Metrics {
                 writeln!(out, "# HELP praetor_gateway_{name} {help}\n# TYPE praetor_gateway_{name} {kind}");
             lines(&mut out);
         };
-        let by_kind = |name: &'static str, value: fn(&OfKind) -> &AtomicU64| {
+        let by_kind = |name: &'static str, value: fn(&TunnelCounters) -> &AtomicU64| {
             move |out: &mut String| {
                 for kind in Kind::ALL {
                     let n = value(self.kind(kind)).load(Relaxed);
@@ -169,21 +131,20 @@ impl Metrics {
             "received_bytes_total",
             "counter",
             "Bytes from clients to backends.",
-            &mut by_kind("received_bytes_total", |k| &k.bytes_in),
+            &mut by_kind("received_bytes_total", |k| &k.received),
         );
         head(
             "sent_bytes_total",
             "counter",
             "Bytes from backends to clients.",
-            &mut by_kind("sent_bytes_total", |k| &k.bytes_out),
+            &mut by_kind("sent_bytes_total", |k| &k.sent),
         );
         head("refused_total", "counter", "Connections closed before they became a tunnel.", &mut |out| {
-            for why in Refusal::ALL {
+            for ((reason, _), count) in REASONS.iter().zip(&self.refused) {
                 let _ = writeln!(
                     out,
-                    "praetor_gateway_refused_total{{reason=\"{}\"}} {}",
-                    why.label(),
-                    self.refusals(why)
+                    "praetor_gateway_refused_total{{reason=\"{reason}\"}} {}",
+                    count.load(Relaxed)
                 );
             }
         });
@@ -232,11 +193,8 @@ mod tests {
 
     #[test]
     fn labels_follow_the_order_of_their_counters() {
-        for (i, why) in Refusal::ALL.into_iter().enumerate() {
-            assert_eq!(why as usize, i);
-        }
         for (i, kind) in Kind::ALL.into_iter().enumerate() {
-            assert_eq!(kind.index(), i);
+            assert_eq!(kind as usize, i);
         }
     }
 
@@ -244,9 +202,9 @@ mod tests {
     fn prometheus_reads_it() {
         let m = Metrics::default();
         m.refused(Refusal::UnknownName);
-        m.connected(Duration::from_micros(400));
-        m.connected(Duration::from_secs(60));
-        m.kind(Kind::LocalServer).bytes_in.fetch_add(7, Relaxed);
+        m.dialed(Some(Duration::from_micros(400)));
+        m.dialed(Some(Duration::from_secs(60)));
+        m.kind(Kind::LocalServer).received.fetch_add(7, Relaxed);
         let text = m.prometheus(&[("routes", "Names that are routed.", 3)]);
         for line in [
             "praetor_gateway_refused_total{reason=\"unknown_server_name\"} 1",

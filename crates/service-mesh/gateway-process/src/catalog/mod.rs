@@ -1,4 +1,4 @@
-//! Keeps a gateway's routes in step with the catalog, through blocking reads of an agent's HTTP API.
+//! Follows the catalog through blocking queries, for a gateway whose agent sends no plans.
 //!
 //! One task owns the [`model::Model`] and publishes tables; each read that is repeated is a task of its own, which hands what it
 //! got to the owner through a bounded channel. While the agent does not answer the last table goes on serving.
@@ -8,20 +8,21 @@ pub mod peers;
 mod shapes;
 mod watch;
 
-use crate::{Gateway, route::Place};
+use crate::{
+    metrics::Metrics,
+    table::{Place, Table},
+};
 use bytes::Bytes;
 use model::{Model, Read, Update};
 use rand::Rng;
 use runtime::{BoxFuture, RngSeed, Shutdown, Tasks};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
-    },
+    sync::{Arc, atomic::AtomicUsize},
     time::Duration,
 };
 use tokio::sync::{Semaphore, mpsc};
+use tokio::time::{Instant, sleep_until};
 use watch::Watch;
 
 /// Updates that wait for the owner; watches wait when it is full.
@@ -30,6 +31,8 @@ const QUEUE: usize = 64;
 const PARALLEL: usize = 64;
 /// Pause after a table, so that a catalog in motion costs one table per pause.
 const TABLE_PAUSE: Duration = Duration::from_millis(20);
+/// How long the first table waits for all answers.
+const FIRST_TABLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pauses between attempts while the agent does not answer.
 const RETRY_FIRST: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(8);
@@ -60,36 +63,10 @@ pub trait AgentApi: Send + Sync + 'static {
     fn returned(&self) {}
 }
 
-/// Whether the agent answers, told once each time that changes.
-pub(crate) struct Link {
-    away: AtomicBool,
-    gateway: Gateway,
-}
-
-impl Link {
-    fn failed(&self, error: &str) {
-        self.gateway.metrics().agent_errors.fetch_add(1, Relaxed);
-        if !self.away.swap(true, Relaxed) {
-            self.gateway.metrics().agent_away.store(1, Relaxed);
-            tracing::warn!(error, "the agent does not answer; the last routes go on serving");
-        }
-    }
-
-    /// Answers whether it was away before.
-    fn answered(&self) -> bool {
-        let back = self.away.swap(false, Relaxed);
-        if back {
-            self.gateway.metrics().agent_away.store(0, Relaxed);
-            tracing::info!("the agent answers again");
-        }
-        back
-    }
-}
-
 /// What all watches share.
 pub(crate) struct Common {
     api: Arc<dyn AgentApi>,
-    link: Link,
+    metrics: Arc<Metrics>,
     updates: mpsc::Sender<Update>,
     places: Arc<Semaphore>,
     /// Watches of endpoints.
@@ -100,7 +77,6 @@ pub(crate) struct Common {
 /// Follows the catalog for a gateway.
 pub struct Follower {
     common: Arc<Common>,
-    gateway: Gateway,
     updates: mpsc::Receiver<Update>,
     model: Model,
     tasks: Tasks,
@@ -108,10 +84,10 @@ pub struct Follower {
 }
 
 impl Follower {
-    /// For `gateway`; `expose_servers` and `own` as in [`crate::route::World`]. Its tasks belong to `tasks`.
+    /// `expose_servers` and `own` are as in [`crate::table::World`]. Its tasks end when it is dropped.
     pub fn new(
         api: Arc<dyn AgentApi>,
-        gateway: Gateway,
+        metrics: Arc<Metrics>,
         expose_servers: bool,
         own: BTreeSet<Place>,
         tasks: Tasks,
@@ -120,7 +96,7 @@ impl Follower {
         let (sender, updates) = mpsc::channel(QUEUE);
         let common = Common {
             api,
-            link: Link { away: AtomicBool::new(false), gateway: gateway.clone() },
+            metrics,
             updates: sender,
             places: Arc::new(Semaphore::new(PARALLEL)),
             endpoints: AtomicUsize::new(0),
@@ -128,7 +104,6 @@ impl Follower {
         };
         Self {
             common: Arc::new(common),
-            gateway,
             updates,
             model: Model::new(expose_servers, own),
             tasks,
@@ -136,16 +111,8 @@ impl Follower {
         }
     }
 
-    /// Runs until the tasks' owner shuts down.
-    pub async fn run(mut self) {
-        let shutdown = self.tasks.shutdown().clone();
-        tokio::select! {
-            () = shutdown.wait() => {}
-            () = self.follow() => {}
-        }
-    }
-
-    async fn follow(&mut self) {
+    /// Publishes a table after each change, until that fails.
+    pub async fn run<E, F: Future<Output = Result<(), E>>>(mut self, publish: impl Fn(Table) -> F) -> E {
         let myself = watch::until_answered(&self.common, "/v1/agent/self", shapes::agent_self).await;
         tracing::info!(
             datacenter = myself.datacenter,
@@ -153,16 +120,25 @@ impl Follower {
             "following the agent's catalog"
         );
         self.model.apply(Update::Agent(myself));
+        let deadline = Instant::now() + FIRST_TABLE_TIMEOUT;
+        let mut has_published = false;
         loop {
             self.watch_what_is_wanted();
-            let Some(first) = self.updates.recv().await else { return };
-            let mut changed = self.model.apply(first);
+            // `common` holds a sender.
+            let mut changed = tokio::select! {
+                Some(update) = self.updates.recv() => self.model.apply(update),
+                () = sleep_until(deadline), if !has_published => false,
+            };
             while let Ok(more) = self.updates.try_recv() {
                 changed |= self.model.apply(more);
             }
-            let complete = self.model.complete();
-            if changed || (complete && self.gateway.state() == crate::State::Starting) {
-                self.gateway.publish(crate::route::Table::new(self.model.world()), complete);
+            let is_due =
+                if has_published { changed } else { self.model.complete() || Instant::now() >= deadline };
+            if is_due {
+                has_published = true;
+                if let Err(error) = publish(Table::new(self.model.world())).await {
+                    return error;
+                }
                 tokio::time::sleep(TABLE_PAUSE).await;
             }
         }
@@ -193,6 +169,12 @@ impl Follower {
                 }
             });
         }
+    }
+}
+
+impl Drop for Follower {
+    fn drop(&mut self) {
+        self.running.values().for_each(Shutdown::trigger);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Answers of an agent into a [`World`], and which reads that takes. Pure.
 
 use super::peers::{PeerAnswer, PeerRead, Peers};
-use crate::route::{Endpoints, Place, RemoteGateway, Server, World};
+use crate::table::{Endpoints, Place, RemoteGateway, Server, World};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Most services whose endpoints are followed; the rest, by name, get no routes.

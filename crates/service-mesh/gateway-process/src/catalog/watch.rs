@@ -64,7 +64,7 @@ impl Watch {
             poller.set_wait(wait);
             let pause = match answer {
                 Err(error) => {
-                    self.common.link.failed(&error);
+                    self.common.metrics.agent_failed(&error);
                     poller.failed()
                 }
                 Ok(reply) => {
@@ -91,7 +91,7 @@ impl Watch {
     }
 
     fn answered(&self) {
-        if self.common.link.answered() {
+        if self.common.metrics.agent_answered() {
             self.common.api.returned();
         }
     }
@@ -127,7 +127,7 @@ impl Watch {
         let optional =
             matches!(self.read, Read::Peer(PeerRead::Mesh | PeerRead::Peerings | PeerRead::Exports));
         if !optional {
-            self.common.link.gateway.metrics().agent_errors.fetch_add(1, Relaxed);
+            self.common.metrics.agent_errors.fetch_add(1, Relaxed);
         }
         if *last_refusal != why {
             let read = request(&self.read).0;
@@ -209,7 +209,7 @@ pub(super) async fn until_answered<T>(
         let why = match common.api.get(path, &[], SLACK).await {
             Ok(reply) if reply.status == 200 => match read(&reply.body) {
                 Ok(found) => {
-                    if common.link.answered() {
+                    if common.metrics.agent_answered() {
                         common.api.returned();
                     }
                     return found;
@@ -219,7 +219,7 @@ pub(super) async fn until_answered<T>(
             Ok(reply) => format!("{path}: status {}", reply.status),
             Err(e) => e,
         };
-        common.link.failed(&why);
+        common.metrics.agent_failed(&why);
         tokio::time::sleep(pause(attempt, &mut rng)).await;
         attempt += 1;
     }

@@ -2,13 +2,13 @@
 
 use super::{Row, decode, services};
 use crate::{
-    follow::peers::{PeerAnswer, PeerRead},
-    route::{Place, Target},
+    catalog::peers::{PeerAnswer, PeerRead},
+    table::{Place, Target},
 };
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-pub(in crate::follow) fn answer(read: &PeerRead, body: &[u8]) -> Result<PeerAnswer, String> {
+pub(in crate::catalog) fn answer(read: &PeerRead, body: &[u8]) -> Result<PeerAnswer, String> {
     Ok(match read {
         PeerRead::Mesh => {
             let entries: Vec<Value> = decode(body)?;

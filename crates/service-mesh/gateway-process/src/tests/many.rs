@@ -1,12 +1,9 @@
 //! A thousand idle tunnels and one whose client never reads: the others do not feel them, and memory stays bounded.
 
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a test says what it measured")]
+#![allow(clippy::print_stdout, reason = "a test says what it measured")]
 
-#[path = "it/common/mod.rs"]
-mod common;
-
-use common::{dial, gateway, hello, limits, table, until};
-use gateway::route::Kind;
+use super::{PATIENCE, backend, dial, gateway, hello, limits, table, until};
+use crate::routes::Kind;
 use runtime::{Shutdown, Tasks};
 use std::time::Duration;
 use tokio::{
@@ -47,20 +44,20 @@ async fn idle_tunnels_and_one_that_never_reads() {
     const NAME: &str = "echo.server.dc1.consul";
     const FLOOD: &str = "flood.server.dc1.consul";
     let limits = limits();
-    assert!(limits.tunnels_max as usize > IDLE + 10, "open files: raise ulimit -n to 8192");
-    let (gateway, addr) = gateway(limits).await;
+    assert!(limits.connections > IDLE + 10, "open files: raise ulimit -n to 8192");
+    let (gateway, addr) = gateway(limits);
     let tasks = Tasks::new(Shutdown::new());
-    let (listener, echoes) = common::backend().await;
-    let (flood, floods) = common::backend().await;
+    let (listener, echoes) = backend().await;
+    let (flood, floods) = backend().await;
     echo(&tasks, listener, NAME);
-    gateway.publish(table(&[], &[("echo", echoes), ("flood", floods)]), true);
+    gateway.publish(table(&[], &[("echo", echoes), ("flood", floods)])).await;
 
     let before = resident();
     let mut idle = Vec::new();
     for _ in 0..IDLE {
         idle.push(dial(addr, NAME).await);
     }
-    until("all are open", || gateway.metrics().opened(Kind::LocalServer) == IDLE as u64).await;
+    until("all are open", || gateway.opened(Kind::LocalServer) == IDLE as u64).await;
     let each = resident().saturating_sub(before) / IDLE as u64;
     println!("{each} KiB of memory for each idle tunnel, its client and its backend");
     assert!(each < 48, "{each} KiB for each idle tunnel");
@@ -88,14 +85,14 @@ async fn idle_tunnels_and_one_that_never_reads() {
     for stream in &mut idle {
         stream.write_all(b"x").await.unwrap();
         let mut byte = [0];
-        tokio::time::timeout(common::PATIENCE, stream.read_exact(&mut byte)).await.unwrap().unwrap();
+        tokio::time::timeout(PATIENCE, stream.read_exact(&mut byte)).await.unwrap().unwrap();
     }
     let took = started.elapsed();
     println!("{IDLE} round trips beside it in {took:?}");
     assert!(took < Duration::from_secs(10), "{took:?}");
-    assert_eq!(gateway.metrics().active(), IDLE as u64 + 1);
+    assert_eq!(gateway.metrics.active(), IDLE as u64 + 1);
 
     drop((deaf, server, idle));
-    until("all have ended", || gateway.metrics().active() == 0).await;
+    until("all have ended", || gateway.metrics.active() == 0).await;
     tasks.shutdown().trigger();
 }

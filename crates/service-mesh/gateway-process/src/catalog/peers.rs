@@ -1,12 +1,8 @@
 //! Builds the peering routes from the agent's responses, and decides which reads that takes. Pure.
 
 use super::model::SERVICES_MAX;
-use crate::route::{Export, Peering, Place, Target};
+use crate::table::{Export, Peering, Place, Target};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// What the operator can do about an exported HTTP service.
-pub(crate) const HTTP_REMEDY: &str = "`connect gateway` does not terminate TLS, which exported HTTP and gRPC services need; \
-    replace it with `praetor connect envoy -gateway=mesh`, or set the service's protocol to tcp";
 
 /// A read for cluster peering.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -68,7 +64,10 @@ impl Peers {
         if let (PeerRead::Chain(service), Some(PeerAnswer::Chain(Target::Http))) = (&read, &answer)
             && self.get(&read) != answer.as_ref()
         {
-            tracing::warn!(service, "peers cannot reach an exported service: {HTTP_REMEDY}");
+            tracing::warn!(
+                service,
+                "peers cannot reach an exported HTTP service until the agent configures this gateway"
+            );
         }
         let stored = self.0.entry(read).or_default();
         if answer.is_some() {

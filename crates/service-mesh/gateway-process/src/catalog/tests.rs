@@ -3,9 +3,12 @@
 mod peering;
 
 use super::*;
-use crate::{Limits, State};
+use crate::table::tests::{find, handler, lead};
 use parking_lot::Mutex;
-use std::collections::HashMap;
+use std::{
+    collections::HashMap,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+};
 use tokio::sync::watch::Sender;
 
 /// Answers by path (and filter); a change wakes blocked reads.
@@ -79,21 +82,48 @@ fn start() -> (Arc<Fake>, Gateway, Tasks) {
         r#"[{"Node":{"Node":"s1","Address":"10.0.0.1"},"Service":{"Address":"","Port":8300},"Checks":null}]"#,
     );
     let seed = RngSeed::fixed(7);
-    let (gateway, tasks) = (Gateway::new(Limits::for_open_files(None), seed), Tasks::new(Shutdown::new()));
-    let api: Arc<dyn AgentApi> = Arc::<Fake>::clone(&fake);
-    let follower = Follower::new(api, gateway.clone(), true, BTreeSet::new(), tasks.clone(), seed);
-    tasks.spawn("follower", follower.run());
+    let (gateway, tasks) = (Gateway::default(), Tasks::new(Shutdown::new()));
+    let follower =
+        Follower::new(fake.clone(), gateway.metrics.clone(), true, BTreeSet::new(), tasks.clone(), seed);
+    let (published, shutdown) = (gateway.table.clone(), tasks.shutdown().clone());
+    tasks.spawn("follower", async move {
+        let publish = |table| {
+            *published.lock() = Some(table);
+            std::future::ready(Ok(()))
+        };
+        tokio::select! {
+            () = follower.run(publish) => {}
+            () = shutdown.wait() => {}
+        }
+    });
     (fake, gateway, tasks)
 }
 
+/// What a follower has published.
+#[derive(Default)]
+struct Gateway {
+    table: Arc<Mutex<Option<Table>>>,
+    metrics: Arc<Metrics>,
+}
+
+impl Gateway {
+    fn is_ready(&self) -> bool {
+        self.table.lock().is_some()
+    }
+
+    fn with_table<T>(&self, look: impl FnOnce(&Table) -> Option<T>) -> Option<T> {
+        self.table.lock().as_ref().and_then(look)
+    }
+}
+
 fn hosts(gateway: &Gateway, name: &str) -> Option<Vec<String>> {
-    gateway.with_table(|t| t.find(name).map(|r| r.backends.iter().map(|p| p.host.clone()).collect()))
+    gateway.with_table(|table| lead(table, name)).map(|(_, hosts)| hosts)
 }
 
 async fn until(what: &str, mut done: impl FnMut() -> bool) {
-    let deadline = tokio::time::Instant::now() + Duration::from_secs(600);
+    let deadline = Instant::now() + Duration::from_secs(600);
     while !done() {
-        assert!(tokio::time::Instant::now() < deadline, "in vain: {what}");
+        assert!(Instant::now() < deadline, "in vain: {what}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
@@ -107,7 +137,7 @@ const ENDPOINTS: &str = r#"[
 async fn servers_first_then_services_then_other_datacenters() {
     let (fake, gateway, tasks) = start();
     until("servers", || hosts(&gateway, "s1.server.dc1.consul").is_some()).await;
-    until("ready", || gateway.state() == State::Ready).await;
+    until("ready", || gateway.is_ready()).await;
 
     fake.set("/v1/health/connect/web", ENDPOINTS);
     fake.set("/v1/health/connect/web-sidecar-proxy", "[]");
@@ -145,9 +175,9 @@ async fn servers_first_then_services_then_other_datacenters() {
 #[tokio::test(start_paused = true)]
 async fn the_last_table_serves_while_the_agent_is_away() {
     let (fake, gateway, _tasks) = start();
-    until("ready", || gateway.state() == State::Ready).await;
+    until("ready", || gateway.is_ready()).await;
     fake.reach(false);
-    until("it is noticed", || gateway.metrics().agent_away.load(Relaxed) == 1).await;
+    until("it is noticed", || gateway.metrics.agent_away.load(Relaxed) == 1).await;
     let asked = fake.asked.load(Relaxed);
     tokio::time::sleep(Duration::from_secs(120)).await;
     let attempts = fake.asked.load(Relaxed) - asked;
@@ -161,7 +191,7 @@ async fn the_last_table_serves_while_the_agent_is_away() {
     fake.reach(true);
     until("the new server", || hosts(&gateway, "server.dc1.consul") == Some(vec!["10.0.0.2".to_owned()]))
         .await;
-    assert_eq!((fake.returned.load(Relaxed), gateway.metrics().agent_away.load(Relaxed)), (1, 0));
+    assert_eq!((fake.returned.load(Relaxed), gateway.metrics.agent_away.load(Relaxed)), (1, 0));
 }
 
 #[tokio::test(start_paused = true)]
@@ -180,7 +210,7 @@ async fn more_services_than_connections_take_turns() {
     .await;
     // A change of one is seen soon, although most reads are not under way at any time.
     fake.set("/v1/health/connect/s299", "[]");
-    let changed = tokio::time::Instant::now();
+    let changed = Instant::now();
     until("the change", || {
         hosts(&gateway, "s299.default.dc1.internal.ab.consul").is_some_and(|h| h.is_empty())
     })

@@ -1,7 +1,12 @@
 //! Which name leads where.
 
 use super::*;
+use crate::{
+    overrides::Overrides,
+    routes::{Route, Routes},
+};
 use proptest::prelude::*;
+use proxy_core::connection::Connection;
 
 const TRUST: &str = "11111111-2222-3333-4444-555555555555.consul";
 
@@ -39,8 +44,22 @@ fn world() -> World {
     }
 }
 
-fn lead(table: &Table, name: &str) -> Option<(Kind, Vec<String>)> {
-    table.find(name).map(|r| (r.kind, r.backends.iter().map(|p| p.host.clone()).collect()))
+/// The handler that the proxy selects for an SNI.
+pub(crate) fn handler(table: &Table, name: &str) -> Option<Handler> {
+    let Resource::Listener(listener) = table.plans().pop()? else { return None };
+    let connection =
+        Connection { server_name: Some(name.into()), looks_like_tls: true, ..Connection::default() };
+    Some(listener.chains[connection.select(&listener)?].handler.clone())
+}
+
+pub(crate) fn find(table: &Table, name: &str) -> Option<Route> {
+    let Handler::Tcp(tcp) = handler(table, name)? else { return None };
+    Routes::of(&table.plans()).by_cluster.remove(tcp.cluster.as_deref().unwrap_or(name))
+}
+
+pub(crate) fn lead(table: &Table, name: &str) -> Option<(Kind, Vec<String>)> {
+    find(table, name)
+        .map(|route| (route.kind, route.backends.iter().map(|(host, _)| host.to_string()).collect()))
 }
 
 #[test]
@@ -69,7 +88,6 @@ fn each_form_of_name_has_its_route() {
         "gamma.server.dc1.consul",
         "x.alpha.server.dc1.consul",
         "server.dc4.consul",
-        "dc2.internal.11111111-2222-3333-4444-555555555555.consul",
         ".server.dc2.consul.",
         "web.default.dc1.internal.other.consul",
         "v3.web.default.dc1.internal.11111111-2222-3333-4444-555555555555.consul",
@@ -84,14 +102,14 @@ fn servers_are_hidden_unless_exposed() {
     for name in ["server.dc1.consul", "alpha.server.dc1.consul", "server.dc2.consul", "n.server.dc2.consul"] {
         assert_eq!(lead(&table, name), None, "{name}");
     }
-    assert!(table.find(&format!("web.default.dc1.internal.{TRUST}")).is_some());
+    assert!(find(&table, &format!("web.default.dc1.internal.{TRUST}")).is_some());
 }
 
 #[test]
 fn without_a_trust_domain_servers_are_reached_and_services_wait() {
     let table = Table::new(&World { trust_domain: None, ..world() });
-    assert!(table.find("server.dc1.consul").is_some());
-    assert!(table.patterns().keys().all(|name| name.contains("server.")), "{table:?}");
+    assert!(find(&table, "server.dc1.consul").is_some());
+    assert!(table.routes.keys().all(|name| name.contains("server.")), "{table:?}");
 }
 
 #[test]
@@ -107,6 +125,19 @@ fn nothing_leads_back_to_the_gateway_itself() {
     let own = BTreeSet::from([place("198.51.100.2", 443)]);
     let table = Table::new(&World { own, ..world() });
     assert_eq!(lead(&table, "server.dc2.consul"), Some((Kind::RemoteServer, vec!["old.example".to_owned()])));
+}
+
+#[test]
+fn overrides_remove_only_remote_backends_with_the_own_address() {
+    let own = [place("198.51.100.2", 443), place("198.51.100.3", 443), place("10.0.0.1", 8300)].into();
+    let mut plans = Table::new(&world()).plans();
+    let omitted =
+        Overrides { listen: vec![([127, 0, 0, 1], 1).into()], own, connect_timeout: None }.apply(&mut plans);
+    let routes = Routes::of(&plans).to_json();
+    assert_eq!(omitted.len(), 4);
+    assert_eq!(routes[format!("*.dc2.internal.{TRUST}")]["Backends"], serde_json::json!(["old.example:443"]));
+    assert_eq!(routes["*.server.dc3.consul"]["Backends"], serde_json::json!([]));
+    assert_eq!(routes["alpha.server.dc1.consul"]["Backends"][0], "10.0.0.1:8300");
 }
 
 fn label() -> impl Strategy<Value = String> {
@@ -129,18 +160,18 @@ proptest! {
         };
         let table = Table::new(&world);
         let name = format!("{service}.default.{dc}.internal.{TRUST}").to_ascii_lowercase();
-        prop_assert_eq!(&table.find(&name).unwrap().backends[0].port, &1);
+        prop_assert_eq!(find(&table, &name).unwrap().backends.first().unwrap().1, 1);
         let name = format!("{subset}.{name}").to_ascii_lowercase();
-        prop_assert_eq!(&table.find(&name).unwrap().backends[0].port, &2);
+        prop_assert_eq!(find(&table, &name).unwrap().backends.first().unwrap().1, 2);
     }
 
     #[test]
     fn no_name_panics_and_none_leaves_the_table(name in ".{0,60}", dotted in "[a-z.*]{0,60}") {
         let table = Table::new(&world());
-        let all: BTreeSet<Place> = table.places().into_iter().cloned().collect();
+        let all: BTreeSet<Place> = table.routes.values().flat_map(|(_, places)| places.clone()).collect();
         for name in [name, dotted] {
-            if let Some(route) = table.find(&name) {
-                prop_assert!(route.backends.iter().all(|p| all.contains(p)));
+            if let Some(route) = find(&table, &name) {
+                prop_assert!(route.backends.iter().all(|(host, port)| all.contains(&place(host, *port))));
             }
         }
     }
@@ -149,6 +180,6 @@ proptest! {
     fn what_ends_as_a_remote_datacenter_goes_to_its_gateways(labels in proptest::collection::vec(label(), 1..4)) {
         let table = Table::new(&world());
         let name = format!("{}.dc2.internal.{TRUST}", labels.join(".")).to_ascii_lowercase();
-        prop_assert_eq!(table.find(&name).map(|r| r.kind), Some(Kind::RemoteService));
+        prop_assert_eq!(find(&table, &name).map(|r| r.kind), Some(Kind::RemoteService));
     }
 }

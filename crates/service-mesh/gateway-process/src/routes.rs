@@ -1,0 +1,168 @@
+//! The routes that a gateway's plans amount to, for `/routes` and the labels of its metrics. Pure.
+
+use proxy_plan::{Address, Discovery, Group, Handler, Resource, Str};
+use serde_json::{Value as Json, json};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+/// The prefix of the clusters of exported services.
+const EXPORTED: &str = "exported~";
+
+/// The label `route` of the metrics.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
+pub enum Kind {
+    /// A service of another datacenter, through a gateway there.
+    RemoteService,
+    /// A server of another datacenter, through a gateway there.
+    RemoteServer,
+    /// A server of the own datacenter.
+    LocalServer,
+    /// A service of the own datacenter.
+    LocalService,
+    /// A local service, called by a peer.
+    ExportedService,
+    /// A peer's service, through its gateways.
+    PeerService,
+    /// A peer's servers.
+    PeerServer,
+}
+
+impl Kind {
+    /// In the order of their declaration.
+    pub const ALL: [Self; 7] = [
+        Self::RemoteService,
+        Self::RemoteServer,
+        Self::LocalServer,
+        Self::LocalService,
+        Self::ExportedService,
+        Self::PeerService,
+        Self::PeerServer,
+    ];
+
+    /// Its name in metrics and logs.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::RemoteService => "remote_service",
+            Self::RemoteServer => "remote_server",
+            Self::LocalServer => "local_server",
+            Self::LocalService => "local_service",
+            Self::ExportedService => "exported_service",
+            Self::PeerService => "peer_service",
+            Self::PeerServer => "peer_server",
+        }
+    }
+
+    /// The first label of the `stat_prefix` of its filter chains. Other kinds are routed by the name of their cluster.
+    pub fn stat_prefix(self) -> Option<&'static str> {
+        match self {
+            Self::RemoteService | Self::RemoteServer => Some("mesh_gateway_remote"),
+            Self::LocalServer => Some("mesh_gateway_local_server"),
+            Self::ExportedService => Some("mesh_gateway_local_peered"),
+            Self::PeerServer => Some("mesh_gateway_remote_peering_servers"),
+            Self::LocalService | Self::PeerService => None,
+        }
+    }
+
+    /// Whether its backends are outside this datacenter or partition.
+    pub fn is_remote(self) -> bool {
+        matches!(self, Self::RemoteService | Self::RemoteServer | Self::PeerService | Self::PeerServer)
+    }
+
+    fn of_cluster(name: &str) -> Self {
+        // The label before the trust domain.
+        match name.rsplit('.').nth(2) {
+            _ if name.starts_with(EXPORTED) => Self::ExportedService,
+            Some("external") => Self::PeerService,
+            Some("internal" | "internal-v1") => Self::LocalService,
+            _ => Self::LocalServer,
+        }
+    }
+
+    fn of_chain(stat_prefix: &str, cluster: &str) -> Self {
+        let by_name = Self::of_cluster(cluster);
+        match Self::ALL.into_iter().find(|kind| kind.stat_prefix() == stat_prefix.split('.').next()) {
+            Some(Self::RemoteService) if by_name != Self::LocalService => Self::RemoteServer,
+            by_prefix => by_prefix.unwrap_or(by_name),
+        }
+    }
+}
+
+/// Where the connections for a name go.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Route {
+    pub kind: Kind,
+    /// The healthy ones, as hosts and ports.
+    pub backends: BTreeSet<(Str, u16)>,
+}
+
+#[derive(Default, Debug)]
+pub struct Routes {
+    pub by_cluster: HashMap<Str, Route>,
+    /// By server name or wildcard.
+    pub by_name: BTreeMap<Str, Route>,
+}
+
+impl Routes {
+    pub fn of(plans: &[Resource]) -> Self {
+        let mut out = Self::default();
+        for (name, groups) in plans.iter().filter_map(endpoints) {
+            let healthy =
+                groups.iter().flat_map(|group| &group.endpoints).filter(|endpoint| endpoint.healthy);
+            let backends = healthy.map(|endpoint| (endpoint.host.clone(), endpoint.port)).collect();
+            out.by_cluster.insert(name.clone(), Route { kind: Kind::of_cluster(name), backends });
+        }
+        // All listeners have the same chains.
+        let chains = plans
+            .iter()
+            .find_map(|plan| if let Resource::Listener(one) = plan { Some(&one.chains) } else { None });
+        for chain in chains.into_iter().flatten() {
+            let route = match &chain.handler {
+                Handler::Close => None,
+                // Each request is routed by itself.
+                Handler::Http(_) => Some(Route { kind: Kind::ExportedService, backends: BTreeSet::new() }),
+                Handler::Tcp(tcp) => tcp.cluster.as_ref().and_then(|cluster| {
+                    let route = out.by_cluster.get_mut(cluster)?;
+                    route.kind = Kind::of_chain(&tcp.stat_prefix, cluster);
+                    Some(route.clone())
+                }),
+            };
+            out.by_name.extend(
+                chain.matches.server_names.iter().filter_map(|name| Some((name.clone(), route.clone()?))),
+            );
+        }
+        for (name, route) in &out.by_cluster {
+            if !matches!(route.kind, Kind::ExportedService | Kind::RemoteService) {
+                out.by_name.insert(name.clone(), route.clone());
+            }
+        }
+        out
+    }
+
+    /// The number of routes. The two names for the servers of another datacenter count as one.
+    pub fn count(&self) -> usize {
+        self.by_name
+            .iter()
+            .filter(|(name, route)| route.kind != Kind::RemoteServer || name.starts_with('*'))
+            .count()
+    }
+
+    pub fn to_json(&self) -> Json {
+        let one = |(name, route): (&Str, &Route)| {
+            let backends =
+                route.backends.iter().map(|(host, port)| Address::Tcp(host.clone(), *port).to_string());
+            (name.to_string(), json!({ "Route": route.kind.label(), "Backends": Vec::from_iter(backends) }))
+        };
+        self.by_name.iter().map(one).collect()
+    }
+}
+
+/// The cluster whose endpoints a plan has, and those.
+fn endpoints(plan: &Resource) -> Option<(&Str, &[Group])> {
+    match plan {
+        Resource::Endpoints(found) => Some((&found.cluster, &found.groups)),
+        Resource::Cluster(cluster) => match &cluster.discovery {
+            Discovery::Dns { groups, .. } => Some((&cluster.name, groups)),
+            _ => None,
+        },
+        _ => None,
+    }
+}

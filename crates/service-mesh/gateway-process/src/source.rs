@@ -1,0 +1,150 @@
+//! Follows the gateway's plans. While the agent has none for it, the routes come from the catalog instead.
+//!
+//! That is so with an agent before 0.2.0, with a token that cannot write the gateway's service, and while the registration cannot
+//! reach the catalog. Federation must work in each case.
+
+use crate::{
+    api::Agent,
+    catalog::{AgentApi as _, Follower},
+    metrics::Metrics,
+    overrides::Overrides,
+    routes::Routes,
+};
+use api_client::ClientError;
+use proxy_plan::Resource;
+use proxy_process::{Fetched, Plans, ProxyIdentity, RunError};
+use runtime::{RngSeed, Tasks};
+use std::{
+    collections::BTreeSet,
+    convert::Infallible,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+use tokio::time::{Instant, sleep};
+
+/// How long the gateway waits for its first plans before it reads the catalog.
+const FIRST_PLANS_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same for an agent that no longer has plans for it. It is longer than it takes to restore a lost registration.
+const LOST_PLANS_TIMEOUT: Duration = Duration::from_secs(15);
+/// A new registration reaches the catalog within about this time.
+const RETRY_FIRST: Duration = Duration::from_millis(25);
+const RETRY_MAX: Duration = Duration::from_secs(5);
+
+pub(crate) struct Source {
+    pub(crate) agent: Arc<Agent>,
+    pub(crate) plans: Arc<Plans>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) overrides: Overrides,
+    pub(crate) tasks: Tasks,
+}
+
+/// Why a request for plans has failed.
+enum Miss {
+    /// The agent does not know the gateway, or is too old.
+    NoPlans(String),
+    /// The catalog could not be read either, or only in part.
+    Error(String),
+}
+
+impl Source {
+    /// Runs until the first plans are unusable.
+    pub(crate) async fn follow(&self) -> Result<Infallible, RunError> {
+        let mut delay = FIRST_PLANS_TIMEOUT;
+        loop {
+            let mut next = tokio::select! {
+                first = self.next_plans(None, Duration::MAX) => first,
+                error = self.follow_catalog(delay) => return Err(error),
+            };
+            tracing::info!("configuration source: the agent's plans");
+            while let Some(Fetched { hash, resources, omitted }) = next {
+                self.publish(resources, omitted).await?;
+                next = self.next_plans(hash, LOST_PLANS_TIMEOUT).await;
+            }
+            delay = Duration::ZERO;
+        }
+    }
+
+    async fn follow_catalog(&self, delay: Duration) -> RunError {
+        sleep(delay).await;
+        tracing::warn!(
+            "configuration source: the catalog, without namespaces, partitions or exported HTTP services"
+        );
+        let plan = &self.agent.plan;
+        let follower = Follower::new(
+            self.agent.clone(),
+            self.metrics.clone(),
+            plan.expose_servers,
+            plan.own(),
+            self.tasks.clone(),
+            RngSeed::from_os(),
+        );
+        follower.run(|table| self.publish(table.plans(), BTreeSet::new())).await
+    }
+
+    async fn publish(
+        &self,
+        mut resources: Vec<Resource>,
+        mut omitted: BTreeSet<String>,
+    ) -> Result<(), RunError> {
+        omitted.extend(self.overrides.apply(&mut resources));
+        self.metrics.set_routes(Routes::of(&resources));
+        self.plans.replace(&resources, omitted).await
+    }
+
+    /// Waits for plans that differ from those with `hash`. Returns `None` once the agent has said for `timeout` that it has none.
+    async fn next_plans(&self, hash: Option<String>, timeout: Duration) -> Option<Fetched> {
+        let mut pause = RETRY_FIRST;
+        let mut missing_since = None;
+        let mut logged = String::new();
+        loop {
+            // After a failure the query must not block, or the agent's return would go unnoticed.
+            let fetched = self.fetch(hash.clone().filter(|_| pause == RETRY_FIRST)).await;
+            self.plans.set_connected(fetched.is_ok());
+            let why = match fetched {
+                Ok(fetched) if pause == RETRY_FIRST && hash.is_some() && fetched.hash == hash => continue,
+                Ok(fetched) => return Some(fetched),
+                Err(Miss::NoPlans(_))
+                    if missing_since.get_or_insert_with(Instant::now).elapsed() >= timeout =>
+                {
+                    return None;
+                }
+                Err(Miss::NoPlans(why)) => why,
+                Err(Miss::Error(why)) => {
+                    missing_since = None;
+                    why
+                }
+            };
+            if pause >= FIRST_PLANS_TIMEOUT / 2 && why != logged {
+                tracing::warn!(error = why, "cannot get the configuration from the agent; retrying");
+                logged = why;
+            }
+            sleep(pause).await;
+            pause = RETRY_MAX.min(pause * 2);
+        }
+    }
+
+    async fn fetch(&self, hash: Option<String>) -> Result<Fetched, Miss> {
+        let identity = ProxyIdentity::Registered(self.agent.plan.id.clone());
+        let fetched = proxy_process::fetch(&self.agent.api, &identity, hash).await;
+        if let Err(error @ ClientError::Network { .. }) = &fetched {
+            self.metrics.agent_failed(&error.to_string());
+            return Err(Miss::Error(error.to_string()));
+        }
+        if self.metrics.agent_answered() {
+            self.agent.returned();
+        }
+        match fetched {
+            Ok(fetched) if fetched.resources.iter().any(|plan| matches!(plan, Resource::Listener(_))) => {
+                Ok(fetched)
+            }
+            Ok(_) => Err(Miss::NoPlans("it sent no listener; it may be older than 0.2.0".to_owned())),
+            Err(error @ ClientError::Status { status: 404 | 501, .. }) => {
+                Err(Miss::NoPlans(error.to_string()))
+            }
+            Err(error) => {
+                self.metrics.agent_errors.fetch_add(1, Relaxed);
+                Err(Miss::Error(error.to_string()))
+            }
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! The errors of the process.
+
+use api_client::{ClientError, SetupError};
+use std::{io, net::SocketAddr, path::PathBuf};
+use telemetry::logs::LogError;
+use thiserror::Error;
+
+/// Why the proxy could not start, or ended.
+#[derive(Debug, Error)]
+pub enum RunError {
+    /// Threads or signal handlers.
+    #[error("cannot start: {0}")]
+    System(#[from] io::Error),
+    /// The log.
+    #[error("cannot write logs: {0}")]
+    Log(#[from] LogError),
+    /// The settings of the HTTP client.
+    #[error(transparent)]
+    Client(#[from] SetupError),
+    /// The admin address cannot be bound.
+    #[error("cannot listen for the admin API on {0}: {1}")]
+    Admin(SocketAddr, io::Error),
+    /// The socket for hot restarts, or the process behind it.
+    #[error("cannot use the hot restart socket {path}: {1}", path = .0.display())]
+    HotRestart(PathBuf, io::Error),
+    /// The proxy's own registration.
+    #[error("Error registering the proxy: {0}")]
+    Register(ClientError),
+    /// The agent refused the first request for plans.
+    #[error(transparent)]
+    Refused(ClientError),
+    /// A listener of the first plans cannot be bound.
+    #[error("{0}")]
+    Listen(String),
+    /// The first plans have no listener, for these reasons.
+    #[error("There is nothing to do for this proxy. {0}")]
+    NothingToDo(String),
+    /// The options name no source.
+    #[error("the proxy has no agent to connect to")]
+    NoSource,
+    /// A task panicked.
+    #[error("the proxy failed; see the log")]
+    Failed,
+}

@@ -1,0 +1,258 @@
+//! Startup and shutdown. The calling thread applies plans and serves the admin API; workers serve connections.
+
+use crate::{
+    Options, RunError,
+    admin::{self, Admin},
+    hot_restart::{HotRestart, Inherited},
+    plans::Plans,
+    workers::Workers,
+};
+use proxy::{Context, Drain, Proxy};
+use runtime::{RngSeed, Shutdown, SystemClock, Tasks};
+use std::{
+    convert::Infallible, future::pending, io, net::SocketAddr, os::fd::AsFd as _, sync::Arc, time::Duration,
+};
+use telemetry::logs::Logs;
+use tokio::{
+    net::TcpListener,
+    runtime::Builder,
+    signal::unix::{Signal, SignalKind, signal},
+    time::{sleep, timeout},
+};
+
+/// How long the last access logs and spans may take.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The runtimes and the log of the process.
+pub struct Threads {
+    /// Owns all tasks.
+    pub tasks: Tasks,
+    workers: Workers,
+    logs: Logs,
+}
+
+impl Threads {
+    /// Runs `main` on the calling thread, and then closes all connections. Must not be called within a runtime.
+    ///
+    /// # Errors
+    /// The log or a thread cannot be started.
+    pub fn run<T>(options: Options, main: impl AsyncFnOnce(&Self, Options) -> T) -> Result<T, RunError> {
+        // Where the kernel uses huge pages by default, the first byte of each would cost 2 MiB.
+        let _unsupported = rustix::thread::disable_transparent_huge_pages(true);
+        let logs = telemetry::logs::init(&options.log, Arc::new(SystemClock))?;
+        options.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        raise_open_files();
+        let control = Builder::new_current_thread().enable_all().build()?;
+        let threads =
+            Self { tasks: Tasks::new(Shutdown::new()), workers: Workers::start(options.concurrency)?, logs };
+        let outcome = control.block_on(Box::pin(main(&threads, options)));
+        threads.tasks.shutdown().trigger();
+        drop(threads.workers);
+        control.shutdown_background();
+        threads.logs.flush();
+        Ok(outcome)
+    }
+}
+
+/// Raises the soft limit of open files to the hard one. Returns the resulting limit, if there is one.
+pub fn raise_open_files() -> Option<u64> {
+    use rustix::process::{Resource, getrlimit, setrlimit};
+    let mut limit = getrlimit(Resource::Nofile);
+    let before = limit.current;
+    limit.current = limit.maximum;
+    if setrlimit(Resource::Nofile, limit).is_ok() { limit.current } else { before }
+}
+
+struct Signals([Signal; 2]);
+
+impl Signals {
+    fn new() -> io::Result<Self> {
+        // Log rotation sends these, and each write opens the access log anew. The handlers outlive their streams.
+        drop((signal(SignalKind::user_defined1())?, signal(SignalKind::hangup())?));
+        Ok(Self([signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?]))
+    }
+
+    async fn next(&mut self) {
+        let [terminate, interrupt] = &mut self.0;
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+    }
+}
+
+/// A proxy with its admin API and signals, whatever the source of its plans.
+pub struct Process {
+    signals: Signals,
+    sockets: Sockets,
+    drain_time: Duration,
+    keeps_idle_connections: bool,
+}
+
+impl Process {
+    /// Starts the proxy with this service ID, without the agent's plans.
+    ///
+    /// # Errors
+    /// The admin address or the hot restart socket is unusable.
+    pub async fn start(threads: &Threads, mut options: Options, id: &str) -> Result<Self, RunError> {
+        let signals = Signals::new()?;
+        let inherited = Arc::new(Inherited::default());
+        let mut restart = None;
+        if let Some(path) = &options.hot_restart_socket {
+            let started = HotRestart::start(path, options.name(id), &inherited).await;
+            restart = Some(started.map_err(|error| RunError::HotRestart(path.clone(), error))?);
+        }
+        let admin_listeners = admin::bind(&mut options, &*inherited)?;
+        let proxy = Proxy::new(Context {
+            tasks: threads.tasks.clone(),
+            workers: threads.workers.handle.clone(),
+            clock: Arc::new(SystemClock),
+            seed: RngSeed::from_os(),
+            network: inherited.clone(),
+            hostname: rustix::system::uname().nodename().to_string_lossy().as_ref().into(),
+            environment: options.environment.clone(),
+            limits: options.limits,
+            observer: options.observer.clone(),
+        });
+        let plans = Plans::new(proxy, options.startup, std::mem::take(&mut options.resources)).await;
+        let admin = Arc::new(Admin::new(plans, threads.logs.clone(), &options));
+        let sockets = Sockets { restart, inherited, admin_listeners, admin, tasks: threads.tasks.clone() };
+        Ok(Self {
+            signals,
+            sockets,
+            drain_time: options.drain_time,
+            keeps_idle_connections: options.keeps_idle_connections,
+        })
+    }
+
+    /// For the source of plans.
+    pub fn plans(&self) -> Arc<Plans> {
+        self.sockets.admin.plans.clone()
+    }
+
+    /// Binds the address of a listener of the first plans. Until they arrive, connections wait in its backlog.
+    ///
+    /// # Errors
+    /// The system refuses the address.
+    pub fn reserve(&self, address: SocketAddr) -> io::Result<()> {
+        self.sockets.inherited.reserve(address)
+    }
+
+    /// Serves until a signal, `POST /quitquitquit`, a hot restart or a failure, and then drains.
+    ///
+    /// `follow` applies plans, and `maintain` runs until the drain. `withdraw` runs before the drain, unless another process has the
+    /// listeners. It returns whether it has deregistered the proxy.
+    ///
+    /// # Errors
+    /// That of `follow`, or a task has panicked.
+    pub async fn serve(
+        self,
+        follow: impl Future<Output = RunError>,
+        maintain: impl Future<Output = Infallible>,
+        withdraw: impl Future<Output = bool>,
+    ) -> Result<(), RunError> {
+        let Self { mut signals, mut sockets, drain_time, keeps_idle_connections } = self;
+        let admin = sockets.admin.clone();
+        let failed = sockets.tasks.shutdown().clone();
+        let mut follow = Box::pin(follow);
+        let outcome = tokio::select! {
+            () = signals.next() => Ok(()),
+            () = admin.quit.wait() => Ok(()),
+            () = sockets.hold() => Ok(()),
+            () = failed.wait() => Err(RunError::Failed),
+            error = &mut follow => Err(error),
+            never = maintain => match never {},
+        };
+        let exit = async {
+            sockets.inherited.close_unused();
+            // If another process serves, the registration and the admin API are its own.
+            let sockets =
+                Some(sockets).filter(|own| !own.restart.as_ref().is_some_and(HotRestart::is_shared));
+            let mut has_plans = outcome.is_ok();
+            if let Some(sockets) = &sockets {
+                admin.draining.trigger();
+                // A successor must wait for this, or it would lose its registration.
+                tokio::select! {
+                    is_deregistered = withdraw => has_plans &= !is_deregistered,
+                    () = sockets.serve_admin() => {}
+                }
+                if outcome.is_err() {
+                    return;
+                }
+            }
+            // Intentions still apply to the open connections.
+            tokio::select! {
+                () = drain(&admin, sockets, keeps_idle_connections) => {}
+                () = sleep(drain_time) => {}
+                () = admin.quit.wait() => {}
+                _ = follow, if has_plans => {}
+            }
+        };
+        tokio::select! {
+            () = exit => {}
+            () = signals.next() => {}
+        }
+        let _lost = timeout(FLUSH_TIMEOUT, admin.plans.proxy.flush()).await;
+        outcome
+    }
+}
+
+/// What passes from one process to the next.
+struct Sockets {
+    restart: Option<HotRestart>,
+    inherited: Arc<Inherited>,
+    admin_listeners: Vec<TcpListener>,
+    admin: Arc<Admin>,
+    tasks: Tasks,
+}
+
+impl Sockets {
+    async fn serve_admin(&self) {
+        admin::serve(&self.admin_listeners, &self.admin, &self.tasks).await;
+    }
+
+    /// Takes over from a predecessor, and then serves the admin API until a successor takes over.
+    async fn hold(&mut self) {
+        let Some(restart) = &mut self.restart else { return self.serve_admin().await };
+        let plans = &self.admin.plans;
+        restart.take_over(plans.ready()).await;
+        let close_unused = async {
+            plans.ready().await;
+            self.inherited.close_unused();
+            pending::<()>().await;
+        };
+        let sockets = || {
+            let mut sockets = plans.proxy.listening_sockets()?;
+            sockets.extend(self.inherited.duplicate()?);
+            for listener in &self.admin_listeners {
+                sockets.push(listener.as_fd().try_clone_to_owned()?);
+            }
+            Ok(sockets)
+        };
+        tokio::select! {
+            () = close_unused => {}
+            () = admin::serve(&self.admin_listeners, &self.admin, &self.tasks) => {}
+            () = restart.replaced(sockets) => {}
+        }
+    }
+}
+
+/// Returns when no connection is left. `sockets` is `None` if another process has them.
+async fn drain(admin: &Admin, sockets: Option<Sockets>, keeps_idle_connections: bool) {
+    let proxy = &admin.plans.proxy;
+    let wait_for_all = async || {
+        proxy.drain(Drain { stop_accepting: true, ..Drain::default() });
+        proxy.idle().await;
+    };
+    if let Some(mut sockets) = sockets {
+        // A process that starts during the drain gets the sockets that are still open.
+        tokio::select! {
+            () = proxy.finish(), if !keeps_idle_connections => return,
+            () = wait_for_all(), if keeps_idle_connections => return,
+            () = sockets.hold() => {}
+        }
+    }
+    // The ports stay open in the other process, so even idle connections get the whole drain time.
+    wait_for_all().await;
+    admin.idle().await;
+}

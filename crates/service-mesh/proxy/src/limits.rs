@@ -1,0 +1,84 @@
+//! The limits of a proxy that its process sets, and the count of connections by source.
+
+use parking_lot::Mutex;
+use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
+
+/// Downstream connections of the built-in proxy.
+const CONNECTIONS_MAX: usize = 65_536;
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Limits that apply whatever the plans say.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// Downstream connections.
+    pub connections: usize,
+    /// Downstream connections from one IP address.
+    pub connections_per_source: Option<usize>,
+    /// For a client's first bytes at a listener that inspects them, and for its TLS handshake within the mesh.
+    pub handshake_timeout: Duration,
+    /// Pipes for `splice`. Further connections copy their bytes.
+    pub pipes: usize,
+    /// `TCP_NOTSENT_LOWAT` of all connections, which bounds the kernel memory for a peer that does not read.
+    pub unsent_bytes: Option<u32>,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            connections: CONNECTIONS_MAX,
+            connections_per_source: None,
+            handshake_timeout: HANDSHAKE_TIMEOUT,
+            pipes: 1024,
+            unsent_bytes: None,
+        }
+    }
+}
+
+/// Open connections by source address.
+#[derive(Default)]
+pub(crate) struct Sources(Mutex<HashMap<IpAddr, usize>>);
+
+/// Counts a connection for its source until it is dropped.
+pub(crate) struct SourcePermit {
+    sources: Arc<Sources>,
+    ip: IpAddr,
+}
+
+impl Sources {
+    /// `None` if `ip` has `max` connections already.
+    pub(crate) fn enter(self: &Arc<Self>, ip: IpAddr, max: usize) -> Option<SourcePermit> {
+        let mut counts = self.0.lock();
+        let count = counts.get(&ip).map_or(1, |count| count + 1);
+        (count <= max).then(|| {
+            counts.insert(ip, count);
+            SourcePermit { sources: self.clone(), ip }
+        })
+    }
+}
+
+impl Drop for SourcePermit {
+    fn drop(&mut self) {
+        let mut counts = self.sources.0.lock();
+        if let Some(count @ 2..) = counts.remove(&self.ip) {
+            counts.insert(self.ip, count - 1);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_source_is_held_to_its_share() {
+        let sources = Arc::new(Sources::default());
+        let (a, b) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
+        let held: Vec<_> = (0..3).map(|_| sources.enter(a, 3)).collect();
+        assert!(held.iter().all(Option::is_some));
+        assert!(sources.enter(a, 3).is_none());
+        assert!(sources.enter(b, 3).is_some());
+        drop(held);
+        assert!(sources.enter(a, 1).is_some());
+        assert!(sources.0.lock().is_empty());
+    }
+}

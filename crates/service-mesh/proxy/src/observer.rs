@@ -1,0 +1,90 @@
+//! Events of TCP connections, for a process that has metrics of its own besides Envoy's.
+
+use std::{
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    time::Duration,
+};
+
+/// Its methods run on the workers, and must not block.
+pub trait Observer: Send + Sync + 'static {
+    /// A connection is closed without being forwarded.
+    fn refused(&self, why: Refusal);
+    /// An attempt to connect to an endpoint took this long, or has failed.
+    fn dialed(&self, duration: Option<Duration>);
+    /// Where a connection to this cluster is counted.
+    fn counters(&self, cluster: &str) -> Option<&TunnelCounters>;
+}
+
+/// Why a connection is not forwarded.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Refusal {
+    /// The proxy or the cluster has too many connections.
+    Limit,
+    /// Its source address has too many.
+    SourceLimit,
+    /// It does not begin with TLS.
+    NotTls,
+    /// Its ClientHello is malformed or too large.
+    MalformedHello,
+    /// Its ClientHello took too long.
+    HelloTimeout,
+    /// It was closed before the end of its ClientHello.
+    ClosedBeforeHello,
+    /// It has no SNI.
+    NoName,
+    /// No cluster has that name.
+    UnknownName,
+    /// The cluster has no healthy endpoint.
+    NoEndpoint,
+    /// No endpoint accepted the connection.
+    ConnectFailed,
+    /// The plans close its destination, or an authorizer denies it.
+    Closed,
+}
+
+impl Refusal {
+    /// The description of the TLS alert for it (RFC 8446, section 6.2).
+    pub(crate) fn alert(self) -> u8 {
+        const INTERNAL_ERROR: u8 = 80;
+        const UNRECOGNIZED_NAME: u8 = 112;
+        if matches!(self, Self::NoName | Self::UnknownName) { UNRECOGNIZED_NAME } else { INTERNAL_ERROR }
+    }
+}
+
+/// The counters of a class of forwarded TCP connections.
+#[derive(Default, Debug)]
+pub struct TunnelCounters {
+    /// Open now.
+    pub active: AtomicU64,
+    /// Opened so far.
+    pub opened: AtomicU64,
+    /// Bytes from clients.
+    pub received: AtomicU64,
+    /// Bytes to clients.
+    pub sent: AtomicU64,
+}
+
+/// Counts a connection as active until it is dropped.
+pub(crate) struct OpenTunnel<'a>(&'a TunnelCounters);
+
+impl<'a> OpenTunnel<'a> {
+    pub(crate) fn new(counters: &'a TunnelCounters) -> Self {
+        counters.active.fetch_add(1, Relaxed);
+        counters.opened.fetch_add(1, Relaxed);
+        Self(counters)
+    }
+
+    pub(crate) fn receive(&self, bytes: usize) {
+        self.0.received.fetch_add(bytes as u64, Relaxed);
+    }
+
+    pub(crate) fn send(&self, bytes: usize) {
+        self.0.sent.fetch_add(bytes as u64, Relaxed);
+    }
+}
+
+impl Drop for OpenTunnel<'_> {
+    fn drop(&mut self) {
+        self.0.active.fetch_sub(1, Relaxed);
+    }
+}
