@@ -6,11 +6,14 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
 import random
 import selectors
 import socket
 import subprocess
+import time
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -19,6 +22,7 @@ import gateways
 from cases import case
 from datacenter import PATIENCE, SYSTEM_PATH, Datacenter, free_port, upstream
 from scripted_http import FAULTS, QUERIES, QUOTED_QUERIES, Application, Exchange
+from scripted_streams import STREAM_FAULTS, Streams
 from scripted_tcp import ENDINGS, Life, connect
 
 if TYPE_CHECKING:
@@ -85,12 +89,16 @@ def tcp_differences(rng: random.Random, address: Address, listener: socket.socke
             yield f"{life}: {proxied}, directly {direct}"
 
 
+def misleads_envoy(exchange: Exchange) -> bool:
+    """Envoy takes a reset for the end of a body that has no framing."""
+    return (exchange.fault, exchange.download_framing) == ("response", "close")
+
+
 def http_differences(rng: random.Random, address: Address, application: Application, queries: Sequence[str], *, has_envoy: bool) -> Iterator[str]:
     client = None
     for fault in rng.sample(FAULTS, len(FAULTS)):
         exchange = application.exchange = Exchange.generate(rng, fault, queries)
-        if has_envoy and (fault, exchange.download_framing) == ("response", "close"):
-            # Envoy takes the reset for the end of the body.
+        if has_envoy and misleads_envoy(exchange):
             continue
         client = client or socket.create_connection(address, PATIENCE)
         client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -101,6 +109,29 @@ def http_differences(rng: random.Random, address: Address, application: Applicat
             client = None
     if client:
         client.close()
+
+
+def stream_differences(rng: random.Random, address: Address, application: Application, protocol: str, *, has_envoy: bool) -> Iterator[str]:
+    for fault in STREAM_FAULTS:
+        streams = Streams.generate(rng, fault, protocol)
+        if not (has_envoy and misleads_envoy(streams.inner)) and (wrong := streams.play(address, application)):
+            yield f"{streams}: {wrong}"
+
+
+def idle_close_differences(rng: random.Random, address: Address, application: Application, protocol: str) -> Iterator[str]:
+    """Sends POSTs until one meets a reused connection. Each must arrive once, and that one must fail."""
+    model = replace(Exchange.generate(rng, "idle close", QUERIES), upload=rng.choice((0, 900)), download_framing="length", is_last=False)
+    # In HTTP/2, a reset would end only the stream.
+    model.is_reset &= protocol == "http"
+    deadline = time.monotonic() + PATIENCE
+    while time.monotonic() < deadline:
+        exchange = application.exchange = replace(model, arrivals=[])
+        with socket.create_connection(address, PATIENCE) as client:
+            if wrong := exchange.play(client):
+                yield f"{exchange}: {wrong}"
+        if wrong or any(exchange.arrivals):
+            return
+    yield "no connection to the application is reused"
 
 
 def compare(near: Datacenter, far: Datacenter) -> None:
@@ -121,7 +152,11 @@ def compare(near: Datacenter, far: Datacenter) -> None:
             else:
                 # A documented limit: over HTTP/2, Envoy forwards quotes as they are, and the built-in proxy refuses them.
                 refuses_quotes = protocol == "http2" and near.programs.proxies.startswith("mixed")
-                found = http_differences(rng, address, application, QUERIES + (() if refuses_quotes else QUOTED_QUERIES), has_envoy=has_envoy)
+                found = itertools.chain(
+                    http_differences(rng, address, application, QUERIES + (() if refuses_quotes else QUOTED_QUERIES), has_envoy=has_envoy),
+                    stream_differences(rng, address, application, protocol, has_envoy=has_envoy),
+                    idle_close_differences(rng, address, application, protocol),
+                )
             differences += [f"{path}, {protocol}: {difference}" for difference in found]
     assert not differences, "\n".join([f"seed {seed}: {len(differences)} differences", *differences[:20]])
 

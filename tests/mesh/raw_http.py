@@ -22,13 +22,15 @@ DATA, HEADERS, RST_STREAM, SETTINGS, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION =
 END_STREAM, ACK, END_HEADERS = 1, 1, 4
 HEADER_TABLE_SIZE, MAX_CONCURRENT_STREAMS, INITIAL_WINDOW_SIZE = 1, 3, 4
 FRAME_BYTES = 16384
+RESET_CODES = (0, 2, 8)
+"""NO_ERROR, INTERNAL_ERROR and CANCEL."""
 CLOSED = (ConnectionError, ssl.SSLError)
 """The errors of a connection that the peer has closed. A timeout is not one of them."""
 
 
 @dataclass
 class Entrance:
-    """A listener on the loopback address."""
+    """A listener on this host."""
 
     name: str
     port: int
@@ -36,9 +38,10 @@ class Entrance:
     sni: str | None = None
     source: str | None = None
     """The client's loopback address."""
+    address: str = "127.0.0.1"
 
     def connect(self) -> socket.socket:
-        connection = socket.create_connection(("127.0.0.1", self.port), TIMEOUT, None if self.source is None else (self.source, 0))
+        connection = socket.create_connection((self.address, self.port), TIMEOUT, None if self.source is None else (self.source, 0))
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         return self.tls.wrap_socket(connection, server_hostname=self.sni) if self.tls else connection
 
@@ -115,7 +118,7 @@ def pseudo(path: str, method: str = "GET", authority: str = "x") -> Fields:
     return [(":method", method), (":scheme", "http"), (":authority", authority), (":path", path)]
 
 
-def _status(block: bytes) -> int:
+def decode_status(block: bytes) -> int:
     """Decodes the first field of a response, which is its status. The dynamic table must have the size 0."""
     block = block.lstrip(b"\x20")
     if block[0] & 0x80:
@@ -180,7 +183,7 @@ class Http2:
             if kind == GOAWAY and any(payload[4:8]) or (kind, of) == (RST_STREAM, stream):
                 break
             if (kind, of) == (HEADERS, stream) and seen.status < 200:
-                seen.status = _status(payload)
+                seen.status = decode_status(payload)
             if of == stream and kind in (DATA, HEADERS) and flags & END_STREAM:
                 seen.complete = True
                 break

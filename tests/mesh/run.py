@@ -32,6 +32,7 @@ import imported_gateways  # noqa: F401
 import inbound_policy  # noqa: F401
 import observing
 import random_entries  # noqa: F401
+import resilience  # noqa: F401
 import route_policy  # noqa: F401
 import sidecars  # noqa: F401
 import survival  # noqa: F401

@@ -7,7 +7,7 @@ import http.client
 import queue
 import socket
 import threading
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import IO, TYPE_CHECKING
 
 import raw_http as raw
@@ -57,6 +57,8 @@ class Exchange:
     uploads: queue.Queue[bytes] = field(default_factory=queue.Queue, repr=False)
     target: str | None = None
     """As an HTTP/1 application got it."""
+    arrivals: list[bool] = field(default_factory=list)
+    """For each time that the application got the request, whether its connection was reused."""
 
     @classmethod
     def generate(cls, rng: random.Random, fault: str, queries: Sequence[str]) -> Exchange:
@@ -90,7 +92,7 @@ class Exchange:
         request = self.request()
         client.sendall(request[: self.first_piece])
         client.sendall(request[self.first_piece :])
-        status, download, upload = 0, BROKEN, b"missing"
+        status, download = 0, BROKEN
         if self.fault == "upload":
             self.begun.wait(PATIENCE)
         else:
@@ -99,14 +101,26 @@ class Exchange:
                 status, download = response.status, response.read()
         if self.fault:
             (reset if self.is_reset else socket.socket.close)(client)
+        return self.difference(status, download)
+
+    def difference(self, status: int, download: bytes) -> str | None:
+        """Judges what the client got, once the application has seen the upload end."""
+        upload = b"missing"
         with contextlib.suppress(queue.Empty):
             upload = self.uploads.get(timeout=PATIENCE)
         is_broken = download == BROKEN or status in (502, 503)
-        is_download_right = is_broken if self.fault else download == pattern(self.download)
+        must_break = any(self.arrivals) if self.fault == "idle close" else self.fault
+        is_download_right = is_broken if must_break else download == pattern(self.download)
         is_upload_right = upload == (BROKEN if self.fault == "upload" else pattern(self.upload))
-        if is_download_right and is_upload_right and self.target in (None, f"/?{self.query}"):
+        if is_download_right and is_upload_right and len(self.arrivals) == 1 and self.target in (None, f"/?{self.query}"):
             return None
         return f"the client got {status} {download[:120]!r}, and the application {upload[:20]!r}"
+
+    def arrive(self, *, is_reused: bool) -> Exchange:
+        """Returns what the application is to do. An `idle close` crosses the request on a reused connection, and spares a new one."""
+        self.arrivals.append(is_reused)
+        self.begun.set()
+        return replace(self, fault="no response" if is_reused else "") if self.fault == "idle close" else self
 
 
 class Application:
@@ -128,13 +142,13 @@ class Application:
             (self.serve_http2 if stream.peek(3).startswith(b"PRI") else self.serve_http1)(connection, stream)
 
     def serve_http1(self, connection: socket.socket, stream: IO[bytes]) -> None:
-        while line := stream.readline():
+        for earlier, line in enumerate(stream):
             request = Request("", line.decode().split(" ")[1], read_fields(stream))
             if not (exchange := self.exchange):
                 connection.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
                 continue
             exchange.target = request.target
-            exchange.begun.set()
+            exchange = exchange.arrive(is_reused=earlier > 0)
             with contextlib.suppress(OSError, EOFError, ValueError):
                 read_body(stream, request)
             exchange.uploads.put(request.body if request.complete else BROKEN)
@@ -148,25 +162,28 @@ class Application:
     def serve_http2(self, connection: socket.socket, stream: IO[bytes]) -> None:
         stream.read(24)
         connection.sendall(frame(raw.SETTINGS, 0, 0) + frame(raw.WINDOW_UPDATE, 0, 0, (1 << 30).to_bytes(4, "big")))
-        uploads: dict[int, bytes] = {}
+        uploads: dict[int, tuple[Exchange, bytearray]] = {}
         for kind, flags, number, payload in raw.read_frames(stream):
-            exchange = self.exchange
             if kind in (raw.SETTINGS, raw.PING) and not flags & raw.ACK:
                 connection.sendall(frame(kind, raw.ACK, 0, payload if kind == raw.PING else b""))
-            elif kind == raw.HEADERS and not exchange:
+            elif kind == raw.HEADERS and self.exchange:
+                uploads[number] = self.exchange.arrive(is_reused=number > 1), bytearray()
+            elif kind == raw.HEADERS:
                 connection.sendall(header_frames(number, [(":status", "200")]))
-            elif kind == raw.HEADERS and exchange:
-                uploads[number] = b""
-                exchange.begun.set()
-            elif kind == raw.RST_STREAM and exchange and number in uploads:
+            if number not in uploads:
+                continue
+            exchange, body = uploads[number]
+            if kind == raw.DATA:
+                body += payload
+            if kind == raw.RST_STREAM:
+                del uploads[number]
                 exchange.uploads.put(BROKEN)
-            elif kind == raw.DATA and exchange:
-                uploads[number] += payload
-                if flags & raw.END_STREAM:
-                    exchange.uploads.put(uploads.pop(number))
-                    connection.sendall(http2_response(exchange, number))
-                    if exchange.fault and not exchange.is_reset:
-                        return
+            elif kind in (raw.HEADERS, raw.DATA) and flags & raw.END_STREAM:
+                del uploads[number]
+                exchange.uploads.put(bytes(body))
+                connection.sendall(http2_response(exchange, number))
+                if exchange.fault and not exchange.is_reset:
+                    return
 
 
 def http2_response(exchange: Exchange, stream: int) -> bytes:
@@ -176,6 +193,5 @@ def http2_response(exchange: Exchange, stream: int) -> bytes:
         body = pattern(exchange.download // 2 if exchange.fault else exchange.download)
         frames += header_frames(stream, [(":status", "200"), *length], end=False) + data_frames(stream, body, end=not exchange.fault)
     if exchange.fault and exchange.is_reset:
-        # NO_ERROR, INTERNAL_ERROR or CANCEL.
-        frames += frame(raw.RST_STREAM, 0, stream, (0, 2, 8)[exchange.first_piece % 3].to_bytes(4, "big"))
+        frames += frame(raw.RST_STREAM, 0, stream, raw.RESET_CODES[exchange.first_piece % 3].to_bytes(4, "big"))
     return frames
