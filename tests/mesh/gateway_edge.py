@@ -94,7 +94,7 @@ def priorities(dc: Datacenter, port: int) -> None:
     statuses(dc, port, {malformed: [{"path": "/internal/x", "host": f"shop.example{end}"} for end in (":x", ":80.a", ":80:80")]})
     statuses(dc, port, {403: [{"path": "/internal/x", "host": "shop.example:"}]})
     dc.entry("http-route", "all", Parents=parents("one"), Rules=[rule("/", "s1")])
-    statuses(dc, port, {200: [{"host": "[::1]:80"}], 403: [{"host": "shop.example.."}]})
+    statuses(dc, port, {200: [{"host": "[::1]:80"}], 403: [{"host": host} for host in ("shop.example..", "shop.example;.a", "%73hop.example")]})
 
 
 def mutual_tls_application(dc: Datacenter) -> int:

@@ -302,10 +302,8 @@ impl<'a> Rules<'a> {
             }
             Filter::DenyAmbiguous { host } => {
                 let (name, port) = split_port(request.head.authority());
-                // URL parsers disagree on where a host with other characters ends.
-                let is_plain = name.starts_with('[')
-                    || name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._~".contains(&b));
-                let is_odd = !is_plain
+                // Some URL parsers end a host at these characters, or decode it.
+                let is_odd = name.contains([';', '%', '\''])
                     || name.ends_with('.')
                     || port.is_some_and(|port| !(1..=5).contains(&port.len()));
                 let denied = *host && is_odd || path::has_parent_segment(request.head.target.path());

@@ -20,7 +20,7 @@ use serde_json::{Value as Json, json};
 /// with parameters, as in `..;a`.
 const HIDDEN_PARENT: &str = r"(?i).*(?:/|%2f|%5c)(?:\.|%2e){2}(?:(?:/|%2f|%5c|;|%3b).*)?";
 /// Matches a host without a final dot, or an IPv6 address, and an optional port.
-const PLAIN_AUTHORITY: &str = r"(?:[\w.~-]*[\w~-]|\[[0-9A-Fa-f:.]+\])?(?::[0-9]{1,5})?";
+const PLAIN_AUTHORITY: &str = r"(?:[^:;%'\[\]]*[^:;%'.\[\]]|\[[0-9A-Fa-f:.]+\])?(?::[0-9]{1,5})?";
 /// Headers in which Envoy describes a request to the application. It removes a client's own only with `use_remote_address`, if at all.
 const ENVOY_HEADERS: [&str; 3] =
     ["x-envoy-original-path", "x-envoy-original-host", "x-envoy-external-address"];

@@ -190,7 +190,7 @@ fn ambiguous_hosts_and_paths_are_denied() {
     for (line, host, expected) in [
         ("GET /", "a:65535", [0, 0]),
         ("GET /", "a.", [0, 403]),
-        ("GET /", "[::1]:80", [0, 0]),
+        ("GET /", "a+b", [0, 0]),
         ("GET /", "a;.b", [0, 403]),
         ("GET /", "%61", [0, 403]),
         ("GET /", "a:", [0, 403]),
