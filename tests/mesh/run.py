@@ -30,6 +30,7 @@ import gateways  # noqa: F401
 import hazards  # noqa: F401
 import imported_gateways  # noqa: F401
 import inbound_policy  # noqa: F401
+import metric_tags  # noqa: F401
 import observing
 import random_entries  # noqa: F401
 import resilience  # noqa: F401

@@ -481,7 +481,11 @@ fn drains(agent: &Agent, gateway: &mut Gateway) -> Result<()> {
     let status = gateway.child.wait_end(PATIENCE).context("it does not end")?;
     ensure!(status.success(), "{status}\n{}", gateway.logged());
     println!("it ended {:?} after its last tunnel", closed.elapsed());
-    ensure!(gateway.logged().contains("closed=0"), "{}", gateway.logged());
+    ensure!(
+        ["tunnel opens", "tunnel ended", "closed=0"].iter().all(|text| gateway.logged().contains(text)),
+        "{}",
+        gateway.logged()
+    );
     Ok(())
 }
 

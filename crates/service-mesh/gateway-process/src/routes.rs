@@ -130,7 +130,7 @@ impl Routes {
             );
         }
         for (name, route) in &out.by_cluster {
-            if !matches!(route.kind, Kind::ExportedService | Kind::RemoteService) {
+            if name.contains('.') && !matches!(route.kind, Kind::ExportedService | Kind::RemoteService) {
                 out.by_name.insert(name.clone(), route.clone());
             }
         }

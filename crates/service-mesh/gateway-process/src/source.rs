@@ -40,7 +40,7 @@ pub(crate) struct Source {
 
 /// Why a request for plans has failed.
 enum Miss {
-    /// The agent does not know the gateway, or is too old.
+    /// The agent does not know the gateway, refuses its token, or is too old.
     NoPlans(String),
     /// The catalog could not be read either, or only in part.
     Error(String),
@@ -49,23 +49,34 @@ enum Miss {
 impl Source {
     /// Runs until the first plans are unusable.
     pub(crate) async fn follow(&self) -> Result<Infallible, RunError> {
-        let mut delay = FIRST_PLANS_TIMEOUT;
+        // The catalog has no routes for the services of another partition.
+        let is_in_partition = self
+            .agent
+            .api
+            .client()
+            .tenancy()
+            .iter()
+            .any(|(key, name)| *key == "partition" && name != "default");
+        let timeout = if is_in_partition { Duration::MAX } else { LOST_PLANS_TIMEOUT };
+        let mut has_routes = false;
         loop {
             let mut next = tokio::select! {
                 first = self.next_plans(None, Duration::MAX) => first,
-                error = self.follow_catalog(delay) => return Err(error),
+                error = self.follow_catalog(has_routes) => return Err(error),
             };
             tracing::info!("configuration source: the agent's plans");
             while let Some(Fetched { hash, resources, omitted }) = next {
                 self.publish(resources, omitted).await?;
-                next = self.next_plans(hash, LOST_PLANS_TIMEOUT).await;
+                next = self.next_plans(hash, timeout).await;
             }
-            delay = Duration::ZERO;
+            has_routes = true;
         }
     }
 
-    async fn follow_catalog(&self, delay: Duration) -> RunError {
-        sleep(delay).await;
+    async fn follow_catalog(&self, has_routes: bool) -> RunError {
+        if !has_routes {
+            sleep(FIRST_PLANS_TIMEOUT).await;
+        }
         tracing::warn!(
             "configuration source: the catalog, without namespaces, partitions or exported HTTP services"
         );
@@ -78,7 +89,7 @@ impl Source {
             self.tasks.clone(),
             RngSeed::from_os(),
         );
-        follower.run(|table| self.publish(table.plans(), BTreeSet::new())).await
+        follower.run(has_routes, |table| self.publish(table.plans(), BTreeSet::new())).await
     }
 
     async fn publish(
@@ -137,8 +148,8 @@ impl Source {
             Ok(fetched) if fetched.resources.iter().any(|plan| matches!(plan, Resource::Listener(_))) => {
                 Ok(fetched)
             }
-            Ok(_) => Err(Miss::NoPlans("it sent no listener; it may be older than 0.2.0".to_owned())),
-            Err(error @ ClientError::Status { status: 404 | 501, .. }) => {
+            Ok(_) => Err(Miss::NoPlans("it sent no listener; it is older than 0.2.0, or envoy_gateway_no_default_bind leaves no address".to_owned())),
+            Err(error @ ClientError::Status { status: 403 | 404 | 501, .. }) => {
                 Err(Miss::NoPlans(error.to_string()))
             }
             Err(error) => {

@@ -53,6 +53,7 @@ pub(crate) async fn serve(
         .as_ref()
         .and_then(|observer| observer.counters(record.cluster.as_ref()?));
     let tunnel = counters.map(OpenTunnel::new);
+    log_tunnel(client, &record, "tunnel opens");
     let is_guarded =
         chain.plan().access.is_some() || chain.plan().tls.is_some() || chain.listener.plan.edge.is_some();
     let authorizers = plan.authorizers.clone();
@@ -111,10 +112,22 @@ pub(crate) async fn serve(
         }
     }
     (record.received, record.sent) = (traffic.received.get(), traffic.sent.get());
+    log_tunnel(client, &record, "tunnel ended");
     if let Some(chain) = logged {
         record.duration = Some(shared.common.now() - start);
         client.log(&chain, &record);
     }
+}
+
+fn log_tunnel(Client { facts, .. }: &Client, record: &Record, event: &str) {
+    let peer = facts.remote.map(tracing::field::display);
+    tracing::debug!(
+        peer,
+        name = facts.server_name.as_deref(),
+        backend = record.host.as_deref(),
+        details = record.details,
+        "{event}"
+    );
 }
 
 /// Closes a connection without an upstream. A mesh or terminating gateway that would have passed TLS through sends an alert first.

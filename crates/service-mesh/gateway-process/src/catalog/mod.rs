@@ -111,8 +111,12 @@ impl Follower {
         }
     }
 
-    /// Publishes a table after each change, until that fails.
-    pub async fn run<E, F: Future<Output = Result<(), E>>>(mut self, publish: impl Fn(Table) -> F) -> E {
+    /// Publishes a table after each change, until that fails. If the gateway `has_routes`, failed queries must not leave it with fewer.
+    pub async fn run<E, F: Future<Output = Result<(), E>>>(
+        mut self,
+        has_routes: bool,
+        publish: impl Fn(Table) -> F,
+    ) -> E {
         let myself = watch::until_answered(&self.common, "/v1/agent/self", shapes::agent_self).await;
         tracing::info!(
             datacenter = myself.datacenter,
@@ -124,16 +128,27 @@ impl Follower {
         let mut has_published = false;
         loop {
             self.watch_what_is_wanted();
+            let mut apply = |update| match update {
+                Update::Refused(read)
+                    if has_routes && !matches!(read, Read::Peer(_) | Read::Endpoints(_)) =>
+                {
+                    false
+                }
+                update => self.model.apply(update),
+            };
             // `common` holds a sender.
             let mut changed = tokio::select! {
-                Some(update) = self.updates.recv() => self.model.apply(update),
-                () = sleep_until(deadline), if !has_published => false,
+                Some(update) = self.updates.recv() => apply(update),
+                () = sleep_until(deadline), if !has_published && !has_routes => false,
             };
             while let Ok(more) = self.updates.try_recv() {
-                changed |= self.model.apply(more);
+                changed |= apply(more);
             }
-            let is_due =
-                if has_published { changed } else { self.model.complete() || Instant::now() >= deadline };
+            let is_due = if has_published {
+                changed
+            } else {
+                self.model.complete() || !has_routes && Instant::now() >= deadline
+            };
             if is_due {
                 has_published = true;
                 if let Err(error) = publish(Table::new(self.model.world())).await {

@@ -68,6 +68,10 @@ impl Fake {
 }
 
 fn start() -> (Arc<Fake>, Gateway, Tasks) {
+    start_with(false)
+}
+
+fn start_with(has_routes: bool) -> (Arc<Fake>, Gateway, Tasks) {
     let fake = Arc::new(Fake {
         answers: Mutex::default(),
         index: Sender::new(1),
@@ -92,7 +96,7 @@ fn start() -> (Arc<Fake>, Gateway, Tasks) {
             std::future::ready(Ok(()))
         };
         tokio::select! {
-            () = follower.run(publish) => {}
+            () = follower.run(has_routes, publish) => {}
             () = shutdown.wait() => {}
         }
     });
@@ -216,4 +220,19 @@ async fn more_services_than_connections_take_turns() {
     })
     .await;
     assert!(changed.elapsed() < Duration::from_secs(8), "{:?}", changed.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_queries_do_not_replace_earlier_routes() {
+    let (fake, gateway, _tasks) = start_with(true);
+    for (path, body) in [
+        ("/v1/connect/ca/roots", "{}"),
+        ("/v1/config/service-resolver", "[]"),
+        ("/v1/internal/federation-states/mesh-gateways", "{}"),
+    ] {
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        assert!(!gateway.is_ready(), "{path}");
+        fake.set(path, body);
+    }
+    until("a table", || gateway.is_ready()).await;
 }

@@ -206,20 +206,27 @@ pub(super) async fn until_answered<T>(
     let mut rng = common.seed.fork(path);
     let mut attempt = 0;
     loop {
-        let why = match common.api.get(path, &[], SLACK).await {
-            Ok(reply) if reply.status == 200 => match read(&reply.body) {
-                Ok(found) => {
-                    if common.metrics.agent_answered() {
-                        common.api.returned();
-                    }
-                    return found;
+        match common.api.get(path, &[], SLACK).await {
+            Err(error) => common.metrics.agent_failed(&error),
+            Ok(reply) => {
+                if common.metrics.agent_answered() {
+                    common.api.returned();
                 }
-                Err(e) => format!("{path}: {e}"),
-            },
-            Ok(reply) => format!("{path}: status {}", reply.status),
-            Err(e) => e,
-        };
-        common.metrics.agent_failed(&why);
+                let found = if reply.status == 200 {
+                    read(&reply.body)
+                } else {
+                    Err(format!("status {}", reply.status))
+                };
+                match found {
+                    Ok(found) => return found,
+                    Err(error) if attempt == 0 => {
+                        tracing::warn!(path, error, "cannot read the agent's settings; retrying")
+                    }
+                    Err(_) => {}
+                }
+                common.metrics.agent_errors.fetch_add(1, Relaxed);
+            }
+        }
         tokio::time::sleep(pause(attempt, &mut rng)).await;
         attempt += 1;
     }

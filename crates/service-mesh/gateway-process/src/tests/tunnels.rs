@@ -3,6 +3,7 @@
 use super::{backend, dial, gateway, hello, limits, nobody, table, until};
 use crate::routes::Kind;
 use proxy::{Drain, Limits};
+use serde_json::json;
 use std::{net::SocketAddr, time::Duration};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -244,4 +245,21 @@ async fn a_side_that_breaks_ends_the_tunnel() {
     drop(behind);
     assert!(client.read_to_end(&mut Vec::new()).await.is_err());
     until("the tunnel ends", || gateway.metrics.active() == 0).await;
+}
+
+#[tokio::test]
+async fn an_sni_cannot_name_the_trace_collector() {
+    let (gateway, addr) = gateway(limits());
+    gateway.publish(table(&[], &[])).await;
+    let endpoint =
+        json!({ "host": "localhost", "port": nobody().await.port(), "healthy": true, "weight": 1 });
+    let discovery =
+        json!({ "Dns": { "groups": [{ "endpoints": [endpoint] }], "all": true, "background": true } });
+    let changed = serde_json::from_value(
+        json!([{ "Cluster": { "name": "local_otel_tracing", "discovery": discovery } }]),
+    )
+    .unwrap();
+    gateway.proxy.apply(proxy_plan::Update { changed, removed: Vec::new() }).await;
+    dial(addr, "local_otel_tracing").await.read_to_end(&mut Vec::new()).await.unwrap();
+    assert_eq!(gateway.refusals("unknown_server_name"), 1);
 }

@@ -132,7 +132,9 @@ impl<'a> Call<'a> {
                 Some(healthy.chain(members).find_map(|member| self.choose_in(&member, failed))?)
             }
             _ => {
-                if let Some(resolved) = cluster.resolved.as_ref().filter(|resolved| !resolved.initialized()) {
+                if let Some(resolved) = cluster.resolved.as_ref().filter(|resolved| !resolved.initialized())
+                    && !cluster.has_available(shared.common.now())
+                {
                     let limit = cluster.plan.connect_timeout.unwrap_or(proxy_plan::defaults::CONNECT_TIMEOUT);
                     let _ = Box::pin(tokio::time::timeout(limit, resolved.wait())).await;
                 }

@@ -53,7 +53,7 @@ pub(crate) struct Cluster {
     epoch: u64,
     /// Later plans have higher numbers.
     pub(super) serial: u64,
-    /// Set once its host names were looked up.
+    /// Set once a lookup has given it an endpoint, or all have ended.
     pub(super) resolved: Option<Box<SetOnce<()>>>,
     warnings: Throttle,
     /// For TCP connections that got no endpoint.
@@ -160,9 +160,12 @@ impl Cluster {
         self.plan.breakers.unwrap_or_default()
     }
 
-    /// Whether it forwards bytes as they are, to its own endpoints.
+    /// Whether it forwards bytes as they are, to its own endpoints. The proxy's own clusters, such as that of a trace collector, have no
+    /// dot in their names.
     pub(crate) fn passes_through(&self) -> bool {
-        self.plan.tls.is_none() && matches!(self.plan.discovery, Discovery::Catalog | Discovery::Dns { .. })
+        self.plan.name.contains('.')
+            && self.plan.tls.is_none()
+            && matches!(self.plan.discovery, Discovery::Catalog | Discovery::Dns { .. })
     }
 
     /// Identifies the TLS settings, certificate and roots of a new connection.

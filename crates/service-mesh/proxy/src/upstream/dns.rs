@@ -2,15 +2,19 @@
 
 use super::Cluster;
 use crate::common::Common;
+use futures_util::{StreamExt as _, stream};
 use proxy_plan::{Discovery, Endpoint, Str};
 use std::{
     collections::{BTreeMap, BTreeSet},
+    io,
     net::IpAddr,
     sync::{Arc, Weak},
     time::Duration,
 };
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+/// Concurrent lookups of one cluster. Each takes a thread.
+const LOOKUPS_MAX: usize = 4;
 
 /// The addresses of each host name.
 pub(super) type Known = BTreeMap<Str, BTreeSet<Str>>;
@@ -28,10 +32,12 @@ pub(super) async fn follow(common: Arc<Common>, cluster: Weak<Cluster>, mut know
     while let Some(cluster) = cluster.upgrade() {
         let Discovery::Dns { groups, all, .. } = &cluster.plan.discovery else { return };
         let hosts = groups.iter().flat_map(|group| &group.endpoints).map(|endpoint| &endpoint.host);
-        for name in hosts.filter(|host| host.parse::<IpAddr>().is_err()).collect::<BTreeSet<_>>() {
-            match tokio::net::lookup_host((name.as_str(), 0)).await {
+        let names: BTreeSet<Str> = hosts.filter(|host| host.parse::<IpAddr>().is_err()).cloned().collect();
+        let mut lookups = stream::iter(names).map(lookup).buffer_unordered(LOOKUPS_MAX);
+        while let Some((ref name, result)) = lookups.next().await {
+            match result {
                 Ok(found) => {
-                    let chosen = choose(found.map(|at| at.ip()).collect(), *all, known.get(name));
+                    let chosen = choose(found, *all, known.get(name));
                     known.insert(name.clone(), chosen);
                     failing.remove(name);
                 }
@@ -39,6 +45,15 @@ pub(super) async fn follow(common: Arc<Common>, cluster: Weak<Cluster>, mut know
                     tracing::warn!(%name, %error, "cannot resolve an endpoint");
                 }
                 Err(_) => {}
+            }
+            // A slow name must not delay the first connection.
+            if let Some(resolved) =
+                cluster.resolved.as_ref().filter(|resolved| !resolved.initialized() && !cluster.is_replaced())
+            {
+                cluster.place(groups, common.now(), |endpoint| addresses(endpoint, &known));
+                if cluster.has_available(common.now()) {
+                    let _ = resolved.set(());
+                }
             }
         }
         let is_replaced = cluster.is_replaced();
@@ -52,6 +67,12 @@ pub(super) async fn follow(common: Arc<Common>, cluster: Weak<Cluster>, mut know
         drop(cluster);
         tokio::time::sleep(REFRESH_INTERVAL).await;
     }
+}
+
+async fn lookup(name: Str) -> (Str, io::Result<Vec<IpAddr>>) {
+    let found =
+        tokio::net::lookup_host((name.as_str(), 0)).await.map(|found| found.map(|at| at.ip()).collect());
+    (name, found)
 }
 
 /// The IPv4 addresses if there are any. Unless `all` are wanted, one of them: the previous one while it is listed.

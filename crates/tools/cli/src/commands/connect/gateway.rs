@@ -82,7 +82,7 @@ pub(crate) static COMMAND: Command = Command {
         Flag::new(
             "connect-timeout",
             Kind::Text,
-            "Timeout for connecting to each backend. Default: from config entries, or 5s.",
+            "Timeout for connecting to each backend. Default: 5s, unless a policy sets it.",
         ),
         Flag::new("no-splice", Kind::Bool, "Copy data in user space instead of using splice(2)."),
         Flag::new("log-level", Kind::Text, "Log level: TRACE, DEBUG, INFO (default), WARN or ERR."),
