@@ -9,6 +9,7 @@ use crate::{
     spans::Spans,
     stats::Registry,
     tls::{Environment, Secrets},
+    when_woken::when_woken,
 };
 use parking_lot::Mutex;
 use proxy_plan::Str;
@@ -18,6 +19,7 @@ use rand::{
 };
 use runtime::{RngSeed, Tasks, WallClock};
 use std::{
+    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -129,10 +131,11 @@ impl Common {
     pub(crate) fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         let (stop, task) = (self.context.tasks.shutdown().child(), Box::pin(task));
         self.context.tasks.spawn(name, async move {
+            let stopped = pin!(stop.wait());
             tokio::select! {
                 biased;
                 () = task => {}
-                () = stop.wait() => {}
+                () = when_woken(stopped) => {}
             }
         });
     }

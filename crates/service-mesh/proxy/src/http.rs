@@ -30,6 +30,7 @@ use crate::{
     drain::Drain,
     snapshot::{Chain, ChainStats},
     stream::Stream,
+    when_woken::when_woken,
 };
 use peer::Peer;
 use proxy_core::connection::HTTP2_PREFACE;
@@ -48,7 +49,8 @@ pub(crate) async fn serve(
     let _open = stats.open.hold(u64::MAX);
     let peer = Arc::new(Peer::new(client, chain, stats.clone()));
     {
-        let mut closing = pin!(peer.closing(&mut changes));
+        let closing = pin!(peer.closing(&mut changes));
+        let mut closing = pin!(when_woken(closing));
         let is_http2 = Box::pin(async {
             tokio::select! {
                 biased;

@@ -28,6 +28,7 @@ mod throttle;
 mod tls;
 mod traffic;
 mod upstream;
+mod when_woken;
 
 pub use self::{
     common::Context,

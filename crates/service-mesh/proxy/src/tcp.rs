@@ -13,6 +13,7 @@ use crate::{
     stream::{Io, Stream, Transport},
     traffic::{End, Traffic, after},
     upstream::{Call, Failure},
+    when_woken::when_woken,
 };
 use gateway::{Count, hello::fatal_alert};
 use proxy_core::{
@@ -90,9 +91,11 @@ pub(crate) async fn serve(
         }
     };
     let [idle, total] = [lifetime.idle, lifetime.total].map(|limit| unless_zero(limit.unwrap_or_default()));
+    let denial = pin!(denied(&mut changes, is_allowed));
+    let exit = pin!(traffic.idle_at_exit(shared, client.role));
     tokio::select! {
         biased;
-        () = denied(&mut changes, is_allowed) => {
+        () = when_woken(denial) => {
             let caller = client.facts.identity().unwrap_or("its client");
             tracing::info!(listener = %client.facts.listener, "a connection was closed: {caller} is no longer allowed");
             record.details = "rbac_access_denied_matched_policy[none]";
@@ -105,7 +108,7 @@ pub(crate) async fn serve(
             }
             Err(_) => record.details = "connection_reset",
         },
-        () = traffic.idle_at_exit(shared, client.role) => record.details = "idle_at_exit",
+        () = when_woken(exit) => record.details = "idle_at_exit",
         () = after(total) => {
             stats.expirations.increment();
             record.flag("DT");

@@ -52,13 +52,17 @@ impl Traffic {
     pub(crate) fn receive(&self, bytes: usize) {
         self.received.add(bytes);
         self.steps.increment();
-        self.awaits_answer.fetch_or(bytes > 0, Relaxed);
+        if bytes > 0 {
+            self.awaits_answer.store(true, Relaxed);
+        }
     }
 
     pub(crate) fn send(&self, bytes: usize) {
         self.sent.add(bytes);
         self.steps.increment();
-        self.awaits_answer.fetch_and(bytes == 0, Relaxed);
+        if bytes > 0 {
+            self.awaits_answer.store(false, Relaxed);
+        }
     }
 
     pub(crate) fn queued(&self) -> u64 {
