@@ -172,6 +172,16 @@ def failures_deny(site: Site) -> None:
     site.dc.counts("built-in", "http.public_listener.ext_authz.response", "error")
 
 
+def gateways_call_a_service_without_a_route(site: Site) -> None:
+    site.dc.service("opa", port=site.authorizer.port)
+    config = site.authorizer.config("http", "service")
+    config["HttpService"]["Target"] = {"Service": {"Name": "opa"}, "Timeout": "8s"}
+    for name in (f"{kind}-gateway" for kind in KINDS):
+        site.protect(name, config)
+        site.applies(name, "service")
+        assert site.call(name, "deny")["status"] == VERDICTS["deny"]
+
+
 def silent_instances_are_ejected(site: Site) -> None:
     dc, port = site.dc, free_port()
     dc.service("checker", ident="silent", port=site.authorizer.port)
@@ -206,6 +216,7 @@ if grpc:
             bodies = [{}, {"MaxRequestBytes": 9}, {"MaxRequestBytes": 9, "AllowPartialMessage": True, "PackAsBytes": True}]
             differences = [line for protocol in ("http", "grpc") for body in bodies for line in requests_agree(site, protocol, body)]
             assert not differences, "\n".join(["as (Envoy, built-in):", *differences])
+            gateways_call_a_service_without_a_route(site)
             failures_deny(site)
             silent_instances_are_ejected(site)
             connections_agree(site)

@@ -21,7 +21,7 @@ use filters::Filter;
 use proxy_plan::Fault;
 use serde_json::{Value as Json, json};
 use types::{
-    API_LEVEL,
+    API_LEVEL, Str, Tenancy,
     record::{EnvoyExtension, ServiceKind},
 };
 
@@ -49,8 +49,8 @@ struct Extension {
 enum Change {
     /// Looks at requests or connections on their way.
     Filter(Filter),
-    /// Calls an authorizer. With a plan, the built-in proxy can do so too.
-    Authorize(Filter, Option<Box<authorizer::Planned>>),
+    /// Calls an authorizer, which may be a mesh service. With a plan, the built-in proxy can do so too.
+    Authorize(Filter, Option<Box<authorizer::Planned>>, Option<(Tenancy, Str)>),
     /// Injects a fault into every request.
     Fault(Side, Fault),
     /// Tells of requests and connections.
@@ -146,6 +146,15 @@ impl Extensions {
     /// Clusters of services that they ask.
     pub(crate) fn clusters(&self) -> &[(String, Json)] {
         &self.clusters
+    }
+
+    /// The authorizers that are mesh services.
+    pub(crate) fn authorizer_services(&self) -> Vec<(Tenancy, Str)> {
+        let service = |extension: &Extension| match &extension.does {
+            Ok(Change::Authorize(_, _, service)) => service.clone(),
+            _ => None,
+        };
+        self.list.iter().filter_map(service).collect()
     }
 
     /// A resource as a message, with everything that extensions do to it, and why some do nothing.
@@ -259,7 +268,7 @@ impl Change {
         let (mut out, mut changed) = (value.clone(), false);
         match self {
             Self::Nothing => {}
-            Self::Filter(filter) | Self::Authorize(filter, _)
+            Self::Filter(filter) | Self::Authorize(filter, _, _)
                 if kind == Kind::Listener && of == Some(filter.side) =>
             {
                 changed = filter.add(&mut out)?;
@@ -377,7 +386,7 @@ mod tests {
     fn made(extensions: &[EnvoyExtension]) -> Extensions {
         let near = Neighbourhood {
             proxy: "connect-proxy",
-            tenancy: &types::Tenancy::default(),
+            tenancy: &Tenancy::default(),
             datacenter: "dc1",
             trust_domain: "x",
         };
@@ -441,7 +450,7 @@ mod tests {
 
     #[test]
     fn deprecated_fields_go_to_older_envoys_only() {
-        let tenancy = &types::Tenancy::default();
+        let tenancy = &Tenancy::default();
         let near = Neighbourhood { proxy: "connect-proxy", tenancy, datacenter: "dc1", trust_domain: "x" };
         let wasm =
             json!({ "PluginConfig": { "VmConfig": { "Code": { "Local": { "Filename": "/a.wasm" } } } } });

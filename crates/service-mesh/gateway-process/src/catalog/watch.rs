@@ -220,7 +220,7 @@ pub(super) async fn until_answered<T>(
                 match found {
                     Ok(found) => return found,
                     Err(error) if attempt == 0 => {
-                        tracing::warn!(path, error, "cannot read the agent's settings; retrying")
+                        tracing::warn!(path, error, "cannot read the agent's settings; retrying");
                     }
                     Err(_) => {}
                 }

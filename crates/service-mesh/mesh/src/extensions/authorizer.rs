@@ -110,7 +110,7 @@ pub(super) fn read(
         }),
         place: Place::read(given)?,
     };
-    Ok(Change::Authorize(filter, planned))
+    Ok(Change::Authorize(filter, planned, target.service))
 }
 
 /// Texts that are compared: `[{Exact = "a"}, {Prefix = "x-"}]`.

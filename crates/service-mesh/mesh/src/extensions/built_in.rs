@@ -23,7 +23,7 @@ impl Extensions {
     /// For a proxy that cannot call authorizers. They then need Envoy.
     pub(crate) fn discard_authorizer_plans(&mut self) {
         for extension in &mut self.list {
-            if let Ok(Change::Authorize(_, planned)) = &mut extension.does {
+            if let Ok(Change::Authorize(_, planned, _)) = &mut extension.does {
                 *planned = None;
             }
         }
@@ -32,7 +32,7 @@ impl Extensions {
     /// The clusters of the authorizers on the proxy's host.
     pub(crate) fn authorizer_clusters(&self) -> Vec<Cluster> {
         let each = self.list.iter().filter_map(|extension| match &extension.does {
-            Ok(Change::Authorize(_, Some(planned))) => planned.cluster.clone(),
+            Ok(Change::Authorize(_, Some(planned), _)) => planned.cluster.clone(),
             _ => None,
         });
         each.collect()
@@ -46,7 +46,7 @@ impl Extensions {
         either_side: bool,
     ) -> Option<&str> {
         for extension in &self.list {
-            if let Ok(Change::Authorize(filter, Some(planned))) = &extension.does
+            if let Ok(Change::Authorize(filter, Some(planned), _)) = &extension.does
                 && (either_side || Side::of(Kind::Listener, listener) == Some(filter.side))
                 && !planned.add(&filter.place, handler)
             {
@@ -74,7 +74,7 @@ impl Extensions {
         let patches =
             |patch: &Patch| patch.side.map_or(either_side || side.is_some(), is_on) && patch.names(&names);
         let concerned = |extension: &&Extension| match &extension.does {
-            Ok(Change::Filter(filter) | Change::Authorize(filter, None)) => is_on(filter.side),
+            Ok(Change::Filter(filter) | Change::Authorize(filter, None, _)) => is_on(filter.side),
             Ok(Change::Override(all)) => all.iter().any(patches),
             Ok(Change::Authorize(..) | Change::Fault(..) | Change::Log { .. } | Change::Nothing) => false,
             Err(_) => is_on(extension.side),

@@ -14,7 +14,7 @@ use entries::proxy::{headers, route_policy::read_fault_extension};
 use proxy_plan::Address;
 use serde_json::{Map, Value as Json, json};
 use service_config::server_name;
-use types::{Tenancy, record::EnvoyExtension};
+use types::{Str, Tenancy, record::EnvoyExtension};
 
 pub(super) const ROUTER: &str = "envoy.filters.http.router";
 const TCP_PROXY: &str = "envoy.filters.network.tcp_proxy";
@@ -168,6 +168,8 @@ pub(super) struct Target {
     pub(super) cluster: String,
     pub(super) uri: String,
     pub(super) timeout_ns: i64,
+    /// Set if it is an upstream.
+    pub(super) service: Option<(Tenancy, Str)>,
     /// Set unless it is an upstream.
     pub(super) local: Option<Address>,
     /// A cluster to add for it.
@@ -191,7 +193,14 @@ pub(super) fn target(
             or_own("Namespace", near.tenancy.namespace()),
         );
         let cluster = server_name("", name, &tenancy, near.datacenter, near.trust_domain).to_string();
-        return Ok(Target { uri: format!("http://{name}"), cluster, timeout_ns, local: None, new: None });
+        return Ok(Target {
+            uri: format!("http://{name}"),
+            cluster,
+            timeout_ns,
+            service: Some((tenancy, name.into())),
+            local: None,
+            new: None,
+        });
     }
     let uri = target.text("URI");
     let bad = || format!("Target.URI {uri:?}: write an address of this machine, as localhost:9191");
@@ -213,6 +222,7 @@ pub(super) fn target(
         cluster: own.to_owned(),
         uri,
         timeout_ns,
+        service: None,
         local: Some(Address::Tcp(host.into(), port)),
         new: Some((own.to_owned(), cluster)),
     })

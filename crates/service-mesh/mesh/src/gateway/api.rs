@@ -123,6 +123,7 @@ pub(crate) fn api_gateway(
             Err(why) => out.refused.push((Kind::Listener, listener.name.clone(), why)),
         }
     }
+    gateway.add_authorizers(&mut out);
     Some(out)
 }
 

@@ -52,6 +52,15 @@ impl Provider {
         };
         Some((provider["name"].as_str()?.to_owned(), Self { service, is_grpc, extension }))
     }
+
+    /// The extension for the `service-defaults` of an API gateway.
+    pub fn for_gateway(&self) -> EnvoyExtension {
+        let mut arguments = self.extension.arguments.as_ref().map(Opaque::to_json).unwrap_or_default();
+        arguments["ProxyType"] = "api-gateway".into();
+        // Agents of 0.2.0 would skip an inbound one.
+        arguments["ListenerType"] = "outbound".into();
+        EnvoyExtension { arguments: Some(Opaque::from_json(&arguments)), ..self.extension.clone() }
+    }
 }
 
 fn is_convertible(key: &str, value: &Json) -> bool {

@@ -104,7 +104,7 @@ fn local_rate_limit(patch: &Field<'_>) -> Option<InstanceRateLimits> {
 }
 
 /// The services of a scope that consists of whole services.
-pub(super) fn whole_services(scope: &[(Target, bool)]) -> Option<Vec<&Name>> {
+fn whole_services(scope: &[(Target, bool)]) -> Option<Vec<&Name>> {
     let services = scope.iter().map(|(target, whole)| match target {
         Target::Service(service) if *whole => Some(service),
         _ => None,

@@ -330,6 +330,27 @@ fn a_custom_policy_gets_its_authorizer_or_denies() {
 }
 
 #[test]
+fn a_custom_policy_protects_a_gateway_with_only_http_listeners() {
+    let config = "meshConfig: {extensionProviders: [{name: opa, envoyExtAuthzHttp: {service: opa.ops.svc}}]}";
+    let policy = "selector: {matchLabels: {istio: edge}}, action: CUSTOM, provider: {name: opa}, rules: [{}]";
+    for (protocol, expected) in [("HTTP", json!("api-gateway")), ("TCP", Json::Null)] {
+        let import = import(&[
+            &document("install.istio.io/v1alpha1", "IstioOperator", "istio", config),
+            &gateway(&format!("{{port: {{number: 80, name: a, protocol: {protocol}}}, hosts: ['*']}}")),
+            &document("security.istio.io/v1", "AuthorizationPolicy", "p, namespace: istio-system", policy),
+        ]);
+        assert_eq!(
+            import.json("service-defaults", "edge")["EnvoyExtensions"][0]["Arguments"]["ProxyType"],
+            expected
+        );
+        assert_eq!(
+            import.json("api-gateway", "edge")["Listeners"][0]["Access"].is_null(),
+            !expected.is_null()
+        );
+    }
+}
+
+#[test]
 fn tracing_takes_its_collector_from_the_mesh_configuration() {
     let config = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: istio, namespace: istio-system}\n\
                   data: {mesh: 'extensionProviders: [{name: otel, opentelemetry: {service: otel.ops.svc, port: 4317}}]'}\n";

@@ -178,6 +178,17 @@ impl Gateway<'_> {
         }))
     }
 
+    /// Adds the clusters of external authorizers, so that they need no route.
+    pub(super) fn add_authorizers(&self, out: &mut Resources) {
+        for (owner, service) in out.extensions().authorizer_services() {
+            if let Some(Ok(chain)) =
+                self.clusters.chain(&owner, &service, &Str::default(), &Overrides::default())
+            {
+                self.add_single(out, &chain);
+            }
+        }
+    }
+
     /// Adds the cluster of a chain that leads straight to one target, and returns its name.
     fn add_single(&self, out: &mut Resources, chain: &Chain) -> String {
         let Some(Node::Resolver(resolver)) = chain.nodes.get(&chain.start) else {
