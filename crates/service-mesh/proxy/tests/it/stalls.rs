@@ -5,6 +5,7 @@ use serde_json::json;
 use std::time::Duration;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::{TcpSocket, TcpStream},
     time::{sleep, timeout},
 };
 
@@ -46,4 +47,23 @@ async fn a_slow_reader_gets_all_that_was_sent_before_a_failed_write() {
         sleep(Duration::from_millis(80)).await;
     }
     assert_eq!(received, sent);
+}
+
+#[tokio::test]
+async fn an_upload_that_times_out_at_a_unix_socket_ends_with_a_reset() {
+    let rig = Rig::new();
+    let _application = rig.listen("app");
+    let reserved = TcpSocket::new_v4().unwrap();
+    reserved.set_reuseaddr(true).unwrap();
+    reserved.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = reserved.local_addr().unwrap();
+    let tcp = json!({ "cluster": "app", "lifetime": { "idle": Duration::from_secs(1) } });
+    let mut listener = rig.listener("in", json!([{ "handler": { "Tcp": tcp } }]));
+    listener["Listener"]["address"] = json!({ "Tcp": [address.ip(), address.port()] });
+    rig.apply(json!([rig.cluster("app", json!({})), listener])).await;
+
+    let mut client = TcpStream::connect(address).await.unwrap();
+    let error = tokio::io::copy(&mut tokio::io::repeat(0), &mut client).await.unwrap_err();
+    // After an orderly close, it would be a broken pipe.
+    assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
 }
