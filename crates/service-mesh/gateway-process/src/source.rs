@@ -42,7 +42,7 @@ pub(crate) struct Source {
 enum Miss {
     /// The agent does not know the gateway, refuses its token, or is too old.
     NoPlans(String),
-    /// The catalog could not be read either, or only in part.
+    /// The agent or the servers are unavailable, so the last routes stay.
     Error(String),
 }
 

@@ -4,9 +4,10 @@ use crate::{
     connection::{Connection, PeerCertificate, Session},
     decide::{Environment, Rules},
     routing::Router,
-    testing::{admit, head, plan, rng},
+    testing::{admit, head, mesh_connection, plan, rng},
 };
 use proptest::{collection::vec, prelude::*};
+use prost::Message as _;
 use proxy_plan::ClientAuth;
 use serde_json::{Value as Json, json};
 use std::time::Duration;
@@ -218,6 +219,47 @@ fn a_header_may_have_a_raw_value() {
         panic!("not allowed")
     };
     assert_eq!(allowed.request[0].2, "b");
+}
+
+#[test]
+fn only_listed_headers_reach_an_http_authorizer_and_a_denied_client() {
+    let listed = json!([{ "Exact": ["x-listed", true] }]);
+    let sent = [("x-listed", "1"), ("location", "/"), ("x-other", "1")];
+    let (connection, record, request) =
+        (Connection::default(), format::Record::default(), head("GET /", &sent));
+    let facts = Facts { request: Some(&request), ..Facts::new(&connection, &record, "") };
+    for (to_denied_client, kept) in [(listed.clone(), 2), (json!([]), 3)] {
+        let authorizer = plan(authorizer(
+            json!({ "Http": { "to_authorizer": listed, "to_denied_client": to_denied_client } }),
+        ));
+        assert_eq!(
+            check_request(&authorizer, &facts, None).unwrap().0.headers,
+            fields(&[("host", "a"), sent[0]])
+        );
+        let response = CheckResponse {
+            status: StatusCode::FOUND,
+            headers: fields(&sent),
+            body: "no".into(),
+            ..Default::default()
+        };
+        let Some(Verdict::Denied(reply)) = verdict(&authorizer, None, response) else { panic!("not denied") };
+        assert_eq!((HeaderMap::from_iter(reply.headers), reply.body), (fields(&sent[..kept]), "no".into()));
+    }
+}
+
+#[test]
+fn a_grpc_authorizer_gets_the_clients_address_and_learns_of_a_partial_body() {
+    let (connection, record, request) =
+        (mesh_connection("spiffe://a"), format::Record::default(), head("POST /", &[]));
+    let facts = Facts { request: Some(&request), ..Facts::new(&connection, &record, "") };
+    let authorizer = plan(authorizer(json!({ "Grpc": { "includes_certificate": false } })));
+    let (call, body) =
+        check_request(&authorizer, &facts, Some(&BodyPrefix { bytes: "a".into(), is_partial: true }))
+            .unwrap();
+    let sent = messages::CheckRequest::decode(&body[5..]).unwrap().attributes.unwrap();
+    assert_eq!(call.version, http::Version::HTTP_2);
+    assert_eq!(sent.source.unwrap().address.unwrap().socket_address.unwrap().address, "10.0.0.9");
+    assert_eq!(sent.request.unwrap().http.unwrap().headers["x-envoy-auth-partial-body"], "true");
 }
 
 proptest! {
