@@ -72,7 +72,8 @@ class Site:
         self.intentions(Permissions=PERMISSIONS)
         routes = [
             {"Match": {"HTTP": {"PathPrefix": "/files"}}, "Destination": {"PrefixRewrite": "/static/"}},
-            {"Match": {"HTTP": {"QueryParam": [{"Name": "impatient", "Present": True}]}}, "Destination": {"IdleTimeout": "300ms"}},
+            # This timeout also runs during the TLS handshake with the next sidecar.
+            {"Match": {"HTTP": {"QueryParam": [{"Name": "impatient", "Present": True}]}}, "Destination": {"IdleTimeout": "3s"}},
             {"Match": {"HTTP": {"PathPrefix": "/tagged"}}, "Destination": {"RequestHeaders": {"Set": {"x-tag": "route"}}}},
         ]
         dc.entry("service-router", "app", Routes=routes)

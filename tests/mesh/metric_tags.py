@@ -18,15 +18,13 @@ DOMAIN = "11111111-2222-3333-4444-555555555555.consul"
 
 def cluster_names() -> list[str]:
     """Targets of every length, also with a label that the expressions look for."""
-    targets = set()
+    names = []
     for length in range(1, 7):
         labels = list("abcdef"[:length])
-        targets.add(".".join(labels))
-        for at, word in itertools.product(range(length), ("consul", "internal", "external")):
-            # Beyond five labels, a name has dots of its own, and `consul` in it is ambiguous.
-            if length <= 5:
-                targets.add(".".join([*labels[:at], word, *labels[at + 1 :]]))
-    names = [f"{prefix}{target}.{routing}.{DOMAIN}" for prefix, target, routing in itertools.product(PREFIXES, sorted(targets), ROUTINGS)]
+        names += [prefix + ".".join([*labels, routing, DOMAIN]) for prefix, routing in itertools.product(PREFIXES, ROUTINGS)]
+        # Beyond five labels, a name has dots of its own, and `consul` in it is ambiguous.
+        for at, word in itertools.product(range(length if length <= 5 else 0), ("consul", "internal", "external")):
+            names.append(".".join([*labels[:at], word, *labels[at + 1 :], "internal", DOMAIN]))
     return [*names, "local_app", "server.dc2.consul", "one.server.dc1.consul"]
 
 
