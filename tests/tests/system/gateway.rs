@@ -410,6 +410,37 @@ fn a_new_process_takes_over_and_the_old_one_drains() -> Result<()> {
     moves_to(&agent, &new, "two").map(drop)
 }
 
+#[test]
+fn a_new_process_without_routes_does_not_take_over() -> Result<()> {
+    let agent = Agent::start(false)?;
+    let socket = format!("-hot-restart-socket={}", agent.dir.path().join("hot").display());
+    let old = Gateway::start(&agent, &[&socket])?;
+    let name = moves_to(&agent, &old, "one")?;
+
+    // An agent that answers from its cache, but cannot make plans.
+    let cut_off = TcpListener::bind("127.0.0.1:0")?;
+    let address = format!("-http-addr={}", cut_off.local_addr()?);
+    let _new = Gateway::start_at(&agent, old.addr, old.admin, &[&socket, &address])?;
+    let mut refused_plans = 0;
+    // With their backoff, so many requests outlast the wait of a process without a predecessor.
+    while refused_plans < 8 {
+        let mut stream = cut_off.accept()?.0;
+        let line = said(&mut stream, 18)?;
+        refused_plans += usize::from(line.contains("/agent/conn"));
+        let status = if line.contains("/agent/se") || line.contains("/catalog/") { 200 } else { 500 };
+        let body = if line.contains("/agent/self") { r#"{"Config":{"Datacenter":"dc1"}}"# } else { "{}" };
+        write!(
+            stream,
+            "HTTP/1.1 {status} -\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        )?;
+        stream.read_to_end(&mut Vec::new())?;
+    }
+    ensure!(!old.logged().contains("has taken over"), "{}", old.logged());
+    ensure!(said(&mut tls_client(old.addr, &name)?, 3)? == "one");
+    Ok(())
+}
+
 /// The agent dies, and comes back with nothing: the old routes serve on, and the gateway registers again.
 fn outlives_the_agent(agent: &mut Agent, gateway: &Gateway, name: &str, two: u16) -> Result<()> {
     let mut open = tls_client(gateway.addr, name)?;

@@ -16,10 +16,10 @@ pub(crate) struct Overrides {
 }
 
 impl Overrides {
-    /// Returns what it has left out.
-    pub(crate) fn apply(&self, plans: &mut Vec<Resource>) -> BTreeSet<String> {
+    /// Returns the resulting routes, and adds what it has left out to `omitted`.
+    pub(crate) fn apply(&self, plans: &mut Vec<Resource>, omitted: &mut BTreeSet<String>) -> Routes {
         let routes = Routes::of(plans);
-        let mut omitted = BTreeSet::new();
+        let omitted_before = omitted.len();
         let mut remove_loops = |cluster: &Str, groups: &mut [Group]| {
             let is_remote = routes.by_cluster.get(cluster).is_some_and(|route| route.kind.is_remote());
             for group in groups.iter_mut().filter(|_| is_remote) {
@@ -60,7 +60,7 @@ impl Overrides {
                 }))
             }));
         }
-        omitted
+        if omitted.len() == omitted_before { routes } else { Routes::of(plans) }
     }
 
     /// Tunnels are few and long-lived, so by default they go to the less busy backend, and one failure ejects it.

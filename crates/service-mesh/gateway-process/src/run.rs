@@ -12,6 +12,7 @@ use api_client::{Client, Settings, text::os_words};
 use proxy_process::{Process, RunError, Startup, Threads};
 use runtime::{ServiceManager, ServiceState, wildcard};
 use std::{cell::Cell, convert::Infallible, io, net::SocketAddr, sync::Arc};
+use tokio::sync::SetOnce;
 
 /// Runs the gateway until SIGTERM, SIGINT or a hot restart. Must not be called within a runtime.
 ///
@@ -48,8 +49,14 @@ pub fn run(
         if plan.registration.is_some() {
             console.say(&format!("Registered service: {}", plan.service));
         }
-        let source =
-            Source { agent, plans: process.plans(), metrics, overrides, tasks: threads.tasks.clone() };
+        let source = Source {
+            agent,
+            plans: process.plans(),
+            metrics,
+            overrides,
+            tasks: threads.tasks.clone(),
+            has_failed: SetOnce::new(),
+        };
         Ok(serve(process, &source).await?)
     })?
 }
@@ -61,8 +68,9 @@ async fn serve(process: Process, source: &Source) -> Result<(), RunError> {
         tracing::warn!(%error, "cannot notify the service manager");
         ServiceManager::default()
     });
+    let has_predecessor = process.has_predecessor();
     let follow = async {
-        let Err(error) = source.follow().await;
+        let Err(error) = source.follow(has_predecessor).await;
         error
     };
     let announce = async {

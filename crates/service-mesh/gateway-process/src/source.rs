@@ -8,7 +8,6 @@ use crate::{
     catalog::{AgentApi as _, Follower},
     metrics::Metrics,
     overrides::Overrides,
-    routes::Routes,
 };
 use api_client::ClientError;
 use proxy_plan::Resource;
@@ -20,12 +19,15 @@ use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::SetOnce,
+    time::{Instant, sleep},
+};
 
-/// How long the gateway waits for its first plans before it reads the catalog.
-const FIRST_PLANS_TIMEOUT: Duration = Duration::from_secs(2);
-/// The same for an agent that no longer has plans for it. It is longer than it takes to restore a lost registration.
-const LOST_PLANS_TIMEOUT: Duration = Duration::from_secs(15);
+/// Requests for plans count as failing once their backoff reaches this.
+const FAILING_BACKOFF: Duration = Duration::from_secs(1);
+/// How long plans may be missing or slow before the gateway reads the catalog. It is longer than it takes to restore a lost registration.
+const PLANS_TIMEOUT: Duration = Duration::from_secs(15);
 /// A new registration reaches the catalog within about this time.
 const RETRY_FIRST: Duration = Duration::from_millis(25);
 const RETRY_MAX: Duration = Duration::from_secs(5);
@@ -36,6 +38,8 @@ pub(crate) struct Source {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) overrides: Overrides,
     pub(crate) tasks: Tasks,
+    /// Set once requests for plans have failed repeatedly.
+    pub(crate) has_failed: SetOnce<()>,
 }
 
 /// Why a request for plans has failed.
@@ -47,8 +51,8 @@ enum Miss {
 }
 
 impl Source {
-    /// Runs until the first plans are unusable.
-    pub(crate) async fn follow(&self) -> Result<Infallible, RunError> {
+    /// Runs until the first plans are unusable. A predecessor's routes are protected like those of this process.
+    pub(crate) async fn follow(&self, has_predecessor: bool) -> Result<Infallible, RunError> {
         // The catalog has no routes for the services of another partition.
         let is_in_partition = self
             .agent
@@ -57,13 +61,16 @@ impl Source {
             .tenancy()
             .iter()
             .any(|(key, name)| *key == "partition" && name != "default");
-        let timeout = if is_in_partition { Duration::MAX } else { LOST_PLANS_TIMEOUT };
-        let mut has_routes = false;
+        let timeout = if is_in_partition { Duration::MAX } else { PLANS_TIMEOUT };
+        let mut next = if has_predecessor { self.next_plans(None, timeout).await } else { None };
+        let mut has_routes = has_predecessor;
         loop {
-            let mut next = tokio::select! {
-                first = self.next_plans(None, Duration::MAX) => first,
-                error = self.follow_catalog(has_routes) => return Err(error),
-            };
+            if next.is_none() {
+                next = tokio::select! {
+                    first = self.next_plans(None, Duration::MAX) => first,
+                    error = self.follow_catalog(has_routes) => return Err(error),
+                };
+            }
             tracing::info!("configuration source: the agent's plans");
             while let Some(Fetched { hash, resources, omitted }) = next {
                 self.publish(resources, omitted).await?;
@@ -74,9 +81,7 @@ impl Source {
     }
 
     async fn follow_catalog(&self, has_routes: bool) -> RunError {
-        if !has_routes {
-            sleep(FIRST_PLANS_TIMEOUT).await;
-        }
+        let _slow = tokio::time::timeout(PLANS_TIMEOUT, self.has_failed.wait()).await;
         tracing::warn!(
             "configuration source: the catalog, without namespaces, partitions or exported HTTP services"
         );
@@ -97,8 +102,7 @@ impl Source {
         mut resources: Vec<Resource>,
         mut omitted: BTreeSet<String>,
     ) -> Result<(), RunError> {
-        omitted.extend(self.overrides.apply(&mut resources));
-        self.metrics.set_routes(Routes::of(&resources));
+        self.metrics.set_routes(self.overrides.apply(&mut resources, &mut omitted));
         self.plans.replace(&resources, omitted).await
     }
 
@@ -125,7 +129,8 @@ impl Source {
                     why
                 }
             };
-            if pause >= FIRST_PLANS_TIMEOUT / 2 && why != logged {
+            if pause >= FAILING_BACKOFF && why != logged {
+                let _again = self.has_failed.set(());
                 tracing::warn!(error = why, "cannot get the configuration from the agent; retrying");
                 logged = why;
             }

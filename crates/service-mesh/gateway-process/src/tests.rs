@@ -6,7 +6,7 @@ mod tunnels;
 use crate::{
     metrics::Metrics,
     overrides::Overrides,
-    routes::{Kind, Routes},
+    routes::Kind,
     table::{Place, RemoteGateway, Server, Table, World},
 };
 use proxy::{Context, HostNetwork, Limits, Proxy};
@@ -46,13 +46,13 @@ pub struct Gateway {
 impl Gateway {
     async fn publish(&self, table: Table) {
         let mut changed = table.plans();
-        Overrides {
+        let routes = Overrides {
             listen: vec![self.reserved.local_addr().unwrap()],
             own: [].into(),
             connect_timeout: None,
         }
-        .apply(&mut changed);
-        self.metrics.set_routes(Routes::of(&changed));
+        .apply(&mut changed, &mut [].into());
+        self.metrics.set_routes(routes);
         let mut removed: Vec<_> = self.proxy.plans().iter().map(Resource::key).collect();
         removed.retain(|key| changed.iter().all(|plan| plan.key() != *key));
         assert_eq!(self.proxy.apply(Update { changed, removed }).await, []);

@@ -130,6 +130,11 @@ impl Process {
         self.sockets.admin.plans.clone()
     }
 
+    /// Whether another process serves until this one is ready.
+    pub fn has_predecessor(&self) -> bool {
+        self.sockets.restart.as_ref().is_some_and(HotRestart::is_shared)
+    }
+
     /// Binds the address of a listener of the first plans. Until they arrive, connections wait in its backlog.
     ///
     /// # Errors

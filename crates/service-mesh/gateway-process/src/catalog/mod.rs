@@ -128,18 +128,15 @@ impl Follower {
         let mut has_published = false;
         loop {
             self.watch_what_is_wanted();
+            let may_time_out = !has_published && !has_routes && self.model.has_catalog();
             let mut apply = |update| match update {
-                Update::Refused(read)
-                    if has_routes && !matches!(read, Read::Peer(_) | Read::Endpoints(_)) =>
-                {
-                    false
-                }
+                Update::Refused(read) if has_routes && !read.is_optional() => false,
                 update => self.model.apply(update),
             };
             // `common` holds a sender.
             let mut changed = tokio::select! {
                 Some(update) = self.updates.recv() => apply(update),
-                () = sleep_until(deadline), if !has_published && !has_routes => false,
+                () = sleep_until(deadline), if may_time_out => false,
             };
             while let Ok(more) = self.updates.try_recv() {
                 changed |= apply(more);
@@ -147,7 +144,8 @@ impl Follower {
             let is_due = if has_published {
                 changed
             } else {
-                self.model.complete() || !has_routes && Instant::now() >= deadline
+                self.model.has_catalog()
+                    && (self.model.complete() || !has_routes && Instant::now() >= deadline)
             };
             if is_due {
                 has_published = true;

@@ -62,6 +62,13 @@ pub enum Read {
     Peer(PeerRead),
 }
 
+impl Read {
+    /// Whether it can fail for good in a working datacenter: peering may be off or denied, and a subset's filter invalid.
+    pub fn is_optional(&self) -> bool {
+        matches!(self, Self::Peer(_) | Self::Endpoints(InstancesOf { subset: Some(_), .. }))
+    }
+}
+
 /// What a read answered.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Update {
@@ -106,6 +113,11 @@ impl Model {
     /// The world as it is known.
     pub fn world(&self) -> &World {
         &self.world
+    }
+
+    /// Whether the servers have answered at all. Until then the routes are unknown.
+    pub fn has_catalog(&self) -> bool {
+        self.names.is_some() || !self.world.servers.is_empty()
     }
 
     /// Whether every read was answered, so that an unknown name is unknown and not only early. A refusal is an answer: an agent

@@ -226,13 +226,25 @@ async fn more_services_than_connections_take_turns() {
 async fn failed_queries_do_not_replace_earlier_routes() {
     let (fake, gateway, _tasks) = start_with(true);
     for (path, body) in [
-        ("/v1/connect/ca/roots", "{}"),
+        ("/v1/connect/ca/roots", r#"{"TrustDomain":"ab.consul"}"#),
         ("/v1/config/service-resolver", "[]"),
         ("/v1/internal/federation-states/mesh-gateways", "{}"),
+        ("/v1/health/connect/web-sidecar-proxy", "[]"),
+        ("/v1/health/connect/web", ENDPOINTS),
     ] {
         tokio::time::sleep(Duration::from_secs(60)).await;
         assert!(!gateway.is_ready(), "{path}");
         fake.set(path, body);
     }
+    until("a table", || gateway.is_ready()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn there_is_no_table_while_the_servers_are_unreachable() {
+    let (fake, gateway, _tasks) = start();
+    fake.answers.lock().retain(|path, _| path == "/v1/agent/self");
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    assert!(!gateway.is_ready());
+    fake.set("/v1/catalog/services", "{}");
     until("a table", || gateway.is_ready()).await;
 }

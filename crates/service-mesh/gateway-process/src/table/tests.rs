@@ -131,9 +131,10 @@ fn nothing_leads_back_to_the_gateway_itself() {
 fn overrides_remove_only_remote_backends_with_the_own_address() {
     let own = [place("198.51.100.2", 443), place("198.51.100.3", 443), place("10.0.0.1", 8300)].into();
     let mut plans = Table::new(&world()).plans();
-    let omitted =
-        Overrides { listen: vec![([127, 0, 0, 1], 1).into()], own, connect_timeout: None }.apply(&mut plans);
-    let routes = Routes::of(&plans).to_json();
+    let mut omitted = BTreeSet::new();
+    let routes = Overrides { listen: vec![([127, 0, 0, 1], 1).into()], own, connect_timeout: None }
+        .apply(&mut plans, &mut omitted)
+        .to_json();
     assert_eq!(omitted.len(), 4);
     assert_eq!(routes[format!("*.dc2.internal.{TRUST}")]["Backends"], serde_json::json!(["old.example:443"]));
     assert_eq!(routes["*.server.dc3.consul"]["Backends"], serde_json::json!([]));
