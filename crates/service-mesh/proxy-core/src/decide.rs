@@ -177,8 +177,10 @@ impl<'a> Rules<'a> {
     /// Whether these rules allow a request that earlier ones did. Its tokens are not verified again.
     ///
     /// `stages` has the request before each authorizer and after the last, so that each filter judges the form that reaches it.
-    pub fn still_allow(&self, stages: &[Admitted], tokens: &Tokens) -> bool {
+    /// Those forms are unknown once the authorizers are not the first of the `earlier` ones.
+    pub fn still_allow(&self, earlier: &Http, stages: &[Admitted], tokens: &Tokens) -> bool {
         let mut stages = stages.iter();
+        let mut called = earlier.filters.iter().filter(|filter| matches!(filter, Filter::Authorize(_)));
         let Some(mut request) = stages.next() else { return false };
         let mut found = self.find(&request.head);
         let denies = |filter: &Filter, found, request: &Admitted| {
@@ -189,7 +191,7 @@ impl<'a> Rules<'a> {
                 return false;
             }
             let Filter::Authorize(authorizer) = filter else { continue };
-            let Some(changed) = stages.next() else { return false };
+            let Some(changed) = stages.next().filter(|_| called.next() == Some(filter)) else { return false };
             request = changed;
             if authorizer.reroutes {
                 found = self.find(&request.head);

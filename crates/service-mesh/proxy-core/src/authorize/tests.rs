@@ -99,7 +99,7 @@ fn decided(
     }
     decision.stages.push(request.clone());
     assert!(
-        decision.reply.is_some() || rules.still_allow(&decision.stages, &decision.tokens),
+        decision.reply.is_some() || rules.still_allow(rules.http, &decision.stages, &decision.tokens),
         "unchanged rules close a WebSocket"
     );
     decision.reply.is_none().then_some((request.head.headers, decision.route?.1))
@@ -188,8 +188,12 @@ fn a_websocket_is_checked_again_as_each_filter_saw_it() {
             connection: &Connection::default(),
         };
         let stages = [sent, set].map(|name| Admitted { head: head("GET /", &[(name, "a")]), client: None });
-        assert_eq!(rules.still_allow(&stages, &Default::default()), expected, "{reroutes} {sent} {set}");
-        assert!(!rules.still_allow(&stages[..1], &Default::default()));
+        assert_eq!(
+            rules.still_allow(rules.http, &stages, &Default::default()),
+            expected,
+            "{reroutes} {sent} {set}"
+        );
+        assert!(!rules.still_allow(rules.http, &stages[..1], &Default::default()));
     }
 }
 
@@ -267,5 +271,23 @@ proptest! {
     fn no_message_that_ends_with_a_denying_status_allows(inner in vec(0..0x50_u8, 0..12)) {
         let message = [&[0x1a, inner.len() as u8], &inner[..], b"\x0a\x02\x08\x07"].concat();
         prop_assert!(!matches!(grpc_verdict(&framed(&message), "0"), Some(Verdict::Allowed(_))));
+    }
+}
+
+#[test]
+fn a_websocket_closes_when_its_authorizers_would_get_another_request() {
+    let http = |names: &str| plan(json!({ "filters": Vec::from_iter(names.split_whitespace().map(owning)) }));
+    let table = plan(json!({ "hosts": [{ "domains": ["*"], "routes": [{}] }] }));
+    let stages = [(); 3].map(|()| Admitted { head: head("GET /", &[]), client: None });
+    for (now, expected) in
+        [("a b", true), ("a", true), ("", true), ("b", false), ("b a", false), ("a b c", false)]
+    {
+        let rules = Rules {
+            http: &http(now),
+            table: &table,
+            router: &Router::new(&table),
+            connection: &Connection::default(),
+        };
+        assert_eq!(rules.still_allow(&http("a b"), &stages, &Default::default()), expected, "{now}");
     }
 }

@@ -124,7 +124,11 @@ fn each_access_filter_decides_new_requests_and_running_ones() {
         for (line, status) in [("GET /", 0), ("PUT /", put)] {
             assert_eq!(chain.status(line, &[]), status, "{filter} {line}");
             let running = Admitted { head: head(line, &[]), client: None };
-            assert_eq!(chain.rules().still_allow(&[running], &Tokens::new()), status == 0, "{filter} {line}");
+            assert_eq!(
+                chain.rules().still_allow(chain.rules().http, &[running], &Tokens::new()),
+                status == 0,
+                "{filter} {line}"
+            );
         }
     }
 }

@@ -12,7 +12,6 @@ use bytes::Bytes;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use proxy_core::{admit::Admitted, decide::Rules, jwt::Tokens};
-use proxy_plan::{Filter, Http};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
 
@@ -31,28 +30,20 @@ fn with_unread(mut stream: Stream, read: &[u8]) -> Stream {
     stream
 }
 
-fn authorizers(http: &Http) -> impl Iterator<Item = &Filter> {
-    http.filters.iter().filter(|filter| matches!(filter, Filter::Authorize(_)))
-}
-
 impl Tunnel {
     /// Forwards bytes until either side closes, or new rules deny the request.
     pub(super) async fn run(self, peer: &Peer, mut changes: watch::Receiver<Vec<Drain>>) {
         let Self { client, upstream, exchange, authorized: (stages, tokens), _lease } = self;
         let shared = peer.shared();
-        let was_asked = |wanted: &Filter| {
-            let earlier = exchange.chain.as_ref().and_then(|chain| chain.plan().http());
-            earlier.is_some_and(|http| http.filters.contains(wanted))
-        };
+        let earlier = exchange.chain.as_ref().and_then(|chain| chain.plan().http());
         let is_allowed = || {
             let snapshot = shared.snapshot.load();
             let Some(chain) = peer.chain(&snapshot) else { return false };
             let table = chain.table(&snapshot);
             let routes = chain.plan().http().zip(chain.routes(table.as_deref()));
-            routes.is_some_and(|(http, (table, router))| {
-                authorizers(http).all(was_asked)
-                    && Rules { http, table, router, connection: &peer.client.facts }
-                        .still_allow(&stages, &tokens)
+            routes.zip(earlier).is_some_and(|((http, (table, router)), earlier)| {
+                Rules { http, table, router, connection: &peer.client.facts }
+                    .still_allow(earlier, &stages, &tokens)
             })
         };
         let forward = async {
