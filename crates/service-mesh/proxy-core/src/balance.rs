@@ -190,11 +190,13 @@ impl<H: Host> Balancer<H> {
         has_room
     }
 
-    /// A healthy endpoint that is ejected only beyond the default limit, for when [`Self::choose`] has no other.
-    pub fn last_resort(&self, avoid: &[u64]) -> Option<&H> {
-        let candidates = self.members.iter().filter(|member| {
-            member.placement.healthy && member.ejections.exceeds_limit && !avoid.contains(&member.host.key())
-        });
+    /// A healthy but ejected endpoint, for when [`Self::choose`] has no other. A configured limit on ejections rules that out.
+    pub fn last_resort(&self, plan: &Cluster, avoid: &[u64]) -> Option<&H> {
+        plan.ejection.as_ref().filter(|ejection| ejection.max_percent.is_none())?;
+        let candidates = self
+            .members
+            .iter()
+            .filter(|member| member.placement.healthy && !avoid.contains(&member.host.key()));
         candidates.min_by_key(|member| member.ejections.until).map(|member| &member.host)
     }
 
@@ -393,8 +395,8 @@ mod tests {
     proptest::proptest! {
         #[test]
         fn default_ejection_never_hides_the_only_live_endpoint(
-            count in 2..10_usize,
-            failures in proptest::collection::vec((0..10_usize, proptest::bool::ANY), 0..20),
+            count in 2..25_usize,
+            failures in proptest::collection::vec((0..25_usize, proptest::bool::ANY), 0..20),
         ) {
             let mut all = balancer(&vec![PLAIN; count]);
             for (host, connects) in failures {
@@ -402,11 +404,11 @@ mod tests {
                 all.eject(host.key(), &Ejection::default(), cause, Duration::ZERO);
                 proptest::prop_assert!(all.has_available(Duration::ZERO));
             }
-            let cluster = Cluster { panic_percent: Some(0), ..Cluster::default() };
+            let cluster = Cluster { panic_percent: Some(0), ejection: Some(Ejection::default()), ..Cluster::default() };
             for live in 0..count {
                 let avoid = &Vec::from_iter((0..count).filter(|host| *host != live).map(|host| host.key()));
                 let chosen = all.choose(&cluster, Criteria { hash: None, avoid }, Duration::ZERO, &mut rng()).copied();
-                proptest::prop_assert_eq!(chosen.or(all.last_resort(avoid).copied()), Some(live));
+                proptest::prop_assert_eq!(chosen.or(all.last_resort(&cluster, avoid).copied()), Some(live));
             }
         }
     }

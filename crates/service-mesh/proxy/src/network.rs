@@ -6,10 +6,11 @@ use crate::{
 };
 use gateway::{Liveness, enable_keepalive};
 use proxy_plan::{Address, Keepalive};
+use runtime::BoxFuture;
 use socket2::{SockAddr, SockRef, TcpKeepalive};
 use std::{
     io,
-    net::{SocketAddr, ToSocketAddrs as _},
+    net::{IpAddr, SocketAddr, ToSocketAddrs as _},
     os::{
         fd::{AsFd, BorrowedFd, OwnedFd},
         unix::fs::{FileTypeExt as _, PermissionsExt as _},
@@ -29,6 +30,11 @@ pub trait Network: Send + Sync + 'static {
     /// # Errors
     /// The system refuses it.
     fn socket(&self, address: SocketAddr) -> io::Result<TcpSocket>;
+
+    /// The addresses of a host name.
+    fn resolve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Vec<IpAddr>>> {
+        Box::pin(async move { Ok(lookup_host((name, 0)).await?.map(|at| at.ip()).collect()) })
+    }
 
     /// Takes the non-blocking socket on which a predecessor listens at `address`.
     fn inherit(&self, _address: &SockAddr) -> Option<OwnedFd> {

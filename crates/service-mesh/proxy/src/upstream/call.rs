@@ -65,6 +65,18 @@ pub(crate) struct Call<'a> {
 #[derive(Default)]
 struct Unreachable(Vec<(u64, u64)>);
 
+impl Unreachable {
+    /// `None` once the cluster has had all its attempts.
+    fn hosts_of(&self, cluster: &Cluster) -> Option<Vec<u64>> {
+        let own = self.0.iter().filter(|(serial, _)| *serial == cluster.serial);
+        Some(Vec::from_iter(own.map(|(_, host)| *host))).filter(|hosts| hosts.len() < CONNECT_ATTEMPTS)
+    }
+
+    fn last_resort(&self, cluster: &Arc<Cluster>) -> Option<(Arc<Cluster>, Arc<Host>)> {
+        Some((cluster.clone(), cluster.last_resort(&self.hosts_of(cluster)?)?))
+    }
+}
+
 impl<'a> Call<'a> {
     pub(crate) fn new(shared: &'a Arc<Shared>, cluster: Arc<Cluster>, rng: SmallRng) -> Self {
         Self {
@@ -129,7 +141,9 @@ impl<'a> Call<'a> {
                 );
                 let healthy = members.clone().filter(|member| member.has_available(now));
                 // Below its panic threshold, a member uses unhealthy endpoints too.
-                Some(healthy.chain(members).find_map(|member| self.choose_in(&member, failed))?)
+                let chosen =
+                    healthy.chain(members.clone()).find_map(|member| self.choose_in(&member, failed));
+                Some(chosen.or_else(|| members.into_iter().find_map(|member| failed.last_resort(&member)))?)
             }
             _ => {
                 if let Some(resolved) = cluster.resolved.as_ref().filter(|resolved| !resolved.initialized())
@@ -138,7 +152,7 @@ impl<'a> Call<'a> {
                     let limit = cluster.plan.connect_timeout.unwrap_or(proxy_plan::defaults::CONNECT_TIMEOUT);
                     let _ = Box::pin(tokio::time::timeout(limit, resolved.wait())).await;
                 }
-                Some(self.choose_in(&cluster, failed)?)
+                Some(self.choose_in(&cluster, failed).or_else(|| failed.last_resort(&cluster))?)
             }
         };
         self.chosen.clone()
@@ -149,15 +163,13 @@ impl<'a> Call<'a> {
         cluster: &Arc<Cluster>,
         failed: &Unreachable,
     ) -> Option<(Arc<Cluster>, Arc<Host>)> {
-        let own = failed.0.iter().filter(|(serial, _)| *serial == cluster.serial);
-        let mut avoid: Vec<u64> = own.map(|(_, host)| *host).collect();
-        let required = Some(avoid.len()).filter(|count| *count < CONNECT_ATTEMPTS)?;
+        let mut avoid = failed.hosts_of(cluster)?;
+        let required = avoid.len();
         avoid.extend(&self.avoided);
         let (hash, now) = (self.hash, self.shared.common.now());
         let mut choose = |avoid| cluster.choose(Criteria { hash, avoid }, now, &mut self.rng);
-        let host = choose(&avoid)
-            .or_else(|| (required < avoid.len()).then(|| choose(&avoid[..required]))?)
-            .or_else(|| cluster.last_resort(&avoid[..required]))?;
+        let host =
+            choose(&avoid).or_else(|| (required < avoid.len()).then(|| choose(&avoid[..required]))?)?;
         Some((cluster.clone(), host))
     }
 

@@ -118,6 +118,13 @@ impl Cluster {
         self.members.lock().owner != self.serial
     }
 
+    /// Wakes the connections that wait for the first lookup.
+    pub(super) fn set_resolved(&self) {
+        if let Some(resolved) = &self.resolved {
+            let _again = resolved.set(());
+        }
+    }
+
     fn addresses_by_name(&self) -> dns::Known {
         let mut known = dns::Known::new();
         for host in self.members.lock().balancer.members().iter().map(|member| &member.host) {
@@ -187,7 +194,7 @@ impl Cluster {
     }
 
     pub(super) fn last_resort(&self, avoid: &[u64]) -> Option<Arc<Host>> {
-        self.members.lock().balancer.last_resort(avoid).cloned()
+        self.members.lock().balancer.last_resort(&self.plan, avoid).cloned()
     }
 
     /// The endpoint for an original destination.

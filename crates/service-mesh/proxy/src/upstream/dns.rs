@@ -11,7 +11,10 @@ use std::{
     sync::{Arc, Weak},
     time::Duration,
 };
+use tokio::time::{Instant, timeout_at};
 
+/// How long new addresses wait for the other lookups of their cluster.
+const BATCH_DELAY: Duration = Duration::from_millis(50);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// Concurrent lookups of one cluster. Each takes a thread.
 const LOOKUPS_MAX: usize = 4;
@@ -33,34 +36,44 @@ pub(super) async fn follow(common: Arc<Common>, cluster: Weak<Cluster>, mut know
         let Discovery::Dns { groups, all, .. } = &cluster.plan.discovery else { return };
         let hosts = groups.iter().flat_map(|group| &group.endpoints).map(|endpoint| &endpoint.host);
         let names: BTreeSet<Str> = hosts.filter(|host| host.parse::<IpAddr>().is_err()).cloned().collect();
-        let mut lookups = stream::iter(names).map(lookup).buffer_unordered(LOOKUPS_MAX);
-        while let Some((ref name, result)) = lookups.next().await {
-            match result {
-                Ok(found) => {
-                    let chosen = choose(found, *all, known.get(name));
-                    known.insert(name.clone(), chosen);
-                    failing.remove(name);
+        let mut lookups = stream::iter(names).map(|name| lookup(&common, name)).buffer_unordered(LOOKUPS_MAX);
+        // When the addresses found so far take effect, so that a slow name delays no other.
+        let mut due = None;
+        loop {
+            let next = match due {
+                Some(deadline) => timeout_at(deadline, lookups.next()).await,
+                None => Ok(lookups.next().await),
+            };
+            match next {
+                Ok(Some((name, Ok(found)))) => {
+                    failing.remove(&name);
+                    let chosen = choose(found, *all, known.get(&name));
+                    if known.get(&name) != Some(&chosen) {
+                        known.insert(name, chosen);
+                        due.get_or_insert_with(|| Instant::now() + BATCH_DELAY);
+                    }
                 }
-                Err(error) if failing.insert(name.clone()) => {
-                    tracing::warn!(%name, %error, "cannot resolve an endpoint");
+                Ok(Some((name, Err(error)))) => {
+                    if failing.insert(name.clone()) {
+                        tracing::warn!(%name, %error, "cannot resolve an endpoint");
+                    }
                 }
-                Err(_) => {}
-            }
-            // A slow name must not delay the first connection.
-            if let Some(resolved) =
-                cluster.resolved.as_ref().filter(|resolved| !resolved.initialized() && !cluster.is_replaced())
-            {
-                cluster.place(groups, common.now(), |endpoint| addresses(endpoint, &known));
-                if cluster.has_available(common.now()) {
-                    let _ = resolved.set(());
+                Err(_elapsed) if !cluster.is_replaced() => {
+                    due = None;
+                    cluster.place(groups, common.now(), |endpoint| addresses(endpoint, &known));
+                    if cluster.has_available(common.now()) {
+                        cluster.set_resolved();
+                    }
                 }
+                Err(_elapsed) => due = None,
+                Ok(None) => break,
             }
         }
         let is_replaced = cluster.is_replaced();
         if !is_replaced {
             cluster.place(groups, common.now(), |endpoint| addresses(endpoint, &known));
         }
-        cluster.resolved.iter().for_each(|resolved| drop(resolved.set(())));
+        cluster.set_resolved();
         if is_replaced {
             return;
         }
@@ -69,9 +82,8 @@ pub(super) async fn follow(common: Arc<Common>, cluster: Weak<Cluster>, mut know
     }
 }
 
-async fn lookup(name: Str) -> (Str, io::Result<Vec<IpAddr>>) {
-    let found =
-        tokio::net::lookup_host((name.as_str(), 0)).await.map(|found| found.map(|at| at.ip()).collect());
+async fn lookup(common: &Common, name: Str) -> (Str, io::Result<Vec<IpAddr>>) {
+    let found = common.context.network.resolve(&name).await;
     (name, found)
 }
 

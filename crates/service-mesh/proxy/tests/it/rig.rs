@@ -1,6 +1,6 @@
 //! A proxy in a temporary directory.
 
-use proxy::{Context, HostNetwork, Limits, Proxy, stats::Value};
+use proxy::{Context, HostNetwork, Limits, Network, Proxy, stats::Value};
 use proxy_plan::Update;
 use runtime::{RngSeed, Shutdown, SystemClock, Tasks};
 use serde_json::{Value as Json, json};
@@ -18,13 +18,17 @@ pub struct Rig {
 
 impl Rig {
     pub fn new() -> Self {
+        Self::on(HostNetwork)
+    }
+
+    pub fn on(network: impl Network) -> Self {
         let tasks = Tasks::new(Shutdown::new());
         let proxy = Proxy::new(Context {
             tasks: tasks.clone(),
             workers: tokio::runtime::Handle::current(),
             clock: Arc::new(SystemClock),
             seed: RngSeed::fixed(1),
-            network: Arc::new(HostNetwork),
+            network: Arc::new(network),
             hostname: "test".into(),
             environment: Arc::new(|_| None),
             limits: Limits::default(),

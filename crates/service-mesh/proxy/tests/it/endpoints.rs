@@ -1,0 +1,79 @@
+//! Which endpoint gets a connection while others are slow to resolve, or ejected.
+
+use crate::rig::{PATIENCE, Rig};
+use proxy::{HostNetwork, Network};
+use runtime::BoxFuture;
+use serde_json::{Value as Json, json};
+use std::{
+    io,
+    net::{IpAddr, SocketAddr},
+    time::Duration,
+};
+use tokio::{
+    net::TcpSocket,
+    time::{sleep, timeout},
+};
+
+/// Resolves `hN` to 127.0.0.N after N seconds.
+struct SlowDns;
+
+impl Network for SlowDns {
+    fn socket(&self, address: SocketAddr) -> io::Result<TcpSocket> {
+        HostNetwork.socket(address)
+    }
+
+    fn resolve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Vec<IpAddr>>> {
+        Box::pin(async move {
+            let number: u8 = name[1..].parse().unwrap();
+            sleep(Duration::from_secs(number.into())).await;
+            Ok(vec![[127, 0, 0, number].into()])
+        })
+    }
+}
+
+fn endpoint(host: &str, port: u16) -> Json {
+    json!({ "host": host, "port": port, "healthy": true, "weight": 1 })
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_name_delays_no_other() {
+    let rig = Rig::on(SlowDns);
+    let endpoints = ["h1", "h100", "h3"].map(|host| endpoint(host, 1));
+    let discovery =
+        json!({ "Dns": { "groups": [{ "endpoints": endpoints }], "all": true, "background": true } });
+    rig.apply(json!([{ "Cluster": { "name": "app", "discovery": discovery } }])).await;
+    for (seconds, hosts) in [(2, 1), (2, 2), (97, 3)] {
+        sleep(Duration::from_secs(seconds)).await;
+        assert_eq!(rig.proxy.hosts().len(), hosts);
+    }
+}
+
+#[tokio::test]
+async fn a_failover_target_comes_before_an_ejected_endpoint() {
+    let rig = Rig::new();
+    let closed = [(); 2].map(|()| TcpSocket::new_v4().unwrap());
+    let endpoints = closed.each_ref().map(|socket| {
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        endpoint("127.0.0.1", socket.local_addr().unwrap().port())
+    });
+    let with = |endpoints: &[Json]| json!([{ "Endpoints": { "cluster": "primary", "groups": [{ "endpoints": endpoints }] } }]);
+    rig.apply(json!([
+        { "Cluster": { "name": "primary", "discovery": "Catalog", "panic_percent": 0, "ejection": { "failures": 4 } } },
+        rig.cluster("target", json!({})),
+        { "Cluster": { "name": "app", "discovery": { "Failover": ["primary", "target"] } } },
+        rig.listener("in", json!([{ "handler": { "Tcp": { "cluster": "app" } } }])),
+    ]))
+    .await;
+    let target = rig.listen("target");
+    // The fourth failure ejects the first endpoint, while the second has had one.
+    for count in [1, 1, 1, 2, 2] {
+        rig.apply(with(&endpoints[..count])).await;
+        let _client = rig.connect("in").await;
+        timeout(PATIENCE, target.accept()).await.unwrap().unwrap();
+    }
+    let hosts = rig.proxy.hosts().into_iter().filter(|host| host.cluster == "primary");
+    assert_eq!(
+        Vec::from_iter(hosts.map(|host| (host.ejected, host.connect_failures))),
+        [(true, 4), (false, 2)]
+    );
+}
