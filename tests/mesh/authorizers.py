@@ -174,12 +174,17 @@ def failures_deny(site: Site) -> None:
 
 def gateways_call_a_service_without_a_route(site: Site) -> None:
     site.dc.service("opa", port=site.authorizer.port)
+    site.dc.entry("service-router", "opa", Routes=[{"Match": {"HTTP": {"PathPrefix": "/ui"}}, "Destination": {"Service": "web"}}])
     config = site.authorizer.config("http", "service")
     config["HttpService"]["Target"] = {"Service": {"Name": "opa"}, "Timeout": "8s"}
     for name in (f"{kind}-gateway" for kind in KINDS):
         site.protect(name, config)
         site.applies(name, "service")
         assert site.call(name, "deny")["status"] == VERDICTS["deny"]
+    site.dc.entry("service-resolver", "opa", Redirect={"Service": "web"})
+    for name in (f"{kind}-gateway" for kind in KINDS):
+        site.dc.ends(site.ports[name], 502, "/allow")
+    site.dc.until("the cause is logged", site.dc.logs, lambda text: "a redirect, split or default subset" in text)
 
 
 def silent_instances_are_ejected(site: Site) -> None:

@@ -94,6 +94,15 @@ class Collector:
         return [lineage(span) for span in spans.values()]
 
 
+@case(proxies="envoy")
+def an_sni_cannot_name_the_collector(dc: Datacenter) -> None:
+    dc.entry("proxy-defaults", "global", Tracing={"Address": Collector().url})
+    for kind in ("mesh", "terminating"):
+        assert ask(dc.gateway(kind, kind), sni="local_otel_tracing").status == 0
+        counters = ask(dc.admins[kind], "/stats?filter=local_otel_tracing.upstream_cx_total").text
+        assert counters.endswith(": 0\n"), counters
+
+
 @case()
 def tracing_starts_without_a_restart(dc: Datacenter) -> None:
     entrance, to_s2, collector = free_port(), free_port(), Collector()

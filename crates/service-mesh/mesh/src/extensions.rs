@@ -21,7 +21,7 @@ use filters::Filter;
 use proxy_plan::Fault;
 use serde_json::{Value as Json, json};
 use types::{
-    API_LEVEL, Str, Tenancy,
+    API_LEVEL,
     record::{EnvoyExtension, ServiceKind},
 };
 
@@ -50,7 +50,7 @@ enum Change {
     /// Looks at requests or connections on their way.
     Filter(Filter),
     /// Calls an authorizer, which may be a mesh service. With a plan, the built-in proxy can do so too.
-    Authorize(Filter, Option<Box<authorizer::Planned>>, Option<(Tenancy, Str)>),
+    Authorize(Filter, Option<Box<authorizer::Planned>>, Option<filters::TargetService>),
     /// Injects a fault into every request.
     Fault(Side, Fault),
     /// Tells of requests and connections.
@@ -149,7 +149,7 @@ impl Extensions {
     }
 
     /// The authorizers that are mesh services.
-    pub(crate) fn authorizer_services(&self) -> Vec<(Tenancy, Str)> {
+    pub(crate) fn authorizer_services(&self) -> Vec<filters::TargetService> {
         let service = |extension: &Extension| match &extension.does {
             Ok(Change::Authorize(_, _, service)) => service.clone(),
             _ => None,
@@ -373,6 +373,7 @@ fn satisfies(constraints: &str, version: Version) -> bool {
 mod tests {
     use super::*;
     use crate::resources::Resources;
+    use types::Tenancy;
     use types::{Opaque, Str};
 
     fn extension(name: &str, arguments: &Json) -> EnvoyExtension {

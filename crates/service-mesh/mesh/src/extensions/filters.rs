@@ -163,13 +163,21 @@ pub(super) fn inbound(given: &Settings, key: &str) -> Result<Side, String> {
     }
 }
 
+/// A mesh service that a filter calls.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct TargetService {
+    pub(crate) tenancy: Tenancy,
+    pub(crate) name: Str,
+    pub(crate) cluster: String,
+}
+
 /// Another service that is asked.
 pub(super) struct Target {
     pub(super) cluster: String,
     pub(super) uri: String,
     pub(super) timeout_ns: i64,
     /// Set if it is an upstream.
-    pub(super) service: Option<(Tenancy, Str)>,
+    pub(super) service: Option<TargetService>,
     /// Set unless it is an upstream.
     pub(super) local: Option<Address>,
     /// A cluster to add for it.
@@ -193,11 +201,12 @@ pub(super) fn target(
             or_own("Namespace", near.tenancy.namespace()),
         );
         let cluster = server_name("", name, &tenancy, near.datacenter, near.trust_domain).to_string();
+        let service = TargetService { tenancy, name: name.into(), cluster: cluster.clone() };
         return Ok(Target {
             uri: format!("http://{name}"),
             cluster,
             timeout_ns,
-            service: Some((tenancy, name.into())),
+            service: Some(service),
             local: None,
             new: None,
         });

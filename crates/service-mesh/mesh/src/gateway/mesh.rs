@@ -119,7 +119,7 @@ pub(crate) fn mesh_gateway(
         let others = routes.iter().map(|route| gateway.chain(route, &bind.0));
         let chains = exported.values().cloned().chain(others).collect();
         let stat_prefix = format!("mesh_gateway_local.{}", bind.0);
-        add_by_server_name(&mut out, &bind, chains, &stat_prefix, gateway.logs);
+        add_by_server_name(&mut out, &bind, chains, &stat_prefix, gateway.logs, traced);
     }
     Some(out)
 }

@@ -19,8 +19,9 @@ use crate::{
     plan::millis,
     resources::{Resources, Style},
     settings::Settings,
+    tracing::Traced,
 };
-use proxy_plan::{Chain, Cluster, Lifetime, Listener, Ports, defaults::CONNECT_TIMEOUT};
+use proxy_plan::{Chain, Cluster, Handler, Lifetime, Listener, Ports, defaults::CONNECT_TIMEOUT};
 use std::time::Duration;
 use types::record::{AccessLogs, NodeService};
 
@@ -59,7 +60,12 @@ fn add_by_server_name(
     mut chains: Vec<Chain>,
     stat_prefix: &str,
     logs: Option<&AccessLogs>,
+    traced: Option<&Traced>,
 ) {
+    if let Some(tracing) = traced.and_then(Traced::plan) {
+        // Otherwise an SNI could name the collector.
+        chains.push(Chain { matches: http::server_names([&tracing.cluster]), ..http::chain(Handler::Close) });
+    }
     chains.push(http::chain(http::tcp(stat_prefix, None, Lifetime::default(), logs)));
     let listener = http::listener(&format!("{name}:{address}:{port}"), None, chains, logs);
     out.add_listener_at(address, *port, Listener { inspect_tls: Some(Ports::ALL), ..listener });

@@ -79,7 +79,7 @@ pub(crate) fn terminating(
     let chains: Vec<_> = chains.into_values().collect();
     for bind in binds(inputs, service, &settings) {
         let stat_prefix = format!("terminating_gateway.{}", bind.0);
-        add_by_server_name(&mut out, &bind, chains.clone(), &stat_prefix, gateway.logs);
+        add_by_server_name(&mut out, &bind, chains.clone(), &stat_prefix, gateway.logs, traced);
     }
     Some(out)
 }

@@ -4,7 +4,7 @@
 //! takes its place in the chain.
 
 use super::Gateway;
-use crate::{clusters, resources::Resources, settings::Settings, sidecar::named_ports::Called};
+use crate::{clusters, kind::Kind, resources::Resources, settings::Settings, sidecar::named_ports::Called};
 use service_config::{
     View,
     api_gateway::{Externals, backends, destination, matches, splitter},
@@ -70,6 +70,18 @@ fn without_catch_all(mut chain: Chain) -> Chain {
         chain.nodes.remove(&last.next);
     }
     chain
+}
+
+/// Reduces a chain to the resolver of one cluster. Routers and splitters do not apply to the calls of a filter.
+fn only_cluster(mut chain: Chain, cluster: &str) -> Result<Chain, String> {
+    let is_wanted =
+        |node: &Node| matches!(node, Node::Resolver(r) if clusters::name(&chain, &r.target) == cluster);
+    let (key, _) = chain.nodes.iter().find(|(_, node)| is_wanted(node)).ok_or(
+        "it is unreachable, because a redirect, split or default subset takes all its traffic; name a service without one",
+    )?;
+    chain.start = key.clone();
+    chain.nodes.retain(|key, _| *key == chain.start);
+    Ok(chain)
 }
 
 impl Gateway<'_> {
@@ -180,11 +192,13 @@ impl Gateway<'_> {
 
     /// Adds the clusters of external authorizers, so that they need no route.
     pub(super) fn add_authorizers(&self, out: &mut Resources) {
-        for (owner, service) in out.extensions().authorizer_services() {
-            if let Some(Ok(chain)) =
-                self.clusters.chain(&owner, &service, &Str::default(), &Overrides::default())
-            {
-                self.add_single(out, &chain);
+        for service in out.extensions().authorizer_services() {
+            let chain =
+                self.clusters.chain(&service.tenancy, &service.name, &Str::default(), &Overrides::default());
+            match chain.map(|chain| only_cluster(chain?, &service.cluster)) {
+                Some(Ok(chain)) => drop(self.add_single(out, &chain)),
+                Some(Err(why)) => out.report(Kind::Cluster, &format!("authorizer {}", service.name), why),
+                None => {}
             }
         }
     }
