@@ -9,6 +9,7 @@ import resource
 import socket
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -90,6 +91,32 @@ def lost_hosts_are_noticed(dc: Datacenter) -> None:
     with paused:
         writer.close()
         assert receive(paused) == (bytes(sent), "closed"), "a reader that pauses is not dead"
+
+
+@case(isolated=True, proxies="built-in")
+def a_silent_instance_is_ejected_until_it_answers(dc: Datacenter) -> None:
+    """One request reveals it: over TCP on a new connection, and over HTTP on a pooled one."""
+    ports = {protocol: free_port() for protocol in ("tcp", "http")}
+    for name in ports:
+        dc.entry("service-defaults", name, Protocol=name)
+        for number in range(2):
+            dc.service(name, ident=f"{name}-{number}")
+    dc.service("web", *(upstream(name, port) for name, port in ports.items()))
+    for name, port in ports.items():
+        healthy(dc, name, 2)
+        dc.reaches(port, f"{name}-1")
+    ejected = partial(total, dc, "web", "cluster.*ejections_active")
+
+    lose(dc, "tcp-1", "http-1")
+    with contextlib.ExitStack() as clients:
+        for port in [*ports.values()] * 2:
+            clients.enter_context(socket.create_connection(("127.0.0.1", port))).sendall(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
+        dc.until("both are ejected", ejected, (2).__eq__)
+    for name, port in [*ports.items()] * 2:
+        assert f"i am {name}-0" in ask(port).text
+    system("nft", "delete table ip lost")
+    for name, port in ports.items():
+        dc.reaches(port, f"{name}-1")
 
 
 @contextlib.contextmanager

@@ -10,6 +10,7 @@ use socket2::{SockRef, TcpKeepalive};
 use std::{
     collections::BTreeSet,
     io,
+    net::SocketAddr,
     ops::{Deref, RangeBounds},
     os::fd::{AsFd, AsRawFd as _, BorrowedFd, RawFd},
     sync::Arc,
@@ -28,6 +29,8 @@ const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3);
 /// Unanswered probes of a closed window that count as silence. A live peer is probed only every two minutes.
 const WINDOW_PROBES: u8 = 3;
+/// On a local network, these take 0.6 s.
+const OVERDUE_RETRANSMISSIONS: u8 = 2;
 /// Time for the answer to a retransmission.
 const ANSWER_MS: u32 = 2000;
 /// `tcpi_state` after a reset or a complete close.
@@ -53,26 +56,37 @@ impl Liveness {
     }
 
     /// Resets each connection whose peer owes an answer, and has been silent for as long as the socket's keepalive allows.
-    /// Runs until it is dropped.
-    pub async fn run(self: Arc<Self>) {
+    /// Passes the peers with overdue acknowledgements to `overdue`. Runs until it is dropped.
+    pub async fn run(self: Arc<Self>, overdue: impl Fn(&BTreeSet<SocketAddr>)) {
         loop {
             tokio::time::sleep(SWEEP_INTERVAL).await;
-            self.sweep();
+            let peers = self.sweep();
+            if !peers.is_empty() {
+                overdue(&peers);
+            }
         }
     }
 
-    fn sweep(&self) {
-        let check = |socket: BorrowedFd<'_>| {
-            if let Err(error) = reset_if_dead(socket) {
+    fn sweep(&self) -> BTreeSet<SocketAddr> {
+        let mut overdue = BTreeSet::new();
+        let mut check = |socket: BorrowedFd<'_>| {
+            let checked = info(socket).and_then(|info| {
+                if info.tcpi_state != CLOSED && info.tcpi_retransmits >= OVERDUE_RETRANSMISSIONS {
+                    overdue.extend(SockRef::from(&socket).peer_addr()?.as_socket());
+                }
+                reset_if_dead(socket, &info)
+            });
+            if let Err(error) = checked {
                 tracing::debug!(%error, "cannot check a connection");
             }
             socket.as_raw_fd()
         };
         // One at a time, so that new connections do not wait for the sweep.
         let mut next = 0;
-        while let Some(checked) = self.with_first(next.., check) {
+        while let Some(checked) = self.with_first(next.., &mut check) {
             next = checked + 1;
         }
+        overdue
     }
 
     fn with_first<T>(
@@ -87,8 +101,7 @@ impl Liveness {
     }
 }
 
-fn reset_if_dead(descriptor: BorrowedFd<'_>) -> io::Result<()> {
-    let info = info(descriptor)?;
+fn reset_if_dead(descriptor: BorrowedFd<'_>, info: &libc::tcp_info) -> io::Result<()> {
     let silence_ms = info.tcpi_last_ack_recv.min(info.tcpi_last_data_recv);
     let ignores_data =
         info.tcpi_retransmits > 0 && (ANSWER_MS..silence_ms).contains(&info.tcpi_last_data_sent);

@@ -71,7 +71,7 @@ pub struct Member<H> {
 impl<H> Member<H> {
     /// Whether outlier detection keeps traffic from it.
     pub fn is_ejected(&self, now: Duration) -> bool {
-        now < self.ejections.until
+        now < self.ejections.until || self.ejections.is_silent
     }
 
     fn is_available(&self, now: Duration) -> bool {
@@ -190,14 +190,27 @@ impl<H: Host> Balancer<H> {
         has_room
     }
 
-    /// A healthy but ejected endpoint, for when [`Self::choose`] has no other. A configured limit on ejections rules that out.
+    /// Records the result of a probe. Returns whether the endpoint is ejected for it, which only a healthy one is.
+    pub fn set_silent(&mut self, key: u64, is_silent: bool) -> bool {
+        self.invalidate();
+        let Some(member) = self.members.iter_mut().find(|member| member.host.key() == key) else {
+            return false;
+        };
+        member.ejections.is_silent = is_silent && member.placement.healthy;
+        member.ejections.is_silent
+    }
+
+    /// A healthy but ejected endpoint, for when [`Self::choose`] has no other. Ejections within a configured limit are final.
     pub fn last_resort(&self, plan: &Cluster, avoid: &[u64]) -> Option<&H> {
-        plan.ejection.as_ref().filter(|ejection| ejection.max_percent.is_none())?;
-        let candidates = self
-            .members
-            .iter()
-            .filter(|member| member.placement.healthy && !avoid.contains(&member.host.key()));
-        candidates.min_by_key(|member| member.ejections.until).map(|member| &member.host)
+        let has_limit = plan.ejection.as_ref().is_some_and(|ejection| ejection.max_percent.is_some());
+        let candidates = self.members.iter().filter(|member| {
+            member.placement.healthy
+                && (member.ejections.is_silent || !has_limit)
+                && !avoid.contains(&member.host.key())
+        });
+        candidates
+            .min_by_key(|member| (member.ejections.is_silent, member.ejections.until))
+            .map(|member| &member.host)
     }
 
     /// Whether any endpoint is healthy and not ejected.
@@ -213,7 +226,8 @@ impl<H: Host> Balancer<H> {
         let may_panic = available == 0 || self.members.iter().all(|member| member.placement.priority == 0);
         let threshold = plan.panic_percent.unwrap_or(defaults::PANIC_PERCENT) as usize;
         let panics = may_panic && available * 100 < threshold * self.members.len();
-        let usable = || all().filter(|(_, member)| panics || member.is_available(now));
+        let usable =
+            || all().filter(|(_, member)| panics && !member.ejections.is_silent || member.is_available(now));
         let priority = usable().map(|(_, member)| member.placement.priority).min();
         let weight = |member: &Member<H>| {
             f64::from(member.placement.weight.max(1))
@@ -371,6 +385,18 @@ mod tests {
         );
         two.replace([(0, PLAIN), (1, PLAIN), (1, PLAIN)], Duration::ZERO);
         assert_eq!([29, 30].map(|second| tenths(&mut two, json!({}), second)), [[0, 10], [5, 5]]);
+    }
+
+    #[test]
+    fn a_silent_endpoint_is_the_last_resort_until_it_answers() {
+        let mut all = balancer(&[PLAIN, PLAIN, DOWN]);
+        assert_eq!([0, 2, 3].map(|host: usize| all.set_silent(host.key(), true)), [true, false, false]);
+        all.replace([(0, PLAIN), (1, PLAIN)], Duration::ZERO);
+        assert_eq!(tenths(&mut all, json!({ "panic_percent": 100 }), 3600), [0, 10]);
+        let limited = plan(json!({ "ejection": { "max_percent": 10 } }));
+        assert_eq!(all.last_resort(&limited, &[1.key()]), Some(&0));
+        all.set_silent(0.key(), false);
+        assert_eq!(tenths(&mut all, json!({}), 3600), [5, 5]);
     }
 
     #[test]

@@ -61,6 +61,8 @@ pub(crate) struct Ejections {
     pub(crate) is_provisional: bool,
     /// Envoy would not have ejected it.
     pub(crate) exceeds_limit: bool,
+    /// Its host answers no probe.
+    pub(crate) is_silent: bool,
     recent: u32,
 }
 
@@ -76,6 +78,14 @@ impl Ejections {
         let end = now.saturating_add(time).as_millis().next_multiple_of(interval);
         self.until = Duration::from_millis(end.try_into().unwrap_or(u64::MAX));
     }
+}
+
+/// Whether failed connections can eject an endpoint at all.
+pub fn is_enforced(plan: &Ejection) -> bool {
+    plan.max_percent != Some(0)
+        && (plan.enforcing_failures != Some(0)
+            || plan.local_failures.is_some()
+            || plan.gateway_errors.is_some())
 }
 
 /// Whether one more of `total` endpoints may be ejected.

@@ -35,7 +35,13 @@ impl Proxy {
             Self { shared: Arc::new(Shared::new(context)), sockets: Arc::default(), keys: Arc::default() };
         let shared = &proxy.shared;
         shared.common.spawn("maintenance", proxy.clone().maintain());
-        shared.common.spawn("liveness", shared.common.liveness.clone().run());
+        let probing = shared.clone();
+        let liveness = shared.common.liveness.clone().run(move |overdue| {
+            for cluster in probing.snapshot.load().clusters.values() {
+                cluster.probe_among(&probing.common, overdue);
+            }
+        });
+        shared.common.spawn("liveness", liveness);
         shared.common.spawn("access logs", crate::access_log::write_continuously(shared.common.clone()));
         shared.common.spawn("spans", spans::export::continuously(shared.clone()));
         proxy

@@ -8,6 +8,7 @@ mod host;
 mod http1;
 mod http2;
 mod pool;
+mod probe;
 mod slot;
 
 pub use cluster::HostStatus;

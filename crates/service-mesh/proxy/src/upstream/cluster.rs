@@ -14,7 +14,13 @@ use proxy_core::{
 };
 use proxy_plan::{self as plan, Address, Breakers, Discovery, Endpoint, Endpoints, Group, Str};
 use rand::RngCore;
-use std::{collections::BTreeMap, fmt::Display, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Display,
+    net::SocketAddr,
+    sync::Arc,
+    time::Duration,
+};
 use tokio::sync::SetOnce;
 
 /// An endpoint, for the admin API.
@@ -47,7 +53,7 @@ pub struct HostStatus {
 pub(crate) struct Cluster {
     pub(crate) plan: Box<plan::Cluster>,
     pub(crate) stats: Arc<ClusterStats>,
-    members: Arc<Mutex<Members>>,
+    pub(super) members: Arc<Mutex<Members>>,
     pub(super) tls: Cached<rustls::ClientConfig>,
     /// Changes with the TLS settings. Pooled connections of another epoch are not used again.
     epoch: u64,
@@ -61,10 +67,12 @@ pub(crate) struct Cluster {
 }
 
 #[derive(Default)]
-struct Members {
-    balancer: Balancer<Arc<Host>>,
+pub(super) struct Members {
+    pub(super) balancer: Balancer<Arc<Host>>,
     /// The serial number of the latest plan with these endpoints.
     owner: u64,
+    /// The keys of the endpoints that are being probed.
+    pub(super) probed: BTreeSet<u64>,
     /// What the agent sent.
     groups: Option<Vec<Group>>,
     /// The original destinations in use.

@@ -9,7 +9,7 @@ use crate::{
     common::Common,
     network,
     stats::Counter,
-    stream::{Socket, Stream},
+    stream::{Io, Socket, Stream},
     tls,
 };
 use parking_lot::Mutex;
@@ -81,7 +81,7 @@ impl Host {
     /// Connects, including the TLS handshake.
     pub(super) async fn connect(
         &self,
-        common: &Common,
+        common: &Arc<Common>,
         cluster: &Cluster,
         slot: Slot,
     ) -> Result<Stream, Failure> {
@@ -116,9 +116,17 @@ impl Host {
         Err(Failure::Connect(why.into()))
     }
 
-    async fn open(&self, common: &Common, cluster: &Cluster, slot: Slot) -> io::Result<Stream> {
-        let io = network::connect(common, &self.address, cluster.plan.keepalive).await?;
-        let mut socket = Socket::new(io, Some(slot));
+    async fn dial(&self, common: &Arc<Common>, cluster: &Cluster) -> io::Result<Io> {
+        let mut connecting = Box::pin(network::connect(common, &self.address, cluster.plan.keepalive));
+        if let Ok(outcome) = tokio::time::timeout(super::probe::SLOW_CONNECT, &mut connecting).await {
+            return outcome;
+        }
+        cluster.probe(common, self);
+        connecting.await
+    }
+
+    async fn open(&self, common: &Arc<Common>, cluster: &Cluster, slot: Slot) -> io::Result<Stream> {
+        let mut socket = Socket::new(self.dial(common, cluster).await?, Some(slot));
         let Some(plan) = &cluster.plan.tls else { return Ok(Stream::plain(socket)) };
         socket.may_omit_close_notify = matches!(plan.trust, Trust::External(..));
         let config = cluster.tls.get(&common.secrets, || tls::client(plan, &common.secrets));

@@ -33,7 +33,7 @@ pub(super) struct Http1 {
 
 impl Http1 {
     pub(super) async fn connect(
-        common: &Common,
+        common: &Arc<Common>,
         cluster: &Cluster,
         host: &Host,
         slot: Slot,

@@ -1,0 +1,112 @@
+//! Takes an endpoint whose host has vanished out of rotation, long before the catalog knows.
+//!
+//! Outlier detection would take five timeouts, and then return the endpoint after a fixed time. A probe is a bare TCP connection, which
+//! the kernel of a live host answers even if the application is busy. Only an endpoint that leaves packets unanswered gets probes.
+
+use super::{Cluster, cluster::Members, host::Host};
+use crate::{common::Common, network, stats::ClusterStats};
+use parking_lot::Mutex;
+use proxy_core::eject;
+use proxy_plan::{Address, defaults::CONNECT_TIMEOUT};
+use std::{
+    collections::BTreeSet,
+    io::ErrorKind,
+    net::SocketAddr,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+use tokio::time::{sleep, timeout};
+
+/// A connection that takes this long starts a probe.
+pub(super) const SLOW_CONNECT: Duration = Duration::from_secs(1);
+/// At least three SYNs are sent within it.
+const TIMEOUT: Duration = Duration::from_millis(3500);
+const PAUSE: Duration = Duration::from_secs(1);
+
+impl Cluster {
+    /// Probes the endpoints with these addresses.
+    pub(crate) fn probe_among(&self, common: &Arc<Common>, addresses: &BTreeSet<SocketAddr>) {
+        let is_listed = |host: &&Arc<Host>| {
+            host.load.connections.get() > 0 && host.name.parse().is_ok_and(|at| addresses.contains(&at))
+        };
+        let hosts: Vec<_> = self
+            .members
+            .lock()
+            .balancer
+            .members()
+            .iter()
+            .map(|member| &member.host)
+            .filter(is_listed)
+            .cloned()
+            .collect();
+        for host in hosts {
+            self.probe(common, &host);
+        }
+    }
+
+    /// Probes an endpoint until it answers, unless that is under way or outlier detection is off.
+    pub(super) fn probe(&self, common: &Arc<Common>, host: &Host) {
+        if !self.plan.ejection.as_ref().is_some_and(eject::is_enforced)
+            || !self.members.lock().probed.insert(host.key)
+        {
+            return;
+        }
+        let probe = Probe {
+            common: common.clone(),
+            members: Arc::downgrade(&self.members),
+            stats: self.stats.clone(),
+            address: host.address.clone(),
+            key: host.key,
+            // A raised connect timeout indicates a slow link.
+            timeout: self.plan.connect_timeout.filter(|limit| *limit > CONNECT_TIMEOUT).unwrap_or(TIMEOUT),
+        };
+        common.spawn("probe", probe.run());
+    }
+}
+
+struct Probe {
+    common: Arc<Common>,
+    members: Weak<Mutex<Members>>,
+    stats: Arc<ClusterStats>,
+    address: Address,
+    key: u64,
+    timeout: Duration,
+}
+
+impl Probe {
+    async fn run(self) {
+        let mut is_first = true;
+        while self.record(self.is_silent().await) {
+            if std::mem::take(&mut is_first) {
+                self.stats.ejections.increment();
+                tracing::warn!(endpoint = %self.address, "an endpoint is unreachable, and is ejected until it answers");
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// A refusal is an answer, and a local error says nothing about the endpoint.
+    async fn is_silent(&self) -> bool {
+        match timeout(self.timeout, network::connect(&self.common, &self.address, None)).await {
+            Ok(Ok(_)) => false,
+            Ok(Err(error)) => {
+                matches!(
+                    error.kind(),
+                    ErrorKind::TimedOut | ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable
+                )
+            }
+            Err(_elapsed) => true,
+        }
+    }
+
+    /// Returns whether to probe again.
+    fn record(&self, is_silent: bool) -> bool {
+        let Some(members) = self.members.upgrade() else { return false };
+        let mut members = members.lock();
+        let is_ejected = members.balancer.set_silent(self.key, is_silent);
+        if !is_ejected {
+            members.probed.remove(&self.key);
+        }
+        is_ejected
+    }
+}
