@@ -93,6 +93,20 @@ impl Agent {
         self.server.as_ref().map(|s| s.consensus.raft())
     }
 
+    /// Transfers leadership to another voter, if this server is the leader. Returns whether it did.
+    pub(crate) async fn step_down(&self) -> bool {
+        let Some(raft) = self.raft().filter(|raft| raft.status_now().is_leader()) else { return false };
+        if raft.membership().voters().all(|voter| voter.id == self.base.server_id) {
+            return false;
+        }
+        let outcome = raft.transfer_leader(None).await;
+        match &outcome {
+            Ok(()) => tracing::info!("transferred leadership before exiting"),
+            Err(error) => tracing::warn!(%error, "failed to transfer leadership"),
+        }
+        outcome.is_ok()
+    }
+
     /// Tells the others that this agent leaves for good: leadership is handed over, the server gives up its vote, gossip hears
     /// of it.
     pub async fn leave_gracefully(&self) {
@@ -103,11 +117,7 @@ impl Agent {
         if let Some(server) = &self.server {
             let (raft, own) = (server.consensus.raft(), self.base.server_id);
             if raft.membership().voters().any(|s| s.id != own) {
-                if raft.status_now().is_leader()
-                    && let Err(error) = raft.transfer_leader(None).await
-                {
-                    tracing::warn!(%error, "failed to transfer leadership");
-                }
+                self.step_down().await;
                 if let Err(error) = self.service.remove_server(None, self.service.server_token(), own.0).await
                 {
                     tracing::warn!(%error, "failed to remove this server from the Raft configuration");

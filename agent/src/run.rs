@@ -25,6 +25,10 @@ use types::API_LEVEL;
 
 /// How long a graceful leave may take.
 const LEAVE_LIMIT: Duration = Duration::from_secs(15);
+/// How long a leader that exits without leaving tries to transfer leadership.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long it then answers the requests of servers that do not know the new leader yet.
+const FORWARDING_GRACE: Duration = Duration::from_millis(500);
 /// What the service manager shows of an agent as it should be.
 const RUNNING: &str = "running";
 
@@ -350,6 +354,10 @@ async fn finish(agent: &Arc<Agent>, end: End, signals: &mut Signals) -> i32 {
         End::Failed => 1,
         End::Signal { graceful: false } => {
             tracing::info!("Graceful shutdown disabled. Exiting");
+            // Otherwise writes would wait for an election timeout, and those in flight would have an unknown outcome.
+            if tokio::time::timeout(TRANSFER_TIMEOUT, agent.step_down()).await == Ok(true) {
+                tokio::time::sleep(FORWARDING_GRACE).await;
+            }
             1
         }
         End::Signal { graceful: true } => {

@@ -81,11 +81,5 @@
 
 {{/* Keeps the server running for up to 15 s while the snapshot agent, which needs it for that, releases its lock and deregisters. */}}
 {{- define "consul.snapshotPreStop" -}}
-lifecycle:
-  preStop:
-    exec:
-      command:
-        - /bin/sh
-        - -c
-        - timeout 15 sh -c 'while curl -s --noproxy "*" -o /dev/null http://127.0.0.1:9501/metrics; do sleep 0.2; done'
+timeout 15 sh -c 'while curl -s --noproxy "*" -o /dev/null http://127.0.0.1:9501/metrics; do sleep 0.2; done'
 {{- end -}}

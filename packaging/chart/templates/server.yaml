@@ -127,8 +127,15 @@ spec:
             - {name: dns-tcp, containerPort: 8600}
             - {name: dns-udp, containerPort: 8600, protocol: UDP}
           {{- include "consul.agentContainer" $agent | nindent 10 }}
+          {{- /* New connections arrive until every node has removed the pod from its Services. */}}
+          {{- $preStop := ternary (list "sleep 5") list (gt (int $s.replicas) 1) }}
+          {{- if $s.snapshotAgent.enabled }}
+            {{- $preStop = append $preStop (include "consul.snapshotPreStop" .) }}
+          {{- end }}
+          {{- with $preStop }}
+          lifecycle: {preStop: {exec: {command: [/bin/sh, -c, {{ join "; " . | quote }}]}}}
+          {{- end }}
         {{- if $s.snapshotAgent.enabled }}
-          {{- include "consul.snapshotPreStop" . | nindent 10 }}
         {{- include "consul.snapshotContainer" $agent | nindent 8 }}
         {{- end }}
         {{- range $s.extraContainers }}

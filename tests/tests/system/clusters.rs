@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use harness::cluster::{Cluster, Node, wait_for};
+use rustix::process::Signal;
 
 /// Makes a server a cluster of its own.
 fn bootstrap_alone(node: &mut Node) {
@@ -93,5 +94,24 @@ fn a_pruned_server_is_no_raft_peer_even_without_dead_server_cleanup() -> Result<
     cluster.wait_everywhere("the failure", "/v1/agent/members", failed)?;
     ensure!(cluster.nodes[0].call("PUT", "/v1/agent/force-leave/server3?prune", "").status == 200);
     wait_for("two peers", || peers(&cluster.nodes[0]).filter(|n| *n == 2))?;
+    Ok(())
+}
+
+#[test]
+fn a_terminated_leader_transfers_leadership_and_stays_a_member() -> Result<()> {
+    let mut cluster = Cluster::new(3, 0)?;
+    cluster.start()?;
+    cluster.wait_formed(3)?;
+    let leader = cluster.node_mut(&cluster.leader()?)?;
+    leader.signal(Signal::TERM)?;
+    ensure!(leader.wait_end()? == Some(1));
+    ensure!(leader.log().contains("transferred leadership"), "{}", leader.log());
+    for node in cluster.nodes.iter().filter(|node| node.runs()) {
+        ensure!(
+            node.call("PUT", "/v1/kv/after", "").status == 200 && peers(node) == Some(3),
+            "{}",
+            node.log()
+        );
+    }
     Ok(())
 }
