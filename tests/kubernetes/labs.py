@@ -54,7 +54,7 @@ def own_lab() -> Iterator[Path]:
 def load_images(cluster: Cluster, *archives: Path) -> None:
     """Imports our images and the application image."""
     for archive in archives:
-        cluster.run("sh", "-c", '"$0" node ctr -n k8s.io images import - <"$1"', LAB, archive)
+        cluster.run("sh", "-c", '"$0" import <"$1"', LAB, archive)
     cluster.archives += archives
     cluster.run(LAB, "image", APP_IMAGE)
 

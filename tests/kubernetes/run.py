@@ -27,6 +27,7 @@ import walk_federation
 import walk_lifecycle
 import walk_mesh
 import walk_mesh_conformance
+import walk_nodes
 import walk_partition
 import walk_peering
 import walk_restart
@@ -74,12 +75,15 @@ WALKS: dict[str, Callable[[Release], None]] = {
 # The walk that needs --old-chart and --old-binaries.
 UPGRADE = "upgrade"
 
+# The walk on several nodes. It runs last, and only when it is named. With --old-chart it includes an upgrade and a rollback.
+NODES = "nodes"
+
 # The walks that run only by themselves, because they build a Go test suite and leave their release installed.
 MESH_CONFORMANCE = "mesh-conformance"
 CONFORMANCE = {"conformance": walk_conformance, MESH_CONFORMANCE: walk_mesh_conformance}
 
 # The tests that install CRDs of the Gateway API.
-WITH_GATEWAY_API = {"ca", "gateway_api", "guides", *CONFORMANCE}
+WITH_GATEWAY_API = {"ca", "gateway_api", "guides", NODES, *CONFORMANCE}
 
 # The exit status when the host cannot run the lab.
 UNSUPPORTED = 77
@@ -90,7 +94,7 @@ Test = tuple[str, Callable[[], None]]
 def build_images(args: argparse.Namespace, programs: Programs, scratch: Path) -> list[Path]:
     """Builds our image, and that of the earlier release if a test needs it."""
     archives = [build_image(programs, scratch) if args.binaries else build_release_image(programs, scratch)]
-    if UPGRADE in args.names:
+    if args.old_binaries:
         binaries = args.old_binaries.resolve()
         old = Programs(binaries / "praetor", binaries / "praetor-k8s", programs.envoy)
         archives.append(build_image(old, scratch / "old", "--tag", walk_upgrade.OLD_IMAGE))
@@ -151,7 +155,7 @@ def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--binaries", type=Path, help="directory of praetor and praetor-k8s; default: a release build")
     parser.add_argument("--envoy", type=Path, help="the Envoy binary for the image and for proxies outside the cluster; default: the built-in proxy")
-    parser.add_argument("--old-chart", type=Path, help=f"the chart of an earlier release, for the test {UPGRADE}")
+    parser.add_argument("--old-chart", type=Path, help=f"the chart of an earlier release, for the tests {UPGRADE} and {NODES}")
     parser.add_argument("--old-binaries", type=Path, help="directory of that release's praetor and praetor-k8s")
     parser.add_argument("--quick", action="store_true", help=f"only {', '.join(QUICK)}, without slow scenarios")
     parser.add_argument(
@@ -163,7 +167,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument(
         "names",
         nargs="*",
-        help=f"{', '.join((*QUICK, *WALKS, UPGRADE, *CONFORMANCE))}, or scenarios as MODULE[.FUNCTION]; default: all but conformance",
+        help=f"{', '.join((*QUICK, *WALKS, UPGRADE, NODES, *CONFORMANCE))}, or scenarios as MODULE[.FUNCTION]; default: all but nodes and conformance",
     )
     args = parser.parse_args()
     if (args.installed or args.load) and "PRAETOR_TEST_LAB" not in os.environ:
@@ -183,7 +187,7 @@ def arguments() -> argparse.Namespace:
     for module in MODULES:
         if any(name.partition(".")[0] == module for name in args.names):
             importlib.import_module(module)
-    known = {*MODULES, *(one.name for one in SCENARIOS), *([] if args.installed else [*QUICK, *walks])}
+    known = {*MODULES, *(one.name for one in SCENARIOS), *([] if args.installed else [*QUICK, *walks, NODES])}
     if unknown := set(args.names) - known:
         parser.error(f"unknown tests: {', '.join(sorted(unknown))}")
     return args
@@ -210,6 +214,8 @@ def run_tests(args: argparse.Namespace, cluster: Cluster) -> bool:
     walks = [(name, walk) for name, walk in WALKS.items() if name in args.names]
     if UPGRADE in args.names:
         walks.append((UPGRADE, lambda release: walk_upgrade.run(release, args.old_chart.resolve())))
+    if NODES in args.names:
+        walks.append((NODES, lambda release: walk_nodes.run(release, args.old_chart and args.old_chart.resolve())))
     if scenarios or "mesh" in args.names:
         walks.insert(0, ("mesh", lambda release: mesh(release, scenarios)))
     # It is first because it leaves nothing behind, not even its namespace.

@@ -7,6 +7,7 @@ import itertools
 import json
 import re
 import ssl
+from pathlib import Path
 
 import commands
 import gateway_api
@@ -69,7 +70,7 @@ def trust(release: Release, bundle: str) -> None:
     until("all pods have the bundle", arrived, timeout=300)
 
 
-def rotate(release: Release) -> None:
+def rotate(release: Release, values: Path = VALUES) -> None:
     """The procedure of docs/reference/helm-chart.md."""
     cluster = release.cluster
     old = cluster.secret(release.namespace, "consul-ca-cert", "tls.crt")
@@ -83,7 +84,7 @@ def rotate(release: Release) -> None:
         store(release, "ca-cert", "tls.crt", new + old)
         store(release, "ca-key", "tls.key", key)
         cluster.kubectl("delete", "secret", "-n", release.namespace, "consul-server-cert")
-        release.install(VALUES)
+        release.install(values)
         servers = [dataclasses.replace(release.server(n), tls=ssl.create_default_context(cadata=new)) for n in range(3)]
 
         def served() -> bool:

@@ -1,0 +1,72 @@
+"""Sends requests at a fixed rate, however long the earlier ones take, and records their results."""
+
+from __future__ import annotations
+
+import concurrent.futures
+import contextlib
+import http.client
+import threading
+import time
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+
+from harness import Failure, until
+
+INTERVAL = 0.2
+# A request that takes longer counts as failed. It is below the proxies' connect timeout, so a retry after that does not hide a dead pod.
+DEADLINE = 4.5
+# Successes in a row that count as recovery.
+STREAK = 15
+# Enough for requests that all wait for their timeout.
+THREADS = 1000
+
+
+@dataclass(frozen=True)
+class Result:
+    """One request."""
+
+    sent: float
+    """Seconds after the start of the load."""
+    error: str
+
+
+@contextlib.contextmanager
+def steady_load(senders: Mapping[str, Callable[[], object]]) -> Iterator[dict[str, list[Result]]]:
+    """Calls each sender throughout the block, and then until all have recovered. A sender fails by raising."""
+    results: dict[str, list[Result]] = {name: [] for name in senders}
+    stop = threading.Event()
+    start = time.monotonic()
+
+    def send(name: str) -> None:
+        sent = time.monotonic()
+        try:
+            senders[name]()
+            error = "too slow" if time.monotonic() - sent > DEADLINE else ""
+        except (Failure, OSError, http.client.HTTPException) as failure:
+            error = repr(failure)
+        results[name].append(Result(sent - start, error))
+
+    def has_recovered(since: float) -> bool:
+        for name, own in results.items():
+            latest = [result for result in own if result.sent > since][-STREAK:]
+            if len(latest) < STREAK or any(result.error for result in latest):
+                raise Failure(f"{name}: {latest}")
+        return True
+
+    def schedule() -> None:
+        with concurrent.futures.ThreadPoolExecutor(THREADS) as pool:
+            requests = []
+            while not stop.wait(INTERVAL):
+                requests += [pool.submit(send, name) for name in senders]
+        for one in requests:
+            one.result()
+
+    with concurrent.futures.ThreadPoolExecutor(1) as thread:
+        scheduler = thread.submit(schedule)
+        try:
+            yield results
+            end = time.monotonic() - start
+            until("all requests succeed", lambda: has_recovered(end))
+        finally:
+            stop.set()
+        scheduler.result()

@@ -1,0 +1,150 @@
+"""Three workers under load are upgraded, drained, lost and rebooted. No write is lost, and no denied call succeeds."""
+
+from __future__ import annotations
+
+import concurrent.futures
+import math
+from pathlib import Path
+
+import gateway_suite
+import walk_ca
+from harness import LAB, TIMEOUT, Cluster, Release, expect, step, until
+from nodes_site import CALLERS, WORKERS, Site
+from walk_upgrade import OLD_IMAGE, images
+
+VALUES = Path(__file__).resolve().with_name("values") / "nodes.yaml"
+# Seconds within which the built-in proxy's traffic leaves a dead node. Envoy waits for Kubernetes.
+FAILOVER = 10
+
+
+def power(cluster: Cluster, state: str, *nodes: str) -> None:
+    """Switches workers on or off at the same time."""
+    with concurrent.futures.ThreadPoolExecutor(len(nodes)) as pool:
+        list(pool.map(lambda node: cluster.run(LAB, f"power-{state}", node), nodes))
+
+
+def restart(site: Site, *names: str) -> None:
+    """Starts a rolling restart of Deployments."""
+    site.cluster.kubectl("rollout", "restart", "-n", "default", *(f"deployment/{name}" for name in names))
+
+
+def upgrade_and_roll_back(site: Site) -> None:
+    """Ends with the current release in all pods."""
+    release = site.release
+
+    def replaces_the_gateway(is_old: bool) -> None:
+        def is_replaced() -> bool:
+            return all((pod["spec"]["containers"][0]["image"] == OLD_IMAGE) == is_old for pod in site.pods("component=api-gateway"))
+
+        until("the gateway's pods are replaced", is_replaced)
+
+    # The servers of 0.2.0 exit while their Service still routes to them.
+    with site.measure("`helm upgrade`, and a restart of the application", writes=math.inf):
+        release.install(VALUES)
+        replaces_the_gateway(is_old=False)
+        restart(site, "api-v1")
+    with site.measure("`helm rollback`, and a restart of the application"):
+        release.helm("rollback")
+        replaces_the_gateway(is_old=True)
+        restart(site, "api-v1")
+    expect(images(release, release.namespace) == images(release, "default") == {OLD_IMAGE}, "a pod runs another image")
+    with step("a second upgrade"):
+        release.install(VALUES)
+        replaces_the_gateway(is_old=False)
+        restart(site, "api-v1", *CALLERS)
+        site.settle()
+
+
+def drain_each_node(site: Site) -> None:
+    """As a node upgrade does, it relies on the disruption budgets, and does not wait between nodes."""
+    with site.measure("Each node is drained"):
+        for node in WORKERS:
+            site.cluster.kubectl("drain", node, "--ignore-daemonsets", "--delete-emptydir-data", f"--timeout={TIMEOUT}s")
+            site.cluster.kubectl("uncordon", node)
+    # Spreads the pods again.
+    restart(site, "api-v1")
+    site.settle()
+
+
+def leader_node(site: Site) -> str:
+    """The node of the Raft leader."""
+    address = site.api.get("/v1/status/leader").partition(":")[0]
+    return str(next(pod["spec"]["nodeName"] for pod in site.pods("component=server") if pod["status"]["podIP"] == address))
+
+
+def controller_node(site: Site) -> str:
+    """The node of the controller that holds the Lease."""
+    namespace = site.release.namespace
+    [lease] = site.cluster.items(namespace, "leases")
+    return str(site.cluster.get(namespace, "pod", lease["spec"]["holderIdentity"].partition("_")[0])["spec"]["nodeName"])
+
+
+def lose(site: Site, name: str, node: str) -> None:
+    """Cuts a node's power until the catalog knows."""
+    cluster = site.cluster
+    lost = {pod["status"]["podIP"] for pod in site.pods("app=api-v1") if pod["spec"]["nodeName"] == node}
+    expect(lost, f"{node} has no instance")
+    # As behind a load balancer with health checks. The cluster IP leads to a dead pod until Kubernetes notices.
+    gateway = next(pod["status"]["podIP"] for pod in site.pods("component=api-gateway") if pod["spec"]["nodeName"] != node)
+
+    def catalog_knows() -> bool:
+        return not lost & {row["Service"]["Address"] for row in site.api.get("/v1/health/connect/api-v1?passing")}
+
+    with site.measure(name, calls=math.inf if cluster.programs.envoy else FAILOVER, writes=math.inf, gateway=gateway):
+        power(cluster, "off", node)
+        until("the lost instance is critical", catalog_knows)
+        power(cluster, "on", node)
+
+
+def reboot(site: Site) -> None:
+    """Every pod gets a new address."""
+    with site.measure("All nodes lose power and boot", calls=math.inf, writes=math.inf):
+        power(site.cluster, "off", *WORKERS)
+        power(site.cluster, "on", *WORKERS)
+
+
+def rotate_ca(site: Site) -> None:
+    """Follows the manual's procedure."""
+    with site.measure("The agent CA is rotated"):
+        walk_ca.rotate(site.release, VALUES)
+
+
+def uninstall_without_a_node(site: Site) -> None:
+    """A controller on a lost node never reports its exit."""
+    cluster = site.cluster
+    with step("helm uninstall removes the finalizers while the controller's node is lost"):
+        node = controller_node(site)
+        cluster.kubectl("cordon", node)
+        power(cluster, "off", node)
+        cluster.run("helm", "uninstall", site.release.name, "-n", site.release.namespace)
+        expect(not cluster.get("default", "serviceintentions", "api-v1")["metadata"].get("finalizers"), "a finalizer is left")
+
+
+def install(release: Release, old_chart: Path | None) -> Site:
+    """Adds the workers. The first node keeps the control plane and the callers."""
+    cluster = release.cluster
+    with step("helm install on three workers"):
+        power(cluster, "on", *WORKERS)
+        cluster.kubectl("cordon", "lab")
+        gateway_suite.install_crds(cluster, "GatewayClass", "Gateway", "HTTPRoute")
+        if old_chart:
+            release.install(VALUES, {"global": {"image": OLD_IMAGE}}, chart=old_chart)
+        else:
+            release.install(VALUES)
+        return Site(release)
+
+
+def run(release: Release, old_chart: Path | None) -> None:
+    """The walk. It leaves the lab unfit for other tests."""
+    site = install(release, old_chart)
+    if old_chart:
+        upgrade_and_roll_back(site)
+    drain_each_node(site)
+    rotate_ca(site)
+    # These come last: for two minutes, conntrack sends a connection that reuses the port of an unanswered one to the same dead pod.
+    lose(site, "The leader's node loses power", leader_node(site))
+    lose(site, "The controller's node loses power", controller_node(site))
+    reboot(site)
+    print("| Operation | Duration | Mesh | Gateway | KV writes |", "|---|--:|--:|--:|--:|", *site.rows, sep="\n")
+    uninstall_without_a_node(site)
+    expect(not site.problems, "\n".join(site.problems))
