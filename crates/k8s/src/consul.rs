@@ -3,12 +3,15 @@
 use anyhow::{Context as _, Result, anyhow, ensure};
 use api_client::{Answer, Client, ClientError, Path, Rejection, Settings};
 use http::Method;
-use k8s_core::install::{Login, Servers};
+use k8s_core::{
+    consul::Namespace,
+    install::{Login, Servers},
+};
 use parking_lot::Mutex;
 use runtime::Tasks;
-use serde::de::DeserializeOwned;
+use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
-use std::{sync::Arc, time::Duration};
+use std::{fmt, sync::Arc, time::Duration};
 use types::{SecretToken, names::DEFAULT};
 
 /// The timeout of a request that does not block.
@@ -32,6 +35,24 @@ pub(crate) enum Credentials {
         /// The file of the service account token. It is read for each login, because the kubelet rotates it.
         bearer_token_file: String,
     },
+}
+
+/// The context of every error in the response to a login.
+#[derive(Debug)]
+pub(crate) struct LoginFailed {
+    pub(crate) method: String,
+}
+
+impl fmt::Display for LoginFailed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "logging in with auth method {}", self.method)
+    }
+}
+
+#[derive(Deserialize)]
+struct LoginResponse {
+    #[serde(rename = "SecretID")]
+    secret_id: String,
 }
 
 /// A host, and the token that requests to it carry.
@@ -138,27 +159,15 @@ impl Consul {
             return Ok(());
         }
         let path = Path::of("/v1/namespace/", name);
-        let (path, mut namespace) = match self.get::<Value>(path.clone(), &[]).await? {
-            None => {
-                let meta = json!({ "external-source": "kubernetes" });
-                (
-                    "/v1/namespace".into(),
-                    json!({ "Name": name, "Description": "Created for Kubernetes", "Meta": meta }),
-                )
-            }
-            Some(found)
-                if policy.is_some()
-                    && found["Meta"]["external-source"] == "kubernetes"
-                    && found["ACLs"]["PolicyDefaults"][0].is_null() =>
-            {
-                (path, found)
-            }
+        let (path, mut namespace) = match self.get::<Namespace>(path.clone(), &[]).await? {
+            None => ("/v1/namespace".into(), Namespace::new(name, Some("Created for Kubernetes"))),
+            Some(found) if policy.is_some() && found.needs_default_policy() => (path, found),
             Some(_) => return Ok(()),
         };
         if let Some(policy) = policy {
-            namespace["ACLs"]["PolicyDefaults"] = json!([{ "Name": policy }]);
+            namespace.add_default_policy(policy);
         }
-        self.put(path, &[], &namespace).await.with_context(|| format!("writing namespace {name}"))?;
+        self.put(path, &[], &json!(namespace)).await.with_context(|| format!("writing namespace {name}"))?;
         Ok(())
     }
 
@@ -208,10 +217,9 @@ impl Consul {
         let answer = self
             .send(&anonymous, Method::POST, "/v1/acl/login".into(), &scope(login), body.to_string(), TIMEOUT)
             .await;
-        let token: Value = answer
-            .and_then(decode)
-            .with_context(|| format!("logging in with auth method {}", login.method))?;
-        let token = SecretToken::new(token["SecretID"].as_str().context("the login returned no token")?);
+        let response: LoginResponse =
+            answer.and_then(decode).with_context(|| LoginFailed { method: login.method.clone() })?;
+        let token = SecretToken::new(response.secret_id.as_str());
         let session = Arc::new(Session::new(&self.servers, session.host, token, &self.tasks)?);
         *self.session.lock() = session.clone();
         Ok(session)

@@ -4,7 +4,6 @@ use crate::consul::TIMEOUT;
 use anyhow::Result;
 use k8s_core::crd::Crd;
 use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind};
-use serde_json::json;
 use tokio::time::timeout;
 
 /// Asks the API server, because a cache could be older than the deletion of an object. A failure is logged.
@@ -14,7 +13,7 @@ pub(crate) async fn read(kube: &kube::Client, group: &str, plural: &str) -> Crd 
     let name = format!("{plural}.{group}");
     let found: Result<_> = async { Ok(timeout(TIMEOUT, api.get_metadata_opt(&name)).await??) }.await;
     match found {
-        Ok(found) => Crd::of(&json!(found.map(|crd| crd.metadata))),
+        Ok(found) => Crd::of(found.as_ref().map(|crd| &crd.metadata)),
         Err(error) => {
             tracing::warn!("deletions of {plural} wait until the CRD {name} can be read: {error:#}");
             Crd::Unknown

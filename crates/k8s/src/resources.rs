@@ -15,10 +15,11 @@ use crate::{
     registration::cluster_id,
 };
 use anyhow::{Result, anyhow};
-use api_client::{ClientError, Path};
+use api_client::{ClientError, Path, Rejection};
 use cache::{Cache, Scope};
 use futures_util::future::join_all;
 use k8s_core::{
+    consul::Namespace,
     crd::Crd,
     resources::{
         KINDS, Kind, Resource, Target,
@@ -26,7 +27,7 @@ use k8s_core::{
     },
 };
 use poll::{Pace, Poller};
-use serde_json::Value;
+use serde::{Deserialize, de::DeserializeOwned};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -86,6 +87,18 @@ pub(crate) async fn run(context: &Context) -> Result<()> {
     Ok(())
 }
 
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct AgentSelf {
+    config: AgentConfig,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct AgentConfig {
+    primary_datacenter: Option<String>,
+}
+
 /// The primary datacenter according to the chart's values, the login, or else a server.
 async fn primary(context: &Context, configured: &str) -> Result<Option<String>> {
     if !configured.is_empty() {
@@ -96,8 +109,10 @@ async fn primary(context: &Context, configured: &str) -> Result<Option<String>> 
         return Ok(login.datacenter.clone());
     }
     let answer = context.consul.call(http::Method::GET, "/v1/agent/self", &[], None, TIMEOUT).await?;
-    let agent: Value = if answer.status == 403 { Value::Null } else { decode(answer)? };
-    Ok(agent["Config"]["PrimaryDatacenter"].as_str().map(str::to_owned))
+    if answer.status == 403 {
+        return Ok(None);
+    }
+    Ok(decode::<AgentSelf>(answer)?.config.primary_datacenter)
 }
 
 impl Controller<'_> {
@@ -133,10 +148,10 @@ impl Controller<'_> {
 
     /// Marks every scope as due, including namespaces that may hold only entries without a resource. `false` if they could not be listed.
     async fn mark_all(&self) -> bool {
-        let listed = self.context.consul.get::<Vec<Value>>("/v1/namespaces", &self.in_primary()).await;
+        let listed = self.context.consul.get::<Vec<Namespace>>("/v1/namespaces", &self.in_primary()).await;
         let listed = listed.inspect_err(|error| tracing::warn!("listing Consul namespaces: {error:#}")).ok();
-        let names = listed.iter().flatten().flatten().filter_map(|namespace| namespace["Name"].as_str());
-        self.cache.mark_all(names.map(str::to_owned));
+        let names = listed.iter().flatten().flatten().map(|namespace| namespace.name.clone());
+        self.cache.mark_all(names);
         listed.is_some()
     }
 
@@ -169,14 +184,14 @@ impl Controller<'_> {
     }
 
     /// Reads an object. `None` also if its namespace does not exist.
-    async fn read(&self, path: Path, query: Query<'_>) -> Result<Option<Value>> {
-        self.context.consul.get(path, query).await.or_else(|error| match error.downcast_ref() {
-            Some(ClientError::Status { status: 400, body })
-                if body.starts_with("Namespace ") && body.contains(" does not exist") =>
-            {
-                Ok(None)
+    async fn read<T: DeserializeOwned>(&self, path: Path, query: Query<'_>) -> Result<Option<T>> {
+        // Some routes answer `null` for a missing object.
+        let found = self.context.consul.get::<Option<T>>(path, query).await;
+        found.map(Option::flatten).or_else(|error| {
+            match error.downcast_ref().and_then(ClientError::rejection) {
+                Some(Rejection::NamespaceNotFound) => Ok(None),
+                _ => Err(error),
             }
-            _ => Err(error),
         })
     }
 

@@ -70,7 +70,11 @@ fn advice(rejection: Rejection<'_>) -> Option<String> {
         "Give another with -token, -token-file, CONSUL_HTTP_TOKEN or CONSUL_HTTP_TOKEN_FILE.";
     const DENIED: &str = "The token in use may not do this.";
     Some(match rejection {
-        Rejection::AlreadyBootstrapped | Rejection::LegacyIntentionApi | Rejection::ObjectNotFound => {
+        Rejection::AlreadyBootstrapped
+        | Rejection::LegacyIntentionApi
+        | Rejection::ObjectNotFound
+        | Rejection::NamespaceNotFound
+        | Rejection::InvalidBindName => {
             return None;
         }
         Rejection::HttpsRequired => {

@@ -9,6 +9,10 @@ pub enum Rejection<'a> {
     LegacyIntentionApi,
     /// Plain HTTP was sent to an HTTPS listener.
     HttpsRequired,
+    /// The request's namespace does not exist.
+    NamespaceNotFound,
+    /// A binding rule gave a login a name that is not valid for its type.
+    InvalidBindName,
     /// The requested ACL object does not exist.
     ObjectNotFound,
     /// The request's token is unknown.
@@ -33,6 +37,8 @@ impl<'a> Rejection<'a> {
             401 | 403 if has("ACL not found") && !has("bootstrapped") => Self::TokenNotFound,
             401 | 403 => Self::missing_permission(body).unwrap_or(Self::Denied),
             400 if has("HTTPS server") => Self::HttpsRequired,
+            400 if body.starts_with("Namespace ") && has(" does not exist") => Self::NamespaceNotFound,
+            _ if has("invalid bind name") => Self::InvalidBindName,
             _ if has("legacy intention API") || has("legacy APIs") => Self::LegacyIntentionApi,
             _ => return None,
         })

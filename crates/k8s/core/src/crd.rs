@@ -2,7 +2,7 @@
 //!
 //! Kubernetes deletes all objects of a kind with its CRD, and a watch reports that like any other deletion.
 
-use serde_json::Value;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 /// The state of a CRD. It must be read after the deletion that it is to explain was observed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,13 +20,14 @@ pub enum Crd {
 }
 
 impl Crd {
-    /// Reads the `metadata` of a CRD, which is null if there is none.
-    pub fn of(metadata: &Value) -> Self {
-        match metadata["creationTimestamp"].as_str() {
-            Some(created) if metadata["deletionTimestamp"].is_null() => {
-                Self::Installed { created: created.to_owned() }
-            }
-            _ => Self::Removed,
+    /// Reads the metadata of a CRD, if there is one.
+    pub fn of(metadata: Option<&ObjectMeta>) -> Self {
+        let Some(metadata) = metadata.filter(|metadata| metadata.deletion_timestamp.is_none()) else {
+            return Self::Removed;
+        };
+        match &metadata.creation_timestamp {
+            Some(created) => Self::Installed { created: created.0.to_string() },
+            None => Self::Unknown,
         }
     }
 

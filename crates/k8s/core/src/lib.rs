@@ -4,6 +4,7 @@
 
 pub mod annotations;
 pub mod cni;
+pub mod consul;
 pub mod crd;
 pub mod diagnosis;
 pub mod gateway_api;

@@ -7,6 +7,7 @@ mod crds;
 pub mod external;
 mod history;
 mod kinds;
+mod manifest;
 pub mod peering;
 pub mod plan;
 pub(crate) mod shape;
@@ -20,7 +21,10 @@ pub use kinds::{
 };
 
 use crate::{annotations, install::Install};
+use manifest::{Manifest, TypeMeta};
+use serde::Deserialize as _;
 use serde_json::Value;
+use status::Status;
 use std::fmt;
 use types::{names::ANY, validate};
 
@@ -34,6 +38,17 @@ pub struct Target {
     pub namespace: String,
     /// The name of the config entry, or the location of the service instance.
     pub name: String,
+}
+
+/// What a valid resource asks for.
+#[derive(Clone, Debug)]
+pub enum Content {
+    /// A config entry without metadata, validated and encoded as the servers do it.
+    Entry(Value),
+    /// An instance in the catalog.
+    Registration(Box<external::Registration>),
+    /// A peering.
+    Peering(peering::Request),
 }
 
 /// A custom resource and its translation.
@@ -62,48 +77,63 @@ pub struct Resource {
     /// Whether it may adopt an entry that somebody else wrote.
     pub migrate: bool,
     /// Its status.
-    pub status: Value,
+    pub status: Status,
     /// Known even if the spec is invalid, so that a mistake in an edit does not orphan the entry.
     pub target: Target,
-    /// The config entry without metadata or the catalog registration, or why there is none.
-    pub content: Result<Value, String>,
+    /// What it asks for, or why it is invalid.
+    pub content: Result<Content, String>,
 }
 
 impl Resource {
     /// Translates an object of this kind.
     pub fn read(kind: &'static Kind, object: &Value, install: &Install) -> Self {
-        let metadata = &object["metadata"];
-        let owned = |key: &str| text(&metadata[key]).to_owned();
-        let namespace = match text(&metadata["namespace"]) {
-            _ if !kind.namespaced() => "",
-            "" => "default",
-            namespace => namespace,
+        let manifest = Manifest::decode(object);
+        let namespace = match manifest.metadata.namespace.as_str() {
+            _ if !kind.namespaced() => String::new(),
+            "" => "default".to_owned(),
+            namespace => namespace.to_owned(),
         };
         let (target, content) = if kind == REGISTRATION {
-            external::translate(object, install)
+            external::translate(&manifest, install)
         } else if PEERING_KINDS.contains(&kind) {
-            peering::translate(object)
+            peering::translate(&manifest)
         } else {
-            translate::entry(kind, namespace, object, install)
+            translate::entry(kind, &namespace, &manifest, install)
         };
-        let all = serde::Deserialize::deserialize(&metadata["annotations"]).ok();
-        let migrate = annotations::Annotations(all.as_ref()).boolean("migrate-entry");
+        let Manifest { metadata, status, malformed, .. } = manifest;
+        let migrate = annotations::Annotations(metadata.annotations.as_ref()).boolean("migrate-entry");
+        let problem = malformed.or_else(|| migrate.as_ref().err().map(ToString::to_string));
         Self {
             kind,
-            namespace: namespace.to_owned(),
-            name: owned("name"),
-            uid: owned("uid"),
-            version: owned("resourceVersion"),
-            generation: metadata["generation"].as_i64().unwrap_or_default(),
-            created: owned("creationTimestamp"),
-            deleting: !metadata["deletionTimestamp"].is_null(),
+            namespace,
+            name: metadata.name,
+            uid: metadata.uid.unwrap_or_default(),
+            version: metadata.resource_version.unwrap_or_default(),
+            generation: metadata.generation.unwrap_or_default(),
+            created: metadata.creation_timestamp.unwrap_or_default(),
+            deleting: metadata.deletion_timestamp.is_some(),
             vanished: false,
-            finalizers: items(&metadata["finalizers"]).map(|name| text(name).to_owned()).collect(),
+            finalizers: metadata.finalizers.unwrap_or_default(),
             migrate: migrate == Ok(Some(true)),
-            status: object["status"].clone(),
+            status,
             target,
-            content: migrate.map_err(|e| e.to_string()).and(content),
+            content: problem.map_or(content, Err),
         }
+    }
+
+    /// Its config entry, if it is valid and has one.
+    pub fn entry(&self) -> Option<&Value> {
+        if let Ok(Content::Entry(entry)) = &self.content { Some(entry) } else { None }
+    }
+
+    /// Its catalog registration, if it is a valid `Registration`.
+    pub fn registration(&self) -> Option<&external::Registration> {
+        if let Ok(Content::Registration(registration)) = &self.content { Some(registration) } else { None }
+    }
+
+    /// Its request, if it is a valid resource of one of [`PEERING_KINDS`].
+    pub fn peering(&self) -> Option<&peering::Request> {
+        if let Ok(Content::Peering(request)) = &self.content { Some(request) } else { None }
     }
 
     /// Whether it has [`FINALIZER`].
@@ -141,27 +171,20 @@ impl fmt::Display for Resource {
 ///
 /// Rules that involve other entries, such as the protocol that a splitter needs, are checked only by the servers.
 pub fn check(object: &Value, install: &Install) -> Option<Result<String, String>> {
-    let version = text(&object["apiVersion"]).strip_prefix(GROUP)?.strip_prefix('/')?;
-    let kind = Kind::named(text(&object["kind"]))?;
+    let TypeMeta { api_version, kind } = TypeMeta::deserialize(object).ok()?;
+    let version = api_version.strip_prefix(GROUP)?.strip_prefix('/')?;
+    let kind = Kind::named(kind)?;
     if version != VERSION {
         return Some(Err(format!("apiVersion: must be {GROUP}/{VERSION}")));
     }
     let Resource { target, content, .. } = Resource::read(kind, object, install);
-    Some(content.map(|content| match kind == REGISTRATION {
-        true => format!("service {}/{}", target.namespace, text(&content["service"]["service"])),
-        false if PEERING_KINDS.contains(&kind) => format!("peering {}", target.name),
-        false => format!("{} {}/{}", kind.entry, target.namespace, target.name),
+    Some(content.map(|content| match content {
+        Content::Registration(registration) => {
+            format!("service {}/{}", target.namespace, registration.service_name())
+        }
+        Content::Peering(_) => format!("peering {}", target.name),
+        Content::Entry(_) => format!("{} {}/{}", kind.entry, target.namespace, target.name),
     }))
-}
-
-/// The string, or `""` for any other value.
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
-/// The items of a list, or none for any other value.
-fn items(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().into_iter().flatten()
 }
 
 #[cfg(test)]

@@ -175,10 +175,10 @@ async fn running_pod(cluster: &Cluster, namespace: &str, name: &str) -> Result<P
         format!("no pod {name} in namespace {namespace}; see `praetor k8s proxy list -A`")
     })?;
     let hint = format!("see `praetor k8s status {name} -n {namespace}`");
-    let phase = pod["status"]["phase"].as_str().unwrap_or("Unknown").to_owned();
     let pod: Pod = serde_json::from_value(pod)?;
+    let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or("Unknown");
     ensure!(pods::proxy_kind(&pod).is_some(), "pod {name} has no proxy; {hint}");
-    ensure!(matches!(phase.as_str(), "Running" | "Pending"), "pod {name} is not running: {phase}");
+    ensure!(matches!(phase, "Running" | "Pending"), "pod {name} is not running: {phase}");
     ensure!(
         pod.status.as_ref().is_some_and(|status| status.pod_ip.is_some()),
         "pod {name} has not started; {hint}"

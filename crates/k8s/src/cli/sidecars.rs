@@ -6,17 +6,20 @@ use super::{
 };
 use crate::exchange::sidecar_state;
 use anyhow::{Context as _, Result};
-use base64::{Engine as _, prelude::BASE64_STANDARD};
 use futures_util::{StreamExt as _, stream};
 use http::Method;
 use k8s_core::{
     diagnosis::{
-        Finding, pods,
+        Finding, pods, release,
         sidecars::{self, Sidecar},
     },
     sidecar::report::{STATE_PATH, State, fingerprints},
 };
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::{
+    apps::v1::Deployment,
+    core::v1::{Pod, Secret},
+};
+use serde::Deserialize as _;
 use serde_json::Value;
 
 /// How many port-forwards are open at once.
@@ -61,17 +64,22 @@ async fn state(admin: Admin<'_>) -> Result<Option<State>> {
 
 /// The CA bundle that `injector` mounts; `None` without TLS.
 async fn current_ca(cluster: &Cluster, injector: &Value) -> Result<Option<String>, Box<Finding>> {
-    let mut volumes = injector["spec"]["template"]["spec"]["volumes"].as_array().into_iter().flatten();
-    let Some(volume) = volumes.find(|volume| volume["name"] == "ca") else { return Ok(None) };
-    let source = &volume["secret"];
-    let [namespace, name, key] =
-        [&injector["metadata"]["namespace"], &source["secretName"], &source["items"][0]["key"]]
-            .map(|value| value.as_str().unwrap_or_default());
+    let injector = Deployment::deserialize(injector)
+        .map_err(|error| Box::new(release::undecodable("Deployment", injector, &error)))?;
+    let volumes = injector.spec.and_then(|spec| spec.template.spec?.volumes).unwrap_or_default();
+    let Some(volume) = volumes.into_iter().find(|volume| volume.name == "ca") else { return Ok(None) };
+    let source = volume.secret.unwrap_or_default();
+    let namespace = injector.metadata.namespace.as_deref().unwrap_or_default();
+    let name = source.secret_name.as_deref().unwrap_or_default();
+    let key = source.items.iter().flatten().next().map_or("", |item| &item.key);
     let current = async {
         let secret = cluster.get(Kind(CORE, "secrets"), Some(namespace), name).await?;
         let secret = secret.context("the Secret does not exist")?;
-        let encoded = secret["data"][key].as_str().with_context(|| format!("the Secret has no key {key}"))?;
-        anyhow::Ok(String::from_utf8(BASE64_STANDARD.decode(encoded)?)?)
+        // The decoder's message could quote the Secret.
+        let secret = Secret::deserialize(secret).ok().context("the Secret is malformed")?;
+        let bundle = secret.data.and_then(|mut data| data.remove(key));
+        let bundle = bundle.with_context(|| format!("the Secret has no key {key}"))?;
+        anyhow::Ok(String::from_utf8(bundle.0)?)
     };
     current
         .await

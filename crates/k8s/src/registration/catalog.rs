@@ -10,6 +10,7 @@ use api_client::{ClientError, Path};
 use futures_util::{StreamExt as _, stream};
 use http::Method;
 use k8s_core::{
+    consul::TxnResponse,
     install::{CROSS_NAMESPACE_POLICY, NamespaceMapping},
     registration::{
         CHECK_TYPE, CatalogInstance, Change, Ledger, Notice, Snapshot, VirtualIps, batches, transaction,
@@ -219,14 +220,11 @@ impl Writer<'_> {
     async fn submit(&self, operations: &Value) -> Result<Result<Vec<Value>, String>> {
         let answer = self.context.consul.call(Method::PUT, "/v1/txn", &[], Some(operations), TIMEOUT).await?;
         if answer.status == 409 {
-            let body: Value = serde_json::from_slice(&answer.body)?;
-            return Ok(Err(body["Errors"][0]["What"]
-                .as_str()
-                .unwrap_or("the transaction failed")
-                .to_owned()));
+            let response: TxnResponse = serde_json::from_slice(&answer.body)?;
+            return Ok(Err(response.into_error().unwrap_or_else(|| "the transaction failed".to_owned())));
         }
-        match decode::<Value>(answer) {
-            Ok(mut body) => Ok(Ok(body["Results"].as_array_mut().map(std::mem::take).unwrap_or_default())),
+        match decode::<TxnResponse>(answer) {
+            Ok(response) => Ok(Ok(response.results)),
             Err(error) => self.rejection(error).map(Err),
         }
     }

@@ -9,12 +9,15 @@ use crate::consul::TIMEOUT;
 use anyhow::{Context as _, Result, ensure};
 use api_client::Path;
 use futures_util::{StreamExt, stream::FuturesUnordered};
+use k8s_core::consul::Namespace;
 use k8s_core::resources::{
     KINDS, Kind, REGISTRATION, Resource,
-    plan::{self, Action, Claims, Step},
+    plan::{self, Action, Claims, Step, Stored},
     status::Outcome,
 };
-use serde::de::IgnoredAny;
+use k8s_openapi::api::core::v1::Service;
+use kube::Api;
+use serde::{Deserialize, de::IgnoredAny};
 use serde_json::{Value, json};
 use std::{collections::BTreeSet, net::Ipv4Addr};
 use tokio::time::{Instant, sleep, timeout};
@@ -23,6 +26,18 @@ use types::names::{ANY, DEFAULT};
 /// The most namespaces with a blocking query, each of which takes a connection. The full comparison covers the others.
 const FOLLOWED_MAX: usize = 32;
 const CONFLICT: &str = "the config entry changed in Consul at the same time";
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ChainResponse {
+    chain: DiscoveryChain,
+}
+
+#[derive(Deserialize)]
+struct DiscoveryChain {
+    #[serde(rename = "ManualVirtualIPs")]
+    manual_virtual_ips: Option<Vec<String>>,
+}
 
 impl Controller<'_> {
     /// One pass over a namespace. `false` if something must be retried.
@@ -92,11 +107,11 @@ impl Controller<'_> {
     }
 
     /// The entries of all kinds. A namespace that does not exist has none.
-    async fn list(&self, namespace: &str, replicated: bool) -> Result<Vec<Value>> {
+    async fn list(&self, namespace: &str, replicated: bool) -> Result<Vec<Stored>> {
         let listed = self.read("/v1/config/".into(), &self.query(namespace, replicated)).await;
         let listed = listed
             .inspect_err(|e| tracing::warn!("listing the config entries of namespace {namespace}: {e:#}"));
-        Ok(listed?.map(serde_json::from_value).transpose()?.unwrap_or_default())
+        Ok(listed?.unwrap_or_default())
     }
 
     /// A resource that is synced stays so while the servers cannot be read, because its entry is still in effect.
@@ -179,9 +194,9 @@ impl Controller<'_> {
         consul.ensure_namespace(name).await?;
         if !primary.is_empty()
             && name != DEFAULT
-            && consul.get::<Value>(Path::of("/v1/namespace/", name), &primary).await?.is_none()
+            && consul.get::<IgnoredAny>(Path::of("/v1/namespace/", name), &primary).await?.is_none()
         {
-            let namespace = json!({ "Name": name, "Meta": { "external-source": "kubernetes" } });
+            let namespace = json!(Namespace::new(name, None));
             consul.put("/v1/namespace", &primary, &namespace).await?;
         }
         Ok(())
@@ -204,21 +219,20 @@ impl Controller<'_> {
 
     /// Lets transparent proxies reach a service without instances at the cluster IP of the Service of the same name.
     async fn assign_cluster_ip(&self, resource: &Resource) -> Result<()> {
-        let services = objects::core(self.context, "Service", "services", &resource.namespace);
+        let services = Api::<Service>::namespaced(self.context.kube.clone(), &resource.namespace);
         let Some(service) = timeout(TIMEOUT, services.get_opt(&resource.name)).await?? else {
             return Ok(());
         };
-        let addresses = service.data["spec"]["clusterIPs"].as_array().into_iter().flatten();
-        let Some(address) = addresses.filter_map(Value::as_str).find(|ip| ip.parse::<Ipv4Addr>().is_ok())
-        else {
+        let addresses = service.spec.and_then(|spec| spec.cluster_ips).unwrap_or_default();
+        let Some(address) = addresses.iter().find(|ip| ip.parse::<Ipv4Addr>().is_ok()) else {
             return Ok(());
         };
         // A write replaces all addresses, and a service with pods may have those of several Services.
         let query = self.query(&resource.target.namespace, false);
-        let chain =
-            self.read(Path::of("/v1/discovery-chain/", &resource.name), &query).await?.unwrap_or_default();
-        if chain["Chain"]["ManualVirtualIPs"].as_array().is_none_or(|all| all.iter().all(|ip| ip != address))
-        {
+        let found =
+            self.read::<ChainResponse>(Path::of("/v1/discovery-chain/", &resource.name), &query).await?;
+        let assigned = found.and_then(|found| found.chain.manual_virtual_ips).unwrap_or_default();
+        if !assigned.contains(address) {
             let body = json!({ "Service": resource.name, "ManualVIPs": [address] });
             self.context.consul.put("/v1/internal/service-virtual-ip", &query, &body).await?;
         }

@@ -9,17 +9,25 @@ use anyhow::{Context as _, Result};
 use api_client::Path;
 use http::Method;
 use k8s_core::{
+    consul::{Policy, PolicyRequest, Role},
     crd::Crd,
     resources::{
         REGISTRATION, Resource, TERMINATING_GATEWAY, Target,
-        external::{Instance, gateway_rules},
+        external::{Instance, Registration, gateway_rules},
         plan::Claims,
         status::Outcome,
     },
 };
-use serde_json::{Value, json};
+use serde::{Deserialize, de::IgnoredAny};
+use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::timeout;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct CatalogNode {
+    services: Option<BTreeMap<String, IgnoredAny>>,
+}
 
 impl Controller<'_> {
     /// One pass over all `Registration` resources. `false` if something must be retried.
@@ -36,7 +44,7 @@ impl Controller<'_> {
         }
         if self.manages_acls {
             let registrations: Vec<_> =
-                all.values().filter_map(|claims| claims.winner?.content.as_ref().ok()).collect();
+                all.values().filter_map(|claims| claims.winner?.registration()).collect();
             let synced = self.sync_gateway_policies(&registrations).await;
             complete &= succeeded(synced.context("updating the ACL policies of terminating gateways"));
         }
@@ -51,8 +59,9 @@ impl Controller<'_> {
     ) -> Result<bool> {
         let winner = |target: &Target| all.get(target).and_then(|claims| claims.winner);
         let wins = winner(&resource.target).is_some_and(|winner| winner.uid == resource.uid);
-        let content = resource.content.as_ref().ok().filter(|_| wins);
-        let (wanted, recorded) = (content.map(Instance::of), Instance::recorded(resource));
+        let content = resource.registration().filter(|_| wins);
+        let wanted = content.map(Registration::instance);
+        let recorded = resource.status.registered.clone();
         let settled = match &wanted {
             Some(instance) => resource.synced() && wanted == recorded && self.exists(instance).await?,
             // An invalid edit leaves the instance as it was.
@@ -97,7 +106,7 @@ impl Controller<'_> {
             merge_status(self.context, resource, json!({ "registered": instance })).await?;
         }
         let query = [("partition", instance.partition.clone())];
-        let registered = self.context.consul.put("/v1/catalog/register", &query, content).await;
+        let registered = self.context.consul.put("/v1/catalog/register", &query, &json!(content)).await;
         let outcome = registered.map_or_else(|e| failure(&e), |_| Outcome::Written);
         report(self.context, resource, &outcome).await?;
         Ok(outcome == Outcome::Written)
@@ -107,8 +116,8 @@ impl Controller<'_> {
     async fn exists(&self, instance: &Instance) -> Result<bool> {
         let Instance { datacenter, partition, namespace, node, service_id, .. } = instance.clone();
         let query = [("dc", datacenter), ("partition", partition), ("ns", namespace)];
-        let found = self.read(Path::of("/v1/catalog/node/", &node), &query).await?;
-        Ok(found.is_some_and(|node| node["Services"][&service_id].is_object()))
+        let found = self.read::<CatalogNode>(Path::of("/v1/catalog/node/", &node), &query).await?;
+        Ok(found.and_then(|node| node.services).is_some_and(|services| services.contains_key(&service_id)))
     }
 
     /// Creates the instance's namespace if it is local, and checks that its location can be read.
@@ -139,7 +148,7 @@ impl Controller<'_> {
     }
 
     /// Keeps one policy for each gateway of the chart that links external services, attached to the gateway's role.
-    async fn sync_gateway_policies(&self, registrations: &[&Value]) -> Result<bool> {
+    async fn sync_gateway_policies(&self, registrations: &[&Registration]) -> Result<bool> {
         let Some(gateways) = self.cache.resources(TERMINATING_GATEWAY, None) else { return Ok(true) };
         let (consul, install, primary) = (&self.context.consul, &self.context.install, self.in_primary());
         let description =
@@ -149,11 +158,11 @@ impl Controller<'_> {
         if policies.status == 403 && (gateways.is_empty() || registrations.is_empty()) {
             return Ok(true);
         }
-        let policies: Vec<Value> = decode(policies)?;
+        let policies: Vec<Policy> = decode(policies)?;
         let mut unused: BTreeMap<_, _> = policies
             .iter()
-            .filter(|policy| policy["Description"] == description)
-            .filter_map(|policy| policy["Name"].as_str().zip(policy["ID"].as_str()))
+            .filter(|policy| policy.description == description)
+            .map(|policy| (policy.name.as_str(), policy.id.as_str()))
             .collect();
         // Resources that disappear with their CRD revoke nothing.
         for kind in [REGISTRATION, TERMINATING_GATEWAY].into_iter().filter(|_| !unused.is_empty()) {
@@ -179,8 +188,13 @@ impl Controller<'_> {
             };
             let name = format!("{}-external-services-{namespace}-{name}{suffix}", install.full_name);
             unused.remove(name.as_str());
-            let policy = json!({ "Name": name, "Description": description, "Rules": rules, "Datacenters": [install.datacenter] });
-            let attached = self.attach(&name, &policy, role).await;
+            let policy = PolicyRequest {
+                name: &name,
+                description: &description,
+                rules: &rules,
+                datacenters: &[&install.datacenter],
+            };
+            let attached = self.attach(&policy, role).await;
             complete &=
                 succeeded(attached.with_context(|| format!("writing ACL policy {name}")).map(|()| true));
         }
@@ -191,21 +205,21 @@ impl Controller<'_> {
     }
 
     /// Writes the policy and adds it to the role, unless that is done already.
-    async fn attach(&self, name: &str, policy: &Value, mut role: Value) -> Result<()> {
-        let (consul, primary) = (&self.context.consul, self.in_primary());
-        let path = |route, object: &Value| Path::of(route, object["ID"].as_str().unwrap_or_default());
-        let stored = match consul.get::<Value>(Path::of("/v1/acl/policy/name/", name), &primary).await? {
-            Some(stored) if ["Rules", "Description"].iter().all(|key| stored[key] == policy[key]) => stored,
-            Some(stored) => consul.put(path("/v1/acl/policy/", &stored), &primary, policy).await?,
-            None => consul.put("/v1/acl/policy", &primary, policy).await?,
+    async fn attach(&self, policy: &PolicyRequest<'_>, mut role: Role) -> Result<()> {
+        let consul = &self.context.consul;
+        let primary = self.in_primary();
+        let body = json!(policy);
+        let id = match consul.get::<Policy>(Path::of("/v1/acl/policy/name/", policy.name), &primary).await? {
+            Some(stored) => {
+                if stored.rules != policy.rules || stored.description != policy.description {
+                    consul.put(Path::of("/v1/acl/policy/", &stored.id), &primary, &body).await?;
+                }
+                stored.id
+            }
+            None => Policy::deserialize(consul.put("/v1/acl/policy", &primary, &body).await?)?.id,
         };
-        let mut links = role["Policies"].as_array().cloned().unwrap_or_default();
-        if links.iter().all(|link| link["ID"] != stored["ID"]) {
-            links.push(json!({ "ID": stored["ID"] }));
-            role.as_object_mut()
-                .context("the role is not an object")?
-                .insert("Policies".to_owned(), links.into());
-            consul.put(path("/v1/acl/role/", &role), &primary, &role).await?;
+        if role.policies.add_id(&id) {
+            consul.put(Path::of("/v1/acl/role/", &role.id), &primary, &json!(role)).await?;
         }
         Ok(())
     }

@@ -29,7 +29,7 @@ pub(super) fn custom(context: &Context, kind: &Kind, namespace: &str) -> Api<Dyn
 }
 
 /// The objects of a kind of the core group in a namespace, or in all for `""`.
-pub(super) fn core(context: &Context, kind: &str, plural: &str, namespace: &str) -> Api<DynamicObject> {
+fn core(context: &Context, kind: &str, plural: &str, namespace: &str) -> Api<DynamicObject> {
     api(context, &GroupVersionKind::gvk("", "v1", kind), plural, namespace)
 }
 
@@ -81,7 +81,7 @@ pub(super) async fn report(context: &Context, resource: &Resource, outcome: &Out
     if let Outcome::Failed(reason, message) = outcome {
         tracing::warn!("{resource} is not synced: {}: {message}", reason.as_str());
     }
-    merge_status(context, resource, change).await
+    merge_status(context, resource, json!(change)).await
 }
 
 /// Merges fields into the status. The UID keeps them off a new resource of the same name.

@@ -12,7 +12,7 @@ use futures_util::{StreamExt as _, stream};
 use http::Method;
 use k8s_core::resources::{
     GROUP, Kind, PEERING_KINDS, Resource, VERSION,
-    peering::{Observed, Step, TokenSecret},
+    peering::{Observed, Peering, Step, TokenSecret},
     status::Outcome,
 };
 use k8s_openapi::{ByteString, api::core::v1::Secret};
@@ -20,6 +20,7 @@ use kube::{
     Api, ResourceExt as _,
     api::{DeleteParams, ListParams, PostParams},
 };
+use serde::Deserialize;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::{
@@ -33,6 +34,12 @@ const RESYNC: Duration = Duration::from_secs(10);
 const GAP: Duration = Duration::from_secs(1);
 /// The timeout of one resource's step, which may dial the peer.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct TokenResponse {
+    peering_token: String,
+}
 
 /// Runs until it is dropped.
 pub(super) async fn run(context: &Context, release: &str) {
@@ -108,17 +115,17 @@ async fn sync(context: &Context, release: &str, resource: &Resource) -> Result<(
 /// Takes the next step. `None` once the resource may disappear.
 async fn apply(context: &Context, release: &str, resource: &Resource) -> Result<Option<Outcome>> {
     let path = Path::of("/v1/peering/", &resource.name);
-    let peering = context.consul.get::<Value>(path.clone(), &[]).await?;
-    let state = peering.as_ref().map_or(&Value::Null, |peering| &peering["State"]);
-    if resource.status["state"] != *state && !resource.deleting {
+    let peering = context.consul.get::<Peering>(path.clone(), &[]).await?;
+    let state = peering.as_ref().map(|peering| &peering.state);
+    if resource.status.state.as_ref() != state && !resource.deleting {
         objects::merge_status(context, resource, json!({ "state": state })).await?;
     }
     let secrets = TokenSecrets { api: Api::namespaced(context.kube.clone(), &resource.namespace), resource };
-    let stored = secrets.get(secrets.spec("name")).await?;
+    let stored = secrets.get(secrets.name()).await?;
     let secret = stored.as_ref().map(|secret| secrets.describe(secret));
     let observed = Observed { release, peering: peering.as_ref(), secret: secret.as_ref() };
     let post = async |path: &'static str, body: Value| {
-        decode::<Value>(context.consul.call(Method::POST, path, &[], Some(&body), STEP_TIMEOUT / 2).await?)
+        context.consul.call(Method::POST, path, &[], Some(&body), STEP_TIMEOUT / 2).await
     };
     let token = match resource.peering_step(observed) {
         Step::Report(outcome) => return Ok(Some(outcome)),
@@ -130,20 +137,19 @@ async fn apply(context: &Context, release: &str, resource: &Resource) -> Result<
         }
         Step::Generate => {
             let body = json!({ "PeerName": resource.name, "Meta": resource.peering_meta(release, None) });
-            let answer = post("/v1/peering/token", body).await?;
-            let token = answer["PeeringToken"].as_str().context("the server returned no token")?;
-            secrets.write(stored, token).await?;
-            token.to_owned()
+            let token = decode::<TokenResponse>(post("/v1/peering/token", body).await?)?.peering_token;
+            secrets.write(stored, &token).await?;
+            token
         }
         Step::Establish => {
             let token = secret.map(|secret| secret.token.trim().to_owned()).unwrap_or_default();
             let meta = resource.peering_meta(release, Some(&token));
             let body = json!({ "PeerName": resource.name, "PeeringToken": token, "Meta": meta });
-            post("/v1/peering/establish", body).await?;
+            post("/v1/peering/establish", body).await?.ok()?;
             token
         }
     };
-    objects::merge_status(context, resource, resource.peering_status(&token)).await?;
+    objects::merge_status(context, resource, json!(resource.peering_status(&token))).await?;
     Ok(Some(Outcome::Written))
 }
 
@@ -154,10 +160,13 @@ struct TokenSecrets<'a> {
 }
 
 impl TokenSecrets<'_> {
-    /// A field of `spec.peer.secret`; empty if the spec is invalid.
-    fn spec(&self, field: &str) -> &str {
-        let content = self.resource.content.as_ref().ok();
-        content.and_then(|content| content["secret"][field].as_str()).unwrap_or_default()
+    /// Empty if the spec is invalid.
+    fn name(&self) -> &str {
+        self.resource.peering().map_or("", |request| &request.secret_name)
+    }
+
+    fn key(&self) -> &str {
+        self.resource.peering().map_or("", |request| &request.key)
     }
 
     async fn get(&self, name: &str) -> Result<Option<Secret>> {
@@ -168,7 +177,7 @@ impl TokenSecrets<'_> {
     }
 
     fn describe(&self, secret: &Secret) -> TokenSecret {
-        let bytes = secret.data.as_ref().and_then(|data| data.get(self.spec("key")));
+        let bytes = secret.data.as_ref().and_then(|data| data.get(self.key()));
         let token = bytes.map(|bytes| String::from_utf8_lossy(&bytes.0)).unwrap_or_default();
         let owned = secret.owner_references().iter().any(|owner| owner.uid == self.resource.uid);
         TokenSecret { token: token.trim_start_matches('\u{feff}').to_owned(), owned }
@@ -177,8 +186,8 @@ impl TokenSecrets<'_> {
     /// Stores a token, and removes the Secret of an earlier spec. Kubernetes deletes the Secret with its resource.
     async fn write(&self, stored: Option<Secret>, token: &str) -> Result<()> {
         let Resource { kind, name: owner, uid, status, .. } = self.resource;
-        let (name, params) = (self.spec("name"), PostParams::default());
-        let data = Some([(self.spec("key").to_owned(), ByteString(token.into()))].into());
+        let (name, params) = (self.name(), PostParams::default());
+        let data = Some([(self.key().to_owned(), ByteString(token.into()))].into());
         let written = match stored {
             Some(secret) => self.api.replace(name, &params, &Secret { data, ..secret }).await,
             None => {
@@ -194,7 +203,7 @@ impl TokenSecrets<'_> {
         };
         written.with_context(|| format!("writing Secret {name}"))?;
         let earlier =
-            status["secret"]["name"].as_str().filter(|earlier| *earlier != name).unwrap_or_default();
+            status.secret.as_ref().filter(|earlier| earlier.name != name).map_or("", |earlier| &earlier.name);
         if self.get(earlier).await?.is_some_and(|secret| self.describe(&secret).owned) {
             let deleted = self.api.delete(earlier, &DeleteParams::default()).await;
             deleted.with_context(|| format!("deleting Secret {earlier}"))?;

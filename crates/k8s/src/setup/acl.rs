@@ -4,11 +4,13 @@ use super::{Cluster, is_unknown_token, retry};
 use crate::consul::Consul;
 use anyhow::{Context as _, Result};
 use api_client::Path;
+use k8s_core::consul::{Namespace, Policy, PolicyRequest, Role, Token};
 use k8s_core::install::CROSS_NAMESPACE_POLICY;
 use k8s_core::setup::{
     SecretKey,
-    acl::{Acls, AuthMethod, Component, Duty, MANAGED, Reviewer, link, rule_changes},
+    acl::{Acls, AuthMethod, BindingRule, Component, Duty, MANAGED, Reviewer, rule_changes},
 };
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
 use std::time::Duration;
 use types::names::DEFAULT;
@@ -79,48 +81,45 @@ impl Writer<'_> {
     }
 
     /// Reads a policy or role. A secondary asks the primary, because its own replica may lag.
-    async fn find(&self, route: &str, name: &str) -> Result<Option<Value>> {
+    async fn find<T: DeserializeOwned>(&self, route: &str, name: &str) -> Result<Option<T>> {
         let query: Vec<_> =
             self.plan.primary.iter().map(|primary| ("dc", primary.datacenter.clone())).collect();
         self.consul.get(Path::of(route, name), &query).await
     }
 
-    /// Creates an object under `route`, or replaces the one whose ID `body` has.
-    async fn save(&self, route: &str, body: &Value) -> Result<()> {
-        let path =
-            body["ID"].as_str().map_or_else(|| Path::of(route, ""), |id| Path::of(&format!("{route}/"), id));
-        self.consul.put(path, &[], body).await.with_context(|| format!("writing {}", body["Name"]))?;
+    async fn save(&self, path: Path, name: &str, body: Value) -> Result<()> {
+        self.consul.put(path, &[], &body).await.with_context(|| format!("writing {name:?}"))?;
         Ok(())
     }
 
     async fn policy(&self, name: &str, rules: &str, datacenters: &[&str]) -> Result<()> {
-        let mut body =
-            json!({ "Name": name, "Description": MANAGED, "Rules": rules, "Datacenters": datacenters });
-        if let Some(existing) = self.find("/v1/acl/policy/name/", name).await? {
-            // All releases share this policy, and users may narrow it.
-            if name == CROSS_NAMESPACE_POLICY || existing["Rules"] == rules {
-                return Ok(());
-            }
-            body["ID"] = existing["ID"].clone();
-        }
-        self.save("/v1/acl/policy", &body).await
+        let path = match self.find::<Policy>("/v1/acl/policy/name/", name).await? {
+            // All releases share the cross-namespace policy, and users may narrow it.
+            Some(existing) if name == CROSS_NAMESPACE_POLICY || existing.rules == rules => return Ok(()),
+            Some(existing) => Path::of("/v1/acl/policy/", &existing.id),
+            None => "/v1/acl/policy".into(),
+        };
+        let policy = PolicyRequest { name, description: MANAGED, rules, datacenters };
+        self.save(path, name, json!(policy)).await
     }
 
     async fn role(&self, name: &str, policy: &str) -> Result<()> {
-        let existing = self.find("/v1/acl/role/name/", name).await?;
-        let mut role = existing.unwrap_or_else(|| json!({ "Name": name, "Description": MANAGED }));
-        if link(&mut role["Policies"], policy) { self.save("/v1/acl/role", &role).await } else { Ok(()) }
+        let Some(mut role) = self.find::<Role>("/v1/acl/role/name/", name).await? else {
+            let role = json!({ "Name": name, "Description": MANAGED, "Policies": [{ "Name": policy }] });
+            return self.save("/v1/acl/role".into(), name, role).await;
+        };
+        if role.policies.add_name(policy) {
+            self.save(Path::of("/v1/acl/role/", &role.id), name, json!(role)).await?;
+        }
+        Ok(())
     }
 
     /// Makes the value of a Secret a token with the policy.
     async fn token(&self, at: &SecretKey, policy: &str, local: bool) -> Result<()> {
         let secret = self.cluster.secrets.token(Some(at)).await?;
         let holder = self.cluster.consul(&self.plan.servers, DEFAULT, secret.clone())?;
-        match holder.get::<Value>("/v1/acl/token/self", &[]).await {
-            Ok(Some(token)) => {
-                self.link_token(token["AccessorID"].as_str().context("the token has no AccessorID")?, policy)
-                    .await
-            }
+        match holder.get::<Token>("/v1/acl/token/self", &[]).await {
+            Ok(Some(token)) => self.link_token(&token.accessor_id, policy).await,
             Err(error) if !is_unknown_token(&error) => Err(error),
             _ => {
                 let body = json!({
@@ -136,10 +135,10 @@ impl Writer<'_> {
 
     async fn link_token(&self, accessor: &str, policy: &str) -> Result<()> {
         let path = Path::of("/v1/acl/token/", accessor);
-        let token: Option<Value> = self.consul.get(path.clone(), &[]).await?;
+        let token: Option<Token> = self.consul.get(path.clone(), &[]).await?;
         let mut token = token.with_context(|| format!("token {accessor} does not exist"))?;
-        if link(&mut token["Policies"], policy) {
-            self.consul.put(path, &[], &token).await?;
+        if token.policies.add_name(policy) {
+            self.consul.put(path, &[], &json!(token)).await?;
         }
         Ok(())
     }
@@ -147,13 +146,12 @@ impl Writer<'_> {
     /// Creates a namespace if needed, and lets its tokens discover services in the others.
     async fn namespace(&self, name: &str) -> Result<()> {
         let path = Path::of("/v1/namespace/", name);
-        let existing: Option<Value> = self.consul.get(path.clone(), &[]).await?;
+        let existing: Option<Namespace> = self.consul.get(path.clone(), &[]).await?;
         let path = if existing.is_some() { path } else { "/v1/namespace".into() };
-        let mut namespace =
-            existing.unwrap_or_else(|| json!({ "Name": name, "Meta": { "external-source": "kubernetes" } }));
-        if link(&mut namespace["ACLs"]["PolicyDefaults"], CROSS_NAMESPACE_POLICY) {
+        let mut namespace = existing.unwrap_or_else(|| Namespace::new(name, None));
+        if namespace.add_default_policy(CROSS_NAMESPACE_POLICY) {
             self.consul
-                .put(path, &[], &namespace)
+                .put(path, &[], &json!(namespace))
                 .await
                 .with_context(|| format!("writing namespace {name}"))?;
         }
@@ -167,17 +165,17 @@ impl Writer<'_> {
             scope.push(("ns", method.namespace.clone()));
         }
         let path = Path::of("/v1/acl/auth-method/", &method.name);
-        let exists = self.consul.get::<Value>(path.clone(), &scope).await?.is_some();
+        let exists = self.consul.get::<IgnoredAny>(path.clone(), &scope).await?.is_some();
         self.consul
-            .put(if exists { path } else { "/v1/acl/auth-method".into() }, &scope, &method.body)
+            .put(if exists { path } else { "/v1/acl/auth-method".into() }, &scope, &json!(method.body))
             .await?;
 
         let of_method = [scope.as_slice(), &[("authmethod", method.name.clone())]].concat();
-        let existing: Vec<Value> =
+        let existing: Vec<BindingRule> =
             self.consul.get("/v1/acl/binding-rules", &of_method).await?.unwrap_or_default();
         let (create, delete) = rule_changes(&method.rules, &existing);
         for rule in create {
-            self.consul.put("/v1/acl/binding-rule", &scope, rule).await?;
+            self.consul.put("/v1/acl/binding-rule", &scope, &json!(rule)).await?;
         }
         for id in delete {
             self.consul.delete(Path::of("/v1/acl/binding-rule/", id), &scope).await?;

@@ -3,8 +3,7 @@
 use super::{Cluster, retry};
 use anyhow::{Context as _, Result};
 use api_client::Path;
-use k8s_core::setup::federation::{Federation, server_config};
-use serde_json::Value;
+use k8s_core::setup::federation::{Federation, Gateway, server_config};
 use std::time::Duration;
 use types::names::DEFAULT;
 
@@ -18,7 +17,7 @@ pub(super) async fn run((cluster, plan): (Cluster, Federation)) -> Result<()> {
     let consul = cluster.consul(&plan.servers, DEFAULT, token)?;
     let config = retry("waiting for the mesh gateways", TIMEOUT, || async {
         let path = Path::of("/v1/catalog/service/", &plan.gateway_service);
-        let instances: Vec<Value> = consul.get(path, &[]).await?.unwrap_or_default();
+        let instances: Vec<Gateway> = consul.get(path, &[]).await?.unwrap_or_default();
         server_config(&plan.datacenter, &instances).context(
             "none is registered with a WAN address (a LoadBalancer Service needs an external address first)",
         )

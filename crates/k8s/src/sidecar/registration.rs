@@ -1,13 +1,14 @@
 //! Waits for the controller to register the pod, and notices when the registration or the token changes.
 
 use super::{Sidecar, pod::Pod};
-use crate::consul::{TIMEOUT, decode};
-use anyhow::{Error, Result};
-use api_client::{ClientError, Path};
+use crate::consul::{LoginFailed, TIMEOUT, decode};
+use anyhow::{Context as _, Error, Result};
+use api_client::{ClientError, Path, Rejection};
 use http::Method;
-use k8s_core::sidecar::proxy::Proxy;
+use k8s_core::sidecar::proxy::{Listing, Proxy};
 use poll::{Pace, Poller};
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::json;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -98,8 +99,15 @@ async fn read(pod: &Pod, index: u64) -> Result<(Option<Proxy>, u64)> {
     let path = Path::of("/v1/catalog/node-services/", &pod.node);
     let answer = pod.consul.call(Method::GET, path, &query, None, TIMEOUT).await?;
     let index = answer.index;
-    let listing: Value = decode(answer)?;
-    Ok((Proxy::find(&listing, &pod.uid, pod.settings.service.as_deref()), index))
+    let listing = decode::<Option<Listing>>(answer)?.unwrap_or_default();
+    let proxy = Proxy::find(listing, &pod.uid, pod.settings.service.as_deref());
+    Ok((proxy.context("decoding the pod's registration")?, index))
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Authorization {
+    allow: bool,
 }
 
 /// Whether the servers will configure this proxy for the pod's token, which can usually see other services' proxies too.
@@ -111,7 +119,8 @@ async fn may_run(pod: &Pod, proxy: &Proxy) -> Result<bool> {
     let query = [("ns", pod.settings.namespace.clone())];
     let answer =
         pod.consul.call(Method::POST, "/v1/internal/acl/authorize", &query, Some(&question), TIMEOUT);
-    Ok(decode::<Value>(answer.await?)?[0]["Allow"] == true)
+    let [Authorization { allow }] = decode::<[_; 1]>(answer.await?)?;
+    Ok(allow)
 }
 
 fn not_registered(pod: &Pod) -> String {
@@ -146,18 +155,38 @@ fn explain(error: &Error) -> String {
         Some(ClientError::Network { .. }) => {
             "the servers are unreachable. Check that they are running, and their address and CA certificate"
         }
-        Some(ClientError::Status { status: 401 | 403, .. }) if text.starts_with("logging in") => {
+        Some(ClientError::Status { status: 401 | 403, .. }) if error.is::<LoginFailed>() => {
             "the login was refused. The pod needs a ServiceAccount that a binding rule matches: one named like the \
              service, not \"default\""
         }
-        Some(ClientError::Status { .. }) if text.contains("invalid bind name") => {
+        Some(refusal) if refusal.rejection() == Some(Rejection::InvalidBindName) => {
             "the ServiceAccount's name is not a valid service identity. Annotate it with consul.hashicorp.com/service-name, \
              using only lower-case letters, digits, '-' and '_', and recreate the pod"
         }
-        Some(ClientError::Status { .. }) if text.starts_with("logging in") => {
+        Some(ClientError::Status { .. }) if error.is::<LoginFailed>() => {
             "the login failed. The auth method or the pod's namespace may not exist yet"
         }
         _ => return text,
     };
     format!("{cause} ({text})")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_login_is_explained_whatever_its_context() {
+        let refusal = |status, body: &str| Error::new(ClientError::Status { status, body: body.to_owned() });
+        for (status, body, cause) in [
+            (403, "Permission denied", "the login was refused"),
+            (500, "invalid bind name: \"a.b\"", "the ServiceAccount's name"),
+            (500, "other", "the login failed"),
+        ] {
+            let error =
+                refusal(status, body).context(LoginFailed { method: "m".to_owned() }).context("reading");
+            assert!(explain(&error).starts_with(cause), "{error:#}");
+        }
+        assert!(explain(&refusal(403, "Permission denied")).starts_with("Unexpected response code"));
+    }
 }

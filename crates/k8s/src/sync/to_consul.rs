@@ -13,6 +13,7 @@ use crate::{
 use anyhow::{Context as _, Result};
 use api_client::{ClientError, Path};
 use http::Method;
+use k8s_core::consul::TxnResponse;
 use k8s_core::sync::{
     Config,
     catalog::{self, Change, Instance, Instances, Origin},
@@ -29,7 +30,7 @@ use k8s_openapi::{
 };
 use kube::{Api, Resource as _, api::PostParams};
 use runtime::{SystemClock, WallClock as _};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -263,11 +264,11 @@ impl Reconciler<'_> {
 
 /// The instances on the node, in every namespace: a change of the mapping leaves instances in the old ones.
 async fn read_node(consul: &Consul, node: &str) -> Result<Instances> {
-    let read = async |route| {
-        let found: Option<Value> = consul.get(Path::of(route, node), &[("ns", ANY.to_owned())]).await?;
-        anyhow::Ok(found.unwrap_or_default())
-    };
-    Ok(catalog::registered(&read("/v1/catalog/node-services/").await?, &read("/v1/health/node/").await?))
+    let query = [("ns", ANY.to_owned())];
+    // The response for a missing node may be `null`.
+    let services = consul.get::<Option<_>>(Path::of("/v1/catalog/node-services/", node), &query).await?;
+    let checks = consul.get::<Option<_>>(Path::of("/v1/health/node/", node), &query).await?;
+    Ok(catalog::registered(services.flatten().unwrap_or_default(), checks.flatten().unwrap_or_default()))
 }
 
 /// The inner error is the servers' reason for refusing the content of the transaction.
@@ -278,8 +279,7 @@ async fn transact(consul: &Consul, batch: &[Change]) -> Result<Result<(), String
         answer.ok()?;
         return Ok(Ok(()));
     }
-    let body: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-    let reason =
-        body["Errors"][0]["What"].as_str().map_or_else(|| String::from_utf8_lossy(&answer.body), Into::into);
+    let reason = serde_json::from_slice(&answer.body).ok().and_then(TxnResponse::into_error);
+    let reason = reason.unwrap_or_else(|| String::from_utf8_lossy(&answer.body).into_owned());
     Ok(Err(format!("the servers refused the change: {reason}")))
 }

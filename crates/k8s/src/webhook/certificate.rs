@@ -12,14 +12,16 @@ use anyhow::{Context as _, Result, bail};
 use arc_swap::ArcSwapOption;
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use futures_util::{StreamExt as _, stream};
+use k8s_openapi::{ByteString, api::core::v1::Secret};
 use kube::{
     Api, Resource as _,
     api::{DynamicObject, Patch, PatchParams, PostParams},
 };
 use runtime::{SystemClock, WallClock as _};
 use rustls::ServerConfig;
+use serde::Deserialize;
 use serde_json::{Value, json};
-use std::{net::IpAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 use tokio::{sync::Notify, time::timeout};
 
 /// The interval of checks when no change is reported.
@@ -27,10 +29,29 @@ const RESYNC: Duration = Duration::from_secs(30);
 const GROUP: &str = "admissionregistration.k8s.io";
 const KIND: &str = "MutatingWebhookConfiguration";
 
+#[derive(Deserialize)]
+struct Webhooks {
+    #[serde(default)]
+    webhooks: Vec<Webhook>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Webhook {
+    name: String,
+    client_config: ClientConfig,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ClientConfig {
+    ca_bundle: Option<String>,
+}
+
 struct Keeper {
     configurations: Api<DynamicObject>,
     configuration: String,
-    secrets: Api<DynamicObject>,
+    secrets: Api<Secret>,
     secret: String,
     release: String,
     /// The names in the certificate.
@@ -51,7 +72,7 @@ pub(super) async fn maintain(
     let mut keeper = Keeper {
         configurations: Api::all_with(kube.clone(), &resource(GROUP, KIND)),
         configuration,
-        secrets: Api::namespaced_with(kube.clone(), &install.namespace, &resource("", "Secret")),
+        secrets: Api::namespaced(kube.clone(), &install.namespace),
         secret: format!("{}-connect-inject-webhook-cert", install.full_name),
         release: install.release.clone(),
         names,
@@ -64,7 +85,10 @@ pub(super) async fn maintain(
     };
     let mut updates = stream::select(
         watch(&keeper.configurations, &keeper.configuration),
-        watch(&keeper.secrets, &keeper.secret),
+        watch(
+            &Api::namespaced_with(kube.clone(), &install.namespace, &resource("", "Secret")),
+            &keeper.secret,
+        ),
     );
     let changed = Notify::new();
     let watching = async {
@@ -118,8 +142,12 @@ impl Keeper {
     async fn load(&self, configuration: &DynamicObject, now: u64) -> Result<Issued> {
         let Some(mut secret) = self.secrets.get_opt(&self.secret).await? else {
             let issued = Issued::new(&self.names, self.served.as_ref(), now)?;
-            let mut secret = DynamicObject::new(&self.secret, &resource("", "Secret"))
-                .data(json!({ "type": "kubernetes.io/tls", "data": encode(&issued) }));
+            let mut secret = Secret {
+                type_: Some("kubernetes.io/tls".to_owned()),
+                data: Some(encode(&issued)),
+                ..Secret::default()
+            };
+            secret.metadata.name = Some(self.secret.clone());
             let labels = [("release", self.release.as_str()), ("component", "connect-injector")];
             secret.metadata.labels =
                 Some(labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into());
@@ -129,10 +157,10 @@ impl Keeper {
             self.secrets.create(&PostParams::default(), &secret).await?;
             return Ok(issued);
         };
-        let stored = decode(&secret.data["data"]);
+        let stored = decode(&secret);
         let Err(reason) = stored.check(&self.names, now) else { return Ok(stored) };
         let issued = Issued::new(&self.names, self.served.as_ref().or(Some(&stored)), now)?;
-        secret.data["data"] = encode(&issued);
+        secret.data = Some(encode(&issued));
         self.secrets.replace(&self.secret, &PostParams::default(), &secret).await?;
         tracing::info!(%reason, "renewed the webhook's certificate");
         Ok(issued)
@@ -141,10 +169,10 @@ impl Keeper {
     /// Sets `caBundle` of each webhook that has another one.
     async fn publish(&self, configuration: &DynamicObject, bundle: &str) -> Result<()> {
         let bundle = BASE64_STANDARD.encode(bundle);
-        let webhooks = configuration.data["webhooks"].as_array().into_iter().flatten();
+        let webhooks = Webhooks::deserialize(&configuration.data)?.webhooks.into_iter();
         let stale: Vec<Value> = webhooks
-            .filter(|webhook| webhook["clientConfig"]["caBundle"] != bundle)
-            .map(|webhook| json!({ "name": webhook["name"], "clientConfig": { "caBundle": bundle } }))
+            .filter(|webhook| webhook.client_config.ca_bundle.as_ref() != Some(&bundle))
+            .map(|webhook| json!({ "name": webhook.name, "clientConfig": { "caBundle": bundle } }))
             .collect();
         if !stale.is_empty() {
             let version = &configuration.metadata.resource_version;
@@ -162,19 +190,16 @@ fn lost_race(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(kube::Error::Api(status)) if status.code == 409)
 }
 
-fn encode(issued: &Issued) -> Value {
-    json!({
-        "ca.crt": BASE64_STANDARD.encode(&issued.bundle),
-        "tls.crt": BASE64_STANDARD.encode(&issued.certificate),
-        "tls.key": BASE64_STANDARD.encode(&issued.key),
-    })
+fn encode(issued: &Issued) -> BTreeMap<String, ByteString> {
+    let fields = [("ca.crt", &issued.bundle), ("tls.crt", &issued.certificate), ("tls.key", &issued.key)];
+    fields.map(|(name, text)| (name.to_owned(), ByteString(text.as_bytes().to_vec()))).into()
 }
 
 /// A missing or damaged field is empty, which makes the certificate due for renewal.
-fn decode(data: &Value) -> Issued {
+fn decode(secret: &Secret) -> Issued {
     let field = |name: &str| {
-        let bytes = data[name].as_str().and_then(|text| BASE64_STANDARD.decode(text).ok());
-        bytes.and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default()
+        let bytes = secret.data.as_ref().and_then(|data| data.get(name));
+        bytes.and_then(|bytes| String::from_utf8(bytes.0.clone()).ok()).unwrap_or_default()
     };
     Issued { bundle: field("ca.crt"), certificate: field("tls.crt"), key: field("tls.key") }
 }

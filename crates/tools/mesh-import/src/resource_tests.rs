@@ -139,7 +139,7 @@ fn round_trip(source: Source, input: &str) -> Import {
         let documents: Vec<Value> = serde_saphyr::from_multiple(&file.text).unwrap();
         if let Some(kind) = resources::Kind::named(documents[0]["kind"].as_str().unwrap()) {
             let read =
-                entries::read(&Resource::read(kind, &documents[0], &install()).content.unwrap()).unwrap();
+                entries::read(Resource::read(kind, &documents[0], &install()).entry().unwrap()).unwrap();
             let mut entry = imported.entry.clone();
             entries::prepare(&mut entry).unwrap();
             assert_eq!((read.name, read.tenancy, read.body), (entry.name, entry.tenancy, entry.body));

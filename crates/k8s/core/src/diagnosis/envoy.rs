@@ -1,9 +1,10 @@
 //! Summarises a proxy's `/config_dump?include_eds`, and removes credentials from it.
 
+mod dump;
 mod plans;
 
-use super::{items, text};
-use serde::Serialize;
+use dump::{Dump, decoded};
+use serde::{Deserialize as _, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeSet, HashMap};
 
@@ -137,61 +138,10 @@ pub struct Filter {
 impl Summary {
     /// Reads a config dump. Whatever it does not understand is left out.
     pub fn new(dump: &Value) -> Self {
-        let entries = |field: &'static str| items(&dump["configs"]).flat_map(move |part| items(&part[field]));
         let mut summary = Self::default();
-        for entry in entries("static_endpoint_configs").chain(entries("dynamic_endpoint_configs")) {
-            let config = &entry["endpoint_config"];
-            for endpoint in items(&config["endpoints"]).flat_map(|group| items(&group["lb_endpoints"])) {
-                summary.endpoints.push(Endpoint {
-                    address: address(&endpoint["endpoint"]["address"]),
-                    cluster: text(&config["cluster_name"]).to_owned(),
-                    weight: endpoint["load_balancing_weight"].as_u64().unwrap_or(1),
-                    status: endpoint["health_status"].as_str().unwrap_or("UNKNOWN").to_owned(),
-                });
-            }
+        for part in Dump::deserialize(dump).unwrap_or_default().configs {
+            summary.add(part);
         }
-        for entry in ["static_clusters", "dynamic_active_clusters", "dynamic_warming_clusters"]
-            .into_iter()
-            .flat_map(entries)
-        {
-            let (cluster, fqdn) = (&entry["cluster"], text(&entry["cluster"]["name"]));
-            let kind = cluster["type"].as_str().or(cluster["cluster_type"]["name"].as_str());
-            summary.clusters.push(Cluster::new(
-                fqdn,
-                kind.unwrap_or("STATIC"),
-                text(&entry["last_updated"]).to_owned(),
-            ));
-        }
-        summary
-            .listeners
-            .extend(entries("static_listeners").map(|entry| listener(entry, &entry["listener"], None)));
-        for entry in entries("dynamic_listeners") {
-            let error = &entry["error_state"];
-            let state =
-                [&entry["active_state"], &entry["warming_state"], error].into_iter().find(|s| s.is_object());
-            let Some(state) = state else { continue };
-            let config = state.get("listener").unwrap_or(&error["failed_configuration"]);
-            summary.listeners.push(listener(state, config, error["details"].as_str()));
-        }
-        for entry in entries("static_route_configs").chain(entries("dynamic_route_configs")) {
-            let config = &entry["route_config"];
-            for host in items(&config["virtual_hosts"]) {
-                summary.routes.extend(items(&host["routes"]).map(|one| route(config, host, one)));
-            }
-        }
-        let secrets = [
-            ("static_secrets", "static"),
-            ("dynamic_active_secrets", "active"),
-            ("dynamic_warming_secrets", "warming"),
-        ];
-        for (field, status) in secrets {
-            summary.secrets.extend(entries(field).map(|entry| Secret {
-                name: text(&entry["name"]).to_owned(),
-                status,
-                last_updated: text(&entry["last_updated"]).to_owned(),
-            }));
-        }
-        items(&dump["configs"]).for_each(|part| plans::add(&mut summary, part));
         let mut addresses = HashMap::<_, Vec<_>>::new();
         for endpoint in &summary.endpoints {
             addresses.entry(endpoint.cluster.as_str()).or_default().push(endpoint.address.clone());
@@ -200,6 +150,31 @@ impl Summary {
             cluster.endpoints = addresses.get(cluster.fqdn.as_str()).cloned().unwrap_or_default();
         }
         summary
+    }
+
+    fn add(&mut self, part: dump::Part) {
+        let assignments = decoded([part.static_endpoint_configs, part.dynamic_endpoint_configs]);
+        self.endpoints.extend(assignments.flat_map(|entry| endpoints(entry.endpoint_config)));
+        let clusters = [part.static_clusters, part.dynamic_active_clusters, part.dynamic_warming_clusters];
+        self.clusters.extend(decoded(clusters).map(cluster));
+        self.listeners.extend(decoded([part.static_listeners]).map(|state| listener(state, None)));
+        self.listeners.extend(decoded([part.dynamic_listeners]).filter_map(dynamic_listener));
+        for entry in decoded([part.static_route_configs, part.dynamic_route_configs]) {
+            for host in &entry.route_config.virtual_hosts {
+                self.routes.extend(host.routes.iter().map(|one| route(&entry.route_config, host, one)));
+            }
+        }
+        let secrets = [
+            (part.static_secrets, "static"),
+            (part.dynamic_active_secrets, "active"),
+            (part.dynamic_warming_secrets, "warming"),
+        ];
+        for (entries, status) in secrets {
+            for dump::SecretEntry { name, last_updated } in decoded([entries]) {
+                self.secrets.push(Secret { name, status, last_updated });
+            }
+        }
+        plans::add(self, decoded([part.plans]), decoded([part.rejected]));
     }
 
     /// Keeps what matches the filter.
@@ -227,39 +202,54 @@ fn port(address: &str) -> Option<u16> {
     address.rsplit_once(':')?.1.parse().ok()
 }
 
-fn address(address: &Value) -> String {
-    let socket = &address["socket_address"];
-    match socket["address"].as_str() {
-        Some(host) if host.contains(':') => format!("[{host}]:{}", socket["port_value"]),
-        Some(host) => format!("{host}:{}", socket["port_value"]),
-        None => text(&address["pipe"]["path"]).to_owned(),
-    }
+fn endpoints(assignment: dump::Assignment) -> impl Iterator<Item = Endpoint> {
+    let all = assignment.endpoints.into_iter().flat_map(|locality| locality.lb_endpoints);
+    all.map(move |one| Endpoint {
+        address: one.endpoint.address.to_string(),
+        cluster: assignment.cluster_name.clone(),
+        weight: one.load_balancing_weight.unwrap_or(1),
+        status: one.health_status.unwrap_or_else(|| "UNKNOWN".to_owned()),
+    })
 }
 
-fn listener(state: &Value, config: &Value, rejected: Option<&str>) -> Listener {
-    let chains = items(&config["filter_chains"]).chain(config.get("default_filter_chain"));
+fn cluster(entry: dump::ClusterEntry) -> Cluster {
+    let dump::Cluster { name, kind, cluster_type } = entry.cluster;
+    let kind = kind.or(cluster_type.map(|custom| custom.name));
+    Cluster::new(&name, kind.as_deref().unwrap_or("STATIC"), entry.last_updated)
+}
+
+fn dynamic_listener(entry: dump::DynamicListener) -> Option<Listener> {
+    let (failed, details) =
+        entry.error_state.map(|error| (error.failed_configuration, error.details)).unzip();
+    let failed = failed.map(|listener| dump::ListenerState { listener, last_updated: String::new() });
+    let state = entry.active_state.or(entry.warming_state).or(failed)?;
+    Some(listener(state, details.flatten()))
+}
+
+fn listener(state: dump::ListenerState, rejected: Option<String>) -> Listener {
+    let config = state.listener;
+    let chains = config.filter_chains.into_iter().chain(config.default_filter_chain);
     Listener {
-        name: text(&config["name"]).to_owned(),
-        address: address(&config["address"]),
-        direction: config["traffic_direction"].as_str().unwrap_or("UNSPECIFIED").to_owned(),
+        name: config.name,
+        address: config.address.to_string(),
+        direction: config.traffic_direction.unwrap_or_else(|| "UNSPECIFIED".to_owned()),
         filter_chains: chains.map(filter_chain).collect(),
-        last_updated: text(&state["last_updated"]).to_owned(),
-        rejected: rejected.map(str::to_owned),
+        last_updated: state.last_updated,
+        rejected,
     }
 }
 
-fn filter_chain(chain: &Value) -> FilterChain {
-    let criteria = &chain["filter_chain_match"];
-    let ranges = items(&criteria["prefix_ranges"]);
+fn filter_chain(chain: dump::FilterChain) -> FilterChain {
+    let criteria = chain.filter_chain_match;
+    let ranges = criteria.prefix_ranges.iter();
     let mut matches: Vec<_> =
-        ranges.map(|r| format!("{}/{}", text(&r["address_prefix"]), r["prefix_len"])).collect();
-    matches.extend(items(&criteria["server_names"]).map(|name| text(name).to_owned()));
-    matches.extend(criteria["destination_port"].as_u64().map(|port| format!("port {port}")));
-    let filters = items(&chain["filters"]).map(|filter| {
-        let (name, config) =
-            (text(&filter["name"]).rsplit('.').next().unwrap_or_default(), &filter["typed_config"]);
-        let route = config["rds"]["route_config_name"].as_str().or(config["route_config"]["name"].as_str());
-        match (config["cluster"].as_str(), route) {
+        ranges.map(|range| format!("{}/{}", range.address_prefix, range.prefix_len)).collect();
+    matches.extend(criteria.server_names);
+    matches.extend(criteria.destination_port.map(|port| format!("port {port}")));
+    let filters = chain.filters.into_iter().map(|filter| {
+        let name = filter.name.rsplit('.').next().unwrap_or_default();
+        let config = filter.typed_config.0.unwrap_or_default();
+        match (config.cluster, config.rds.route_config_name.or(config.route_config.name)) {
             (Some(cluster), _) => format!("{name} -> {cluster}"),
             (None, Some(route)) => format!("http -> route {route}"),
             (None, None) => name.to_owned(),
@@ -268,27 +258,21 @@ fn filter_chain(chain: &Value) -> FilterChain {
     FilterChain::new(&matches, filters.collect())
 }
 
-fn route(config: &Value, host: &Value, route: &Value) -> Route {
-    let (criteria, action) = (&route["match"], &route["route"]);
-    let prefix = criteria["prefix"].as_str().or(criteria["path_separated_prefix"].as_str());
-    let mut matches = match (prefix, criteria["safe_regex"]["regex"].as_str()) {
+fn route(config: &dump::RouteConfig, host: &dump::VirtualHost, route: &dump::Route) -> Route {
+    let dump::Route { criteria, route: action, direct_response } = route;
+    let mut matches = match (&criteria.prefix, &criteria.safe_regex) {
         (Some(prefix), _) => format!("{prefix}*"),
-        (None, Some(regex)) => format!("~{regex}"),
-        (None, None) => text(&criteria["path"]).to_owned(),
+        (None, Some(pattern)) => format!("~{}", pattern.regex),
+        (None, None) => criteria.path.clone(),
     };
-    for (field, label) in [("headers", "header"), ("query_parameters", "query")] {
-        matches.extend(items(&criteria[field]).map(|item| format!(", {label} {}", text(&item["name"]))));
+    for (list, label) in [(&criteria.headers, "header"), (&criteria.query_parameters, "query")] {
+        matches.extend(list.iter().map(|item| format!(", {label} {}", item.name)));
     }
-    let weighted = items(&action["weighted_clusters"]["clusters"]);
-    let destinations = (action["cluster"].as_str().map(str::to_owned).into_iter())
-        .chain(weighted.map(|cluster| format!("{} (weight {})", text(&cluster["name"]), cluster["weight"])))
-        .chain(route["direct_response"]["status"].as_u64().map(|status| format!("status {status}")));
-    Route {
-        name: text(&config["name"]).to_owned(),
-        domains: items(&host["domains"]).map(|domain| text(domain).to_owned()).collect(),
-        matches,
-        destinations: destinations.collect(),
-    }
+    let mut destinations = Vec::from_iter(action.cluster.clone());
+    let weighted = action.weighted_clusters.clusters.iter();
+    destinations.extend(weighted.map(|cluster| format!("{} (weight {})", cluster.name, cluster.weight)));
+    destinations.extend(direct_response.status.map(|status| format!("status {status}")));
+    Route { name: config.name.clone(), domains: host.domains.clone(), matches, destinations }
 }
 
 /// Replaces ACL tokens, credentials in headers and private keys, wherever they are in a config dump.
@@ -342,6 +326,18 @@ mod tests {
             ["x-consul-token", "leaf", "blue", "/tls.key"].iter().all(|kept| shown.contains(kept)),
             "{shown}"
         );
+    }
+
+    #[test]
+    fn an_entry_that_cannot_be_decoded_hides_no_other() {
+        let filters = json!([
+            { "name": "custom", "typed_config": { "cluster": {} } },
+            { "name": "envoy.tcp_proxy", "typed_config": { "cluster": "db" } },
+        ]);
+        let listeners =
+            json!([{ "listener": 1 }, { "listener": { "filter_chains": [{ "filters": filters }] } }]);
+        let summary = Summary::new(&json!({ "configs": [{ "static_listeners": listeners }] }));
+        assert_eq!(summary.listeners[0].filter_chains[0].filters, ["custom", "tcp_proxy -> db"]);
     }
 
     #[test]

@@ -1,11 +1,72 @@
 //! Checks the release's components, its custom resources and its ingress gateways.
 
-use super::{Finding, describe, items, text};
-use crate::annotations::Annotations;
-use k8s_openapi::api::core::v1::Pod;
-use serde::Serialize;
+use super::Finding;
+use crate::{annotations::Annotations, resources::status::Status};
+use k8s_openapi::{
+    api::core::v1::{Pod, Service, ServicePort},
+    apimachinery::pkg::{apis::meta::v1::ObjectMeta, util::intstr::IntOrString},
+};
+use serde::{Deserialize, Serialize, de::IgnoredAny};
 use serde_json::Value;
 use std::collections::BTreeSet;
+
+/// The label with a component's role.
+const COMPONENT_LABEL: &str = "component";
+
+/// An object, with the parts of its spec and status that a check reads.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Object<Spec: Default = IgnoredAny, State: Default = IgnoredAny> {
+    metadata: ObjectMeta,
+    spec: Spec,
+    status: State,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct WorkloadSpec {
+    replicas: u64,
+    template: Object,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct WorkloadStatus {
+    ready_replicas: u64,
+    number_ready: u64,
+    desired_number_scheduled: u64,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct IngressSpec {
+    listeners: Vec<IngressListener>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct IngressListener {
+    port: Option<i64>,
+}
+
+/// `Kind namespace/name`.
+fn describe(kind: &str, metadata: &ObjectMeta) -> String {
+    let name = metadata.name.as_deref().unwrap_or_default();
+    match &metadata.namespace {
+        Some(namespace) => format!("{kind} {namespace}/{name}"),
+        None => format!("{kind} {name}"),
+    }
+}
+
+/// The finding for an object that does not have the types of its kind.
+pub fn undecodable(kind: &str, object: &Value, error: &serde_json::Error) -> Finding {
+    let metadata = <Object>::deserialize(object).unwrap_or_default().metadata;
+    Finding::error(
+        &describe(kind, &metadata),
+        format!("It cannot be decoded: {error}"),
+        "Inspect it with `kubectl get -o yaml`.",
+    )
+}
 
 /// A Deployment, StatefulSet or DaemonSet of the release.
 #[derive(Clone, Debug, Serialize)]
@@ -18,28 +79,31 @@ pub struct Component {
     pub ready: u64,
     /// The pods that it should have.
     pub desired: u64,
+    #[serde(skip)]
+    undecodable: Option<Finding>,
 }
 
 impl Component {
     /// Reads a workload of the given kind.
     pub fn new(kind: &str, workload: &Value) -> Self {
-        let (meta, status) = (&workload["metadata"], &workload["status"]);
+        let decoded = Object::<WorkloadSpec, WorkloadStatus>::deserialize(workload);
+        let undecodable = decoded.as_ref().err().map(|error| undecodable(kind, workload, error));
+        let Object { metadata, spec, status } = decoded.unwrap_or_default();
         let (ready, desired) = match kind {
-            "DaemonSet" => (&status["numberReady"], &status["desiredNumberScheduled"]),
-            _ => (&status["readyReplicas"], &workload["spec"]["replicas"]),
+            "DaemonSet" => (status.number_ready, status.desired_number_scheduled),
+            _ => (status.ready_replicas, spec.replicas),
         };
-        let gateway =
-            &workload["spec"]["template"]["metadata"]["annotations"][crate::annotations::key("gateway-kind")];
-        Self {
-            component: gateway.as_str().unwrap_or(text(&meta["labels"]["component"])).to_owned(),
-            object: describe(kind, meta),
-            ready: ready.as_u64().unwrap_or_default(),
-            desired: desired.as_u64().unwrap_or_default(),
-        }
+        let gateway = Annotations(spec.template.metadata.annotations.as_ref()).text("gateway-kind");
+        let label = metadata.labels.as_ref().and_then(|labels| labels.get(COMPONENT_LABEL));
+        let component = gateway.or(label.map(String::as_str)).unwrap_or_default().to_owned();
+        Self { component, object: describe(kind, &metadata), ready, desired, undecodable }
     }
 
     /// A finding unless all its pods are ready.
     pub fn finding(&self) -> Option<Finding> {
+        if self.undecodable.is_some() {
+            return self.undecodable.clone();
+        }
         if self.desired == 0 && matches!(self.component.as_str(), "server" | "connect-injector") {
             return Some(Finding::error(&self.object, "It is scaled to zero.", "Scale it up."));
         }
@@ -51,14 +115,17 @@ impl Component {
 
 /// A finding unless the latest version of a custom resource is synced.
 pub fn resource(kind: &str, resource: &Value) -> Option<Finding> {
-    let meta = &resource["metadata"];
-    let synced = items(&resource["status"]["conditions"]).find(|condition| condition["type"] == "Synced");
-    let current =
-        synced.filter(|c| c.get("observedGeneration").is_none_or(|seen| *seen == meta["generation"]));
+    let Object { metadata, status, .. } = match Object::<IgnoredAny, Status>::deserialize(resource) {
+        Ok(decoded) => decoded,
+        Err(error) => return Some(undecodable(kind, resource, &error)),
+    };
+    let current = status
+        .synced()
+        .filter(|synced| synced.observed_generation.is_none_or(|seen| Some(seen) == metadata.generation));
     let (problem, remedy) = match current {
-        Some(condition) if condition["status"] == "True" => return None,
+        Some(condition) if condition.is_true() => return None,
         Some(condition) => (
-            format!("It is not synced ({}): {}", text(&condition["reason"]), text(&condition["message"])),
+            format!("It is not synced ({}): {}", condition.reason, condition.message),
             "Correct the resource or the entry that it conflicts with; the controller retries by itself.",
         ),
         None => (
@@ -66,14 +133,17 @@ pub fn resource(kind: &str, resource: &Value) -> Option<Finding> {
             "If this persists, see the log of the connect-injector.",
         ),
     };
-    Some(Finding::error(&describe(kind, meta), problem, remedy))
+    Some(Finding::error(&describe(kind, &metadata), problem, remedy))
 }
 
 /// The listener ports that IngressGateway resources give the gateway of this pod.
 pub fn declared_listeners(gateway: &Pod, resources: &[Value]) -> BTreeSet<u16> {
-    let matching = resources.iter().filter(|resource| resource["metadata"]["name"] == gateway_name(gateway));
-    let listeners = matching.flat_map(|resource| items(&resource["spec"]["listeners"]));
-    listeners.filter_map(|listener| listener["port"].as_u64()?.try_into().ok()).collect()
+    // A malformed resource is not synced, and has a finding for that.
+    let decoded = resources.iter().filter_map(|resource| Object::<IngressSpec>::deserialize(resource).ok());
+    let matching =
+        decoded.filter(|resource| resource.metadata.name.as_deref() == Some(gateway_name(gateway)));
+    let listeners = matching.flat_map(|resource| resource.spec.listeners);
+    listeners.filter_map(|listener| listener.port?.try_into().ok()).collect()
 }
 
 /// A warning that a gateway's Envoy could not be asked for its listeners.
@@ -94,25 +164,32 @@ pub fn gateway_name(gateway: &Pod) -> &str {
 
 /// Compares the ports of the Services that select an ingress gateway's pod with its listeners.
 pub fn ingress_ports(gateway: &Pod, services: &[Value], listeners: &BTreeSet<u16>) -> Option<Finding> {
-    let has_label = |(key, value): (&String, &Value)| {
+    let has_label = |(key, value): (&String, &String)| {
         gateway.metadata.labels.as_ref().and_then(|labels| labels.get(key)).is_some_and(|own| value == own)
     };
-    let selects = |service: &&Value| {
-        service["spec"]["selector"].as_object().is_some_and(|s| !s.is_empty() && s.iter().all(has_label))
+    let selects = |service: &Service| {
+        let selector = service.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+        selector.is_some_and(|selector| !selector.is_empty() && selector.iter().all(has_label))
     };
     let container_port = |name: &str| {
         let containers = gateway.spec.iter().flat_map(|spec| &spec.containers);
         let mut ports = containers.flat_map(|container| container.ports.iter().flatten());
-        ports.find(|port| port.name.as_deref() == Some(name)).map(|port| i64::from(port.container_port))
+        ports.find(|port| port.name.as_deref() == Some(name)).map(|port| port.container_port)
     };
-    let target = |port: &Value| {
-        let target = port.get("targetPort").unwrap_or(&port["port"]);
-        u16::try_from(target.as_i64().or_else(|| container_port(target.as_str()?))?).ok()
+    let target = |port: &ServicePort| {
+        let number = match &port.target_port {
+            None => port.port,
+            Some(IntOrString::Int(number)) => *number,
+            Some(IntOrString::String(name)) => container_port(name)?,
+        };
+        u16::try_from(number).ok()
     };
-    let services: Vec<_> = services.iter().filter(selects).collect();
-    let targets: BTreeSet<_> =
-        services.iter().flat_map(|s| items(&s["spec"]["ports"])).filter_map(target).collect();
-    let (object, name) = (describe("Service", &services.first()?["metadata"]), gateway_name(gateway));
+    let services: Vec<_> =
+        services.iter().filter_map(|service| Service::deserialize(service).ok()).filter(selects).collect();
+    let ports = services.iter().filter_map(|service| service.spec.as_ref()?.ports.as_ref()).flatten();
+    let targets: BTreeSet<_> = ports.filter_map(target).collect();
+    let object = describe("Service", &services.first()?.metadata);
+    let name = gateway_name(gateway);
     let list = |ports: &BTreeSet<u16>| ports.iter().map(u16::to_string).collect::<Vec<_>>().join(", ");
     let (unused, unreachable) = (&targets - listeners, listeners - &targets);
     if listeners.is_empty() {

@@ -228,6 +228,20 @@ pub struct Ledger {
 /// Why each pod, by UID, is not in the catalog or has outdated rows there.
 pub type Refusals = BTreeMap<Str, Notice>;
 
+/// One result of a transaction. That of a node has neither field.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct TxnResult {
+    service: Option<WrittenRow>,
+    check: Option<WrittenRow>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct WrittenRow {
+    modify_index: u64,
+}
+
 impl Ledger {
     /// The pods that the controller or the servers refuse at present.
     pub fn refusals(&self) -> &Refusals {
@@ -354,7 +368,8 @@ impl Ledger {
     /// Records a transaction that succeeded, with the `Results` of its response.
     pub fn confirm(&mut self, cluster: &Cluster, changes: &[Change], results: &[Value]) {
         let mut indexes = results.iter().filter_map(|result| {
-            result["Service"]["ModifyIndex"].as_u64().or_else(|| result["Check"]["ModifyIndex"].as_u64())
+            let TxnResult { service, check } = TxnResult::deserialize(result).ok()?;
+            Some(service.or(check)?.modify_index)
         });
         for change in changes {
             let rows = change.registration.as_ref().map(row_keys).unwrap_or_default();

@@ -19,6 +19,14 @@ pub struct LoginToken {
     description: String,
 }
 
+/// The metadata of a login, which the token's description ends with.
+#[derive(Deserialize)]
+#[serde(rename_all = "kebab-case")]
+struct LoginMeta {
+    pod: String,
+    pod_uid: Option<String>,
+}
+
 /// The pod named in a token's login metadata.
 #[derive(Debug, PartialEq, Eq)]
 pub struct TokenOwner {
@@ -38,15 +46,14 @@ impl LoginToken {
         if self.auth_method != method || own_partition != partition || self.local != local {
             return None;
         }
-        let meta: serde_json::Value =
-            serde_json::from_str(&self.description[self.description.find('{')?..]).ok()?;
-        let (namespace, name) = meta["pod"].as_str()?.split_once('/')?;
+        let meta: LoginMeta = serde_json::from_str(&self.description[self.description.find('{')?..]).ok()?;
+        let (namespace, name) = meta.pod.split_once('/')?;
         // The client chose this text, and it becomes part of a Kubernetes URL.
         let is_name = |text: &str| {
             text.starts_with(|c: char| c.is_ascii_alphanumeric())
                 && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-.".contains(&b))
         };
-        let uid = meta["pod-uid"].as_str().filter(|uid| !uid.is_empty()).map(str::to_owned);
+        let uid = meta.pod_uid.filter(|uid| !uid.is_empty());
         (is_name(namespace) && is_name(name)).then(|| TokenOwner {
             namespace: namespace.to_owned(),
             name: name.to_owned(),

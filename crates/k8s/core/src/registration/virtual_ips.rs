@@ -5,6 +5,7 @@ use super::{
     ledger::{Ledger, Snapshot},
 };
 use crate::gateway_api::{CLUSTER_IP_META, OWNER_META};
+use serde::Deserialize;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{Str, names::DEFAULT};
@@ -44,15 +45,23 @@ impl Routers {
     /// Reads the `service-router` entries that the Gateway API controller of the release `owner` has written.
     pub fn of(entries: &[Value], owner: &str) -> Self {
         let read = |entry: &Value| {
-            let service =
-                (Str::new(entry["Namespace"].as_str().unwrap_or(DEFAULT)), Str::new(entry["Name"].as_str()?));
-            Some((
-                service,
-                (Str::new(entry["Meta"][CLUSTER_IP_META].as_str()?), entry["CreateIndex"].as_u64()?),
-            ))
+            let Router { namespace, name, meta, create_index } = Router::deserialize(entry).ok()?;
+            let meta = meta.filter(|meta| meta.get(OWNER_META) == Some(&owner))?;
+            let service = (Str::new(namespace.unwrap_or(DEFAULT)), Str::new(name));
+            Some((service, (Str::new(meta.get(CLUSTER_IP_META)?), create_index)))
         };
-        Self(entries.iter().filter(|entry| entry["Meta"][OWNER_META] == owner).filter_map(read).collect())
+        Self(entries.iter().filter_map(read).collect())
     }
+}
+
+/// The envelope of a `service-router` entry.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Router<'a> {
+    namespace: Option<&'a str>,
+    name: &'a str,
+    meta: Option<BTreeMap<&'a str, &'a str>>,
+    create_index: u64,
 }
 
 /// The addresses that were assigned to each service.

@@ -1,9 +1,10 @@
 //! `Registration` resources: external services in the catalog, and the ACL rules that terminating gateways need for them.
 
-use super::{REGISTRATION, Resource, Target, items, shape::Shape, text, translate::validate};
-use crate::install::Install;
+use super::{Content, REGISTRATION, Target, manifest::Manifest, shape::Shape, translate::validate};
+use crate::{consul::nullable, install::Install};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
 use types::names::{ANY, DEFAULT, fold};
 
 /// Where an instance is registered. The status records it, so that an edit or a deletion can remove the instance.
@@ -20,24 +21,6 @@ pub struct Instance {
 }
 
 impl Instance {
-    /// The instance that a translated `Registration` describes.
-    pub fn of(content: &Value) -> Self {
-        let at = |pointer| content.pointer(pointer).map(text).unwrap_or_default().to_owned();
-        Self {
-            datacenter: at("/datacenter"),
-            partition: at("/partition"),
-            namespace: at("/service/namespace"),
-            node: at("/node"),
-            service_id: at("/service/id"),
-            check_id: at("/check/checkId"),
-        }
-    }
-
-    /// The instance that the status of a `Registration` records.
-    pub fn recorded(resource: &Resource) -> Option<Self> {
-        Self::deserialize(&resource.status["registered"]).ok()
-    }
-
     /// Its identity, which does not include the check.
     pub fn target(&self) -> Target {
         let name = json!([self.datacenter, self.partition, self.node, self.service_id]).to_string();
@@ -113,78 +96,189 @@ pub(super) fn shape() -> Shape {
     )
 }
 
-/// The body of the catalog registration. Like the decoder of entries, the catalog's ignores the case of keys.
-pub(super) fn translate(object: &Value, install: &Install) -> (Target, Result<Value, String>) {
-    let content =
-        validate(REGISTRATION, object, install).and_then(|()| registration(&object["spec"], install));
-    let recorded = || Instance::deserialize(&object["status"]["registered"]).ok();
-    let target = match content.as_ref().map(Instance::of).ok().or_else(recorded) {
-        Some(instance) => instance.target(),
-        None => Target { namespace: String::new(), name: text(&object["metadata"]["name"]).to_owned() },
+/// Decodes from a `spec`, and encodes as the body of a catalog registration, whose decoder ignores the case of keys.
+/// Fields that need neither a default nor another name pass through.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Registration {
+    #[serde(deserialize_with = "nullable")]
+    datacenter: String,
+    #[serde(deserialize_with = "nullable")]
+    partition: String,
+    #[serde(deserialize_with = "nullable")]
+    node: String,
+    #[serde(deserialize_with = "nullable")]
+    service: Service,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    check: Option<Check>,
+    #[serde(flatten)]
+    rest: Map<String, Value>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Service {
+    #[serde(rename(serialize = "service"), deserialize_with = "nullable")]
+    name: String,
+    #[serde(deserialize_with = "nullable")]
+    id: String,
+    #[serde(deserialize_with = "nullable")]
+    namespace: String,
+    #[serde(deserialize_with = "nullable")]
+    partition: String,
+    #[serde(flatten)]
+    rest: Map<String, Value>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Check {
+    #[serde(deserialize_with = "nullable")]
+    check_id: String,
+    #[serde(deserialize_with = "nullable")]
+    node: String,
+    #[serde(deserialize_with = "nullable")]
+    namespace: String,
+    #[serde(deserialize_with = "nullable")]
+    partition: String,
+    definition: Option<Definition>,
+    #[serde(flatten)]
+    rest: Map<String, Value>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Definition {
+    #[serde(rename(deserialize = "intervalDuration"), skip_serializing_if = "Option::is_none")]
+    interval: Option<String>,
+    #[serde(rename(deserialize = "timeoutDuration"), skip_serializing_if = "Option::is_none")]
+    timeout: Option<String>,
+    #[serde(
+        rename(deserialize = "deregisterCriticalServiceAfterDuration"),
+        skip_serializing_if = "Option::is_none"
+    )]
+    deregister_critical_service_after: Option<String>,
+    #[serde(flatten)]
+    rest: Map<String, Value>,
+}
+
+impl Registration {
+    fn decode(spec: &Value, install: &Install) -> Result<Self, String> {
+        let mut registration: Self = nullable(spec).map_err(|e| format!("spec: {e}"))?;
+        registration.check_names()?;
+        registration.fill_defaults(install);
+        api::request::register(json!(registration).to_string().as_bytes())
+            .map_err(|e| format!("spec: {e}"))?;
+        Ok(registration)
+    }
+
+    fn check_names(&self) -> Result<(), &'static str> {
+        if self.node.is_empty() {
+            Err("spec.node: required")
+        } else if self.service.name.is_empty() {
+            Err("spec.service.name: required")
+        } else if self.service.name.contains(ANY) {
+            Err("spec.service.name: must name one service")
+        } else if self.check.as_ref().is_some_and(|check| check.check_id.is_empty()) {
+            Err("spec.check.checkId: required")
+        } else {
+            Ok(())
+        }
+    }
+
+    fn fill_defaults(&mut self, install: &Install) {
+        let fill = |field: &mut String, fallbacks: &[&str]| {
+            if field.is_empty() {
+                field.push_str(fallbacks.iter().find(|name| !name.is_empty()).unwrap_or(&DEFAULT));
+            }
+        };
+        let service = &mut self.service;
+        fill(&mut self.datacenter, &[&install.datacenter]);
+        fill(&mut self.partition, &[&service.partition, &install.partition]);
+        fill(&mut service.partition, &[&self.partition]);
+        fill(&mut service.namespace, &[]);
+        fill(&mut service.id, &[&service.name]);
+        if let Some(check) = &mut self.check {
+            fill(&mut check.partition, &[&service.partition]);
+            fill(&mut check.namespace, &[&service.namespace]);
+            fill(&mut check.node, &[&self.node]);
+        }
+    }
+
+    /// The instance that it describes.
+    pub fn instance(&self) -> Instance {
+        Instance {
+            datacenter: self.datacenter.clone(),
+            partition: self.partition.clone(),
+            namespace: self.service.namespace.clone(),
+            node: self.node.clone(),
+            service_id: self.service.id.clone(),
+            check_id: self.check.as_ref().map(|check| check.check_id.clone()).unwrap_or_default(),
+        }
+    }
+
+    pub(super) fn service_name(&self) -> &str {
+        &self.service.name
+    }
+}
+
+pub(super) fn translate(manifest: &Manifest<'_>, install: &Install) -> (Target, Result<Content, String>) {
+    let registration =
+        validate(REGISTRATION, manifest, install).and_then(|()| Registration::decode(manifest.spec, install));
+    let target = match (&registration, &manifest.status.registered) {
+        (Ok(registration), _) => registration.instance().target(),
+        (Err(_), Some(recorded)) => recorded.target(),
+        (Err(_), None) => Target { namespace: String::new(), name: manifest.metadata.name.clone() },
     };
-    (target, content)
+    (target, registration.map(Box::new).map(Content::Registration))
 }
 
-fn registration(spec: &Value, install: &Install) -> Result<Value, String> {
-    let (service, check) = (&spec["service"], &spec["check"]);
-    for (path, value) in [("node", &spec["node"]), ("service.name", &service["name"])] {
-        if text(value).is_empty() {
-            return Err(format!("spec.{path}: required"));
-        }
-    }
-    if text(&service["name"]).contains(ANY) {
-        return Err("spec.service.name: must name one service".to_owned());
-    }
-    let first = |all: &[&str]| json!(all.iter().find(|name| !name.is_empty()).unwrap_or(&DEFAULT));
-    let mut body = spec.clone();
-    body["datacenter"] = first(&[text(&spec["datacenter"]), &install.datacenter]);
-    body["partition"] = first(&[text(&spec["partition"]), text(&service["partition"]), &install.partition]);
-    body["service"]["partition"] = first(&[text(&service["partition"]), text(&body["partition"])]);
-    body["service"]["namespace"] = first(&[text(&service["namespace"])]);
-    body["service"]["id"] = first(&[text(&service["id"]), text(&service["name"])]);
-    rename(&mut body["service"], "name", "service");
-    if !check.is_null() {
-        if text(&check["checkId"]).is_empty() {
-            return Err("spec.check.checkId: required".to_owned());
-        }
-        for key in ["partition", "namespace"] {
-            body["check"][key] = first(&[text(&check[key]), text(&body["service"][key])]);
-        }
-        body["check"]["node"] = first(&[text(&check["node"]), text(&spec["node"])]);
-        for key in ["interval", "timeout", "deregisterCriticalServiceAfter"] {
-            rename(&mut body["check"]["definition"], &format!("{key}Duration"), key);
-        }
-    }
-    api::request::register(body.to_string().as_bytes()).map_err(|e| format!("spec: {e}"))?;
-    Ok(body)
+/// The links of a stored `terminating-gateway` entry.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Gateway {
+    namespace: Option<String>,
+    #[serde(default, deserialize_with = "nullable")]
+    services: Vec<LinkedService>,
 }
 
-fn rename(object: &mut Value, from: &str, to: &str) {
-    if let Some(value) = object.as_object_mut().and_then(|fields| fields.remove(from)) {
-        object[to] = value;
-    }
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct LinkedService {
+    name: String,
+    namespace: Option<String>,
+    partition: Option<String>,
+}
+
+/// The ACL rules of one namespace.
+#[derive(Default, Serialize)]
+struct NamespaceRules<'a> {
+    service: BTreeMap<&'a str, Value>,
 }
 
 /// ACL rules in JSON that let a terminating gateway represent those of its linked services that have a `Registration`.
 ///
 /// Linking alone grants nothing: whoever may create a namespaced resource could otherwise impersonate any service.
-pub fn gateway_rules(gateway: &Value, registrations: &[&Value], install: &Install) -> Option<String> {
-    let own = gateway["Namespace"].as_str().unwrap_or(DEFAULT);
-    let mut rules = Value::Null;
-    for content in registrations {
-        let Instance { datacenter, partition, namespace, .. } = Instance::of(content);
-        let name = text(&content["service"]["service"]);
-        let links = |linked: &Value| {
-            (linked["Name"] == ANY || linked["Name"] == name)
-                && linked["Namespace"].as_str().unwrap_or(own) == namespace
-                && linked["Partition"].as_str().unwrap_or(&partition) == partition
+pub fn gateway_rules(
+    gateway: &Gateway,
+    registrations: &[&Registration],
+    install: &Install,
+) -> Option<String> {
+    let own = gateway.namespace.as_deref().unwrap_or(DEFAULT);
+    let mut namespaces = BTreeMap::<&str, NamespaceRules<'_>>::new();
+    for Registration { datacenter, partition, service, .. } in registrations {
+        let links = |linked: &LinkedService| {
+            (linked.name == ANY || linked.name == service.name)
+                && linked.namespace.as_deref().unwrap_or(own) == service.namespace
+                && linked.partition.as_ref().is_none_or(|given| given == partition)
         };
-        if datacenter == install.datacenter
-            && partition == install.partition
-            && items(&gateway["Services"]).any(links)
+        if *datacenter == install.datacenter
+            && *partition == install.partition
+            && gateway.services.iter().any(links)
         {
-            rules["namespace"][&namespace]["service"][name] = json!({ "policy": "write" });
+            let rules = namespaces.entry(&service.namespace).or_default();
+            rules.service.insert(&service.name, json!({ "policy": "write" }));
         }
     }
-    (!rules.is_null()).then(|| rules.to_string())
+    (!namespaces.is_empty()).then(|| json!({ "namespace": namespaces }).to_string())
 }

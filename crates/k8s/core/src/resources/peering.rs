@@ -1,21 +1,19 @@
 //! `PeeringAcceptor` and `PeeringDialer`: their specs, and the next step for each.
 
 use super::{
-    Kind, PEERING_ACCEPTOR, Resource, Target,
-    status::{Outcome, Reason},
-    text,
+    Content, Kind, PEERING_ACCEPTOR, Resource, Target,
+    manifest::Manifest,
+    status::{Outcome, Reason, RecordedSecret, Status},
 };
-use serde::Deserialize;
-use serde_json::{Value, json};
+use crate::consul::nullable;
+use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use types::names::DEFAULT;
 
+/// The only store of tokens.
+const BACKEND: &str = "kubernetes";
 /// Raising this annotation renews an acceptor's token, or makes a dialer submit its token again.
 const VERSION_ANNOTATION: &str = "consul.hashicorp.com/peering-version";
-/// The key in a peering's metadata that names its resource.
-const OWNER: &str = "k8s-owner";
-/// The key in a dialer's metadata with the digest of the last token that was submitted.
-const TOKEN_DIGEST: &str = "k8s-token-digest";
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -37,24 +35,72 @@ struct SecretRef {
     backend: String,
 }
 
-/// Translates an object to `{"secret": {"name", "key", "backend"}, "version"}`.
-pub(super) fn translate(object: &Value) -> (Target, Result<Value, String>) {
+/// What a valid resource asks for.
+#[derive(Clone, Debug)]
+pub struct Request {
+    /// The Secret of the token.
+    pub secret_name: String,
+    /// The token's key in it.
+    pub key: String,
+    version: u32,
+}
+
+/// A peering, as the HTTP API returns it.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Peering {
+    /// Its state, such as `ACTIVE`.
+    pub state: String,
+    #[serde(deserialize_with = "nullable")]
+    meta: Meta,
+    #[serde(deserialize_with = "nullable")]
+    stream_status: StreamStatus,
+}
+
+/// What the controller records in a peering.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct Meta {
+    external_source: String,
+    /// Names the resource.
+    k8s_owner: String,
+    /// The digest of the last token that a dialer submitted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    k8s_token_digest: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct StreamStatus {
+    last_error: Option<StreamError>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct StreamError {
+    message: String,
+    #[serde(deserialize_with = "nullable")]
+    remedy: String,
+}
+
+pub(super) fn translate(manifest: &Manifest<'_>) -> (Target, Result<Content, String>) {
+    let annotations = manifest.metadata.annotations.as_ref();
     let content = || {
         let SecretRef { name, key, backend } =
-            Spec::deserialize(&object["spec"]).map_err(|e| format!("spec: {e}"))?.peer.secret;
-        if backend != "kubernetes" {
+            Spec::deserialize(manifest.spec).map_err(|e| format!("spec: {e}"))?.peer.secret;
+        if backend != BACKEND {
             return Err("spec.peer.secret.backend: must be kubernetes".to_owned());
         }
         if name.is_empty() || key.is_empty() {
             return Err("spec.peer.secret: name and key must not be empty".to_owned());
         }
-        let version: u32 = match object["metadata"]["annotations"][VERSION_ANNOTATION].as_str() {
+        let version: u32 = match annotations.and_then(|all| all.get(VERSION_ANNOTATION)) {
             None => 0,
             Some(given) => given.trim().parse().map_err(|e| format!("{VERSION_ANNOTATION}: {e}"))?,
         };
-        Ok(json!({ "secret": { "name": name, "key": key, "backend": backend }, "version": version }))
+        Ok(Content::Peering(Request { secret_name: name, key, version }))
     };
-    (Target { namespace: DEFAULT.to_owned(), name: text(&object["metadata"]["name"]).to_owned() }, content())
+    (Target { namespace: DEFAULT.to_owned(), name: manifest.metadata.name.clone() }, content())
 }
 
 /// What a resource is compared with.
@@ -62,8 +108,8 @@ pub(super) fn translate(object: &Value) -> (Target, Result<Value, String>) {
 pub struct Observed<'a> {
     /// Identifies this release.
     pub release: &'a str,
-    /// The peering of the resource's name, as the HTTP API returns it.
-    pub peering: Option<&'a Value>,
+    /// The peering of the resource's name.
+    pub peering: Option<&'a Peering>,
     /// The Secret that the spec names.
     pub secret: Option<&'a TokenSecret>,
 }
@@ -104,39 +150,47 @@ fn digest(token: &str) -> String {
 
 impl Resource {
     /// The `Meta` of the peering. `token` is a dialer's.
-    pub fn peering_meta(&self, release: &str, token: Option<&str>) -> Value {
-        let mut meta =
-            json!({ "external-source": "kubernetes", OWNER: owner(release, self.kind, &self.namespace) });
-        if let Some(token) = token {
-            meta[TOKEN_DIGEST] = json!(digest(token));
+    pub fn peering_meta(&self, release: &str, token: Option<&str>) -> Meta {
+        Meta {
+            external_source: "kubernetes".to_owned(),
+            k8s_owner: owner(release, self.kind, &self.namespace),
+            k8s_token_digest: token.map(digest),
         }
-        meta
     }
 
     /// The status fields that record a generated or submitted token.
-    pub fn peering_status(&self, token: &str) -> Value {
-        let content = self.content.as_ref().unwrap_or(&Value::Null);
-        json!({ "secret": content["secret"], "latestPeeringVersion": content["version"], "tokenDigest": digest(token) })
+    pub fn peering_status(&self, token: &str) -> Status {
+        let Some(Request { secret_name, key, version }) = self.peering().cloned() else {
+            return Status::default();
+        };
+        Status {
+            secret: Some(RecordedSecret { name: secret_name, key, backend: BACKEND.to_owned() }),
+            latest_peering_version: Some(version.into()),
+            token_digest: Some(digest(token)),
+            ..Status::default()
+        }
     }
 
     /// Decides the next step of a `PeeringAcceptor` or `PeeringDialer`.
     pub fn peering_step(&self, observed: Observed<'_>) -> Step {
         let failed = |reason, message: String| Step::Report(Outcome::Failed(reason, message));
-        let peering = observed.peering.unwrap_or(&Value::Null);
-        let (state, holder) = (text(&peering["State"]), text(&peering["Meta"][OWNER]));
+        let absent = Peering::default();
+        let Peering { state, meta, stream_status } = observed.peering.unwrap_or(&absent);
+        let holder = meta.k8s_owner.as_str();
         let is_own = holder == owner(observed.release, self.kind, &self.namespace);
         if self.deleting {
             return Step::Finalize { delete: is_own };
         }
-        let content = match &self.content {
-            Ok(content) => content,
+        let Request { secret_name, key, version } = match &self.content {
+            Ok(Content::Peering(request)) => request,
+            Ok(_) => return failed(Reason::Invalid, format!("{self} is not a peering")),
             Err(why) => return failed(Reason::Invalid, why.clone()),
         };
         let name = &self.name;
         if state == "DELETING" {
             return failed(Reason::Consul, format!("peering {name} is still being deleted"));
         }
-        if !(peering.is_null() || is_own) {
+        if observed.peering.is_some() && !is_own {
             if !holder.is_empty() {
                 return failed(Reason::Duplicate, format!("peering {name} belongs to {holder}"));
             }
@@ -148,10 +202,9 @@ impl Resource {
                 );
             }
         }
-        let (secret_name, key) = (text(&content["secret"]["name"]), text(&content["secret"]["key"]));
         let token = observed.secret.map_or("", |secret| secret.token.trim());
-        let raised = content["version"].as_u64() > self.status["latestPeeringVersion"].as_u64().or(Some(0));
-        let recorded = self.status["tokenDigest"] == digest(token);
+        let raised = i64::from(*version) > self.status.latest_peering_version.unwrap_or_default();
+        let recorded = self.status.token_digest == Some(digest(token));
         if self.kind == PEERING_ACCEPTOR {
             if observed.secret.is_some_and(|secret| !secret.owned) {
                 return failed(
@@ -170,15 +223,14 @@ impl Resource {
                 );
             }
             // A token works once. This also covers a controller that stopped before it wrote the status.
-            let in_use = state == "ACTIVE" && peering["Meta"][TOKEN_DIGEST] == digest(token);
+            let in_use = state == "ACTIVE" && meta.k8s_token_digest == Some(digest(token));
             if !in_use && (!is_own || !recorded || raised) {
                 return Step::Establish;
             }
         }
-        let error = &peering["StreamStatus"]["LastError"];
-        Step::Report(Outcome::Unchanged(match error.is_null() {
-            true => String::new(),
-            false => format!("{}. {}", text(&error["Message"]).trim_end_matches('.'), text(&error["Remedy"])),
+        Step::Report(Outcome::Unchanged(match &stream_status.last_error {
+            None => String::new(),
+            Some(error) => format!("{}. {}", error.message.trim_end_matches('.'), error.remedy),
         }))
     }
 }
@@ -187,6 +239,7 @@ impl Resource {
 mod tests {
     use super::*;
     use crate::{install::Install, resources::PEERING_DIALER};
+    use serde_json::{Value, json};
 
     fn resource(kind: &'static Kind, version: &str) -> Resource {
         let secret = json!({ "name": "token", "key": "data", "backend": "kubernetes" });
@@ -198,7 +251,8 @@ mod tests {
 
     fn step(resource: &Resource, peering: Option<&Value>, secret: Option<(&str, bool)>) -> Step {
         let secret = secret.map(|(token, owned)| TokenSecret { token: token.to_owned(), owned });
-        resource.peering_step(Observed { release: "r", peering, secret: secret.as_ref() })
+        let peering = peering.map(|peering| Peering::deserialize(peering).unwrap());
+        resource.peering_step(Observed { release: "r", peering: peering.as_ref(), secret: secret.as_ref() })
     }
 
     fn reason(step: Step) -> Option<Reason> {
@@ -227,6 +281,8 @@ mod tests {
         let mut dialer = resource(PEERING_DIALER, "0");
         assert_eq!(reason(step(&dialer, None, None)), Some(Reason::Invalid));
         let meta = dialer.peering_meta("r", Some("t1"));
+        let stored = json!({ "external-source": "kubernetes", "k8s-owner": "r/peeringdialers/a", "k8s-token-digest": digest("t1") });
+        assert_eq!(json!(meta), stored);
         let peering = |state: &str| json!({ "State": state, "Meta": meta });
         assert_eq!(step(&dialer, Some(&peering("ESTABLISHING")), Some(("t1", false))), Step::Establish);
         assert_eq!(step(&dialer, Some(&peering("ACTIVE")), Some(("t1\r\n", false))), SYNCED);

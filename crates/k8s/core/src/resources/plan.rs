@@ -1,12 +1,12 @@
 //! Decides which resource controls an entry, who owns the stored entry, and what to write or delete.
 
 use super::{
-    Kind, Resource, Target,
+    Content, Kind, Resource, Target,
     status::{Outcome, Reason},
-    text,
     translate::{equivalent, settings},
 };
-use crate::crd::Crd;
+use crate::{consul::nullable, crd::Crd};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use types::{
@@ -14,9 +14,53 @@ use types::{
     names::{DEFAULT, fold},
 };
 
-const SOURCE: &str = "external-source";
-const DATACENTER: &str = "consul.hashicorp.com/source-datacenter";
-const RELEASE: &str = "consul.hashicorp.com/source-release";
+/// A config entry that the servers list.
+#[derive(Debug, Deserialize)]
+#[serde(try_from = "Value")]
+pub struct Stored {
+    header: Header,
+    /// The whole entry, whose kind and fields may be those of a newer server.
+    document: Value,
+}
+
+impl TryFrom<Value> for Stored {
+    type Error = serde_json::Error;
+
+    fn try_from(document: Value) -> Result<Self, Self::Error> {
+        Ok(Self { header: Header::deserialize(&document)?, document })
+    }
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Header {
+    kind: String,
+    name: Option<String>,
+    namespace: Option<String>,
+    #[serde(default, deserialize_with = "nullable")]
+    meta: Signature,
+    #[serde(default)]
+    modify_index: u64,
+}
+
+/// The metadata that names the writer of an entry.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Signature {
+    #[serde(rename = "external-source")]
+    source: Option<String>,
+    #[serde(rename = "consul.hashicorp.com/source-datacenter")]
+    datacenter: Option<String>,
+    #[serde(rename = "consul.hashicorp.com/source-release")]
+    release: Option<String>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Signed<'a> {
+    #[serde(flatten)]
+    content: &'a Value,
+    meta: Signature,
+}
 
 /// The identity that a controller records in the metadata of its entries.
 #[derive(Clone, Debug)]
@@ -29,20 +73,24 @@ pub struct Owner {
 
 impl Owner {
     /// Whether this very release wrote the entry.
-    pub fn wrote(&self, entry: &Value) -> bool {
-        entry["Meta"][DATACENTER] == self.datacenter && entry["Meta"][RELEASE] == self.release
+    fn wrote(&self, entry: &Stored) -> bool {
+        self.owns(entry) && entry.header.meta.release.is_some()
     }
 
     /// Also true for an entry of this datacenter's consul-k8s controller, which records no release.
-    fn owns(&self, entry: &Value) -> bool {
-        self.wrote(entry)
-            || (entry["Meta"][DATACENTER] == self.datacenter && entry["Meta"][RELEASE].is_null())
+    fn owns(&self, entry: &Stored) -> bool {
+        let Signature { datacenter, release, .. } = &entry.header.meta;
+        datacenter.as_ref() == Some(&self.datacenter)
+            && release.as_ref().is_none_or(|name| *name == self.release)
     }
 
     fn sign(&self, content: &Value) -> Value {
-        let mut entry = content.clone();
-        entry["Meta"] = json!({ SOURCE: "kubernetes", DATACENTER: self.datacenter, RELEASE: self.release });
-        entry
+        let meta = Signature {
+            source: Some("kubernetes".to_owned()),
+            datacenter: Some(self.datacenter.clone()),
+            release: Some(self.release.clone()),
+        };
+        json!(Signed { content, meta })
     }
 }
 
@@ -142,14 +190,15 @@ pub fn entries<'a>(
     kind: &Kind,
     namespace: &str,
     resources: BTreeMap<&'a Target, Claims<'a>>,
-    stored: &[Value],
+    stored: &[Stored],
     owner: &Owner,
     owned_before: &dyn Fn(&Resource) -> bool,
 ) -> Vec<Step<'a>> {
-    let name = |entry: &Value| fold(entry["Name"].as_str().unwrap_or(MESH_NAME)).to_string();
+    let name = |entry: &Stored| fold(entry.header.name.as_deref().unwrap_or(MESH_NAME)).to_string();
     // A listing of the namespace `*` has the entries of all namespaces.
-    let is_here = |entry: &&Value| {
-        entry["Kind"] == kind.entry && *fold(entry["Namespace"].as_str().unwrap_or(DEFAULT)) == *namespace
+    let is_here = |entry: &&Stored| {
+        entry.header.kind == kind.entry
+            && *fold(entry.header.namespace.as_deref().unwrap_or(DEFAULT)) == *namespace
     };
     let mut stored: BTreeMap<_, _> =
         stored.iter().filter(is_here).map(|entry| (name(entry), entry)).collect();
@@ -157,12 +206,16 @@ pub fn entries<'a>(
     for (target, claims) in resources {
         let entry = stored.remove(&target.name);
         let action = match (claims.winner, entry) {
-            (_, Some(entry)) if claims.abandoned() && owner.owns(entry) => Action::Delete(index(entry)),
-            (Some(winner @ Resource { content: Ok(content), .. }), Some(entry)) => {
-                let adopt = winner.migrate && (entry["Meta"][RELEASE].is_null() || !owned_before(winner));
+            (_, Some(entry)) if claims.abandoned() && owner.owns(entry) => {
+                Action::Delete(entry.header.modify_index)
+            }
+            (Some(winner @ Resource { content: Ok(Content::Entry(content)), .. }), Some(entry)) => {
+                let adopt = winner.migrate && (entry.header.meta.release.is_none() || !owned_before(winner));
                 compare(content, entry, owner, adopt)
             }
-            (Some(Resource { content: Ok(content), .. }), None) => Action::Write(owner.sign(content), 0),
+            (Some(Resource { content: Ok(Content::Entry(content)), .. }), None) => {
+                Action::Write(owner.sign(content), 0)
+            }
             _ => Action::Nothing,
         };
         let owned = entry.is_some_and(|entry| owner.wrote(entry));
@@ -177,19 +230,16 @@ pub fn entries<'a>(
     steps
 }
 
-fn index(entry: &Value) -> u64 {
-    entry["ModifyIndex"].as_u64().unwrap_or_default()
-}
-
-fn compare(content: &Value, entry: &Value, owner: &Owner, adopt: bool) -> Action {
-    let same = equivalent(content, entry);
+fn compare(content: &Value, entry: &Stored, owner: &Owner, adopt: bool) -> Action {
+    let same = equivalent(content, &entry.document);
     if same && owner.wrote(entry) {
         return Action::Report(Outcome::Unchanged(String::new()));
     }
     if owner.owns(entry) || (same && adopt) {
-        return Action::Write(owner.sign(content), index(entry));
+        return Action::Write(owner.sign(content), entry.header.modify_index);
     }
-    let writer = match (text(&entry["Meta"][DATACENTER]), text(&entry["Meta"][RELEASE])) {
+    let Signature { datacenter, release, .. } = &entry.header.meta;
+    let writer = match (datacenter.as_deref().unwrap_or_default(), release.as_deref().unwrap_or_default()) {
         ("", _) => "outside Kubernetes".to_owned(),
         (datacenter, "") => format!("by Kubernetes in datacenter {datacenter:?}"),
         (datacenter, release) => format!("by release {release:?} in datacenter {datacenter:?}"),
@@ -198,7 +248,7 @@ fn compare(content: &Value, entry: &Value, owner: &Owner, adopt: bool) -> Action
     Action::Report(if same {
         Outcome::Unchanged(format!("an equal config entry is managed {writer}"))
     } else if adopt {
-        let (entry, content) = (shown(entry), shown(content));
+        let (entry, content) = (shown(&entry.document), shown(content));
         let message = format!(
             "the config entry must equal the resource: Consul has {entry}, the resource gives {content}"
         );

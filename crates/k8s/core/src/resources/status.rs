@@ -1,10 +1,70 @@
-//! The `Synced` condition of a resource.
+//! The status of a resource, and its `Synced` condition.
 
-use super::{Resource, items};
-use serde_json::{Value, json};
+use super::{Resource, external::Instance};
+use crate::consul::nullable;
+use serde::{Deserialize, Serialize};
 
+const SYNCED: &str = "Synced";
 /// The longest message, in bytes.
 const MESSAGE_MAX: usize = 8192;
+
+/// The status of any kind. Unset fields are not encoded, so it also serves as a merge patch.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Status {
+    #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
+    pub(super) conditions: Vec<Condition>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) last_synced_time: Option<String>,
+    /// The instance of a `Registration`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub registered: Option<Instance>,
+    /// Where the last peering token was stored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub secret: Option<RecordedSecret>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) latest_peering_version: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) token_digest: Option<String>,
+    /// The state of the peering.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state: Option<String>,
+}
+
+impl Status {
+    /// The `Synced` condition.
+    pub(crate) fn synced(&self) -> Option<&Condition> {
+        self.conditions.iter().find(|condition| condition.kind == SYNCED)
+    }
+}
+
+/// The Secret of a peering token. Unlike in a spec, fields may be missing or unknown.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RecordedSecret {
+    /// Its name.
+    pub name: String,
+    pub(super) key: String,
+    pub(super) backend: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct Condition {
+    #[serde(rename = "type")]
+    kind: String,
+    status: String,
+    pub(crate) reason: String,
+    pub(crate) message: String,
+    pub(crate) observed_generation: Option<i64>,
+    last_transition_time: Option<String>,
+}
+
+impl Condition {
+    pub(crate) fn is_true(&self) -> bool {
+        self.status == "True"
+    }
+}
 
 /// Why a resource is not in effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,40 +106,35 @@ pub enum Outcome {
 }
 
 impl Resource {
-    fn condition(&self) -> &Value {
-        items(&self.status["conditions"]).find(|c| c["type"] == "Synced").unwrap_or(&Value::Null)
-    }
-
     /// Whether the status says that the current spec is in effect.
     pub fn synced(&self) -> bool {
-        self.condition()["status"] == "True" && self.condition()["observedGeneration"] == self.generation
+        self.status
+            .synced()
+            .is_some_and(|synced| synced.is_true() && synced.observed_generation == Some(self.generation))
     }
 
     /// The fields to merge into the status, or `None` if it already reports this outcome.
-    pub fn status_change(&self, outcome: &Outcome, unix_ms: u64) -> Option<Value> {
+    pub fn status_change(&self, outcome: &Outcome, unix_ms: u64) -> Option<Status> {
         let now = api::time::rfc3339(i64::try_from(unix_ms - unix_ms % 1000).unwrap_or_default());
         let (status, reason, message) = match outcome {
             Outcome::Written => ("True", "Synced", ""),
             Outcome::Unchanged(message) => ("True", "Synced", message.as_str()),
             Outcome::Failed(reason, message) => ("False", reason.as_str(), message.as_str()),
         };
-        let old = self.condition();
-        let since = old["lastTransitionTime"].as_str().filter(|_| old["status"] == status);
-        let condition = json!({
-            "type": "Synced",
-            "status": status,
-            "reason": reason,
-            "message": message[..message.floor_char_boundary(MESSAGE_MAX)],
-            "observedGeneration": self.generation,
-            "lastTransitionTime": since.unwrap_or(&now),
-        });
-        if condition == *old && *outcome != Outcome::Written {
+        let old = self.status.synced();
+        let since = old.filter(|old| old.status == status).and_then(|old| old.last_transition_time.as_ref());
+        let condition = Condition {
+            kind: SYNCED.to_owned(),
+            status: status.to_owned(),
+            reason: reason.to_owned(),
+            message: message[..message.floor_char_boundary(MESSAGE_MAX)].to_owned(),
+            observed_generation: Some(self.generation),
+            last_transition_time: Some(since.unwrap_or(&now).clone()),
+        };
+        if Some(&condition) == old && *outcome != Outcome::Written {
             return None;
         }
-        let mut change = json!({ "conditions": [condition] });
-        if status == "True" {
-            change["lastSyncedTime"] = json!(now);
-        }
-        Some(change)
+        let last_synced_time = condition.is_true().then_some(now);
+        Some(Status { conditions: vec![condition], last_synced_time, ..Status::default() })
     }
 }

@@ -1,7 +1,7 @@
 mod model;
 
 use super::{
-    external::{Instance, gateway_rules},
+    external::{Gateway, Registration, gateway_rules},
     plan::{self, Action, Claims, Owner},
     shape::Shape,
     status::{Outcome, Reason},
@@ -24,7 +24,7 @@ fn object(kind: &str, name: &str, spec: Value) -> Value {
 }
 
 fn read(object: &Value, install: &Install) -> Resource {
-    Resource::read(Kind::named(text(&object["kind"])).unwrap(), object, install)
+    Resource::read(Kind::named(object["kind"].as_str().unwrap()).unwrap(), object, install)
 }
 
 fn error(kind: &str, name: &str, spec: Value) -> String {
@@ -61,7 +61,7 @@ fn ours() -> Value {
 }
 
 fn stored(resource: &Resource, meta: Value) -> Value {
-    let mut entry = resource.content.clone().unwrap();
+    let mut entry = resource.entry().cloned().unwrap();
     entry["Meta"] = meta;
     entry["ModifyIndex"] = json!(7);
     entry
@@ -71,11 +71,21 @@ fn steps<'a>(resources: &'a [Resource], stored: &[Value], owned_before: bool) ->
     let kind = resources.first().map_or(defaults("tcp").kind, |resource| resource.kind);
     let owner = Owner { datacenter: "dc1".into(), release: "us".into() };
     let namespace = resources.first().map_or("default", |resource| &resource.target.namespace);
-    plan::entries(kind, namespace, Claims::of(resources, &installed("0")), stored, &owner, &|_| owned_before)
+    plan::entries(kind, namespace, Claims::of(resources, &installed("0")), &listing(stored), &owner, &|_| {
+        owned_before
+    })
+}
+
+fn listing(entries: &[Value]) -> Vec<plan::Stored> {
+    serde_json::from_value(json!(entries)).unwrap()
+}
+
+fn crd(metadata: &Value) -> Crd {
+    Crd::of(Option::deserialize(metadata).unwrap().as_ref())
 }
 
 fn installed(created: &str) -> Crd {
-    Crd::of(&json!({ "creationTimestamp": created }))
+    Crd::Installed { created: created.to_owned() }
 }
 
 fn decide(resources: &[Resource], stored: &[Value]) -> String {
@@ -85,7 +95,7 @@ fn decide(resources: &[Resource], stored: &[Value]) -> String {
         Action::Report(_) => "synced".to_owned(),
         Action::Write(entry, index) => {
             assert_eq!(entry["Meta"], ours());
-            format!("write {} at {index}", text(&entry["Protocol"]))
+            format!("write {} at {index}", entry["Protocol"].as_str().unwrap_or_default())
         }
         Action::Delete(index) => format!("delete at {index}"),
         Action::Unclaimed => "unclaimed".to_owned(),
@@ -111,7 +121,7 @@ fn a_spec_becomes_an_entry() {
         "externalSNI": "web.example",
         "upstreamConfig": { "overrides": [{ "name": "db", "namespace": "data", "passiveHealthCheck": { "interval": "2s" } }] },
     });
-    let entry = read(&object("ServiceDefaults", "web", spec), &mirrored()).content.unwrap();
+    let entry = read(&object("ServiceDefaults", "web", spec), &mirrored()).entry().cloned().unwrap();
     assert_eq!(
         [&entry["Name"], &entry["Namespace"], &entry["ExternalSNI"]],
         ["web", "k8s-team", "web.example"]
@@ -123,7 +133,7 @@ fn a_spec_becomes_an_entry() {
     let config = json!({ "protocol": "http", "Free_Form": { "namespace": "x" } });
     let global = read(&object("ProxyDefaults", "global", json!({ "config": config })), &mirrored());
     assert_eq!(global.target.namespace, "default");
-    assert_eq!(global.content.unwrap()["Config"], config);
+    assert_eq!(global.entry().cloned().unwrap()["Config"], config);
 }
 
 #[test]
@@ -136,7 +146,7 @@ fn traffic_policy_is_translated_and_its_marker_is_not_drift() {
     let refusal = read(&router, &install()).content.unwrap_err();
     assert!(refusal.starts_with("spec.routes[0].destination.mirrors[0].namespace: "), "{refusal}");
     let resources = [read(&router, &mirrored())];
-    let content = resources[0].content.as_ref().unwrap();
+    let content = resources[0].entry().unwrap();
     assert_eq!(content["Routes"][0]["Destination"]["Fault"]["Abort"]["Percent"], 0.5);
     assert_eq!(content.get("Meta"), None);
 
@@ -156,7 +166,7 @@ fn dry_run_intentions_are_stable() {
     dry_run["spec"]["dryRun"] = json!(true);
     let resources = [read(&dry_run, &install())];
     let entry = stored(&resources[0], ours());
-    assert_eq!(translate::to_json(&entries::read(&entry).unwrap()), resources[0].content.clone().unwrap());
+    assert_eq!(translate::to_json(&entries::read(&entry).unwrap()), resources[0].entry().cloned().unwrap());
     assert_eq!(decide(&resources, &[stored(&enforced, ours())]), "write  at 7");
 }
 
@@ -195,10 +205,10 @@ fn without_namespaces_only_remote_services_can_have_one() {
     let local =
         intentions(json!([{ "name": "web", "namespace": "shop", "partition": "default", "action": "deny" }]));
     assert!(read(&local, &install()).content.unwrap_err().starts_with("spec.sources[0].namespace: "));
-    assert_eq!(read(&local, &mirrored()).content.unwrap()["Sources"][0]["Namespace"], "shop");
+    assert_eq!(read(&local, &mirrored()).entry().cloned().unwrap()["Sources"][0]["Namespace"], "shop");
     let remote =
         intentions(json!([{ "name": "web", "namespace": "shop", "partition": "far", "action": "deny" }]));
-    assert_eq!(read(&remote, &install()).content.unwrap()["Sources"][0]["Namespace"], "shop");
+    assert_eq!(read(&remote, &install()).entry().cloned().unwrap()["Sources"][0]["Namespace"], "shop");
 }
 
 #[test]
@@ -258,12 +268,14 @@ fn an_entry_without_a_valid_resource_is_kept() {
 #[test]
 fn a_resource_that_is_deleted_with_its_crd_leaves_its_entry() {
     let resources = [leaving(defaults("http"))];
-    let terminating = Crd::of(&json!({ "creationTimestamp": "1", "deletionTimestamp": "3" }));
+    let time = "2026-01-02T03:04:00Z";
+    assert_eq!(crd(&json!({ "creationTimestamp": time })), installed(time));
+    let terminating = crd(&json!({ "creationTimestamp": time, "deletionTimestamp": time }));
     for (crd, abandoned, released) in [
         (installed("2"), true, 0),
         (installed("3"), false, 1),
         (terminating, false, 1),
-        (Crd::of(&Value::Null), false, 1),
+        (Crd::of(None), false, 1),
         (Crd::Unknown, false, 0),
     ] {
         let claims = &Claims::of(&resources, &crd)[&resources[0].target];
@@ -281,7 +293,7 @@ fn an_invalid_namespace_is_not_listed_and_the_wildcard_covers_only_itself() {
     assert!(deny("*").content.unwrap_err().starts_with("spec.destination.name: must be"));
     let mut all = intentions(json!([{ "name": "*", "namespace": "*", "action": "deny" }]));
     all["spec"]["destination"] = json!({ "name": "*", "namespace": "*" });
-    let entry = read(&all, &mirrored()).content.unwrap();
+    let entry = read(&all, &mirrored()).entry().cloned().unwrap();
     assert_eq!((&entry["Namespace"], &entry["Sources"][0]["Precedence"]), (&json!("*"), &json!(1)));
     assert!(deny("shop").needs_listing());
     assert!(!deny("a/b").needs_listing() && !leaving(deny("a/b")).needs_listing());
@@ -314,33 +326,33 @@ fn the_oldest_resource_wins() {
 fn the_status_is_written_only_when_it_changes() {
     let mut resource = defaults("http");
     resource.status = resource.status_change(&Outcome::Written, 1500).unwrap();
-    assert_eq!(resource.status["lastSyncedTime"], "1970-01-01T00:00:01Z");
+    assert_eq!(json!(resource.status)["lastSyncedTime"], "1970-01-01T00:00:01Z");
     assert!(resource.synced());
     assert_eq!(resource.status_change(&Outcome::Unchanged(String::new()), 9000), None);
     resource.generation += 1;
     assert!(!resource.synced());
     let failed = Outcome::Failed(Reason::Consul, "é".repeat(9000));
     resource.status = resource.status_change(&failed, 9000).unwrap();
-    assert_eq!(resource.status["conditions"][0]["lastTransitionTime"], "1970-01-01T00:00:09Z");
-    assert_eq!(resource.status.get("lastSyncedTime"), None);
+    assert_eq!(json!(resource.status)["conditions"][0]["lastTransitionTime"], "1970-01-01T00:00:09Z");
+    assert_eq!(json!(resource.status).get("lastSyncedTime"), None);
     assert_eq!(resource.status_change(&failed, 20_000), None);
 }
 
-fn registration(name: &str) -> Value {
+fn registration(name: &str) -> Registration {
     let spec = json!({
         "node": "outside", "address": "192.0.2.1", "service": { "name": name, "port": 5432 },
         "check": { "checkId": "up", "definition": { "tcp": "192.0.2.1:5432", "intervalDuration": "10s" } },
     });
-    read(&object("Registration", name, spec), &install()).content.unwrap()
+    read(&object("Registration", name, spec), &install()).registration().cloned().unwrap()
 }
 
 #[test]
 fn a_registration_becomes_a_catalog_request() {
     let body = registration("db");
-    let request = api::request::register(body.to_string().as_bytes()).unwrap();
+    let request = api::request::register(json!(body).to_string().as_bytes()).unwrap();
     assert_eq!(request.service.unwrap().service.as_str(), "db");
     assert_eq!(request.checks[0].definition.as_ref().unwrap().interval.as_secs(), 10);
-    let instance = Instance::of(&body);
+    let instance = body.instance();
     assert_eq!([instance.datacenter, instance.service_id, instance.check_id], ["dc1", "db", "up"]);
     assert_eq!(error("Registration", "x", json!({ "node": "n" })), "spec.service.name: required");
 }
@@ -348,11 +360,70 @@ fn a_registration_becomes_a_catalog_request() {
 #[test]
 fn a_gateway_may_represent_only_linked_registrations() {
     let (db, mail) = (registration("db"), registration("mail"));
-    let rules = |services| gateway_rules(&json!({ "Services": services }), &[&db, &mail], &install());
+    let rules = |services| {
+        gateway_rules(
+            &Gateway::deserialize(json!({ "Services": services })).unwrap(),
+            &[&db, &mail],
+            &install(),
+        )
+    };
     assert_eq!(
         rules(json!([{ "Name": "db" }, { "Name": "web" }])).unwrap(),
         r#"{"namespace":{"default":{"service":{"db":{"policy":"write"}}}}}"#
     );
     assert!(rules(json!([{ "Name": "*" }])).unwrap().contains("mail"));
     assert_eq!(rules(json!([{ "Name": "db", "Namespace": "other" }])), None);
+}
+
+/// The JSON pointers of all values below `path`.
+fn pointers(value: &Value, path: &str) -> Vec<String> {
+    let fields = value.as_object().into_iter().flatten().map(|(key, field)| (format!("{path}/{key}"), field));
+    let items =
+        value.as_array().into_iter().flatten().enumerate().map(|(i, item)| (format!("{path}/{i}"), item));
+    fields.chain(items).flat_map(|(path, inner)| [pointers(inner, &path), vec![path]].concat()).collect()
+}
+
+#[test]
+fn a_value_of_the_wrong_type_fails_only_its_resource_and_deletes_nothing() {
+    let mut valid = intentions(json!([{ "name": "web", "action": "deny" }]));
+    valid["metadata"]["finalizers"] = json!([FINALIZER]);
+    valid["status"] = json!(read(&valid, &install()).status_change(&Outcome::Written, 0));
+    let entry = [stored(&read(&valid, &install()), ours())];
+    let mut other = valid.clone();
+    other["spec"]["destination"]["name"] = json!("other");
+    for part in ["metadata", "spec", "status"] {
+        for pointer in pointers(&valid[part], &format!("/{part}")) {
+            let mut malformed = valid.clone();
+            *malformed.pointer_mut(&pointer).unwrap() = json!(0.5);
+            let resources = [read(&malformed, &install()), read(&other, &install())];
+            assert!(resources[0].content.as_ref().is_err_and(|why| why.starts_with(part)), "{pointer}");
+            assert_eq!(
+                decide(&resources, &entry).trim_end_matches("unclaimed"),
+                "nothingwrite  at 0",
+                "{pointer}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_spec_with_every_field_of_its_schema_has_valid_types() {
+    fn sample(shape: &Shape) -> Value {
+        match shape {
+            Shape::Text => json!("a"),
+            Shape::Boolean => json!(true),
+            Shape::Integer | Shape::Number => json!(1),
+            Shape::List(item) => json!([sample(item)]),
+            Shape::Map(item) => json!({ "a": sample(item) }),
+            Shape::Record(fields) => {
+                fields.iter().map(|(name, field)| (name.clone(), sample(field))).collect()
+            }
+            Shape::Free => json!({}),
+        }
+    }
+    for kind in KINDS {
+        let object = object(kind.kind, "a", sample(Shape::of(kind)));
+        assert_eq!(translate::validate(kind, &Manifest::decode(&object), &mirrored()), Ok(()));
+    }
+    Registration::deserialize(sample(Shape::of(REGISTRATION))).unwrap();
 }

@@ -1,35 +1,77 @@
 //! Translates a resource into a config entry.
 
 use super::{
-    Kind, Target,
+    Content, Kind, Target,
+    manifest::Manifest,
     shape::{ENVELOPE, Shape},
-    text,
 };
 use crate::install::{Install, NamespaceMapping};
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 use types::{
     entry::{ConfigEntry, EntryKind, MESH_NAME, PROXY_DEFAULTS_NAME},
     names::{ANY, DEFAULT, fold},
 };
 
+/// The part of a `ServiceIntentions` spec that names the entry.
+#[derive(Deserialize)]
+struct IntentionsSpec<'a> {
+    #[serde(borrow)]
+    destination: Destination<'a>,
+}
+
+#[derive(Default, Deserialize)]
+struct Destination<'a> {
+    name: Option<&'a str>,
+    namespace: Option<&'a str>,
+}
+
+/// The input of the decoder of entries. That ignores the case of keys, so it reads a spec as it is.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct EntryInput<'a> {
+    #[serde(flatten)]
+    spec: Map<String, Value>,
+    kind: &'a str,
+    namespace: &'a str,
+    partition: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<&'a str>,
+}
+
+/// The fields with which any record of a spec locates a service.
+#[derive(Deserialize)]
+struct Location<'a> {
+    namespace: Option<&'a str>,
+    peer: Option<&'a str>,
+    partition: Option<&'a str>,
+    datacenter: Option<&'a str>,
+    datacenters: Option<Vec<Option<&'a str>>>,
+}
+
 /// The entry that an object in this Kubernetes namespace stands for, validated and normalised as the servers do it.
 pub(super) fn entry(
     kind: &Kind,
     namespace: &str,
-    object: &Value,
+    manifest: &Manifest<'_>,
     install: &Install,
-) -> (Target, Result<Value, String>) {
+) -> (Target, Result<Content, String>) {
     let entry = EntryKind::parse(kind.entry);
     let intentions = entry == Some(EntryKind::ServiceIntentions);
-    let destination = if intentions { &object["spec"]["destination"] } else { &Value::Null };
-    let name = text(if intentions { &destination["name"] } else { &object["metadata"]["name"] });
-    let namespace = match text(&destination["namespace"]) {
+    let destination = if intentions {
+        // A malformed destination names no entry, and validation reports it with its path.
+        IntentionsSpec::deserialize(manifest.spec).map(|spec| spec.destination).unwrap_or_default()
+    } else {
+        Destination { name: Some(&manifest.metadata.name), namespace: None }
+    };
+    let name = destination.name.unwrap_or_default();
+    let namespace = match destination.namespace.unwrap_or_default() {
         _ if kind.global => DEFAULT.to_owned(),
         "" => install.namespaces.of(namespace),
         given => given.to_owned(),
     };
     let content = || {
-        validate(kind, object, install)?;
+        validate(kind, manifest, install)?;
         let only = match entry {
             Some(EntryKind::ProxyDefaults) => PROXY_DEFAULTS_NAME,
             Some(EntryKind::Mesh) => MESH_NAME,
@@ -48,42 +90,37 @@ pub(super) fn entry(
         } else if name != ANY {
             return Err(r#"spec.destination.name: must be "*" if the namespace is "*""#.to_owned());
         }
-        // The decoder of entries ignores the case of keys, so it reads a spec as it is.
-        let mut fields = object["spec"].as_object().cloned().unwrap_or_default();
+        let mut spec = manifest.spec.as_object().cloned().unwrap_or_default();
         if intentions {
-            fields.remove("destination");
+            spec.remove("destination");
         }
-        let mut fields = Value::Object(fields);
-        fields["Kind"] = json!(kind.entry);
-        fields["Namespace"] = json!(namespace);
-        fields["Partition"] = json!(install.partition);
-        if entry.is_none_or(EntryKind::is_named) {
-            fields["Name"] = json!(name);
-        }
-        entries::read(&fields).map(|entry| to_json(&entry)).map_err(|e| e.to_string().trim().to_owned())
+        let name = entry.is_none_or(EntryKind::is_named).then_some(name);
+        let input =
+            EntryInput { spec, kind: kind.entry, namespace: &namespace, partition: &install.partition, name };
+        let entry = entries::read(&json!(input)).map_err(|e| e.to_string().trim().to_owned())?;
+        Ok(Content::Entry(to_json(&entry)))
     };
     (Target { namespace: fold(&namespace).to_string(), name: fold(name).to_string() }, content())
 }
 
 /// Refuses unknown fields, wrong types, and namespaces in which no pod can be.
-pub(super) fn validate(kind: &Kind, object: &Value, install: &Install) -> Result<(), String> {
-    let known =
-        |key: &&String| matches!(key.as_str(), "apiVersion" | "kind" | "metadata" | "spec" | "status");
-    if let Some(key) = object.as_object().and_then(|fields| fields.keys().find(|key| !known(key))) {
+pub(super) fn validate(kind: &Kind, manifest: &Manifest<'_>, install: &Install) -> Result<(), String> {
+    if let Some(key) = manifest.unknown {
         return Err(format!("{key}: unknown field outside spec"));
     }
-    Shape::of(kind).check("spec", &object["spec"], &|path, record| check_namespace(path, record, install))
+    Shape::of(kind).check("spec", manifest.spec, &|path, record| check_namespace(path, record, install))
 }
 
 /// Without Consul namespaces, a Kubernetes namespace is not part of a service's identity. Keeping such a name would make
 /// a `deny` match nothing, and dropping it would extend an `allow` to every namespace.
 fn check_namespace(path: &str, record: &Value, install: &Install) -> Result<(), String> {
-    let other = |key: &str, own: &str| !text(&record[key]).is_empty() && record[key] != own;
-    let remote = other("peer", "")
-        || other("partition", &install.partition)
-        || other("datacenter", &install.datacenter)
-        || super::items(&record["datacenters"]).next().is_some();
-    match text(&record["namespace"]) {
+    let location = Location::deserialize(record).map_err(|e| format!("{path}: {e}"))?;
+    let other = |given: Option<&str>, own: &str| given.is_some_and(|name| !name.is_empty() && name != own);
+    let remote = other(location.peer, "")
+        || other(location.partition, &install.partition)
+        || other(location.datacenter, &install.datacenter)
+        || location.datacenters.is_some_and(|all| !all.is_empty());
+    match location.namespace.unwrap_or_default() {
         "" | DEFAULT | ANY => Ok(()),
         _ if remote || install.namespaces != NamespaceMapping::Off => Ok(()),
         name => Err(format!(
@@ -97,7 +134,7 @@ fn check_namespace(path: &str, record: &Value, install: &Install) -> Result<(), 
 pub(super) fn to_json(entry: &ConfigEntry) -> Value {
     let mut bytes = Vec::new();
     api::entry::encode(&mut bytes, entry);
-    let mut fields: serde_json::Map<_, _> = serde_json::from_slice(&bytes).unwrap_or_default();
+    let mut fields: Map<_, _> = serde_json::from_slice(&bytes).unwrap_or_default();
     fields.retain(|key, _| !matches!(key.as_str(), "Meta" | "Hash" | "CreateIndex" | "ModifyIndex"));
     Value::Object(fields)
 }

@@ -2,8 +2,8 @@
 
 use super::SecretKey;
 use crate::install::{NamespaceMapping, Servers};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use types::names::DEFAULT;
 
 /// The start of the description of every object that the job manages.
@@ -122,9 +122,49 @@ pub struct AuthMethod {
     /// Its Consul namespace.
     pub namespace: String,
     /// The request body.
-    pub body: Value,
+    pub body: MethodRequest,
     /// The request bodies of the rules.
-    pub rules: Vec<Value>,
+    pub rules: Vec<BindingRule>,
+}
+
+/// The body that writes an auth method. It is not `Debug`, because it holds the reviewer's token.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct MethodRequest {
+    name: String,
+    #[serde(rename = "Type")]
+    kind: &'static str,
+    description: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    token_locality: Option<&'static str>,
+    config: MethodConfig,
+}
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct MethodConfig {
+    host: String,
+    #[serde(rename = "CACert")]
+    ca_cert: String,
+    #[serde(rename = "ServiceAccountJWT")]
+    jwt: String,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    map_namespaces: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    consul_namespace_prefix: Option<String>,
+}
+
+/// A binding rule. Only a stored one has an ID.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct BindingRule {
+    #[serde(rename = "ID", skip_serializing)]
+    id: Option<String>,
+    auth_method: String,
+    description: String,
+    bind_type: String,
+    bind_name: String,
+    selector: String,
 }
 
 fn rule(resource: &str, name: &str, policy: &str) -> String {
@@ -236,14 +276,29 @@ impl Acls {
     /// so a controller that has logged in implies that everyone else can.
     pub fn auth_methods(&self, kubernetes_namespace: &str, reviewer: &Reviewer) -> Vec<AuthMethod> {
         let method = |name: String, host: &str, rules: Vec<(&str, String, String)>| {
-            let config =
-                json!({ "Host": host, "CACert": reviewer.ca_cert, "ServiceAccountJWT": reviewer.jwt });
-            let rule = |(kind, bound, selector)| json!({ "AuthMethod": name, "Description": MANAGED, "BindType": kind, "BindName": bound, "Selector": selector });
+            let config = MethodConfig {
+                host: host.to_owned(),
+                ca_cert: reviewer.ca_cert.clone(),
+                jwt: reviewer.jwt.clone(),
+                ..MethodConfig::default()
+            };
+            let rule = |(kind, bind_name, selector)| BindingRule {
+                id: None,
+                auth_method: name.clone(),
+                description: MANAGED.to_owned(),
+                bind_type: String::from(kind),
+                bind_name,
+                selector,
+            };
             AuthMethod {
                 rules: rules.into_iter().map(rule).collect(),
-                body: json!({
-                    "Name": name, "Type": "kubernetes", "Description": MANAGED, "Config": config,
-                }),
+                body: MethodRequest {
+                    name: name.clone(),
+                    kind: "kubernetes",
+                    description: MANAGED,
+                    token_locality: None,
+                    config,
+                },
                 datacenter: None,
                 namespace: DEFAULT.to_owned(),
                 name,
@@ -266,8 +321,8 @@ impl Acls {
                 NamespaceMapping::Off => {}
                 NamespaceMapping::Single(namespace) => pods.namespace.clone_from(namespace),
                 NamespaceMapping::Mirror { prefix } => {
-                    pods.body["Config"]["MapNamespaces"] = true.into();
-                    pods.body["Config"]["ConsulNamespacePrefix"] = prefix.as_str().into();
+                    pods.body.config.map_namespaces = true;
+                    pods.body.config.consul_namespace_prefix = Some(prefix.clone());
                 }
             }
             methods.push(pods);
@@ -283,7 +338,7 @@ impl Acls {
                 let rules = controllers.into_iter().map(bind).collect();
                 let mut global =
                     method(format!("{name}-{}", self.datacenter), &primary.kubernetes_host, rules);
-                global.body["TokenLocality"] = "global".into();
+                global.body.token_locality = Some("global");
                 global.datacenter = Some(primary.datacenter.clone());
                 methods.push(global);
             }
@@ -295,28 +350,19 @@ impl Acls {
     }
 }
 
-/// Adds a policy to a list of links and keeps the links that users added. Returns whether the list changed.
-pub fn link(links: &mut Value, policy: &str) -> bool {
-    let mut all = links.as_array().cloned().unwrap_or_default();
-    if all.iter().any(|link| link["Name"] == policy) {
-        return false;
-    }
-    all.push(json!({ "Name": policy }));
-    *links = all.into();
-    true
-}
-
 /// The rules to create, and the IDs of managed rules that are no longer wanted. Users' rules are left alone.
-pub fn rule_changes<'a>(wanted: &'a [Value], existing: &'a [Value]) -> (Vec<&'a Value>, Vec<&'a str>) {
-    let same = |a: &Value, b: &Value| {
-        let text = |rule: &Value, field| rule[field].as_str().unwrap_or_default().to_owned();
-        ["BindType", "BindName", "Selector"].into_iter().all(|field| text(a, field) == text(b, field))
+pub fn rule_changes<'a>(
+    wanted: &'a [BindingRule],
+    existing: &'a [BindingRule],
+) -> (Vec<&'a BindingRule>, Vec<&'a str>) {
+    let same = |a: &BindingRule, b: &BindingRule| {
+        a.bind_type == b.bind_type && a.bind_name == b.bind_name && a.selector == b.selector
     };
     let create = wanted.iter().filter(|rule| !existing.iter().any(|old| same(rule, old)));
     let delete = existing
         .iter()
-        .filter(|old| old["Description"] == MANAGED && !wanted.iter().any(|rule| same(rule, old)))
-        .filter_map(|old| old["ID"].as_str());
+        .filter(|old| old.description == MANAGED && !wanted.iter().any(|rule| same(rule, old)))
+        .filter_map(|old| old.id.as_deref());
     (create.collect(), delete.collect())
 }
 

@@ -3,7 +3,7 @@
 use super::SecretKey;
 use crate::install::Servers;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The plan of the job that writes the Secret.
@@ -24,11 +24,30 @@ pub struct Federation {
     pub gateway_service: String,
 }
 
+/// A mesh gateway, as `/v1/catalog/service` lists it.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Gateway {
+    service_tagged_addresses: Option<TaggedAddresses>,
+}
+
+#[derive(Debug, Deserialize)]
+struct TaggedAddresses {
+    wan: Option<Address>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Address {
+    address: String,
+    port: i64,
+}
+
 /// The agent configuration of a secondary's servers, from the catalog's gateway instances. `None` until one has a WAN address.
-pub fn server_config(datacenter: &str, instances: &[Value]) -> Option<String> {
-    let address = |instance: &Value| {
-        let wan = &instance["ServiceTaggedAddresses"]["wan"];
-        let (host, port) = (wan["Address"].as_str().filter(|host| !host.is_empty())?, wan["Port"].as_u64()?);
+pub fn server_config(datacenter: &str, instances: &[Gateway]) -> Option<String> {
+    let address = |instance: &Gateway| {
+        let wan = instance.service_tagged_addresses.as_ref()?.wan.as_ref();
+        let Address { address: host, port } = wan.filter(|wan| !wan.address.is_empty())?;
         Some(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
     };
     let gateways: BTreeSet<_> = instances.iter().filter_map(address).collect();
@@ -42,8 +61,9 @@ mod tests {
 
     #[test]
     fn each_wan_address_is_listed_once() {
-        let at = |host| json!({ "ServiceTaggedAddresses": { "wan": { "Address": host, "Port": 31001 } } });
-        assert_eq!(server_config("dc1", &[json!({}), at("")]), None);
+        let row = |host| json!({ "ServiceTaggedAddresses": { "wan": { "Address": host, "Port": 31001 } } });
+        let at = |host| Gateway::deserialize(row(host)).unwrap();
+        assert_eq!(server_config("dc1", &[Gateway::default(), at("")]), None);
         assert_eq!(
             server_config("dc1", &[at("10.0.0.1"), at("fd00::1"), at("10.0.0.1")]).unwrap(),
             r#"{"primary_datacenter":"dc1","primary_gateways":["10.0.0.1:31001","[fd00::1]:31001"]}"#

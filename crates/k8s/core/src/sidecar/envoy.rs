@@ -1,6 +1,9 @@
 //! Envoy's bootstrap configuration and command line in a pod. The built-in proxy takes the same.
 
-use super::{ADMIN_PORT, Settings, proxy::Proxy};
+use super::{
+    ADMIN_PORT, Settings,
+    proxy::{LogFields, Proxy},
+};
 use mesh::bootstrap::{Bootstrap, Prometheus, XdsAddress};
 use serde_json::{Map, Value, json};
 use service_config::settings::{self, overlay};
@@ -27,7 +30,7 @@ pub fn bootstrap(
     scraper_cas: &str,
     env: &dyn Fn(&str) -> Option<String>,
 ) -> Result<Value, String> {
-    let mut config = proxy.registration["Proxy"]["Config"].as_object().cloned().unwrap_or_default();
+    let mut config = proxy.registration.proxy.config.clone();
     let mut prometheus = Prometheus { path: "/metrics", backend: None, tls: None };
     if let Some(metrics) = &settings.metrics {
         let any = if env("POD_IP").is_some_and(|ip| ip.contains(':')) { "[::]" } else { "0.0.0.0" };
@@ -39,10 +42,7 @@ pub fn bootstrap(
             tls: metrics.tls.as_ref().map(|tls| (scraper_cas.to_owned(), &*tls.cert_file, &*tls.key_file)),
         };
     }
-    mesh::bootstrap::tag_version(
-        &mut config,
-        proxy.registration["Meta"]["version"].as_str().unwrap_or_default(),
-    );
+    mesh::bootstrap::tag_version(&mut config, &proxy.registration.meta.version);
     let bootstrap = Bootstrap {
         id: proxy.id(),
         service: proxy.service(),
@@ -52,7 +52,7 @@ pub fn bootstrap(
         datacenter: &proxy.datacenter,
         admin: admin_address(settings),
         admin_log: "/dev/null",
-        logs: access_logs(&proxy.registration["Proxy"]["AccessLogs"]),
+        logs: access_logs(&proxy.registration.proxy.access_logs),
         xds: XdsAddress::Socket(socket.to_owned()),
         ca_pem: None,
         token: "",
@@ -72,15 +72,14 @@ pub fn bootstrap(
     Ok(document)
 }
 
-fn access_logs(logs: &Value) -> Option<AccessLogs> {
-    let text = |key: &str| logs[key].as_str().unwrap_or_default().into();
-    (logs["Enabled"] == true).then(|| AccessLogs {
+fn access_logs(logs: &LogFields) -> Option<AccessLogs> {
+    logs.enabled.then(|| AccessLogs {
         enabled: true,
-        disable_listener_logs: logs["DisableListenerLogs"] == true,
-        kind: text("Type"),
-        path: text("Path"),
-        json_format: text("JSONFormat"),
-        text_format: text("TextFormat"),
+        disable_listener_logs: logs.disable_listener_logs,
+        kind: logs.kind.as_str().into(),
+        path: logs.path.as_str().into(),
+        json_format: logs.json_format.as_str().into(),
+        text_format: logs.text_format.as_str().into(),
         ..Default::default()
     })
 }
@@ -133,7 +132,7 @@ mod tests {
         let settings = json!({ "position": 1, "metrics": { "port": 20200, "path": "/m" } });
         let config = json!({ "envoy_prometheus_bind_addr": "0.0.0.0:9102" });
         let registration = json!({ "ID": "p", "Proxy": { "Config": config } });
-        let proxy = Proxy { node: "n-virtual".to_owned(), datacenter: "dc1".to_owned(), registration };
+        let proxy = Proxy::decode("n-virtual", "dc1", registration).unwrap();
         let document =
             bootstrap(&serde_json::from_value(settings).unwrap(), &proxy, "/s", "", &|_| None).unwrap();
         let admin = json!({ "address": "127.0.0.1", "port_value": 19001 });

@@ -1,8 +1,10 @@
 //! A pod's proxy or gateway, as the catalog lists it.
 
-use serde_json::Value;
+use crate::consul::nullable;
+use serde::{Deserialize, de::IgnoredAny};
+use serde_json::{Map, Value};
 use service_config::settings::Settings;
-use std::net::Ipv4Addr;
+use std::{collections::BTreeMap, net::Ipv4Addr};
 
 const SIDECAR: &str = "connect-proxy";
 const GATEWAYS: [&str; 4] = ["mesh-gateway", "ingress-gateway", "terminating-gateway", "api-gateway"];
@@ -14,82 +16,165 @@ pub struct Proxy {
     pub node: String,
     /// The node's datacenter.
     pub datacenter: String,
-    /// The service instance, in the form of the HTTP API.
-    pub registration: Value,
+    pub(super) registration: Registration,
+    /// The same in the form of the HTTP API, which [`mesh::redirect::Plan`] reads.
+    pub(super) document: Value,
 }
 
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
+/// A response of `/v1/catalog/node-services`.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Listing {
+    #[serde(deserialize_with = "nullable")]
+    node: Node,
+    #[serde(deserialize_with = "nullable")]
+    services: Vec<Value>,
 }
 
-fn port(value: &Value) -> Option<u16> {
-    value.as_u64().and_then(|port| u16::try_from(port).ok()).filter(|port| *port > 0)
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Node {
+    node: String,
+    datacenter: String,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(super) struct Registration {
+    #[serde(rename = "ID")]
+    id: String,
+    kind: String,
+    service: String,
+    address: String,
+    port: i64,
+    #[serde(deserialize_with = "nullable")]
+    tagged_addresses: BTreeMap<String, IgnoredAny>,
+    #[serde(deserialize_with = "nullable")]
+    pub(super) meta: Meta,
+    #[serde(deserialize_with = "nullable")]
+    pub(super) proxy: ProxyFields,
+    create_index: u64,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub(super) struct Meta {
+    pod_uid: Option<String>,
+    pub(super) version: String,
+    pub(super) k8s_exposed_ports: String,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(super) struct ProxyFields {
+    destination_service_name: String,
+    local_service_port: i64,
+    #[serde(deserialize_with = "nullable")]
+    pub(super) config: Map<String, Value>,
+    #[serde(deserialize_with = "nullable")]
+    expose: Expose,
+    #[serde(deserialize_with = "nullable")]
+    pub(super) access_logs: LogFields,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Expose {
+    #[serde(deserialize_with = "nullable")]
+    paths: Vec<ExposedPath>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct ExposedPath {
+    listener_port: i64,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(super) struct LogFields {
+    pub(super) enabled: bool,
+    pub(super) disable_listener_logs: bool,
+    #[serde(rename = "Type")]
+    pub(super) kind: String,
+    pub(super) path: String,
+    #[serde(rename = "JSONFormat")]
+    pub(super) json_format: String,
+    pub(super) text_format: String,
+}
+
+fn port(number: i64) -> Option<u16> {
+    number.try_into().ok().filter(|port| *port > 0)
 }
 
 impl Proxy {
-    /// Finds a pod's proxy in a response of `/v1/catalog/node-services`. `service` selects one in a multi-port pod.
-    pub fn find(listing: &Value, pod_uid: &str, service: Option<&str>) -> Option<Self> {
-        let instances = listing["Services"].as_array()?.iter();
-        instances
-            .filter(|instance| instance["Meta"]["pod-uid"] == pod_uid)
-            .map(|instance| Self {
-                node: text(&listing["Node"]["Node"]).to_owned(),
-                datacenter: text(&listing["Node"]["Datacenter"]).to_owned(),
-                registration: instance.clone(),
-            })
-            .filter(|proxy| proxy.kind() == SIDECAR || proxy.is_gateway())
-            .filter(|proxy| service.is_none_or(|name| proxy.service().eq_ignore_ascii_case(name)))
-            // While a pod moves to another service it has two; the newer one stays.
-            .max_by_key(|proxy| proxy.registration["CreateIndex"].as_u64())
+    /// Finds a pod's proxy. `service` selects one in a multi-port pod.
+    ///
+    /// # Errors
+    /// An instance cannot be decoded.
+    pub fn find(listing: Listing, pod_uid: &str, service: Option<&str>) -> serde_json::Result<Option<Self>> {
+        let Node { node, datacenter } = &listing.node;
+        let instances = listing.services.into_iter().map(|document| Self::decode(node, datacenter, document));
+        let candidates = instances
+            .collect::<Result<Vec<_>, _>>()?
+            .into_iter()
+            .filter(|proxy| proxy.registration.meta.pod_uid.as_deref() == Some(pod_uid))
+            .filter(|proxy| proxy.registration.kind == SIDECAR || proxy.is_gateway())
+            .filter(|proxy| service.is_none_or(|name| proxy.service().eq_ignore_ascii_case(name)));
+        // While a pod moves to another service it has two; the newer one stays.
+        Ok(candidates.max_by_key(|proxy| proxy.registration.create_index))
+    }
+
+    pub(super) fn decode(node: &str, datacenter: &str, document: Value) -> serde_json::Result<Self> {
+        let registration = Registration::deserialize(&document)?;
+        Ok(Self { node: node.to_owned(), datacenter: datacenter.to_owned(), registration, document })
     }
 
     /// The service ID of the proxy.
     pub fn id(&self) -> &str {
-        text(&self.registration["ID"])
+        &self.registration.id
     }
 
-    fn kind(&self) -> &str {
-        text(&self.registration["Kind"])
+    fn config(&self) -> Settings {
+        Settings::of(Some(self.registration.proxy.config.clone().into()))
     }
 
     /// Whether it is a gateway instead of a sidecar.
     pub fn is_gateway(&self) -> bool {
-        GATEWAYS.contains(&self.kind())
+        GATEWAYS.contains(&self.registration.kind.as_str())
     }
 
     /// The service that it represents, and on which its token needs `service:write`.
     pub fn service(&self) -> &str {
         match self.is_gateway() {
-            true => text(&self.registration["Service"]),
-            false => text(&self.registration["Proxy"]["DestinationServiceName"]),
+            true => &self.registration.service,
+            false => &self.registration.proxy.destination_service_name,
         }
     }
 
     /// The port of a sidecar's public listener.
     pub fn inbound_port(&self) -> Option<u16> {
-        let config = Settings::of(Some(self.registration["Proxy"]["Config"].clone()));
-        port(&config.number("bind_port").into()).or_else(|| port(&self.registration["Port"]))
+        self.config().number("bind_port").and_then(port).or_else(|| port(self.registration.port))
     }
 
     /// The registered address, unless it is an IPv6 one.
     pub fn ipv4(&self) -> Option<Ipv4Addr> {
-        text(&self.registration["Address"]).parse().ok()
+        self.registration.address.parse().ok()
     }
 
     /// Whether an IPv6 address is registered beside that one. An earlier controller registers none, nor those of Services.
     pub fn is_dual_stack(&self) -> bool {
-        let tag = mesh::ipv6_tag(text(&self.registration["Address"]));
-        self.registration["TaggedAddresses"][tag].is_object()
+        let tag = mesh::ipv6_tag(&self.registration.address);
+        self.registration.tagged_addresses.contains_key(&tag)
     }
 
     /// The listener ports of the exposed paths, unless the registration binds them to an IPv6 address.
     pub fn exposed_ipv4_ports(&self) -> Vec<u16> {
-        let proxy = &self.registration["Proxy"];
-        let paths = proxy["Expose"]["Paths"]
-            .as_array()
-            .filter(|_| !text(&proxy["Config"]["bind_address"]).contains(':'));
-        let mut ports: Vec<_> =
-            paths.into_iter().flatten().filter_map(|path| port(&path["ListenerPort"])).collect();
+        if self.config().text("bind_address").contains(':') {
+            return Vec::new();
+        }
+        let paths = &self.registration.proxy.expose.paths;
+        let mut ports: Vec<_> = paths.iter().filter_map(|path| port(path.listener_port)).collect();
         ports.sort_unstable();
         ports.dedup();
         ports
@@ -97,7 +182,7 @@ impl Proxy {
 
     /// The port of the application behind a sidecar.
     pub fn application_port(&self) -> Option<u16> {
-        port(&self.registration["Proxy"]["LocalServicePort"])
+        port(self.registration.proxy.local_service_port)
     }
 }
 
@@ -119,12 +204,15 @@ mod tests {
         let services =
             [application, sidecar("admin", "a", 2), sidecar("web", "a", 1), sidecar("web", "b", 3), gateway];
         let listing = json!({ "Node": { "Node": "n-virtual", "Datacenter": "dc1" }, "Services": services });
-        let find = |uid, service| Proxy::find(&listing, uid, service).map(|proxy| proxy.id().to_owned());
+        let listing = Listing::deserialize(listing).unwrap();
+        let find = |uid, service| {
+            Proxy::find(listing.clone(), uid, service).unwrap().map(|proxy| proxy.id().to_owned())
+        };
         assert_eq!(find("a", Some("web")).unwrap(), "a-web");
         assert_eq!(find("a", None).unwrap(), "a-admin");
         assert_eq!(find("b", Some("admin")), None);
         assert_eq!(find("c", None), None);
-        assert_eq!(Proxy::find(&listing, "g", None).unwrap().service(), "edge");
-        assert!(Proxy::find(&Value::Null, "a", None).is_none());
+        assert_eq!(Proxy::find(listing, "g", None).unwrap().unwrap().service(), "edge");
+        assert!(Proxy::find(Listing::default(), "a", None).unwrap().is_none());
     }
 }

@@ -113,10 +113,10 @@ impl Rules {
         is_built_in: bool,
     ) -> Result<Self, String> {
         let mut plan = Plan { outbound: DEFAULT_OUTBOUND_PORT, ..Plan::default() };
-        plan.read_registration(&proxy.registration)?;
+        plan.read_registration(&proxy.document)?;
         let own = settings.open_ports();
         excluded.inbound.extend(plan.inbound_ports.into_iter().chain(own).map(|port| (port, port)));
-        let exposed = proxy.registration["Meta"]["k8s-exposed-ports"].as_str().unwrap_or_default();
+        let exposed = &proxy.registration.meta.k8s_exposed_ports;
         let exposed: Vec<String> = exposed.split_terminator(',').map(str::to_owned).collect();
         let exposed = each(&exposed, "port in k8s-exposed-ports", ports)?;
         excluded.inbound.extend(&exposed);
@@ -246,7 +246,7 @@ mod tests {
         );
         let registration = json!({ "Port": 20000, "Meta": { "k8s-exposed-ports": "80,443" },
             "Proxy": { "Expose": { "Paths": [{ "ListenerPort": 20400 }] } } });
-        let proxy = Proxy { node: String::new(), datacenter: String::new(), registration };
+        let proxy = Proxy::decode("", "", registration).unwrap();
         let settings = json!({ "readyPort": 21000 });
         let settings: Settings = serde_json::from_value(settings).unwrap();
         let rules =
@@ -281,7 +281,7 @@ mod tests {
     fn ipv6_goes_only_to_a_built_in_proxy_whose_ipv6_address_is_registered() {
         let ports = |is_built_in: bool, tag: &str| {
             let registration = json!({ "Address": "10.1.0.1", "Port": 20000, "TaggedAddresses": { tag: { "Address": "fd00::1" } } });
-            let proxy = Proxy { node: String::new(), datacenter: String::new(), registration };
+            let proxy = Proxy::decode("", "", registration).unwrap();
             let rules =
                 Rules::new(exclusions(json!({})).unwrap(), &Settings::default(), &proxy, None, is_built_in);
             let script = serde_json::from_value::<Rules>(json!(rules.unwrap())).unwrap().ipv6();

@@ -1,5 +1,7 @@
 //! Compares the desired instances with the catalog, and encodes the difference as transactions.
 
+use crate::consul::nullable;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, fmt};
 use types::{names::DEFAULT, txn::TXN_OPS_MAX};
@@ -95,31 +97,72 @@ impl Instance {
     }
 }
 
-/// Reads the responses of `/v1/catalog/node-services/<node>` and `/v1/health/node/<node>`.
-pub fn registered(services: &Value, checks: &Value) -> Instances {
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let number = |value: &Value| value.as_u64().and_then(|n| n.try_into().ok()).unwrap_or_default();
-    let namespace = |row: &Value| row["Namespace"].as_str().unwrap_or(DEFAULT).to_owned();
-    let checks = checks.as_array().into_iter().flatten().filter(|check| check["Name"] == CHECK_NAME);
-    let checks: BTreeMap<_, _> =
-        checks.map(|check| ((namespace(check), text(&check["ServiceID"])), check)).collect();
-    let instances = services["Services"].as_array().into_iter().flatten().map(|service| {
-        let id = text(&service["ID"]);
-        let meta = service["Meta"].as_object().into_iter().flatten();
+/// The response of `/v1/catalog/node-services/<node>`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct NodeServices {
+    #[serde(deserialize_with = "nullable")]
+    services: Vec<ServiceRow>,
+}
+
+/// The numbers are wider than those of an [`Instance`], because others may register on the node too.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct ServiceRow {
+    #[serde(rename = "ID")]
+    id: String,
+    namespace: Option<String>,
+    service: String,
+    address: String,
+    port: i64,
+    #[serde(deserialize_with = "nullable")]
+    tags: Vec<String>,
+    #[serde(deserialize_with = "nullable")]
+    meta: BTreeMap<String, String>,
+    #[serde(deserialize_with = "nullable")]
+    weights: Weights,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Weights {
+    passing: i64,
+}
+
+/// A check in the response of `/v1/health/node/<node>`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct CheckRow {
+    #[serde(rename = "CheckID")]
+    id: String,
+    #[serde(rename = "ServiceID")]
+    service_id: String,
+    namespace: Option<String>,
+    name: String,
+    status: String,
+    output: String,
+}
+
+/// The instances of a node, each with its readiness check.
+pub fn registered(node: NodeServices, checks: Vec<CheckRow>) -> Instances {
+    let or_default = |namespace: Option<String>| namespace.unwrap_or_else(|| DEFAULT.to_owned());
+    let mut readiness = BTreeMap::new();
+    for row in checks.into_iter().filter(|row| row.name == CHECK_NAME) {
+        let check = Check { id: row.id, passing: row.status == "passing", output: row.output };
+        readiness.insert((or_default(row.namespace), row.service_id), check);
+    }
+    let instances = node.services.into_iter().map(|row| {
+        let namespace = or_default(row.namespace);
         Instance {
-            namespace: namespace(service),
-            check: checks.get(&(namespace(service), id.clone())).map(|check| Check {
-                id: text(&check["CheckID"]),
-                passing: check["Status"] == "passing",
-                output: text(&check["Output"]),
-            }),
-            id,
-            name: text(&service["Service"]),
-            address: text(&service["Address"]),
-            port: number(&service["Port"]),
-            tags: service["Tags"].as_array().into_iter().flatten().map(text).collect(),
-            meta: meta.map(|(key, value)| (key.clone(), text(value))).collect(),
-            weight: number(&service["Weights"]["Passing"]),
+            check: readiness.remove(&(namespace.clone(), row.id.clone())),
+            namespace,
+            id: row.id,
+            name: row.service,
+            address: row.address,
+            port: row.port.try_into().unwrap_or_default(),
+            tags: row.tags,
+            meta: row.meta,
+            weight: row.weights.passing.try_into().unwrap_or_default(),
         }
     });
     instances.map(|instance| (instance.key(), instance)).collect()

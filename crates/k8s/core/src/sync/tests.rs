@@ -177,7 +177,12 @@ fn only_own_and_ownerless_instances_are_written() {
         synced("ours", Some("c1")), synced("theirs", Some("c2")), synced("legacy", None),
         synced("web-shop-eb33e6c8b9a8", Some("c2")), { "ID": "manual", "Service": "x", "Tags": ["k8s"] },
     ] });
-    let changes = catalog::changes("n", "c1", &desired, &catalog::registered(&services, &Value::Null));
+    let changes = catalog::changes(
+        "n",
+        "c1",
+        &desired,
+        &catalog::registered(from_value(services).unwrap(), Vec::new()),
+    );
     let written: Vec<_> =
         changes.iter().map(|change| (change.instance.id.as_str(), change.removes)).collect();
     assert_eq!(written, [("legacy", true), ("ours", true)]);
@@ -189,7 +194,8 @@ fn what_was_written_reads_back_without_a_difference() {
         plan(json!({}), &[service(&annotated("service-weight", "5"))], &[false], &Instances::new()).instances;
     let operations = &catalog::changes("n", "c1", &desired, &Instances::new())[0].operations;
     let services = json!({ "Services": [operations[0]["Service"]["Service"]] });
-    let registered = catalog::registered(&services, &json!([operations[1]["Check"]["Check"]]));
+    let checks = from_value(json!([operations[1]["Check"]["Check"]])).unwrap();
+    let registered = catalog::registered(from_value(services).unwrap(), checks);
     assert_eq!(registered, desired);
     assert!(catalog::changes("n", "c1", &desired, &registered).is_empty());
 }

@@ -1,26 +1,29 @@
 //! Summarises the plans in the built-in proxy's `/config_dump`, in Envoy's terms.
 
-use super::{Cluster, Endpoint, FilterChain, Listener, Route, Secret, Summary, items, text};
+use super::{
+    Cluster, Endpoint, FilterChain, Listener, Route, Secret, Summary,
+    dump::{PlanEntry, RejectedPlan},
+};
 use proxy_plan::{
     Action, Address, Chain, Destination, Direction, Discovery, Group, Handler, PathMatch, Resource,
     RouteTable, Routes,
 };
-use serde::Deserialize as _;
-use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Adds the plans of one part of a dump. A plan of a newer release is left out.
-pub(super) fn add(summary: &mut Summary, part: &Value) {
-    let rejected = items(&part["rejected"]).filter_map(|entry| {
+/// Adds the plans of one part of a dump.
+pub(super) fn add(
+    summary: &mut Summary,
+    plans: impl Iterator<Item = PlanEntry>,
+    rejected: impl Iterator<Item = RejectedPlan>,
+) {
+    let rejected = rejected.filter_map(|entry| {
         Some((
-            text(&entry["name"]).strip_prefix("listener/")?,
-            text(&entry["error_state"]["details"]).to_owned(),
+            entry.name.strip_prefix("listener/")?.to_owned(),
+            entry.error_state.details.unwrap_or_default(),
         ))
     });
-    let mut rejected: BTreeMap<&str, String> = rejected.collect();
-    for entry in items(&part["plans"]) {
-        let Ok(plan) = Resource::deserialize(&entry["plan"]) else { continue };
-        let last_updated = text(&entry["last_updated"]).to_owned();
+    let mut rejected: BTreeMap<String, String> = rejected.collect();
+    for PlanEntry { plan, last_updated } in plans {
         match plan {
             Resource::Secret(secret) => {
                 summary.secrets.push(Secret {
@@ -56,7 +59,7 @@ pub(super) fn add(summary: &mut Summary, part: &Value) {
     }
     // These could not be decoded.
     summary.listeners.extend(rejected.into_iter().map(|(name, why)| Listener {
-        name: name.to_owned(),
+        name,
         rejected: Some(why),
         ..Listener::default()
     }));

@@ -32,14 +32,16 @@ fn spec(target: &Target, action: &str) -> Resource {
     let namespace = if target.namespace == "*" { "default" } else { &target.namespace };
     object["spec"]["destination"] = json!({ "name": target.name, "namespace": namespace });
     let mut resource = Resource { target: target.clone(), ..read(&object, &mirrored()) };
-    resource.content.iter_mut().for_each(|entry| entry["Namespace"] = json!(target.namespace));
+    if let Ok(Content::Entry(entry)) = &mut resource.content {
+        entry["Namespace"] = json!(target.namespace);
+    }
     resource
 }
 
 impl World {
     fn now(&mut self) -> String {
         self.clock += 1;
-        format!("{:06}", self.clock)
+        api::time::rfc3339(self.clock.cast_signed() * 1000)
     }
 
     /// Stores a resource as the API server does.
@@ -53,7 +55,7 @@ impl World {
         let (name, action) =
             (format!("r{}", self.random.below(5)), self.random.pick(&["allow", "deny", "typo"]));
         let Some(mut resource) = self.resources.objects.get(&name).map(|found| Resource::clone(found)) else {
-            if Crd::of(&self.crd).is_installed() {
+            if crd(&self.crd).is_installed() {
                 let target = Target {
                     namespace: self.random.pick(&NAMESPACES).into(),
                     name: self.random.pick(&["a", "a", "b"]).into(),
@@ -79,7 +81,7 @@ impl World {
         let next = self.resources.objects.values().find(|resource| !resource.deleting).cloned();
         if self.crd.is_null() {
             self.crd = json!({ "creationTimestamp": self.now() });
-        } else if Crd::of(&self.crd).is_installed() {
+        } else if crd(&self.crd).is_installed() {
             self.crd["deletionTimestamp"] = json!(self.now());
         } else if let Some(resource) = next {
             self.store(Resource { deleting: true, ..Resource::clone(&resource) });
@@ -89,7 +91,7 @@ impl World {
     }
 
     fn act(&mut self) {
-        if self.random.one_in(if Crd::of(&self.crd).is_installed() { 25 } else { 2 }) {
+        if self.random.one_in(if crd(&self.crd).is_installed() { 25 } else { 2 }) {
             self.change_crd();
         } else {
             self.change_resource();
@@ -144,14 +146,15 @@ impl World {
             .iter()
             .filter(|(target, _)| is_listed && ["*", &target.namespace].contains(&namespace));
         let stored: Vec<_> = listed.map(|(_, entry)| entry.clone()).collect();
-        let crd = if self.request() { Crd::of(&self.crd) } else { Crd::Unknown };
+        let crd = if self.request() { crd(&self.crd) } else { Crd::Unknown };
         let claims = Claims::of(resources.iter().map(Arc::as_ref), &crd);
         for resource in claims.values().flat_map(|claims| &claims.released) {
             self.hold(resource, false);
         }
         let owner = Owner { datacenter: "dc1".into(), release: "us".into() };
-        for step in plan::entries(kind, namespace, claims, &stored, &owner, &|r| self.history.owned_before(r))
-        {
+        for step in plan::entries(kind, namespace, claims, &listing(&stored), &owner, &|r| {
+            self.history.owned_before(r)
+        }) {
             self.execute(Target { namespace: namespace.to_owned(), name: step.name.clone() }, step);
         }
     }
@@ -227,7 +230,7 @@ impl World {
         resources.sort_by_key(|resource| (&resource.target, &resource.created));
         resources.dedup_by_key(|resource| &resource.target);
         for resource in resources {
-            if let Ok(content) = &resource.content {
+            if let Some(content) = resource.entry() {
                 assert_eq!(self.entries[&resource.target]["Sources"], content["Sources"], "{resource}");
             }
         }
@@ -241,7 +244,7 @@ fn no_entry_is_deleted_unless_its_resource_was() {
             random,
             faults: true,
             clock: 0,
-            crd: json!({ "creationTimestamp": "000000" }),
+            crd: json!({ "creationTimestamp": "1970-01-01T00:00:00Z" }),
             resources: Watched::default(),
             entries: BTreeMap::new(),
             history: History::default(),

@@ -1,4 +1,6 @@
 use super::*;
+use crate::consul::Links;
+use serde_json::json;
 
 fn component(name: &str, duty: Duty) -> Component {
     Component { name: name.to_owned(), duty, token: None }
@@ -24,7 +26,7 @@ fn methods(plan: &Acls) -> Vec<AuthMethod> {
 }
 
 fn bound(method: &AuthMethod) -> Vec<&str> {
-    method.rules.iter().map(|rule| rule["BindName"].as_str().unwrap()).collect()
+    method.rules.iter().map(|rule| rule.bind_name.as_str()).collect()
 }
 
 #[test]
@@ -33,7 +35,7 @@ fn components_log_in_only_from_the_release_namespace_and_the_controller_is_last(
     assert_eq!(bound(&all[0]), ["${serviceaccount.name}"]);
     assert_eq!(bound(&all[1]), ["consul-mesh-gateway-acl-role", "consul-connect-injector-acl-role"]);
     assert_eq!(
-        all[1].rules[1]["Selector"],
+        json!(all[1].rules[1])["Selector"],
         r#"serviceaccount.namespace=="mesh" and serviceaccount.name=="consul-connect-injector""#
     );
 }
@@ -46,9 +48,9 @@ fn the_pod_method_follows_the_namespace_mapping() {
     let mirror =
         methods(&Acls { namespaces: NamespaceMapping::Mirror { prefix: "k-".to_owned() }, ..plan() });
     assert_eq!(mirror[0].namespace, "default");
-    assert_eq!(mirror[0].body["Config"]["MapNamespaces"], true);
-    assert_eq!(mirror[0].body["Config"]["ConsulNamespacePrefix"], "k-");
-    assert_eq!(mirror[1].body["Config"]["MapNamespaces"], Value::Null);
+    assert_eq!(json!(mirror[0].body)["Config"]["MapNamespaces"], true);
+    assert_eq!(json!(mirror[0].body)["Config"]["ConsulNamespacePrefix"], "k-");
+    assert_eq!(json!(mirror[1].body)["Config"]["MapNamespaces"], Value::Null);
 }
 
 #[test]
@@ -59,8 +61,8 @@ fn the_controller_of_a_secondary_logs_in_at_the_primary() {
     let global = &all[2];
     assert_eq!(global.name, "consul-k8s-component-auth-method-dc2");
     assert_eq!(global.datacenter.as_deref(), Some("dc1"));
-    assert_eq!(global.body["TokenLocality"], "global");
-    assert_eq!(global.body["Config"]["Host"], "https://public");
+    assert_eq!(json!(global.body)["TokenLocality"], "global");
+    assert_eq!(json!(global.body)["Config"]["Host"], "https://public");
     assert_eq!(bound(global), ["consul-connect-injector-acl-role-dc2"]);
 }
 
@@ -85,10 +87,10 @@ fn catalog_sync_writes_only_when_it_registers() {
 
 #[test]
 fn linking_keeps_other_policies() {
-    let mut links = json!([{ "ID": "1", "Name": "theirs" }]);
-    assert!(link(&mut links, "ours"));
-    assert!(!link(&mut links, "ours"));
-    assert_eq!(links, json!([{ "ID": "1", "Name": "theirs" }, { "Name": "ours" }]));
+    let mut links = Links::deserialize(json!([{ "ID": "1", "Name": "theirs" }])).unwrap();
+    assert!(links.add_name("ours"));
+    assert!(!links.add_name("ours"));
+    assert_eq!(json!(links), json!([{ "ID": "1", "Name": "theirs" }, { "Name": "ours" }]));
 }
 
 #[test]
@@ -96,5 +98,7 @@ fn only_managed_rules_are_deleted() {
     let rule = |id, description, name| json!({ "ID": id, "Description": description, "BindName": name });
     let existing = [rule("1", MANAGED, "kept"), rule("2", MANAGED, "removed"), rule("3", "mine", "users")];
     let wanted = [json!({ "BindName": "kept", "Selector": "" }), json!({ "BindName": "new" })];
+    let existing = existing.map(|rule| BindingRule::deserialize(rule).unwrap());
+    let wanted = wanted.map(|rule| BindingRule::deserialize(rule).unwrap());
     assert_eq!(rule_changes(&wanted, &existing), (vec![&wanted[1]], vec!["2"]));
 }
