@@ -25,6 +25,8 @@ use types::SecretToken;
 
 /// The pause between attempts.
 const PAUSE: Duration = Duration::from_millis(250);
+/// How long Kubernetes may be unavailable. Requests go to an API server on a lost node until its endpoint expires.
+const OUTAGE: Duration = Duration::from_secs(120);
 
 /// The flags of `setup`.
 #[derive(Debug, clap::Args)]
@@ -113,6 +115,26 @@ async fn retry<T, Attempt: Future<Output = Result<T>>>(
     }
 }
 
+/// Repeats `attempt` while Kubernetes is unavailable. Any other error, such as a missing Secret, is returned at once.
+async fn retry_outage<Attempt: Future<Output = Result<()>>>(attempt: impl Fn() -> Attempt) -> Result<()> {
+    let until_answered = || async {
+        match attempt().await {
+            Err(error) if is_outage(&error) => Err(error),
+            outcome => Ok(outcome),
+        }
+    };
+    retry("waiting for Kubernetes", OUTAGE, until_answered).await?
+}
+
+fn is_outage(error: &anyhow::Error) -> bool {
+    match error.downcast_ref() {
+        // A write whose response was lost conflicts with its repetition.
+        Some(kube::Error::Api(status)) => matches!(status.code, 409 | 429 | 500..),
+        Some(kube::Error::HyperError(_) | kube::Error::Service(_)) => true,
+        _ => false,
+    }
+}
+
 /// Whether the servers answered that the request's token is unknown.
 fn is_unknown_token(error: &anyhow::Error) -> bool {
     match error.downcast_ref::<ClientError>() {
@@ -121,5 +143,22 @@ fn is_unknown_token(error: &anyhow::Error) -> bool {
             matches!(error.rejection(), Some(Rejection::TokenNotFound | Rejection::ObjectNotFound))
         }
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+    use std::cell::RefCell;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_outage_is_retried_and_a_refusal_is_not() {
+        let status = |code: u16| kube::Error::Api(serde_json::from_value(json!({ "code": code })).unwrap());
+        let errors = [kube::Error::Service("timeout".into()), status(503), status(403), status(500)];
+        let errors = RefCell::new(errors.into_iter());
+        let attempt = || async { Err(errors.borrow_mut().next().unwrap()).context("reading a Secret") };
+        retry_outage(attempt).await.unwrap_err();
+        assert_eq!(errors.borrow().len(), 1);
     }
 }

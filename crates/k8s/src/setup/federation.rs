@@ -1,6 +1,6 @@
 //! The job that writes the Secret for secondary datacenters.
 
-use super::{Cluster, retry};
+use super::{Cluster, retry, retry_outage};
 use anyhow::{Context as _, Result};
 use api_client::Path;
 use k8s_core::setup::federation::{Federation, Gateway, server_config};
@@ -23,6 +23,10 @@ pub(super) async fn run((cluster, plan): (Cluster, Federation)) -> Result<()> {
         )
     })
     .await?;
+    retry_outage(|| write_secret(&cluster, &plan, config.clone())).await
+}
+
+async fn write_secret(cluster: &Cluster, plan: &Federation, config: String) -> Result<()> {
     let mut values = vec![("serverConfigJSON", config)];
     for (key, from) in &plan.copy {
         values.push((key, cluster.secrets.read(from).await?));

@@ -1,6 +1,6 @@
 //! The job before an install or upgrade: creates missing Secrets and checks external servers.
 
-use super::{Cluster, retry, secrets::Secrets};
+use super::{Cluster, retry, retry_outage, secrets::Secrets};
 use anyhow::{Context as _, Result, bail, ensure};
 use api_client::Path;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -26,15 +26,19 @@ const EXTERNAL_TIMEOUT: Duration = Duration::from_secs(30);
 const CLOCK_SKEW: i64 = 300;
 
 pub(super) async fn run((cluster, plan): (Cluster, Prepare)) -> Result<()> {
+    retry_outage(|| prepare(&cluster, &plan)).await
+}
+
+async fn prepare(cluster: &Cluster, plan: &Prepare) -> Result<()> {
     let secrets = &cluster.secrets;
     for (value, at) in &plan.required {
         secrets.read(at).await.with_context(|| format!("chart value {value}"))?;
     }
     if let Some(external) = &plan.external {
-        check_external(&cluster, external).await?;
+        check_external(cluster, external).await?;
     }
     if let Some(gossip) = &plan.gossip_key {
-        ensure_gossip_key(&cluster, gossip).await?;
+        ensure_gossip_key(cluster, gossip).await?;
     }
     if let Some(ca) = &plan.ca {
         let now = i64::try_from(SystemClock.unix_ms() / 1000)?;

@@ -11,6 +11,7 @@ use kube::{
     Api, ResourceExt as _,
     api::{ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams},
 };
+use runtime::{SystemClock, WallClock as _};
 use serde_json::json;
 use std::time::Duration;
 
@@ -22,25 +23,23 @@ const MANAGED_CLASS: &str = "gateway.consul.hashicorp.com/managed=true";
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// Objects per list request.
 const PAGE: u32 = 500;
+/// Helm has forgotten the release by now, so the job cannot be repeated.
+const REMEDY: &str = "finalizers may remain; remove each with `kubectl patch KIND NAME --type=merge \
+    -p '{\"metadata\":{\"finalizers\":null}}'`, or see \"Uninstall\" in the Helm chart reference";
 
 pub(super) async fn run((cluster, plan): (Cluster, Uninstall)) -> Result<()> {
-    if retry("reading the controller's Deployment", TIMEOUT, || is_installed(&cluster, &plan)).await? {
+    clean_up(&cluster, &plan, TIMEOUT).await.context(REMEDY)
+}
+
+async fn clean_up(cluster: &Cluster, plan: &Uninstall, limit: Duration) -> Result<()> {
+    if retry("reading the controller's Deployment", limit, || is_installed(cluster, plan)).await? {
         tracing::info!("Deployment {} exists, so the finalizers stay", plan.deployment);
         return Ok(());
     }
-    retry("waiting for the controller to stop", TIMEOUT, || ensure_stopped(&cluster, &plan)).await?;
-    retry("removing finalizers", TIMEOUT, || async {
-        let served = cluster.kube.list_api_groups().await?.groups;
-        for group in served.iter().filter(|group| GROUPS.contains(&group.name.as_str())) {
-            for (resource, _) in
-                kube::discovery::group(&cluster.kube, &group.name).await?.resources_by_stability()
-            {
-                release(&cluster.kube, &resource).await.with_context(|| resource.plural.clone())?;
-            }
-        }
-        Ok(())
-    })
-    .await
+    let stopped = retry("waiting for the controller to stop", limit, || ensure_stopped(cluster, plan)).await;
+    // There is no later chance. At worst, a controller that still runs adds the finalizers again.
+    retry("removing finalizers", limit, || release_all(&cluster.kube)).await?;
+    stopped
 }
 
 async fn is_installed(cluster: &Cluster, plan: &Uninstall) -> Result<bool> {
@@ -53,8 +52,27 @@ async fn ensure_stopped(cluster: &Cluster, plan: &Uninstall) -> Result<()> {
     let live =
         ListParams::default().labels(&plan.selector).fields("status.phase!=Failed,status.phase!=Succeeded");
     let pods = Api::<Pod>::namespaced(cluster.kube.clone(), &cluster.namespace).list_metadata(&live).await?;
-    ensure!(pods.items.is_empty(), "{} of its pods are still running", pods.items.len());
+    // The deletion timestamp is the end of the grace period. On a lost node, no kubelet removes the pod after that. Even if it
+    // still runs there, its permissions were deleted with the release.
+    let now = SystemClock.unix_ms().cast_signed();
+    let running = pods.iter().filter(|pod| {
+        pod.metadata.deletion_timestamp.as_ref().is_none_or(|end| end.0.as_millisecond() > now)
+    });
+    let names: Vec<_> = running.map(|pod| pod.name_any()).collect();
+    ensure!(names.is_empty(), "these pods are still running: {}", names.join(", "));
     Ok(())
+}
+
+/// A kind that fails, for example because its webhook is on a lost node, does not hold back the others.
+async fn release_all(kube: &kube::Client) -> Result<()> {
+    let mut outcome = Ok(());
+    let served = kube.list_api_groups().await?.groups;
+    for group in served.iter().filter(|group| GROUPS.contains(&group.name.as_str())) {
+        for (resource, _) in kube::discovery::group(kube, &group.name).await?.resources_by_stability() {
+            outcome = outcome.and(release(kube, &resource).await.with_context(|| resource.plural.clone()));
+        }
+    }
+    outcome
 }
 
 /// Removes the finalizer from all objects of a kind.
@@ -87,5 +105,71 @@ fn missing_is_done<T>(outcome: kube::Result<T>) -> Result<()> {
     match outcome {
         Err(kube::Error::Api(status)) if status.is_not_found() => Ok(()),
         outcome => Ok(outcome.map(drop)?),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{fake_api, setup::Secrets};
+    use k8s_core::install::Install;
+    use parking_lot::Mutex;
+    use std::sync::Arc;
+
+    const PAST: &str = "2001-01-01T00:00:00Z";
+
+    /// Runs the job beside one controller pod. Returns its error and the kinds that it patched.
+    async fn uninstall(
+        grace_end: Option<&'static str>,
+        failing: &'static str,
+    ) -> (Option<String>, Vec<String>) {
+        let patched = Arc::new(Mutex::new(Vec::new()));
+        let log = patched.clone();
+        let context = fake_api::context(Install::default(), move |uri| {
+            let list = |metadata| json!({ "metadata": {}, "items": [{ "metadata": metadata }] });
+            let kind = |name| json!({ "name": name, "kind": name, "namespaced": false, "verbs": ["list"] });
+            let version = "consul.hashicorp.com/v1";
+            Some(match uri.path().split('/').collect::<Vec<_>>()[..] {
+                [.., "deployments", _] => json!({ "metadata": { "deletionTimestamp": PAST } }),
+                [.., "pods"] => list(json!({ "name": "controller-1", "deletionTimestamp": grace_end })),
+                [.., "apis"] => {
+                    json!({ "groups": [{ "name": GROUPS[0], "versions": [{ "groupVersion": version, "version": "v1" }] }] })
+                }
+                [.., "v1"] => json!({ "groupVersion": version, "resources": [kind("a"), kind("b")] }),
+                [.., "v1", _] => list(json!({ "name": "held", "finalizers": [FINALIZER] })),
+                [.., plural, "held"] if plural != failing => {
+                    log.lock().push(plural.to_owned());
+                    json!({ "metadata": {} })
+                }
+                _ => return None,
+            })
+        });
+        let secrets = Secrets::new(context.kube.clone(), "consul", [].into());
+        let cluster =
+            Cluster { kube: context.kube, namespace: "consul".into(), secrets, tasks: context.tasks };
+        let plan = Uninstall { deployment: "controller".into(), selector: "app=consul".into() };
+        let error = clean_up(&cluster, &plan, Duration::ZERO).await.err();
+        let mut patched = patched.lock().clone();
+        patched.sort();
+        (error.map(|error| format!("{error:#}")), patched)
+    }
+
+    #[tokio::test]
+    async fn a_pod_is_awaited_only_until_its_grace_period_ends() {
+        assert_eq!(uninstall(Some(PAST), "").await, (None, vec!["a".into(), "b".into()]));
+        for grace_end in [None, Some("2999-01-01T00:00:00Z")] {
+            let (error, patched) = uninstall(grace_end, "").await;
+            assert!(error.unwrap().ends_with("still running: controller-1"));
+            assert_eq!(patched, ["a", "b"]);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_kind_that_fails_holds_back_no_other() {
+        for (failing, other) in [("a", "b"), ("b", "a")] {
+            let (error, patched) = uninstall(Some(PAST), failing).await;
+            assert!(error.unwrap().starts_with(&format!("removing finalizers: {failing}:")));
+            assert_eq!(patched, [other]);
+        }
     }
 }
