@@ -111,6 +111,22 @@ def agent(release: Release) -> Json:
     return pod
 
 
+def netns(cluster: Cluster, name: str) -> str:
+    """The path of a pod's network namespace on the node."""
+    [sandbox] = containers(cluster, cluster.get(NAMESPACE, "pod", name), "sandbox")
+    spec = json.loads(on_node(cluster, "ctr", "-n", "k8s.io", "containers", "info", sandbox))["Spec"]
+    return next(str(one["path"]) for one in spec["linux"]["namespaces"] if one["type"] == "network")
+
+
+def check(cluster: Cluster, name: str) -> str:
+    """What the plugin prints for CHECK, which containerd does not call."""
+    variables = ("CNI_COMMAND=CHECK", "CNI_CONTAINERID=1", "CNI_IFNAME=eth0", f"CNI_NETNS={netns(cluster, name)}")
+    configuration = json.dumps({"cniVersion": "1.0.0", "name": "lab", "prevResult": {}})
+    done = cluster.run(LAB, "node", "env", *variables, "/opt/cni/bin/praetor-cni", stdin=configuration, check=False)
+    expect(bool(done.returncode) == bool(done.stdout), f"the status does not fit the output: {done}")
+    return done.stdout + done.stderr
+
+
 @contextlib.contextmanager
 def without_agent(release: Release) -> Iterator[None]:
     """Takes the agent off the node, as an upgrade does."""
@@ -144,18 +160,30 @@ def run(release: Release) -> None:
             until("the port of a NodePort Service is excluded", lambda: is_open(cluster, "front"))
             expect("waiting for the CNI agent" not in cluster.kubectl("logs", "-n", NAMESPACE, "web", "-c", INIT), "the plugin was late")
 
-        with step("a replaced network configuration is chained again"):
-            on_node(cluster, "sh", "-c", f"cat >/run/replaced && mv /run/replaced {CONFIGURATION}", stdin=json.dumps(original))
+        with step("a replaced network configuration is chained again, and keeps its owner and mode"):
+            replace = f"cat >{CONFIGURATION}.new && chown 7:8 {CONFIGURATION}.new && chmod 640 {CONFIGURATION}.new"
+            on_node(cluster, "sh", "-c", f"{replace} && mv {CONFIGURATION}.new {CONFIGURATION}", stdin=json.dumps(original))
             chained(cluster)
+            expect((found := on_node(cluster, "stat", "-c", "%u:%g %a", CONFIGURATION).strip()) == "7:8 640", found)
 
-        with step("a stuck agent holds up no pod outside the mesh"):
+        with step("a stuck agent holds up no pod outside the mesh, and is not ready"):
             kill(cluster, agent(release), "STOP", "container")
             cluster.apply(NAMESPACE, *workload("plain", mesh=False))
             cluster.wait(NAMESPACE, "pod/plain")
+            until("the agent is not ready", lambda: not agent(release)["status"]["containerStatuses"][0]["ready"])
             kill(cluster, agent(release), "CONT", "container")
+            cluster.wait(release.namespace, f"pod/{agent(release)['metadata']['name']}")
+
+        with step("CHECK fails only for a mesh pod that has lost its rules"):
+            for name in ("plain", "front"):
+                expect(not (output := check(cluster, name)), output)
+            for flag in ("--flush", "--delete-chain"):
+                on_node(cluster, "nsenter", f"--net={netns(cluster, 'front')}", "iptables-nft", "-t", "nat", flag)
+                expect('"code":100' in (output := check(cluster, "front")), f"after {flag}: {output}")
 
         with step("without the agent, running pods work and new ones wait"), without_agent(release):
             expect(network(cluster) == original, "the plugin is still chained")
+            expect((output := check(cluster, "plain")).startswith("the CNI agent did not check"), output)
             redirected(cluster, "web")
             cluster.apply(NAMESPACE, *workload("late"))
             # As after a reboot, the kubelet gives this pod a new network namespace.

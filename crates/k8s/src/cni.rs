@@ -3,13 +3,14 @@
 pub(crate) mod client;
 mod install;
 pub(crate) mod plugin;
+pub(crate) mod readiness;
 mod sandboxes;
 
 use crate::component::{start_logs, terminated};
 use anyhow::Result;
 use install::Installer;
 use k8s_core::{
-    cni::{MESSAGE_BYTES_MAX, NODE_SOCKET},
+    cni::{CHECK_SOCKET, MESSAGE_BYTES_MAX, NODE_SOCKET},
     install::Log,
 };
 use sandboxes::Sandboxes;
@@ -27,7 +28,7 @@ use std::{
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{UnixListener, UnixStream},
-    time::{sleep, timeout},
+    time::sleep,
 };
 
 /// How often the agent looks for pods that the plugin did not report, and for a replaced network configuration.
@@ -67,16 +68,20 @@ pub(crate) async fn run(args: Args) -> Result<()> {
 }
 
 async fn serve(sandboxes: &mut Sandboxes, mut installer: Option<&mut Installer>) -> Result<Infallible> {
-    let mut listener = None;
+    let bind = |name| listen(name).and_then(UnixListener::from_std).ok();
+    let mut scans = None;
+    let mut checks = None;
     loop {
-        // The agent of another release may have the socket. It then serves all pods.
-        listener = listener.or_else(|| listen(NODE_SOCKET).and_then(UnixListener::from_std).ok());
-        let plugin = match &listener {
-            Some(listener) => timeout(REPAIR_INTERVAL, listener.accept()).await.ok(),
-            None => {
-                sleep(REPAIR_INTERVAL).await;
+        // The agent of another release may have the sockets. It then serves all pods.
+        scans = scans.or_else(|| bind(NODE_SOCKET));
+        checks = checks.or_else(|| bind(CHECK_SOCKET));
+        let plugin = tokio::select! {
+            Some(stream) = accept(scans.as_ref()) => Some(stream),
+            Some(stream) = accept(checks.as_ref()) => {
+                sandboxes.check(stream);
                 None
             }
+            () = sleep(REPAIR_INTERVAL) => None,
         };
         sandboxes.scan()?;
         drop(plugin);
@@ -87,6 +92,17 @@ async fn serve(sandboxes: &mut Sandboxes, mut installer: Option<&mut Installer>)
     }
 }
 
+async fn accept(listener: Option<&UnixListener>) -> Option<UnixStream> {
+    listener?.accept().await.ok().map(|(stream, _)| stream)
+}
+
+/// Returns once the agent has looked for new pods.
+async fn scan() -> Result<()> {
+    let mut stream = connect_to_root(NODE_SOCKET).await?;
+    let _closed = stream.read(&mut [0]).await?;
+    Ok(())
+}
+
 /// Binds an abstract socket in the network namespace of the calling thread.
 fn listen(name: &str) -> io::Result<net::UnixListener> {
     let listener = net::UnixListener::bind_addr(&SocketAddr::from_abstract_name(name)?)?;
@@ -94,8 +110,12 @@ fn listen(name: &str) -> io::Result<net::UnixListener> {
     Ok(listener)
 }
 
-async fn connect(name: &str) -> io::Result<UnixStream> {
-    UnixStream::connect(format!("\0{name}")).await
+/// Any user can bind an abstract socket, so the peer is checked.
+async fn connect_to_root(name: &str) -> Result<UnixStream> {
+    let stream = UnixStream::connect(format!("\0{name}")).await?;
+    let user = stream.peer_cred()?.uid();
+    anyhow::ensure!(user == 0, "its socket belongs to a process of user {user}");
+    Ok(stream)
 }
 
 /// Writes the only message in this direction.

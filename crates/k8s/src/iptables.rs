@@ -17,9 +17,7 @@ pub(crate) async fn install(rules: &Rules) -> Result<Outcome> {
     if is_applied().await? {
         return Ok(Outcome::Unchanged);
     }
-    // The file is missing if the kernel has no IPv6.
-    let addresses = std::fs::read_to_string("/proc/thread-self/net/if_inet6").unwrap_or_default();
-    let warning = match redirect::ipv6_scope(&addresses) {
+    let warning = match ipv6_scope() {
         Some(Ipv6Scope::Global) => {
             install_ipv6(rules).await.context("IPv6 connections would bypass the proxy")?;
             let warning = "TCP over IPv6 is refused, because it needs the built-in proxy and a registered IPv6 address; \
@@ -37,6 +35,29 @@ pub(crate) async fn install(rules: &Rules) -> Result<Outcome> {
 /// Whether the rules have been installed.
 pub(crate) async fn is_applied() -> Result<bool> {
     Ok(redirect::is_applied(&run("iptables-save", &["-t", "nat"], "").await?))
+}
+
+/// Names a rule that is missing. A pod without any trace of rules is intact unless it `had_rules`: it is outside the mesh, or
+/// its init container is still waiting.
+pub(crate) async fn damage(had_rules: bool) -> Result<Option<String>> {
+    let ipv4 = run("iptables-save", &["-t", "nat"], "").await?;
+    if !had_rules && !redirect::has_chains(&ipv4) {
+        return Ok(None);
+    }
+    let mut tables = vec![("iptables", ipv4)];
+    if ipv6_scope() == Some(Ipv6Scope::Global) {
+        tables.push(("ip6tables", run("ip6tables-save", &["-t", "nat"], "").await?));
+    }
+    tables.retain(|(_, saved)| had_rules || redirect::has_chains(saved));
+    Ok(tables.iter().find_map(|(program, saved)| {
+        let (chain, target) = redirect::missing_jump(saved)?;
+        Some(format!("{program} has no rule from {chain} to {target}"))
+    }))
+}
+
+fn ipv6_scope() -> Option<Ipv6Scope> {
+    // The file is missing if the kernel has no IPv6.
+    redirect::ipv6_scope(&std::fs::read_to_string("/proc/thread-self/net/if_inet6").unwrap_or_default())
 }
 
 async fn install_ipv6(rules: &Rules) -> Result<()> {

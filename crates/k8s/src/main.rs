@@ -54,6 +54,8 @@ enum Command {
     Cni(cni::Args),
     #[command(hide = true)]
     CniProbe(cni::plugin::Probe),
+    #[command(hide = true)]
+    CniReady(cni::readiness::Args),
 }
 
 async fn run(command: Command) -> Result<()> {
@@ -72,6 +74,7 @@ async fn run(command: Command) -> Result<()> {
         Command::Sidecar => sidecar::run().await,
         Command::Cni(args) => cni::run(args).await,
         Command::CniProbe(args) => cni::plugin::probe(&args),
+        Command::CniReady(args) => cni::readiness::run(args).await,
     }
 }
 

@@ -57,6 +57,15 @@ spec:
             {{- if $log.json }}
             - --log-json
             {{- end }}
+          startupProbe:
+            exec: {command: [praetor-k8s, cni-ready, --iptables]}
+            periodSeconds: 2
+            timeoutSeconds: 30
+            failureThreshold: 150
+          readinessProbe:
+            exec: {command: [praetor-k8s, cni-ready]}
+            periodSeconds: 10
+            timeoutSeconds: 10
           volumeMounts:
             - {name: netns, mountPath: /node/netns, mountPropagation: HostToContainer, readOnly: true}
             {{- if not $c.multus }}

@@ -16,7 +16,10 @@ pub const PLUGIN: &str = "praetor-cni";
 pub const POD_SOCKET: &str = "praetor-cni/redirect";
 /// The agent's abstract Unix socket on the node, for the plugin. It closes a connection once it listens in all pods.
 pub const NODE_SOCKET: &str = "praetor-cni/scan";
-/// The largest request or reply on [`POD_SOCKET`].
+/// The agent's abstract Unix socket on the node for `CHECK`. The request is the device and inode of a network namespace, and the
+/// reply is what is wrong with its rules, or `null`. Agents of earlier releases do not have it.
+pub const CHECK_SOCKET: &str = "praetor-cni/check";
+/// The largest request or reply.
 pub const MESSAGE_BYTES_MAX: u64 = 256 * 1024;
 
 /// The result of installing rules. The agent replies with this or with an error message, as a JSON `Result`.

@@ -1,7 +1,7 @@
 //! The init container's side: asks the node agent to install the pod's rules.
 
-use super::{connect, receive, send};
-use anyhow::{Context as _, Result, anyhow, ensure};
+use super::{connect_to_root, receive, send};
+use anyhow::{Context as _, Result, anyhow};
 use k8s_core::{
     cni::{Outcome, POD_SOCKET},
     sidecar::redirect::Rules,
@@ -48,9 +48,7 @@ async fn ask(rules: Option<&Rules>) -> Result<Outcome> {
 }
 
 async fn request(rules: Option<&Rules>) -> Result<Result<Outcome, String>> {
-    let mut stream = connect(POD_SOCKET).await?;
-    let user = stream.peer_cred()?.uid();
-    ensure!(user == 0, "its socket belongs to a process of user {user}");
+    let mut stream = connect_to_root(POD_SOCKET).await?;
     send(&mut stream, &rules).await?;
     receive(&mut stream).await
 }

@@ -6,11 +6,12 @@ use crate::program;
 use anyhow::{Context as _, Result, ensure};
 use k8s_core::cni::{
     PLUGIN,
-    chain::{Chain, is_configuration},
+    chain::{Chain, DROP_IN, Plugin, Unchainable, is_configuration},
 };
 use std::{
     fs::{self, File},
     io::{self, Read},
+    os::unix::fs::{MetadataExt as _, fchown},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -66,10 +67,18 @@ impl Installer {
 
     /// Removes the plugin from all configurations. Its binary stays, because a runtime may call it to delete a running pod.
     pub(super) fn unchain(&self) -> Result<()> {
+        // One file that cannot be written must not leave the plugin in the others.
+        let mut outcome = self.remove_drop_ins();
         for path in self.configurations()? {
-            let Ok(before) = fs::read(&path) else { continue };
-            if let Some(after) = Chain::parse(&before).ok().and_then(|chain| chain.without_plugin()) {
-                rewrite(&path, &before, &after)?;
+            outcome = outcome.and(remove_from_list(&path));
+        }
+        outcome
+    }
+
+    fn remove_drop_ins(&self) -> Result<()> {
+        for path in list(&self.directories.net_dir)?.iter().map(|directory| directory.join(DROP_IN)) {
+            if path.exists() {
+                fs::remove_file(&path).with_context(|| format!("removing {}", path.display()))?;
                 tracing::info!(file = %path.display(), "removed the plugin from the chain");
             }
         }
@@ -81,11 +90,14 @@ impl Installer {
         let path = path.context("there is no network configuration; check connectInject.cni.cniNetDir")?;
         let shown = || path.display().to_string();
         ensure!(!path.is_symlink(), "{} is a symbolic link", shown());
-        let before = fs::read(&path).with_context(shown)?;
-        let chain = Chain::parse(&before).with_context(shown)?;
+        let network = Network::read(&path).with_context(shown)?;
+        // The configuration may have changed around the plugin, which would then fail every pod.
+        if let Err(error) = network.check().with_context(shown) {
+            return self.unchain().and(Err(error));
+        }
         let bin_dir = &self.directories.bin_dir;
         ensure!(
-            chain.others().any(|plugin| bin_dir.join(plugin).symlink_metadata().is_ok()),
+            network.others.iter().any(|plugin| bin_dir.join(plugin).symlink_metadata().is_ok()),
             "{} has none of the plugins of {}; check connectInject.cni.cniBinDir",
             bin_dir.display(),
             shown()
@@ -93,11 +105,15 @@ impl Installer {
         if let Err(error) = self.binary().await {
             return self.unchain().and(Err(error));
         }
-        if let Some(after) = chain.with_plugin().with_context(shown)? {
-            rewrite(&path, &before, &after)?;
+        if let Some(directory) = &network.directory {
+            remove_from_list(&path)?;
+            return add_drop_in(&path, directory);
+        }
+        if let Some(after) = network.chain.with_plugin() {
+            rewrite(&path, &network.text, &after)?;
             tracing::info!(file = shown(), "added the plugin to the chain");
         }
-        Ok(())
+        self.remove_drop_ins()
     }
 
     /// Makes sure that the node has a plugin that runs.
@@ -118,13 +134,79 @@ impl Installer {
 
     /// In the order in which a runtime tries them.
     fn configurations(&self) -> Result<Vec<PathBuf>> {
-        let directory = &self.directories.net_dir;
-        let list = || fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>();
-        let mut paths = list().with_context(|| format!("listing {}", directory.display()))?;
+        let mut paths = list(&self.directories.net_dir)?;
         paths.retain(|path| path.to_str().is_some_and(is_configuration) && !path.is_dir());
         paths.sort();
         Ok(paths)
     }
+}
+
+/// A network configuration, with the plugins that it has in a directory.
+struct Network {
+    text: Vec<u8>,
+    chain: Chain,
+    /// Where its plugins are, unless the file lists them.
+    directory: Option<PathBuf>,
+    /// The binaries of the other plugins.
+    others: Vec<String>,
+}
+
+impl Network {
+    fn read(path: &Path) -> Result<Self> {
+        let text = fs::read(path)?;
+        let chain = Chain::parse(&text)?;
+        let directory = chain.directory().map(|name| path.with_file_name(name));
+        let directory = directory.filter(|directory| has_extension(path, "conflist") && directory.is_dir());
+        let others = match &directory {
+            Some(directory) => other_plugins(directory)?,
+            None => chain.others().map(str::to_owned).collect(),
+        };
+        Ok(Self { text, chain, directory, others })
+    }
+
+    fn check(&self) -> Result<(), Unchainable> {
+        if self.others.is_empty() { Err(Unchainable::NoList) } else { self.chain.check_versions() }
+    }
+}
+
+fn has_extension(path: &Path, extension: &str) -> bool {
+    path.extension().is_some_and(|own| own == extension)
+}
+
+fn list(directory: &Path) -> Result<Vec<PathBuf>> {
+    let paths = || fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>();
+    paths().with_context(|| format!("listing {}", directory.display()))
+}
+
+fn other_plugins(directory: &Path) -> Result<Vec<String>> {
+    let mut binaries = Vec::new();
+    for path in list(directory)?.iter().filter(|path| has_extension(path, "conf") && !path.is_dir()) {
+        let shown = || path.display().to_string();
+        let plugin: Plugin =
+            serde_json::from_slice(&fs::read(path).with_context(shown)?).with_context(shown)?;
+        if !plugin.is_ours() {
+            binaries.push(plugin.binary);
+        }
+    }
+    Ok(binaries)
+}
+
+fn add_drop_in(configuration: &Path, directory: &Path) -> Result<()> {
+    let path = directory.join(DROP_IN);
+    if !path.exists() {
+        publish(configuration, &path, &serde_json::to_string(&Plugin::ours())?, || Ok(()))?;
+        tracing::info!(file = %path.display(), "added the plugin to the chain");
+    }
+    Ok(())
+}
+
+fn remove_from_list(path: &Path) -> Result<()> {
+    let Ok(before) = fs::read(path) else { return Ok(()) };
+    if let Some(after) = Chain::parse(&before).ok().and_then(|chain| chain.without_plugin()) {
+        rewrite(path, &before, &after)?;
+        tracing::info!(file = %path.display(), "removed the plugin from the chain");
+    }
+    Ok(())
 }
 
 /// Replaces `plugin` with this binary, unless that cannot run with the node's libraries.
@@ -134,11 +216,13 @@ async fn copy_binary(plugin: &Path, root: &Path) -> Result<()> {
     let candidate = staging.join(PLUGIN);
     let attempt = async {
         fs::create_dir_all(&staging)?;
-        write(&candidate, File::open(OWN_BINARY)?, Path::new(OWN_BINARY))?;
+        write(File::create(&candidate)?, File::open(OWN_BINARY)?, &fs::metadata(OWN_BINARY)?)?;
         let mut probe = Command::new(OWN_BINARY);
         probe.arg("cni-probe").arg(root).arg(&candidate);
         program::run(&mut probe, "", PROBE_TIMEOUT).await.context("it does not run on this node")?;
-        anyhow::Ok(fs::rename(&candidate, plugin)?)
+        fs::rename(&candidate, plugin)?;
+        // After a power loss, the chain must not name a binary that never reached the disk.
+        anyhow::Ok(File::open(plugin.with_file_name("."))?.sync_all()?)
     };
     let outcome = attempt.await.with_context(|| format!("installing {}", plugin.display()));
     let _absent = fs::remove_dir_all(&staging);
@@ -147,10 +231,27 @@ async fn copy_binary(plugin: &Path, root: &Path) -> Result<()> {
 
 /// Replaces a configuration in one step, unless its owner has changed it since it was read as `before`.
 fn rewrite(path: &Path, before: &[u8], after: &str) -> Result<()> {
-    let temporary = path.with_extension(PLUGIN);
-    let attempt = || {
-        write(&temporary, after.as_bytes(), path)?;
+    publish(path, path, after, || {
         ensure!(fs::read(path)? == before, "it has just changed");
+        Ok(())
+    })
+}
+
+/// Writes `path` atomically, with the owner and mode of `configuration`, if `precondition` still holds.
+fn publish(
+    configuration: &Path,
+    path: &Path,
+    text: &str,
+    precondition: impl Fn() -> Result<()>,
+) -> Result<()> {
+    // Runtimes watch only the configuration's directory, so the rename must start there.
+    let temporary = configuration.with_extension(PLUGIN);
+    let attempt = || -> Result<()> {
+        let model = fs::metadata(configuration)?;
+        let file = File::create(&temporary)?;
+        fchown(&file, Some(model.uid()), Some(model.gid()))?;
+        write(file, text.as_bytes(), &model)?;
+        precondition()?;
         Ok(fs::rename(&temporary, path)?)
     };
     let outcome = attempt().with_context(|| format!("writing {}", path.display()));
@@ -159,9 +260,73 @@ fn rewrite(path: &Path, before: &[u8], after: &str) -> Result<()> {
 }
 
 /// Writes a file with the permissions of `model`, and syncs it, so that a crash cannot leave the node with an empty one.
-fn write(path: &Path, mut content: impl Read, model: &Path) -> io::Result<()> {
-    let mut file = File::create(path)?;
-    file.set_permissions(fs::metadata(model)?.permissions())?;
+fn write(mut file: File, mut content: impl Read, model: &fs::Metadata) -> io::Result<()> {
+    file.set_permissions(model.permissions())?;
     io::copy(&mut content, &mut file)?;
     file.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{Value, json};
+
+    /// A node on which the binary is installed, with all files in one directory.
+    struct Node(Installer);
+
+    impl Node {
+        fn new() -> Self {
+            let root = std::env::temp_dir().join(format!("praetor-cni-{}", uuid::Uuid::new_v4()));
+            fs::create_dir_all(root.join("net")).unwrap();
+            for binary in ["bridge", PLUGIN] {
+                File::create(root.join(binary)).unwrap();
+            }
+            let directories = Directories { net_dir: root.clone(), bin_dir: root.clone(), root_dir: root };
+            Self(Installer { runs: Ok(()), ..Installer::new(directories) })
+        }
+
+        fn write(&self, name: &str, content: &Value) -> PathBuf {
+            let path = self.0.directories.net_dir.join(name);
+            fs::write(&path, content.to_string()).unwrap();
+            path
+        }
+    }
+
+    impl Drop for Node {
+        fn drop(&mut self) {
+            fs::remove_dir_all(&self.0.directories.net_dir).unwrap();
+        }
+    }
+
+    fn read(path: &Path) -> Value {
+        serde_json::from_slice(&fs::read(path).unwrap()).unwrap()
+    }
+
+    #[tokio::test]
+    async fn the_plugin_leaves_a_list_that_gains_an_unknown_version() {
+        let mut node = Node::new();
+        let list = json!({ "cniVersions": ["1.1.0"], "name": "net", "plugins": [{ "type": "bridge" }] });
+        let path = node.write("10.conflist", &list);
+        node.0.chain().await.unwrap();
+        let mut chained = read(&path);
+        assert_eq!(chained["plugins"][1]["type"], PLUGIN);
+        chained["cniVersions"] = json!(["1.1.0", "2.0.0"]);
+        node.write("10.conflist", &chained);
+        node.0.chain().await.unwrap_err();
+        assert_eq!(read(&path)["plugins"], list["plugins"]);
+    }
+
+    #[tokio::test]
+    async fn the_plugin_joins_a_directory_but_never_stays_there_alone() {
+        let mut node = Node::new();
+        let list = json!({ "cniVersion": "1.1.0", "name": "net" });
+        let path = node.write("10.conflist", &list);
+        let bridge = node.write("net/10-bridge.conf", &json!({ "type": "bridge" }));
+        let drop_in = bridge.with_file_name(DROP_IN);
+        node.0.chain().await.unwrap();
+        assert_eq!((read(&path), read(&drop_in)), (list, json!({ "type": PLUGIN })));
+        fs::remove_file(bridge).unwrap();
+        node.0.chain().await.unwrap_err();
+        assert!(!drop_in.exists());
+    }
 }

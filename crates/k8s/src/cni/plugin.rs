@@ -1,8 +1,12 @@
 //! The chained plugin, which the container runtime runs for every pod of the node. It fails no pod while the agent is absent.
 
-use super::connect;
+use super::{connect_to_root, receive, sandboxes::identity, scan, send};
 use anyhow::{Context as _, Result};
-use k8s_core::cni::{NODE_SOCKET, PLUGIN, plugin::respond};
+use k8s_core::cni::{
+    CHECK_SOCKET, PLUGIN,
+    plugin::{Action, Code, Failure, Operation},
+};
+use serde_json::{Value, json};
 use std::{
     io::{self, Read as _, Write as _},
     os::unix::process::CommandExt as _,
@@ -10,10 +14,10 @@ use std::{
     process::{Command, ExitCode},
     time::Duration,
 };
-use tokio::{io::AsyncReadExt as _, time::timeout};
+use tokio::time::timeout;
 
 /// The longest that a stuck agent delays a pod.
-const SCAN_TIMEOUT: Duration = Duration::from_secs(2);
+const AGENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether this process was started under the plugin's name.
 pub(crate) fn is_invoked() -> bool {
@@ -22,21 +26,56 @@ pub(crate) fn is_invoked() -> bool {
 
 /// Runs the operation in `CNI_COMMAND`.
 pub(crate) async fn run() -> Result<ExitCode> {
-    let command = std::env::var("CNI_COMMAND").context("CNI_COMMAND; this program is a CNI plugin")?;
-    let mut configuration = Vec::new();
-    io::stdin().read_to_end(&mut configuration)?;
-    if command == "ADD" {
-        // The agent also finds the pod by itself, and a mesh pod waits for that.
-        let _unanswered = timeout(SCAN_TIMEOUT, async { connect(NODE_SOCKET).await?.read_u8().await }).await;
-    }
-    let (output, status) = match respond(&command, &configuration) {
+    let (output, status) = match respond().await {
         Ok(result) => (result, ExitCode::SUCCESS),
-        Err(error) => (Some(error), ExitCode::FAILURE),
+        Err(error) => (Some(json!(error)), ExitCode::FAILURE),
     };
     if let Some(output) = output {
         writeln!(io::stdout(), "{output}")?;
     }
     Ok(status)
+}
+
+async fn respond() -> Result<Option<Value>, Failure> {
+    let env = |name: &str| std::env::var(name).unwrap_or_default();
+    let operation = Operation::read(&env)?;
+    let mut input = Vec::new();
+    io::stdin()
+        .read_to_end(&mut input)
+        .map_err(|e| Failure::new("", Code::Io, format!("reading the network configuration: {e}")))?;
+    match operation.decide(&env, &input)? {
+        Action::Nothing => Ok(None),
+        Action::Print(output) => Ok(Some(output)),
+        Action::Announce(result) => {
+            // The agent also finds the pod by itself, and a mesh pod waits for that.
+            let _unanswered = timeout(AGENT_TIMEOUT, scan()).await;
+            Ok(Some(result))
+        }
+        Action::Verify { netns, version } => verify(&netns, &version).await.map(|()| None),
+    }
+}
+
+/// Asks the agent, because the node may have no `iptables`, or one with another backend.
+async fn verify(netns: &str, version: &str) -> Result<(), Failure> {
+    let namespace = std::fs::metadata(netns)
+        .map_err(|e| Failure::new(version, Code::InvalidEnvironment, format!("CNI_NETNS {netns}: {e}")))?;
+    let ask = async {
+        let mut stream = connect_to_root(CHECK_SOCKET).await?;
+        send(&mut stream, &identity(&namespace)).await?;
+        receive::<Option<String>>(&mut stream).await
+    };
+    match timeout(AGENT_TIMEOUT, ask).await.context("no reply").flatten() {
+        Ok(None) => Ok(()),
+        Ok(Some(damage)) => {
+            let message = format!("traffic bypasses the proxy: {damage}; delete the pod");
+            Err(Failure::new(version, Code::NotRedirected, message))
+        }
+        // A runtime may destroy a pod that fails, and running pods do not need the agent.
+        Err(error) => {
+            let _unlogged = writeln!(io::stderr(), "the CNI agent did not check the rules: {error:#}");
+            Ok(())
+        }
+    }
 }
 
 /// The arguments of [`probe`].

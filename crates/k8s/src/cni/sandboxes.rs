@@ -7,12 +7,14 @@ use k8s_core::{
     cni::{Outcome, POD_SOCKET},
     sidecar::{INIT_UID, redirect::Rules},
 };
+use parking_lot::Mutex;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs::{self, File, Metadata},
     os::{fd::AsFd as _, unix::fs::MetadataExt as _},
     path::PathBuf,
+    sync::Arc,
     thread,
     time::Duration,
 };
@@ -31,7 +33,7 @@ const CONNECTION_GAP: Duration = Duration::from_millis(500);
 /// The device and inode that identify a namespace.
 type Identity = (u64, u64);
 
-fn identity(metadata: &Metadata) -> Identity {
+pub(super) fn identity(metadata: &Metadata) -> Identity {
     (metadata.dev(), metadata.ino())
 }
 
@@ -42,6 +44,9 @@ struct Sandbox {
     identity: Identity,
 }
 
+/// The pods in which this agent has installed or found rules.
+type Redirected = Arc<Mutex<BTreeSet<Sandbox>>>;
+
 /// The pods of this node.
 pub(super) struct Sandboxes {
     directory: PathBuf,
@@ -50,6 +55,7 @@ pub(super) struct Sandboxes {
     served: BTreeMap<Sandbox, AbortHandle>,
     /// Those in which the agent could not listen. Each is logged once.
     failed: BTreeSet<Sandbox>,
+    redirected: Redirected,
     tasks: JoinSet<()>,
 }
 
@@ -57,7 +63,14 @@ impl Sandboxes {
     /// `directory` is where the container runtime mounts the namespaces.
     pub(super) fn new(directory: PathBuf) -> Result<Self> {
         let node = identity(&fs::metadata("/proc/self/ns/net").context("reading the network namespace")?);
-        Ok(Self { directory, node, served: BTreeMap::new(), failed: BTreeSet::new(), tasks: JoinSet::new() })
+        Ok(Self {
+            directory,
+            node,
+            served: BTreeMap::new(),
+            failed: BTreeSet::new(),
+            redirected: Redirected::default(),
+            tasks: JoinSet::new(),
+        })
     }
 
     /// Starts to listen in new pods, and stops in those that are gone: a socket keeps its namespace alive.
@@ -65,6 +78,7 @@ impl Sandboxes {
         let found = self.list().with_context(|| format!("listing {}", self.directory.display()))?;
         self.served.extract_if(.., |sandbox, _| !found.contains(sandbox)).for_each(|(_, task)| task.abort());
         self.failed.retain(|sandbox| found.contains(sandbox));
+        self.redirected.lock().retain(|sandbox| found.contains(sandbox));
         while self.tasks.try_join_next().is_some() {}
         for sandbox in found {
             if self.served.contains_key(&sandbox) {
@@ -73,7 +87,8 @@ impl Sandboxes {
             let listener = sandbox.enter(|| Ok(listen(POD_SOCKET)?));
             match listener.and_then(|listener| Ok(UnixListener::from_std(listener)?)) {
                 Ok(listener) => {
-                    self.served.insert(sandbox.clone(), self.tasks.spawn(sandbox.serve(listener)));
+                    let task = self.tasks.spawn(sandbox.clone().serve(listener, self.redirected.clone()));
+                    self.served.insert(sandbox, task);
                 }
                 Err(error) if self.failed.insert(sandbox.clone()) => {
                     tracing::warn!(netns = %sandbox.path.display(), "cannot listen in the pod: {error:#}");
@@ -82,6 +97,31 @@ impl Sandboxes {
             }
         }
         Ok(())
+    }
+
+    /// Answers the plugin's `CHECK` in the background.
+    pub(super) fn check(&mut self, mut stream: UnixStream) {
+        if !stream.peer_cred().is_ok_and(|peer| peer.uid() == 0) {
+            return;
+        }
+        let known: Vec<_> = self.served.keys().chain(&self.failed).cloned().collect();
+        let redirected = self.redirected.clone();
+        let answer = async move {
+            let wanted: Identity = timeout(IO_TIMEOUT, receive(&mut stream)).await??;
+            let damage = match known.into_iter().find(|sandbox| sandbox.identity == wanted) {
+                Some(sandbox) => {
+                    let had_rules = redirected.lock().contains(&sandbox);
+                    sandbox.run(iptables::damage(had_rules)).await?
+                }
+                None => None,
+            };
+            timeout(IO_TIMEOUT, send(&mut stream, &damage)).await?
+        };
+        self.tasks.spawn(async {
+            if let Err(error) = answer.await {
+                tracing::warn!("cannot check the rules of a pod: {error:#}");
+            }
+        });
     }
 
     fn list(&self) -> Result<BTreeSet<Sandbox>> {
@@ -103,25 +143,32 @@ impl Sandbox {
     fn enter<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
         let namespace = File::open(&self.path)?;
         ensure!(identity(&namespace.metadata()?) == self.identity, "the network namespace is gone");
-        let inside = || {
+        in_thread(|| {
             move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))
                 .context("entering the network namespace")?;
             work()
-        };
-        thread::scope(|scope| {
-            let thread = thread::Builder::new().spawn_scoped(scope, inside)?;
-            thread.join().unwrap_or_else(|_| Err(anyhow!("the thread panicked")))
         })
     }
 
+    /// Runs `work`, and the commands that it starts, in this namespace.
+    async fn run<T: Send + 'static>(
+        self,
+        work: impl Future<Output = Result<T>> + Send + 'static,
+    ) -> Result<T> {
+        spawn_blocking(move || self.enter(|| block_on(work))).await?
+    }
+
     /// Serves one connection at a time. The init container asks again if the kubelet runs it again.
-    async fn serve(self, listener: UnixListener) {
+    async fn serve(self, listener: UnixListener, redirected: Redirected) {
         loop {
             if let Ok((mut stream, _)) = listener.accept().await
                 && stream.peer_cred().is_ok_and(|peer| peer.uid() == INIT_UID)
             {
                 let (outcome, netns) = (self.install(&mut stream).await, self.path.display());
                 let reply = outcome.map_err(|error| format!("{error:#}"));
+                if reply.as_ref().is_ok_and(|outcome| *outcome != Outcome::Absent) {
+                    redirected.lock().insert(self.clone());
+                }
                 match &reply {
                     Ok(Outcome::Installed { .. }) => tracing::info!(%netns, "traffic is redirected"),
                     Ok(Outcome::Unchanged) => tracing::debug!(%netns, "traffic is already redirected"),
@@ -137,7 +184,6 @@ impl Sandbox {
 
     async fn install(&self, stream: &mut UnixStream) -> Result<Outcome> {
         let rules: Option<Rules> = timeout(IO_TIMEOUT, receive(stream)).await?.context("invalid request")?;
-        let sandbox = self.clone();
         let work = async move {
             match rules {
                 Some(rules) => iptables::install(&rules).await,
@@ -145,8 +191,19 @@ impl Sandbox {
                 None => Ok(Outcome::Absent),
             }
         };
-        // The commands must start on the thread that has entered the namespace.
-        let inside = || Builder::new_current_thread().enable_all().build()?.block_on(work);
-        spawn_blocking(move || sandbox.enter(inside)).await?
+        self.clone().run(work).await
     }
+}
+
+/// Runs `work` in a thread of its own, so that no other work inherits the namespace that it enters.
+pub(super) fn in_thread<T: Send>(work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+    thread::scope(|scope| {
+        let thread = thread::Builder::new().spawn_scoped(scope, work)?;
+        thread.join().unwrap_or_else(|_| Err(anyhow!("the thread panicked")))
+    })
+}
+
+/// Polls `work` on this thread, so that its commands start in this thread's namespace.
+pub(super) fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    Builder::new_current_thread().enable_all().build()?.block_on(work)
 }

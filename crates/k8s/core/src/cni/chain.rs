@@ -1,80 +1,125 @@
 //! Adds the plugin to a node's network configuration list, and removes it.
 
-use super::{PLUGIN, plugin::VERSIONS};
-use serde_json::{Value, json};
+use super::{
+    PLUGIN,
+    plugin::{VERSIONS, is_identifier},
+};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+/// The plugin's file in a network's directory of plugins. Runtimes call those in lexical order.
+pub const DROP_IN: &str = "zz-praetor-cni.conf";
+/// The versions without chains, which a runtime does not select while a list offers a later one.
+const OBSOLETE: [&str; 2] = ["0.1.0", "0.2.0"];
 
 /// Why the plugin cannot join a network configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum Unchainable {
     /// The file is damaged, or is still being written.
-    #[error("it is not JSON: {0}")]
+    #[error("it cannot be decoded: {0}")]
     Syntax(#[from] serde_json::Error),
     /// The file configures a single plugin, as that of Multus does.
     #[error("it has no list of plugins")]
     NoList,
-    /// A runtime refuses a list with a plugin that lacks its version.
-    #[error("its cniVersion {0} is not supported")]
-    Version(Value),
+    /// A runtime may select a version that the plugin refuses, which would fail every pod.
+    #[error("its cniVersion {0:?} is not supported")]
+    Version(String),
 }
 
 /// A network configuration list.
-#[derive(Debug)]
-pub struct Chain(Value);
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Chain {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cni_version: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cni_versions: Option<Vec<String>>,
+    /// Runtimes refuse an empty list, but not a missing one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    plugins: Vec<Plugin>,
+    #[serde(flatten)]
+    rest: Map<String, Value>,
+}
+
+/// The configuration of one plugin, in a list or in a file of its own.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Plugin {
+    /// The name of its binary.
+    #[serde(rename = "type")]
+    pub binary: String,
+    #[serde(flatten)]
+    rest: Map<String, Value>,
+}
+
+impl Plugin {
+    /// This plugin.
+    pub fn ours() -> Self {
+        Self { binary: PLUGIN.to_owned(), rest: Map::new() }
+    }
+
+    /// Whether it is this plugin.
+    pub fn is_ours(&self) -> bool {
+        self.binary == PLUGIN
+    }
+}
 
 /// Whether a container runtime reads a file of this name. It uses the first one in lexical order.
 pub fn is_configuration(name: &str) -> bool {
     [".conf", ".conflist", ".json"].iter().any(|extension| name.ends_with(extension))
 }
 
-fn is_ours(plugin: &Value) -> bool {
-    plugin["type"] == PLUGIN
-}
-
 impl Chain {
     /// Reads a configuration file.
     ///
     /// # Errors
-    /// It is not a list.
+    /// It is malformed.
     pub fn parse(text: &[u8]) -> Result<Self, Unchainable> {
-        let chain = Self(serde_json::from_slice(text)?);
-        if chain.others().next().is_none() { Err(Unchainable::NoList) } else { Ok(chain) }
+        Ok(serde_json::from_slice(text)?)
     }
 
-    fn plugins(&self) -> &[Value] {
-        self.0["plugins"].as_array().map_or(&[], Vec::as_slice)
-    }
-
-    /// The types of the other plugins, which are the names of their binaries.
+    /// The binaries of the other plugins in the file.
     pub fn others(&self) -> impl Iterator<Item = &str> {
-        self.plugins().iter().filter(|plugin| !is_ours(plugin)).filter_map(|plugin| plugin["type"].as_str())
+        self.plugins.iter().filter(|plugin| !plugin.is_ours()).map(|plugin| plugin.binary.as_str())
+    }
+
+    /// The directory beside the file that holds the plugins, if the file has no other plugin itself.
+    pub fn directory(&self) -> Option<&str> {
+        self.name.as_deref().filter(|name| is_identifier(name) && self.others().next().is_none())
+    }
+
+    /// Checks every version that a runtime could select: the highest that it knows, or `cniVersion` if it predates `cniVersions`.
+    ///
+    /// # Errors
+    /// The plugin lacks one of them.
+    pub fn check_versions(&self) -> Result<(), Unchainable> {
+        let offered =
+            self.cni_versions.iter().flatten().filter(|version| !OBSOLETE.contains(&version.as_str()));
+        let selectable: Vec<_> = self.cni_version.iter().chain(offered).collect();
+        match selectable.iter().find(|version| !VERSIONS.contains(&version.as_str())) {
+            Some(&unknown) => Err(Unchainable::Version(unknown.clone())),
+            None if selectable.is_empty() => Err(Unchainable::Version(String::new())),
+            None => Ok(()),
+        }
     }
 
     /// The file with the plugin at its end, or `None` if it has the plugin anywhere. Other chained plugins also want to be
     /// last, and would otherwise take turns with this one.
-    ///
-    /// # Errors
-    /// The plugin lacks the list's version.
-    pub fn with_plugin(&self) -> Result<Option<String>, Unchainable> {
-        let version = &self.0["cniVersion"];
-        if self.plugins().iter().any(is_ours) {
-            Ok(None)
-        } else if VERSIONS.iter().any(|supported| version == supported) {
-            Ok(Some(self.with(self.plugins().iter().chain([&json!({ "type": PLUGIN })]))))
-        } else {
-            Err(Unchainable::Version(version.clone()))
-        }
+    pub fn with_plugin(&self) -> Option<String> {
+        let is_chained = self.plugins.iter().any(Plugin::is_ours);
+        (!is_chained).then(|| self.with(self.plugins.iter().chain([&Plugin::ours()])))
     }
 
     /// The file without the plugin, or `None` if it does not have it.
     pub fn without_plugin(&self) -> Option<String> {
-        let plugins = self.plugins();
-        plugins.iter().any(is_ours).then(|| self.with(plugins.iter().filter(|plugin| !is_ours(plugin))))
+        let is_chained = self.plugins.iter().any(Plugin::is_ours);
+        is_chained.then(|| self.with(self.plugins.iter().filter(|plugin| !plugin.is_ours())))
     }
 
-    fn with<'a>(&self, plugins: impl Iterator<Item = &'a Value>) -> String {
-        let mut list = self.0.clone();
-        list["plugins"] = plugins.cloned().collect();
-        format!("{list:#}\n")
+    fn with<'a>(&self, plugins: impl Iterator<Item = &'a Plugin>) -> String {
+        let list = Self { plugins: plugins.cloned().collect(), ..self.clone() };
+        format!("{:#}\n", json!(list))
     }
 }
 
@@ -92,24 +137,29 @@ mod tests {
         let list = json!({ "cniVersion": "0.3.1", "name": "net", "disableCheck": true, "plugins": plugins });
         assert_eq!(chain(&list).unwrap().without_plugin(), None);
 
-        let added = chain(&list).unwrap().with_plugin().unwrap().unwrap();
+        let added = chain(&list).unwrap().with_plugin().unwrap();
         let added = Chain::parse(added.as_bytes()).unwrap();
-        assert_eq!(added.plugins()[2], json!({ "type": PLUGIN }));
+        assert_eq!(json!(added.plugins[2]), json!({ "type": PLUGIN }));
         assert_eq!(added.others().collect::<Vec<_>>(), ["calico", "portmap"]);
-        assert_eq!(added.with_plugin().unwrap(), None);
+        assert_eq!(added.with_plugin(), None);
         assert_eq!(serde_json::from_str::<Value>(&added.without_plugin().unwrap()).unwrap(), list);
     }
 
     #[test]
     fn only_a_list_of_a_known_version_is_changed() {
         assert!(matches!(Chain::parse(b"{\"plugins\": ["), Err(Unchainable::Syntax(_))));
-        for list in [json!({ "type": "multus" }), json!([]), json!({ "plugins": [{ "type": PLUGIN }] })] {
-            assert!(matches!(chain(&list), Err(Unchainable::NoList)), "{list}");
+        assert!(chain(&json!([])).is_err());
+        for list in [json!({ "type": "multus" }), json!({ "name": "../x", "plugins": [{ "type": PLUGIN }] })]
+        {
+            let chain = chain(&list).unwrap();
+            assert_eq!((chain.others().next(), chain.directory()), (None, None), "{list}");
         }
-        let future = chain(&json!({ "cniVersion": "2.0.0", "plugins": [{ "type": "bridge" }] })).unwrap();
-        assert_eq!(
-            future.with_plugin().unwrap_err().to_string(),
-            "its cniVersion \"2.0.0\" is not supported"
-        );
+        let check = |list: Value| chain(&list).unwrap().check_versions().map_err(|error| error.to_string());
+        let future = Err("its cniVersion \"2.0.0\" is not supported".to_owned());
+        assert_eq!(check(json!({ "cniVersion": "2.0.0" })), future);
+        assert_eq!(check(json!({ "cniVersion": "1.0.0", "cniVersions": ["1.0.0", "2.0.0"] })), future);
+        assert_eq!(check(json!({ "cniVersions": ["0.2.0", "1.1.0"] })), Ok(()));
+        assert!(check(json!({ "cniVersion": "0.2.0", "cniVersions": ["1.1.0"] })).is_err());
+        assert!(check(json!({})).is_err());
     }
 }

@@ -18,7 +18,7 @@ const CLOSED_PORT: u16 = 0;
 type Ports = (u16, u16);
 
 /// The traffic that is not redirected.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(try_from = "Redirect", into = "Redirect")]
 pub struct Exclusions {
     inbound: BTreeSet<Ports>,
@@ -127,6 +127,19 @@ impl Rules {
         Ok(Self { excluded, exposed, inbound_port: plan.inbound, outbound_port: plan.outbound, dns, ipv6 })
     }
 
+    /// Rules with the matches and targets that every pod needs, for testing a node.
+    pub fn sample() -> Self {
+        let excluded = Exclusions { users: [UID].into(), inbound: [(1, 1)].into(), ..Exclusions::default() };
+        Self {
+            excluded,
+            exposed: BTreeSet::new(),
+            inbound_port: 2,
+            outbound_port: 3,
+            dns: false,
+            ipv6: false,
+        }
+    }
+
     /// Whether IPv6 connections are refused unless they are excluded.
     pub fn refuses_ipv6(&self) -> bool {
         !self.ipv6
@@ -210,6 +223,30 @@ pub fn is_applied(saved: &str) -> bool {
     saved.lines().any(|line| line.starts_with("-A PREROUTING ") && line.ends_with(INBOUND))
 }
 
+/// Whether saved rules show that traffic was redirected. Flushing a table leaves its chains.
+pub fn has_chains(saved: &str) -> bool {
+    let mut declared = saved.lines().filter_map(|line| line.strip_prefix(':')?.split(' ').next());
+    declared.any(|chain| chain == INBOUND_REDIRECT || chain == OUTPUT_REDIRECT)
+}
+
+/// The chain and target of the first step on the way to the proxy that saved rules lack. Others may have added rules.
+pub fn missing_jump(saved: &str) -> Option<(&'static str, &'static str)> {
+    let jump = |line| {
+        let rule = str::strip_prefix(line, "-A ")?;
+        rule.split(' ').next().zip(rule.rsplit_once(" -j ")?.1.split(' ').next())
+    };
+    let present: BTreeSet<_> = saved.lines().filter_map(jump).collect();
+    let required = [
+        ("PREROUTING", INBOUND),
+        (INBOUND, INBOUND_REDIRECT),
+        (INBOUND_REDIRECT, "REDIRECT"),
+        ("OUTPUT", OUTPUT),
+        (OUTPUT, OUTPUT_REDIRECT),
+        (OUTPUT_REDIRECT, "REDIRECT"),
+    ];
+    required.into_iter().find(|jump| !present.contains(jump))
+}
+
 /// How far a pod can be reached over IPv6.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Ipv6Scope {
@@ -291,6 +328,19 @@ mod tests {
         assert_eq!(ports(true, "ipv6:10.1.0.1"), "20000 15001");
         assert_eq!(ports(false, "ipv6:10.1.0.1"), "0 0");
         assert_eq!(ports(true, "ipv6:10.2.0.1"), "0 0");
+    }
+
+    #[test]
+    fn the_loss_of_any_redirecting_rule_is_noticed() {
+        assert!(!has_chains(&script(&["OTHER"], &[])));
+        for saved in [Rules::sample().ipv4(), Rules::sample().ipv6()] {
+            for line in saved.lines() {
+                let rest = saved.replace(line, "");
+                let redirects = line.starts_with("-A ") && !line.ends_with("RETURN");
+                assert_eq!(missing_jump(&rest).is_some(), redirects, "{line}");
+                assert!(has_chains(&rest));
+            }
+        }
     }
 
     #[test]

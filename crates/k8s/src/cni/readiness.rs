@@ -1,0 +1,46 @@
+//! The probes of the agent's pod, which stop a rollout at an agent that runs but cannot redirect traffic.
+
+use super::{
+    sandboxes::{block_on, in_thread},
+    scan,
+};
+use crate::iptables;
+use anyhow::{Context as _, Result, bail};
+use k8s_core::sidecar::redirect::Rules;
+use rustix::thread::UnshareFlags;
+use std::time::Duration;
+use tokio::time::timeout;
+
+const SCAN_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The flags of the probe.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Also install rules in a scratch network namespace.
+    #[arg(long)]
+    iptables: bool,
+}
+
+/// Fails unless the agent completes a scan.
+pub(crate) async fn run(args: Args) -> Result<()> {
+    timeout(SCAN_TIMEOUT, scan())
+        .await
+        .context("the agent is stuck")?
+        .context("the agent does not listen")?;
+    if args.iptables {
+        in_thread(try_iptables)?;
+    }
+    Ok(())
+}
+
+fn try_iptables() -> Result<()> {
+    #[expect(deprecated, reason = "only unsharing file descriptors is unsound")]
+    rustix::thread::unshare(UnshareFlags::NEWNET).context("creating a network namespace")?;
+    block_on(async {
+        iptables::install(&Rules::sample()).await?;
+        match iptables::damage(true).await? {
+            Some(damage) => bail!("iptables did not install the rules: {damage}"),
+            None => Ok(()),
+        }
+    })
+}
