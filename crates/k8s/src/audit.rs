@@ -7,7 +7,7 @@ use crate::{
     pages::Pages,
     registration::{Refused, events},
 };
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result};
 use arc_swap::ArcSwapOption;
 use futures_util::{StreamExt as _, stream};
 use http::Method;
@@ -26,10 +26,12 @@ use k8s_openapi::api::{
     admissionregistration::v1::MutatingWebhookConfiguration,
     core::v1::{Namespace, Pod, Service},
 };
-use kube::{Api, ResourceExt as _, api::ListParams};
+use kube::{
+    Api, ResourceExt as _,
+    api::{ListParams, ObjectMeta},
+};
 use rand::seq::SliceRandom as _;
 use runtime::{SystemClock, WallClock as _};
-use serde_json::json;
 use std::{collections::BTreeSet, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 use tokio::{
     net::TcpStream,
@@ -108,12 +110,13 @@ async fn check_pods(
     let webhook = webhook.get(&format!("{}-connect-injector", install.full_name)).await?;
     let (api, mut pages, mut namespaces) = (Api::<Namespace>::all(context.kube.clone()), all(), Vec::new());
     while let Some(page) = pages.next(&api).await? {
-        namespaces.extend(
-            page.iter().map(|one| json!({ "metadata": { "name": one.name_any(), "labels": one.labels() } })),
-        );
+        for Namespace { metadata: ObjectMeta { name, labels, .. }, .. } in page {
+            let metadata = ObjectMeta { name, labels, ..ObjectMeta::default() };
+            namespaces.push(Namespace { metadata, ..Namespace::default() });
+        }
     }
     let created = webhook.creation_timestamp().map(|time| time.0);
-    let diagnoser = Diagnoser::new(install, created, &namespaces, &[]).map_err(|e| anyhow!(e))?;
+    let diagnoser = Diagnoser::new(install, created, &namespaces, &[])?;
     let mut services = Services::new(install, []);
     let (api, mut pages) = (Api::<Service>::all(context.kube.clone()), all());
     while let Some(page) = pages.next(&api).await? {
@@ -188,6 +191,7 @@ mod tests {
         install::Install,
         registration::Notice,
     };
+    use serde_json::json;
 
     const PODS: u32 = 10_000;
 

@@ -8,7 +8,7 @@ mod review;
 mod server;
 
 use crate::{audit::Metrics, component::Context, registration::Refused};
-use anyhow::{Result, anyhow};
+use anyhow::Result;
 use arc_swap::ArcSwapOption;
 use k8s_core::inject::{Cluster, Injector};
 use kube::api::{ApiResource, GroupVersionKind};
@@ -44,7 +44,7 @@ impl State {
 /// Serves the webhook, the probes, `metrics` and `refused`. The listeners are tasks of `context`, so they outlive SIGTERM briefly.
 pub(crate) async fn run(context: &Context, metrics: Metrics, refused: Refused) -> Result<()> {
     let state = Arc::new(State {
-        injector: Injector::new(&context.install).map_err(|e| anyhow!(e))?,
+        injector: Injector::new(&context.install)?,
         kube: context.kube.clone(),
         cluster: ArcSwapOption::empty(),
         tls: ArcSwapOption::empty(),

@@ -1,8 +1,10 @@
 //! Explains the state of a release, and why a pod is not in the mesh.
 
 pub mod audit;
+mod documents;
 pub mod envoy;
 pub mod manifests;
+pub mod objects;
 pub mod pods;
 pub mod release;
 pub mod services;

@@ -25,6 +25,7 @@ pub use keys::unknown_keys;
 pub(crate) use probes::hook_ports;
 pub use quota::Quotas;
 pub use selection::{Decision, is_injected};
+pub use values::InvalidValue;
 
 use crate::{
     annotations::{Invalid, MANAGED_BY, MANAGER, key},
@@ -93,8 +94,8 @@ impl Injector {
     ///
     /// # Errors
     /// A value is invalid. The message names it.
-    pub fn new(install: &Install) -> Result<Self, String> {
-        let values = Values::read(install)?;
+    pub fn new(install: &Install) -> Result<Self, InvalidValue> {
+        let values = Values::read(install).map_err(InvalidValue)?;
         let mut log = install.log.clone();
         if !values.log_level.is_empty() {
             log.level.clone_from(&values.log_level);

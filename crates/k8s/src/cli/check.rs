@@ -4,7 +4,7 @@ use super::output::{Format, print, print_json};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use api_client::text::{as_text, text_file};
 use k8s_core::{
-    diagnosis::manifests::{self, Outcome},
+    diagnosis::manifests::{self, NotAnObject, Outcome},
     install::{Install, Login},
 };
 use serde_json::{Value, json};
@@ -47,17 +47,16 @@ pub(super) fn run(args: &Args) -> Result<()> {
     for argument in &args.files {
         for file in expand(argument).with_context(|| argument.clone())? {
             for (number, document) in (1..).zip(documents(&file)?) {
-                // A directory often holds other YAML too, such as a chart's values.
-                if file != *argument && document["kind"].is_null() && document["apiVersion"].is_null() {
-                    continue;
+                match manifests::collect(document, &args.namespace, &mut objects) {
+                    // A directory often holds other YAML too, such as a chart's values.
+                    Err(NotAnObject::Unrelated) if file != *argument => {}
+                    outcome => outcome.map_err(|e| anyhow!("{file}: document {number}: {e}"))?,
                 }
-                manifests::collect(document, &args.namespace, &mut objects)
-                    .map_err(|e| anyhow!("{file}: document {number}: {e}"))?;
             }
         }
     }
     ensure!(!objects.is_empty(), "no Kubernetes objects in {}", args.files.join(", "));
-    let verdicts = manifests::check(&install, &objects).map_err(|e| anyhow!(e))?;
+    let verdicts = manifests::check(&install, &objects)?;
     match args.output {
         Format::Json => print_json(&json!(verdicts))?,
         Format::Table if verdicts.is_empty() => print("No workloads or config entry resources.")?,

@@ -3,13 +3,14 @@
 use crate::pages::Pages;
 use anyhow::{Context as _, Result, bail, ensure};
 use k8s_core::install::Install;
+use k8s_openapi::{api::core::v1::ConfigMap, apimachinery::pkg::apis::meta::v1::ListMeta};
 use kube::{
     Client, Config,
     api::{GetParams, ListParams},
     config::{KubeConfigOptions, Kubeconfig},
     core::Request,
 };
-use serde::de::DeserializeOwned;
+use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 use std::{path::PathBuf, time::Duration};
 
@@ -75,6 +76,28 @@ pub(super) struct Release {
     pub(super) config: Value,
 }
 
+/// The fields of `config.json` that every version of the chart writes.
+#[derive(Deserialize)]
+struct ReleaseName {
+    namespace: String,
+    release: String,
+}
+
+impl ReleaseName {
+    /// Also returns the whole `config.json`. `None` for a ConfigMap of another chart.
+    fn read(map: &ConfigMap) -> Option<(Self, Value)> {
+        let config: Value = serde_json::from_str(map.data.as_ref()?.get("config.json")?).ok()?;
+        Some((Self::deserialize(&config).ok()?, config))
+    }
+}
+
+#[derive(Deserialize)]
+struct Page<T> {
+    #[serde(default)]
+    metadata: ListMeta,
+    items: Option<Vec<T>>,
+}
+
 impl Cluster {
     pub(super) async fn connect(args: &Args) -> Result<Self> {
         let options = KubeConfigOptions { context: args.context.clone(), ..KubeConfigOptions::default() };
@@ -107,6 +130,17 @@ impl Cluster {
         self.send(kind.request(namespace)?.get(valid_name(name)?, &GetParams::default())?).await
     }
 
+    /// Like [`Self::get`], but decodes the object.
+    pub(super) async fn find<T: DeserializeOwned>(
+        &self,
+        kind: Kind<'_>,
+        namespace: Option<&str>,
+        name: &str,
+    ) -> Result<Option<T>> {
+        let found = self.get(kind, namespace, name).await?;
+        found.map(serde_json::from_value).transpose().with_context(|| format!("decoding {}/{name}", kind.1))
+    }
+
     /// The objects in one namespace or in all, a page at a time. A kind that is not installed has none.
     pub(super) async fn list<T: DeserializeOwned>(
         &self,
@@ -116,13 +150,12 @@ impl Cluster {
     ) -> Result<Vec<T>> {
         let (mut pages, mut objects) = (Pages::new(params, PAGE_SIZE), Vec::new());
         while let Some(params) = pages.params()
-            && let Some(mut page) = self.send(kind.request(namespace)?.list(params)?).await?
+            && let Some(page) = self.send(kind.request(namespace)?.list(params)?).await?
         {
-            let items: Option<Vec<T>> =
-                serde_json::from_value(page.get_mut("items").map(Value::take).unwrap_or_default())
-                    .with_context(|| format!("decoding {}", kind.1))?;
-            objects.extend(items.into_iter().flatten());
-            pages.advance(page["metadata"]["continue"].as_str());
+            let page: Page<T> =
+                serde_json::from_value(page).with_context(|| format!("decoding {}", kind.1))?;
+            objects.extend(page.items.into_iter().flatten());
+            pages.advance(page.metadata.continue_.as_deref());
         }
         Ok(objects)
     }
@@ -148,26 +181,16 @@ impl Cluster {
             None => (None, None),
         };
         let selector = ListParams::default().labels("component=k8s-config");
-        let maps: Vec<Value> = (self.list(Kind(CORE, "configmaps"), namespace, selector).await)
+        let maps: Vec<ConfigMap> = (self.list(Kind(CORE, "configmaps"), namespace, selector).await)
             .context("looking for the release")?;
-        let mut releases = Vec::new();
-        for map in &maps {
-            let config =
-                map["data"]["config.json"].as_str().and_then(|text| serde_json::from_str::<Value>(text).ok());
-            let Some(config) = config.filter(|config| config["fullName"].is_string()) else { continue };
-            if name.is_none_or(|name| config["release"] == name) {
-                releases.push(config);
-            }
-        }
+        let mut releases: Vec<_> = maps.iter().filter_map(ReleaseName::read).collect();
+        releases.retain(|(found, _)| name.is_none_or(|name| found.release == name));
         if releases.len() > 1 {
-            let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-            let names: Vec<_> = releases
-                .iter()
-                .map(|r| format!("{}/{}", text(&r["namespace"]), text(&r["release"])))
-                .collect();
+            let names: Vec<_> =
+                releases.iter().map(|(found, _)| format!("{}/{}", found.namespace, found.release)).collect();
             bail!("the cluster has several releases; choose one with -release: {}", names.join(", "));
         }
-        let Some(config) = releases.pop() else {
+        let Some((_, config)) = releases.pop() else {
             let name = args.release.as_ref().map(|name| format!(" {name}")).unwrap_or_default();
             bail!(
                 "found no release{name} of Praetor's chart in the cluster at {}; see `helm list -A`",

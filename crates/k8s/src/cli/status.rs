@@ -13,6 +13,7 @@ use k8s_core::{
     diagnosis::{
         Finding, Log, Severity,
         envoy::Summary,
+        objects::PodOwner,
         pods::{self, Diagnoser},
         release::{self, Component},
         services::Services,
@@ -21,12 +22,12 @@ use k8s_core::{
     resources::{GROUP, KINDS, VERSION},
     sidecar::ADMIN_PORT,
 };
-use k8s_openapi::api::core::v1::{Pod, Service};
+use k8s_openapi::api::core::v1::{Event, Namespace, ObjectReference, Pod, Service};
 use kube::{
     Api, ResourceExt as _,
     api::{ListParams, LogParams},
 };
-use serde::Serialize;
+use serde::{Deserialize as _, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -68,6 +69,15 @@ struct Report {
     findings: Vec<Finding>,
 }
 
+/// The output of `-output json`.
+#[derive(Serialize)]
+struct Document<'a> {
+    #[serde(flatten)]
+    report: &'a Report,
+    healthy: bool,
+    release: Value,
+}
+
 #[derive(Default, Serialize)]
 struct Count {
     ready: usize,
@@ -93,9 +103,7 @@ pub(super) async fn run(args: &Args) -> Result<()> {
     match args.output {
         Format::Table => print(&render(&install, &report))?,
         Format::Json => {
-            let mut document = serde_json::to_value(&report)?;
-            document["healthy"] = json!(errors == 0);
-            document["release"] = json!({
+            let release = json!({
                 "name": install.release,
                 "namespace": install.namespace,
                 "datacenter": install.datacenter,
@@ -104,7 +112,7 @@ pub(super) async fn run(args: &Args) -> Result<()> {
                 "acls": install.login.is_some(),
                 "tls": install.servers.tls,
             });
-            print_json(&document)?;
+            print_json(&json!(Document { report: &report, healthy: errors == 0, release }))?;
         }
     }
     ensure!(errors == 0, "found {errors} problem{}", if errors == 1 { "" } else { "s" });
@@ -127,17 +135,17 @@ impl Inspection<'_> {
             self.namespaces(),
             cluster.list::<Pod>(PODS, self.namespace, all()),
             cluster.list::<Service>(Kind(CORE, "services"), self.namespace, all()),
-            cluster.list::<Value>(Kind(CORE, "events"), self.namespace, all().fields("type=Warning")),
+            cluster.list::<Event>(Kind(CORE, "events"), self.namespace, all().fields("type=Warning")),
         )?;
         let mut report = Report::default();
         report.components.extend(workloads.iter().map(|(kind, workload)| Component::new(kind, workload)));
         report.findings.extend(report.components.iter().filter_map(Component::finding));
 
-        let injector =
-            workloads.iter().find(|(_, w)| w["metadata"]["labels"]["component"] == "connect-injector");
-        let created = injector.and_then(|(_, w)| w["metadata"]["creationTimestamp"].as_str()?.parse().ok());
-        let mut diagnoser =
-            Diagnoser::new(self.install, created, &namespaces, &warnings).map_err(|e| anyhow!(e))?;
+        let position = report.components.iter().position(|one| one.component == "connect-injector");
+        let injector = position.map(|position| &workloads[position].1);
+        let owner = injector.map(PodOwner::deserialize).transpose()?;
+        let created = owner.and_then(|owner| owner.metadata.creation_timestamp).map(|time| time.0);
+        let mut diagnoser = Diagnoser::new(self.install, created, &namespaces, &warnings)?;
         if let Some(uids) = controller::refused_pods(cluster, self.install).await {
             diagnoser.set_refused(uids);
         }
@@ -179,7 +187,7 @@ impl Inspection<'_> {
             report.findings.extend(services.failing_hooks(pod));
         }
         report.findings.extend(services.partial_selectors(&found));
-        report.findings.extend(sidecars::problems(cluster, injector.map(|(_, w)| w), &found).await);
+        report.findings.extend(sidecars::problems(cluster, injector, &found).await);
         if self.name.is_none() {
             self.resources(&mut report).await?;
         }
@@ -213,11 +221,11 @@ impl Inspection<'_> {
         Ok(workloads)
     }
 
-    async fn namespaces(&self) -> Result<Vec<Value>> {
+    async fn namespaces(&self) -> Result<Vec<Namespace>> {
         let kind = Kind(CORE, "namespaces");
         match self.namespace {
             Some(name) => Ok(vec![
-                self.cluster.get(kind, None, name).await?.ok_or_else(|| anyhow!("no namespace {name}"))?,
+                self.cluster.find(kind, None, name).await?.ok_or_else(|| anyhow!("no namespace {name}"))?,
             ]),
             None => self.cluster.list(kind, None, ListParams::default()).await,
         }
@@ -226,17 +234,20 @@ impl Inspection<'_> {
     async fn blocked_workloads(&self, diagnoser: &Diagnoser<'_>) -> Result<Vec<Finding>> {
         let mut findings = Vec::new();
         for event in diagnoser.failed_creations() {
-            let field = |name| event["involvedObject"][name].as_str().unwrap_or_default();
-            let kind = match field("kind") {
+            let ObjectReference { kind: Some(kind), name: Some(name), namespace, .. } =
+                &event.involved_object
+            else {
+                continue;
+            };
+            let resource = match kind.as_str() {
                 "ReplicaSet" => Kind(APPS, "replicasets"),
                 "StatefulSet" => Kind(APPS, "statefulsets"),
                 "DaemonSet" => Kind(APPS, "daemonsets"),
                 "Job" => Kind("/apis/batch/v1", "jobs"),
                 _ => continue,
             };
-            if self.name.is_none_or(|name| is_named(field("kind"), field("name"), name))
-                && let Some(workload) =
-                    self.cluster.get(kind, Some(field("namespace")), field("name")).await?
+            if self.name.is_none_or(|wanted| is_named(kind, name, wanted))
+                && let Some(workload) = self.cluster.find(resource, namespace.as_deref(), name).await?
             {
                 findings.extend(diagnoser.workload(event, &workload, self.name.is_some()));
             }
@@ -244,7 +255,7 @@ impl Inspection<'_> {
         Ok(findings)
     }
 
-    async fn custom(&self, plural: &str, namespace: Option<&str>) -> Result<Vec<Value>> {
+    async fn custom<T: DeserializeOwned>(&self, plural: &str, namespace: Option<&str>) -> Result<Vec<T>> {
         self.cluster
             .list(Kind(&format!("/apis/{GROUP}/{VERSION}"), plural), namespace, ListParams::default())
             .await

@@ -9,7 +9,7 @@ use k8s_core::{
     inject::{Target, admit_copy, has_sidecar, is_injected, unknown_keys},
 };
 use k8s_openapi::api::core::v1::Pod;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json, value::RawValue};
 
 #[derive(Deserialize)]
@@ -36,6 +36,27 @@ struct Kind {
     kind: String,
 }
 
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Response<'a> {
+    uid: &'a str,
+    allowed: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    patch_type: Option<&'static str>,
+    /// In base64.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    patch: Option<String>,
+    warnings: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    status: Option<Status>,
+}
+
+#[derive(Serialize)]
+struct Status {
+    code: u16,
+    message: String,
+}
+
 #[derive(Default)]
 struct Admitted {
     patch: Option<Patch>,
@@ -48,25 +69,23 @@ struct Admitted {
 /// The body is not an AdmissionReview.
 pub(super) async fn answer(state: &State, body: &[u8]) -> Result<Value> {
     let Review { api_version, request } = serde_json::from_slice(body).context("invalid AdmissionReview")?;
-    let mut response = json!({ "uid": request.uid, "allowed": true });
+    let mut response = Response { uid: &request.uid, ..Response::default() };
     match admit(state, &request).await {
         Ok(Admitted { patch, warnings }) => {
             if let Some(patch) = patch {
-                response["patchType"] = "JSONPatch".into();
-                response["patch"] = BASE64_STANDARD.encode(serde_json::to_vec(&patch)?).into();
+                response.patch_type = Some("JSONPatch");
+                response.patch = Some(BASE64_STANDARD.encode(serde_json::to_vec(&patch)?));
             }
-            response["warnings"] = warnings.into();
+            response.allowed = true;
+            response.warnings = warnings;
         }
         Err(error) => {
             let message = format!("{error:#}");
             tracing::warn!(namespace = request.namespace, reason = message, "refused a pod");
-            response["allowed"] = false.into();
-            response["status"] = json!({ "code": 400, "message": message });
+            response.status = Some(Status { code: 400, message });
         }
     }
-    let mut review = json!({ "apiVersion": api_version, "kind": "AdmissionReview" });
-    review["response"] = response;
-    Ok(review)
+    Ok(json!({ "apiVersion": api_version, "kind": "AdmissionReview", "response": response }))
 }
 
 async fn admit(state: &State, request: &Request<'_>) -> Result<Admitted> {

@@ -1,15 +1,16 @@
 //! Predicts what a release would do with manifests, without a cluster.
 
-use super::{describe, items, services::Services, text};
+pub use super::documents::{Manifest, NotAnObject, collect};
+
+use super::{documents::Content, objects::PodOwner, services::Services};
 use crate::{
-    annotations::{PREFIX, key},
-    inject::{self, Injector, Target},
+    annotations::{Annotations, PREFIX},
+    inject::{self, Injector, InvalidValue, Target},
     install::Install,
     registration, resources, sync,
 };
-use k8s_openapi::api::core::v1::{Pod, PodStatus, Service};
-use serde::{Serialize, de::DeserializeOwned};
-use serde_json::Value;
+use k8s_openapi::api::core::v1::{Pod, PodStatus, Service, ServiceAccount};
+use serde::Serialize;
 use std::collections::{BTreeMap, HashMap};
 use types::names::DEFAULT;
 
@@ -43,145 +44,128 @@ pub struct Verdict {
     pub warnings: Vec<String>,
 }
 
-/// Appends the objects of a document, which may be a `List`, giving each a namespace.
-///
-/// # Errors
-/// It is not a Kubernetes object.
-pub fn collect(mut document: Value, namespace: &str, objects: &mut Vec<Value>) -> Result<(), String> {
-    if document.is_null() {
-        return Ok(());
-    }
-    let kind = document["kind"].as_str().ok_or("not a Kubernetes object: it has no kind")?.to_owned();
-    if kind.ends_with("List")
-        && let Some(items) = document.get_mut("items").and_then(Value::as_array_mut)
-    {
-        return items.drain(..).try_for_each(|item| collect(item, namespace, objects));
-    }
-    let meta = document["metadata"].as_object_mut().ok_or_else(|| format!("a {kind} has no metadata"))?;
-    if kind != "Namespace" && meta.get("namespace").is_none_or(|given| text(given).is_empty()) {
-        meta.insert("namespace".to_owned(), namespace.into());
-    }
-    objects.push(document);
-    Ok(())
-}
-
 /// A verdict for each workload, custom resource and, with catalog sync, Service.
 ///
 /// # Errors
 /// A chart value is invalid.
-pub fn check(install: &Install, objects: &[Value]) -> Result<Vec<Verdict>, String> {
-    let syncs = install.section("syncCatalog.enabled")?;
-    let sync = if syncs { Some(sync::Config::new(install)?).filter(|config| config.to_consul) } else { None };
-    let services = objects.iter().filter(|object| core_kind(object) == "Service");
-    let mut checker = Checker {
-        install,
-        services: Services::new(install, services.filter_map(|service| decode(service).ok())),
-        injector: Injector::new(install)?,
-        registry: registration::Cluster::new(registration::Settings::new(install, "")?),
-        namespaces: HashMap::new(),
-        accounts: HashMap::new(),
-    };
+pub fn check(install: &Install, objects: &[Manifest]) -> Result<Vec<Verdict>, InvalidValue> {
+    let mut checker = Checker::new(install)?;
     for object in objects {
-        let (meta, name) = (&object["metadata"], text(&object["metadata"]["name"]));
-        match core_kind(object) {
-            "Namespace" => drop(checker.namespaces.insert(name, decode(&meta["labels"]).unwrap_or_default())),
-            "ServiceAccount" => {
-                checker.accounts.entry(text(&meta["namespace"])).or_default().insert(name, meta);
-            }
-            "Service" => {
-                let service = decode::<Service>(object).ok().as_ref().and_then(registration::KubeService::of);
-                checker.registry.set_service(&describe("", meta), service);
-            }
-            _ => {}
-        }
+        checker.remember(object);
     }
-    let mut verdicts = Vec::new();
-    for object in objects {
-        let (meta, mut warnings) = (&object["metadata"], Vec::new());
-        let result = if let Some(template) = pod_template(object) {
-            checker.workload(object, template, &mut warnings)
-        } else if let Some(result) = resources::check(object, install) {
-            result.map(|entry| (Outcome::Synced, entry))
-        } else if core_kind(object) == "Service" {
-            match (decode::<Service>(object), &sync) {
-                (Err(error), _) => Err(error),
-                (Ok(_), None) => continue,
-                (Ok(service), Some(config)) => {
-                    match sync::services::catalog_name(config, &service, text(&meta["namespace"])) {
-                        Ok(Some(name)) => Ok((Outcome::Synced, format!("catalog service {name}"))),
-                        Ok(None) => Ok((Outcome::Skipped, "catalog sync does not select it".to_owned())),
-                        Err(invalid) => Err(invalid.to_string()),
-                    }
-                }
-            }
-        } else {
-            continue;
-        };
-        let (outcome, detail) = result.unwrap_or_else(|reason| (Outcome::Refused, reason));
-        verdicts.push(Verdict { object: describe(text(&object["kind"]), meta), outcome, detail, warnings });
-    }
-    Ok(verdicts)
+    Ok(objects.iter().filter_map(|object| checker.verdict(object)).collect())
 }
+
+/// An outcome with its detail, or the reason for a refusal.
+type Prediction = Result<(Outcome, String), String>;
 
 struct Checker<'a> {
     install: &'a Install,
+    /// Set if Services are synced to the catalog.
+    sync: Option<sync::Config>,
     services: Services,
     injector: Injector,
     registry: registration::Cluster,
     /// Labels by namespace.
     namespaces: HashMap<&'a str, BTreeMap<String, String>>,
-    /// The metadata of ServiceAccounts, by namespace and name.
-    accounts: HashMap<&'a str, BTreeMap<&'a str, &'a Value>>,
+    /// By namespace and name.
+    accounts: HashMap<(&'a str, &'a str), &'a ServiceAccount>,
 }
 
-impl Checker<'_> {
-    fn workload(
-        &mut self,
-        object: &Value,
-        template: &Value,
-        warnings: &mut Vec<String>,
-    ) -> Result<(Outcome, String), String> {
-        let (meta, namespace) = (&object["metadata"], text(&object["metadata"]["namespace"]));
-        let pod: Pod = decode(template)?;
-        if items(&template["spec"]["containers"]).len() == 0 {
-            return Err("the pod has no containers".to_owned());
+impl<'a> Checker<'a> {
+    fn new(install: &'a Install) -> Result<Self, InvalidValue> {
+        let syncs: bool = install.section("syncCatalog.enabled").map_err(InvalidValue)?;
+        let sync = syncs.then(|| sync::Config::new(install)).transpose().map_err(InvalidValue)?;
+        let settings = registration::Settings::new(install, "").map_err(InvalidValue)?;
+        Ok(Self {
+            install,
+            sync: sync.filter(|config| config.to_consul),
+            services: Services::new(install, []),
+            injector: Injector::new(install)?,
+            registry: registration::Cluster::new(settings),
+            namespaces: HashMap::new(),
+            accounts: HashMap::new(),
+        })
+    }
+
+    /// Stores an object that the verdicts of workloads depend on.
+    fn remember(&mut self, object: &'a Manifest) {
+        let Manifest { namespace, name, .. } = object;
+        match &object.content {
+            Content::Namespace(found) => {
+                self.namespaces.insert(name, found.metadata.labels.clone().unwrap_or_default());
+            }
+            Content::Account(account) => {
+                self.accounts.insert((namespace, name), account);
+            }
+            Content::Service(service) => {
+                self.registry
+                    .set_service(&format!("{namespace}/{name}"), registration::KubeService::of(service));
+                self.services.extend([Service::clone(service)]);
+            }
+            _ => {}
         }
-        let mut outer =
-            meta["annotations"].as_object().into_iter().flat_map(|annotations| annotations.keys());
-        if object["kind"] != "Pod"
-            && let Some(key) = outer
-                .find(|key| key.starts_with(PREFIX) && template["metadata"]["annotations"][key].is_null())
-        {
-            warnings.push(format!(
-                "{key} has no effect on the {}: put it in the pod template",
-                text(&object["kind"])
-            ));
-        }
-        let account_name = template["spec"]["serviceAccountName"].as_str().unwrap_or(DEFAULT);
-        let accounts = self.accounts.get(namespace);
-        let account = accounts.and_then(|accounts| accounts.get(account_name));
+    }
+
+    fn verdict(&mut self, object: &Manifest) -> Option<Verdict> {
+        let Manifest { kind, namespace, name, content } = object;
+        let mut warnings = Vec::new();
+        let prediction = match content {
+            Content::Pod(pod) => self.workload(object, pod, &mut warnings),
+            Content::Owner(owner) => {
+                let pod = owner.pod();
+                warnings.extend(misplaced_annotation(kind, owner, &pod));
+                self.workload(object, &pod, &mut warnings)
+            }
+            Content::Service(service) => {
+                match sync::services::catalog_name(self.sync.as_ref()?, service, namespace) {
+                    Ok(Some(name)) => Ok((Outcome::Synced, format!("catalog service {name}"))),
+                    Ok(None) => Ok((Outcome::Skipped, "catalog sync does not select it".to_owned())),
+                    Err(invalid) => Err(invalid.to_string()),
+                }
+            }
+            Content::Other(other) => {
+                resources::check(other, self.install)?.map(|entry| (Outcome::Synced, entry))
+            }
+            Content::Invalid(reason) => Err(reason.clone()),
+            _ => return None,
+        };
+        let (outcome, detail) = prediction.unwrap_or_else(|reason| (Outcome::Refused, reason));
+        let object =
+            if kind == "Namespace" { format!("{kind} {name}") } else { format!("{kind} {namespace}/{name}") };
+        Some(Verdict { object, outcome, detail, warnings })
+    }
+
+    fn workload(&mut self, object: &Manifest, pod: &Pod, warnings: &mut Vec<String>) -> Prediction {
+        let namespace = object.namespace.as_str();
+        let spec = pod.spec.as_ref().filter(|spec| !spec.containers.is_empty());
+        let spec = spec.ok_or("the pod has no containers")?;
+        let account_name = spec.service_account_name.as_deref().unwrap_or(DEFAULT);
+        let account = self.accounts.get(&(namespace, account_name));
+        let account_annotations =
+            Annotations(account.and_then(|account| account.metadata.annotations.as_ref()));
         if account.is_none() && account_name != DEFAULT {
             warnings.push(format!(
                 "ServiceAccount {account_name:?} is not in these files; unless it exists, Kubernetes creates no pods"
             ));
         }
         let target = Target {
-            pod: &pod,
+            pod,
             namespace,
             namespace_labels: self.namespaces.get(namespace),
-            account_service_name: account.and_then(|meta| meta["annotations"][key("service-name")].as_str()),
+            account_service_name: account_annotations.text("service-name"),
             quotas: None,
         };
         let decision = self.injector.decide(&target).map_err(|invalid| invalid.to_string())?;
         if self.install.section("connectInject.enabled") == Ok(Some(false)) {
             return Ok((Outcome::Skipped, "connectInject.enabled is false".to_owned()));
         }
-        if let Some(copy) = inject::admit_copy(&pod).map_err(|refusal| refusal.to_string())? {
+        if let Some(copy) = inject::admit_copy(pod).map_err(|refusal| refusal.to_string())? {
             warnings.extend(copy.warnings);
             return Ok((Outcome::Injected, self.register(copy.pod, object, warnings)?));
         }
         if !decision.inject {
-            warnings.extend(inject::unknown_keys(&pod));
+            warnings.extend(inject::unknown_keys(pod));
             return Ok((Outcome::Skipped, decision.reason));
         }
         let cluster = inject::Cluster {
@@ -198,13 +182,12 @@ impl Checker<'_> {
     fn register(
         &mut self,
         mut pod: Pod,
-        object: &Value,
+        object: &Manifest,
         warnings: &mut Vec<String>,
     ) -> Result<String, String> {
-        let (meta, address) = (&object["metadata"], || Some("192.0.2.1".to_owned()));
-        let suffix = if object["kind"] == "Pod" { "" } else { "-0" };
-        pod.metadata.name = Some(format!("{}{suffix}", text(&meta["name"])));
-        pod.metadata.namespace = Some(text(&meta["namespace"]).to_owned());
+        let address = || Some("192.0.2.1".to_owned());
+        let suffix = if object.kind == "Pod" { "" } else { "-0" };
+        pod.metadata.name = Some(format!("{}{suffix}", object.name));
         pod.spec.get_or_insert_default().node_name = Some("node".to_owned());
         pod.status = Some(PodStatus { pod_ip: address(), host_ip: address(), ..PodStatus::default() });
         let unserved = self.services.unserved_ports(&pod);
@@ -231,28 +214,10 @@ impl Checker<'_> {
     }
 }
 
-/// The kind of an object of the core API group.
-fn core_kind(object: &Value) -> &str {
-    if object["apiVersion"] == "v1" { text(&object["kind"]) } else { "" }
-}
-
-fn pod_template(object: &Value) -> Option<&Value> {
-    let group = text(&object["apiVersion"]).rsplit_once('/').map_or("", |(group, _)| group);
-    match (group, text(&object["kind"])) {
-        ("", "Pod") => Some(object),
-        ("", "ReplicationController")
-        | ("apps", "Deployment" | "StatefulSet" | "DaemonSet" | "ReplicaSet")
-        | ("batch", "Job") => Some(&object["spec"]["template"]),
-        ("batch", "CronJob") => Some(&object["spec"]["jobTemplate"]["spec"]["template"]),
-        _ => None,
-    }
-}
-
-/// Names the most common mistake, an unquoted value, which the decoder's error would not locate.
-fn decode<T: DeserializeOwned>(object: &Value) -> Result<T, String> {
-    let maps = ["annotations", "labels"].map(|field| object["metadata"][field].as_object());
-    if let Some((key, value)) = maps.into_iter().flatten().flatten().find(|(_, value)| !value.is_string()) {
-        return Err(format!("{key}: Kubernetes accepts only text; put {value} in quotes"));
-    }
-    T::deserialize(object.clone()).map_err(|e| format!("invalid manifest: {e}"))
+/// A warning if a mesh annotation is on a pod's owner instead of its template.
+fn misplaced_annotation(kind: &str, owner: &PodOwner, pod: &Pod) -> Option<String> {
+    let is_on_pod = |key: &str| pod.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(key));
+    let mut keys = owner.metadata.annotations.as_ref()?.keys();
+    let key = keys.find(|key| key.starts_with(PREFIX) && !is_on_pod(key))?;
+    Some(format!("{key} has no effect on the {kind}: put it in the pod template"))
 }

@@ -1,18 +1,17 @@
 //! Explains why a pod is not in the mesh, or why a workload has no pods.
 
-use super::{Finding, Log, describe, sidecars::settings, text};
+use super::{Finding, Log, objects::PodOwner, sidecars::settings};
 use crate::{
     annotations::{Annotations, MANAGED_BY, MANAGER, PREFIX},
-    inject::{self, Injector, Target},
+    inject::{self, Injector, InvalidValue, Target},
     install::Install,
     registration::Workload,
     sidecar::{ADMIN_PORT, Settings},
 };
 use k8s_openapi::{
-    api::core::v1::{Container, ContainerStatus, Pod},
+    api::core::v1::{Container, ContainerStatus, Event, Namespace, Pod},
     jiff::Timestamp,
 };
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 const RECREATE: &str =
@@ -53,9 +52,9 @@ pub struct Diagnoser<'a> {
     install: &'a Install,
     injector: Injector,
     injector_created: Option<Timestamp>,
-    namespace_labels: HashMap<&'a str, BTreeMap<String, String>>,
+    namespace_labels: HashMap<&'a str, &'a BTreeMap<String, String>>,
     /// The latest Warning Event of each reason, by the UID of its object.
-    warnings: BTreeMap<&'a str, BTreeMap<&'a str, &'a Value>>,
+    warnings: BTreeMap<&'a str, BTreeMap<&'a str, &'a Event>>,
     /// The UIDs of the pods that the controller refuses, if it has told them.
     refused: Option<BTreeSet<String>>,
 }
@@ -68,25 +67,20 @@ impl<'a> Diagnoser<'a> {
     pub fn new(
         install: &'a Install,
         injector_created: Option<Timestamp>,
-        namespaces: &'a [Value],
-        warnings: &'a [Value],
-    ) -> Result<Self, String> {
+        namespaces: &'a [Namespace],
+        warnings: &'a [Event],
+    ) -> Result<Self, InvalidValue> {
         let mut ordered: Vec<_> = warnings.iter().collect();
-        ordered.sort_by_key(|event| {
-            let times = [&event["series"]["lastObservedTime"], &event["lastTimestamp"], &event["eventTime"]];
-            times.into_iter().find_map(Value::as_str)
-        });
+        ordered.sort_by_key(|event| last_seen(event));
         let mut latest = BTreeMap::<_, BTreeMap<_, _>>::new();
         for event in ordered {
-            latest
-                .entry(text(&event["involvedObject"]["uid"]))
-                .or_default()
-                .insert(text(&event["reason"]), event);
+            if let (Some(uid), Some(reason)) = (&event.involved_object.uid, &event.reason) {
+                latest.entry(uid.as_str()).or_default().insert(reason.as_str(), event);
+            }
         }
-        let labels = namespaces.iter().map(|namespace| {
-            let meta = &namespace["metadata"];
-            (text(&meta["name"]), serde_json::from_value(meta["labels"].clone()).unwrap_or_default())
-        });
+        let labels = namespaces
+            .iter()
+            .filter_map(|Namespace { metadata, .. }| metadata.name.as_deref().zip(metadata.labels.as_ref()));
         let injector = Injector::new(install)?;
         Ok(Self {
             install,
@@ -196,34 +190,25 @@ impl<'a> Diagnoser<'a> {
     }
 
     /// The latest `FailedCreate` Event of each workload. Pass each with its workload to [`Self::workload`].
-    pub fn failed_creations(&self) -> impl Iterator<Item = &'a Value> {
+    pub fn failed_creations(&self) -> impl Iterator<Item = &'a Event> {
         self.warnings.values().filter_map(|events| events.get("FailedCreate").copied())
     }
 
     /// Why a ReplicaSet, StatefulSet, DaemonSet or Job cannot create its pods, if that is still so. Unless `expected` is set,
     /// workloads that have nothing to do with the mesh are passed over.
-    pub fn workload(&self, event: &Value, workload: &Value, expected: bool) -> Option<Finding> {
-        let (meta, spec, status) = (&workload["metadata"], &workload["spec"], &workload["status"]);
-        let count = |value: &Value| value.as_u64().unwrap_or_default();
-        let kind = text(&event["involvedObject"]["kind"]);
-        let lacks_pods = match kind {
-            "DaemonSet" => {
-                count(&status["currentNumberScheduled"]) < count(&status["desiredNumberScheduled"])
-            }
-            "Job" => count(&status["active"]) == 0 && status["conditions"].is_null(),
-            _ => count(&status["replicas"]) < count(&spec["replicas"]),
-        };
-        if !lacks_pods || meta["uid"] != event["involvedObject"]["uid"] {
+    pub fn workload(&self, event: &Event, workload: &PodOwner, expected: bool) -> Option<Finding> {
+        let meta = &workload.metadata;
+        let kind = event.involved_object.kind.as_deref()?;
+        if !workload.lacks_pods(kind) || meta.uid != event.involved_object.uid {
             return None;
         }
-        let namespace = text(&meta["namespace"]);
-        let mut pod: Pod = serde_json::from_value(spec["template"].clone()).ok()?;
-        pod.metadata.namespace = Some(namespace.to_owned());
+        let namespace = meta.namespace.as_deref()?;
+        let pod = workload.pod();
         let joins = self.injector.decide(&self.target(&pod)).map_or(true, |decision| decision.inject);
         if !(expected || joins || proxy_kind(&pod).is_some() || self.is_component(&pod)) {
             return None;
         }
-        let message = text(&event["message"]);
+        let message = event.message.as_deref().unwrap_or_default();
         let account =
             message.split_once("serviceaccount \"").and_then(|(_, rest)| rest.split_once("\" not found"));
         let (problem, remedy) = if let Some((account, _)) = account {
@@ -249,10 +234,9 @@ impl<'a> Diagnoser<'a> {
             };
             (format!("Kubernetes cannot create its pods: {message}"), remedy.to_owned())
         };
-        let owner = &meta["ownerReferences"][0];
-        let object = match owner["name"].as_str() {
-            Some(name) if owner["kind"] == "Deployment" => format!("Deployment {namespace}/{name}"),
-            _ => describe(kind, meta),
+        let object = match meta.owner_references.iter().flatten().find(|owner| owner.kind == "Deployment") {
+            Some(owner) => format!("Deployment {namespace}/{}", owner.name),
+            None => format!("{kind} {namespace}/{}", meta.name.as_deref()?),
         };
         Some(Finding::error(&object, problem, remedy))
     }
@@ -262,7 +246,7 @@ impl<'a> Diagnoser<'a> {
         Target {
             pod,
             namespace,
-            namespace_labels: self.namespace_labels.get(namespace),
+            namespace_labels: self.namespace_labels.get(namespace).copied(),
             account_service_name: None,
             quotas: None,
         }
@@ -275,7 +259,7 @@ impl<'a> Diagnoser<'a> {
     }
 
     fn warning(&self, pod: &Pod, reason: &str) -> Option<&'a str> {
-        self.warnings.get(pod.metadata.uid.as_deref()?)?.get(reason)?["message"].as_str()
+        self.warnings.get(pod.metadata.uid.as_deref()?)?.get(reason)?.message.as_deref()
     }
 
     fn not_injected(&self, pod: &Pod, object: &str, expected: bool) -> Option<Finding> {
@@ -394,6 +378,14 @@ impl<'a> Diagnoser<'a> {
         let log = has_run.then(|| Log { namespace: namespace.to_owned(), pod: name.to_owned(), container });
         Some(Finding { log, ..finding })
     }
+}
+
+/// Which of an Event's times is set depends on the API that it was written with.
+fn last_seen(event: &Event) -> Option<Timestamp> {
+    let of_series = event.series.as_ref().and_then(|series| Some(series.last_observed_time.as_ref()?.0));
+    let last = event.last_timestamp.as_ref().map(|time| time.0);
+    let first = event.event_time.as_ref().map(|time| time.0);
+    of_series.or(last).or(first)
 }
 
 /// The pod's init containers, then its other containers.

@@ -1,7 +1,9 @@
 //! Compares a pod that has transparent proxy with the Services that select it, by the rules of the registration controller.
 
 use super::{
-    Finding, pods,
+    Finding,
+    objects::Defaults,
+    pods,
     sidecars::{self, RECREATE},
 };
 use crate::{
@@ -10,7 +12,6 @@ use crate::{
     registration::{Cluster, KubeService, PodRef, Settings, Workload},
 };
 use k8s_openapi::api::core::v1::{Pod, Service};
-use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// The Services of a cluster, or of a set of manifests.
@@ -97,17 +98,15 @@ impl Services {
     pub fn undialable(
         &self,
         pod: &Pod,
-        service_defaults: &[Value],
-        proxy_defaults: &[Value],
+        service_defaults: &[Defaults],
+        proxy_defaults: &[Defaults],
     ) -> Vec<Finding> {
         let Ok(workload) = Workload::from_pod(pod) else { return Vec::new() };
         let Some((name, _)) = self.0.entry_point(&workload) else { return Vec::new() };
-        let own = service_defaults.iter().filter(|defaults| defaults["metadata"]["name"] == name.as_str());
+        let own = service_defaults.iter().filter(|defaults| defaults.metadata.name.as_deref() == Some(&name));
         let mut defaults = own.chain(proxy_defaults);
         let headless = self.0.headless(&workload);
-        if headless.is_empty()
-            || defaults.any(|one| one["spec"]["transparentProxy"]["dialedDirectly"] == true)
-        {
+        if headless.is_empty() || defaults.any(Defaults::is_dialed_directly) {
             return Vec::new();
         }
         let warning = |service| {

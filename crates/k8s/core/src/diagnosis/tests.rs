@@ -29,9 +29,21 @@ fn pod(patch: &Value) -> Pod {
     from_value(pod).unwrap()
 }
 
+fn decode<T: serde::de::DeserializeOwned>(objects: &[Value]) -> Vec<T> {
+    from_value(json!(objects)).unwrap()
+}
+
 fn diagnose<T>(events: &[Value], with: impl FnOnce(&mut Diagnoser<'_>) -> T) -> T {
     let namespaces = [json!({ "metadata": { "name": "meshed", "labels": { "connect-inject": "enabled" } } })];
-    with(&mut Diagnoser::new(&install(), "2025-01-02T00:00:00Z".parse().ok(), &namespaces, events).unwrap())
+    with(
+        &mut Diagnoser::new(
+            &install(),
+            "2025-01-02T00:00:00Z".parse().ok(),
+            &decode(&namespaces),
+            &decode(events),
+        )
+        .unwrap(),
+    )
 }
 
 fn assert_says(findings: &[Finding], words: &[&str]) {
@@ -104,7 +116,9 @@ fn a_failed_creation_counts_while_a_mesh_workload_lacks_pods() {
             "spec": { "replicas": 1, "template": { "metadata": { "annotations": { INJECT: inject } } } },
             "status": { "replicas": replicas },
         });
-        Vec::from_iter(diagnose(&[], |d| d.workload(&event, &workload, false)))
+        Vec::from_iter(diagnose(&[], |d| {
+            d.workload(&from_value(event).unwrap(), &from_value(workload).unwrap(), false)
+        }))
     };
     let missing = r#"error looking up service account shop/web-na: serviceaccount "web-na" not found"#;
     assert_says(&of(missing, 0, "true"), &["Deployment shop/web", "create serviceaccount web-na -n shop"]);
@@ -258,7 +272,11 @@ fn a_headless_service_needs_dialed_directly() {
         let service =
             from_value(json!({ "metadata": { "name": "front", "namespace": "shop" }, "spec": spec }));
         let pod = mesh_pod(&json!({ "redirect": {} }), None);
-        Services::new(&install(), [service.unwrap()]).undialable(&pod, of_services, of_proxies)
+        Services::new(&install(), [service.unwrap()]).undialable(
+            &pod,
+            &decode(of_services),
+            &decode(of_proxies),
+        )
     };
     let direct = |name| {
         [json!({ "metadata": { "name": name }, "spec": { "transparentProxy": { "dialedDirectly": true } } })]

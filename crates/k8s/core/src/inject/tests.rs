@@ -480,7 +480,7 @@ fn annotations_override_chart_values() {
 
 #[test]
 fn a_bad_chart_value_is_named() {
-    let error = |values| Injector::new(&Case::new(&[]).values(values).install).unwrap_err();
+    let error = |values| Injector::new(&Case::new(&[]).values(values).install).unwrap_err().to_string();
     assert!(
         error(json!({ "metrics": { "defaultEnabled": "yes" } }))
             .contains("connectInject.metrics.defaultEnabled")

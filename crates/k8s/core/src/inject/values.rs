@@ -5,6 +5,11 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
+/// A chart value that cannot be used. The message names it.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidValue(pub(crate) String);
+
 /// The section `connectInject`.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
