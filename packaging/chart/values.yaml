@@ -417,9 +417,12 @@ connectInject:
     resources:
       requests: {memory: null, cpu: null}
       limits: {memory: null, cpu: null}
+    # The sidecar's requests and limits in a Guaranteed pod that `resources` would make Burstable, as in {cpu: 250m, memory: 128Mi}.
+    guaranteedResources: {memory: null, cpu: null}
     lifecycle:
       defaultEnabled: true
       defaultEnableShutdownDrainListeners: true
+      # While this is 30, a native sidecar, whose application has already exited, waits only 1 s.
       defaultShutdownGracePeriodSeconds: 30
       defaultStartupGracePeriodSeconds: 0
       defaultGracefulPort: 20600

@@ -49,7 +49,7 @@ def pod(annotations: dict[str, str]) -> Json:
 
 def dry_run(cluster: Cluster, namespace: str, manifest: Json) -> subprocess.CompletedProcess[str]:
     """Passes a manifest through admission and validation without storing it."""
-    return cluster.run("kubectl", "create", "-n", namespace, "--dry-run=server", "-f-", stdin=json.dumps(manifest), check=False)
+    return cluster.run("kubectl", "create", "-n", namespace, "--dry-run=server", "-ojson", "-f-", stdin=json.dumps(manifest), check=False)
 
 
 @contextlib.contextmanager
@@ -127,6 +127,66 @@ def quota_admits_injected_containers(release: Release) -> None:
             container["resources"] = {"limits": {"cpu": "100m", "memory": "32Mi"}}
         done = dry_run(cluster, namespace, manifest)
         expect(done.returncode == 0, done.stderr)
+
+
+@scenario
+def pods_keep_their_qos_class_within_a_limit_range(release: Release) -> None:
+    """The API server admits the injected pod, in the class that it has without the mesh."""
+    cluster = release.cluster
+    with cluster.namespace("injection-range") as namespace:
+
+        def qos_class(manifest: Json) -> str:
+            done = dry_run(cluster, namespace, manifest)
+            expect(done.returncode == 0 and not done.stderr, done.stderr)
+            return str(json.loads(done.stdout)["status"]["qosClass"])
+
+        cluster.apply(namespace, ACCOUNT)
+        expect(qos_class(pod({})) == "BestEffort", "a pod without requests is not BestEffort")
+        shared = pod({})
+        shared["spec"]["resources"] = {"limits": {"cpu": "20m", "memory": "100Mi"}}
+        expect(qos_class(shared) == "Guaranteed", "a pod with its own limits is not Guaranteed")
+        item = {"type": "Container", "min": {"memory": "32Mi"}, "max": {"cpu": "1", "memory": "128Mi"}, "maxLimitRequestRatio": {"cpu": 2}}
+        cluster.apply(namespace, {"apiVersion": "v1", "kind": "LimitRange", "metadata": {"name": "bounds"}, "spec": {"limits": [item]}})
+        until("the defaults apply", lambda: qos_class(pod({"connect-inject": "false"})) == "Guaranteed")
+        expect(qos_class(pod({})) == "Guaranteed", "the sidecar changes the class")
+        burstable = pod({})
+        burstable["spec"]["containers"][0]["resources"] = {"requests": {"cpu": "600m"}}
+        expect(qos_class(burstable) == "Burstable", "the sidecar changes the class")
+
+
+@slow_scenario
+def changed_fields_are_reported_everywhere(release: Release) -> None:
+    """Admission, `check` and `status` give the same warnings."""
+    cluster = release.cluster
+    with cluster.namespace("injection-fields") as namespace:
+        spec = {"selector": {"app": "web"}, "ports": [{"port": 8080}], "internalTrafficPolicy": "Local"}
+        service = {"apiVersion": "v1", "kind": "Service", "metadata": {"name": "web"}, "spec": spec}
+        manifest = pod({})
+        manifest["metadata"]["labels"] = {"app": "web"}
+        manifest["spec"]["initContainers"][0]["name"] = "wait-for-db"
+        for container in manifest["spec"]["initContainers"] + manifest["spec"]["containers"]:
+            container["resources"] = {"limits": {"cpu": "100m", "memory": "32Mi"}}
+        cluster.apply(namespace, ACCOUNT, service)
+        for output in (
+            cluster.run("kubectl", "create", "-n", namespace, "-f-", stdin=json.dumps(manifest)).stderr,
+            release.cli("check", "-f", "-", stdin=json.dumps(service) + json.dumps(manifest)).stdout,
+            release.cli("status", "-n", namespace, check=False).stdout,
+        ):
+            expect(all(text in output for text in ("passes at once", "Burstable", "internalTrafficPolicy")), output)
+        until("the pod has an event", lambda: "MeshServiceField" in cluster.kubectl("get", "events", "-n", namespace))
+
+
+@slow_scenario
+def a_container_added_after_injection_becomes_ready(release: Release) -> None:
+    """The webhook sees an injected pod with another container, as it does after a later webhook."""
+    cluster = release.cluster
+    with cluster.namespace("injection-later") as namespace:
+        cluster.apply(namespace, ACCOUNT)
+        injected = json.loads(dry_run(cluster, namespace, pod({})).stdout)
+        added = json.loads(json.dumps(pod({})["spec"]["containers"][0]).replace("8080", "8081"))
+        injected["spec"]["containers"].append(added | {"name": "agent"})
+        cluster.kubectl("create", "-n", namespace, "-f-", stdin=json.dumps(injected))
+        cluster.wait(namespace, "pod/web")
 
 
 @scenario

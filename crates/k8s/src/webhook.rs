@@ -10,7 +10,10 @@ mod server;
 use crate::{audit::Metrics, component::Context, registration::Refused};
 use anyhow::Result;
 use arc_swap::ArcSwapOption;
-use k8s_core::inject::{Cluster, Injector};
+use k8s_core::{
+    inject::{Cluster, Injector},
+    install::Install,
+};
 use kube::api::{ApiResource, GroupVersionKind};
 use std::{sync::Arc, time::Duration};
 
@@ -19,6 +22,7 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// What requests are answered from. Background loops keep it current.
 struct State {
+    install: Arc<Install>,
     injector: Injector,
     kube: kube::Client,
     cluster: ArcSwapOption<Cluster>,
@@ -44,6 +48,7 @@ impl State {
 /// Serves the webhook, the probes, `metrics` and `refused`. The listeners are tasks of `context`, so they outlive SIGTERM briefly.
 pub(crate) async fn run(context: &Context, metrics: Metrics, refused: Refused) -> Result<()> {
     let state = Arc::new(State {
+        install: context.install.clone(),
         injector: Injector::new(&context.install)?,
         kube: context.kube.clone(),
         cluster: ArcSwapOption::empty(),

@@ -18,7 +18,7 @@
   resources: [serviceaccounts]
   verbs: [get, list, watch]
 {{- end }}
-# Injected containers get the requests and limits that a quota demands.
+# Injected containers get the requests and limits that quotas and LimitRanges demand.
 - apiGroups: [""]
   resources: [resourcequotas, limitranges]
   verbs: [list]

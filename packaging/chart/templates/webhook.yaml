@@ -42,6 +42,8 @@ webhooks:
       matchExpressions:
         - {key: app, operator: NotIn, values: [consul]}
     failurePolicy: {{ $c.failurePolicy }}
+    # Containers that later webhooks add need their probes rewritten too.
+    reinvocationPolicy: IfNeeded
     sideEffects: None
     admissionReviewVersions: [v1]
   {{- end }}

@@ -3,6 +3,7 @@
 pub mod audit;
 mod documents;
 pub mod envoy;
+mod fields;
 pub mod manifests;
 pub mod objects;
 pub mod pods;
@@ -57,6 +58,11 @@ pub struct Log {
 }
 
 impl Finding {
+    /// The problem and its remedy on one line.
+    pub fn message(&self) -> String {
+        format!("{} {}", self.problem, self.remedy)
+    }
+
     fn error(object: &str, problem: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self {
             severity: Severity::Error,

@@ -1,10 +1,12 @@
 //! Adds a sidecar to a pod.
 
 mod admission;
+mod application;
 mod containers;
 mod copies;
 mod dns;
 mod identity;
+mod insertion;
 mod keys;
 mod lifecycle;
 mod metrics;
@@ -12,18 +14,24 @@ mod probes;
 mod quota;
 mod reader;
 mod redirect;
+mod reinvocation;
+mod resources;
 mod selection;
+mod sizing;
 #[cfg(test)]
 mod tests;
 mod values;
 
 pub use crate::sidecar::INIT;
-pub use admission::{Refusal, Target};
+pub(crate) use admission::is_own_container;
+pub use admission::{Injection, Refusal, SIDECAR, Target};
 pub use copies::{COPY_REMEDY, admit_copy, has_sidecar, is_copy};
 pub use dns::Resolver;
 pub use keys::unknown_keys;
-pub(crate) use probes::hook_ports;
+pub(crate) use lifecycle::BEFORE_INIT;
+pub(crate) use probes::{hook_ports, unmoved_probe_ports};
 pub use quota::Quotas;
+pub(crate) use resources::{Qos, is_restartable};
 pub use selection::{Decision, is_injected};
 pub use values::InvalidValue;
 
@@ -32,19 +40,15 @@ use crate::{
     install::{Install, Log, NamespaceMapping, Servers},
     registration::Workload,
     sidecar::{MeshProxy, Settings},
-    upstreams::{self, Upstream},
+    upstreams,
 };
 use containers::Proxy;
-use json_patch::Patch;
-use k8s_openapi::api::core::v1::{Container, EnvVar, Pod, PodSpec};
+use k8s_openapi::api::core::v1::Pod;
 use lifecycle::Lifecycle;
 use reader::Reader;
 use serde_json::json;
-use std::{collections::BTreeSet, net::Ipv4Addr};
 use values::Values;
 
-/// The name of the sidecar container. In a multi-port pod, `-` and the service name follow.
-pub const SIDECAR: &str = "consul-dataplane";
 /// The annotation and label of an injected pod.
 const STATUS: &str = "connect-inject-status";
 /// The port of the sidecar's `/ready`. The proxy at position `i` of a multi-port pod adds `i`.
@@ -76,17 +80,6 @@ pub struct Cluster {
     pub resolver: Resolver,
     /// The CA certificate of the servers.
     pub ca_pem: Option<String>,
-}
-
-/// The result of injection.
-#[derive(Clone, Debug)]
-pub struct Injection {
-    /// The mutated pod.
-    pub pod: Pod,
-    /// The changes. Fields that [`Pod`] does not know are left alone.
-    pub patch: Patch,
-    /// Settings that have no effect or are likely to cause trouble.
-    pub warnings: Vec<String>,
 }
 
 impl Injector {
@@ -156,17 +149,24 @@ impl Injector {
         let tokens = identity::tokens(self, &reader, &services)?;
 
         let mut spec = reader.spec.clone();
-        let (version, first) = (cluster.minor_version, lifecycle.precedes_init_containers());
+        let names = resources::containers(&spec).map(|container| container.name.clone()).collect();
+        let batch = probes::Batch {
+            names: &names,
+            first_position: 0,
+            before_sidecar: lifecycle.init_containers_before_sidecar(&spec),
+        };
         let probes::Listeners { exposed, probes } = match &redirect {
-            Some(redirect) => probes::rewrite(&reader, &self.values, redirect, version, first, &mut spec)?,
+            Some(redirect) => {
+                probes::rewrite(&reader, &self.values, redirect, cluster.minor_version, &batch, &mut spec)?
+            }
             None => probes::Listeners::default(),
         };
         if let Some(redirect) = &mut redirect {
             redirect.exclude_inbound_ports.extend(probes.iter().map(|probe| probe.listener_port.to_string()));
         }
         let dns = dns::configure(self, &reader, cluster, redirect.is_some(), &mut spec)?;
-        add_upstream_variables(&upstreams, &mut spec);
-        lifecycle.delay_shutdown(&mut spec.containers);
+        let mut adapted = lifecycle.unadapted();
+        adapted.adapt(names, &upstreams, &mut spec);
         let ca_bundle = cluster.ca_pem.as_ref().map(|_| self.ca_bundle.as_str());
         containers::add_volumes(&reader, &tokens, ca_bundle, &mut spec)?;
 
@@ -195,9 +195,12 @@ impl Injector {
         };
         let proxies = Proxy::all(&settings, &services, tokens)?;
         containers::check_ports(&reader, &proxies, &upstreams)?;
-        let init = settings.redirect.as_ref().map(|_| proxies[0].init(self, &reader));
+        let init = settings.redirect.as_ref().map(|_| proxies[0].init(self));
         let sidecars = proxies.iter().map(|proxy| proxy.sidecar(self, &reader, &lifecycle));
-        let insertions = lifecycle.place(init, sidecars.collect::<Result<_, _>>()?, &spec);
+        let mut sidecars: Vec<_> = sidecars.collect::<Result<_, _>>()?;
+        adapted.write(&mut sidecars[0]);
+        let mut insertions = lifecycle.place(init, sidecars, &spec);
+        let violation = sizing::size(&reader, &self.values, &mut insertions)?;
 
         let (metadata, status) = (target.pod.metadata.clone(), target.pod.status.clone());
         let mut pod = Pod { metadata, spec: Some(spec), status };
@@ -205,8 +208,16 @@ impl Injector {
         if let Some(name) = of_account {
             pod.metadata.annotations.get_or_insert_default().insert(key("connect-service"), name.to_owned());
         }
-        let patch = insert(target.pod, &mut pod, insertions)?;
-        Ok(Injection { pod, patch, warnings: reader.into_warnings() })
+        let patch = insertion::insert(target.pod, &mut pod, insertions)?;
+        Ok(Injection { pod, patch, warnings: reader.into_warnings(), violation })
+    }
+
+    /// Adapts the containers that other webhooks have added since [`Self::inject`]. `None` if there are none.
+    ///
+    /// # Errors
+    /// They cannot be adapted. The pod can still run.
+    pub fn adapt_added(&self, target: &Target<'_>, cluster: &Cluster) -> Result<Option<Injection>, Refusal> {
+        reinvocation::adapt(&self.values, target, cluster.minor_version)
     }
 
     fn annotate(&self, reader: &Reader<'_>, settings: &Settings, exposed: &[probes::Exposed], pod: &mut Pod) {
@@ -249,40 +260,6 @@ impl Injector {
     }
 }
 
-/// Containers to insert into one of a pod's two lists.
-struct Insertion {
-    init: bool,
-    index: usize,
-    containers: Vec<Container>,
-}
-
-/// Inserts the containers into `pod`, and returns the patch from `before` to the result.
-///
-/// A diff compares lists by position, so it would move the fields that [`Pod`] does not know to another container.
-/// The diff is therefore taken first, and each insertion is an operation of its own.
-fn insert(before: &Pod, pod: &mut Pod, mut insertions: Vec<Insertion>) -> Result<Patch, Refusal> {
-    insertions.retain(|insertion| !insertion.containers.is_empty());
-    if insertions.iter().any(|insertion| insertion.init) {
-        pod.spec.get_or_insert_default().init_containers.get_or_insert_default();
-    }
-    let mut patch = json_patch::diff(&json!(before), &json!(pod));
-    let spec = pod.spec.get_or_insert_default();
-    for Insertion { init, index, containers } in insertions {
-        let (field, list) = match init {
-            true => ("initContainers", spec.init_containers.get_or_insert_default()),
-            false => ("containers", &mut spec.containers),
-        };
-        for (index, container) in (index..).zip(containers) {
-            let path = format!("/spec/{field}/{index}").parse();
-            let path = path.map_err(|e| Refusal::Spec(format!("cannot build the patch: {e}")))?;
-            let value = json!(container);
-            patch.0.push(json_patch::PatchOperation::Add(json_patch::AddOperation { path, value }));
-            list.insert(index, container);
-        }
-    }
-    Ok(patch)
-}
-
 fn mesh_proxy(reader: &Reader<'_>, values: &Values) -> Result<MeshProxy, Invalid> {
     const NAME: &str = "mesh-proxy";
     let Some(text) = reader.annotations.text(NAME) else { return Ok(values.mesh_proxy) };
@@ -294,36 +271,4 @@ fn envoy_args(reader: &Reader<'_>, values: &Values) -> Result<Vec<String>, Inval
     const NAME: &str = "envoy-extra-args";
     let text = reader.annotations.text(NAME).unwrap_or(&values.envoy_extra_args);
     shlex::split(text).ok_or_else(|| Invalid::new(NAME, format_args!("{text:?} has an unclosed quote")))
-}
-
-/// Gives every container the address of each upstream. A container's own variable wins, as does an earlier upstream.
-fn add_upstream_variables(upstreams: &[Upstream], spec: &mut PodSpec) {
-    let mut variables = Vec::new();
-    for upstream in upstreams.iter().filter(|upstream| !upstream.prepared_query) {
-        let dotted = upstream.written.to_ascii_uppercase().replace('-', "_");
-        let host = upstream.bind_address.filter(|ip| !ip.is_unspecified());
-        let host = host.unwrap_or(Ipv4Addr::LOCALHOST.into());
-        for name in [dotted.replace('.', "_"), dotted] {
-            // Before Kubernetes 1.32, any other name makes the pod invalid.
-            if !name.starts_with(|c: char| c.is_ascii_digit())
-                && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_' || c == '.')
-            {
-                variables.push((format!("{name}_CONNECT_SERVICE_HOST"), host.to_string()));
-                variables.push((format!("{name}_CONNECT_SERVICE_PORT"), upstream.port.to_string()));
-            }
-        }
-    }
-    if variables.is_empty() {
-        return;
-    }
-    for container in spec.init_containers.iter_mut().flatten().chain(&mut spec.containers) {
-        let env = container.env.get_or_insert_default();
-        let mut names: BTreeSet<String> = env.iter().map(|variable| variable.name.clone()).collect();
-        let new = variables.iter().filter(|(name, _)| names.insert(name.clone()));
-        env.extend(new.map(|(name, value)| EnvVar {
-            name: name.clone(),
-            value: Some(value.clone()),
-            value_from: None,
-        }));
-    }
 }

@@ -6,6 +6,7 @@
 mod accounts;
 mod cluster;
 mod gateway;
+mod ignored;
 mod ledger;
 mod naming;
 mod rows;

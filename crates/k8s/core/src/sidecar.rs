@@ -30,7 +30,7 @@ pub const CA_BUNDLE_DIR: &str = "/consul/ca-bundle";
 pub const CA_BUNDLE_KEY: &str = "ca.pem";
 /// The user and group of the sidecar. Its traffic is not redirected.
 pub const UID: u32 = 5995;
-/// The user of the init container if it needs no privileges. Pods run their own init containers as this user to bypass the proxy.
+/// The user of the init container if it needs no privileges. The CNI agent takes rules only from this user.
 pub const INIT_UID: u32 = 5996;
 /// The proxy's admin port, on loopback. The proxy at position `i` of a multi-port pod adds `i`.
 pub const ADMIN_PORT: u16 = 19000;

@@ -183,8 +183,8 @@ impl Inspection<'_> {
                 report.findings.extend(services.undialable(pod, of_services, of_proxies));
             }
             report.findings.extend(services.bypassed_ports(pod));
-            report.findings.extend(services.unserved_ports(pod));
-            report.findings.extend(services.failing_hooks(pod));
+            report.findings.extend(services.changed_fields(pod));
+            report.findings.extend(services.kubelet_requests(pod));
         }
         report.findings.extend(services.partial_selectors(&found));
         report.findings.extend(sidecars::problems(cluster, injector, &found).await);

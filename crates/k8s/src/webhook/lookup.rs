@@ -5,13 +5,16 @@
 
 use anyhow::{Context as _, Result, bail};
 use k8s_core::{annotations::Annotations, inject::Quotas};
-use k8s_openapi::api::core::v1::{LimitRange, Namespace, Pod, ResourceQuota, ServiceAccount};
+use k8s_openapi::api::core::v1::{LimitRange, Namespace, ResourceQuota, Service, ServiceAccount};
 use kube::{Api, api::ListParams};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::timeout;
 
 /// Below the API server's timeout of the webhook, after which `failurePolicy: Ignore` would admit the pod unchanged.
 const TIMEOUT: Duration = Duration::from_secs(8);
+/// Services are read only for warnings, which must not slow admission down much.
+const SERVICES_TIMEOUT: Duration = Duration::from_secs(2);
+const SERVICES_MAX: u32 = 200;
 
 /// Reads from one namespace.
 pub(super) struct Lookup<'a> {
@@ -42,20 +45,14 @@ impl<'a> Lookup<'a> {
         Ok(annotations.text("service-name").map(str::to_owned))
     }
 
-    /// The quotas, if they can matter to the pod. A failure is only logged, because the API server enforces them itself.
-    pub(super) async fn quotas(&self, pod: &Pod) -> Option<Quotas> {
-        pod.spec.as_ref().filter(|spec| Quotas::matter(spec))?;
+    /// The ResourceQuotas and LimitRanges. A failure is only logged, because the API server enforces them itself.
+    pub(super) async fn quotas(&self) -> Option<Quotas> {
         let read = async {
             let all = ListParams::default();
-            let quotas =
-                Api::<ResourceQuota>::namespaced(self.kube.clone(), self.namespace).list(&all).await?.items;
-            let ranges = match quotas.is_empty() {
-                true => Vec::new(),
-                false => {
-                    Api::<LimitRange>::namespaced(self.kube.clone(), self.namespace).list(&all).await?.items
-                }
-            };
-            Ok(Quotas { quotas, ranges })
+            let quotas = Api::<ResourceQuota>::namespaced(self.kube.clone(), self.namespace);
+            let ranges = Api::<LimitRange>::namespaced(self.kube.clone(), self.namespace);
+            let (quotas, ranges) = tokio::try_join!(quotas.list(&all), ranges.list(&all))?;
+            Ok(Quotas { quotas: quotas.items, ranges: ranges.items })
         };
         let warn = |error: &anyhow::Error| {
             tracing::warn!(
@@ -64,6 +61,17 @@ impl<'a> Lookup<'a> {
             );
         };
         bounded(read).await.inspect_err(warn).ok()
+    }
+
+    /// The first Services. A failure is only logged, because the registration controller posts the same warnings as events.
+    pub(super) async fn services(&self) -> Vec<Service> {
+        let api = Api::<Service>::namespaced(self.kube.clone(), self.namespace);
+        let first = ListParams::default().limit(SERVICES_MAX);
+        let read = async { anyhow::Ok(timeout(SERVICES_TIMEOUT, api.list(&first)).await??.items) };
+        read.await.unwrap_or_else(|error| {
+            tracing::warn!(namespace = self.namespace, "cannot read Services: {error:#}");
+            Vec::new()
+        })
     }
 }
 

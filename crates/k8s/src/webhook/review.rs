@@ -6,7 +6,8 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use json_patch::Patch;
 use k8s_core::{
     annotations::key,
-    inject::{Target, admit_copy, has_sidecar, is_injected, unknown_keys},
+    diagnosis::{Finding, services::Services},
+    inject::{Injection, Target, admit_copy, has_sidecar, is_injected, unknown_keys},
 };
 use k8s_openapi::api::core::v1::Pod;
 use serde::{Deserialize, Serialize};
@@ -63,6 +64,20 @@ struct Admitted {
     warnings: Vec<String>,
 }
 
+impl Admitted {
+    fn injected(injection: Injection, target: &Target<'_>, services: &Services) -> Self {
+        let Injection { mut pod, patch, mut warnings, violation } = injection;
+        // The API server has the last word: a quota's usage may have changed since it was read.
+        warnings.extend(violation);
+        pod.metadata.namespace = Some(target.namespace.to_owned());
+        if let Some(quotas) = target.quotas {
+            quotas.apply_defaults(pod.spec.get_or_insert_default());
+        }
+        warnings.extend(services.changed_fields(&pod).iter().map(Finding::message));
+        Self { patch: Some(patch), warnings }
+    }
+}
+
 /// The response to the review in `body`.
 ///
 /// # Errors
@@ -98,8 +113,9 @@ async fn admit(state: &State, request: &Request<'_>) -> Result<Admitted> {
     let lookup = Lookup::new(&state.kube, namespace)?;
     let account = pod.spec.as_ref().and_then(|spec| spec.service_account_name.as_deref());
     let account = account.filter(|name| !name.is_empty() && state.injector.checks_accounts());
-    let (labels, name, quotas) =
-        tokio::join!(lookup.labels(), lookup.service_name(account), lookup.quotas(&pod));
+    let (labels, name, quotas, services) =
+        tokio::join!(lookup.labels(), lookup.service_name(account), lookup.quotas(), lookup.services());
+    let services = Services::new(&state.install, services);
     let labels = labels?;
     let target = Target {
         pod: &pod,
@@ -116,7 +132,9 @@ async fn admit(state: &State, request: &Request<'_>) -> Result<Admitted> {
         let name = name?;
         let injection =
             state.injector.inject(&Target { account_service_name: name.as_deref(), ..target }, &cluster)?;
-        Admitted { patch: Some(injection.patch), warnings: injection.warnings }
+        Admitted::injected(injection, &target, &services)
+    } else if let Some(adapted) = adapt_added(state, &target, &services) {
+        adapted
     } else {
         // A misspelt `connect-inject` may be why the pod is not selected.
         let mut warnings = unknown_keys(&pod);
@@ -134,4 +152,16 @@ async fn admit(state: &State, request: &Request<'_>) -> Result<Admitted> {
         tracing::warn!(namespace, pod = name, warning, "admitted a pod with a warning");
     }
     Ok(admitted)
+}
+
+/// The answer if later webhooks have added containers. It is never a refusal, because the pod's author cannot change them.
+fn adapt_added(state: &State, target: &Target<'_>, services: &Services) -> Option<Admitted> {
+    let cluster = state.cluster.load_full()?;
+    match state.injector.adapt_added(target, &cluster) {
+        Ok(injection) => Some(Admitted::injected(injection?, target, services)),
+        Err(error) => {
+            let warning = format!("the containers of later webhooks are not adapted to the mesh: {error}");
+            Some(Admitted { patch: None, warnings: vec![warning] })
+        }
+    }
 }

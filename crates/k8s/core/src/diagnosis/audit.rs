@@ -80,7 +80,7 @@ impl Audit {
             pod: pod.clone(),
             warning: true,
             reason: reason.name(),
-            message: format!("{} {}", finding.problem, finding.remedy),
+            message: finding.message(),
         });
     }
 

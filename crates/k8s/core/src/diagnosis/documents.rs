@@ -1,7 +1,7 @@
 //! Decodes the documents of manifest files.
 
 use super::objects::PodOwner;
-use k8s_openapi::api::core::v1::{Namespace, Pod, Service, ServiceAccount};
+use k8s_openapi::api::core::v1::{LimitRange, Namespace, Pod, ResourceQuota, Service, ServiceAccount};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -37,6 +37,8 @@ pub(super) enum Content {
     Namespace(Box<Namespace>),
     Account(Box<ServiceAccount>),
     Service(Box<Service>),
+    Range(Box<LimitRange>),
+    Quota(Box<ResourceQuota>),
     Pod(Box<Pod>),
     Owner(Box<PodOwner>),
     /// Any other kind, including the custom resources.
@@ -108,6 +110,8 @@ fn decode(api_version: &str, kind: &str, written: Value) -> Content {
         ("", "Namespace") => Deserialize::deserialize(&document).map(Content::Namespace),
         ("", "ServiceAccount") => Deserialize::deserialize(&document).map(Content::Account),
         ("", "Service") => Deserialize::deserialize(&document).map(Content::Service),
+        ("", "LimitRange") => Deserialize::deserialize(&document).map(Content::Range),
+        ("", "ResourceQuota") => Deserialize::deserialize(&document).map(Content::Quota),
         ("", "Pod") => Deserialize::deserialize(&document).map(Content::Pod),
         ("", "ReplicationController")
         | ("apps", "Deployment" | "StatefulSet" | "DaemonSet" | "ReplicaSet")

@@ -2,14 +2,14 @@
 
 pub use super::documents::{Manifest, NotAnObject, collect};
 
-use super::{documents::Content, objects::PodOwner, services::Services};
+use super::{Finding, documents::Content, objects::PodOwner, services::Services};
 use crate::{
     annotations::{Annotations, PREFIX},
-    inject::{self, Injector, InvalidValue, Target},
+    inject::{self, Injector, InvalidValue, Quotas, Target},
     install::Install,
     registration, resources, sync,
 };
-use k8s_openapi::api::core::v1::{Pod, PodStatus, Service, ServiceAccount};
+use k8s_openapi::api::core::v1::{LimitRange, Pod, PodStatus, ResourceQuota, Service, ServiceAccount};
 use serde::Serialize;
 use std::collections::{BTreeMap, HashMap};
 use types::names::DEFAULT;
@@ -70,6 +70,8 @@ struct Checker<'a> {
     namespaces: HashMap<&'a str, BTreeMap<String, String>>,
     /// By namespace and name.
     accounts: HashMap<(&'a str, &'a str), &'a ServiceAccount>,
+    /// By namespace.
+    quotas: HashMap<&'a str, Quotas>,
 }
 
 impl<'a> Checker<'a> {
@@ -85,6 +87,7 @@ impl<'a> Checker<'a> {
             registry: registration::Cluster::new(settings),
             namespaces: HashMap::new(),
             accounts: HashMap::new(),
+            quotas: HashMap::new(),
         })
     }
 
@@ -102,6 +105,14 @@ impl<'a> Checker<'a> {
                 self.registry
                     .set_service(&format!("{namespace}/{name}"), registration::KubeService::of(service));
                 self.services.extend([Service::clone(service)]);
+            }
+            Content::Range(range) => {
+                self.quotas.entry(namespace).or_default().ranges.push(LimitRange::clone(range));
+            }
+            Content::Quota(quota) => {
+                // The usage in an exported quota may include these very workloads.
+                let unused = ResourceQuota { status: None, ..ResourceQuota::clone(quota) };
+                self.quotas.entry(namespace).or_default().quotas.push(unused);
             }
             _ => {}
         }
@@ -154,7 +165,7 @@ impl<'a> Checker<'a> {
             namespace,
             namespace_labels: self.namespaces.get(namespace),
             account_service_name: account_annotations.text("service-name"),
-            quotas: None,
+            quotas: self.quotas.get(namespace),
         };
         let decision = self.injector.decide(&target).map_err(|invalid| invalid.to_string())?;
         if self.install.section("connectInject.enabled") == Ok(Some(false)) {
@@ -175,6 +186,9 @@ impl<'a> Checker<'a> {
         };
         let injection = self.injector.preview(&target, &cluster).map_err(|refusal| refusal.to_string())?;
         warnings.extend(injection.warnings);
+        if let Some(violation) = injection.violation {
+            return Err(violation);
+        }
         Ok((Outcome::Injected, self.register(injection.pod, object, warnings)?))
     }
 
@@ -190,8 +204,10 @@ impl<'a> Checker<'a> {
         pod.metadata.name = Some(format!("{}{suffix}", object.name));
         pod.spec.get_or_insert_default().node_name = Some("node".to_owned());
         pod.status = Some(PodStatus { pod_ip: address(), host_ip: address(), ..PodStatus::default() });
-        let unserved = self.services.unserved_ports(&pod);
-        warnings.extend(unserved.iter().map(|finding| format!("{} {}", finding.problem, finding.remedy)));
+        if let Some(quotas) = self.quotas.get(object.namespace.as_str()) {
+            quotas.apply_defaults(pod.spec.get_or_insert_default());
+        }
+        warnings.extend(self.services.changed_fields(&pod).iter().map(Finding::message));
         self.registry.set_pod("", Some(registration::KubePod::of(&pod)));
         let registration = self.registry.registration("", None).map_err(|notice| notice.message)?;
         let registration = registration.ok_or("the pod would not be registered")?;

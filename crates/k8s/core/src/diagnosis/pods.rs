@@ -16,6 +16,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 const RECREATE: &str =
     "Recreate the pod, for example with `kubectl rollout restart`: sidecars are added at creation.";
+/// Parts of the messages with which Kubernetes refuses the total resources of a pod.
+const RESOURCE_REFUSALS: [&str; 3] = ["exceeded quota", " per Pod is ", "spec.resources"];
 
 /// `sidecar` or the kind of gateway, if the pod runs a proxy.
 pub fn proxy_kind(pod: &Pod) -> Option<&str> {
@@ -229,6 +231,8 @@ impl<'a> Diagnoser<'a> {
             } else if message.contains("must specify") && message.contains("consul-") {
                 "Let the connect-injector list resourcequotas and limitranges, or set connectInject.sidecarProxy.resources \
                  and connectInject.initContainer.resources."
+            } else if joins && RESOURCE_REFUSALS.iter().any(|words| message.contains(words)) {
+                "The sidecar counts towards the pod's totals. Raise the bound, or lower the resources of the pod or its sidecar."
             } else {
                 "Correct the cause; Kubernetes retries by itself."
             };

@@ -1,13 +1,14 @@
 //! Compares a pod that has transparent proxy with the Services that select it, by the rules of the registration controller.
 
 use super::{
-    Finding,
+    Finding, fields,
     objects::Defaults,
     pods,
     sidecars::{self, RECREATE},
 };
 use crate::{
-    inject::hook_ports,
+    annotations::PREFIX,
+    inject::{hook_ports, is_own_container, unmoved_probe_ports},
     install::Install,
     registration::{Cluster, KubeService, PodRef, Settings, Workload},
 };
@@ -121,14 +122,20 @@ impl Services {
         headless.into_iter().map(warning).collect()
     }
 
-    /// A warning for each HTTP lifecycle hook that the kubelet sends to the mTLS listener.
-    pub fn failing_hooks(&self, pod: &Pod) -> Vec<Finding> {
+    /// A warning for each HTTP lifecycle hook and probe that the kubelet sends to the mTLS listener.
+    pub fn kubelet_requests(&self, pod: &Pod) -> Vec<Finding> {
         let Ok(workload) = Workload::from_pod(pod) else { return Vec::new() };
         let (exposed, mut findings) = (self.0.exposed_ports(&workload), Vec::new());
-        for container in pod.spec.iter().flat_map(|spec| &spec.containers) {
-            let failing =
-                hook_ports(container).filter(|port| workload.redirects(*port) && !exposed.contains_key(port));
-            findings.extend(failing.map(|port| {
+        let is_redirected = |port: &u16| workload.redirects(*port) && !exposed.contains_key(port);
+        for container in pods::containers(pod).filter(|container| is_own_container(container)) {
+            findings.extend(unmoved_probe_ports(container).filter(is_redirected).map(|port| {
+                Finding::warning(
+                    &sidecars::object(&PodRef::of(pod)),
+                    format!("A probe of container {:?} reaches the mTLS listener instead of port {port}.", container.name),
+                    format!("Use an exec probe, or recreate the pod with {PREFIX}transparent-proxy-overwrite-probes on."),
+                )
+            }));
+            findings.extend(hook_ports(container).filter(is_redirected).map(|port| {
                 Finding::warning(
                     &sidecars::object(&PodRef::of(pod)),
                     format!(
@@ -142,10 +149,17 @@ impl Services {
         findings
     }
 
-    /// A warning for each port that a Service targets and the proxy does not forward to. Replicas get equal findings.
-    pub fn unserved_ports(&self, pod: &Pod) -> Vec<Finding> {
-        let ports = Workload::from_pod(pod).into_iter().flat_map(|workload| self.0.unserved_ports(&workload));
-        let object = |service| format!("Service {}/{service}", pods::names(pod).0);
-        ports.map(|port| Finding::warning(&object(port.service), port.problem, port.remedy)).collect()
+    /// A warning for each field of an injected pod, or of its Services, whose meaning the mesh changes. The webhook, `check` and
+    /// `status` all report these. The pod must have its namespace and the defaults of its LimitRanges.
+    pub fn changed_fields(&self, pod: &Pod) -> Vec<Finding> {
+        let Ok(workload) = Workload::from_pod(pod) else { return Vec::new() };
+        let exposed = self.0.exposed_ports(&workload);
+        let mut findings =
+            fields::changed(pod, &|port| workload.redirects(port) && !exposed.contains_key(&port));
+        for found in self.0.unserved_ports(&workload).into_iter().chain(self.0.ignored_fields(&workload)) {
+            let object = format!("Service {}/{}", pods::names(pod).0, found.service);
+            findings.push(Finding::warning(&object, found.problem, found.remedy));
+        }
+        findings
     }
 }

@@ -249,7 +249,7 @@ fn the_bypassed_ports_are_compared_with_the_services_in_both_directions() {
 fn a_service_that_targets_no_mesh_port_is_a_warning() {
     let of = |target, settings| {
         Services::new(&install(), [service("ClusterIP", "web", target)])
-            .unserved_ports(&mesh_pod(&settings, None))
+            .changed_fields(&mesh_pod(&settings, None))
     };
     let redirected = || json!({ "redirect": {}, "metrics": { "port": 20200 } });
     assert_says(
@@ -261,7 +261,7 @@ fn a_service_that_targets_no_mesh_port_is_a_warning() {
     }
     assert!(of(json!(8080), json!({})).is_empty());
     let exposed = Services::new(&install(), [service("NodePort", "web", json!(8080))]);
-    assert!(exposed.unserved_ports(&mesh_pod(&redirected(), None)).is_empty());
+    assert!(exposed.changed_fields(&mesh_pod(&redirected(), None)).is_empty());
     assert!(of(json!(8080), json!({ "redirect": { "excludeInboundPorts": ["8080"] } })).is_empty());
 }
 
@@ -343,4 +343,89 @@ fn a_pod_with_another_ca_or_a_lasting_outage_is_an_error() {
     };
     assert_says(&after(2), &["Warning", "for 2 s", "refused"]);
     assert_says(&after(60), &["Error", "Pod shop/web"]);
+}
+
+/// The verdict on a mesh pod with this spec, beside an object of the core API group.
+fn verdict(annotations: &[(&str, &str)], spec: &Value, kind: &str, other: Value) -> manifests::Verdict {
+    let mut pod = pod(
+        &json!({ "metadata": { "labels": { "app": "web" }, "annotations": { INJECT: "true" } }, "spec": spec }),
+    );
+    let all = annotations.iter().chain(&[("connect-service-port", "80")]);
+    pod.metadata
+        .annotations
+        .get_or_insert_default()
+        .extend(all.map(|(name, value)| (key(name), (*value).to_owned())));
+    let other = json!({ "apiVersion": "v1", "kind": kind, "metadata": { "name": "web" }, "spec": other });
+    let mut objects = Vec::new();
+    manifests::collect(json!({ "kind": "List", "items": [pod, other] }), "shop", &mut objects).unwrap();
+    manifests::check(&install(), &objects).unwrap().remove(0)
+}
+
+#[test]
+fn a_pod_field_that_changes_its_meaning_is_a_warning_until_its_remedy_is_applied() {
+    let waits =
+        json!({ "initContainers": [{ "name": "db", "args": ["until /bin/nc -z db 5432; do :; done"] }] });
+    let app = |field: &str, value: Value| json!({ "containers": [{ "name": "web", field: value }] });
+    let limits = vec![("sidecar-proxy-cpu-limit", "100m"), ("sidecar-proxy-memory-limit", "64Mi")];
+    for (spec, text, remedy) in [
+        (waits.clone(), "passes at once", vec![("sidecar-before-init-containers", "false")]),
+        (waits, "passes at once", vec![("sidecar-before-init-containers", "true")]),
+        (app("resources", json!({ "limits": { "cpu": 1, "memory": "1Gi" } })), "Burstable", limits),
+        (
+            app("ports", json!([{ "containerPort": 80, "hostPort": 81 }])),
+            "hostPort 81",
+            vec![("transparent-proxy-exclude-inbound-ports", "80")],
+        ),
+        (
+            app("securityContext", json!({ "runAsUser": 5996 })),
+            "5996",
+            vec![("transparent-proxy-exclude-uids", "5996")],
+        ),
+        (json!({ "os": { "name": "windows" } }), "Linux", vec![("connect-inject", "false")]),
+    ] {
+        let warnings = verdict(&[], &spec, "ConfigMap", json!({})).warnings;
+        assert!(matches!(&warnings[..], [one] if one.contains(text)), "{warnings:?}");
+        assert_eq!(verdict(&remedy, &spec, "ConfigMap", json!({})).warnings, [""; 0]);
+    }
+    let syncs = json!({ "initContainers": [{ "name": "copy", "args": ["rsync -nc a b"] }] });
+    assert_eq!(verdict(&[], &syncs, "ConfigMap", json!({})).warnings, [""; 0]);
+}
+
+#[test]
+fn a_service_field_of_kube_proxy_is_a_warning_if_calls_use_the_mesh() {
+    for (field, value) in [
+        ("internalTrafficPolicy", json!("Local")),
+        ("sessionAffinity", json!("ClientIP")),
+        ("trafficDistribution", json!("PreferClose")),
+        ("publishNotReadyAddresses", json!(true)),
+        ("externalIPs", json!(["192.0.2.7"])),
+    ] {
+        let warnings = |redirected, ip: &str| {
+            let spec = json!({ "selector": { "app": "web" }, "ports": [{ "port": 80 }], "clusterIP": ip, field: value });
+            verdict(&[("transparent-proxy", redirected)], &json!({}), "Service", spec).warnings.concat()
+        };
+        assert!(warnings("true", "").contains(field), "{field}");
+        assert_eq!([warnings("false", ""), warnings("true", "None")], ["", ""]);
+    }
+}
+
+#[test]
+fn a_pod_that_fits_only_without_its_sidecar_is_refused() {
+    let range = json!({ "limits": [{ "type": "Container", "default": { "memory": "1Gi" } }, { "type": "Pod", "max": { "memory": "1.5Gi" } }] });
+    let of =
+        |limit| verdict(&[("sidecar-proxy-memory-limit", limit)], &json!({}), "LimitRange", range.clone());
+    assert_eq!([of("").outcome, of("512Mi").outcome], [Outcome::Refused, Outcome::Injected]);
+    assert!(of("").detail.contains("total memory breaks a LimitRange's max of 1536Mi"));
+}
+
+#[test]
+fn a_probe_that_was_not_rewritten_is_a_warning() {
+    let of = |port: u16| {
+        let mut pod = mesh_pod(&json!({ "redirect": {} }), None);
+        pod.spec.as_mut().unwrap().containers[0].readiness_probe =
+            from_value(json!({ "grpc": { "port": port } })).ok();
+        Services::new(&install(), []).kubelet_requests(&pod)
+    };
+    assert_says(&of(8080), &["instead of port 8080"]);
+    assert!(of(20400).is_empty());
 }

@@ -1,9 +1,18 @@
-//! The pod that is being admitted, and the reasons to refuse it.
+//! The pod that is being admitted, and what becomes of it.
 
 use super::quota::Quotas;
-use crate::annotations::Invalid;
-use k8s_openapi::api::core::v1::Pod;
+use crate::{annotations::Invalid, sidecar::INIT};
+use json_patch::Patch;
+use k8s_openapi::api::core::v1::{Container, Pod};
 use std::collections::BTreeMap;
+
+/// The name of the sidecar container. In a multi-port pod, `-` and the service name follow.
+pub const SIDECAR: &str = "consul-dataplane";
+
+/// Whether a container is the pod's own, as opposed to one that the injector adds.
+pub(crate) fn is_own_container(container: &Container) -> bool {
+    container.name != INIT && !container.name.starts_with(SIDECAR)
+}
 
 /// A pod to be created, and its surroundings.
 #[derive(Clone, Copy, Debug)]
@@ -18,6 +27,19 @@ pub struct Target<'a> {
     pub account_service_name: Option<&'a str>,
     /// The quotas of the namespace, if they are known.
     pub quotas: Option<&'a Quotas>,
+}
+
+/// The result of injection.
+#[derive(Clone, Debug)]
+pub struct Injection {
+    /// The mutated pod.
+    pub pod: Pod,
+    /// The changes. Fields that [`Pod`] does not know are left alone.
+    pub patch: Patch,
+    /// Settings that have no effect or are likely to cause trouble.
+    pub warnings: Vec<String>,
+    /// Why the API server will refuse the pod, if the resources of the injected containers are the cause.
+    pub violation: Option<String>,
 }
 
 /// Why a pod cannot join the mesh.

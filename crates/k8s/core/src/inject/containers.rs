@@ -1,11 +1,8 @@
 //! Builds the injected containers and their volumes.
 
 use super::{
-    INIT, Injector, READY_PORT, Refusal, SIDECAR,
-    identity::Token,
-    lifecycle::Lifecycle,
-    reader::Reader,
-    values::{Quantity, Resources},
+    INIT, Injector, READY_PORT, Refusal, SIDECAR, admission::is_own_container, identity::Token,
+    lifecycle::Lifecycle, reader::Reader,
 };
 use crate::{
     annotations::Invalid,
@@ -16,13 +13,9 @@ use crate::{
     upstreams::{self, Upstream},
 };
 use json_patch::PatchOperation;
-use k8s_openapi::{
-    api::core::v1::{
-        Capabilities, ConfigMapVolumeSource, Container, ContainerPort, EmptyDirVolumeSource, EnvVar,
-        EnvVarSource, ObjectFieldSelector, PodSpec, ResourceRequirements, SeccompProfile, SecurityContext,
-        Volume, VolumeMount,
-    },
-    apimachinery::pkg::api::resource,
+use k8s_openapi::api::core::v1::{
+    Capabilities, ConfigMapVolumeSource, Container, ContainerPort, EmptyDirVolumeSource, EnvVar,
+    EnvVarSource, ObjectFieldSelector, PodSpec, SeccompProfile, SecurityContext, Volume, VolumeMount,
 };
 use mesh::redirect::DEFAULT_OUTBOUND_PORT;
 use serde::{Serialize, de::DeserializeOwned};
@@ -73,9 +66,8 @@ impl Proxy {
     }
 
     /// The init container that redirects traffic.
-    pub(super) fn init(&self, injector: &Injector, reader: &Reader<'_>) -> Container {
-        let resources = injector.values.init_container.resources.clone();
-        let mut container = self.container(injector, reader, INIT.to_owned(), "connect-init", resources);
+    pub(super) fn init(&self, injector: &Injector) -> Container {
+        let mut container = self.container(injector, INIT.to_owned(), "connect-init");
         if self.settings.cni {
             container.security_context = Some(security_context(INIT_UID, &[]));
             return container;
@@ -100,8 +92,7 @@ impl Proxy {
             Some(_) => format!("{SIDECAR}-{position}"),
             None => SIDECAR.to_owned(),
         };
-        let resources = sidecar_resources(reader, &injector.values.sidecar_proxy.resources)?;
-        let mut container = self.container(injector, reader, name, "sidecar", resources);
+        let mut container = self.container(injector, name, "sidecar");
         container.security_context = Some(security_context(UID, &[]));
         if !self.settings.probes.is_empty() {
             let probes = variable(PROBES_VARIABLE, json!(self.settings.probes).to_string());
@@ -124,17 +115,7 @@ impl Proxy {
         Ok(container)
     }
 
-    fn container(
-        &self,
-        injector: &Injector,
-        reader: &Reader<'_>,
-        name: String,
-        command: &str,
-        mut resources: Resources,
-    ) -> Container {
-        if let Some(quotas) = reader.target.quotas {
-            quotas.complete(reader.spec, &mut resources);
-        }
+    fn container(&self, injector: &Injector, name: String, command: &str) -> Container {
         let field = |(name, path): (&str, &str)| EnvVar {
             name: name.to_owned(),
             value: None,
@@ -144,11 +125,6 @@ impl Proxy {
             }),
         };
         let settings = variable(VARIABLE, json!(self.settings).to_string());
-        let quantities = |all: &BTreeMap<String, Quantity>| {
-            let all =
-                all.iter().map(|(name, quantity)| (name.clone(), resource::Quantity(quantity.0.clone())));
-            Some(all.collect::<BTreeMap<_, _>>()).filter(|all| !all.is_empty())
-        };
         let ca_bundle = self.settings.ca_pem.as_ref().map(|_| VolumeMount {
             name: CA_BUNDLE_VOLUME.to_owned(),
             mount_path: CA_BUNDLE_DIR.to_owned(),
@@ -164,11 +140,6 @@ impl Proxy {
             volume_mounts: Some(
                 [shared_mount()].into_iter().chain(self.token.clone()).chain(ca_bundle).collect(),
             ),
-            resources: Some(ResourceRequirements {
-                requests: quantities(&resources.requests),
-                limits: quantities(&resources.limits),
-                claims: None,
-            }),
             termination_message_policy: Some("FallbackToLogsOnError".to_owned()),
             ..Default::default()
         }
@@ -205,7 +176,7 @@ pub(super) fn check_conflicts(spec: &PodSpec) -> Result<(), Refusal> {
                 "container {name:?} has runAsUser {UID}, which is reserved for the sidecar"
             )));
         }
-        if name == INIT || name.starts_with(SIDECAR) {
+        if !is_own_container(container) {
             return Err(Refusal::Spec(format!("the container name {name:?} is reserved for the sidecar")));
         }
     }
@@ -322,20 +293,6 @@ fn json_list<T: DeserializeOwned + Serialize>(reader: &Reader<'_>, name: &str) -
         Ok(item)
     };
     written.iter().enumerate().map(decode).collect()
-}
-
-fn sidecar_resources(reader: &Reader<'_>, chart: &Resources) -> Result<Resources, Invalid> {
-    let mut resources = chart.clone();
-    for (kind, quantities) in [("request", &mut resources.requests), ("limit", &mut resources.limits)] {
-        for resource in ["cpu", "memory"] {
-            let name = format!("sidecar-proxy-{resource}-{kind}");
-            if let Some(text) = reader.annotations.text(&name) {
-                let quantity = Quantity::parse(text).map_err(|reason| Invalid::new(&name, reason))?;
-                quantities.insert(resource.to_owned(), quantity);
-            }
-        }
-    }
-    Ok(resources)
 }
 
 fn security_context(user: u32, capabilities: &[&str]) -> SecurityContext {

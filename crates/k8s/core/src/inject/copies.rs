@@ -56,5 +56,5 @@ pub fn admit_copy(before: &Pod) -> Result<Option<Injection>, Refusal> {
     let warning =
         "this copy of a mesh pod can call its upstreams, but stays unready so that it gets no traffic";
     let patch = json_patch::diff(&json!(before), &json!(pod));
-    Ok(Some(Injection { pod, patch, warnings: vec![warning.to_owned()] }))
+    Ok(Some(Injection { pod, patch, warnings: vec![warning.to_owned()], violation: None }))
 }

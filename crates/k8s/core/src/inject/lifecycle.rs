@@ -1,19 +1,25 @@
 //! The order in which the sidecar and the application start and stop, and the sidecar's probes.
 
-use super::{Cluster, Insertion, reader::Reader, values::Values};
+use super::{
+    Cluster,
+    application::{Adapted, DEFAULT_GRACE_SECONDS, delay_shutdown},
+    insertion::Insertion,
+    reader::Reader,
+    values::Values,
+};
 use crate::{
-    annotations::Invalid,
+    annotations::{Invalid, PREFIX},
     sidecar::{self, INBOUND_PORT, Settings},
 };
 use k8s_openapi::{
     api::core::v1::{
-        Container, ExecAction, HTTPGetAction, LifecycleHandler, PodSpec, Probe, SleepAction, TCPSocketAction,
+        Container, ExecAction, HTTPGetAction, LifecycleHandler, PodSpec, Probe, TCPSocketAction,
     },
     apimachinery::pkg::util::intstr::IntOrString,
 };
 
 const NATIVE: &str = "enable-consul-dataplane-as-sidecar";
-const BEFORE_INIT: &str = "sidecar-before-init-containers";
+pub(crate) const BEFORE_INIT: &str = "sidecar-before-init-containers";
 const DELAY: &str = "app-shutdown-delay-seconds";
 const SHUTDOWN_GRACE: &str = "sidecar-proxy-lifecycle-shutdown-grace-period-seconds";
 const STARTUP_GRACE: &str = "sidecar-proxy-lifecycle-startup-grace-period-seconds";
@@ -31,6 +37,8 @@ const PROBE: [&str; 4] = [
 const NATIVE_SINCE: u32 = 29;
 /// The first minor version of Kubernetes in which the `sleep` hook is on by default.
 const SLEEP_SINCE: u32 = 30;
+/// How long a native sidecar, whose application has exited, waits by default for the last responses to be sent.
+const NATIVE_GRACE_SECONDS: u32 = 1;
 
 pub(super) struct Lifecycle {
     pub(super) settings: sidecar::Lifecycle,
@@ -38,6 +46,8 @@ pub(super) struct Lifecycle {
     first: bool,
     /// The seconds between the pod's deletion and SIGTERM.
     delay: i64,
+    /// Whether the pod's author has set the delay, and so has allowed for it in the grace period.
+    is_delay_explicit: bool,
     /// The timing of the startup probe, if there is one.
     startup: Option<Probe>,
     liveness_failure_seconds: u16,
@@ -58,9 +68,11 @@ impl Lifecycle {
         };
         let drain = annotations.boolean(DRAIN[0])?.or(annotations.boolean(DRAIN[1])?);
         let mut settings = sidecar::Lifecycle {
-            shutdown_grace_seconds: annotations
-                .number(SHUTDOWN_GRACE)?
-                .unwrap_or(chart.default_shutdown_grace_period_seconds),
+            shutdown_grace_seconds: shutdown_grace(
+                reader,
+                chart.default_shutdown_grace_period_seconds,
+                native,
+            )?,
             startup_grace_seconds: annotations
                 .number(STARTUP_GRACE)?
                 .unwrap_or(chart.default_startup_grace_period_seconds),
@@ -102,6 +114,7 @@ impl Lifecycle {
             settings,
             first: if native { before_init } else { enabled },
             delay: delay(reader, default_delay, cluster)?,
+            is_delay_explicit: annotations.text(DELAY).is_some(),
             startup: startup_probe(reader, values, native)?,
             liveness_failure_seconds: annotations
                 .number("sidecar-proxy-liveness-failure-seconds")?
@@ -110,22 +123,15 @@ impl Lifecycle {
         })
     }
 
-    /// Whether the sidecar starts before the pod's own init containers.
-    pub(super) fn precedes_init_containers(&self) -> bool {
-        self.settings.native && self.first
+    /// How many of the pod's own init containers start before the sidecar.
+    pub(super) fn init_containers_before_sidecar(&self, spec: &PodSpec) -> usize {
+        if self.settings.native && self.first { 0 } else { spec.init_containers.as_ref().map_or(0, Vec::len) }
     }
 
-    /// Keeps containers without a `preStop` hook running until clients have learned that the pod is terminating.
-    pub(super) fn delay_shutdown(&self, containers: &mut [Container]) {
-        if self.delay == 0 {
-            return;
-        }
-        for container in containers {
-            container.lifecycle.get_or_insert_default().pre_stop.get_or_insert_with(|| LifecycleHandler {
-                sleep: Some(SleepAction { seconds: self.delay }),
-                ..Default::default()
-            });
-        }
+    /// The record of a pod before any of its containers is adapted.
+    pub(super) fn unadapted(&self) -> Adapted {
+        let extension = if self.is_delay_explicit { 0 } else { self.delay };
+        Adapted { delay: self.delay, extension, ..Adapted::default() }
     }
 
     /// Sets the restart policy, probes and hooks of a sidecar.
@@ -159,7 +165,7 @@ impl Lifecycle {
             return;
         }
         // The kubelet signals a classic sidecar together with the application.
-        self.delay_shutdown(std::slice::from_mut(sidecar));
+        delay_shutdown(sidecar, self.delay);
         if lifecycle.startup_grace_seconds > 0 {
             // The kubelet starts the next container when this hook returns. A failed hook would restart the sidecar.
             let script = "curl -s -o /dev/null --noproxy '*' --retry \"$1\" --retry-delay 1 --retry-connrefused \
@@ -205,8 +211,23 @@ fn too_old(name: &str, since: u32, cluster: &Cluster) -> Invalid {
     )
 }
 
+fn shutdown_grace(reader: &Reader<'_>, chart: u32, native: bool) -> Result<u32, Invalid> {
+    let Some(seconds) = reader.annotations.number::<u32>(SHUTDOWN_GRACE)? else {
+        // A peer that keeps a half-closed connection open would otherwise hold up every Job.
+        let is_default = chart == sidecar::Lifecycle::default().shutdown_grace_seconds;
+        return Ok(if native && is_default { NATIVE_GRACE_SECONDS } else { chart });
+    };
+    let of_pod = reader.spec.termination_grace_period_seconds.unwrap_or(DEFAULT_GRACE_SECONDS);
+    if i64::from(seconds) > of_pod {
+        reader.warn(format_args!(
+            "{PREFIX}{SHUTDOWN_GRACE} is cut short by the pod's terminationGracePeriodSeconds, {of_pod}"
+        ));
+    }
+    Ok(seconds)
+}
+
 fn delay(reader: &Reader<'_>, default: u16, cluster: &Cluster) -> Result<i64, Invalid> {
-    let grace = reader.spec.termination_grace_period_seconds.unwrap_or(30).max(0);
+    let grace = reader.spec.termination_grace_period_seconds.unwrap_or(DEFAULT_GRACE_SECONDS).max(0);
     let supported = cluster.minor_version >= SLEEP_SINCE;
     match reader.annotations.number::<u16>(DELAY)?.map(i64::from) {
         Some(0) => Ok(0),
@@ -216,7 +237,7 @@ fn delay(reader: &Reader<'_>, default: u16, cluster: &Cluster) -> Result<i64, In
             format_args!("{seconds} must be less than the pod's terminationGracePeriodSeconds, {grace}"),
         )),
         Some(seconds) => Ok(seconds),
-        // The application keeps at least half of its grace period.
+        // A pod with a short grace period is meant to stop quickly.
         None if supported => Ok(i64::from(default).min(grace / 2)),
         None => Ok(0),
     }

@@ -2,7 +2,7 @@
 //! always fails and a connection always succeeds.
 
 use super::{
-    Refusal,
+    admission::Refusal,
     reader::{Reader, named_port},
     redirect::{INBOUND_PORTS, OVERWRITE_PROBES, port_range},
     values::Values,
@@ -18,7 +18,8 @@ use k8s_openapi::{
     api::core::v1::{Container, HTTPGetAction, PodSpec, Probe},
     apimachinery::pkg::util::intstr::IntOrString,
 };
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 type ProbeField = fn(&mut Container) -> &mut Option<Probe>;
 
@@ -32,13 +33,13 @@ const CONTAINERS_MAX: u16 = 100;
 const GRPC_PATH: &str = "/grpc.health.v1.Health/Check";
 
 /// An entry of the proxy's `Expose.Paths`.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Exposed {
     listener_port: u16,
     local_path_port: u16,
-    path: &'static str,
-    protocol: &'static str,
+    path: String,
+    protocol: String,
 }
 
 /// The listeners that rewritten probes need.
@@ -48,6 +49,15 @@ pub(super) struct Listeners {
     pub(super) exposed: Vec<Exposed>,
     /// Those of the sidecar, which runs all other probes.
     pub(super) probes: Vec<probe::Probe>,
+}
+
+/// The containers whose probes are rewritten in one admission.
+pub(super) struct Batch<'a> {
+    pub(super) names: &'a BTreeSet<String>,
+    /// The position of the first of them. Earlier admissions have used the lower ones.
+    pub(super) first_position: usize,
+    /// How many of the pod's init containers start before the sidecar.
+    pub(super) before_sidecar: usize,
 }
 
 enum Check {
@@ -62,7 +72,7 @@ pub(super) fn rewrite(
     values: &Values,
     redirect: &Redirect,
     minor_version: u32,
-    precedes_init_containers: bool,
+    batch: &Batch<'_>,
     spec: &mut PodSpec,
 ) -> Result<Listeners, Refusal> {
     let overwrite = reader.annotations.boolean(OVERWRITE_PROBES)?;
@@ -80,8 +90,9 @@ pub(super) fn rewrite(
     let mut listeners = Listeners::default();
     let first_init = spec.containers.len();
     let containers = spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten());
-    for (position, container) in containers.enumerate() {
-        let starts_first = position >= first_init && !precedes_init_containers;
+    let selected = containers.enumerate().filter(|(_, container)| batch.names.contains(&container.name));
+    for (position, (index, container)) in (batch.first_position..).zip(selected) {
+        let starts_first = (first_init..first_init + batch.before_sidecar).contains(&index);
         for (kind, first_port, field) in KINDS {
             let Some(mut probe) = field(container).take() else { continue };
             let what = format!("the {kind} probe of container {:?}", container.name);
@@ -121,6 +132,13 @@ pub(crate) fn hook_ports(container: &Container) -> impl Iterator<Item = u16> {
         .filter_map(|http| resolve(container, &http.port).ok())
 }
 
+/// The pod's ports that a container's probes connect to, other than the listeners for rewritten probes.
+pub(crate) fn unmoved_probe_ports(container: &Container) -> impl Iterator<Item = u16> {
+    let probes = [&container.liveness_probe, &container.readiness_probe, &container.startup_probe];
+    let ports = probes.into_iter().flatten().filter_map(|probe| Some(check(container, probe, 0).ok()??.0));
+    ports.filter(|port| !KINDS.iter().any(|(_, first, _)| (*first..first + CONTAINERS_MAX).contains(port)))
+}
+
 impl Listeners {
     /// Adds a listener for a probe of `port`, and points the probe at it.
     fn take_over(&mut self, probe: &mut Probe, check: Check, port: u16, listener_port: u16) {
@@ -132,8 +150,8 @@ impl Listeners {
                 self.exposed.push(Exposed {
                     listener_port,
                     local_path_port: port,
-                    path: GRPC_PATH,
-                    protocol: "http2",
+                    path: GRPC_PATH.to_owned(),
+                    protocol: "http2".to_owned(),
                 });
                 return;
             }

@@ -1,6 +1,6 @@
 //! Reads the settings of traffic redirection.
 
-use super::{Refusal, reader::Reader, values::Values};
+use super::{admission::Refusal, reader::Reader, values::Values};
 use crate::{
     annotations::{Invalid, PREFIX},
     sidecar::{Redirect, redirect::Exclusions},

@@ -1,3 +1,5 @@
+mod model;
+
 use super::*;
 use crate::{
     install::Login,
@@ -652,7 +654,7 @@ fn injected_containers_get_only_what_a_quota_demands() {
     assert_eq!(sidecar(case(), limits(), json!({ "type": "Container", "default": both })), json!({}));
     let large = Case::new(&[("sidecar-proxy-cpu-request", "0.6")]).app(own.clone());
     let range = json!({ "type": "Container", "defaultRequest": { "memory": "1Gi" } });
-    assert_eq!(sidecar(large, limits(), range)["limits"], json!({ "cpu": "0.6", "memory": "1Gi" }));
+    assert_eq!(sidecar(large, limits(), range)["limits"], json!({ "cpu": "600m", "memory": "1Gi" }));
 }
 
 #[test]
@@ -666,4 +668,56 @@ fn with_the_cni_plugin_the_init_container_is_unprivileged() {
     assert!(case().spec(json!({ "hostUsers": false })).refused().contains("hostUsers"));
     // Older images refuse a setting that they do not know.
     assert!(!Case::new(&[]).admitted().env(INIT)[VARIABLE].contains("cni"));
+}
+
+#[test]
+fn the_application_and_the_sidecar_keep_their_grace_periods() {
+    const GRACE: &str = "sidecar-proxy-lifecycle-shutdown-grace-period-seconds";
+    let periods = |case: Case| {
+        let out = case.spec(json!({ "terminationGracePeriodSeconds": 40 })).admitted();
+        (
+            out.0["spec"]["terminationGracePeriodSeconds"].as_i64().unwrap(),
+            out.settings(SIDECAR).lifecycle.shutdown_grace_seconds,
+        )
+    };
+    assert_eq!(periods(Case::new(&[])), (45, 1));
+    assert_eq!(periods(Case::new(&[]).version(28)), (40, 30));
+    assert_eq!(periods(Case::new(&[("app-shutdown-delay-seconds", "9"), (GRACE, "30")])), (40, 30));
+    let chart = json!({ "sidecarProxy": { "lifecycle": { "defaultShutdownGracePeriodSeconds": 20 } } });
+    let hook = json!({ "lifecycle": { "preStop": { "exec": {} } } });
+    assert_eq!(periods(Case::new(&[]).values(chart).app(hook)), (40, 20));
+    Case::new(&[(GRACE, "60")]).admitted().assert_warns("cut short");
+}
+
+#[test]
+fn containers_of_a_later_webhook_are_adapted_as_if_the_pod_had_them() {
+    let probes = json!({ "livenessProbe": { "httpGet": { "port": 81, "path": "/$a" } }, "readinessProbe": { "grpc": { "port": 82 } } });
+    let add = |pod: &mut Value| {
+        let mut agent = probes.clone();
+        agent["name"] = json!("agent");
+        pod["spec"]["containers"].as_array_mut().unwrap().push(agent);
+        pod["spec"]["initContainers"].as_array_mut().unwrap().push(json!({ "name": "fetch", "future": 1 }));
+    };
+    let adapt =
+        |case: &Case| case.call(|injector, target| injector.adapt_added(target, &case.cluster)).unwrap();
+    for (native, redirected) in [("true", "true"), ("false", "true"), ("true", "false")] {
+        let annotations = [
+            ("enable-consul-dataplane-as-sidecar", native),
+            ("transparent-proxy", redirected),
+            ("connect-service-upstreams", "api:1234"),
+        ];
+        let case = || Case::new(&annotations).app(probes.clone()).spec(json!({ "initContainers": [] }));
+        let mut early = case();
+        add(&mut early.pod);
+        let mut late = Case { pod: case().admitted().0, ..case() };
+        assert!(adapt(&late).is_none());
+        add(&mut late.pod);
+
+        let unrecorded = late.pod.to_string().replace("PRAETOR_INJECTOR", "OTHER");
+        assert!(adapt(&Case { pod: unrecorded.parse().unwrap(), ..case() }).is_none());
+        let patch = adapt(&late).unwrap().patch;
+        json_patch::patch(&mut late.pod, &patch).unwrap();
+        assert_eq!(late.pod, early.admitted().0);
+        assert!(adapt(&late).is_none());
+    }
 }

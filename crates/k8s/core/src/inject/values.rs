@@ -67,9 +67,21 @@ pub(super) struct InitContainer {
 pub(super) struct SidecarProxy {
     pub(super) concurrency: u16,
     pub(super) resources: Resources,
+    guaranteed_resources: BTreeMap<String, Quantity>,
     pub(super) default_startup_failure_seconds: u16,
     pub(super) default_liveness_failure_seconds: u16,
     pub(super) lifecycle: Lifecycle,
+}
+
+impl SidecarProxy {
+    /// The resources with which a Guaranteed pod can keep its class.
+    pub(super) fn for_guaranteed_pods(&self) -> Resources {
+        let mut resources = self.resources.clone();
+        // A request defaults to the limit, even if an annotation replaces that.
+        resources.requests.retain(|name, _| !self.guaranteed_resources.contains_key(name));
+        resources.limits.extend(self.guaranteed_resources.clone());
+        resources
+    }
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -156,7 +168,7 @@ impl Values {
             _ => install.section::<bool>(path),
         };
         let mut section = defaults(switch("global.metrics.enabled", false)?);
-        overlay(&mut section, &install.values["connectInject"], "connectInject")?;
+        overlay(&mut section, &install.section("connectInject")?, "connectInject")?;
         let mut values = Self::deserialize(section).map_err(|e| format!("chart value connectInject: {e}"))?;
         values.consul_dns = switch("dns.enabled", true)? && switch("dns.enableRedirection", true)?;
         values.mesh_proxy = install.section(MeshProxy::VALUE)?;
@@ -192,6 +204,7 @@ fn defaults(metrics: bool) -> Value {
         "sidecarProxy": {
             "concurrency": 2,
             "resources": { "requests": {}, "limits": {} },
+            "guaranteedResources": {},
             "defaultStartupFailureSeconds": 0,
             "defaultLivenessFailureSeconds": 0,
             "lifecycle": {
@@ -222,7 +235,8 @@ fn overlay(default: &mut Value, value: &Value, path: &str) -> Result<(), String>
     match (&mut *default, value) {
         _ if is_unset(value) => {}
         (Value::Object(defaults), Value::Object(values)) => {
-            let quantities = path.ends_with(".requests") || path.ends_with(".limits");
+            let quantities =
+                [".requests", ".limits", ".guaranteedResources"].iter().any(|end| path.ends_with(end));
             for (name, value) in values.iter().filter(|(_, value)| !is_unset(value)) {
                 let path = format!("{path}.{name}");
                 if quantities {

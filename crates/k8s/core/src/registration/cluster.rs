@@ -2,6 +2,7 @@
 
 use super::{
     accounts::{KubeAccount, excludes_default_account},
+    ignored::IgnoredField,
     workload::{Health, PodRef, Workload},
 };
 use crate::{
@@ -109,6 +110,7 @@ pub struct KubeService {
     pub(super) load_balancer: Option<Str>,
     /// TCP ports only.
     pub(super) ports: Vec<ServicePort>,
+    pub(super) ignored: Vec<IgnoredField>,
 }
 
 impl KubeService {
@@ -149,6 +151,7 @@ impl KubeService {
                 .and_then(|ingress| ingress.ip.as_ref().or(ingress.hostname.as_ref()))
                 .map(Str::new),
             ports: ports.collect(),
+            ignored: IgnoredField::all(service),
         })
     }
 

@@ -2,6 +2,7 @@
 
 use super::{
     cluster::{Cluster, KubeService, ServiceType},
+    ignored::IgnoredField,
     naming,
     rows::Notice,
     virtual_ips::{Claim, Rank},
@@ -11,9 +12,9 @@ use crate::annotations::PREFIX;
 use std::collections::{BTreeMap, BTreeSet};
 use types::Str;
 
-/// A port that a Service targets and the proxy does not forward to.
+/// A part of a Service that does not work in the mesh as it is written.
 #[derive(Debug)]
-pub(crate) struct UnservedPort {
+pub(crate) struct ServiceProblem {
     pub(crate) service: Str,
     pub(crate) problem: String,
     pub(crate) remedy: String,
@@ -58,8 +59,17 @@ impl Cluster {
         self.selecting(pod).iter().any(|selecting| selecting.name == service)
     }
 
-    /// The unserved ports of all Services that select the pod.
-    pub(crate) fn unserved_ports(&self, pod: &Workload) -> Vec<UnservedPort> {
+    /// The fields of the pod's Services that calls through the mesh do not follow.
+    pub(crate) fn ignored_fields(&self, pod: &Workload) -> Vec<ServiceProblem> {
+        let Some((name, _)) = self.entry_point(pod) else { return Vec::new() };
+        let selecting = self.selecting(pod);
+        let Some(primary) = naming::primary(pod, Some(&name), &selecting) else { return Vec::new() };
+        let exposed = self.exposed_ports(pod).into_keys().collect();
+        Services { pod, name: &name, primary, selecting: &selecting, exposed }.ignored_fields()
+    }
+
+    /// The ports that the pod's Services target and the proxy does not forward to.
+    pub(crate) fn unserved_ports(&self, pod: &Workload) -> Vec<ServiceProblem> {
         let exposed = self.exposed_ports(pod).into_keys().collect();
         let services = self.selecting(pod).into_iter().filter(|_| pod.transparent);
         services.flat_map(|service| unserved(pod, service, &exposed)).collect()
@@ -76,11 +86,11 @@ fn unserved(
     pod: &Workload,
     service: &KubeService,
     exposed: &BTreeSet<u16>,
-) -> impl Iterator<Item = UnservedPort> {
+) -> impl Iterator<Item = ServiceProblem> {
     let targets: BTreeSet<_> = redirected(pod, service, exposed).collect();
     targets.into_iter().filter(|target| pod.ports.iter().all(|port| port.number != *target)).map(|port| {
         let outcome = pod.ports.first().map_or("no port".to_owned(), |port| format!("port {} instead", port.number));
-        UnservedPort {
+        ServiceProblem {
             service: service.name.clone(),
             problem: format!(
                 "Service {} targets port {port}, which is not a mesh port of the pod, so calls through the mesh reach {outcome}.",
@@ -124,8 +134,28 @@ impl Services<'_> {
                 )),
             }
         }
+        for ServiceProblem { problem, remedy, .. } in self.ignored_fields() {
+            notices.push(self.notice("MeshServiceField", format!("{problem} {remedy}")));
+        }
         notices.retain(|_| self.pod.health != Health::Terminating);
         (claims, notices)
+    }
+
+    fn ignored_fields(&self) -> Vec<ServiceProblem> {
+        let mut problems = Vec::new();
+        for service in self.selecting {
+            let is_redirected = redirected(self.pod, service, &self.exposed).next().is_some();
+            // Mesh pods call the primary Service through their proxy even if other clients bypass it.
+            let is_primary = service.name == self.primary.name;
+            let applies =
+                |field: &&IgnoredField| is_redirected || (is_primary && **field != IgnoredField::ExternalIps);
+            problems.extend(service.ignored.iter().filter(applies).map(|field| ServiceProblem {
+                service: service.name.clone(),
+                problem: format!("Service {} has {}.", service.name, field.problem()),
+                remedy: field.remedy().to_owned(),
+            }));
+        }
+        problems
     }
 
     fn check_primary(&self) -> Option<Notice> {
@@ -136,7 +166,8 @@ impl Services<'_> {
             );
             return Some(self.notice("MeshServiceUnreachable", message));
         }
-        let UnservedPort { problem, remedy, .. } = unserved(self.pod, self.primary, &self.exposed).next()?;
+        let ServiceProblem { problem, remedy, .. } =
+            unserved(self.pod, self.primary, &self.exposed).next()?;
         Some(self.notice("MeshServicePort", format!("{problem} {remedy}")))
     }
 

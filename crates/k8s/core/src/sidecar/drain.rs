@@ -5,8 +5,6 @@ use std::time::Duration;
 
 /// How long there must be no traffic. Clients keep sending for a moment, until they learn that the pod is terminating.
 const QUIET: Duration = Duration::from_secs(2);
-/// How long a native sidecar, whose application has exited, waits for the last responses to be sent.
-const NATIVE_GRACE: Duration = Duration::from_secs(1);
 
 /// The admin path of the statistics that [`Traffic::from_envoy`] reads.
 pub const ENVOY_STATS: &str = "/stats?usedonly&filter=downstream_(cx%7Crq)_(active%7Ctotal)$";
@@ -58,8 +56,8 @@ impl Drain {
     /// At the start of the shutdown.
     pub fn new(lifecycle: &Lifecycle) -> Self {
         let grace = Duration::from_secs(lifecycle.shutdown_grace_seconds.into());
-        let (grace, quiet) =
-            if lifecycle.native { (grace.min(NATIVE_GRACE), Duration::ZERO) } else { (grace, QUIET) };
+        // The application of a native sidecar has exited, so no new request can be served.
+        let quiet = if lifecycle.native { Duration::ZERO } else { QUIET };
         Self { grace, quiet, last_busy: Duration::ZERO, total: None }
     }
 
@@ -106,9 +104,10 @@ mod tests {
     }
 
     #[test]
-    fn a_native_sidecar_leaves_at_once() {
+    fn a_native_sidecar_leaves_with_its_last_connection() {
         let mut drain = Drain::new(&Lifecycle { native: true, ..Lifecycle::default() });
-        assert_eq!(drain.grace, NATIVE_GRACE);
+        assert_eq!(drain.grace, Duration::from_secs(30));
+        assert!(!drain.is_done(Duration::ZERO, Traffic { active: 1, total: 7 }, false));
         assert!(drain.is_done(Duration::ZERO, Traffic { active: 0, total: 7 }, false));
     }
 }
