@@ -295,6 +295,9 @@ def check_interrupted_init(d: Deployment, pod: Pod, uid: int, launcher: str = ""
     pod.register(Mode="transparent")
     pod.run("praetor-k8s connect-init", uid)
     assert "--dport 8080 -j RETURN" in pod.run("iptables -t nat -S", 0)
+    for program in ("iptables", "ip6tables"):
+        exempt = [rule for rule in pod.run(f"{program} -t nat -S", 0).splitlines() if "--uid-owner" in rule]
+        assert all("--uid-owner 5995 " in rule for rule in exempt), exempt
     assert json.loads((pod.shared / "redirection.json").read_text()) == {"exposedPorts": [8080]}
 
 

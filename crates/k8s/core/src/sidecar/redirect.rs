@@ -1,6 +1,6 @@
 //! The NAT rules that send a pod's traffic through its proxy. The chains have Consul's names, which users' scripts know.
 
-use super::{INIT_UID, Redirect, Settings, UID, dns, proxy::Proxy, report::Installed};
+use super::{Redirect, Settings, UID, dns, proxy::Proxy, report::Installed};
 use ipnet::IpNet;
 use mesh::redirect::{CHAINS, DEFAULT_OUTBOUND_PORT, Plan};
 use serde::{Deserialize, Serialize};
@@ -121,7 +121,7 @@ impl Rules {
         let exposed = each(&exposed, "port in k8s-exposed-ports", ports)?;
         excluded.inbound.extend(&exposed);
         excluded.networks.extend(api_server.map(IpNet::from));
-        excluded.users.extend([UID, INIT_UID]);
+        excluded.users.insert(UID);
         let dns = settings.dns_domain.is_some();
         let ipv6 = is_built_in && proxy.is_dual_stack();
         Ok(Self { excluded, exposed, inbound_port: plan.inbound, outbound_port: plan.outbound, dns, ipv6 })
