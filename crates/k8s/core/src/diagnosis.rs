@@ -14,7 +14,6 @@ pub mod sidecars;
 mod tests;
 
 use serde::Serialize;
-use serde_json::Value;
 
 /// How much a finding matters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -77,20 +76,4 @@ impl Finding {
     fn warning(object: &str, problem: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { severity: Severity::Warning, ..Self::error(object, problem, remedy) }
     }
-}
-
-/// `Kind namespace/name` for an object's metadata or a reference to it.
-fn describe(kind: &str, meta: &Value) -> String {
-    match meta["namespace"].as_str() {
-        Some(namespace) => format!("{kind} {namespace}/{}", text(&meta["name"])),
-        None => format!("{kind} {}", text(&meta["name"])),
-    }
-}
-
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
-fn items(value: &Value) -> std::slice::Iter<'_, Value> {
-    value.as_array().map_or([].iter(), |items| items.iter())
 }

@@ -8,11 +8,11 @@ use k8s_core::{annotations::Annotations, inject::Quotas};
 use k8s_openapi::api::core::v1::{LimitRange, Namespace, ResourceQuota, Service, ServiceAccount};
 use kube::{Api, api::ListParams};
 use std::{collections::BTreeMap, time::Duration};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// Below the API server's timeout of the webhook, after which `failurePolicy: Ignore` would admit the pod unchanged.
 const TIMEOUT: Duration = Duration::from_secs(8);
-/// Services are read only for warnings, which must not slow admission down much.
+/// Services are read only for warnings, so they are skipped once an admission has taken this long.
 const SERVICES_TIMEOUT: Duration = Duration::from_secs(2);
 const SERVICES_MAX: u32 = 200;
 
@@ -20,11 +20,12 @@ const SERVICES_MAX: u32 = 200;
 pub(super) struct Lookup<'a> {
     kube: &'a kube::Client,
     namespace: &'a str,
+    started: Instant,
 }
 
 impl<'a> Lookup<'a> {
     pub(super) fn new(kube: &'a kube::Client, namespace: &'a str) -> Result<Self> {
-        Ok(Self { kube, namespace: path_segment(namespace)? })
+        Ok(Self { kube, namespace: path_segment(namespace)?, started: Instant::now() })
     }
 
     /// The namespace's current labels.
@@ -67,7 +68,8 @@ impl<'a> Lookup<'a> {
     pub(super) async fn services(&self) -> Vec<Service> {
         let api = Api::<Service>::namespaced(self.kube.clone(), self.namespace);
         let first = ListParams::default().limit(SERVICES_MAX);
-        let read = async { anyhow::Ok(timeout(SERVICES_TIMEOUT, api.list(&first)).await??.items) };
+        let read =
+            async { anyhow::Ok(timeout_at(self.started + SERVICES_TIMEOUT, api.list(&first)).await??.items) };
         read.await.unwrap_or_else(|error| {
             tracing::warn!(namespace = self.namespace, "cannot read Services: {error:#}");
             Vec::new()

@@ -65,7 +65,7 @@ struct Admitted {
 }
 
 impl Admitted {
-    fn injected(injection: Injection, target: &Target<'_>, services: &Services) -> Self {
+    async fn injected(state: &State, injection: Injection, target: &Target<'_>, lookup: &Lookup<'_>) -> Self {
         let Injection { mut pod, patch, mut warnings, violation } = injection;
         // The API server has the last word: a quota's usage may have changed since it was read.
         warnings.extend(violation);
@@ -73,6 +73,7 @@ impl Admitted {
         if let Some(quotas) = target.quotas {
             quotas.apply_defaults(pod.spec.get_or_insert_default());
         }
+        let services = Services::new(&state.install, lookup.services().await);
         warnings.extend(services.changed_fields(&pod).iter().map(Finding::message));
         Self { patch: Some(patch), warnings }
     }
@@ -113,9 +114,7 @@ async fn admit(state: &State, request: &Request<'_>) -> Result<Admitted> {
     let lookup = Lookup::new(&state.kube, namespace)?;
     let account = pod.spec.as_ref().and_then(|spec| spec.service_account_name.as_deref());
     let account = account.filter(|name| !name.is_empty() && state.injector.checks_accounts());
-    let (labels, name, quotas, services) =
-        tokio::join!(lookup.labels(), lookup.service_name(account), lookup.quotas(), lookup.services());
-    let services = Services::new(&state.install, services);
+    let (labels, name, quotas) = tokio::join!(lookup.labels(), lookup.service_name(account), lookup.quotas());
     let labels = labels?;
     let target = Target {
         pod: &pod,
@@ -132,8 +131,8 @@ async fn admit(state: &State, request: &Request<'_>) -> Result<Admitted> {
         let name = name?;
         let injection =
             state.injector.inject(&Target { account_service_name: name.as_deref(), ..target }, &cluster)?;
-        Admitted::injected(injection, &target, &services)
-    } else if let Some(adapted) = adapt_added(state, &target, &services) {
+        Admitted::injected(state, injection, &target, &lookup).await
+    } else if let Some(adapted) = adapt_added(state, &target, &lookup).await {
         adapted
     } else {
         // A misspelt `connect-inject` may be why the pod is not selected.
@@ -155,10 +154,10 @@ async fn admit(state: &State, request: &Request<'_>) -> Result<Admitted> {
 }
 
 /// The answer if later webhooks have added containers. It is never a refusal, because the pod's author cannot change them.
-fn adapt_added(state: &State, target: &Target<'_>, services: &Services) -> Option<Admitted> {
+async fn adapt_added(state: &State, target: &Target<'_>, lookup: &Lookup<'_>) -> Option<Admitted> {
     let cluster = state.cluster.load_full()?;
     match state.injector.adapt_added(target, &cluster) {
-        Ok(injection) => Some(Admitted::injected(injection?, target, services)),
+        Ok(injection) => Some(Admitted::injected(state, injection?, target, lookup).await),
         Err(error) => {
             let warning = format!("the containers of later webhooks are not adapted to the mesh: {error}");
             Some(Admitted { patch: None, warnings: vec![warning] })
