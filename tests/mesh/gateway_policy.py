@@ -10,7 +10,7 @@ from http.server import ThreadingHTTPServer
 from access_policy import bearer, provider, token
 from api_gateway import certificate, has, listener, parents, proves
 from cases import case
-from datacenter import Datacenter, Json, _Application, ask, free_port
+from datacenter import Datacenter, Json, _Application, application, ask, free_port
 
 
 def rule(path: str, *services: str, match: Json = None, **filters: Json) -> Json:
@@ -180,6 +180,37 @@ def passthrough(dc: Datacenter, pems: dict[str, str]) -> None:
     dc.reaches(port, "b", sni="b.example")
 
 
+def mixed_termination(dc: Datacenter, pems: dict[str, str]) -> None:
+    """One port terminates TLS for the routes that name that listener, and passes it through for the others."""
+    port = free_port()
+    through = {**listener("through", port, "tcp"), "TLS": {"Passthrough": True}}
+    dc.entry("api-gateway", "api", Listeners=[through, listener("ends", port, "tcp", certificates=("a",))])
+    plain = {"Name": "plain", "Addresses": [f"127.0.0.1:{application('plain')}"]}
+    dc.entry("tcp-route", "ends", Parents=parents("ends"), Services=[{"Name": "plain"}], ServerNames=["a.example"], ExternalServices=[plain])
+    dc.entry("tcp-route", "through", Parents=parents(""), Services=[{"Name": "tls-b"}], ServerNames=["b.example"])
+    assert proves(dc.reaches(port, "plain", sni="a.example"), pems["a"])
+    assert proves(dc.reaches(port, "b", sni="b.example"), pems["b"])
+    assert [ask(port, sni="other.test").status, ask(port).status] == [0, 0]
+    dc.entry("tcp-route", "through", Parents=parents(""), Services=[{"Name": "tls-b"}], ServerNames=["a.example"])
+    has(dc, "api-gateway", "api", "Conflicted", "True", "ends")
+    dc.ends(port, 0, sni="a.example")
+
+
+def misdirected_requests(dc: Datacenter, pems: dict[str, str]) -> None:
+    """The SNI selects among the HTTPS listeners of a port, each of which refuses the hosts of the others and keeps its guards."""
+    port = free_port()
+    listeners = [listener("a", port, "http", "a.example", ("a",)), listener("b", port, "http", "*.example", ("b",))]
+    access = [{"Action": "deny", "HTTP": {"PathPrefix": "/private"}}, {"Action": "allow"}]
+    dc.entry("api-gateway", "api", Listeners=[{**one, "Access": access} for one in listeners])
+    for name, service in (("a", "s1"), ("b", "s2")):
+        dc.entry("http-route", name, Parents=parents(name), Rules=[rule("/", service), rule("/admin", service, JWT=token("idp"))])
+        host = f"{name}.example"
+        assert proves(dc.reaches(port, service, sni=host, host=host), pems[name])
+        assert [ask(port, path, sni=host, host=host).status for path in ("/private", "/admin")] == [403, 403]
+    for sni, expected in (("a.example", [200, 421, 404]), ("b.example", [421, 200, 404])):
+        assert [ask(port, sni=sni, host=host).status for host in ("a.example", "c.example", "other.test")] == expected
+
+
 @case()
 def api_gateway_policies(dc: Datacenter) -> None:
     port, pems = free_port(), {}
@@ -197,3 +228,5 @@ def api_gateway_policies(dc: Datacenter) -> None:
     filters(dc, port)
     client_certificates(dc, pems)
     passthrough(dc, pems)
+    mixed_termination(dc, pems)
+    misdirected_requests(dc, pems)

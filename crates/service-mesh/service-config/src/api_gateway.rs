@@ -152,10 +152,17 @@ pub fn hosts(listener: &str, route: &[Str]) -> Vec<String> {
 }
 
 /// The server names that a `tcp-route` takes at a listener, in lower case. `""` stands for all that no other route takes.
-pub fn server_names(listener: &ApiGatewayListener, route: &[Str]) -> Vec<String> {
+pub fn server_names(
+    listener: &ApiGatewayListener,
+    parents: &[ResourceReference],
+    route: &[Str],
+) -> Vec<String> {
+    // A route for a whole gateway expects the client's TLS, so a listener that terminates it has to be named.
+    let is_named = parents.iter().any(|parent| parent.section_name == listener.name);
+    let reads_sni = listener.tls.passthrough || (is_named && !listener.tls.certificates.is_empty());
     match route {
         [] => vec![String::new()],
-        _ if listener.tls.passthrough => route.iter().map(|name| name.to_ascii_lowercase()).collect(),
+        _ if reads_sni => route.iter().map(|name| name.to_ascii_lowercase()).collect(),
         _ => Vec::new(),
     }
 }
@@ -280,8 +287,31 @@ impl<'a> Bindings<'a> {
         listener.protocol == protocol
             && is_attached((route.tenancy, route.parents), gateway, listener)
             && !hosts(&listener.hostname, route.hostnames).is_empty()
-            && !server_names(listener, route.server_names).is_empty()
+            && !server_names(listener, route.parents, route.server_names).is_empty()
             && self.fault(route).is_none()
+    }
+
+    /// A server name of a TCP listener that several routes take, also across the two TLS modes of a port.
+    fn contested_name(
+        &self,
+        name: &str,
+        gateway: &ApiGateway,
+        listener: &ApiGatewayListener,
+    ) -> Option<String> {
+        if listener.protocol != "tcp" {
+            return None;
+        }
+        let names = |listener: &ApiGatewayListener| -> Vec<String> {
+            let bound =
+                self.routes.iter().filter(|route| self.binds(route, (self.view.tenancy(), name), listener));
+            bound.flat_map(|route| server_names(listener, route.parents, route.server_names)).collect()
+        };
+        let has_other_mode = |other: &&ApiGatewayListener| {
+            other.port == listener.port && other.tls.passthrough != listener.tls.passthrough
+        };
+        let mut taken: BTreeSet<_> =
+            gateway.listeners.iter().filter(has_other_mode).flat_map(names).collect();
+        names(listener).into_iter().find(|name| !taken.insert(name.clone()))
     }
 
     fn of_gateway(&self, name: &Str, gateway: &ApiGateway) -> Vec<Condition> {
@@ -300,19 +330,16 @@ impl<'a> Bindings<'a> {
             condition("Accepted", true, "Accepted", "gateway is valid", whole)
         }];
         for (section, listener) in &listeners {
-            let bound = self.routes.iter().filter(|route| self.binds(route, (here, name), listener));
-            let (mut names, mut seen) =
-                (bound.flat_map(|route| server_names(listener, route.server_names)), BTreeSet::new());
             let resource = reference(GATEWAY, name, section);
-            out.push(match listener.protocol == "tcp" && names.any(|name| !seen.insert(name)) {
-                true => {
-                    let text = match listener.tls.passthrough {
+            out.push(match self.contested_name(name, gateway, listener) {
+                Some(server_name) => {
+                    let text = match listener.tls.passthrough || !server_name.is_empty() {
                         true => "several routes have the same server name, or none",
                         false => "TCP-based listeners currently only support binding a single route",
                     };
                     condition("Conflicted", true, "RouteConflict", text, resource)
                 }
-                false => {
+                None => {
                     condition("Conflicted", false, "NoConflict", "listener has no route conflicts", resource)
                 }
             });
@@ -371,7 +398,7 @@ impl<'a> Bindings<'a> {
                     "a certificate of the listener is missing".to_owned()
                 }
                 _ if !route.server_names.is_empty() => {
-                    "ServerNames needs a listener with TLS.Passthrough".to_owned()
+                    "ServerNames needs a listener with TLS.Passthrough, or the SectionName of one with certificates".to_owned()
                 }
                 _ => "no listener has the protocol and a hostname of the route".to_owned(),
             };

@@ -76,9 +76,12 @@ pub(super) fn check_gateway(b: &ApiGateway) -> Checked {
         })?;
         for other in &b.listeners[..i] {
             let same = other.port == l.port;
-            ensure(!same || (other.protocol == l.protocol && other.hostname == l.hostname), || {
-                format!("listeners {} and {} cannot be merged", quote(&other.name), quote(&l.name))
-            })?;
+            // The SNI tells HTTPS listeners apart.
+            let are_https = [l, other].iter().all(|l| l.protocol == "http" && !l.tls.certificates.is_empty());
+            ensure(
+                !same || (other.protocol == l.protocol && (other.hostname == l.hostname || are_https)),
+                || format!("listeners {} and {} cannot be merged", quote(&other.name), quote(&l.name)),
+            )?;
         }
     }
     b.listeners.iter().try_for_each(check_listener)?;

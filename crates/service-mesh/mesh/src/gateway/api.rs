@@ -7,6 +7,7 @@ mod access;
 mod backends;
 mod connections;
 mod external;
+mod hostnames;
 mod referenced;
 mod requests;
 #[cfg(test)]
@@ -88,7 +89,7 @@ pub(crate) fn api_gateway(
     identity.add_secrets(&mut out);
     let addresses: BTreeSet<BindHost> =
         binds(inputs, service, &settings).into_iter().map(|(_, address, _)| address).collect();
-    // Listeners on one port have the same protocol and hostname, and are served as one.
+    // Listeners on one port have the same protocol, and are served as one.
     let mut ports = BTreeMap::<i64, Vec<&ApiGatewayListener>>::new();
     body.listeners.iter().for_each(|listener| ports.entry(listener.port).or_default().push(listener));
     let authenticates = gateway.authenticates();
@@ -99,13 +100,10 @@ pub(crate) fn api_gateway(
         if listener.tls.redirect_from != 0 {
             gateway.add(&mut out, listener.tls.redirect_from.into(), &addresses, &gateway.redirect(listener));
         }
-        let secured = |out: &mut Resources, serving: Option<Serving>| {
-            serving.map(|serving| gateway.secured(out, &port, serving)).transpose()
-        };
         let made = match listener.protocol.as_str() {
-            "tcp" if listener.tls.passthrough => Ok(gateway.passthrough(&mut out, &port)),
-            "tcp" => gateway.connections(&mut out, &port).and_then(|serving| secured(&mut out, serving)),
-            _ => gateway.requests(&mut out, &port).and_then(|serving| secured(&mut out, serving)),
+            "tcp" if gateway.routes_by_sni(&port) => gateway.chains_by_server_name(&mut out, &port),
+            "tcp" => gateway.connections(&mut out, &port),
+            _ => gateway.requests(&mut out, &port),
         };
         match made {
             Ok(Some(mut chains)) => {
@@ -223,9 +221,62 @@ impl Gateway<'_> {
         ("http".to_owned(), vec![http::chain(Handler::Http(http))])
     }
 
-    fn is_bound(&self, route: &ConfigEntry, parents: &[ResourceReference], port: &Port<'_>) -> bool {
+    /// The listeners of a port that a route names as its parents.
+    fn parents<'p>(
+        &self,
+        route: &ConfigEntry,
+        parents: &[ResourceReference],
+        port: &Port<'p>,
+    ) -> Vec<&'p ApiGatewayListener> {
         let gateway = (self.clusters.tenancy, self.name.as_str());
-        port.merged.iter().any(|listener| is_attached((&route.tenancy, parents), gateway, listener))
+        port.merged
+            .iter()
+            .copied()
+            .filter(|listener| is_attached((&route.tenancy, parents), gateway, listener))
+            .collect()
+    }
+
+    fn is_bound(&self, route: &ConfigEntry, parents: &[ResourceReference], port: &Port<'_>) -> bool {
+        !self.parents(route, parents, port).is_empty()
+    }
+
+    /// Adds the certificates of some listeners, each once.
+    fn add_certificates<'l>(
+        &self,
+        out: &mut Resources,
+        listeners: impl Iterator<Item = &'l ApiGatewayListener>,
+    ) -> Result<Vec<Certificate>, String> {
+        let mut certificates = Vec::new();
+        let mut used = BTreeSet::new();
+        for reference in listeners.flat_map(|listener| &listener.tls.certificates) {
+            let name = self.add_certificate(out, reference)?.name;
+            if used.insert(fold(&name)) {
+                certificates.push(Certificate::Secret(name));
+            }
+        }
+        Ok(certificates)
+    }
+
+    /// A filter chain that terminates TLS with the settings of a port.
+    fn terminating(
+        &self,
+        port: &Port<'_>,
+        certificates: Vec<Certificate>,
+        handler: Handler,
+        protocol: &'static str,
+    ) -> Chain {
+        let tls = &port.listener.tls;
+        let params = tls::params(&tls.min_version, &tls.max_version, &tls.cipher_suites);
+        let mut server = self.clusters.identity.anonymous_server(params, certificates, alpn(protocol));
+        if !tls.client_ca.is_empty() {
+            // Not in a secret, so that a change of the CAs also drains the connections that they admitted.
+            server.clients = ClientAuth::Ca {
+                roots: tls.client_ca.clone(),
+                optional: tls.client_certificate_optional,
+                accept_untrusted: tls.accept_untrusted,
+            };
+        }
+        Chain { tls: Some(Box::new(server)), ..http::chain(handler) }
     }
 
     /// The filter chains of a listener, with TLS for each certificate if it has any.
@@ -235,23 +286,10 @@ impl Gateway<'_> {
         port: &Port<'_>,
         (name, handler, protocol): Serving,
     ) -> Result<Chains, String> {
-        let tls = &port.listener.tls;
-        if tls.certificates.is_empty() {
+        if port.listener.tls.certificates.is_empty() {
             return Ok((name, vec![http::chain(handler)]));
         }
-        let chain = |certificates: Vec<Certificate>| {
-            let params = tls::params(&tls.min_version, &tls.max_version, &tls.cipher_suites);
-            let mut server = self.clusters.identity.anonymous_server(params, certificates, alpn(protocol));
-            if !tls.client_ca.is_empty() {
-                // Not in a secret, so that a change of the CAs also drains the connections that they admitted.
-                server.clients = ClientAuth::Ca {
-                    roots: tls.client_ca.clone(),
-                    optional: tls.client_certificate_optional,
-                    accept_untrusted: tls.accept_untrusted,
-                };
-            }
-            Chain { tls: Some(Box::new(server)), ..http::chain(handler.clone()) }
-        };
+        let chain = |certificates| self.terminating(port, certificates, handler.clone(), protocol);
         let (mut found, mut seen) = (Vec::new(), BTreeMap::<String, u32>::new());
         let (mut used, mut has_files) = (BTreeSet::new(), false);
         for reference in port.merged.iter().flat_map(|listener| &listener.tls.certificates) {

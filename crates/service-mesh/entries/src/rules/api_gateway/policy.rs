@@ -47,13 +47,19 @@ fn check_pair(l: &ApiGatewayListener, other: &ApiGatewayListener) -> Checked {
             format!("TLS.RedirectFrom {} is used by listener {}", a.redirect_from, quote(&other.name))
         });
     }
+    // A port may terminate TLS for some server names, and pass it through for others.
+    let is_mixed =
+        a.passthrough != b.passthrough && !(a.certificates.is_empty() && b.certificates.is_empty());
     let settings = [
-        ("TLS.ClientCA", a.client_ca == b.client_ca),
-        ("TLS.ClientCertificateOptional", a.client_certificate_optional == b.client_certificate_optional),
-        ("TLS.AcceptUntrusted", a.accept_untrusted == b.accept_untrusted),
+        ("TLS.ClientCA", is_mixed || a.client_ca == b.client_ca),
+        (
+            "TLS.ClientCertificateOptional",
+            is_mixed || a.client_certificate_optional == b.client_certificate_optional,
+        ),
+        ("TLS.AcceptUntrusted", is_mixed || a.accept_untrusted == b.accept_untrusted),
         ("Access", l.access == other.access),
         ("RoutePriorities", l.route_priorities == other.route_priorities),
-        ("TLS.Passthrough", a.passthrough == b.passthrough),
+        ("TLS.Passthrough", is_mixed || a.passthrough == b.passthrough),
         ("TLS.RedirectFrom", a.redirect_from == b.redirect_from),
         ("TrustedHops", l.trusted_hops == other.trusted_hops),
         ("Override", override_jwt(l) == override_jwt(other)),

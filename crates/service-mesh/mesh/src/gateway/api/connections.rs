@@ -1,6 +1,6 @@
 //! The TCP listeners of an API gateway.
 
-use super::{Chains, Gateway, Port, Serving};
+use super::{Chains, Gateway, Port};
 use crate::{
     clusters,
     http::{self, tcp_proxy},
@@ -13,16 +13,12 @@ use service_config::{
     api_gateway::{Externals, server_names},
     chain::Node,
 };
-use std::collections::BTreeMap;
-use types::entry::{ConfigEntry, TcpService};
+use std::collections::{BTreeMap, BTreeSet};
+use types::entry::{ConfigEntry, TcpRoute, TcpService};
 
 impl Gateway<'_> {
-    /// The handler of a listener with one route.
-    pub(super) fn connections(
-        &self,
-        out: &mut Resources,
-        port: &Port<'_>,
-    ) -> Result<Option<Serving>, String> {
+    /// The filter chains of a listener with one route.
+    pub(super) fn connections(&self, out: &mut Resources, port: &Port<'_>) -> Result<Option<Chains>, String> {
         let routes = self.referenced.tcp_routes().filter(|(_, route)| route.server_names.is_empty());
         let bound: Vec<_> = routes.filter(|(e, r)| self.is_bound(e, &r.parents, port)).collect();
         let (entry, route) = match bound[..] {
@@ -32,35 +28,67 @@ impl Gateway<'_> {
         };
         let Some(service) = route.services.first() else { return Ok(None) };
         let handler = self.to_service(out, entry, service)?;
-        Ok(handler.map(|handler| (service.name.name.to_string(), handler, "tcp")))
+        handler
+            .map(|handler| self.secured(out, port, (service.name.name.to_string(), handler, "tcp")))
+            .transpose()
+    }
+
+    /// The server names that a route takes on a port, each with whether its TLS is passed through.
+    fn server_names(
+        &self,
+        entry: &ConfigEntry,
+        route: &TcpRoute,
+        port: &Port<'_>,
+    ) -> BTreeSet<(String, bool)> {
+        let mut all = BTreeSet::new();
+        for listener in self.parents(entry, &route.parents, port) {
+            let names = server_names(listener, &route.parents, &route.server_names);
+            all.extend(names.into_iter().map(|name| (name, listener.tls.passthrough)));
+        }
+        all
+    }
+
+    /// Whether the SNI selects the route of a connection.
+    pub(super) fn routes_by_sni(&self, port: &Port<'_>) -> bool {
+        let mut names =
+            self.referenced.tcp_routes().flat_map(|(entry, route)| self.server_names(entry, route, port));
+        port.merged.iter().any(|listener| listener.tls.passthrough) || names.any(|(name, _)| !name.is_empty())
     }
 
     /// A filter chain for each server name. A name that cannot be served is closed, and does not fall to a wider route.
-    pub(super) fn passthrough(&self, out: &mut Resources, port: &Port<'_>) -> Option<Chains> {
-        let mut by_name = BTreeMap::<String, Option<Handler>>::new();
-        for (entry, route) in self.referenced.tcp_routes().filter(|(e, r)| self.is_bound(e, &r.parents, port))
-        {
-            let Some(service) = route.services.first() else { continue };
+    pub(super) fn chains_by_server_name(
+        &self,
+        out: &mut Resources,
+        port: &Port<'_>,
+    ) -> Result<Option<Chains>, String> {
+        let mut by_name = BTreeMap::<String, Option<(Handler, bool)>>::new();
+        for (entry, route) in self.referenced.tcp_routes() {
+            let names = self.server_names(entry, route, port);
+            let Some(service) = route.services.first().filter(|_| !names.is_empty()) else { continue };
             let handler = self.to_service(out, entry, service).unwrap_or_else(|why| {
                 out.report(Kind::Listener, &port.listener.name, why);
                 None
             });
-            for name in server_names(port.listener, &route.server_names) {
+            for (name, is_passthrough) in names {
                 by_name
                     .entry(name)
                     .and_modify(|conflicted| *conflicted = None)
-                    .or_insert_with(|| handler.clone());
+                    .or_insert_with(|| handler.clone().map(|handler| (handler, is_passthrough)));
             }
         }
-        let chain = |(name, handler): (String, Option<Handler>)| {
+        let terminates = by_name.values().flatten().any(|(_, is_passthrough)| !is_passthrough);
+        let certificates = self.add_certificates(out, port.merged.iter().copied().filter(|_| terminates))?;
+        let mut chains = Vec::new();
+        for (name, served) in by_name {
+            let chain = match served {
+                Some((handler, true)) => http::chain(handler),
+                Some((handler, false)) => self.terminating(port, certificates.clone(), handler, "tcp"),
+                None => http::chain(Handler::Close),
+            };
             let names = http::server_names(Some(name).filter(|name| !name.is_empty()));
-            Chain {
-                matches: ChainMatch { tls: true, ..names },
-                ..http::chain(handler.unwrap_or(Handler::Close))
-            }
-        };
-        let chains: Vec<Chain> = by_name.into_iter().map(chain).collect();
-        (!chains.is_empty()).then(|| ("tls".to_owned(), chains))
+            chains.push(Chain { matches: ChainMatch { tls: true, ..names }, ..chain });
+        }
+        Ok((!chains.is_empty()).then(|| ("tls".to_owned(), chains)))
     }
 
     /// Adds the clusters of a route's service and returns the handler that leads there; `None` until its entries are known.

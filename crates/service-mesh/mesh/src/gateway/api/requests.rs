@@ -1,7 +1,7 @@
 //! The HTTP listeners of an API gateway and their routes.
 
 use super::{
-    Gateway, Port, Serving,
+    Chains, Gateway, Port,
     access::{Guard, Required},
     backends::Served,
 };
@@ -20,7 +20,7 @@ use types::entry::{ConfigEntry, DirectResponse, HttpMatch, HttpRule};
 struct Rule<'a> {
     route: &'a ConfigEntry,
     externals: Rc<Externals<'a>>,
-    hosts: Vec<String>,
+    hosts: BTreeSet<String>,
     rule: Cow<'a, HttpRule>,
     required: Required<'a>,
 }
@@ -44,8 +44,10 @@ impl Gateway<'_> {
         for (route, body, accepted) in
             self.referenced.http_routes().filter(|(e, r, _)| self.is_bound(e, &r.parents, port))
         {
-            let (hosts, externals) =
-                (hosts(&port.listener.hostname, &body.hostnames), Rc::new(Externals::of(route)));
+            let parents = self.parents(route, &body.parents, port);
+            let hosts: BTreeSet<_> =
+                parents.iter().flat_map(|listener| hosts(&listener.hostname, &body.hostnames)).collect();
+            let externals = Rc::new(Externals::of(route));
             for rule in body
                 .rules
                 .iter()
@@ -73,8 +75,8 @@ impl Gateway<'_> {
         out
     }
 
-    /// The handler of a listener; `None` if it has no rule, or while its JWT providers are not known.
-    pub(super) fn requests(&self, out: &mut Resources, port: &Port<'_>) -> Result<Option<Serving>, String> {
+    /// The filter chains of a listener; `None` if it has no rule, or while its JWT providers are not known.
+    pub(super) fn requests(&self, out: &mut Resources, port: &Port<'_>) -> Result<Option<Chains>, String> {
         let (listener, rules, whole) = (port.listener, self.rules(port), HttpMatch::default());
         let required: Vec<_> = rules.iter().map(|rule| &rule.required).collect();
         let Some(guard) = self.guard(out, listener, &required).filter(|_| !rules.is_empty()) else {
@@ -113,18 +115,30 @@ impl Gateway<'_> {
         // CORS comes first, because a preflight has no token.
         let mut filters = routes::filters(virtual_hosts.iter().flat_map(|host| &host.routes));
         filters.extend(guard.filters());
-        let routes = out.add_routes(RouteTable {
+        let table = RouteTable {
             // Behind a node port or a load balancer, `Host` has another port than the listener.
             ignore_port: true,
             access: guard.of_listener(),
             ..routes::table(&guard.route_name(), virtual_hosts)
-        });
-        let mut http =
-            http::routed(&format!("ingress_upstream_{}", listener.port), "http", routes, self.logs);
-        (http.filters, http.forwarded_for) = (filters, listener.trusted_hops.map(ForwardedFor::Append));
-        paths::protect_gateway(&mut http, self.mesh, true);
-        guard.normalize(&mut http.normalize);
-        Ok(Some(("http".to_owned(), Handler::Http(http), protocol)))
+        };
+        let handler = |out: &mut Resources, table: RouteTable| {
+            let routes = out.add_routes(table);
+            let mut http =
+                http::routed(&format!("ingress_upstream_{}", listener.port), "http", routes, self.logs);
+            http.filters.clone_from(&filters);
+            http.forwarded_for = listener.trusted_hops.map(ForwardedFor::Append);
+            paths::protect_gateway(&mut http, self.mesh, true);
+            guard.normalize(&mut http.normalize);
+            Handler::Http(http)
+        };
+        let name = "http".to_owned();
+        if port.hostnames().len() == 1 {
+            let serving = (name, handler(out, table), protocol);
+            return self.secured(out, port, serving).map(Some);
+        }
+        let mut misdirected = Route { action: Action::Respond(421, "".into()), ..Route::default() };
+        guard.protect(&mut misdirected, &Required { jwt: None, access: &[] });
+        Ok(Some((name, self.chains_by_hostname(out, port, &table, &misdirected, &handler)?)))
     }
 
     /// One match of a rule, without the rule's mirrors if they are what breaks it.

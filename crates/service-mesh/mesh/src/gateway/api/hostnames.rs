@@ -1,0 +1,81 @@
+//! HTTPS listeners that share a port and have different hostnames. The SNI selects one, which answers requests for another with 421.
+
+use super::{Gateway, Port};
+use crate::{http, resources::Resources, routes};
+use proxy_plan::{Chain, Handler, Route, RouteTable, VirtualHost};
+use std::collections::{BTreeMap, BTreeSet};
+use types::{Str, names::fold};
+
+/// The patterns that cover a hostname or pattern, the most specific first.
+fn covering(host: &str) -> impl Iterator<Item = String> {
+    let wildcards = host.match_indices('.').map(|(dot, _)| format!("*{}", &host[dot..]));
+    [host.to_owned()].into_iter().chain(wildcards).chain(["*".to_owned()])
+}
+
+impl Port<'_> {
+    /// The hostnames of its listeners, including the empty one.
+    pub(super) fn hostnames(&self) -> BTreeSet<Str> {
+        self.merged.iter().map(|listener| fold(&listener.hostname)).collect()
+    }
+}
+
+impl Gateway<'_> {
+    /// A filter chain for each hostname. `table` has the routes of the whole port, and `handler` adds a table and serves it.
+    pub(super) fn chains_by_hostname(
+        &self,
+        out: &mut Resources,
+        port: &Port<'_>,
+        table: &RouteTable,
+        misdirected: &Route,
+        handler: &dyn Fn(&mut Resources, RouteTable) -> Handler,
+    ) -> Result<Vec<Chain>, String> {
+        let hostnames = port.hostnames();
+        let mut chains = Vec::new();
+        for hostname in &hostnames {
+            let own_table = match hostname.as_str() {
+                "" if hostnames.contains("*") => continue,
+                "" => table.clone(),
+                _ => RouteTable {
+                    name: format!("{}:{hostname}", table.name).into(),
+                    hosts: virtual_hosts(hostname, &hostnames, &table.hosts, misdirected),
+                    access: table.access.clone(),
+                    ..*table
+                },
+            };
+            let listeners = port.merged.iter().copied().filter(|l| l.hostname.eq_ignore_ascii_case(hostname));
+            let certificates = self.add_certificates(out, listeners)?;
+            // HTTP/2 is always offered, because a client that reuses a connection for another listener is told so.
+            let chain = self.terminating(port, certificates, handler(out, own_table), "http2");
+            let server_name = Some(hostname).filter(|name| !matches!(name.as_str(), "" | "*"));
+            chains.push(Chain { matches: http::server_names(server_name), ..chain });
+        }
+        Ok(chains)
+    }
+}
+
+/// The virtual hosts of the listener with the hostname `own`. Each of `all` is named after its domain.
+fn virtual_hosts(
+    own: &Str,
+    hostnames: &BTreeSet<Str>,
+    all: &[VirtualHost],
+    misdirected: &Route,
+) -> Vec<VirtualHost> {
+    let by_domain: BTreeMap<&str, &VirtualHost> = all.iter().map(|host| (host.name.as_str(), host)).collect();
+    let is_served = |host: &&VirtualHost| {
+        let listener = covering(&host.name).find(|pattern| hostnames.contains(pattern.as_str()));
+        listener.is_none_or(|hostname| hostname == *own)
+    };
+    let mut hosts: Vec<_> = all.iter().filter(is_served).cloned().collect();
+    if !by_domain.contains_key(own.as_str()) {
+        // Otherwise the domain of a wider listener would match.
+        let wider = covering(own).find_map(|pattern| by_domain.get(pattern.as_str()));
+        let routes = wider.map(|host| host.routes.clone()).unwrap_or_default();
+        hosts.push(VirtualHost { domains: vec![own.clone()], ..routes::any_host(own, routes) });
+    }
+    let domains: Vec<_> =
+        hostnames.iter().filter(|other| !other.is_empty() && *other != own).cloned().collect();
+    if !domains.is_empty() {
+        hosts.push(VirtualHost { domains, ..routes::any_host("_misdirected", vec![misdirected.clone()]) });
+    }
+    hosts
+}
