@@ -186,6 +186,19 @@ def check_own_kinds(edge: Edge) -> None:
     expect(request(edge.address, 80, "/api/index.html", headers=headers).status == 200, "the route refuses a valid token")
 
 
+def check_misnamed_backend(edge: Edge) -> None:
+    """A route to a Service whose pods have another name in the mesh says so, whether or not the Service's name has a protocol."""
+    cluster, namespace = edge.cluster, edge.namespace
+    spec = {"selector": cluster.get(namespace, "service", "api-v1")["spec"]["selector"], "ports": [{"port": 9091}]}
+    service = {"apiVersion": "v1", "kind": "Service", "metadata": {"name": "renamed"}, "spec": spec}
+    cluster.apply(namespace, service, route(edge, "renamed", "/renamed", [], backend=("renamed", 9091)))
+    until("the route names the mesh service", lambda: "mesh service api-v1, not renamed" in str(cluster.get(namespace, "httproute", "renamed")))
+    cluster.apply(namespace, resource("ServiceDefaults", "renamed", {"protocol": "http"}))
+    edge.answers("/renamed", 503)
+    edge.reports("httproute/renamed", ".parents[0]", "ResolvedRefs", "BackendNotFound")
+    cluster.kubectl("delete", "-n", namespace, "httproute/renamed", "service/renamed", "servicedefaults/renamed")
+
+
 def check_filters(edge: Edge) -> None:
     """The gateway answers redirects, CORS preflights and injected faults itself, and mirrors requests."""
     redirect = route(edge, "redirect", "/old", [])
@@ -413,6 +426,7 @@ def traffic_passes_a_gateway(release: Release) -> None:
         check_example(edge)
         check_unusable_filter(edge)
         check_own_kinds(edge)
+        check_misnamed_backend(edge)
         check_filters(edge)
         check_listener_access(edge.at_pod())
         check_route_access(edge.at_pod())

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ipaddress
 import json
 import re
 import subprocess
@@ -64,6 +65,17 @@ def install(release: Release) -> None:
         return bool(found) and any(one["reason"] == "Accepted" for one in found["status"]["conditions"])
 
     until("the GatewayClass is accepted", is_accepted)
+    cluster.kubectl("annotate", "--overwrite", "gatewayclass", CLASS, "api-gateway.consul.hashicorp.com/detect-misdirected-requests=true")
+    until("the GatewayClass claims the detection", lambda: "DetectMisdirected" in str(cluster.get("default", "gatewayclass", CLASS)["status"]))
+
+
+def static_addresses(cluster: Cluster) -> Json:
+    """A free cluster IP, and an address outside the range. Kubernetes allocates the start of the range last."""
+    first = ipaddress.ip_address(cluster.get("default", "service", "kubernetes")["spec"]["clusterIP"])
+    return {
+        "usableNetworkAddresses": [{"type": "IPAddress", "value": str(first + 12)}],
+        "unusableNetworkAddresses": [{"type": "IPAddress", "value": "192.0.2.1"}],
+    }
 
 
 def options(tests: Sequence[str], report: Path) -> Json:
@@ -84,7 +96,8 @@ def options(tests: Sequence[str], report: Path) -> Json:
 
 def run(release: Release, tests: Sequence[str], flags: Sequence[str]) -> None:
     """Runs the named tests. Without names, runs all and writes the report. The suite reads the features from the GatewayClass."""
-    run_suite(release, options(tests, REPORT) | {"gatewayClassName": CLASS, "conformanceProfiles": PROFILES}, tests, flags)
+    settings = options(tests, REPORT) | static_addresses(release.cluster)
+    run_suite(release, settings | {"gatewayClassName": CLASS, "conformanceProfiles": PROFILES}, tests, flags)
 
 
 def run_suite(release: Release, settings: Json, tests: Sequence[str], flags: Sequence[str]) -> None:

@@ -3,25 +3,35 @@
 //! [`plan`] compares everything that should exist with a [`Snapshot`] of what does. It keeps no state but the metadata
 //! of its entries, so nothing stale survives an outage of the controller, and no finalizers are needed.
 
+mod addresses;
 mod backend_tls;
 mod backends;
 mod certificates;
 mod changes;
 mod class;
+mod decode;
 mod endpoints;
+mod entry;
+mod failing;
 mod features;
 mod filters;
 mod gateway;
+mod gateway_entries;
 mod grants;
 mod hostnames;
+mod keys;
 mod listener_sets;
 mod listeners;
+mod manifest;
 mod matches;
 mod membership;
 mod namespaces;
+mod object;
 mod order;
 mod overtaking;
+mod pod;
 mod policies;
+mod release;
 mod route_entries;
 mod router;
 mod routes;
@@ -29,22 +39,28 @@ mod rules;
 mod service_routes;
 mod snapshot;
 mod sources;
+mod spec;
 mod status;
 #[cfg(test)]
 mod tests;
 mod workload;
 
-pub use changes::{Change, OWNER_META};
-pub use class::{CONTROLLER, MeshRoutes, Release, owner};
+pub use changes::Change;
+pub use class::CONTROLLER;
+pub use decode::DecodeError;
 pub use endpoints::{Concern, Endpoints, Followed, PodSummary, Slice};
+pub use entry::{decode_entry, encode_entry};
+pub use keys::{ENTRY_KINDS, EntryKey, Key, Kind, MANAGED_LABEL, MeshName, Target};
+pub use object::Object;
+pub use release::{MeshRoutes, OWNER_META, Release, owner};
 pub use service_routes::CLUSTER_IP_META;
-pub use snapshot::{ENTRY_KINDS, EntryKey, Key, Kind, MANAGED_LABEL, MeshName, Snapshot, Target};
+pub use snapshot::{Instances, Snapshot};
 
 use changes::Desired;
 use order::{Order, Port};
 use serde_json::Value;
 use status::Statuses;
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, net::IpAddr};
 
 /// What to write.
 #[derive(Debug, Default)]
@@ -59,6 +75,8 @@ pub struct Plan {
     pub kept: Vec<EntryKey>,
     /// The names that were taken to be in the mesh because they are unknown. Add them to the snapshot and plan again.
     pub unread_names: BTreeSet<MeshName>,
+    /// The mesh backends, each with a ready endpoint, that were taken to have instances. Add them to the snapshot and plan again.
+    pub unread_instances: BTreeSet<(MeshName, IpAddr)>,
     /// The endpoints that it depends on. If there are any, the snapshot needs `endpoints` before the plan is applied.
     pub followed: Followed,
 }
@@ -79,7 +97,7 @@ fn plan_with(
     let order = Order::new(release, snapshot, ports);
     let (mut desired, mut statuses) = (Desired::new(release, snapshot, order), Statuses::new(now));
     let classes = class::resolve(release, snapshot, &mut statuses);
-    let mut gateways = gateway::resolve(release, snapshot, &classes);
+    let mut gateways = gateway::resolve(&classes, &mut desired, &mut statuses);
     routes::attach(&mut gateways, &classes, &mut desired, &mut statuses);
     for gateway in gateways.values() {
         gateway.build(&mut desired, &mut statuses);
@@ -87,11 +105,23 @@ fn plan_with(
     policies::report(snapshot, &gateways, &mut statuses);
     let followed = std::mem::take(&mut desired.backends.membership.followed);
     let unread_names = std::mem::take(&mut desired.backends.membership.unread);
+    let unread_instances = std::mem::take(&mut desired.backends.membership.unread_instances);
     desired.backends.policies.report(&classes, &followed, &mut statuses);
     let misordered = desired.order.misordered();
     let mut changes = class::managed_objects(release, snapshot);
     let (stale, kept) = desired.stale_entries();
     let unread_crds = std::mem::take(&mut desired.sources.unread);
     changes.extend(desired.changes(stale));
-    (Plan { changes, statuses: statuses.patches, unread_crds, kept, unread_names, followed }, misordered)
+    (
+        Plan {
+            changes,
+            statuses: statuses.patches,
+            unread_crds,
+            kept,
+            unread_names,
+            unread_instances,
+            followed,
+        },
+        misordered,
+    )
 }

@@ -9,18 +9,16 @@ use futures_util::{
     StreamExt as _,
     stream::{self, BoxStream, SelectAll},
 };
-use k8s_core::gateway_api::{Key, Kind, MANAGED_LABEL, Snapshot};
+use k8s_core::gateway_api::{Key, Kind, MANAGED_LABEL, Object, Snapshot};
 use kube::{
-    Api, Client,
-    api::{ApiResource, DynamicObject, GroupVersionKind},
+    Api, Client, ResourceExt as _,
+    api::{ApiResource, DynamicObject, GroupVersionKind, TypeMeta},
 };
-use serde_json::{Value, json};
+use serde_json::json;
 use std::{collections::BTreeMap, sync::Arc};
 use tokio::time::timeout;
 
-/// A trimmed object and its key.
-type Object = Arc<(Key, Value)>;
-type Updates = SelectAll<BoxStream<'static, (Kind, Update<Object>)>>;
+type Updates = SelectAll<BoxStream<'static, (Kind, Update<Arc<Object>>)>>;
 
 /// The cluster's API, as it was at discovery.
 pub(super) struct Cluster {
@@ -73,7 +71,7 @@ impl Cluster {
 
     /// Lists one object. Unlike the discovery documents, this fails rather than omits a CRD while an API server starts.
     async fn served_version(&self, kind: Kind) -> Result<Option<&'static str>> {
-        if !kind.group().contains('.') {
+        if !kind.is_custom() {
             return Ok(kind.versions().first().copied());
         }
         for version in kind.versions() {
@@ -123,15 +121,21 @@ impl Cluster {
     }
 }
 
-fn read(kind: Kind, api_version: &str, object: DynamicObject) -> Object {
-    let mut object = json!(object);
+pub(super) fn read(kind: Kind, api_version: &str, mut object: DynamicObject) -> Arc<Object> {
     // The items of a list may lack their type, which owner references need.
-    object["apiVersion"] = json!(api_version);
-    Arc::new((Key::of(kind, &object), Snapshot::trim(kind, object)))
+    object.types = Some(TypeMeta { api_version: api_version.to_owned(), kind: kind.to_string() });
+    object.metadata.managed_fields = None;
+    let key = Key::new(kind, &object.namespace().unwrap_or_default(), &object.name_any());
+    let object = Object::decode(key, json!(object));
+    // Some kinds have no status that could report it.
+    if let Some(error) = object.error() {
+        tracing::warn!("malformed {error}");
+    }
+    Arc::new(object)
 }
 
 /// The watched objects of each served kind.
-pub(super) struct Cache(BTreeMap<Kind, watch_cache::Cache<Object>>);
+pub(super) struct Cache(BTreeMap<Kind, watch_cache::Cache<Arc<Object>>>);
 
 impl Cache {
     /// Whether every kind has been listed. No reconciliation may start before.
@@ -139,12 +143,12 @@ impl Cache {
         self.0.values().all(watch_cache::Cache::is_listed)
     }
 
-    /// A copy of the objects for one reconciliation.
+    /// The objects for one reconciliation.
     pub(super) fn snapshot(&self) -> Snapshot {
         let objects = self.0.values().filter_map(watch_cache::Cache::all).flatten();
         Snapshot {
             served: self.0.keys().copied().collect(),
-            objects: objects.map(Arc::unwrap_or_clone).collect(),
+            objects: objects.map(|object| (object.key.clone(), object)).collect(),
             ..Snapshot::default()
         }
     }

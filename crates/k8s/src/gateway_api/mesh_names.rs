@@ -1,12 +1,13 @@
-//! Asks the servers whether the mesh knows the name of a Service.
+//! Asks the servers whether the mesh knows the name of a Service, and has instances for it.
 
 use crate::consul::Consul;
 use anyhow::{Context as _, Result};
 use api_client::Path;
-use k8s_core::gateway_api::{MeshName, OWNER_META};
+use k8s_core::gateway_api::{Instances, MeshName, OWNER_META, Snapshot};
 use serde::{Deserialize, de::IgnoredAny};
 use std::{
     collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
     time::Duration,
 };
 use tokio::time::Instant;
@@ -27,6 +28,8 @@ struct Named {
     namespace: Option<String>,
     services: Option<Vec<Self>>,
     meta: Option<BTreeMap<String, IgnoredAny>>,
+    redirect: Option<IgnoredAny>,
+    failover: Option<IgnoredAny>,
 }
 
 impl Named {
@@ -38,7 +41,8 @@ impl Named {
 
 #[derive(Default)]
 pub(super) struct MeshNames {
-    pub(super) answers: BTreeMap<MeshName, bool>,
+    answers: BTreeMap<MeshName, bool>,
+    instances: BTreeMap<(MeshName, IpAddr), Instances>,
     /// When the oldest answer is too old.
     pub(super) expiry: Option<Instant>,
 }
@@ -50,13 +54,55 @@ impl MeshNames {
         }
     }
 
-    /// Adds an answer for each name. After an error, the rest stay unknown.
-    pub(super) async fn read(&mut self, consul: &Consul, names: BTreeSet<MeshName>) -> Result<()> {
+    pub(super) fn copy_to(&self, snapshot: &mut Snapshot) {
+        snapshot.mesh_names.clone_from(&self.answers);
+        snapshot.instances.clone_from(&self.instances);
+    }
+
+    /// Adds an answer for each name and each backend. After an error, the rest stay unknown.
+    pub(super) async fn read(
+        &mut self,
+        consul: &Consul,
+        names: BTreeSet<MeshName>,
+        backends: BTreeSet<(MeshName, IpAddr)>,
+    ) -> Result<()> {
+        let Entries { configured, forwarded } = Entries::read(consul).await?;
+        self.expiry.get_or_insert_with(|| Instant::now() + LIFETIME);
+        for name in names {
+            let is_known = configured.contains(&name) || has_instances(consul, &name).await?;
+            self.answers.insert(name, is_known);
+        }
+        for (name, address) in backends {
+            let instances = match forwarded.contains(&name) || has_instances(consul, &name).await? {
+                true => Instances::Found,
+                false => Instances::Missing(names_at(consul, &name.namespace, address).await?),
+            };
+            self.instances.insert((name, address), instances);
+        }
+        Ok(())
+    }
+}
+
+/// The service names in config entries.
+struct Entries {
+    configured: BTreeSet<MeshName>,
+    /// Those whose requests may go to other services, so that they need no instances.
+    forwarded: BTreeSet<MeshName>,
+}
+
+impl Entries {
+    async fn read(consul: &Consul) -> Result<Self> {
         let mut configured = BTreeSet::new();
+        let mut forwarded = BTreeSet::new();
         for kind in NAMED.into_iter().chain([LINKING]) {
             let list =
                 consul.get::<Vec<Named>>(Path::of("/v1/config/", kind), &[("ns", "*".to_owned())]).await;
             for entry in list.with_context(|| format!("listing {kind} entries"))?.unwrap_or_default() {
+                if matches!(kind, "service-router" | "service-splitter")
+                    || entry.redirect.or(entry.failover).is_some()
+                {
+                    forwarded.insert(entry.mesh_name(None));
+                }
                 // The router of a Service's routes follows from these answers, so it must not decide them.
                 if kind == "service-router"
                     && entry.meta.as_ref().is_some_and(|meta| meta.contains_key(OWNER_META))
@@ -68,13 +114,18 @@ impl MeshNames {
                 configured.insert(entry.mesh_name(None));
             }
         }
-        for name in names {
-            let is_known = configured.contains(&name) || has_instances(consul, &name).await?;
-            self.expiry.get_or_insert_with(|| Instant::now() + LIFETIME);
-            self.answers.insert(name, is_known);
-        }
-        Ok(())
+        Ok(Self { configured, forwarded })
     }
+}
+
+/// The services of the mesh pod with this address.
+async fn names_at(consul: &Consul, namespace: &str, address: IpAddr) -> Result<Vec<String>> {
+    let filter =
+        format!(r#"ServiceAddress == "{address}" and ServiceKind == "" and "pod-uid" in ServiceMeta"#);
+    let query = [("ns", namespace.to_owned()), ("filter", filter)];
+    let found = consul.get::<BTreeMap<String, IgnoredAny>>("/v1/catalog/services", &query).await;
+    let found = found.with_context(|| format!("listing the services at {address}"))?;
+    Ok(found.unwrap_or_default().into_keys().collect())
 }
 
 /// Whether the catalog has a proxy, a gateway or a native instance for the name, healthy or not.

@@ -1,19 +1,24 @@
 //! One reconciliation: reads the config entries, applies the planned changes, and reports the result in statuses.
 
-use super::{cluster::Cluster, mesh_names::MeshNames};
+use super::{
+    cluster::{self, Cluster},
+    mesh_names::MeshNames,
+};
 use crate::{component::Context, consul::TIMEOUT, crd};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use api_client::Path;
 use k8s_core::{
     crd::Crd,
     gateway_api::{
-        Change, ENTRY_KINDS, EntryKey, Followed, Key, OWNER_META, Plan, Release, Snapshot, Target, plan,
+        Change, ENTRY_KINDS, EntryKey, Followed, Key, OWNER_META, Plan, Release, Snapshot, Target,
+        decode_entry, encode_entry, plan,
     },
 };
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use runtime::{SystemClock, WallClock as _};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::time::timeout;
+use types::entry::EntryKind;
 
 const FIELD_MANAGER: &str = "praetor-gateway-controller";
 
@@ -46,7 +51,7 @@ pub(super) async fn run(
     memory: &mut Memory,
 ) -> Result<bool> {
     memory.mesh_names.forget_expired();
-    snapshot.mesh_names.clone_from(&memory.mesh_names.answers);
+    memory.mesh_names.copy_to(&mut snapshot);
     Pass { context, cluster, release, snapshot, memory, found_unwatched: false }.run().await
 }
 
@@ -119,12 +124,16 @@ impl Pass<'_> {
         loop {
             let mut planned = plan(self.release, &self.snapshot, now);
             self.memory.followed = std::mem::take(&mut planned.followed);
-            if planned.unread_crds.is_empty() && planned.unread_names.is_empty() {
+            let has_questions = !planned.unread_names.is_empty() || !planned.unread_instances.is_empty();
+            if planned.unread_crds.is_empty() && !has_questions {
                 return Ok(planned);
             }
-            if !planned.unread_names.is_empty() {
-                self.memory.mesh_names.read(&self.context.consul, planned.unread_names).await?;
-                self.snapshot.mesh_names.clone_from(&self.memory.mesh_names.answers);
+            if has_questions {
+                self.memory
+                    .mesh_names
+                    .read(&self.context.consul, planned.unread_names, planned.unread_instances)
+                    .await?;
+                self.memory.mesh_names.copy_to(&mut self.snapshot);
             }
             for kind in planned.unread_crds {
                 self.snapshot
@@ -138,12 +147,16 @@ impl Pass<'_> {
         self.snapshot.entries.clear();
         for kind in ENTRY_KINDS {
             let mut query = vec![("ns", "*".to_owned())];
-            if kind == "service-defaults" {
+            if kind == EntryKind::ServiceDefaults {
                 query.push(("filter", format!("{OWNER_META:?} in Meta")));
             }
-            let list = self.context.consul.get::<Vec<Value>>(Path::of("/v1/config/", kind), &query).await;
+            let list =
+                self.context.consul.get::<Vec<Value>>(Path::of("/v1/config/", kind.as_str()), &query).await;
             let list = list.with_context(|| format!("listing {kind} entries"))?.unwrap_or_default();
-            self.snapshot.entries.extend(list.into_iter().map(|entry| (EntryKey::of(&entry), entry)));
+            for entry in list {
+                let entry = decode_entry(&entry).with_context(|| format!("decoding {kind} entries"))?;
+                self.snapshot.entries.insert(EntryKey::of(&entry), entry);
+            }
         }
         Ok(())
     }
@@ -155,7 +168,8 @@ impl Pass<'_> {
             let found =
                 timeout(TIMEOUT, self.cluster.api(key.kind, &key.namespace).get_opt(&key.name)).await?;
             if let Some(found) = found.map_err(brief).with_context(|| format!("reading {key}"))? {
-                self.snapshot.objects.insert(key.clone(), json!(found));
+                let found = cluster::read(key.kind, &self.cluster.resource(key.kind).api_version, found);
+                self.snapshot.objects.insert(key.clone(), found);
                 self.found_unwatched = true;
             }
         }
@@ -179,7 +193,7 @@ impl Pass<'_> {
                 if index == 0 {
                     self.context.consul.ensure_namespace(&key.namespace).await?;
                 }
-                self.write_entry(&key, Some(&entry), index).await?;
+                self.write_entry(&key, Some(&encode_entry(&entry)), index).await?;
                 tracing::info!("wrote {key}");
             }
             Change::DeleteEntry(key, index) => {
@@ -199,8 +213,9 @@ impl Pass<'_> {
         // The index also rises with the entries that its status depends on, which this pass may just have written.
         if let Some(listed) = self.snapshot.entries.get(key) {
             let current = consul.get::<Value>(path(), std::slice::from_ref(&namespace)).await?;
-            if let Some(current) = current.filter(|current| current["Hash"] == listed["Hash"]) {
-                index = current["ModifyIndex"].to_string();
+            let current = current.as_ref().map(decode_entry).transpose()?;
+            if let Some(current) = current.filter(|current| current.hash == listed.hash) {
+                index = current.index.modify.to_string();
             }
         }
         let query = [namespace, ("cas", index)];

@@ -1,22 +1,30 @@
 //! BackendTLSPolicy: TLS from a gateway to a Service outside the mesh.
 
 use super::{
-    CONTROLLER,
-    class::{Class, Classes},
+    class::{self, CONTROLLER, Classes},
     endpoints::{Concern, Followed},
-    snapshot::{CA_KEY, GATEWAY_GROUP, Key, Kind, Snapshot, items, text, without_nulls},
+    entry,
+    keys::{CA_KEY, GATEWAY_GROUP, Key, Kind},
+    object::Object,
+    snapshot::Snapshot,
+    spec::{
+        built_in::{ConfigMap, Service},
+        meta::Reference,
+        policy::{AltName, AltNameType, BackendTlsPolicy, BackendValidation},
+        status::{AncestorStatus, Status},
+    },
     status::{Condition, Problem, Statuses},
 };
-use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+use types::entry::{EntryBody, ExternalService, ExternalTls, HttpRoute};
 
 /// The API's limit for `status.ancestors`.
 const ANCESTORS_MAX: usize = 16;
 
 struct Policy<'a> {
-    object: &'a Value,
+    object: &'a Object,
     /// The entry's `TLS`, or why the policy is not accepted.
-    tls: Result<Value, Problem>,
+    tls: Result<ExternalTls, Problem>,
     /// The first CA that cannot be used.
     unresolved: Option<Problem>,
 }
@@ -34,17 +42,18 @@ impl<'a> Policies<'a> {
     pub(super) fn new(snapshot: &'a Snapshot) -> Self {
         let mut out =
             Self { snapshot, all: BTreeMap::new(), targets: BTreeMap::new(), users: BTreeMap::new() };
-        for (key, object) in snapshot.by_age(Kind::BackendTLSPolicy) {
-            for target in targets(key, object) {
+        for object in snapshot.by_age(Kind::BackendTLSPolicy) {
+            let key = &object.key;
+            for target in targets(snapshot, object) {
                 out.targets.entry(target).or_insert(key);
             }
-            out.all.insert(key, Policy::read(snapshot, key, object));
+            out.all.insert(key, Policy::read(snapshot, object));
         }
         out
     }
 
     /// The policy for a named port of a Service, with the entry's `TLS` unless it is invalid.
-    pub(super) fn of(&self, service: &Key, port: &str) -> Option<(Key, Option<Value>)> {
+    pub(super) fn of(&self, service: &Key, port: &str) -> Option<(Key, Option<ExternalTls>)> {
         let find = |section: &str| self.targets.get(&(service.clone(), section.to_owned())).copied();
         let key = find(port).or_else(|| find(""))?;
         Some((key.clone(), self.all.get(key).and_then(|policy| policy.tls.clone().ok())))
@@ -60,9 +69,9 @@ impl<'a> Policies<'a> {
     /// Why one target of a policy does not get it.
     fn problem(&self, key: &Key, target: &(Key, String), followed: &Followed) -> Option<Problem> {
         let (service, section) = target;
-        let ports =
-            self.snapshot.objects.get(service).map_or(&[][..], |found| items(&found["spec"]["ports"]));
-        if !section.is_empty() && !ports.iter().any(|port| port["name"] == *section) {
+        let found = self.snapshot.get(service).and_then(|found| found.content::<Service>().ok());
+        let ports = found.map_or(&[][..], |found| &found.spec.ports);
+        if !section.is_empty() && !ports.iter().any(|port| port.name == *section) {
             return Some(Problem::new("TargetNotFound", format!("{service} has no port {section}")));
         }
         if let Some(older) = self.targets.get(target).filter(|first| **first != key) {
@@ -77,20 +86,19 @@ impl<'a> Policies<'a> {
     pub(super) fn report(&self, classes: &Classes<'_>, followed: &Followed, statuses: &mut Statuses<'_>) {
         for (&key, policy) in &self.all {
             let mut problems = BTreeMap::<&Key, Option<Problem>>::new();
-            for target in targets(key, policy.object) {
+            for target in targets(self.snapshot, policy.object) {
                 for gateway in self.users.get(&target.0).into_iter().flatten() {
                     let first = problems.entry(gateway).or_default();
                     *first = first.take().or_else(|| self.problem(key, &target, followed));
                 }
             }
-            let gateway_of = |item: &Value| key.target(Kind::Gateway, &item["ancestorRef"]);
-            let is_foreign = |item: &Value| {
-                let gateway = self.snapshot.objects.get(&gateway_of(item));
-                let class = gateway.and_then(|found| classes.get(text(&found["spec"]["gatewayClassName"])));
-                item["controllerName"] != CONTROLLER || matches!(class, Some(Class::OfAnotherRelease))
+            let gateway_of = |item: &AncestorStatus| item.ancestor_ref.target(Kind::Gateway, key);
+            let is_foreign = |item: &AncestorStatus| {
+                item.controller_name != CONTROLLER
+                    || class::is_left_alone(self.snapshot, classes, &gateway_of(item))
             };
             // Items keep their places, as the parents of a route do.
-            let mut ancestors = items(&policy.object["status"]["ancestors"]).to_vec();
+            let mut ancestors = policy.object.status.ancestors.clone().unwrap_or_default();
             ancestors.retain(|item| is_foreign(item) || problems.contains_key(&gateway_of(item)));
             for (gateway, problem) in problems {
                 let place =
@@ -99,43 +107,59 @@ impl<'a> Policies<'a> {
                     Condition::unless("Accepted", problem.as_ref().or(policy.tls.as_ref().err())),
                     Condition::unless("ResolvedRefs", policy.unresolved.as_ref()),
                 ];
-                let old = place.map_or(&Value::Null, |i| &ancestors[i]["conditions"]);
-                let item = json!({
-                    "ancestorRef": {
-                        "group": GATEWAY_GROUP,
-                        "kind": "Gateway",
-                        "namespace": gateway.namespace,
-                        "name": gateway.name,
-                    },
-                    "controllerName": CONTROLLER,
-                    "conditions": statuses.conditions(policy.object, old, &conditions),
-                });
+                let old = place.and_then(|i| ancestors[i].conditions.as_deref());
+                let item = AncestorStatus {
+                    ancestor_ref: ancestor(gateway),
+                    controller_name: CONTROLLER.to_owned(),
+                    conditions: Some(statuses.conditions(policy.object, old, &conditions)),
+                    ..AncestorStatus::default()
+                };
                 match place {
                     Some(i) => ancestors[i] = item,
                     None if ancestors.len() < ANCESTORS_MAX => ancestors.push(item),
                     None => {}
                 }
             }
-            statuses.set(key, policy.object, json!({ "ancestors": ancestors }));
+            statuses.set(policy.object, Status { ancestors: Some(ancestors), ..Status::default() });
         }
     }
 }
 
-/// The Services that a policy names, each with its `sectionName`.
-fn targets(key: &Key, policy: &Value) -> Vec<(Key, String)> {
-    let services =
-        items(&policy["spec"]["targetRefs"]).iter().filter(|to| Kind::Service.is_named_by(to, Kind::Service));
-    let one = |to: &Value| {
-        (Key::new(Kind::Service, &key.namespace, text(&to["name"])), text(&to["sectionName"]).to_owned())
+fn ancestor(gateway: &Key) -> Reference {
+    Reference {
+        group: Some(GATEWAY_GROUP.to_owned()),
+        kind: Some(gateway.kind.to_string()),
+        namespace: Some(gateway.namespace.clone()),
+        name: gateway.name.clone(),
+        ..Reference::default()
+    }
+}
+
+/// The Services that a policy names, each with its `sectionName`. Malformed references may mean any Service of the namespace.
+fn targets(snapshot: &Snapshot, policy: &Object) -> Vec<(Key, String)> {
+    let namespace = &policy.key.namespace;
+    let references = match policy.content::<BackendTlsPolicy>() {
+        Ok(spec) => Some(&spec.target_refs),
+        Err(malformed) => malformed.links.target_refs.as_ref(),
     };
-    services.map(one).collect()
+    let Some(references) = references else {
+        return snapshot
+            .within(Kind::Service, namespace)
+            .map(|service| (service.key.clone(), String::new()))
+            .collect();
+    };
+    let services = references.iter().filter(|to| to.is(Kind::Service, Kind::Service));
+    services.map(|to| (Key::new(Kind::Service, namespace, &to.name), to.section().to_owned())).collect()
 }
 
 impl<'a> Policy<'a> {
-    fn read(snapshot: &Snapshot, key: &Key, object: &'a Value) -> Self {
-        let validation = &object["spec"]["validation"];
+    fn read(snapshot: &Snapshot, object: &'a Object) -> Self {
+        let validation = match snapshot.require::<BackendTlsPolicy>(&object.key, "Invalid") {
+            Ok(spec) => &spec.validation,
+            Err(problem) => return Self { object, tls: Err(problem), unresolved: None },
+        };
         let cas: Vec<_> =
-            items(&validation["caCertificateRefs"]).iter().map(|to| ca(snapshot, key, to)).collect();
+            validation.ca_certificate_refs.iter().map(|to| ca(snapshot, &object.key, to)).collect();
         let unresolved = cas.iter().find_map(|ca| ca.as_ref().err()).cloned();
         let tls = match &unresolved {
             Some(problem) if cas.iter().all(Result::is_err) => {
@@ -150,38 +174,45 @@ impl<'a> Policy<'a> {
 }
 
 /// The PEM text that a reference of a policy names.
-fn ca(snapshot: &Snapshot, policy: &Key, reference: &Value) -> Result<String, Problem> {
-    if !Kind::ConfigMap.is_named_by(reference, Kind::ConfigMap) {
-        return Err(Problem::new("InvalidKind", format!("the CA {} is not a ConfigMap", reference["name"])));
+fn ca(snapshot: &Snapshot, policy: &Key, reference: &Reference) -> Result<String, Problem> {
+    const REASON: &str = "InvalidCACertificateRef";
+    if !reference.is(Kind::ConfigMap, Kind::ConfigMap) {
+        return Err(Problem::new("InvalidKind", format!("the CA {:?} is not a ConfigMap", reference.name)));
     }
-    let key = Key::new(Kind::ConfigMap, &policy.namespace, text(&reference["name"]));
-    let invalid = |why: &str| Problem::new("InvalidCACertificateRef", format!("{key}: {why}"));
-    let found = snapshot.objects.get(&key).ok_or_else(|| invalid("it does not exist"))?;
-    let pem = text(&found["data"][CA_KEY]).trim();
+    let key = Key::new(Kind::ConfigMap, &policy.namespace, &reference.name);
+    let pem = snapshot.require::<ConfigMap>(&key, REASON)?.data.pem.trim();
     // An empty `CA` would mean the system's.
-    if pem.is_empty() || check(&json!({ "CA": pem, "SNI": "backend" })).is_err() {
-        return Err(invalid(&format!("the key {CA_KEY} must consist of PEM certificates")));
+    if pem.is_empty()
+        || check(ExternalTls { ca: pem.into(), sni: "backend".into(), ..ExternalTls::default() }).is_err()
+    {
+        return Err(Problem::new(
+            REASON,
+            format!("{key}: the key {CA_KEY} must consist of PEM certificates"),
+        ));
     }
     Ok(format!("{pem}\n"))
 }
 
-fn tls(validation: &Value, cas: &str) -> Result<Value, String> {
-    let well_known = &validation["wellKnownCACertificates"];
-    if if cas.is_empty() { *well_known != "System" } else { !well_known.is_null() } {
+fn tls(validation: &BackendValidation, cas: &str) -> Result<ExternalTls, String> {
+    if validation.well_known_ca_certificates.as_deref() != cas.is_empty().then_some("System") {
         return Err("validation needs either caCertificateRefs or wellKnownCACertificates: System".to_owned());
     }
-    let name = |item: &Value| match text(&item["type"]) {
-        "Hostname" => Ok(text(&item["hostname"]).to_owned()),
-        "URI" => Ok(text(&item["uri"]).to_owned()),
-        other => Err(format!("subjectAltNames of type {other:?} are not supported")),
+    let name = |item: &AltName| match &item.r#type {
+        AltNameType::Hostname => Ok(item.hostname.clone()),
+        AltNameType::Uri => Ok(item.uri.clone()),
+        AltNameType::Other(other) => Err(format!("subjectAltNames of type {other:?} are not supported")),
     };
-    let names = items(&validation["subjectAltNames"]).iter().map(name).collect::<Result<Vec<_>, _>>()?;
-    let tls = without_nulls(json!({ "CA": cas, "SNI": validation["hostname"], "SubjectAltNames": names }));
-    check(&tls).map(|()| tls)
+    let tls = ExternalTls {
+        ca: cas.into(),
+        sni: validation.hostname.clone(),
+        subject_alt_names: validation.subject_alt_names.iter().map(name).collect::<Result<_, _>>()?,
+        ..ExternalTls::default()
+    };
+    check(tls.clone()).map(|()| tls)
 }
 
-fn check(tls: &Value) -> Result<(), String> {
-    let entry =
-        json!({ "Kind": "http-route", "Name": "tls", "ExternalServices": [{ "Name": "tls", "TLS": tls }] });
-    entries::read(&entry).map(drop).map_err(|refusal| refusal.to_string())
+fn check(tls: ExternalTls) -> Result<(), String> {
+    let service = ExternalService { name: "tls".into(), tls: Some(tls), ..ExternalService::default() };
+    let route = HttpRoute { external_services: vec![service], ..HttpRoute::default() };
+    entry::check(EntryBody::HttpRoute(Box::new(route))).map_err(|refusal| refusal.to_string())
 }

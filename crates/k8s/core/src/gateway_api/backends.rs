@@ -2,13 +2,23 @@
 
 use super::{
     backend_tls::Policies,
-    class::Release,
+    failing,
     grants::Grants,
+    keys::{CONSUL_GROUP, Key, Kind},
     membership::Membership,
-    snapshot::{CONSUL_GROUP, Key, Kind, Snapshot, items, text},
+    release::Release,
+    snapshot::Snapshot,
+    spec::{
+        built_in::{Service, ServicePort, ServiceType},
+        meta::Reference,
+        route::MeshService,
+    },
     status::Problem,
 };
-use serde_json::{Value, json};
+use types::{
+    Str,
+    entry::{ExternalService, ExternalTls, HttpService, ServiceRef},
+};
 
 /// The values of `appProtocol` that mean HTTP/2.
 const HTTP2: [&str; 4] = ["kubernetes.io/h2c", "h2c", "http2", "grpc"];
@@ -17,8 +27,8 @@ const SECURE: [&str; 2] = ["kubernetes.io/wss", "https"];
 
 /// What a reference leads to.
 pub(super) enum Backend {
-    /// An item of `Services`.
-    Mesh(Value),
+    /// A service and its `Port`, unless that is the default one.
+    Mesh(ServiceRef, Option<u32>),
     /// A service with this name in `ExternalServices`.
     External(String, External),
 }
@@ -29,7 +39,7 @@ pub(super) struct External {
     addresses: Vec<String>,
     http2: bool,
     /// Its BackendTLSPolicy with the entry's `TLS`, which an invalid policy lacks.
-    pub(super) policy: Option<(Key, Option<Value>)>,
+    pub(super) policy: Option<(Key, Option<ExternalTls>)>,
     is_unresolved: bool,
 }
 
@@ -44,13 +54,19 @@ impl External {
     }
 
     /// The item of `ExternalServices`. TLS that is passed through is the client's own, so no policy applies to it.
-    pub(super) fn item(&self, name: &str, is_passthrough: bool) -> Value {
+    pub(super) fn item(&self, name: &str, is_passthrough: bool) -> ExternalService {
         if self.is_unresolved || self.has_invalid_policy() && !is_passthrough {
-            return json!({ "Name": name, "Unresolved": true });
+            return failing::unresolved(name);
         }
-        let tls = self.policy.as_ref().filter(|_| !is_passthrough).map(|(_, tls)| tls);
-        json!({ "Name": name, "Addresses": self.addresses, "HTTP2": self.http2.then_some(true), "TLS": tls })
+        let tls = self.policy.as_ref().filter(|_| !is_passthrough).and_then(|(_, tls)| tls.clone());
+        let addresses = self.addresses.iter().map(Str::new).collect();
+        ExternalService { name: name.into(), addresses, http2: self.http2, tls, ..ExternalService::default() }
     }
+}
+
+/// An item of a rule's `Services`.
+pub(super) fn service(name: ServiceRef, port: Option<u32>) -> HttpService {
+    HttpService { name, port: port.unwrap_or(0), ..HttpService::default() }
 }
 
 pub(super) struct Backends<'a> {
@@ -74,24 +90,19 @@ impl<'a> Backends<'a> {
     }
 
     /// The object that a reference of `route` names.
-    pub(super) fn find(
-        &self,
-        route: &Key,
-        reference: &Value,
-        needs_grant: bool,
-    ) -> Result<(Key, &'a Value), Problem> {
+    pub(super) fn find(&self, route: &Key, reference: &Reference, needs_grant: bool) -> Result<Key, Problem> {
         let kinds = [Kind::Service, Kind::MeshService];
-        let Some(kind) = kinds.into_iter().find(|kind| kind.is_named_by(reference, Kind::Service)) else {
+        let Some(kind) = kinds.into_iter().find(|kind| reference.is(*kind, Kind::Service)) else {
             let message =
-                format!("backend {} is not a Service or a {CONSUL_GROUP} MeshService", reference["name"]);
+                format!("backend {:?} is not a Service or a {CONSUL_GROUP} MeshService", reference.name);
             return Err(Problem::new("InvalidKind", message));
         };
-        let key = route.target(kind, reference);
+        let key = reference.target(kind, route);
         if needs_grant {
             self.grants.require(route, &key)?;
         }
         match self.snapshot.objects.get(&key) {
-            Some(object) => Ok((key, object)),
+            Some(_) => Ok(key),
             None => Err(Problem::new("BackendNotFound", format!("{key} does not exist"))),
         }
     }
@@ -100,39 +111,40 @@ impl<'a> Backends<'a> {
     pub(super) fn resolve_for_sidecars(
         &mut self,
         route: Kind,
-        (key, object): (&Key, &Value),
-        number: &Value,
-    ) -> Result<Value, Problem> {
-        let message = match self.resolve(route, (key, object), number)? {
-            Backend::Mesh(service) if service["Port"].is_null() => return Ok(service),
-            Backend::Mesh(_) => format!("port {number} of {key} is not the default port of its mesh service"),
+        key: &Key,
+        number: u16,
+    ) -> Result<HttpService, Problem> {
+        let message = match self.resolve(route, key, number)? {
+            Backend::Mesh(name, None) => return Ok(service(name, None)),
+            Backend::Mesh(..) => {
+                format!("port {number} of {key} is not the default port of its mesh service")
+            }
             Backend::External(..) => format!("{key} is not in the mesh"),
         };
         Err(Problem::new("BackendNotFound", message))
     }
 
     /// Where a kind of route sends what is for a port of a Service or MeshService.
-    pub(super) fn resolve(
-        &mut self,
-        route: Kind,
-        (key, object): (&Key, &Value),
-        number: &Value,
-    ) -> Result<Backend, Problem> {
-        let (spec, namespace) = (&object["spec"], self.release.namespaces.of(&key.namespace));
+    pub(super) fn resolve(&mut self, route: Kind, key: &Key, number: u16) -> Result<Backend, Problem> {
+        let namespace = Str::from(self.release.namespaces.of(&key.namespace));
+        let in_mesh = |name: &str, port| Backend::Mesh(ServiceRef { namespace, ..name.into() }, port);
         if key.kind == Kind::MeshService {
-            if !text(&spec["peer"]).is_empty() {
+            let spec: &MeshService = self.snapshot.require(key, "BackendNotFound")?;
+            if !spec.peer.is_empty() {
                 return Err(Problem::new("BackendNotFound", format!("{key}: spec.peer is not supported")));
             }
-            let name = spec["name"].as_str().unwrap_or(&key.name);
-            return Ok(Backend::Mesh(json!({ "Name": name, "Namespace": namespace })));
+            return Ok(in_mesh(spec.name.as_ref().unwrap_or(&key.name), None));
         }
-        let is_tcp = |port: &&Value| port["protocol"].as_str().is_none_or(|protocol| protocol == "TCP");
-        let port = items(&spec["ports"]).iter().filter(is_tcp).find(|port| port["port"] == *number);
+        let service: &Service = self.snapshot.require(key, "BackendNotFound")?;
+        let is_tcp = |port: &&ServicePort| port.protocol.as_ref().is_none_or(|protocol| protocol == "TCP");
+        let port = service.spec.ports.iter().filter(is_tcp).find(|port| port.port == number);
         if self.membership.is_in_mesh(key) {
-            let port = port.and_then(|port| self.membership.mesh_port(key, object, port));
-            return Ok(Backend::Mesh(json!({ "Name": key.name, "Namespace": namespace, "Port": port })));
+            return Ok(in_mesh(
+                &key.name,
+                port.and_then(|port| self.membership.mesh_port(key, service, port)),
+            ));
         }
-        if spec["type"] == "ExternalName" {
+        if service.spec.r#type == ServiceType::ExternalName {
             return Err(Problem::new(
                 "InvalidKind",
                 format!("{key}: the type ExternalName is not supported"),
@@ -141,16 +153,16 @@ impl<'a> Backends<'a> {
         let Some(port) = port else {
             return Err(Problem::new("BackendNotFound", format!("{key} has no TCP port {number}")));
         };
-        let (name, protocol) = (text(&port["name"]), text(&port["appProtocol"]).to_lowercase());
-        let (is_http, policy) =
-            (matches!(route, Kind::HTTPRoute | Kind::GRPCRoute), self.policies.of(key, name));
+        let protocol = port.app_protocol.to_lowercase();
+        let is_http = matches!(route, Kind::HTTPRoute | Kind::GRPCRoute);
+        let policy = self.policies.of(key, &port.name);
         if is_http && policy.is_none() && SECURE.contains(&protocol.as_str()) {
             let message =
                 format!("port {number} of {key} has appProtocol {protocol} but no BackendTLSPolicy");
             return Err(Problem::new("UnsupportedProtocol", message));
         }
         let external = External {
-            addresses: self.membership.addresses(key, name),
+            addresses: self.membership.addresses(key, &port.name),
             http2: route == Kind::GRPCRoute || is_http && HTTP2.contains(&protocol.as_str()),
             policy,
             is_unresolved: false,

@@ -1,72 +1,72 @@
 //! The Secrets that a gateway presents to its clients and backends.
 
 use super::{
-    changes::digest,
-    snapshot::{Key, Kind, Snapshot, text},
+    entry,
+    grants::Grants,
+    keys::{Key, Kind},
+    manifest::digest,
+    snapshot::Snapshot,
+    spec::{
+        built_in::{KeyPair, Secret},
+        meta::Reference,
+    },
     status::Problem,
 };
-use base64::{Engine as _, engine::general_purpose::STANDARD};
 use connect_ca::CertFacts;
-use serde_json::{Value, json};
+use k8s_openapi::ByteString;
+use serde_json::Value;
+use types::{Str, entry::EntryBody};
+
+pub(super) const SECRET_TYPE: &str = "kubernetes.io/tls";
 
 /// A valid certificate that a gateway may use.
 pub(super) struct Certificate<'a> {
     /// Depends on the reference and not on the Secret, so that old and new pods both serve while the Secret is replaced.
     pub(super) id: String,
-    pub(super) key: &'a Key,
-    pub(super) secret: &'a Value,
-}
-
-/// The certificate of a Gateway's `spec.tls.backend`.
-pub(super) fn for_backends<'a>(
-    snapshot: &'a Snapshot,
-    key: &Key,
-    gateway: &Value,
-) -> Result<Option<Certificate<'a>>, Problem> {
-    let read = |reference| {
-        Certificate::read(snapshot, key, reference, &json!("backend"), "InvalidClientCertificateRef")
-    };
-    gateway["spec"]["tls"]["backend"].get("clientCertificateRef").map(read).transpose()
+    pub(super) key: Key,
+    pub(super) pair: &'a KeyPair,
 }
 
 impl<'a> Certificate<'a> {
     /// Follows a reference of the object `from`. `place` tells it from the gateway's other references.
     pub(super) fn read(
         snapshot: &'a Snapshot,
+        grants: &Grants<'_>,
         from: &Key,
-        reference: &Value,
+        reference: &Reference,
         place: &Value,
         reason: &'static str,
     ) -> Result<Self, Problem> {
         let invalid = |message: String| Problem::new(reason, message);
-        if !Kind::Secret.is_named_by(reference, Kind::Secret) {
-            return Err(invalid(format!("certificate {} is not a Secret", text(&reference["name"]))));
+        if !reference.is(Kind::Secret, Kind::Secret) {
+            return Err(invalid(format!("certificate {} is not a Secret", reference.name)));
         }
-        let key = from.target(Kind::Secret, reference);
-        snapshot.require_grant(from, &key)?;
-        let found = snapshot.objects.get_key_value(&key);
-        let Some((key, secret)) = found.filter(|(_, secret)| secret["type"] == "kubernetes.io/tls") else {
-            return Err(invalid(format!("{key} does not exist or is not of type kubernetes.io/tls")));
+        let key = reference.target(Kind::Secret, from);
+        grants.require(from, &key)?;
+        let pair = match snapshot.require::<Secret>(&key, reason) {
+            Ok(secret) if secret.r#type == SECRET_TYPE => &secret.data,
+            Err(problem) if problem.is_malformed => return Err(problem),
+            _ => return Err(invalid(format!("{key} does not exist or is not of type {SECRET_TYPE}"))),
         };
-        let found = Self { id: digest(place), key, secret };
         // This entry is only validated. The key reaches the gateway through a volume.
-        let pair = json!({
-            "Kind": "inline-certificate",
-            "Name": "tls",
-            "Certificate": found.pem("tls.crt"),
-            "PrivateKey": found.pem("tls.key"),
-        });
-        entries::read(&pair).map_err(|refusal| invalid(format!("{key}: {refusal}")))?;
-        Ok(found)
-    }
-
-    fn pem(&self, name: &str) -> String {
-        let bytes = STANDARD.decode(text(&self.secret["data"][name])).unwrap_or_default();
-        String::from_utf8_lossy(&bytes).into_owned()
+        let inline = types::entry::Certificate {
+            certificate: pem(&pair.certificate),
+            private_key: pem(&pair.key),
+            ..Default::default()
+        };
+        entry::check(EntryBody::InlineCertificate(Box::new(inline)))
+            .map_err(|refusal| invalid(format!("{key}: {refusal}")))?;
+        Ok(Self { id: digest(place), key, pair })
     }
 
     /// The server names for which Envoy may choose it, in lower case.
     pub(super) fn hostnames(&self) -> Vec<String> {
-        CertFacts::read_pem(&self.pem("tls.crt")).map(|facts| facts.server_names()).unwrap_or_default()
+        CertFacts::read_pem(&pem(&self.pair.certificate))
+            .map(|facts| facts.server_names())
+            .unwrap_or_default()
     }
+}
+
+fn pem(bytes: &ByteString) -> Str {
+    Str::new(String::from_utf8_lossy(&bytes.0))
 }

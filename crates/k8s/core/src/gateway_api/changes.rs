@@ -2,22 +2,18 @@
 
 use super::{
     backends::Backends,
-    class::{RELEASE_ANNOTATION, Release},
+    entry, failing,
+    keys::{ENTRY_KINDS, EntryKey, Key, Kind, Target},
+    manifest,
+    object::Object,
     order::Order,
-    snapshot::{
-        ENTRY_KINDS, EntryKey, Key, Kind, Snapshot, Target, fields, is_terminating, items, text,
-        without_nulls,
-    },
-    sources::{self, Sources},
+    release::{OWNER_META, RELEASE_ANNOTATION, Release},
+    snapshot::Snapshot,
+    sources::{self, Hold, Sources},
 };
-use serde_json::{Value, json};
-use sha2::{Digest as _, Sha256};
+use serde_json::Value;
 use std::collections::BTreeSet;
-
-/// The config entry metadata that names the release and cluster that wrote the entry.
-pub const OWNER_META: &str = "k8s-gateway-controller";
-/// The annotation that holds the [`digest`] of an object as it was last applied.
-pub(super) const DIGEST_ANNOTATION: &str = "gateway.consul.hashicorp.com/digest";
+use types::{Tenancy, entry::ConfigEntry, record::Map};
 
 /// One write.
 #[derive(Clone, Debug, PartialEq)]
@@ -29,7 +25,7 @@ pub enum Change {
     /// Deletes the object with this UID.
     Delete(Key, String),
     /// Writes an entry if its `ModifyIndex` is still this one, which is 0 for a new entry.
-    PutEntry(EntryKey, Value, u64),
+    PutEntry(EntryKey, Box<ConfigEntry>, u64),
     /// Deletes an entry if its `ModifyIndex` is still this one.
     DeleteEntry(EntryKey, u64),
 }
@@ -81,14 +77,11 @@ impl<'a> Desired<'a> {
     }
 
     /// Wants an object, which the caller has found to be absent or its own. Returns the error of its latest write.
-    pub(super) fn object(&mut self, kind: Kind, object: Value) -> Option<String> {
-        let mut object = without_nulls(object);
-        let key = Key::of(kind, &object);
-        // The digest reveals fields that are no longer wanted, and the comparison reveals edits.
-        object["metadata"]["annotations"][DIGEST_ANNOTATION] = digest(&object).into();
+    pub(super) fn object(&mut self, key: Key, object: Value) -> Option<String> {
         match self.snapshot.objects.get(&key) {
             None => self.writes.push(Change::Create(key.clone(), object)),
-            Some(found) if contains(found, &object) => {}
+            Some(found)
+                if found.manifest.as_ref().is_some_and(|found| manifest::contains(found, &object)) => {}
             Some(_) => self.writes.push(Change::Update(key.clone(), object)),
         }
         self.keep(key.clone());
@@ -101,43 +94,47 @@ impl<'a> Desired<'a> {
         &mut self,
         source: &Key,
         needs: &[Key],
-        namespace: &str,
-        entry: Value,
-    ) -> Result<&'a Value, String> {
-        let mut entry = without_nulls(entry);
-        entry["Namespace"] = namespace.into();
-        entry["Partition"] = self.release.partition.as_str().into();
-        let given = entry["Meta"].take();
-        entry["Meta"] = json!({
-            "external-source": "kubernetes",
-            "k8s-namespace": source.namespace,
-            "k8s-name": source.name,
-            OWNER_META: self.release.owner,
-        });
+        mut entry: ConfigEntry,
+    ) -> Result<&'a ConfigEntry, String> {
+        entry.tenancy = Tenancy::new(&self.release.partition, entry.tenancy.namespace());
+        let own = [
+            ("external-source", "kubernetes"),
+            ("k8s-namespace", &source.namespace),
+            ("k8s-name", &source.name),
+            (OWNER_META, &self.release.owner),
+        ];
+        let mut meta = Map::from(own.map(|(name, value)| (name.into(), value.into())));
         for key in needs.iter().chain([source]) {
-            sources::record(&mut entry["Meta"], self.snapshot, key);
+            sources::record(&mut meta, self.snapshot, key);
         }
-        fields(&given).for_each(|(name, value)| entry["Meta"][name] = value.clone());
+        meta.append(&mut entry.meta);
+        self.put(ConfigEntry { meta, ..entry })
+    }
+
+    fn put(&mut self, entry: ConfigEntry) -> Result<&'a ConfigEntry, String> {
         let key = EntryKey::of(&entry);
-        let hash = entries::read(&entry).map_err(|refusal| refusal.to_string())?.hash;
+        let hash = entry::prepared(entry.clone()).map_err(|refusal| refusal.to_string())?.hash;
         let stored = self.snapshot.entries.get(&key);
         if stored.is_some_and(|stored| !self.release.owns(stored)) {
             return Err(format!("{key} exists and was not written by this release"));
         }
         let is_new = self.entries.insert(key.clone());
-        if let Some(stored) = stored.filter(|stored| stored["Hash"] == hash) {
+        if let Some(stored) = stored.filter(|stored| stored.hash == hash) {
             return Ok(stored);
         }
         if is_new {
-            self.writes.push(Change::PutEntry(key.clone(), entry, stored.map_or(0, modify_index)));
+            self.writes.push(Change::PutEntry(
+                key.clone(),
+                Box::new(entry),
+                stored.map_or(0, |stored| stored.index.modify),
+            ));
         }
         let failure = self.snapshot.failures.get(&Target::Entry(key.clone()));
         Err(format!("{key}: {}", failure.map_or("not written yet", String::as_str)))
     }
 
     /// The error of the latest write of an entry. What was to guard requests is then not in effect.
-    pub(super) fn failure(&self, kind: &str, namespace: &str, name: &str) -> Option<String> {
-        let key = EntryKey::of(&json!({ "Kind": kind, "Namespace": namespace, "Name": name }));
+    pub(super) fn failure(&self, key: &EntryKey) -> Option<String> {
         self.snapshot.failures.get(&Target::Entry(key.clone())).map(|error| format!("{key}: {error}"))
     }
 
@@ -148,31 +145,51 @@ impl<'a> Desired<'a> {
             if !self.release.owns(entry) || self.entries.contains(key) {
                 continue;
             }
-            match self.sources.keeps(key, entry) {
-                true => kept.push(key.clone()),
-                false => deletions.push(Change::DeleteEntry(key.clone(), modify_index(entry))),
+            match self.sources.hold_on(entry) {
+                Some(Hold::Frozen) => {}
+                Some(Hold::Closed) if self.close(key, entry) => {}
+                _ if self.sources.keeps(entry) => kept.push(key.clone()),
+                _ => deletions.push(Change::DeleteEntry(key.clone(), entry.index.modify)),
             }
         }
         (deletions, kept)
     }
 
-    /// Entries come first, because they withdraw access. Each new one is written before an old one is deleted.
-    pub(super) fn changes(self, deletions: Vec<Change>) -> Vec<Change> {
-        let mut changes = self.writes;
-        changes.extend(deletions);
-        for kind in [Kind::Deployment, Kind::Service, Kind::Secret, Kind::ServiceAccount] {
-            for (key, object) in self.snapshot.all(kind).filter(|(key, _)| !self.objects.contains(key)) {
-                // The objects of a deleted Gateway are left to the garbage collector, which honours `--cascade=orphan`.
-                let has_live_owner = items(&object["metadata"]["ownerReferences"]).iter().any(|owner| {
-                    let gateway = self.snapshot.objects.get(&key.target(Kind::Gateway, owner));
-                    gateway.is_some_and(|gateway| !is_terminating(gateway) && is_owned_by(object, gateway))
-                });
-                let is_ours = object["metadata"]["annotations"][RELEASE_ANNOTATION] == self.release.name;
-                if is_ours && has_live_owner && !is_terminating(object) {
-                    changes.push(Change::Delete(key.clone(), text(&object["metadata"]["uid"]).to_owned()));
-                }
-            }
+    /// Makes a stored entry deny its requests. False if the servers have refused that, so that only its deletion denies them.
+    fn close(&mut self, key: &EntryKey, stored: &ConfigEntry) -> bool {
+        let Some(body) = failing::entry(&stored.body) else { return true };
+        if self.failure(key).is_some() {
+            return false;
         }
+        // The status already has the cause, which is the malformed object.
+        drop(self.put(ConfigEntry { body, hash: 0, index: Default::default(), ..stored.clone() }));
+        self.entries.contains(key)
+    }
+
+    /// The objects of a deleted Gateway are left to the garbage collector, which honours `--cascade=orphan`.
+    fn is_stale(&self, object: &Object) -> bool {
+        let metadata = &object.metadata;
+        let mut owners = metadata.owner_references.iter().filter_map(|owner| {
+            self.snapshot.get(&Key::new(Kind::Gateway, &object.key.namespace, &owner.name))
+        });
+        let releases_it = |gateway: &Object| {
+            metadata.is_owned_by(&gateway.metadata)
+                && !gateway.metadata.is_terminating()
+                && !self.sources.is_held(&gateway.key)
+        };
+        !self.objects.contains(&object.key)
+            && metadata.annotation(RELEASE_ANNOTATION) == Some(&self.release.name)
+            && !metadata.is_terminating()
+            && owners.any(releases_it)
+    }
+
+    /// Entries come first, because they withdraw access. Each new one is written before an old one is deleted.
+    pub(super) fn changes(mut self, deletions: Vec<Change>) -> Vec<Change> {
+        let mut changes = std::mem::take(&mut self.writes);
+        changes.extend(deletions);
+        let owned = Kind::OWNED.into_iter().flat_map(|kind| self.snapshot.all(kind));
+        let stale = owned.filter(|object| self.is_stale(object));
+        changes.extend(stale.map(|object| Change::Delete(object.key.clone(), object.metadata.uid.clone())));
         let rank = |key: &EntryKey| ENTRY_KINDS.iter().position(|kind| *kind == key.kind).unwrap_or(0);
         changes.sort_by_key(|change| match change {
             Change::PutEntry(key, ..) => (0, rank(key)),
@@ -181,27 +198,5 @@ impl<'a> Desired<'a> {
             Change::Delete(..) => (3, 0),
         });
         changes
-    }
-}
-
-fn modify_index(entry: &Value) -> u64 {
-    entry["ModifyIndex"].as_u64().unwrap_or(0)
-}
-
-pub(super) fn is_owned_by(object: &Value, owner: &Value) -> bool {
-    items(&object["metadata"]["ownerReferences"]).iter().any(|item| item["uid"] == owner["metadata"]["uid"])
-}
-
-/// Sixteen hexadecimal digits that depend on `value`.
-pub(super) fn digest(value: &Value) -> String {
-    Sha256::digest(value.to_string()).iter().take(8).map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// Whether `found` has everything in `wanted`. The API server adds defaults, and omits what is empty.
-fn contains(found: &Value, wanted: &Value) -> bool {
-    match wanted {
-        Value::Object(fields) => fields.iter().all(|(name, value)| contains(&found[name], value)),
-        Value::Array(list) => list.iter().all(|value| items(found).iter().any(|item| contains(item, value))),
-        _ => found == wanted,
     }
 }

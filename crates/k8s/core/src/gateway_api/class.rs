@@ -1,216 +1,50 @@
-//! The release's settings, GatewayClasses and their parameters.
+//! GatewayClasses and their parameters.
 
 use super::{
-    changes::{Change, DIGEST_ANNOTATION, OWNER_META, digest},
+    changes::Change,
     features,
-    snapshot::{CONSUL_GROUP, Key, Kind, MANAGED_LABEL, Snapshot, text, without_nulls},
+    keys::{CONSUL_GROUP, Key, Kind, MANAGED_LABEL},
+    manifest::{DIGEST_ANNOTATION, digest},
+    object::Object,
+    release::{RELEASE_ANNOTATION, Release},
+    snapshot::Snapshot,
+    spec::{
+        class::{ClassSpec, Config},
+        gateway::GatewaySpec,
+        meta::Reference,
+        status::Feature,
+    },
     status::{Condition, Problem, Statuses},
 };
-use crate::{
-    install::{Install, Login, MeshNamespaces, NamespaceMapping, Servers},
-    sidecar::{CA_BUNDLE_DIR, CA_BUNDLE_KEY, MeshProxy, Settings},
-};
-use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// The `controllerName` of the GatewayClasses that this controller serves.
 pub const CONTROLLER: &str = "consul.hashicorp.com/gateway-controller";
 
-/// Names a release as `namespace/name`. On a GatewayClass, it makes all other releases ignore the class.
-pub(super) const RELEASE_ANNOTATION: &str = "gateway.consul.hashicorp.com/release";
 const MANAGED_CLASS: &str = "consul";
 const MANAGED_CONFIG: &str = "consul-api-gateway";
 
-/// The chart's settings for routes whose parent is a Service.
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct MeshRoutes {
-    /// Whether the release serves them.
-    pub enabled: bool,
-    /// Whether it also serves those outside the Service's namespace.
-    pub consumer_routes: bool,
-}
-
-impl MeshRoutes {
-    /// The path of the chart value.
-    pub const SECTION: &str = "connectInject.apiGateway.meshRoutes";
-}
-
-/// The value of [`OWNER_META`] in the entries of a release.
-pub fn owner(install: &Install, cluster: &str) -> String {
-    format!("{cluster}/{}/{}", install.namespace, install.release)
-}
-
-/// What the translation needs to know about the Helm release.
-#[derive(Debug)]
-pub struct Release {
-    pub(super) name: String,
-    pub(super) owner: String,
-    pub(super) partition: String,
-    pub(super) namespaces: NamespaceMapping,
-    pub(super) image: String,
-    pub(super) image_pull_policy: String,
-    /// The settings that all gateway pods share.
-    pub(super) sidecar: Settings,
-    /// The ConfigMap with the servers' CA bundle. The pod template has no certificate, so a new CA replaces no pod.
-    pub(super) ca_bundle: Option<String>,
-    pub(super) mesh_namespaces: MeshNamespaces,
-    pub(super) mesh_routes: MeshRoutes,
-    /// The `spec` of the managed GatewayClassConfig.
-    managed_config: Value,
-}
-
-impl Release {
-    /// `cluster` tells this cluster from others with the same servers. `parse_yaml` reads the chart's text blocks.
-    ///
-    /// # Errors
-    /// A chart value is invalid. The message names it.
-    pub fn new(
-        install: &Install,
-        cluster: &str,
-        parse_yaml: &dyn Fn(&str) -> Result<Value, String>,
-    ) -> Result<Self, String> {
-        const SECTION: &str = "connectInject.apiGateway.managedGatewayClass";
-        let values: Value = install.section(SECTION)?;
-        let block = |path: &str| match install.section(&format!("{SECTION}.{path}"))? {
-            Value::String(text) => {
-                parse_yaml(&text).map_err(|e| format!("chart value {SECTION}.{path}: {e}"))
-            }
-            other => Ok(other),
-        };
-        let global = &install.values["global"]["metrics"];
-        let metrics_by_default = global["enabled"] == true && global["enableGatewayMetrics"] != false;
-        let (metrics, deployment) = (&values["metrics"], &values["deployment"]);
-        let managed_config = without_nulls(json!({
-            "serviceType": values["serviceType"],
-            "nodeSelector": block("nodeSelector")?,
-            "tolerations": block("tolerations")?,
-            "copyAnnotations": { "service": block("copyAnnotations.service.annotations")? },
-            "mapPrivilegedContainerPorts": values["mapPrivilegedContainerPorts"],
-            "metrics": {
-                "enabled": metrics["enabled"].as_bool().unwrap_or(metrics_by_default),
-                "port": block("metrics.port")?,
-                "path": metrics["path"],
-            },
-            "deployment": {
-                "defaultInstances": deployment["defaultInstances"],
-                "minInstances": deployment["minInstances"],
-                "maxInstances": deployment["maxInstances"],
-                "resources": block("resources")?,
-            },
-        }));
-        Config::read(&managed_config).map_err(|e| format!("chart value {SECTION}: {e}"))?;
-        let custom = Some(install.section::<String>("connectInject.overrideAuthMethodName")?);
-        let standard = install.login.as_ref().map(|_| install.pod_auth_method());
-        let login = custom.filter(|name| !name.is_empty()).or(standard).map(|method| Login {
-            method,
-            datacenter: None,
-            namespace: match &install.namespaces {
-                NamespaceMapping::Single(name) => Some(name.clone()),
-                NamespaceMapping::Off | NamespaceMapping::Mirror { .. } => None,
-            },
-        });
-        let name = format!("{}/{}", install.namespace, install.release);
-        let ca_bundle = install.servers.ca_path().map(|_| install.ca_bundle_name());
-        Ok(Self {
-            owner: owner(install, cluster),
-            name,
-            partition: install.partition.clone(),
-            namespaces: install.namespaces.clone(),
-            image: install.image.clone(),
-            image_pull_policy: install.image_pull_policy.clone(),
-            sidecar: Settings {
-                servers: Servers {
-                    ca_file: ca_bundle.as_ref().map(|_| format!("{CA_BUNDLE_DIR}/{CA_BUNDLE_KEY}")),
-                    ..install.servers.clone()
-                },
-                partition: install.partition.clone(),
-                login,
-                log: install.log.clone(),
-                mesh_proxy: install.section(MeshProxy::VALUE)?,
-                ..Settings::default()
-            },
-            ca_bundle,
-            mesh_namespaces: install.section("connectInject")?,
-            mesh_routes: install.section(MeshRoutes::SECTION)?,
-            managed_config,
-        })
-    }
-
-    pub(super) fn owns(&self, entry: &Value) -> bool {
-        entry["Meta"][OWNER_META] == self.owner
-    }
-}
-
-/// The `spec` of a GatewayClassConfig.
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(super) struct Config {
-    pub(super) service_type: Option<String>,
-    pub(super) node_selector: Option<BTreeMap<String, String>>,
-    pub(super) tolerations: Option<Vec<Value>>,
-    pub(super) copy_annotations: CopyAnnotations,
-    pub(super) map_privileged_container_ports: u16,
-    pub(super) metrics: Metrics,
-    pub(super) deployment: Deployment,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct CopyAnnotations {
-    pub(super) service: Vec<String>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(default)]
-pub(super) struct Metrics {
-    pub(super) enabled: bool,
-    pub(super) port: u16,
-    pub(super) path: String,
-}
-
-impl Default for Metrics {
-    fn default() -> Self {
-        Self { enabled: false, port: 20200, path: "/metrics".to_owned() }
-    }
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(super) struct Deployment {
-    pub(super) default_instances: u64,
-    pub(super) min_instances: u64,
-    pub(super) max_instances: u64,
-    pub(super) resources: Value,
-}
-
-impl Default for Deployment {
-    fn default() -> Self {
-        Self { default_instances: 1, min_instances: 1, max_instances: 8, resources: Value::Null }
-    }
-}
-
-impl Config {
-    fn read(spec: &Value) -> Result<Self, String> {
-        let config = Option::<Self>::deserialize(spec).map_err(|e| e.to_string())?.unwrap_or_default();
-        if config.deployment.min_instances > config.deployment.max_instances {
-            return Err("deployment.minInstances is above maxInstances".to_owned());
-        }
-        if config.map_privileged_container_ports > u16::MAX - 1023 {
-            return Err(format!("mapPrivilegedContainerPorts is above {}", u16::MAX - 1023));
-        }
-        match config.service_type.as_deref() {
-            None | Some("ClusterIP" | "NodePort" | "LoadBalancer") => Ok(config),
-            Some(other) => Err(format!("serviceType {other:?} is not ClusterIP, NodePort or LoadBalancer")),
-        }
-    }
-}
+/// Off by default, because a load balancer in front of a gateway may send no SNI, or one for all hosts.
+const DETECT_MISDIRECTED: &str = "api-gateway.consul.hashicorp.com/detect-misdirected-requests";
+const INVALID: &str = "InvalidParameters";
 
 /// A GatewayClass with our controller name.
 pub(super) enum Class {
     Ours(Result<Box<Config>, Problem>),
     OfAnotherRelease,
+    /// It or its parameters cannot be decoded. Its Gateways stay as they are.
+    Malformed,
+}
+
+impl Class {
+    fn with(config: Result<Box<Config>, Problem>) -> Self {
+        if config.as_ref().is_err_and(|problem| problem.is_malformed) {
+            Self::Malformed
+        } else {
+            Self::Ours(config)
+        }
+    }
 }
 
 pub(super) type Classes<'a> = BTreeMap<&'a str, Class>;
@@ -231,19 +65,22 @@ pub(super) fn managed_objects(release: &Release, snapshot: &Snapshot) -> Vec<Cha
     if !snapshot.served.contains(&Kind::GatewayClass) {
         return changes;
     }
-    let digest = digest(&release.managed_config);
+    let digest = digest(&release.managed_spec);
     let config = json!({
         "metadata": {
             "name": MANAGED_CONFIG,
             "labels": { MANAGED_LABEL: "true" },
             "annotations": { RELEASE_ANNOTATION: release.name, DIGEST_ANNOTATION: digest },
         },
-        "spec": release.managed_config,
+        "spec": release.managed_spec,
     });
-    let key = Key::of(Kind::GatewayClassConfig, &config);
-    match snapshot.objects.get(&key).map(|found| &found["metadata"]["annotations"]) {
+    let key = Key::new(Kind::GatewayClassConfig, "", MANAGED_CONFIG);
+    match snapshot.objects.get(&key).map(|found| &found.metadata) {
         None if snapshot.served.contains(&key.kind) => changes.push(Change::Create(key, config)),
-        Some(found) if found[RELEASE_ANNOTATION] == release.name && found[DIGEST_ANNOTATION] != digest => {
+        Some(found)
+            if found.annotation(RELEASE_ANNOTATION) == Some(&release.name)
+                && found.annotation(DIGEST_ANNOTATION) != Some(&digest) =>
+        {
             changes.push(Change::Update(key, config));
         }
         _ => {}
@@ -263,59 +100,104 @@ pub(super) fn resolve<'a>(
 ) -> Classes<'a> {
     let mut classes = Classes::new();
     if !snapshot.objects.contains_key(&Key::new(Kind::GatewayClass, "", MANAGED_CLASS)) {
-        classes.insert(MANAGED_CLASS, Class::Ours(parameters(release, snapshot, &managed_class())));
+        classes.insert(MANAGED_CLASS, Class::with(config(release, snapshot, MANAGED_CONFIG)));
     }
-    for (key, class) in snapshot.all(Kind::GatewayClass) {
-        if class["spec"]["controllerName"] != CONTROLLER {
-            continue;
-        }
-        if class["metadata"]["annotations"][RELEASE_ANNOTATION]
-            .as_str()
-            .is_some_and(|name| name != release.name)
-        {
-            classes.insert(&key.name, Class::OfAnotherRelease);
-            continue;
-        }
-        let config = parameters(release, snapshot, class);
-        let accepted = [Condition::unless("Accepted", config.as_ref().err())];
-        let mut status =
-            json!({ "conditions": statuses.conditions(class, &class["status"]["conditions"], &accepted) });
-        // Some releases of the Gateway API from before ListenerSets drop this field, and others give it another type.
-        if snapshot.served.contains(&Kind::ListenerSet) {
-            status["supportedFeatures"] =
-                features::SUPPORTED.iter().map(|name| json!({ "name": name })).collect();
-        }
-        statuses.set(key, class, status);
-        classes.insert(&key.name, Class::Ours(config));
+    for object in snapshot.all(Kind::GatewayClass) {
+        let spec = object.content::<ClassSpec>();
+        let controller = spec.map_or_else(
+            |malformed| malformed.links.controller_name.as_ref(),
+            |spec| Some(&spec.controller_name),
+        );
+        let class = match controller {
+            None => Class::Malformed,
+            Some(name) if name != CONTROLLER => continue,
+            Some(_)
+                if object
+                    .metadata
+                    .annotation(RELEASE_ANNOTATION)
+                    .is_some_and(|name| name != release.name) =>
+            {
+                Class::OfAnotherRelease
+            }
+            Some(_) => {
+                let spec = spec.map_err(|malformed| Problem::malformed(INVALID, &malformed.message));
+                let config =
+                    spec.and_then(|spec| parameters(release, snapshot, spec.parameters_ref.as_ref()));
+                let config = config.map(|mut config| {
+                    config.detects_misdirected_requests =
+                        object.metadata.annotation(DETECT_MISDIRECTED) == Some("true");
+                    config
+                });
+                report(snapshot, object, config.as_deref(), statuses);
+                Class::with(config)
+            }
+        };
+        classes.insert(&object.key.name, class);
     }
     classes
+}
+
+fn report(
+    snapshot: &Snapshot,
+    class: &Object,
+    config: Result<&Config, &Problem>,
+    statuses: &mut Statuses<'_>,
+) {
+    let invalid =
+        class.metadata.annotation(DETECT_MISDIRECTED).filter(|value| value.parse::<bool>().is_err());
+    let ignored = invalid
+        .map(|_| Problem::new("Accepted", format!("{DETECT_MISDIRECTED} is ignored: use true or false")));
+    let mut status = statuses.with_conditions(class, &[Condition::accepted(config.err(), ignored.as_ref())]);
+    // Some releases of the Gateway API from before ListenerSets drop this field, and others give it another type.
+    if snapshot.served.contains(&Kind::ListenerSet) {
+        let names = features::supported(config.is_ok_and(|config| config.detects_misdirected_requests));
+        status.supported_features =
+            Some(names.iter().map(|name| Feature { name: (*name).to_owned() }).collect());
+    }
+    statuses.set(class, status);
+}
+
+/// Whether the statuses of routes and policies keep their items for a Gateway: another release serves it, or it is frozen.
+pub(super) fn is_left_alone(snapshot: &Snapshot, classes: &Classes<'_>, gateway: &Key) -> bool {
+    snapshot.get(gateway).is_some_and(|object| match object.content::<GatewaySpec>() {
+        Ok(spec) => matches!(
+            classes.get(spec.gateway_class_name.as_str()),
+            Some(Class::OfAnotherRelease | Class::Malformed)
+        ),
+        Err(_) => true,
+    })
 }
 
 /// The class of this name and its parameters. The managed ones are left out, because they count as present.
 pub(super) fn sources(snapshot: &Snapshot, name: &str) -> impl Iterator<Item = Key> {
     let class = Key::new(Kind::GatewayClass, "", name);
-    let config =
-        snapshot.objects.get(&class).map_or("", |class| text(&class["spec"]["parametersRef"]["name"]));
-    let config = Key::new(Kind::GatewayClassConfig, "", config);
+    let reference =
+        snapshot.get(&class).and_then(|class| class.content::<ClassSpec>().ok()?.parameters_ref.as_ref());
+    let config = Key::new(Kind::GatewayClassConfig, "", reference.map_or("", |reference| &reference.name));
     [(class, MANAGED_CLASS), (config, MANAGED_CONFIG)]
         .into_iter()
         .filter_map(|(key, managed)| (key.name != managed).then_some(key))
 }
 
-fn parameters(release: &Release, snapshot: &Snapshot, class: &Value) -> Result<Box<Config>, Problem> {
-    let invalid = |message: String| Problem::new("InvalidParameters", message);
-    let reference = &class["spec"]["parametersRef"];
-    if reference.is_null() {
-        return Ok(Box::default());
+fn parameters(
+    release: &Release,
+    snapshot: &Snapshot,
+    reference: Option<&Reference>,
+) -> Result<Box<Config>, Problem> {
+    let Some(reference) = reference else { return Ok(Box::default()) };
+    if !reference.is(Kind::GatewayClassConfig, Kind::GatewayClassConfig) {
+        let message = format!("parametersRef must name a GatewayClassConfig of group {CONSUL_GROUP}");
+        return Err(Problem::new(INVALID, message));
     }
-    if !Kind::GatewayClassConfig.is_named_by(reference, Kind::GatewayClassConfig) {
-        return Err(invalid(format!("parametersRef must name a GatewayClassConfig of group {CONSUL_GROUP}")));
-    }
-    let key = Key::new(Kind::GatewayClassConfig, "", text(&reference["name"]));
-    let spec = match snapshot.objects.get(&key) {
-        Some(config) => &config["spec"],
-        None if key.name == MANAGED_CONFIG => &release.managed_config,
-        None => return Err(invalid(format!("{key} does not exist"))),
+    config(release, snapshot, &reference.name)
+}
+
+fn config(release: &Release, snapshot: &Snapshot, name: &str) -> Result<Box<Config>, Problem> {
+    let key = Key::new(Kind::GatewayClassConfig, "", name);
+    let config = match snapshot.get(&key) {
+        None if name == MANAGED_CONFIG => &release.managed_config,
+        _ => snapshot.require(&key, INVALID)?,
     };
-    Config::read(spec).map(Box::new).map_err(|e| invalid(format!("{key}: {e}")))
+    config.check().map_err(|why| Problem::new(INVALID, format!("{key}: {why}")))?;
+    Ok(Box::new(config.clone()))
 }

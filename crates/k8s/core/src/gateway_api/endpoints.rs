@@ -1,6 +1,6 @@
-//! What backends need to know of pods and EndpointSlices. A cluster has many, so they are not kept as JSON.
+//! What backends need to know of pods and EndpointSlices. A cluster has many, so only summaries are kept.
 
-use super::snapshot::{Key, Kind};
+use super::keys::{Key, Kind};
 use crate::{
     annotations::{Annotations, MANAGED_BY},
     inject::is_injected,
@@ -18,7 +18,7 @@ use types::Str;
 const METADATA_V6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254);
 
 /// All pods and EndpointSlices of the cluster.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Endpoints {
     /// The pods.
     pub pods: Vec<Arc<PodSummary>>,

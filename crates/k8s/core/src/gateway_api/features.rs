@@ -1,7 +1,14 @@
 //! The features of the Gateway API that a GatewayClass claims. The conformance suite runs the tests of exactly these.
 
 /// In the order that the API requires: ascending.
-pub(super) const SUPPORTED: &[&str] = &[
+pub(super) fn supported(detects_misdirected_requests: bool) -> Vec<&'static str> {
+    let mut all = SUPPORTED.to_vec();
+    all.extend(detects_misdirected_requests.then_some("GatewayHTTPSListenerDetectMisdirectedRequests"));
+    all.sort_unstable();
+    all
+}
+
+const SUPPORTED: &[&str] = &[
     "BackendTLSPolicy",
     "BackendTLSPolicySANValidation",
     "GRPCRoute",
@@ -14,6 +21,7 @@ pub(super) const SUPPORTED: &[&str] = &[
     "GatewayHTTPListenerIsolation",
     "GatewayInfrastructure",
     "GatewayPort8080",
+    "GatewayStaticAddresses",
     "HTTPRoute",
     "HTTPRoute303RedirectStatusCode",
     "HTTPRoute307RedirectStatusCode",
@@ -42,4 +50,6 @@ pub(super) const SUPPORTED: &[&str] = &[
     "ListenerSet",
     "ReferenceGrant",
     "TLSRoute",
+    "TLSRouteModeMixed",
+    "TLSRouteModeTerminate",
 ];

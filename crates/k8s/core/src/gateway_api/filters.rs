@@ -1,170 +1,230 @@
 //! Translates the filters, timeouts and retries of a rule of an HTTPRoute or GRPCRoute.
 
 use super::{
-    matches, policies,
+    decode,
+    keys::{CONSUL_GROUP, Key, Kind},
+    matches,
+    object::{Content, Object},
+    policies,
     rules::Translator,
-    snapshot::{CONSUL_GROUP, Key, Kind, fields, items, text},
+    spec::{
+        meta::Reference,
+        policy::{RoutePolicyFilter, RouteRetryFilter, RouteTimeoutFilter},
+        route::{
+            Action, CorsFilter, Filter, FilterType, Header, HeaderModifier, MatchSpec, ModifierType,
+            PathModifier, PathType, Redirect, RequestMirror, Retry,
+        },
+    },
+    status::Problem,
 };
-use crate::resources::shape::Shape;
-use serde_json::{Map, Value, json};
 use service_config::api_gateway::redirect_port;
-use types::entry::{HttpMatch, HttpNamedMatch};
+use types::{
+    Str,
+    entry::{
+        Cors, Decimal, HttpFilters, HttpMatch, HttpNamedMatch, HttpRedirect, HttpResponseFilters, HttpRule,
+        Mirror, Nanos, OriginMatch, RegexRewrite, RetryFilter, RetryOptions, RouteBackOff, RouteHeaderFilter,
+        RoutePolicy, Span, TimeoutFilter, UrlRewrite,
+    },
+};
 
 /// The seconds for which browsers keep a preflight response, unless the CORS filter says otherwise.
-const CORS_MAX_AGE: u64 = 5;
+const CORS_MAX_AGE: u32 = 5;
+const SECOND: i64 = 1_000_000_000;
+/// How an entry disables a timeout.
+const NO_TIMEOUT: Nanos = Nanos(-1);
 
 /// What the filters of a rule or backend amount to.
 #[derive(Default)]
 pub(super) struct Filters<'a> {
-    pub(super) request: Vec<Value>,
-    pub(super) response: Vec<Value>,
+    pub(super) request: HttpFilters,
+    pub(super) response: HttpResponseFilters,
     /// The path modifiers of `URLRewrite` and `RequestRedirect`, whose result depends on the match.
-    rewritten_path: Option<&'a Value>,
-    redirected_path: Option<&'a Value>,
-    retry: Value,
-    request_timeout: Value,
-    idle_timeout: Value,
-    mirrors: Vec<Value>,
-    /// The entry's other filters, spelled as in a RoutePolicyFilter. The decoder of entries ignores the case of keys.
-    policy: Map<String, Value>,
+    rewritten_path: Option<&'a PathModifier>,
+    redirected_path: Option<&'a PathModifier>,
+    timeouts: RouteTimeoutFilter,
     case_insensitive: bool,
-    without_headers: Vec<&'a Value>,
-}
-
-/// Whether the gateway itself answers the requests of an entry's rule.
-pub(super) fn responds(rule: &Value) -> bool {
-    ["redirect", "directResponse"].iter().any(|key| !rule["Filters"][key].is_null())
-}
-
-/// Whether an entry's rule requires something of its clients.
-pub(super) fn guards(rule: &Value) -> bool {
-    ["jwt", "access"].iter().any(|key| !rule["Filters"][key].is_null())
+    without_headers: Vec<HttpNamedMatch>,
 }
 
 /// Makes an entry's match ignore the case of the path.
-pub(super) fn ignore_case(matched: &mut Value) {
-    let path = &mut matched["Path"];
-    if path["Match"] == "regex" {
-        path["Value"] = format!("(?i){}", text(&path["Value"])).into();
+pub(super) fn ignore_case(matched: &mut HttpMatch) {
+    let path = &mut matched.path;
+    if path.matching == "regex" {
+        path.value = format!("(?i){}", path.value).into();
     } else {
-        path["CaseInsensitive"] = true.into();
+        path.case_insensitive = true;
     }
 }
 
 /// Gives a redirect without a port that of its scheme, or else the listener's, where Envoy would choose another.
-pub(super) fn derive_redirect_port(rule: &mut Value, listener: u16) {
-    let Some(redirect) = rule.pointer_mut("/Filters/redirect").filter(|r| r["port"].is_null()) else {
-        return;
-    };
-    if let Some(port) = redirect_port(text(&redirect["scheme"]), !redirect["host"].is_null(), listener.into())
-    {
-        redirect["port"] = port.into();
+pub(super) fn derive_redirect_port(rule: &mut HttpRule, listener: u16) {
+    if let Some(redirect) = rule.filters.policy.redirect.as_mut().filter(|redirect| redirect.port == 0) {
+        redirect.port =
+            redirect_port(&redirect.scheme, !redirect.host.is_empty(), listener.into()).unwrap_or(0);
     }
 }
 
 /// What replaces the prefix that `matched`, an expansion of `spec`, has matched.
-fn replace_prefix(modifier: &Value, spec: &Value, matched: &Value) -> Result<String, String> {
-    let how = text(&modifier["type"]);
-    let path = matches::path_type(spec);
-    if (how, path) != ("ReplacePrefixMatch", "PathPrefix") {
+fn replace_prefix(modifier: &PathModifier, spec: &MatchSpec, matched: &HttpMatch) -> Result<Str, String> {
+    let (how, path) = (&modifier.r#type, &spec.path.r#type);
+    if (how, path) != (&ModifierType::Prefix, &PathType::Prefix) {
         return Err(format!("path modifier {how} is not supported with a path match of type {path}"));
     }
-    let prefix = text(&modifier["replacePrefixMatch"]).trim_end_matches('/');
-    let slash = if prefix.is_empty() || matched["Path"]["Match"] == "prefix" { "/" } else { "" };
-    Ok(format!("{prefix}{slash}"))
+    let prefix = modifier.replace_prefix_match.trim_end_matches('/');
+    let slash = if prefix.is_empty() || matched.path.matching == "prefix" { "/" } else { "" };
+    Ok(format!("{prefix}{slash}").into())
 }
 
-fn full_path(modifier: &Value) -> Option<&str> {
-    let path = modifier["replaceFullPath"].as_str().filter(|path| !path.is_empty());
-    (modifier["type"] == "ReplaceFullPath").then(|| path.unwrap_or("/"))
+fn full_path(modifier: &PathModifier) -> Option<&str> {
+    let path = if modifier.replace_full_path.is_empty() { "/" } else { &modifier.replace_full_path };
+    (modifier.r#type == ModifierType::FullPath).then_some(path)
 }
 
-fn header_filter(modifier: &Value) -> Value {
-    let map = |list: &Value| -> Value {
-        items(list).iter().map(|header| (text(&header["name"]).to_owned(), header["value"].clone())).collect()
-    };
-    json!({ "Add": map(&modifier["add"]), "Set": map(&modifier["set"]), "Remove": modifier["remove"] })
-}
-
-fn cors(spec: &Value) -> Value {
-    let origin = |origin: &Value| match text(origin) {
-        "*" => json!({ "regex": ".*" }),
-        wildcard if wildcard.contains('*') => {
-            json!({ "regex": wildcard.replace('.', r"\.").replace('*', "[^/:]+") })
-        }
-        exact => json!({ "exact": exact }),
-    };
-    json!({
-        "allowOrigins": Value::from_iter(items(&spec["allowOrigins"]).iter().map(origin)),
-        "allowMethods": spec["allowMethods"],
-        "allowHeaders": spec["allowHeaders"],
-        "exposeHeaders": spec["exposeHeaders"],
-        "allowCredentials": spec["allowCredentials"],
-        "maxAge": format!("{}s", spec["maxAge"].as_u64().unwrap_or(CORS_MAX_AGE)),
-        "ignoreUnmatchedPreflights": true,
-    })
-}
-
-/// The share of a `RequestMirror`, rounded to the entry's four decimals. Null is all requests.
-fn mirror_percent(spec: &Value) -> Result<Value, String> {
-    let Some(numerator) = spec["fraction"]["numerator"].as_f64() else { return Ok(spec["percent"].clone()) };
-    match spec["fraction"]["denominator"].as_f64().unwrap_or(100.0) {
-        denominator if denominator >= 1.0 => Ok(json!((numerator / denominator * 1e6).round() / 1e4)),
-        _ => Err("requestMirror.fraction.denominator must be at least 1".to_owned()),
+fn header_filter(modifier: &HeaderModifier) -> RouteHeaderFilter {
+    let map =
+        |list: &[Header]| list.iter().map(|header| (header.name.clone(), header.value.clone())).collect();
+    RouteHeaderFilter {
+        add: map(&modifier.add),
+        set: map(&modifier.set),
+        remove: modifier.remove.clone(),
+        ..RouteHeaderFilter::default()
     }
+}
+
+fn host_filter(host: &Str) -> RouteHeaderFilter {
+    RouteHeaderFilter { set: [("Host".into(), host.clone())].into(), ..RouteHeaderFilter::default() }
+}
+
+fn redirect(spec: &Redirect) -> HttpRedirect {
+    HttpRedirect {
+        scheme: spec.scheme.clone(),
+        host: spec.hostname.clone(),
+        port: spec.port,
+        status: spec.status_code.unwrap_or(302),
+        ..HttpRedirect::default()
+    }
+}
+
+fn cors(spec: &CorsFilter) -> Cors {
+    let regex = |pattern: &str| OriginMatch { regex: pattern.into(), ..OriginMatch::default() };
+    let origin = |origin: &Str| match origin.as_str() {
+        "*" => regex(".*"),
+        wildcard if wildcard.contains('*') => regex(&wildcard.replace('.', r"\.").replace('*', "[^/:]+")),
+        exact => OriginMatch { exact: exact.into(), ..OriginMatch::default() },
+    };
+    Cors {
+        allow_origins: spec.allow_origins.iter().map(origin).collect(),
+        allow_methods: spec.allow_methods.clone(),
+        allow_headers: spec.allow_headers.clone(),
+        expose_headers: spec.expose_headers.clone(),
+        allow_credentials: spec.allow_credentials,
+        max_age: Span(i64::from(spec.max_age.unwrap_or(CORS_MAX_AGE)) * SECOND),
+        ignore_unmatched_preflights: true,
+        ..Cors::default()
+    }
+}
+
+/// The share of a `RequestMirror`, rounded to the entry's four decimals. `None` is all requests.
+fn mirror_percent(spec: &RequestMirror) -> Result<Option<Decimal>, String> {
+    let Some(fraction) = &spec.fraction else {
+        return Ok(spec.percent.map(|percent| Decimal(i64::from(percent) * Decimal::ONE.0)));
+    };
+    match fraction.denominator.unwrap_or(100) {
+        0 => Err("requestMirror.fraction.denominator must be at least 1".to_owned()),
+        denominator => {
+            let share = f64::from(fraction.numerator) / f64::from(denominator);
+            Ok(Some(Decimal((share * 1e6).round() as i64)))
+        }
+    }
+}
+
+fn retry_filter(spec: &RouteRetryFilter) -> RetryFilter {
+    RetryFilter {
+        num_retries: spec.num_retries,
+        retry_on: spec.retry_on.clone(),
+        retry_on_status_codes: spec.retry_on_status_codes.clone(),
+        retry_on_connect_failure: spec.retry_on_connect_failure,
+        ..RetryFilter::default()
+    }
+}
+
+/// Sets a field that only one filter of a rule may set. The default value sets nothing.
+fn set_once<T: Default + PartialEq>(name: &str, field: &mut T, value: T) -> Result<(), String> {
+    if value != T::default() && std::mem::replace(field, value) != T::default() {
+        return Err(format!("{name} is set twice"));
+    }
+    Ok(())
+}
+
+fn required<'f, T>(name: &str, field: &'f Option<T>) -> Result<&'f T, String> {
+    field.as_ref().ok_or_else(|| format!("{name} is required"))
+}
+
+fn nanoseconds(name: &str, field: &Option<String>) -> Result<Option<i64>, String> {
+    field.as_deref().map(decode::duration).transpose().map_err(|why| format!("{name}: {why}"))
+}
+
+fn spec_of<T: Content>(filter: &Object) -> Result<&T, String> {
+    filter.content().map_err(|malformed| malformed.message.clone())
 }
 
 impl<'a> Filters<'a> {
-    pub(super) fn read(list: &'a Value, translator: &mut Translator<'a, '_>) -> Result<Self, String> {
+    pub(super) fn read(list: &'a [Filter], translator: &mut Translator<'_, '_>) -> Result<Self, String> {
         let mut out = Self::default();
-        for filter in items(list) {
-            match text(&filter["type"]) {
-                "RequestHeaderModifier" => out.request.push(header_filter(&filter["requestHeaderModifier"])),
-                "ResponseHeaderModifier" => {
-                    out.response.push(header_filter(&filter["responseHeaderModifier"]));
-                }
-                "URLRewrite" => {
-                    let rewrite = &filter["urlRewrite"];
-                    out.rewritten_path = rewrite.get("path");
-                    out.request
-                        .extend(rewrite.get("hostname").map(|host| json!({ "Set": { "Host": host } })));
-                }
-                "RequestRedirect" => {
-                    let spec = &filter["requestRedirect"];
-                    out.redirected_path = spec.get("path");
-                    let status = spec["statusCode"].as_u64().unwrap_or(302);
-                    let redirect = json!({ "scheme": spec["scheme"], "host": spec["hostname"], "port": spec["port"], "status": status });
-                    out.set("redirect", redirect)?;
-                }
-                "RequestMirror" => {
-                    let (spec, percent) =
-                        (&filter["requestMirror"], mirror_percent(&filter["requestMirror"])?);
-                    if !spec["backendRef"].is_object() {
-                        return Err("requestMirror.backendRef is required".to_owned());
-                    }
-                    out.mirrors.extend(translator.mirror_backend(&spec["backendRef"]).map(
-                        |to| json!({ "service": to["Name"], "namespace": to["Namespace"], "percent": percent }),
-                    ));
-                }
-                "CORS" => out.set("cors", cors(&filter["cors"]))?,
-                "ExtensionRef" => out.read_extension(&filter["extensionRef"], translator)?,
-                other => return Err(format!("filter type {other:?} is not supported")),
-            }
+        for filter in list {
+            out.read_filter(filter, translator)?;
         }
         Ok(out)
     }
 
-    fn set(&mut self, key: &str, value: Value) -> Result<(), String> {
-        if !value.is_null() && self.policy.insert(key.to_owned(), value).is_some() {
-            return Err(format!("{key} is set twice"));
+    fn read_filter(&mut self, filter: &'a Filter, translator: &mut Translator<'_, '_>) -> Result<(), String> {
+        let policy = &mut self.request.policy;
+        match &filter.r#type {
+            FilterType::RequestHeaders => {
+                let modifier = required("requestHeaderModifier", &filter.request_header_modifier)?;
+                self.request.headers.push(header_filter(modifier));
+            }
+            FilterType::ResponseHeaders => {
+                let modifier = required("responseHeaderModifier", &filter.response_header_modifier)?;
+                self.response.headers.push(header_filter(modifier));
+            }
+            FilterType::Rewrite => {
+                let spec = required("urlRewrite", &filter.url_rewrite)?;
+                self.rewritten_path = spec.path.as_ref();
+                self.request.headers.extend(spec.hostname.as_ref().map(host_filter));
+            }
+            FilterType::Redirect => {
+                let spec = required("requestRedirect", &filter.request_redirect)?;
+                self.redirected_path = spec.path.as_ref();
+                set_once("redirect", &mut policy.redirect, Some(redirect(spec)))?;
+            }
+            FilterType::Mirror => {
+                let spec = required("requestMirror", &filter.request_mirror)?;
+                let percent = mirror_percent(spec)?;
+                if let Some(to) = translator.mirror_backend(&spec.backend_ref) {
+                    policy.mirrors.push(Mirror {
+                        service: to.name,
+                        namespace: to.namespace,
+                        percent,
+                        ..Mirror::default()
+                    });
+                }
+            }
+            FilterType::Cors => {
+                set_once("cors", &mut policy.cors, Some(cors(required("cors", &filter.cors)?)))?;
+            }
+            FilterType::Extension => {
+                self.read_extension(required("extensionRef", &filter.extension_ref)?, translator)?;
+            }
+            FilterType::Other(other) => return Err(format!("filter type {other:?} is not supported")),
         }
         Ok(())
     }
 
     fn read_extension(
         &mut self,
-        reference: &Value,
-        translator: &mut Translator<'a, '_>,
+        reference: &Reference,
+        translator: &mut Translator<'_, '_>,
     ) -> Result<(), String> {
         let kinds = [
             Kind::RouteRetryFilter,
@@ -172,99 +232,111 @@ impl<'a> Filters<'a> {
             Kind::RouteAuthFilter,
             Kind::RoutePolicyFilter,
         ];
-        let Some(kind) = kinds.into_iter().find(|kind| kind.is_named_by(reference, Kind::Service)) else {
-            let message =
-                format!("extensionRef {} is not a filter of group {CONSUL_GROUP}", reference["kind"]);
-            return Err(translator.note("InvalidKind", message));
+        let Some(kind) = kinds.into_iter().find(|kind| reference.is(*kind, Kind::Service)) else {
+            let kind = reference.kind.as_deref().unwrap_or_default();
+            let message = format!("extensionRef {kind:?} is not a filter of group {CONSUL_GROUP}");
+            return Err(translator.note(Problem::new("InvalidKind", message)));
         };
-        let key = Key::new(kind, &translator.route.namespace, text(&reference["name"]));
-        let Some(spec) = translator.snapshot.objects.get(&key).map(|filter| &filter["spec"]) else {
-            return Err(translator.note("FilterNotFound", format!("{key} does not exist")));
+        let key = Key::new(kind, &translator.route.namespace, &reference.name);
+        let Some(filter) = translator.snapshot.get(&key) else {
+            return Err(translator.note(Problem::new("FilterNotFound", format!("{key} does not exist"))));
         };
-        let outcome = match kind {
-            Kind::RouteRetryFilter => {
-                self.retry = json!({
-                    "NumRetries": spec["numRetries"],
-                    "RetryOn": spec["retryOn"],
-                    "RetryOnStatusCodes": spec["retryOnStatusCodes"],
-                    "RetryOnConnectFailure": spec["retryOnConnectFailure"],
-                });
-                Ok(())
+        let in_filter = |why: String| format!("{key}: {why}");
+        match kind {
+            Kind::RouteRetryFilter => self.request.retry_filter = Some(retry_filter(spec_of(filter)?)),
+            Kind::RouteTimeoutFilter => self.timeouts.clone_from(spec_of(filter)?),
+            Kind::RouteAuthFilter => {
+                let jwt = policies::auth_filter(spec_of(filter)?).map_err(in_filter)?;
+                set_once("jwt", &mut self.request.jwt, Some(jwt)).map_err(in_filter)?;
             }
-            Kind::RouteTimeoutFilter => {
-                (self.request_timeout, self.idle_timeout) =
-                    (spec["requestTimeout"].clone(), spec["idleTimeout"].clone());
-                Ok(())
-            }
-            Kind::RouteAuthFilter => policies::auth_filter(spec).and_then(|jwt| self.set("jwt", jwt.clone())),
-            _ => self.read_policy(spec, translator),
-        };
-        outcome.map_err(|why| format!("{key}: {why}"))
-    }
-
-    fn read_policy(&mut self, spec: &'a Value, translator: &mut Translator<'a, '_>) -> Result<(), String> {
-        Shape::route_policy_filter().check(
-            "spec",
-            spec,
-            &|path, record| match text(&record["partition"]) {
-                "" => Ok(()),
-                _ => Err(format!("{path}.partition is not supported")),
-            },
-        )?;
-        for (key, value) in fields(spec) {
-            match key.as_str() {
-                "caseInsensitive" => self.case_insensitive |= *value == true,
-                "withoutHeaders" => self.without_headers.extend(items(value)),
-                "mirrors" => self.mirrors.extend(items(value).iter().filter_map(|m| translator.mirror(m))),
-                // A list that restricts nothing is a mistake, which must not open the route.
-                "access" if value.as_array().is_some_and(Vec::is_empty) => {
-                    return Err("spec.access is empty".to_owned());
-                }
-                _ => self.set(key, value.clone())?,
-            }
+            _ => self.read_policy(spec_of(filter)?, translator).map_err(in_filter)?,
         }
         Ok(())
+    }
+
+    fn read_policy(
+        &mut self,
+        spec: &RoutePolicyFilter,
+        translator: &mut Translator<'_, '_>,
+    ) -> Result<(), String> {
+        // A list that restricts nothing is a mistake, which must not open the route.
+        if spec.access.as_ref().is_some_and(Vec::is_empty) {
+            return Err("spec.access is empty".to_owned());
+        }
+        set_once("access", &mut self.request.access, spec.access.clone().unwrap_or_default())?;
+        self.case_insensitive |= spec.case_insensitive;
+        for header in &spec.without_headers {
+            let condition =
+                matches::condition(header.r#match.as_deref().unwrap_or("exact"), &header.name, &header.value);
+            self.without_headers.push(HttpNamedMatch { invert: true, ..condition });
+        }
+        // All fields are listed, so that a new one does not compile until it is merged.
+        let RoutePolicy {
+            retry,
+            fault,
+            mirrors,
+            host_rewrite,
+            path_regex_rewrite,
+            redirect,
+            direct_response,
+            cors,
+            unknown: _,
+        } = spec.policy.clone();
+        let RetryOptions { per_try_timeout, back_off, other_hosts, unknown: _ } = retry;
+        let own = &mut self.request.policy;
+        own.mirrors.extend(mirrors.into_iter().filter_map(|mirror| translator.mirror(mirror)));
+        set_once("cors", &mut own.cors, cors)?;
+        set_once("directResponse", &mut own.direct_response, direct_response)?;
+        set_once("fault", &mut own.fault, fault)?;
+        set_once("hostRewrite", &mut own.host_rewrite, host_rewrite)?;
+        set_once("pathRegexRewrite", &mut own.path_regex_rewrite, path_regex_rewrite)?;
+        set_once("perTryTimeout", &mut own.retry.per_try_timeout, per_try_timeout)?;
+        set_once("redirect", &mut own.redirect, redirect)?;
+        set_once("retryBackOff", &mut own.retry.back_off, back_off)?;
+        set_once("retryOtherHosts", &mut own.retry.other_hosts, other_hosts)
     }
 
     /// Adds a rule's `retry` and `timeouts`, which take precedence over RouteRetryFilter and RouteTimeoutFilter.
-    pub(super) fn read_rule(&mut self, rule: &Value) -> Result<(), String> {
-        let retry = &rule["retry"];
-        if retry["attempts"] == 0 {
-            self.retry = Value::Null;
-        } else if retry.is_object() {
-            self.retry = json!({
-                "NumRetries": retry["attempts"].as_u64().unwrap_or(1),
-                "RetryOn": ["reset"],
-                "RetryOnStatusCodes": retry["codes"],
-                "RetryOnConnectFailure": true,
-            });
-            self.set(
-                "retryBackOff",
-                retry.get("backoff").map(|base| json!({ "baseInterval": base })).into(),
-            )?;
+    pub(super) fn read_rule(&mut self, rule: &Action) -> Result<(), String> {
+        if let Some(retry) = &rule.retry {
+            self.read_retry(retry)?;
         }
-        let nanoseconds = |name: &str| {
-            let parsed = rule["timeouts"][name].as_str().map(api::duration::parse_ns).transpose();
-            parsed.map_err(|e| format!("timeouts.{name}: {e}"))
-        };
-        let (request, mut attempt) = (nanoseconds("request")?, nanoseconds("backendRequest")?);
+        let request = nanoseconds("timeouts.request", &rule.timeouts.request)?;
+        let mut attempt = nanoseconds("timeouts.backendRequest", &rule.timeouts.backend_request)?;
         if request.or(attempt).is_none() {
             return Ok(());
         }
-        if !self.retry.is_null() {
-            self.set("perTryTimeout", attempt.take().filter(|ns| *ns > 0).into())?;
+        if self.request.retry_filter.is_some() {
+            let per_try = Span(attempt.take().unwrap_or(0).max(0));
+            set_once("perTryTimeout", &mut self.request.policy.retry.per_try_timeout, per_try)?;
         }
-        // Zero disables a timeout, for which the entry has -1.
-        self.request_timeout =
-            request.into_iter().chain(attempt).filter(|ns| *ns > 0).min().unwrap_or(-1).into();
+        // Zero disables a timeout.
+        let shortest = request.into_iter().chain(attempt).filter(|ns| *ns > 0).min();
+        self.timeouts.request_timeout = Some(shortest.map_or(NO_TIMEOUT, Nanos));
         Ok(())
+    }
+
+    fn read_retry(&mut self, retry: &Retry) -> Result<(), String> {
+        let attempts = retry.attempts.filter(|attempts| *attempts >= 0).unwrap_or(1);
+        if attempts == 0 {
+            self.request.retry_filter = None;
+            return Ok(());
+        }
+        self.request.retry_filter = Some(RetryFilter {
+            num_retries: u32::try_from(attempts).map_err(|e| format!("retry.attempts: {e}"))?,
+            retry_on: vec!["reset".into()],
+            retry_on_status_codes: retry.codes.clone(),
+            retry_on_connect_failure: true,
+            ..RetryFilter::default()
+        });
+        let base = nanoseconds("retry.backoff", &retry.backoff)?;
+        let back_off = base.map(|ns| RouteBackOff { base_interval: Span(ns), ..RouteBackOff::default() });
+        set_once("retryBackOff", &mut self.request.policy.retry.back_off, back_off)
     }
 
     /// Disables the default timeout of requests, which would end a stream.
     pub(super) fn allow_streams(&mut self) {
-        if self.request_timeout.is_null() {
-            self.request_timeout = (-1).into();
-        }
+        self.timeouts.request_timeout.get_or_insert(NO_TIMEOUT);
     }
 
     /// Makes the conditions that the filters add count in the precedence of a match.
@@ -273,51 +345,45 @@ impl<'a> Filters<'a> {
     }
 
     /// The entry's rule, without `Services`, for `matched`, an expansion of the match `spec`.
-    pub(super) fn rule(&self, spec: &Value, mut matched: Value) -> Result<Value, String> {
-        let mut filters = Value::Object(self.policy.clone());
-        filters["Headers"] = json!(self.request);
-        filters["RetryFilter"] = self.retry.clone();
-        if !self.mirrors.is_empty() {
-            filters["mirrors"] = json!(self.mirrors);
-        }
-        if !self.request_timeout.is_null() || !self.idle_timeout.is_null() {
-            filters["TimeoutFilter"] =
-                json!({ "RequestTimeout": self.request_timeout, "IdleTimeout": self.idle_timeout });
+    pub(super) fn rule(&self, spec: &MatchSpec, mut matched: HttpMatch) -> Result<HttpRule, String> {
+        let mut filters = self.request.clone();
+        if self.timeouts != RouteTimeoutFilter::default() {
+            filters.timeout_filter = Some(TimeoutFilter {
+                request_timeout: self.timeouts.request_timeout.unwrap_or_default(),
+                idle_timeout: self.timeouts.idle_timeout.unwrap_or_default(),
+                ..TimeoutFilter::default()
+            });
         }
         if let Some(modifier) = self.rewritten_path {
+            let rewrite = |path| Some(UrlRewrite { path, ..UrlRewrite::default() });
             match full_path(modifier) {
-                None => filters["URLRewrite"]["Path"] = replace_prefix(modifier, spec, &matched)?.into(),
-                Some(path) if matched["Path"]["Match"] == "exact" => {
-                    filters["URLRewrite"]["Path"] = path.into();
-                }
-                Some(_) if self.policy.contains_key("pathRegexRewrite") => {
-                    return Err("pathRegexRewrite is set twice".to_owned());
-                }
+                None => filters.url_rewrite = rewrite(replace_prefix(modifier, spec, &matched)?),
+                Some(path) if matched.path.matching == "exact" => filters.url_rewrite = rewrite(path.into()),
                 Some(path) => {
-                    filters["pathRegexRewrite"] =
-                        json!({ "pattern": "^.*$", "substitution": path.replace('\\', r"\\") });
+                    let whole = RegexRewrite {
+                        pattern: "^.*$".into(),
+                        substitution: path.replace('\\', r"\\").into(),
+                        ..RegexRewrite::default()
+                    };
+                    set_once("pathRegexRewrite", &mut filters.policy.path_regex_rewrite, Some(whole))?;
                 }
             }
         }
-        if let Some(modifier) = self.redirected_path {
+        if let Some((modifier, redirect)) = self.redirected_path.zip(filters.policy.redirect.as_mut()) {
             match full_path(modifier) {
-                Some(path) => filters["redirect"]["path"] = path.into(),
-                None => {
-                    filters["redirect"]["prefixRewrite"] = replace_prefix(modifier, spec, &matched)?.into();
-                }
+                Some(path) => redirect.path = path.into(),
+                None => redirect.prefix_rewrite = replace_prefix(modifier, spec, &matched)?,
             }
         }
         if self.case_insensitive {
             ignore_case(&mut matched);
         }
-        if let Some(headers) = matched["Headers"].as_array_mut() {
-            headers.extend(self.without_headers.iter().map(|header| {
-                let how = header["match"].as_str().unwrap_or("exact");
-                json!({ "Name": header["name"], "Match": how, "Value": header["value"], "Invert": true })
-            }));
-        }
-        Ok(
-            json!({ "Matches": [matched], "Filters": filters, "ResponseFilters": { "Headers": self.response } }),
-        )
+        matched.headers.extend(self.without_headers.iter().cloned());
+        Ok(HttpRule {
+            matches: vec![matched],
+            filters,
+            response_filters: self.response.clone(),
+            ..HttpRule::default()
+        })
     }
 }

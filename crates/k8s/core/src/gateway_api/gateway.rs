@@ -1,19 +1,24 @@
-//! A Gateway: whether it is accepted, its config entry and its status.
+//! A Gateway: whether it is accepted, and its status.
 
 use super::{
-    certificates::{self, Certificate},
-    changes::{Desired, is_owned_by},
-    class::{self, Class, Classes, Config, Release},
+    addresses,
+    certificates::Certificate,
+    changes::Desired,
+    class::{self, Class, Classes},
+    keys::{EntryKey, Key, Kind},
     listener_sets::{self, ListenerSet},
-    listeners::{self, Listener},
+    listeners::{self, Context, Listener, Section},
+    object::Object,
     order::Port,
-    policies,
-    snapshot::{EntryKey, Key, Kind, Snapshot, items, text},
+    release::Release,
+    snapshot::Snapshot,
+    sources::Hold,
+    spec::{class::Config, gateway::GatewaySpec, status::Status},
     status::{Condition, Problem, Statuses},
     workload,
 };
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use types::entry::EntryKind;
 
 /// The objects that have the name of their Gateway.
 const NAMESAKES: [Kind; 3] = [Kind::ServiceAccount, Kind::Service, Kind::Deployment];
@@ -24,14 +29,15 @@ const INSECURE: &str = "InsecureFrontendValidationMode";
 /// A Gateway of one of our classes.
 pub(super) struct Gateway<'a> {
     pub(super) key: &'a Key,
-    pub(super) object: &'a Value,
+    pub(super) object: &'a Object,
+    pub(super) spec: &'a GatewaySpec,
     /// The Consul namespace.
     pub(super) namespace: String,
     /// Its own listeners, and then those of its ListenerSets.
     pub(super) listeners: Vec<Listener<'a>>,
     sets: Vec<ListenerSet<'a>>,
     /// The client certificate for backends with TLS. If it is invalid, none is presented.
-    backend_certificate: Result<Option<Certificate<'a>>, Problem>,
+    pub(super) backend_certificate: Result<Option<Certificate<'a>>, Problem>,
     /// The parameters of its class, or why it is not accepted.
     pub(super) config: Result<&'a Config, Problem>,
     /// The objects that all its entries are derived from: itself, its class and the parameters of that.
@@ -40,42 +46,44 @@ pub(super) struct Gateway<'a> {
 
 pub(super) type Gateways<'a> = BTreeMap<&'a Key, Gateway<'a>>;
 
-pub(super) fn resolve<'a>(
-    release: &Release,
-    snapshot: &'a Snapshot,
+pub(super) fn resolve<'a, 's: 'a>(
     classes: &'a Classes<'_>,
+    desired: &mut Desired<'s>,
+    statuses: &mut Statuses<'_>,
 ) -> Gateways<'a> {
-    let (mut gateways, mut names) = (Gateways::new(), BTreeMap::new());
-    let mut sets = BTreeMap::<_, Vec<_>>::new();
-    for (key, set) in snapshot.by_age(Kind::ListenerSet) {
-        if let Some(parent) = listener_sets::parent(key, set) {
-            sets.entry(parent).or_default().push((key, set));
-        }
-    }
+    let Desired { release, snapshot, .. } = *desired;
+    let sets = listener_sets::Index::new(snapshot);
     let no_config = Config::default();
-    for (key, object) in snapshot.by_age(Kind::Gateway) {
-        let Some(Class::Ours(config)) = classes.get(text(&object["spec"]["gatewayClassName"])) else {
-            continue;
+    let mut gateways = Gateways::new();
+    let mut names = BTreeMap::new();
+    for object in snapshot.by_age(Kind::Gateway) {
+        let key = &object.key;
+        let namespace = release.namespaces.of(&key.namespace);
+        let name = EntryKey::new(EntryKind::ApiGateway, &namespace, &key.name);
+        let class =
+            object.content::<GatewaySpec>().map(|spec| (spec, classes.get(spec.gateway_class_name.as_str())));
+        let (spec, config) = match class {
+            Ok((spec, Some(Class::Ours(config)))) => (spec, config.as_deref().map_err(Clone::clone)),
+            Ok((_, None | Some(Class::OfAnotherRelease))) => continue,
+            Ok((_, Some(Class::Malformed))) | Err(_) => {
+                if freeze(object, classes, desired, statuses) {
+                    names.entry(name).or_insert(key);
+                }
+                continue;
+            }
         };
-        let config = config.as_deref().map_err(Clone::clone);
         let parameters = config.as_ref().map_or(&no_config, |config| *config);
-        let mut listeners = listeners::resolve(snapshot, (key, object), parameters);
-        let sets = sets.remove(key).unwrap_or_default();
-        let sets = listener_sets::merge(snapshot, (key, object), parameters, sets, &mut listeners);
-        let sources = class::sources(snapshot, text(&object["spec"]["gatewayClassName"]))
-            .chain([key.clone()])
-            .collect();
-        let mut gateway = Gateway {
-            key,
-            object,
-            namespace: release.namespaces.of(&key.namespace),
-            listeners,
-            sets,
-            backend_certificate: certificates::for_backends(snapshot, key, object),
-            config,
-            sources,
-        };
-        let name = (gateway.namespace.clone(), &key.name);
+        let context =
+            Context { snapshot, grants: &desired.backends.grants, gateway: object, spec, config: parameters };
+        let mut listeners = listeners::resolve(&context);
+        let sets = listener_sets::merge(&context, &sets, &mut listeners);
+        let sources = class::sources(snapshot, &spec.gateway_class_name).chain([key.clone()]).collect();
+        let backend_certificate = backend_certificate(&context);
+        let mut gateway =
+            Gateway { key, object, spec, namespace, listeners, sets, backend_certificate, config, sources };
+        if gateway.has_malformed_input() {
+            desired.sources.hold(key, Hold::Closed);
+        }
         match gateway.check(release, snapshot, names.get(&name).copied()) {
             Ok(()) => drop(names.insert(name, key)),
             Err(problem) => gateway.config = Err(problem),
@@ -85,21 +93,56 @@ pub(super) fn resolve<'a>(
     gateways
 }
 
-/// The name of the config entry's listener for a port. It serves all the Gateway's listeners on that port.
-pub(super) fn section(port: u16) -> String {
-    format!("port-{port}")
+/// Leaves a Gateway as it is while it or its class is malformed. Returns whether this release runs it.
+fn freeze(
+    gateway: &Object,
+    classes: &Classes<'_>,
+    desired: &mut Desired<'_>,
+    statuses: &mut Statuses<'_>,
+) -> bool {
+    desired.sources.hold(&gateway.key, Hold::Frozen);
+    let is_running = workload::exists(gateway, desired);
+    if let Err(malformed) = gateway.content::<GatewaySpec>() {
+        let class = malformed.links.gateway_class_name.as_deref();
+        if class.map_or(is_running, |name| matches!(classes.get(name), Some(Class::Ours(_)))) {
+            statuses.set_malformed(gateway, &malformed.message);
+        }
+    }
+    is_running
+}
+
+fn backend_certificate<'a>(context: &Context<'a, '_>) -> Result<Option<Certificate<'a>>, Problem> {
+    const REASON: &str = "InvalidClientCertificateRef";
+    let Context { snapshot, grants, gateway, spec, .. } = *context;
+    let read =
+        |reference| Certificate::read(snapshot, grants, &gateway.key, reference, &"backend".into(), REASON);
+    spec.tls.backend.client_certificate_ref.as_ref().map(read).transpose()
 }
 
 impl<'a> Gateway<'a> {
     /// The listener of its entry for a port.
     pub(super) fn port(&self, number: u16) -> Port {
-        Port::new(&self.namespace, &self.key.name, &section(number))
+        Port::new(&self.namespace, &self.key.name, &Section::main(number).name())
+    }
+
+    pub(super) fn entry_key(&self) -> EntryKey {
+        EntryKey::new(EntryKind::ApiGateway, &self.namespace, &self.key.name)
+    }
+
+    /// Whether a malformed object takes away one of its listeners or certificates.
+    fn has_malformed_input(&self) -> bool {
+        let mut problems = self
+            .listeners
+            .iter()
+            .filter_map(Listener::problem)
+            .chain(self.backend_certificate.as_ref().err());
+        problems.any(|problem| problem.is_malformed) || self.sets.iter().any(ListenerSet::is_malformed)
     }
 
     /// `older` is a Gateway that already has this name in the Consul namespace.
     fn check(&self, release: &Release, snapshot: &Snapshot, older: Option<&Key>) -> Result<(), Problem> {
         let invalid = |message: String| Err(Problem::new("Invalid", message));
-        let (spec, name) = (&self.object["spec"], &self.key.name);
+        let name = &self.key.name;
         if name.len() > 63 || name.contains('.') || !name.starts_with(|c: char| c.is_ascii_lowercase()) {
             return invalid(
                 "the name must suit a Service: a letter first, no dots, at most 63 characters".to_owned(),
@@ -110,22 +153,14 @@ impl<'a> Gateway<'a> {
                 "connectInject.k8sAllowNamespaces or k8sDenyNamespaces excludes the namespace".to_owned(),
             );
         }
-        let is_any_ip =
-            |a: &Value| text(&a["value"]).is_empty() && matches!(text(&a["type"]), "" | "IPAddress");
-        if !items(&spec["addresses"]).iter().all(is_any_ip) {
-            return Err(Problem::new(
-                "UnsupportedAddress",
-                "spec.addresses supports only an IPAddress without a value",
-            ));
-        }
-        if !spec["infrastructure"]["parametersRef"].is_null() {
+        addresses::check_types(self.spec)?;
+        if self.spec.infrastructure.parameters_ref.is_some() {
             return Err(Problem::new("InvalidParameters", "infrastructure.parametersRef is not supported"));
         }
         if let Some(older) = older {
             return invalid(format!("{older} has the same name in Consul namespace {}", self.namespace));
         }
-        let entry =
-            EntryKey::of(&json!({ "Kind": "api-gateway", "Namespace": self.namespace, "Name": name }));
+        let entry = self.entry_key();
         if !self.has_external_entries()
             && snapshot.entries.get(&entry).is_some_and(|stored| !release.owns(stored))
         {
@@ -133,7 +168,11 @@ impl<'a> Gateway<'a> {
         }
         let copies = self.certificates().filter_map(|certificate| workload::copy_key(self, certificate));
         for key in NAMESAKES.into_iter().map(|kind| self.namesake(kind)).chain(copies) {
-            if snapshot.objects.get(&key).is_some_and(|found| !is_owned_by(found, self.object)) {
+            if snapshot
+                .objects
+                .get(&key)
+                .is_some_and(|found| !found.metadata.is_owned_by(&self.object.metadata))
+            {
                 return invalid(format!("{key} exists and does not belong to this Gateway"));
             }
         }
@@ -148,7 +187,7 @@ impl<'a> Gateway<'a> {
         Key { kind, ..self.key.clone() }
     }
 
-    fn served(&self) -> impl Iterator<Item = &Listener<'a>> {
+    pub(super) fn served(&self) -> impl Iterator<Item = &Listener<'a>> {
         self.listeners.iter().filter(|listener| listener.problem().is_none())
     }
 
@@ -173,15 +212,13 @@ impl<'a> Gateway<'a> {
             || not_valid.clone().unwrap_or_else(|| Problem::new("ListenersNotValid", "no listeners"));
         let config =
             self.config.clone().and_then(|c| self.served().next().map(|_| c).ok_or_else(none_served));
-        let addresses = workload::addresses(self, desired.snapshot);
+        let addresses = addresses::assigned(workload::existing_service(self, desired.snapshot));
         let (pending, unready) = match &config {
             Err(problem) => (Some(Problem::new("Invalid", &*problem.message)), None),
             Ok(config) => {
                 let pending =
                     self.write_entries(desired).err().map(|message| Problem::new("Pending", message));
-                let unready = workload::build(self, config, desired).err();
-                let no_address = || Problem::new("AddressNotAssigned", "the Service has no address yet");
-                (pending, unready.or_else(|| addresses.is_empty().then(no_address)))
+                (pending, workload::build(self, config, desired).err())
             }
         };
         let not_programmed = pending.as_ref().or(unready.as_ref());
@@ -197,124 +234,25 @@ impl<'a> Gateway<'a> {
             Condition::unless("Programmed", not_programmed),
             Condition::unless("ResolvedRefs", unresolved.as_ref()),
         ];
-        let mut old = items(&self.object["status"]["conditions"]).to_vec();
+        let mut old = self.object.status.conditions.clone().unwrap_or_default();
         if self.listeners.iter().any(Listener::has_insecure_fallback) {
             let message = "clients without a valid certificate are accepted";
             conditions.push(Condition::new(INSECURE, true, "ConfigurationChanged", message));
         } else {
-            old.retain(|condition| condition["type"] != INSECURE);
+            old.retain(|condition| condition.r#type != INSECURE);
         }
         let mut attached = 0_u32;
         for set in &self.sets {
             attached +=
                 u32::from(set.report(&self.listeners, config.is_ok(), not_programmed.is_none(), statuses));
         }
-        let status = json!({
-            "addresses": addresses,
-            "attachedListenerSets": attached,
-            "conditions": statuses.conditions(self.object, &old.into(), &conditions),
-            "listeners": Value::from_iter(own().map(|l| l.status(self.object, pending.as_ref(), statuses))),
-        });
-        statuses.set(self.key, self.object, status);
-    }
-
-    /// Adds the entry of a mounted certificate, and returns a reference to it. The first error is left in `outcome`.
-    fn write_certificate(
-        &self,
-        certificate: &Certificate<'_>,
-        desired: &mut Desired<'_>,
-        outcome: &mut Result<(), String>,
-    ) -> Value {
-        let (name, directory) = (self.entry_name(&certificate.id), workload::directory(certificate));
-        let entry = json!({
-            "Kind": "file-system-certificate",
-            "Name": name,
-            "Certificate": format!("{directory}/tls.crt"),
-            "PrivateKey": format!("{directory}/tls.key"),
-        });
-        let written = desired.entry(self.key, &self.sources, &self.namespace, entry);
-        if outcome.is_ok() {
-            *outcome = written.map(drop);
-        }
-        json!({ "Kind": "file-system-certificate", "Name": name })
-    }
-
-    fn write_entries(&self, desired: &mut Desired<'_>) -> Result<(), String> {
-        let mut ports = BTreeMap::<u16, (&Listener<'_>, Vec<Value>)>::new();
-        if self.has_external_entries() {
-            let key = EntryKey::of(
-                &json!({ "Kind": "api-gateway", "Namespace": self.namespace, "Name": self.key.name }),
-            );
-            return desired
-                .snapshot
-                .entries
-                .get(&key)
-                .map(drop)
-                .ok_or_else(|| format!("{key} does not exist"));
-        }
-        // If the servers refuse the entry, the stored one may lack a guard, so guarded listeners are closed.
-        // The second attempt also does without the settings that older servers cannot store.
-        let failure = desired.failure("api-gateway", &self.namespace, &self.key.name);
-        let mut outcome = failure.clone().map_or(Ok(()), Err);
-        for listener in self.served().filter(|listener| failure.is_none() || !listener.is_guarded()) {
-            let (_, references) = ports.entry(listener.port).or_insert((listener, Vec::new()));
-            for certificate in &listener.certificates {
-                references.push(self.write_certificate(certificate, desired, &mut outcome));
-            }
-        }
-        if ports.is_empty() {
-            return outcome;
-        }
-        // Listeners of an entry cannot share a port with different hostnames, so the routes carry the hostnames.
-        let listeners = ports.into_values().map(|(listener, references)| {
-            let mut fields = listener.policy.clone().unwrap_or_default();
-            fields["Name"] = section(listener.port).into();
-            fields["Port"] = listener.container_port.into();
-            fields["Protocol"] =
-                if listener.route_kind == Some(Kind::HTTPRoute) { "http" } else { "tcp" }.into();
-            let has_priorities = desired.order.is_enabled(&self.port(listener.port));
-            fields["RoutePriorities"] =
-                (has_priorities && fields["Protocol"] == "http").then_some(true).into();
-            fields["TLS"] = listener.tls_options.clone();
-            fields["TLS"]["Certificates"] = references.into();
-            if failure.is_some() {
-                fields["TLS"]["AcceptUntrusted"] = Value::Null;
-            }
-            fields
-        });
-        let mut entry =
-            json!({ "Kind": "api-gateway", "Name": self.key.name, "Listeners": Value::from_iter(listeners) });
-        if let Ok(Some(certificate)) = &self.backend_certificate {
-            let reference = self.write_certificate(certificate, desired, &mut outcome);
-            entry["BackendCertificate"] = failure.is_none().then_some(reference).into();
-        }
-        self.keep_guards(&entry, desired)?;
-        let policy = policies::oldest(desired.snapshot, self.key);
-        let sources: Vec<_> = self.sources.iter().cloned().chain(policy).collect();
-        let stored = desired.entry(self.key, &sources, &self.namespace, entry);
-        let conditions = items(&outcome.and(stored)?["Status"]["Conditions"]);
-        let no_provider = conditions.iter().find(|condition| condition["Reason"] == "InvalidJWTProviders");
-        no_provider.map_or(Ok(()), |condition| Err(text(&condition["Message"]).to_owned()))
-    }
-
-    /// Fails, and leaves the stored entry and its certificates, if `new` lacks a guard that was deleted with its CRD.
-    fn keep_guards(&self, new: &Value, desired: &mut Desired<'_>) -> Result<(), String> {
-        let key_of = |kind: &str, name: &Value| {
-            EntryKey::of(&json!({ "Kind": kind, "Namespace": self.namespace, "Name": name }))
+        let status = Status {
+            addresses: Some(addresses),
+            attached_listener_sets: Some(attached),
+            conditions: Some(statuses.conditions(self.object, Some(&old), &conditions)),
+            listeners: Some(own().map(|l| l.status(self.object, pending.as_ref(), statuses)).collect()),
+            ..Status::default()
         };
-        let key = key_of("api-gateway", &new["Name"]);
-        let stored = desired.snapshot.entries.get(&key);
-        let Some(stored) = stored.filter(|stored| desired.sources.drops_jwt(stored, new)) else {
-            return Ok(());
-        };
-        let certificates = items(&stored["Listeners"]).iter().flat_map(|l| items(&l["TLS"]["Certificates"]));
-        for certificate in certificates.chain(stored.get("BackendCertificate")) {
-            desired.keep_entry(key_of("file-system-certificate", &certificate["Name"]));
-        }
-        desired.keep_entry(key.clone());
-        Err(format!(
-            "{key} is not updated, because it has a JWT requirement or access rules whose GatewayPolicy was deleted with its CRD; \
-             apply the policy again, or delete the entry to drop them"
-        ))
+        statuses.set(self.object, status);
     }
 }

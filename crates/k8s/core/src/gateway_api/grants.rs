@@ -1,50 +1,60 @@
 //! Decides whether an object may refer to one in another namespace.
 
 use super::{
-    snapshot::{Key, Kind, Snapshot, items, text},
+    keys::{Key, Kind},
+    snapshot::Snapshot,
+    spec::policy::{Grant, GrantFrom, GrantTo},
     status::Problem,
 };
-use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// The ReferenceGrants by their own namespace and by each that they admit. A shared backend may have a grant for every route.
-pub(super) struct Grants<'a>(BTreeMap<(&'a str, &'a str), Vec<&'a Value>>);
+pub(super) struct Grants<'a> {
+    /// The ReferenceGrants by their own namespace and by each that they admit. A shared backend may have a grant for every route.
+    index: BTreeMap<(&'a str, &'a str), Vec<&'a Grant>>,
+    /// The namespaces with a malformed grant, which permits nothing.
+    malformed: BTreeSet<&'a str>,
+}
 
 impl<'a> Grants<'a> {
     pub(super) fn new(snapshot: &'a Snapshot) -> Self {
-        let mut index = BTreeMap::<_, Vec<_>>::new();
-        for (key, grant) in snapshot.all(Kind::ReferenceGrant) {
-            for from in items(&grant["spec"]["from"]) {
-                index.entry((key.namespace.as_str(), text(&from["namespace"]))).or_default().push(grant);
+        let mut out = Self { index: BTreeMap::new(), malformed: BTreeSet::new() };
+        for object in snapshot.all(Kind::ReferenceGrant) {
+            let namespace = object.key.namespace.as_str();
+            let Ok(grant) = object.content::<Grant>() else {
+                out.malformed.insert(namespace);
+                continue;
+            };
+            for from in &grant.from {
+                out.index.entry((namespace, &from.namespace)).or_default().push(grant);
             }
         }
-        Self(index)
+        out
     }
 
-    /// Fails unless `from` may refer to `to`.
+    /// Fails unless `to` is in the namespace of `from`, or a grant of its own namespace permits the reference.
     pub(super) fn require(&self, from: &Key, to: &Key) -> Result<(), Problem> {
-        let candidates = self.0.get(&(to.namespace.as_str(), from.namespace.as_str()));
-        require(candidates.into_iter().flatten().copied(), from, to)
+        let candidates = self.index.get(&(to.namespace.as_str(), from.namespace.as_str()));
+        if from.namespace == to.namespace
+            || candidates.into_iter().flatten().any(|grant| permits(grant, from, to))
+        {
+            return Ok(());
+        }
+        let message = format!("no ReferenceGrant permits the use of {to}");
+        Err(match self.malformed.contains(to.namespace.as_str()) {
+            true => Problem::malformed(
+                "RefNotPermitted",
+                format!("{message}, and one in its namespace is malformed"),
+            ),
+            false => Problem::new("RefNotPermitted", message),
+        })
     }
 }
 
-/// Fails unless `to` is in the namespace of `from`, or one of these grants of its own namespace permits the reference.
-pub(super) fn require<'a>(
-    mut grants: impl Iterator<Item = &'a Value>,
-    from: &Key,
-    to: &Key,
-) -> Result<(), Problem> {
-    let is = |item: &Value, kind: Kind| {
-        text(&item["group"]) == kind.group() && text(&item["kind"]) == kind.to_string()
+fn permits(grant: &Grant, from: &Key, to: &Key) -> bool {
+    let is_source =
+        |item: &GrantFrom| item.namespace == from.namespace && from.kind.is(&item.group, &item.kind);
+    let is_target = |item: &GrantTo| {
+        item.name.as_ref().is_none_or(|name| *name == to.name) && to.kind.is(&item.group, &item.kind)
     };
-    let is_source = |item: &Value| item["namespace"] == from.namespace && is(item, from.kind);
-    let is_target = |item: &Value| (item["name"].is_null() || item["name"] == to.name) && is(item, to.kind);
-    let permits = |grant: &Value| {
-        items(&grant["spec"]["from"]).iter().any(is_source)
-            && items(&grant["spec"]["to"]).iter().any(is_target)
-    };
-    match from.namespace == to.namespace || grants.any(permits) {
-        true => Ok(()),
-        false => Err(Problem::new("RefNotPermitted", format!("no ReferenceGrant permits the use of {to}"))),
-    }
+    grant.from.iter().any(is_source) && grant.to.iter().any(is_target)
 }

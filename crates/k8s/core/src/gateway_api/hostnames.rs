@@ -1,7 +1,8 @@
 //! Hostname patterns: an exact name, `*.suffix`, or `""` for any name.
 
-use serde_json::{Value, json};
+use super::matches::condition;
 use std::collections::BTreeSet;
+use types::entry::HttpNamedMatch;
 
 /// Whether every name that matches `inner` also matches `outer`.
 pub(super) fn covers(outer: &str, inner: &str) -> bool {
@@ -50,18 +51,18 @@ impl Scope {
     }
 
     /// The header conditions that limit a match to these names, in an entry without `Hostnames`.
-    pub(super) fn conditions(&self) -> Vec<Value> {
+    pub(super) fn conditions(&self) -> Vec<HttpNamedMatch> {
         let mut out = Vec::new();
         if self.pattern.starts_with('*') {
             let value = format!("(?i){}(?::[0-9]+)?", regex(&self.pattern));
-            out.push(json!({ "Match": "regex", "Name": ":authority", "Value": value }));
+            out.push(condition("regex", ":authority", &value));
         }
         // One condition for each name, because the size of a regular expression is limited.
         for name in &self.excluded {
             if !self.excluded.iter().any(|wider| wider != name && covers(wider, name)) {
                 // No other spelling of the name may get through.
                 let value = format!(r"(?i){}\.?(?::.*)?", regex(name));
-                out.push(json!({ "Match": "regex", "Name": ":authority", "Value": value, "Invert": true }));
+                out.push(HttpNamedMatch { invert: true, ..condition("regex", ":authority", &value) });
             }
         }
         out

@@ -2,49 +2,85 @@
 
 use super::{
     certificates::Certificate,
-    class::Config,
     hostnames::covers,
-    listeners::{self, Listener},
+    keys::{Key, Kind},
+    listeners::{self, Context, Listener},
     namespaces,
-    snapshot::{Key, Kind, Snapshot},
+    object::Object,
+    snapshot::Snapshot,
+    spec::{
+        gateway::{FromNamespaces, ListenerSetSpec},
+        meta::Reference,
+        status::Status,
+    },
     status::{Condition, Problem, Statuses},
 };
-use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
 /// Most listeners of a Gateway and its ListenerSets together.
 const MERGED_LISTENERS_MAX: usize = 512;
 
 /// A ListenerSet that names a Gateway as its parent.
 pub(super) struct ListenerSet<'a> {
-    pub(super) key: &'a Key,
-    object: &'a Value,
+    object: &'a Object,
     is_allowed: bool,
 }
 
-/// The Gateway that a ListenerSet names.
-pub(super) fn parent(key: &Key, set: &Value) -> Option<Key> {
-    let reference = &set["spec"]["parentRef"];
-    Kind::Gateway.is_named_by(reference, Kind::Gateway).then(|| key.target(Kind::Gateway, reference))
+/// `None` if it is malformed.
+fn parent_ref(set: &Object) -> Option<&Reference> {
+    match set.content::<ListenerSetSpec>() {
+        Ok(spec) => Some(&spec.parent_ref),
+        Err(malformed) => malformed.links.parent_ref.as_ref(),
+    }
 }
 
-/// Appends the listeners of the allowed `sets`, which are in order of age, to those of their Gateway.
+/// The Gateway that a ListenerSet names.
+pub(super) fn parent(set: &Object) -> Option<Key> {
+    let reference = parent_ref(set).filter(|reference| reference.is(Kind::Gateway, Kind::Gateway))?;
+    Some(reference.target(Kind::Gateway, &set.key))
+}
+
+/// All ListenerSets in order of age.
+#[derive(Default)]
+pub(super) struct Index<'a> {
+    by_parent: BTreeMap<Key, Vec<&'a Object>>,
+    /// Those with a malformed `parentRef`, which may mean any Gateway that allows them.
+    without_parent: Vec<&'a Object>,
+}
+
+impl<'a> Index<'a> {
+    pub(super) fn new(snapshot: &'a Snapshot) -> Self {
+        let mut index = Self::default();
+        for set in snapshot.by_age(Kind::ListenerSet) {
+            if let Some(parent) = parent(set) {
+                index.by_parent.entry(parent).or_default().push(set);
+            } else if parent_ref(set).is_none() {
+                index.without_parent.push(set);
+            }
+        }
+        index
+    }
+}
+
+/// Appends the listeners of the allowed ListenerSets to those of their Gateway.
 pub(super) fn merge<'a>(
-    snapshot: &'a Snapshot,
-    gateway: (&'a Key, &'a Value),
-    config: &Config,
-    sets: Vec<(&'a Key, &'a Value)>,
+    context: &Context<'a, '_>,
+    index: &Index<'a>,
     all: &mut Vec<Listener<'a>>,
 ) -> Vec<ListenerSet<'a>> {
-    let (allowed, own) = (&gateway.1["spec"]["allowedListeners"]["namespaces"], &gateway.0.namespace);
+    let Context { snapshot, gateway, spec, .. } = *context;
+    let allows = |set: &Object| {
+        let (own, other) = (&gateway.key.namespace, &set.key.namespace);
+        !listeners::has_external_entries(gateway)
+            && namespaces::admits(snapshot, &spec.allowed_listeners, &FromNamespaces::None, own, other)
+    };
+    let named = index.by_parent.get(&gateway.key).into_iter().flatten();
     let mut merged = Vec::new();
-    for (key, object) in sets {
-        let is_allowed = !listeners::has_external_entries(gateway.1)
-            && namespaces::admits(snapshot, allowed, "None", own, &key.namespace);
-        merged.push(ListenerSet { key, object, is_allowed });
-        if !is_allowed {
-            continue;
-        }
-        for mut listener in listeners::read(snapshot, gateway, (key, object), config) {
+    for &object in named.chain(index.without_parent.iter().filter(|set| allows(set))) {
+        let is_allowed = allows(object);
+        merged.push(ListenerSet { object, is_allowed });
+        let Some(set) = object.content::<ListenerSetSpec>().ok().filter(|_| is_allowed) else { continue };
+        for mut listener in listeners::read(context, &object.key, &set.listeners) {
             if all.len() >= MERGED_LISTENERS_MAX {
                 let message = format!("the Gateway already has {MERGED_LISTENERS_MAX} listeners");
                 listener.rejected = Some(Problem::new("TooManyListeners", message));
@@ -82,6 +118,11 @@ fn takeover(snapshot: &Snapshot, listener: &Listener<'_>, other: &Listener<'_>) 
 }
 
 impl ListenerSet<'_> {
+    /// Whether it may have listeners on the Gateway that cannot be decoded.
+    pub(super) fn is_malformed(&self) -> bool {
+        self.is_allowed && self.object.content::<ListenerSetSpec>().is_err()
+    }
+
     /// Sets the status, and returns whether the ListenerSet is accepted. `all` are the listeners of its Gateway.
     pub(super) fn report(
         &self,
@@ -90,7 +131,11 @@ impl ListenerSet<'_> {
         parent_is_programmed: bool,
         statuses: &mut Statuses<'_>,
     ) -> bool {
-        let own: Vec<_> = all.iter().filter(|listener| listener.owner == self.key).collect();
+        if let Err(malformed) = self.object.content::<ListenerSetSpec>() {
+            statuses.set_malformed(self.object, &malformed.message);
+            return false;
+        }
+        let own: Vec<_> = all.iter().filter(|listener| *listener.owner == self.object.key).collect();
         let not_valid = listeners::not_valid(own.iter().copied());
         let refused = if !self.is_allowed {
             Some(Problem::new("NotAllowed", "the Gateway allows no ListenerSets of this namespace"))
@@ -107,11 +152,11 @@ impl ListenerSet<'_> {
             Condition::unless("Programmed", refused.as_ref().or(pending.as_ref())),
         ];
         let listeners = own.iter().map(|listener| listener.status(self.object, pending.as_ref(), statuses));
-        let status = json!({
-            "conditions": statuses.conditions(self.object, &self.object["status"]["conditions"], &conditions),
-            "listeners": Value::from_iter(listeners),
-        });
-        statuses.set(self.key, self.object, status);
+        let status = Status {
+            listeners: Some(listeners.collect()),
+            ..statuses.with_conditions(self.object, &conditions)
+        };
+        statuses.set(self.object, status);
         refused.is_none()
     }
 }

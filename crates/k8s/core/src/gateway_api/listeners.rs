@@ -2,26 +2,69 @@
 
 use super::{
     certificates::Certificate,
-    class::Config,
-    namespaces, policies,
-    snapshot::{GATEWAY_GROUP, Key, Kind, Snapshot, fields, items, text},
+    entry,
+    grants::Grants,
+    keys::{GATEWAY_GROUP, Key, Kind},
+    namespaces,
+    object::Object,
+    pod::reserved_ports,
+    policies,
+    snapshot::Snapshot,
+    sources,
+    spec::{
+        class::Config,
+        gateway::{FromNamespaces, GatewaySpec, GroupKind, ListenerSpec, Protocol, TlsMode, ValidationMode},
+        status::ListenerStatus,
+    },
     status::{Condition, Problem, Statuses},
-    workload::reserved_ports,
 };
-use serde_json::{Value, json};
+use serde_json::json;
+use types::entry::{ApiGatewayListener, ApiGatewayTls};
 
 const TLS_OPTION: &str = "api-gateway.consul.hashicorp.com/";
 /// On a Gateway whose config entries its user writes. The controller only runs its pods.
 const EXTERNAL_ENTRIES: &str = "api-gateway.consul.hashicorp.com/external-entries";
 
-pub(super) fn has_external_entries(gateway: &Value) -> bool {
-    gateway["metadata"]["annotations"][EXTERNAL_ENTRIES] == "true"
+pub(super) fn has_external_entries(gateway: &Object) -> bool {
+    gateway.metadata.annotation(EXTERNAL_ENTRIES) == Some("true")
+}
+
+/// A listener of the config entry that routes attach to. It serves all the Gateway's listeners with one port and TLS mode.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Section {
+    pub(super) port: u16,
+    /// The protocol `TLS` with the mode `Terminate`, which may share its port with the mode `Passthrough`.
+    pub(super) terminates_tls_routes: bool,
+}
+
+impl Section {
+    pub(super) fn main(port: u16) -> Self {
+        Self { port, terminates_tls_routes: false }
+    }
+
+    /// Its part in the names of entries.
+    pub(super) fn id(self) -> String {
+        format!("{}{}", self.port, if self.terminates_tls_routes { "-terminate" } else { "" })
+    }
+
+    pub(super) fn name(self) -> String {
+        format!("port-{}", self.id())
+    }
+}
+
+/// What the listeners of one Gateway depend on.
+pub(super) struct Context<'a, 'c> {
+    pub(super) snapshot: &'a Snapshot,
+    pub(super) grants: &'c Grants<'a>,
+    pub(super) gateway: &'a Object,
+    pub(super) spec: &'a GatewaySpec,
+    pub(super) config: &'c Config,
 }
 
 pub(super) struct Listener<'a> {
     /// The Gateway or ListenerSet that declares it.
     pub(super) owner: &'a Key,
-    pub(super) spec: &'a Value,
+    pub(super) spec: &'a ListenerSpec,
     pub(super) name: &'a str,
     pub(super) hostname: &'a str,
     pub(super) port: u16,
@@ -30,9 +73,9 @@ pub(super) struct Listener<'a> {
     pub(super) route_kind: Option<Kind>,
     pub(super) certificates: Vec<Certificate<'a>>,
     /// The TLS settings other than the certificates, as the config entry has them.
-    pub(super) tls_options: Value,
+    pub(super) tls: ApiGatewayTls,
     /// The fields of the entry's listener that GatewayPolicies set, or why they cannot be applied.
-    pub(super) policy: Result<Value, String>,
+    pub(super) policy: Result<ApiGatewayListener, Problem>,
     pub(super) attached_routes: u32,
     pub(super) rejected: Option<Problem>,
     pub(super) conflict: Option<Problem>,
@@ -40,12 +83,8 @@ pub(super) struct Listener<'a> {
 }
 
 /// The listeners of a Gateway, in its order.
-pub(super) fn resolve<'a>(
-    snapshot: &'a Snapshot,
-    gateway: (&'a Key, &'a Value),
-    config: &Config,
-) -> Vec<Listener<'a>> {
-    let mut all = read(snapshot, gateway, gateway, config);
+pub(super) fn resolve<'a>(context: &Context<'a, '_>) -> Vec<Listener<'a>> {
+    let mut all = read(context, &context.gateway.key, &context.spec.listeners);
     for i in 0..all.len() {
         let others = all.iter().enumerate().filter(|(j, _)| *j != i);
         all[i].conflict = others.into_iter().find_map(|(j, other)| all[i].conflict_with(other, j < i));
@@ -55,25 +94,25 @@ pub(super) fn resolve<'a>(
 
 /// The listeners that `owner` declares for a Gateway, each validated by itself.
 pub(super) fn read<'a>(
-    snapshot: &'a Snapshot,
-    (key, gateway): (&Key, &'a Value),
-    owner: (&'a Key, &'a Value),
-    config: &Config,
+    context: &Context<'a, '_>,
+    owner: &'a Key,
+    specs: &'a [ListenerSpec],
 ) -> Vec<Listener<'a>> {
-    let specs = items(&owner.1["spec"]["listeners"]);
-    let mut all: Vec<_> = specs.iter().map(|spec| Listener::new(owner.0, spec, config)).collect();
+    let mut all: Vec<_> = specs.iter().map(|spec| Listener::new(owner, spec, context.config)).collect();
     for listener in &mut all {
         listener.rejected = listener.rejected.take().or(listener.read_tls().err());
-        let bad_ca = listener.read_client_cas(snapshot, key, gateway).err();
+        let bad_ca = listener.read_client_cas(context).err();
         if let Some(problem) = &bad_ca {
-            listener.rejected.get_or_insert_with(|| Problem::new("NoValidCACertificate", &*problem.message));
+            listener.rejected.get_or_insert_with(|| problem.with_reason("NoValidCACertificate"));
         }
-        listener.bad_certificate = bad_ca.or(listener.read_certificates(snapshot).err());
-        listener.policy = policies::of_listener(snapshot, key, listener);
-        if let Err(why) = &listener.policy {
-            listener.rejected = Some(Problem::new("UnsupportedValue", why));
+        listener.bad_certificate = bad_ca.or(listener.read_certificates(context).err());
+        listener.policy = policies::of_listener(context.snapshot, &context.gateway.key, listener);
+        if let Err(problem) = &listener.policy {
+            listener.rejected = Some(problem.clone());
         }
-        if has_external_entries(gateway) && (listener.spec["protocol"] != "TCP" || listener.uses_tls()) {
+        if has_external_entries(context.gateway)
+            && (listener.spec.protocol != Protocol::Tcp || listener.uses_tls())
+        {
             let message =
                 format!("with {EXTERNAL_ENTRIES}, a listener only opens a port: use TCP without tls");
             listener.rejected = Some(Problem::new("UnsupportedProtocol", message));
@@ -90,32 +129,31 @@ pub(super) fn not_valid<'l, 'a: 'l>(listeners: impl Iterator<Item = &'l Listener
 }
 
 impl<'a> Listener<'a> {
-    fn new(owner: &'a Key, spec: &'a Value, config: &Config) -> Self {
-        let port = spec["port"].as_u64().and_then(|port| u16::try_from(port).ok()).unwrap_or(0);
+    fn new(owner: &'a Key, spec: &'a ListenerSpec, config: &Config) -> Self {
+        let port = spec.port;
         let container_port = if port < 1024 { port + config.map_privileged_container_ports } else { port };
-        let route_kind = match text(&spec["protocol"]) {
+        let route_kind = match &spec.protocol {
             _ if port == 0 || reserved_ports(config).contains(&container_port) => {
-                Err(Problem::new("PortUnavailable", format!("port {} is reserved or invalid", spec["port"])))
+                Err(Problem::new("PortUnavailable", format!("port {port} is reserved or invalid")))
             }
-            "HTTP" | "HTTPS" => Ok(Kind::HTTPRoute),
-            "TCP" => Ok(Kind::TCPRoute),
-            "TLS" if spec["tls"]["mode"] == "Passthrough" => Ok(Kind::TLSRoute),
-            "TLS" => Err(Problem::new("UnsupportedValue", "the protocol TLS needs tls.mode Passthrough")),
-            other => {
+            Protocol::Http | Protocol::Https => Ok(Kind::HTTPRoute),
+            Protocol::Tcp => Ok(Kind::TCPRoute),
+            Protocol::Tls => Ok(Kind::TLSRoute),
+            Protocol::Other(other) => {
                 Err(Problem::new("UnsupportedProtocol", format!("{other:?} is not HTTP, HTTPS, TLS or TCP")))
             }
         };
         Self {
             owner,
             spec,
-            name: text(&spec["name"]),
-            hostname: if route_kind == Ok(Kind::TCPRoute) { "" } else { text(&spec["hostname"]) },
+            name: &spec.name,
+            hostname: if route_kind == Ok(Kind::TCPRoute) { "" } else { &spec.hostname },
             port,
             container_port,
             route_kind: route_kind.as_ref().ok().copied(),
             certificates: Vec::new(),
-            tls_options: json!({}),
-            policy: Ok(json!({})),
+            tls: ApiGatewayTls::default(),
+            policy: Ok(ApiGatewayListener::default()),
             attached_routes: 0,
             rejected: route_kind.err(),
             conflict: None,
@@ -123,70 +161,75 @@ impl<'a> Listener<'a> {
         }
     }
 
+    pub(super) fn section(&self) -> Section {
+        Section {
+            port: self.port,
+            terminates_tls_routes: self.route_kind == Some(Kind::TLSRoute) && !self.tls.passthrough,
+        }
+    }
+
+    /// The protocol of the entry's listener.
+    pub(super) fn entry_protocol(&self) -> &'static str {
+        if self.route_kind == Some(Kind::HTTPRoute) { "http" } else { "tcp" }
+    }
+
     fn uses_tls(&self) -> bool {
-        matches!(text(&self.spec["protocol"]), "HTTPS" | "TLS") || !self.spec["tls"].is_null()
+        matches!(self.spec.protocol, Protocol::Https | Protocol::Tls) || self.spec.tls.is_some()
     }
 
     fn read_tls(&mut self) -> Result<(), Problem> {
         let unsupported = |message: &str| Err(Problem::new("UnsupportedValue", message));
-        let tls = &self.spec["tls"];
-        if !self.uses_tls() {
-            return Ok(());
-        }
-        if self.spec["protocol"] == "HTTP" {
+        let Some(tls) = &self.spec.tls else { return Ok(()) };
+        if self.spec.protocol == Protocol::Http {
             return unsupported("tls needs the protocol HTTPS");
         }
-        if self.route_kind == Some(Kind::TLSRoute) {
-            self.tls_options["Passthrough"] = true.into();
-            return match tls["frontendValidation"].is_null() {
-                true => Ok(()),
-                false => unsupported("tls.frontendValidation needs the mode Terminate"),
+        if self.route_kind == Some(Kind::TLSRoute) && tls.mode == TlsMode::Passthrough {
+            self.tls.passthrough = true;
+            return match tls.frontend_validation {
+                None => Ok(()),
+                Some(_) => unsupported("tls.frontendValidation needs the mode Terminate"),
             };
         }
-        if tls["mode"].as_str().is_some_and(|mode| mode != "Terminate") {
-            return unsupported("tls.mode must be Terminate unless the protocol is TLS");
+        if tls.mode != TlsMode::Terminate {
+            return unsupported("tls.mode must be Terminate, or Passthrough with the protocol TLS");
         }
-        for (option, value) in fields(&tls["options"]) {
+        for (option, value) in &tls.options {
             match option.strip_prefix(TLS_OPTION) {
-                Some("tls_min_version") => self.tls_options["MinVersion"] = value.clone(),
-                Some("tls_max_version") => self.tls_options["MaxVersion"] = value.clone(),
+                Some("tls_min_version") => self.tls.min_version = value.into(),
+                Some("tls_max_version") => self.tls.max_version = value.into(),
                 Some("tls_cipher_suites") => {
-                    self.tls_options["CipherSuites"] = text(value).split(',').map(str::trim).collect();
+                    self.tls.cipher_suites = value.split(',').map(|name| name.trim().into()).collect();
                 }
                 Some(_) => return unsupported(&format!("unknown TLS option {option}")),
                 None => {}
             }
         }
-        let listener = json!({ "Name": "tls", "Port": 443, "Protocol": "http", "TLS": self.tls_options });
-        let checked =
-            entries::read(&json!({ "Kind": "api-gateway", "Name": "tls", "Listeners": [listener] }));
-        checked.map(drop).or_else(|refusal| unsupported(&format!("tls.options: {refusal}")))
+        let listener = ApiGatewayListener { tls: self.tls.clone(), ..ApiGatewayListener::default() };
+        entry::check_listener("http", listener)
+            .or_else(|refusal| unsupported(&format!("tls.options: {refusal}")))
     }
 
     fn terminates_tls(&self) -> bool {
-        self.uses_tls() && self.route_kind != Some(Kind::TLSRoute)
+        self.uses_tls() && !self.tls.passthrough
     }
 
-    fn read_client_cas(&mut self, snapshot: &Snapshot, key: &Key, gateway: &'a Value) -> Result<(), Problem> {
-        let validation = policies::client_validation(gateway, self);
-        if !self.terminates_tls() || validation.is_null() {
-            return Ok(());
-        }
-        self.tls_options["ClientCA"] = policies::client_cas(snapshot, key, validation)?.into();
-        let is_optional = validation["mode"] == "AllowInsecureFallback";
-        self.tls_options["ClientCertificateOptional"] = is_optional.into();
-        if is_optional {
-            self.tls_options["AcceptUntrusted"] = true.into();
+    fn read_client_cas(&mut self, context: &Context<'a, '_>) -> Result<(), Problem> {
+        if let Some(validation) =
+            policies::client_validation(context.spec, self).filter(|_| self.terminates_tls())
+        {
+            self.tls.client_ca = policies::client_cas(context, validation)?;
+            self.tls.client_certificate_optional = validation.mode == ValidationMode::InsecureFallback;
+            self.tls.accept_untrusted = self.tls.client_certificate_optional;
         }
         Ok(())
     }
 
-    fn read_certificates(&mut self, snapshot: &'a Snapshot) -> Result<(), Problem> {
+    fn read_certificates(&mut self, context: &Context<'a, '_>) -> Result<(), Problem> {
         const REASON: &str = "InvalidCertificateRef";
         if !self.terminates_tls() {
             return Ok(());
         }
-        let references = items(&self.spec["tls"]["certificateRefs"]);
+        let references = self.spec.tls.as_ref().map_or(&[][..], |tls| &tls.certificate_refs);
         if references.is_empty() {
             return Err(Problem::new(REASON, "tls.certificateRefs is empty"));
         }
@@ -195,7 +238,9 @@ impl<'a> Listener<'a> {
                 true => json!([self.name, i]),
                 false => json!([self.owner.namespace, self.owner.name, self.name, i]),
             };
-            self.certificates.push(Certificate::read(snapshot, self.owner, reference, &place, REASON)?);
+            let certificate =
+                Certificate::read(context.snapshot, context.grants, self.owner, reference, &place, REASON)?;
+            self.certificates.push(certificate);
         }
         Ok(())
     }
@@ -209,11 +254,15 @@ impl<'a> Listener<'a> {
         }
         let (reason, what) = if self.port != other.port {
             ("ProtocolConflict", "the same container port")
-        } else if self.spec["protocol"] != other.spec["protocol"] {
+        } else if self.spec.protocol != other.spec.protocol {
             ("ProtocolConflict", "the same port and another protocol")
         } else if self.hostname == other.hostname {
             ("HostnameConflict", "the same port and hostname")
-        } else if other_is_earlier && other.rejected.is_none() && self.tls_options != other.tls_options {
+        } else if other_is_earlier
+            && other.rejected.is_none()
+            && self.section() == other.section()
+            && self.tls != other.tls
+        {
             ("ProtocolConflict", "the same port and other TLS options")
         } else if other_is_earlier && other.rejected.is_none() && self.policy != other.policy {
             ("ProtocolConflict", "the same port and another GatewayPolicy")
@@ -225,14 +274,13 @@ impl<'a> Listener<'a> {
 
     /// Whether some clients are denied: by access rules, or for lack of a token or certificate.
     pub(super) fn is_guarded(&self) -> bool {
-        let denies =
-            |policy: &Value| ["default", "override", "Access"].iter().any(|part| !policy[part].is_null());
-        self.tls_options["ClientCertificateOptional"] == false || self.policy.as_ref().is_ok_and(denies)
+        let needs_certificate = !self.tls.client_ca.is_empty() && !self.tls.client_certificate_optional;
+        needs_certificate || self.policy.as_ref().is_ok_and(|policy| sources::guards(policy).contains(&true))
     }
 
     /// Whether it asks for a client certificate, but accepts any or none.
     pub(super) fn has_insecure_fallback(&self) -> bool {
-        self.tls_options["AcceptUntrusted"] == true
+        self.tls.accept_untrusted
     }
 
     /// Whether the Gateway itself declares it, and not a ListenerSet.
@@ -247,8 +295,8 @@ impl<'a> Listener<'a> {
 
     /// Whether `allowedRoutes.namespaces` admits a namespace.
     pub(super) fn admits_routes_of(&self, snapshot: &Snapshot, namespace: &str) -> bool {
-        let allowed = &self.spec["allowedRoutes"]["namespaces"];
-        namespaces::admits(snapshot, allowed, "Same", &self.owner.namespace, namespace)
+        let allowed = &self.spec.allowed_routes;
+        namespaces::admits(snapshot, allowed, &FromNamespaces::Same, &self.owner.namespace, namespace)
     }
 
     /// Why the listener is not served.
@@ -264,25 +312,27 @@ impl<'a> Listener<'a> {
 
     /// Whether the protocol and `allowedRoutes.kinds` admit a kind of route.
     pub(super) fn supports(&self, kind: Kind) -> bool {
-        let kinds = items(&self.spec["allowedRoutes"]["kinds"]);
+        let kinds = &self.spec.allowed_routes.kinds;
         self.route_kinds().any(|own| own == kind)
-            && (kinds.is_empty() || kinds.iter().any(|k| kind.is_named_by(k, kind)))
+            && (kinds.is_empty() || kinds.iter().any(|k| names(k, kind)))
     }
 
     /// The first of its references to certificates and kinds of routes that cannot be used.
     pub(super) fn unresolved(&self) -> Option<Problem> {
-        let mut kinds = items(&self.spec["allowedRoutes"]["kinds"]).iter();
+        let mut kinds = self.spec.allowed_routes.kinds.iter();
         self.bad_certificate.clone().or_else(|| {
-            let bad = kinds.find(|k| !self.route_kinds().any(|kind| kind.is_named_by(k, kind)))?;
-            Some(Problem::new(
-                "InvalidRouteKinds",
-                format!("this listener cannot serve {}", text(&bad["kind"])),
-            ))
+            let bad = kinds.find(|k| !self.route_kinds().any(|kind| names(k, kind)))?;
+            Some(Problem::new("InvalidRouteKinds", format!("this listener cannot serve {}", bad.kind)))
         })
     }
 
     /// The listener's item in the status of its `owner`. `pending` is why the Gateway's config entry is not in effect.
-    pub(super) fn status(&self, owner: &Value, pending: Option<&Problem>, statuses: &Statuses<'_>) -> Value {
+    pub(super) fn status(
+        &self,
+        owner: &Object,
+        pending: Option<&Problem>,
+        statuses: &Statuses<'_>,
+    ) -> ListenerStatus {
         // The API has more reasons for the listeners of a ListenerSet.
         let conflict = self.conflict.clone().filter(|_| !self.is_the_gateways());
         let invalid =
@@ -296,13 +346,19 @@ impl<'a> Listener<'a> {
             Condition::unless("ResolvedRefs", self.unresolved().as_ref()),
             Condition::unless("Programmed", invalid.as_ref().or(pending)),
         ];
-        let old = items(&owner["status"]["listeners"]).iter().find(|old| old["name"] == self.name);
+        let old = owner.status.listeners.iter().flatten().find(|old| old.name == self.name);
         let supported = self.route_kinds().filter(|kind| self.supports(*kind));
-        json!({
-            "name": self.name,
-            "supportedKinds": Value::from_iter(supported.map(|kind| json!({ "group": GATEWAY_GROUP, "kind": kind.to_string() }))),
-            "attachedRoutes": self.attached_routes,
-            "conditions": statuses.conditions(owner, old.map_or(&Value::Null, |old| &old["conditions"]), &conditions),
-        })
+        let with_group =
+            |kind: Kind| GroupKind { group: Some(GATEWAY_GROUP.to_owned()), kind: kind.to_string() };
+        ListenerStatus {
+            name: self.name.to_owned(),
+            supported_kinds: supported.map(with_group).collect(),
+            attached_routes: self.attached_routes,
+            conditions: statuses.conditions(owner, old.map(|old| &old.conditions[..]), &conditions),
+        }
     }
+}
+
+fn names(item: &GroupKind, kind: Kind) -> bool {
+    kind.is(item.group.as_deref().unwrap_or(GATEWAY_GROUP), &item.kind)
 }

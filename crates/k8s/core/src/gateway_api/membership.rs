@@ -3,15 +3,18 @@
 //! The second way has no intentions, so any sign of the mesh, and anything that is not known yet, selects the first.
 
 use super::{
-    class::Release,
     endpoints::{Concern, Endpoint, Followed, PodSummary, Slice, is_routable, parse_address},
-    snapshot::{EntryKey, Key, Kind, MeshName, ROUTER_KIND, Snapshot, items, text},
+    entry,
+    keys::{Key, Kind, MeshName},
+    release::Release,
+    snapshot::{Instances, Snapshot},
+    spec::built_in::{Service, ServicePort},
 };
-use serde_json::Value;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr},
 };
+use types::entry::{ConfigEntry, EntryBody};
 
 pub(super) struct Membership<'a> {
     release: &'a Release,
@@ -21,15 +24,16 @@ pub(super) struct Membership<'a> {
     slices: BTreeMap<&'a Key, Vec<&'a Slice>>,
     cluster_ips: BTreeSet<IpAddr>,
     /// The mesh services that the stored routes name, each with its `Port` values.
-    stored: BTreeMap<MeshName, BTreeSet<u64>>,
+    stored: BTreeMap<MeshName, BTreeSet<u32>>,
     /// The answers of [`Self::is_called_through_mesh`]. Many routes may ask about a Service with many endpoints.
     called: BTreeMap<Key, bool>,
     /// Those of [`Self::mesh_port`], by Service and the name of its port.
-    mesh_ports: BTreeMap<(Key, String), Option<u64>>,
+    mesh_ports: BTreeMap<(Key, String), Option<u32>>,
     /// The answers of [`Self::is_in_mesh`].
     pub(super) followed: Followed,
     /// The names that the servers have to be asked about.
     pub(super) unread: BTreeSet<MeshName>,
+    pub(super) unread_instances: BTreeSet<(MeshName, IpAddr)>,
 }
 
 impl<'a> Membership<'a> {
@@ -44,15 +48,28 @@ impl<'a> Membership<'a> {
             }
         }
         pods.sort_unstable_by_key(|(address, _)| *address);
-        let cluster_ips = snapshot.all(Kind::Service).flat_map(|(_, service)| cluster_ips(service)).collect();
+        let cluster_ips =
+            snapshot.all(Kind::Service).flat_map(|object| object.content()).flat_map(cluster_ips).collect();
         let mut stored = BTreeMap::<_, BTreeSet<_>>::new();
-        for (key, entry) in snapshot.entries.iter().filter(|(_, entry)| release.owns(entry)) {
-            for (name, port) in mesh_services(key, entry) {
+        for entry in snapshot.entries.values().filter(|entry| release.owns(entry)) {
+            for (name, port) in mesh_services(entry) {
                 stored.entry(name).or_default().extend(port);
             }
         }
-        let (called, mesh_ports, followed, unread) = Default::default();
-        Self { release, snapshot, pods, slices, cluster_ips, stored, called, mesh_ports, followed, unread }
+        let (called, mesh_ports, followed, unread, unread_instances) = Default::default();
+        Self {
+            release,
+            snapshot,
+            pods,
+            slices,
+            cluster_ips,
+            stored,
+            called,
+            mesh_ports,
+            followed,
+            unread,
+            unread_instances,
+        }
     }
 
     fn mesh_name(&self, service: &Key) -> MeshName {
@@ -71,8 +88,8 @@ impl<'a> Membership<'a> {
 
     /// Whether a new pod in the namespace, with this annotation `connect-inject`, gets a sidecar.
     fn injects(&self, namespace: &str, annotation: Option<bool>) -> bool {
-        let found = self.snapshot.objects.get(&Key::new(Kind::Namespace, "", namespace));
-        let label = found.map_or("", |found| text(&found["metadata"]["labels"]["connect-inject"]));
+        let labels = self.snapshot.namespace_labels(namespace);
+        let label = labels.and_then(|labels| labels.get("connect-inject")).map_or("", String::as_str);
         self.release.mesh_namespaces.injects(namespace, label, annotation)
     }
 
@@ -128,11 +145,39 @@ impl<'a> Membership<'a> {
 
     /// Whether the mesh has an instance or somebody else's entry with the Service's name.
     pub(super) fn is_named(&mut self, service: &Key) -> bool {
-        let name = self.mesh_name(service);
+        self.is_known(self.mesh_name(service))
+    }
+
+    fn is_known(&mut self, name: MeshName) -> bool {
         self.snapshot.mesh_names.get(&name).copied().unwrap_or_else(|| {
             self.unread.insert(name);
             true
         })
+    }
+
+    /// Why requests for the mesh service `name` cannot reach what a Service or MeshService stands for.
+    pub(super) fn why_unreachable(&mut self, backend: &Key, name: MeshName) -> Option<String> {
+        let service = name.name.clone();
+        if backend.kind == Kind::MeshService {
+            return (!self.is_known(name)).then(|| format!("{backend}: the mesh has no service {service}"));
+        }
+        // A pod is registered before it is ready, so the answer cannot predate its registration.
+        let mut endpoints = self.slices.get(backend)?.iter().flat_map(|slice| &slice.endpoints);
+        let question = (name, endpoints.find(|endpoint| endpoint.is_ready)?.address);
+        match self.snapshot.instances.get(&question) {
+            None => {
+                self.unread_instances.insert(question);
+                None
+            }
+            Some(Instances::Found) => None,
+            Some(Instances::Missing(names)) if names.is_empty() => Some(format!(
+                "{backend} is reached through the mesh, which has no instance of {service}; recreate its pods with sidecars"
+            )),
+            Some(Instances::Missing(names)) => Some(format!(
+                "the pods of {backend} are the mesh service {}, not {service}; use a MeshService with that name as the backend",
+                names.join(" and ")
+            )),
+        }
     }
 
     /// The ready endpoints of a named port of a Service that is not in the mesh, sorted.
@@ -151,8 +196,8 @@ impl<'a> Membership<'a> {
     }
 
     /// The `Port` that selects `port` of a Service in the mesh. `None` if that leads to the default port.
-    pub(super) fn mesh_port(&mut self, key: &Key, service: &Value, port: &Value) -> Option<u64> {
-        let question = (key.clone(), text(&port["name"]).to_owned());
+    pub(super) fn mesh_port(&mut self, key: &Key, service: &Service, port: &ServicePort) -> Option<u32> {
+        let question = (key.clone(), port.name.clone());
         if let Some(known) = self.mesh_ports.get(&question) {
             return *known;
         }
@@ -161,13 +206,13 @@ impl<'a> Membership<'a> {
         found
     }
 
-    fn find_mesh_port(&self, key: &Key, service: &Value, port: &Value) -> Option<u64> {
-        let (number, endpoints) = (port["port"].as_u64()?, self.endpoints(key));
+    fn find_mesh_port(&self, key: &Key, service: &Service, port: &ServicePort) -> Option<u32> {
+        let number = u32::from(port.port);
         if !self.has_endpoints(key) {
             return self.stored.get(&self.mesh_name(key))?.get(&number).copied();
         }
-        endpoints.into_iter().find_map(|(slice, endpoint)| {
-            let target = slice.target(text(&port["name"]))?;
+        self.endpoints(key).into_iter().find_map(|(slice, endpoint)| {
+            let target = slice.target(&port.name)?;
             let pod = self.pods_at(endpoint.address).find(|pod| pod.other_ports.contains(&target))?;
             // The catalog has the Service's ports only where a transparent proxy can dial them.
             let is_dialed = pod.is_transparent && cluster_ips(service).any(|address| address.is_ipv4());
@@ -176,26 +221,38 @@ impl<'a> Membership<'a> {
     }
 }
 
-fn cluster_ips(service: &Value) -> impl Iterator<Item = IpAddr> {
-    items(&service["spec"]["clusterIPs"]).iter().filter_map(|address| parse_address(text(address)))
+fn cluster_ips(service: &Service) -> impl Iterator<Item = IpAddr> {
+    service.spec.cluster_ips.iter().filter_map(|address| parse_address(address))
 }
 
 /// The services and mirrors of a stored route that are in the mesh, each with its `Port`. A router's own service counts too.
-fn mesh_services(key: &EntryKey, entry: &Value) -> Vec<(MeshName, Option<u64>)> {
-    let rules = items(&entry["Rules"]);
-    let services = rules.iter().chain([entry]).flat_map(|part| items(&part["Services"]));
-    let mirrors = rules.iter().flat_map(|rule| items(&rule["Filters"]["Mirrors"]));
-    let named = services.map(|to| (&to["Name"], to)).chain(mirrors.map(|to| (&to["Service"], to)));
-    let destinations = items(&entry["Routes"]).iter().map(|route| &route["Destination"]);
-    let routed =
-        destinations.flat_map(|to| items(&to["Splits"]).iter().chain(items(&to["Mirrors"])).chain([to]));
-    let own = (key.kind == ROUTER_KIND).then(|| (&entry["Name"], entry));
-    let named = named.chain(routed.map(|to| (&to["Service"], to))).chain(own);
-    let in_mesh =
-        named.filter(|(name, _)| !items(&entry["ExternalServices"]).iter().any(|e| e["Name"] == **name));
-    let one = |(name, to): (&Value, &Value)| {
-        let namespace = to["Namespace"].as_str().filter(|name| !name.is_empty()).unwrap_or(&key.namespace);
-        (MeshName::new(namespace, text(name)), to["Port"].as_u64())
+fn mesh_services(entry: &ConfigEntry) -> Vec<(MeshName, Option<u32>)> {
+    let mut found = Vec::new();
+    let mut add = |namespace: &str, name: &str, port: u32| {
+        if entry::externals(entry).iter().all(|external| external.name != name) {
+            let namespace = if namespace.is_empty() { entry.tenancy.namespace() } else { namespace };
+            found.push((MeshName::new(namespace, name), (port != 0).then_some(port)));
+        }
     };
-    in_mesh.map(one).collect()
+    match &entry.body {
+        EntryBody::HttpRoute(route) => {
+            for rule in &route.rules {
+                rule.services.iter().for_each(|to| add(&to.name.namespace, &to.name, to.port));
+                rule.filters.policy.mirrors.iter().for_each(|to| add(&to.namespace, &to.service, 0));
+            }
+        }
+        EntryBody::TcpRoute(route) => {
+            route.services.iter().for_each(|to| add(&to.name.namespace, &to.name, to.port));
+        }
+        EntryBody::ServiceRouter(router) => {
+            add("", &entry.name, 0);
+            for destination in router.routes.iter().flat_map(|route| &route.destination) {
+                add(&destination.namespace, &destination.service, 0);
+                destination.splits.iter().for_each(|to| add(&to.namespace, &to.service, 0));
+                destination.policy.mirrors.iter().for_each(|to| add(&to.namespace, &to.service, 0));
+            }
+        }
+        _ => {}
+    }
+    found
 }

@@ -1,34 +1,46 @@
 //! The namespaces that `allowedRoutes` and `allowedListeners` admit.
 
-use super::snapshot::{Key, Kind, Snapshot, fields, items, text};
-use serde_json::Value;
+use super::{
+    snapshot::Snapshot,
+    spec::{
+        gateway::{Allowed, FromNamespaces},
+        meta::Labels,
+    },
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
 
-/// Whether the `namespaces` field of an object in namespace `own` admits `namespace`. `default` stands for a missing `from`.
-pub(super) fn admits(snapshot: &Snapshot, field: &Value, default: &str, own: &str, namespace: &str) -> bool {
-    match field["from"].as_str().unwrap_or(default) {
-        "All" => true,
-        "Same" => namespace == own,
-        "Selector" => {
-            let found = snapshot.objects.get(&Key::new(Kind::Namespace, "", namespace));
-            found.is_some_and(|found| selects(&field["selector"], &found["metadata"]["labels"]))
+/// Whether a field of an object in namespace `own` admits `namespace`. `default` stands for a missing `from`.
+pub(super) fn admits(
+    snapshot: &Snapshot,
+    field: &Allowed,
+    default: &FromNamespaces,
+    own: &str,
+    namespace: &str,
+) -> bool {
+    match field.namespaces.from.as_ref().unwrap_or(default) {
+        FromNamespaces::All => true,
+        FromNamespaces::Same => namespace == own,
+        FromNamespaces::Selector => {
+            let both = field.namespaces.selector.as_ref().zip(snapshot.namespace_labels(namespace));
+            both.is_some_and(|(selector, labels)| selects(selector, labels))
         }
-        _ => false,
+        FromNamespaces::None | FromNamespaces::Other(_) => false,
     }
 }
 
-/// Evaluates a label selector. A missing selector, or an unknown operator, selects nothing.
-fn selects(selector: &Value, labels: &Value) -> bool {
-    let holds = |expression: &Value| {
-        let (label, values) = (&labels[text(&expression["key"])], items(&expression["values"]));
-        match text(&expression["operator"]) {
-            "In" => values.contains(label),
-            "NotIn" => !values.contains(label),
-            "Exists" => !label.is_null(),
-            "DoesNotExist" => label.is_null(),
+/// An unknown operator selects nothing.
+fn selects(selector: &LabelSelector, labels: &Labels) -> bool {
+    let holds = |expression: &LabelSelectorRequirement| {
+        let label = labels.get(&expression.key);
+        let is_listed = expression.values.iter().flatten().any(|value| Some(value) == label);
+        match expression.operator.as_str() {
+            "In" => is_listed,
+            "NotIn" => !is_listed,
+            "Exists" => label.is_some(),
+            "DoesNotExist" => label.is_none(),
             _ => false,
         }
     };
-    selector.is_object()
-        && fields(&selector["matchLabels"]).all(|(name, value)| labels[name] == *value)
-        && items(&selector["matchExpressions"]).iter().all(holds)
+    selector.match_labels.iter().flatten().all(|(name, value)| labels.get(name) == Some(value))
+        && selector.match_expressions.iter().flatten().all(holds)
 }

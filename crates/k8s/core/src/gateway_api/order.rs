@@ -4,18 +4,18 @@
 //! the wrong rule. It then keeps them.
 
 use super::{
-    class::Release,
+    entry,
     hostnames::Scope,
-    matches,
     overtaking::{Ranked, is_misordered},
-    snapshot::{Snapshot, items, text},
+    release::Release,
+    snapshot::Snapshot,
 };
 use mesh::Precedence;
-use serde_json::Value;
 use std::{
     collections::{BTreeMap, BTreeSet},
     rc::Rc,
 };
+use types::entry::{EntryBody, HttpMatch};
 
 /// A listener of a gateway's entry.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,14 +49,14 @@ impl Order {
     pub(super) fn new(release: &Release, snapshot: &Snapshot, mut prioritized: BTreeSet<Port>) -> Self {
         let (mut flagged, mut with, mut without) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
         for (key, entry) in snapshot.entries.iter().filter(|(_, entry)| release.owns(entry)) {
-            for listener in items(&entry["Listeners"]).iter().filter(|l| l["RoutePriorities"] == true) {
-                flagged.insert(Port::new(&key.namespace, text(&entry["Name"]), text(&listener["Name"])));
+            for listener in entry::listeners(entry).iter().filter(|listener| listener.route_priorities) {
+                flagged.insert(Port::new(&key.namespace, &entry.name, &listener.name));
             }
-            if let Some(rule) = items(&entry["Rules"]).first() {
-                let parent = &entry["Parents"][0];
-                let port = Port::new(&key.namespace, text(&parent["Name"]), text(&parent["SectionName"]));
-                let has_priority = rule["Priority"].as_i64().is_some_and(|priority| priority != 0);
-                if has_priority { &mut with } else { &mut without }.insert(port);
+            if let EntryBody::HttpRoute(route) = &entry.body
+                && let Some((rule, parent)) = route.rules.first().zip(route.parents.first())
+            {
+                let port = Port::new(&key.namespace, &parent.name, &parent.section_name);
+                if rule.priority != 0 { &mut with } else { &mut without }.insert(port);
             }
         }
         // The listener changes last, so that the whole port changes at once.
@@ -79,13 +79,12 @@ impl Order {
         port: &Port,
         place: (Rc<str>, usize),
         scope: &Rc<Scope>,
-        rule: &Value,
+        matched: &HttpMatch,
         specified: Precedence,
     ) {
         if !self.is_prioritized(port) {
             let host = if scope.is_exact() { scope.pattern.clone() } else { String::new() };
-            let matched = matches::typed(&rule["Matches"][0]);
-            let ranked = Ranked { place, scope: Rc::clone(scope), matched, specified };
+            let ranked = Ranked { place, scope: Rc::clone(scope), matched: matched.clone(), specified };
             self.rules.entry((port.clone(), host)).or_default().push(ranked);
         }
     }

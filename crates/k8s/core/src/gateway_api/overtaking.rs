@@ -190,7 +190,7 @@ impl Pairs {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::matches, *};
+    use super::{super::decode::as_in_entry, *};
     use crate::model;
     use serde_json::{Value, json};
 
@@ -198,7 +198,7 @@ mod tests {
 
     /// `has_method` raises its rank, but does not move it among plain entries.
     fn rule(number: usize, hostname: &str, matched: &Value, has_method: bool) -> Ranked {
-        let matched = matches::typed(matched);
+        let matched: HttpMatch = as_in_entry(matched).unwrap();
         let original = HttpMatch { method: if has_method { "GET" } else { "" }.into(), ..matched.clone() };
         Ranked {
             place: ("route".into(), number),

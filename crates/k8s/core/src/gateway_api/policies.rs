@@ -1,40 +1,62 @@
 //! What clients of a listener or route must present: GatewayPolicy, RouteAuthFilter and client certificates.
 
 use super::{
+    entry,
     gateway::Gateways,
-    listeners::Listener,
-    snapshot::{CA_KEY, Key, Kind, Snapshot, items, text, without_nulls},
+    keys::{CA_KEY, Key, Kind},
+    listeners::{Context, Listener},
+    object::Object,
+    snapshot::Snapshot,
+    spec::{
+        built_in::ConfigMap,
+        gateway::{ClientValidation, GatewaySpec},
+        meta::Reference,
+        policy::{Authentication, GatewayPolicy},
+    },
     status::{Problem, Statuses},
 };
-use serde_json::{Value, json};
-
-fn has_providers(jwt: &Value) -> bool {
-    !items(&jwt["providers"]).is_empty()
-}
+use types::{
+    Str,
+    entry::{ApiGatewayListener, ApiGatewayPolicy, EntryKind, IntentionJwt, JwtFilter},
+};
 
 /// The JWT requirement of a RouteAuthFilter. One that requires nothing is a mistake, which must not open the route.
-pub(super) fn auth_filter(spec: &Value) -> Result<&Value, String> {
-    Some(&spec["jwt"])
-        .filter(|jwt| has_providers(jwt))
-        .ok_or_else(|| "spec.jwt.providers is empty".to_owned())
+pub(super) fn auth_filter(spec: &Authentication) -> Result<JwtFilter, String> {
+    if spec.jwt.providers.is_empty() {
+        return Err("spec.jwt.providers is empty".to_owned());
+    }
+    Ok(JwtFilter { providers: spec.jwt.providers.clone(), ..JwtFilter::default() })
 }
 
-fn target(key: &Key, policy: &Value) -> Option<Key> {
-    let target = &policy["spec"]["targetRef"];
+/// `None` if it is malformed. The policy may then be meant for any listener in its namespace.
+fn target_ref(policy: &Object) -> Option<&Reference> {
+    match policy.content::<GatewayPolicy>() {
+        Ok(spec) => Some(&spec.target_ref),
+        Err(malformed) => malformed.links.target_ref.as_ref().filter(|reference| reference.kind.is_some()),
+    }
+}
+
+fn target(policy: &Object) -> Option<Key> {
     // The group is not compared: manifests in use give it with or without a version.
-    let gateway = (target["kind"] == "Gateway").then(|| key.target(Kind::Gateway, target));
-    gateway.filter(|gateway| gateway.namespace == key.namespace)
+    let reference = target_ref(policy).filter(|reference| reference.kind.as_deref() == Some("Gateway"))?;
+    Some(reference.target(Kind::Gateway, &policy.key))
+        .filter(|gateway| gateway.namespace == policy.key.namespace)
+}
+
+fn of_gateway<'a>(snapshot: &'a Snapshot, gateway: &'a Key) -> impl Iterator<Item = &'a Object> {
+    let all = snapshot.within(Kind::GatewayPolicy, &gateway.namespace);
+    all.filter(move |policy| target_ref(policy).is_none() || target(policy).as_ref() == Some(gateway))
 }
 
 /// The oldest GatewayPolicy of a Gateway.
 pub(super) fn oldest(snapshot: &Snapshot, gateway: &Key) -> Option<Key> {
-    let all = snapshot.within(Kind::GatewayPolicy, &gateway.namespace);
-    let own = all.filter(|(key, policy)| target(key, policy).as_ref() == Some(gateway));
-    own.min_by_key(|(_, policy)| text(&policy["metadata"]["creationTimestamp"])).map(|(key, _)| key.clone())
+    of_gateway(snapshot, gateway)
+        .min_by_key(|policy| &policy.metadata.creation_timestamp)
+        .map(|policy| policy.key.clone())
 }
 
-fn covers(policy: &Value, listener: &Listener<'_>) -> bool {
-    let section = text(&policy["spec"]["targetRef"]["sectionName"]);
+fn covers(policy: &Object, listener: &Listener<'_>) -> bool {
+    let section = target_ref(policy).map_or("", Reference::section);
     section.is_empty() || (section == listener.name && listener.is_the_gateways())
 }
 
@@ -43,104 +65,123 @@ pub(super) fn of_listener(
     snapshot: &Snapshot,
     gateway: &Key,
     listener: &Listener<'_>,
-) -> Result<Value, String> {
-    let (mut fields, is_http) = (json!({}), listener.route_kind == Some(Kind::HTTPRoute));
-    for (key, policy) in snapshot.within(Kind::GatewayPolicy, &gateway.namespace) {
-        if target(key, policy).as_ref() != Some(gateway) || !covers(policy, listener) {
-            continue;
-        }
-        let spec = &policy["spec"];
-        let jwt = ["default", "override"].into_iter().filter(|part| has_providers(&spec[part]["jwt"]));
-        for part in jwt.chain((is_http && !spec["trustedHops"].is_null()).then_some("trustedHops")) {
-            if !is_http {
-                return Err(format!("{key}: a JWT needs the protocol HTTP or HTTPS"));
-            }
-            if !fields[part].is_null() {
-                return Err(format!("{key}: another policy also sets {part} for listener {}", listener.name));
-            }
-            fields[part] = spec[part].clone();
-        }
-        if let Some(access) = spec.get("access") {
-            // The servers take an empty list for no restriction.
-            if items(access).is_empty() {
-                return Err(format!("{key}: access is empty"));
-            }
-            if !fields["Access"].is_null() {
-                return Err(format!("{key}: another policy also sets access for listener {}", listener.name));
-            }
-            fields["Access"] = access.clone();
-        }
-        let (mut checked, protocol) = (fields.clone(), if is_http { "http" } else { "tcp" });
-        (checked["Name"], checked["Port"], checked["Protocol"]) =
-            (json!("policy"), json!(80), json!(protocol));
-        let entry = json!({ "Kind": "api-gateway", "Name": "policy", "Listeners": [checked] });
-        entries::read(&without_nulls(entry)).map_err(|refusal| format!("{key}: {refusal}"))?;
+) -> Result<ApiGatewayListener, Problem> {
+    const REASON: &str = "UnsupportedValue";
+    let mut fields = ApiGatewayListener::default();
+    for Object { key, .. } in of_gateway(snapshot, gateway).filter(|policy| covers(policy, listener)) {
+        let policy = snapshot.require(key, REASON)?;
+        apply(policy, listener, &mut fields).map_err(|why| Problem::new(REASON, format!("{key}: {why}")))?;
     }
     Ok(fields)
 }
 
-/// The validation of client certificates on a listener that terminates TLS; null for none.
-pub(super) fn client_validation<'a>(gateway: &'a Value, listener: &Listener<'a>) -> &'a Value {
-    let frontend = &gateway["spec"]["tls"]["frontend"];
-    let of_port = items(&frontend["perPort"]).iter().find(|item| item["port"] == listener.port);
-    let of_gateway = &of_port.map_or(&frontend["default"], |item| &item["tls"])["validation"];
-    // Gateway API versions before 1.4 have the field on the listener.
-    listener.spec["tls"]
-        .get("frontendValidation")
-        .filter(|_| listener.is_the_gateways())
-        .unwrap_or(of_gateway)
+fn apply(
+    policy: &GatewayPolicy,
+    listener: &Listener<'_>,
+    fields: &mut ApiGatewayListener,
+) -> Result<(), String> {
+    let is_http = listener.route_kind == Some(Kind::HTTPRoute);
+    let conflict =
+        |name: &str| Err(format!("another policy also sets {name} for listener {}", listener.name));
+    let requirements = [
+        ("default", &policy.default, &mut fields.defaults),
+        ("override", &policy.r#override, &mut fields.overrides),
+    ];
+    for (name, given, field) in requirements {
+        if given.jwt.providers.is_empty() {
+            continue;
+        }
+        if !is_http {
+            return Err("a JWT needs the protocol HTTP or HTTPS".to_owned());
+        }
+        let jwt = IntentionJwt { providers: given.jwt.providers.clone(), ..IntentionJwt::default() };
+        if field.replace(ApiGatewayPolicy { jwt: Some(jwt), ..ApiGatewayPolicy::default() }).is_some() {
+            return conflict(name);
+        }
+    }
+    if let Some(hops) = policy.trusted_hops.filter(|_| is_http)
+        && fields.trusted_hops.replace(hops).is_some()
+    {
+        return conflict("trustedHops");
+    }
+    if let Some(access) = &policy.access {
+        // The servers take an empty list for no restriction.
+        if access.is_empty() {
+            return Err("access is empty".to_owned());
+        }
+        if !fields.access.is_empty() {
+            return conflict("access");
+        }
+        fields.access.clone_from(access);
+    }
+    entry::check_listener(listener.entry_protocol(), fields.clone()).map_err(|refusal| refusal.to_string())
+}
+
+/// The validation of client certificates on a listener that terminates TLS.
+pub(super) fn client_validation<'a>(
+    gateway: &'a GatewaySpec,
+    listener: &Listener<'a>,
+) -> Option<&'a ClientValidation> {
+    let frontend = &gateway.tls.frontend;
+    let of_port = frontend.per_port.iter().find(|item| item.port == listener.port);
+    let of_gateway = of_port.map_or(&frontend.default, |item| &item.tls).validation.as_ref();
+    let own = listener.spec.tls.as_ref().and_then(|tls| tls.frontend_validation.as_ref());
+    own.filter(|_| listener.is_the_gateways()).or(of_gateway)
 }
 
 /// The PEM text of the CA certificates that `validation` names.
-pub(super) fn client_cas(snapshot: &Snapshot, gateway: &Key, validation: &Value) -> Result<String, Problem> {
-    let invalid = |message: String| Problem::new("InvalidCACertificateRef", message);
+pub(super) fn client_cas(context: &Context<'_, '_>, validation: &ClientValidation) -> Result<Str, Problem> {
+    const REASON: &str = "InvalidCACertificateRef";
+    let invalid = |message: String| Problem::new(REASON, message);
+    let gateway = &context.gateway.key;
     let mut pem = String::new();
-    for (i, reference) in items(&validation["caCertificateRefs"]).iter().enumerate() {
-        if !Kind::ConfigMap.is_named_by(reference, Kind::ConfigMap) {
+    for (i, reference) in validation.ca_certificate_refs.iter().enumerate() {
+        if !reference.is(Kind::ConfigMap, Kind::ConfigMap) {
             let message = format!("caCertificateRefs[{i}] is not a ConfigMap");
             return Err(Problem::new("InvalidCACertificateKind", message));
         }
-        let key = gateway.target(Kind::ConfigMap, reference);
-        snapshot.require_grant(gateway, &key)?;
-        match snapshot.objects.get(&key).map(|found| text(&found["data"][CA_KEY]).trim()) {
-            None | Some("") => {
-                return Err(invalid(format!("{key} does not exist or lacks the key {CA_KEY}")));
-            }
-            Some(found) => pem.extend([found, "\n"]),
+        let key = reference.target(Kind::ConfigMap, gateway);
+        context.grants.require(gateway, &key)?;
+        match context.snapshot.require::<ConfigMap>(&key, REASON)?.data.pem.trim() {
+            "" => return Err(invalid(format!("{key} lacks the key {CA_KEY}"))),
+            found => pem.extend([found, "\n"]),
         }
     }
     if pem.is_empty() {
         return Err(invalid("caCertificateRefs is empty".to_owned()));
     }
-    let tls = json!({ "Certificates": [{ "Name": "tls" }], "ClientCA": pem });
-    let listener = json!({ "Name": "tls", "Port": 443, "Protocol": "http", "TLS": tls });
-    entries::read(&json!({ "Kind": "api-gateway", "Name": "tls", "Listeners": [listener] }))
+    let mut listener = ApiGatewayListener::default();
+    listener.tls.certificates.push(entry::reference(EntryKind::InlineCertificate, "tls"));
+    listener.tls.client_ca = Str::new(&pem);
+    entry::check_listener("http", listener)
         .map_err(|refusal| invalid(format!("caCertificateRefs: {refusal}")))?;
-    Ok(pem)
+    Ok(pem.into())
 }
 
 /// Sets the status of every GatewayPolicy and RouteAuthFilter.
 pub(super) fn report(snapshot: &Snapshot, gateways: &Gateways<'_>, statuses: &mut Statuses<'_>) {
-    let invalid = |message: &str| Problem::new("Invalid", message);
-    for (key, policy) in snapshot.all(Kind::GatewayPolicy) {
-        let target = target(key, policy);
+    const REASON: &str = "Invalid";
+    for policy in snapshot.all(Kind::GatewayPolicy) {
+        let target = target(policy);
         let gateway = target.as_ref().and_then(|target| gateways.get(target));
         let listeners = gateway.iter().flat_map(|gateway| &gateway.listeners);
         let covered: Vec<_> = listeners.filter(|l| l.is_the_gateways() && covers(policy, l)).collect();
         let problem = match target {
-            None => Some(invalid("targetRef must name a Gateway in the policy's namespace")),
+            None => Some(Problem::new(REASON, "targetRef must name a Gateway in the policy's namespace")),
             Some(target) if gateway.is_none() && snapshot.objects.contains_key(&target) => continue,
             Some(_) if covered.is_empty() => {
                 Some(Problem::new("TargetNotFound", "the Gateway or its listener does not exist"))
             }
             Some(_) => {
-                covered.iter().find_map(|listener| listener.policy.as_ref().err()).map(|why| invalid(why))
+                covered.iter().find_map(|listener| Some(listener.policy.as_ref().err()?.with_reason(REASON)))
             }
         };
-        statuses.set_accepted(key, policy, problem.as_ref());
+        let malformed = snapshot.require::<GatewayPolicy>(&policy.key, REASON).err();
+        statuses.set_accepted(policy, malformed.or(problem).as_ref());
     }
-    for (key, filter) in snapshot.all(Kind::RouteAuthFilter) {
-        let problem = auth_filter(&filter["spec"]).err().map(|why| invalid(&why));
-        statuses.set_accepted(key, filter, problem.as_ref());
+    for filter in snapshot.all(Kind::RouteAuthFilter) {
+        let spec = snapshot.require(&filter.key, REASON);
+        let jwt = spec.and_then(|spec| auth_filter(spec).map_err(|why| Problem::new(REASON, why)));
+        statuses.set_accepted(filter, jwt.err().as_ref());
     }
 }

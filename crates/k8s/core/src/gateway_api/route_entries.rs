@@ -1,22 +1,29 @@
 //! Makes the config entries of a route on one port of a Gateway.
 
 use super::{
+    backends,
     changes::Desired,
-    filters,
-    gateway::{Gateway, section},
+    entry, filters,
+    gateway::Gateway,
     hostnames::Scope,
+    keys::{EntryKey, Key, Kind},
+    listeners::Section,
     order,
     routes::Route,
-    snapshot::{EntryKey, Key, Kind, items, text, without_nulls},
     status::Problem,
 };
 use mesh::Precedence;
-use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
     rc::Rc,
 };
-use types::entry::{EntryBody, HttpRule};
+use types::{
+    Str,
+    entry::{
+        EntryBody, EntryKind, ExternalService, HttpRoute, HttpRule, ResourceReference, ServiceDefaults,
+        TcpRoute, TcpService,
+    },
+};
 
 /// The TCPRoute or TLSRoute that is served, by Gateway, port and server name.
 pub(super) type TcpRoutes<'a> = BTreeMap<(Key, u16, String), &'a Key>;
@@ -25,11 +32,12 @@ impl<'a> Route<'a> {
     pub(super) fn write_tcp(
         &self,
         gateway: &Gateway<'_>,
-        port: u16,
+        section: Section,
         hosts: BTreeSet<&str>,
         tcp_routes: &mut TcpRoutes<'a>,
         desired: &mut Desired<'_>,
     ) -> Result<(), Problem> {
+        let port = section.port;
         let (mut own, mut taken) = (Vec::new(), None);
         for host in hosts {
             match *tcp_routes.entry((gateway.key.clone(), port, host.to_owned())).or_insert(self.key) {
@@ -40,34 +48,35 @@ impl<'a> Route<'a> {
         if let Some(first) = taken.filter(|_| own.is_empty()) {
             return Err(Problem::new("NotAllowedByListeners", format!("port {port} already serves {first}")));
         }
-        let services = self.rules.rules.first().map_or(&[][..], |rule| items(&rule.entry["Services"]));
-        if services.is_empty() {
+        let Some(service) = self.rules.rules.first().and_then(|rule| rule.entry.services.first()) else {
             return Err(Problem::new("Pending", "the route has no usable backend"));
-        }
-        let mut served = gateway.listeners.iter().filter(|l| l.port == port && l.problem().is_none());
-        let is_passthrough = served.any(|listener| listener.tls_options["Passthrough"] == true);
+        };
+        let is_passthrough = self.key.kind == Kind::TLSRoute && !section.terminates_tls_routes;
         if !is_passthrough {
             desired.backends.policies.used_by(gateway.key, &self.rules.services);
         }
-        let externals = self.externals(is_passthrough);
-        let mut write = |suffix: &str, names: Option<&[&str]>| {
-            let entry = json!({
-                "Kind": "tcp-route",
-                "Name": gateway.entry_name(suffix),
-                "Services": services,
-                "ServerNames": names,
-                "ExternalServices": externals,
-            });
-            self.write(gateway, port, entry, desired)
+        let mut write = |suffix: &str, names: &[&str]| {
+            let route = TcpRoute {
+                parents: parents(gateway, section),
+                services: vec![TcpService {
+                    name: service.name.clone(),
+                    port: service.port,
+                    ..TcpService::default()
+                }],
+                server_names: names.iter().map(Str::new).collect(),
+                external_services: self.externals(is_passthrough),
+                ..TcpRoute::default()
+            };
+            self.write(gateway, &gateway.entry_name(suffix), EntryBody::TcpRoute(Box::new(route)), desired)
         };
         // An entry without server names takes all connections that no other does.
-        let mut outcome = if own.contains(&"") { write(&port.to_string(), None) } else { Ok(()) };
+        let mut outcome = if own.contains(&"") { write(&section.id(), &[]) } else { Ok(()) };
         own.retain(|host| !host.is_empty());
         if !own.is_empty() {
-            outcome =
-                outcome.and(write(&format!("{port}_{}_{}", self.key.namespace, self.key.name), Some(&own)));
+            outcome = outcome
+                .and(write(&format!("{}_{}_{}", section.id(), self.key.namespace, self.key.name), &own));
         }
-        outcome
+        if is_passthrough { outcome } else { outcome.and(self.check_backend_tls()) }
     }
 
     pub(super) fn write_http(
@@ -82,8 +91,7 @@ impl<'a> Route<'a> {
         }
         desired.backends.policies.used_by(gateway.key, &self.rules.services);
         // Of equal matches, the servers prefer the entry whose name sorts first. That has to be the oldest route.
-        let created =
-            text(&self.object["metadata"]["creationTimestamp"]).replace(|c: char| !c.is_ascii_digit(), "");
+        let created = self.object.metadata.creation_timestamp.replace(|c: char| !c.is_ascii_digit(), "");
         let kind = if self.key.kind == Kind::GRPCRoute { "_grpc" } else { "" };
         let name =
             gateway.entry_name(&format!("{port}_{created}_{}_{}{kind}", self.key.namespace, self.key.name));
@@ -97,10 +105,27 @@ impl<'a> Route<'a> {
         for (name, scopes) in [(name.clone(), exact), (format!("{name}_any"), others)] {
             if !scopes.is_empty() {
                 let entry = self.http_entry(gateway, port, &name, &scopes, desired);
-                outcome = outcome.and(self.write_or_close(gateway, port, entry, desired));
+                outcome = outcome.and(self.write_or_close(gateway, port, &name, entry, desired));
             }
         }
-        outcome
+        outcome.and(self.check_backend_tls())
+    }
+
+    fn check_backend_tls(&self) -> Result<(), Problem> {
+        let mut policies = self.rules.externals.values().flat_map(|external| &external.policy);
+        match policies.find(|(_, tls)| tls.is_none()) {
+            Some((key, _)) => {
+                Err(Problem::new("Invalid", format!("{key} is invalid, so requests to its backend fail")))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// The backends and mirrors in the mesh, separated by commas.
+    fn mesh_services(&self) -> String {
+        let all = self.rules.rules.iter().flat_map(|rule| service_config::api_gateway::backends(&rule.entry));
+        let names: BTreeSet<_> = all.filter(|to| !to.namespace.is_empty()).map(|to| to.name).collect();
+        Vec::from_iter(names).join(", ")
     }
 
     /// The entry for hostnames that are all exact, or all not.
@@ -111,7 +136,7 @@ impl<'a> Route<'a> {
         name: &str,
         scopes: &[Rc<Scope>],
         desired: &mut Desired<'_>,
-    ) -> Value {
+    ) -> HttpRoute {
         let (listener, place) = (gateway.port(port), Rc::<str>::from(name));
         let is_exact = scopes.iter().all(|scope| scope.is_exact());
         let mut rules = Vec::new();
@@ -121,34 +146,35 @@ impl<'a> Route<'a> {
             for original in &self.rules.rules {
                 let mut rule = original.entry.clone();
                 filters::derive_redirect_port(&mut rule, port);
-                if let Some(headers) = rule["Matches"][0]["Headers"].as_array_mut() {
-                    headers.extend(conditions.iter().cloned());
-                }
+                rule.matches[0].headers.extend(conditions.iter().cloned());
                 let rank = Precedence::of_gateway_api(&sharing[0].pattern, &original.ranked);
                 if desired.order.is_prioritized(&listener) {
-                    rule["Priority"] = order::priority(rank).into();
+                    rule.priority = order::priority(rank);
                 }
                 for scope in sharing {
-                    desired.order.add(&listener, (Rc::clone(&place), rules.len()), scope, &rule, rank);
+                    desired.order.add(
+                        &listener,
+                        (Rc::clone(&place), rules.len()),
+                        scope,
+                        &rule.matches[0],
+                        rank,
+                    );
                 }
                 rules.push(rule);
             }
         }
-        let hostnames = is_exact.then(|| Vec::from_iter(scopes.iter().map(|scope| &scope.pattern)));
-        json!({
-            "Kind": "http-route",
-            "Name": name,
-            "Namespace": gateway.namespace,
-            "Hostnames": hostnames,
-            "Rules": rules,
-            "ExternalServices": self.externals(false),
-        })
+        let hostnames = scopes.iter().filter(|_| is_exact).map(|scope| Str::new(&scope.pattern)).collect();
+        HttpRoute {
+            parents: parents(gateway, Section::main(port)),
+            hostnames,
+            rules,
+            external_services: self.externals(false),
+            ..HttpRoute::default()
+        }
     }
 
-    /// The entry's `ExternalServices`; `None` if there are none.
-    fn externals(&self, is_passthrough: bool) -> Option<Vec<Value>> {
-        let all = self.rules.externals.iter().map(|(name, external)| external.item(name, is_passthrough));
-        Some(Vec::from_iter(all)).filter(|all| !all.is_empty())
+    fn externals(&self, is_passthrough: bool) -> Vec<ExternalService> {
+        self.rules.externals.iter().map(|(name, external)| external.item(name, is_passthrough)).collect()
     }
 
     /// Adds an `http-route`. If the servers have refused it, adds what servers of any version can store.
@@ -156,31 +182,38 @@ impl<'a> Route<'a> {
         &self,
         gateway: &Gateway<'_>,
         port: u16,
-        mut entry: Value,
+        name: &str,
+        mut route: HttpRoute,
         desired: &mut Desired<'_>,
     ) -> Result<(), Problem> {
-        let Some(failure) = desired.failure("http-route", &gateway.namespace, text(&entry["Name"])) else {
-            return self.write(gateway, port, entry, desired);
+        let key = EntryKey::new(EntryKind::HttpRoute, &gateway.namespace, name);
+        let Some(failure) = desired.failure(&key) else {
+            return self.write(gateway, name, EntryBody::HttpRoute(Box::new(route)), desired);
         };
         // The stored entry may lack a guard, so then the route's requests must fail.
-        let stored = desired.snapshot.entries.get(&EntryKey::of(&entry)).and_then(unordered_rules);
-        let must_close = self.rules.is_guarded() && (stored.is_none() || stored != unordered_rules(&entry));
-        let (nowhere, has_priorities) =
-            (gateway.entry_name("unavailable"), desired.order.is_enabled(&gateway.port(port)));
-        for rule in entry["Rules"].as_array_mut().into_iter().flatten() {
-            let priority = if has_priorities { rule["Priority"].take() } else { Value::Null };
+        let stored =
+            desired.snapshot.entries.get(&key).and_then(|stored| unordered(&key, entry::rules(stored)));
+        let must_close =
+            self.rules.is_guarded() && (stored.is_none() || stored != unordered(&key, &route.rules));
+        let nowhere = gateway.entry_name("unavailable");
+        let has_priorities = desired.order.is_enabled(&gateway.port(port));
+        for rule in &mut route.rules {
+            let priority = if has_priorities { rule.priority } else { 0 };
             if must_close {
-                *rule = json!({ "Matches": rule["Matches"], "Services": [{ "Name": nowhere }] });
+                let services = vec![backends::service(nowhere.as_str().into(), None)];
+                *rule = HttpRule { matches: rule.matches.clone(), services, ..HttpRule::default() };
             }
-            rule["Priority"] = priority;
+            rule.priority = priority;
         }
         // The first failure is the one to report.
         if must_close {
-            entry["ExternalServices"] = Value::Null;
-            let defaults = json!({ "Kind": "service-defaults", "Name": nowhere, "Protocol": "http" });
-            drop(desired.entry(gateway.key, &gateway.sources, &gateway.namespace, defaults));
+            route.external_services.clear();
+            let defaults =
+                Box::new(ServiceDefaults { protocol: "http".into(), ..ServiceDefaults::default() });
+            let defaults = entry::new(&gateway.namespace, &nowhere, EntryBody::ServiceDefaults(defaults));
+            drop(desired.entry(gateway.key, &gateway.sources, defaults));
         }
-        drop(self.write(gateway, port, entry, desired));
+        drop(self.write(gateway, name, EntryBody::HttpRoute(Box::new(route)), desired));
         Err(Problem::new("Pending", failure))
     }
 
@@ -188,28 +221,23 @@ impl<'a> Route<'a> {
     fn write(
         &self,
         gateway: &Gateway<'_>,
-        port: u16,
-        mut entry: Value,
+        name: &str,
+        body: EntryBody,
         desired: &mut Desired<'_>,
     ) -> Result<(), Problem> {
-        entry["Namespace"] = gateway.namespace.as_str().into();
-        entry["Parents"] =
-            json!([{ "Kind": "api-gateway", "Name": gateway.key.name, "SectionName": section(port) }]);
+        let mut entry = entry::new(&gateway.namespace, name, body);
         desired.sources.keep_tls(&mut entry);
         let policy = self.rules.externals.values().find_map(|external| external.policy.as_ref());
         let needs: Vec<_> = gateway.sources.iter().chain(policy.map(|(key, _)| key)).cloned().collect();
-        let stored = desired
-            .entry(self.key, &needs, &gateway.namespace, entry)
-            .map_err(|e| Problem::new("Pending", e))?;
-        let Some(failed) = items(&stored["Status"]["Conditions"]).iter().find(|c| c["Status"] == "False")
-        else {
+        let stored = desired.entry(self.key, &needs, entry).map_err(|e| Problem::new("Pending", e))?;
+        let Some(failed) = entry::conditions(stored).iter().find(|c| c.status == "False") else {
             return Ok(());
         };
-        let message = text(&failed["Message"]);
-        Err(match text(&failed["Reason"]) {
+        let message = failed.message.as_str();
+        Err(match failed.reason.as_str() {
             "InvalidDiscoveryChain" => Problem::new(
                 "UnsupportedProtocol",
-                format!("{message}; set the backend's protocol with ServiceDefaults"),
+                format!("{message}; set the protocol of {} with ServiceDefaults", self.mesh_services()),
             ),
             _ => Problem::new("Pending", message),
         })
@@ -217,9 +245,12 @@ impl<'a> Route<'a> {
 }
 
 /// The rules of an `http-route` as the servers store them, without their priorities.
-fn unordered_rules(entry: &Value) -> Option<Vec<HttpRule>> {
-    let part = json!({ "Kind": "http-route", "Name": "route", "Namespace": entry["Namespace"], "Rules": entry["Rules"] });
-    let EntryBody::HttpRoute(mut route) = entries::read(&without_nulls(part)).ok()?.body else { return None };
-    route.rules.iter_mut().for_each(|rule| rule.priority = 0);
-    Some(std::mem::take(&mut route.rules))
+fn unordered(key: &EntryKey, rules: &[HttpRule]) -> Option<Vec<HttpRule>> {
+    let rules = rules.iter().map(|rule| HttpRule { priority: 0, ..rule.clone() });
+    entry::prepared_rules(&key.namespace, rules.collect()).ok()
+}
+
+fn parents(gateway: &Gateway<'_>, section: Section) -> Vec<ResourceReference> {
+    let whole = entry::reference(EntryKind::ApiGateway, &gateway.key.name);
+    vec![ResourceReference { section_name: section.name().into(), ..whole }]
 }

@@ -1,20 +1,20 @@
 //! Makes a `service-router` entry of the translated rules of a Service's routes.
 
 use super::{
-    class::Release,
-    filters, matches,
-    rules::{INVALID, Rule, Rules, failure_status},
-    snapshot::{Key, Kind, ROUTER_KIND, without_nulls},
+    entry,
+    failing::{self, INVALID},
+    filters,
+    keys::{Key, Kind},
+    release::Release,
+    rules::{Rule, Rules},
     status::Problem,
 };
-use entries::Refusal;
 use mesh::Precedence;
-use serde_json::{Value, json};
 use service_config::api_gateway;
 use std::{cmp::Reverse, collections::BTreeSet};
 use types::entry::{
-    ConfigEntry, Decimal, DirectResponse, EntryBody, EntryKind, Fault, FaultAbort, HttpRule, HttpService,
-    Route, RouteCaller, RouteDestination, RouteHttpMatch, RouteMatch, ServiceRouter,
+    ConfigEntry, Decimal, DirectResponse, EntryBody, Fault, FaultAbort, HttpRule, HttpService, Route,
+    RouteCaller, RouteDestination, RouteHttpMatch, RouteMatch, ServiceRouter,
 };
 
 /// The status for requests that match no rule.
@@ -48,28 +48,35 @@ impl Part {
             if let Some(port) = port {
                 filters::derive_redirect_port(&mut rule, port);
             }
-            read(&namespace, rule).map(|rule| destination(route.kind, rule))
+            entry::prepared_rules(&namespace, vec![rule])
+                .map(|mut one| destination(route.kind, one.remove(0)))
         };
         let ranked = |(rule, to): (&Rule, RouteDestination)| {
-            let http = api_gateway::matches(&matches::typed(&rule.entry["Matches"][0]));
+            let http = api_gateway::matches(&rule.entry.matches[0]);
             (Precedence::of_gateway_api("", &rule.ranked), route_of(consumer.as_deref(), http, to))
         };
         let translated = rules.rules.iter().map(destination).collect::<Result<Vec<_>, _>>().and_then(|all| {
             let routes: Vec<_> = rules.rules.iter().zip(all).map(ranked).collect();
-            let alone = encode(&service.name, routes.iter().map(|(_, route)| route.clone()).collect(), 0);
-            entries::read(&alone).map(|_| routes)
+            let alone = router(routes.iter().map(|(_, route)| route.clone()).collect(), 0);
+            entry::prepared(entry::new("", &service.name, alone)).map(|_| routes)
         });
         let mut rejected = rules.rejected;
         let routes = translated.unwrap_or_else(|refusal| {
             rejected.get_or_insert_with(|| Problem::new("UnsupportedValue", refusal.to_string()));
-            rules.rules.iter().map(|rule| ranked((rule, response(failure_status(route.kind))))).collect()
+            rules.rules.iter().map(|rule| ranked((rule, response(failing::status(route.kind))))).collect()
         });
-        Self { consumer, routes, rejected, unresolved: rules.unresolved, services: rules.services }
+        Self {
+            consumer,
+            routes,
+            rejected,
+            unresolved: rules.unresolved.or(rules.unreachable),
+            services: rules.services,
+        }
     }
 }
 
 /// The router of a service with these routes, the oldest first.
-pub(super) fn entry(name: &str, parts: &[&Part]) -> Value {
+pub(super) fn body(parts: &[&Part]) -> EntryBody {
     // The routes of a consumer replace those of the Service's own namespace, also for requests that they do not match.
     let consumers: BTreeSet<_> = parts.iter().filter_map(|part| part.consumer.as_deref()).collect();
     let mut routes = Vec::new();
@@ -80,23 +87,23 @@ pub(super) fn entry(name: &str, parts: &[&Part]) -> Value {
     }
     routes.extend(ordered(parts, None));
     let has_own = parts.iter().any(|part| part.consumer.is_none());
-    encode(name, routes, if has_own { NOT_FOUND } else { 0 })
+    router(routes, if has_own { NOT_FOUND } else { 0 })
 }
 
 /// The `stored` router, except that the requests of rejected routes fail. `None` if no route is rejected.
-pub(super) fn closed(name: &str, parts: &[&Part], stored: Option<&Value>) -> Option<Value> {
+pub(super) fn closed(parts: &[&Part], stored: Option<&ConfigEntry>) -> Option<EntryBody> {
     let rejected = parts.iter().filter(|part| part.rejected.is_some());
     let mut routes: Vec<_> = rejected.flat_map(|part| &part.routes).map(|(_, route)| route.clone()).collect();
     if routes.is_empty() {
         return None;
     }
-    let mut old = match stored.map(api::entry::decode).transpose().ok()?.map(|entry| entry.body) {
+    let mut old = match stored.map(|entry| entry.body.clone()) {
         Some(EntryBody::ServiceRouter(router)) => router,
         _ => Box::default(),
     };
     old.routes.retain(|route| !routes.contains(route));
     routes.append(&mut old.routes);
-    Some(encode(name, routes, old.unmatched))
+    Some(router(routes, old.unmatched))
 }
 
 fn ordered(parts: &[&Part], consumer: Option<&str>) -> Vec<Route> {
@@ -106,25 +113,8 @@ fn ordered(parts: &[&Part], consumer: Option<&str>) -> Vec<Route> {
     routes.into_iter().map(|(_, route)| route.clone()).collect()
 }
 
-fn encode(name: &str, routes: Vec<Route>, unmatched: u32) -> Value {
-    let body =
-        EntryBody::ServiceRouter(Box::new(ServiceRouter { routes, unmatched, ..ServiceRouter::default() }));
-    let mut bytes = Vec::new();
-    api::entry::encode(&mut bytes, &ConfigEntry { body, ..ConfigEntry::new(EntryKind::ServiceRouter, name) });
-    let all: Value = serde_json::from_slice(&bytes).expect("an encoded entry is JSON");
-    without_nulls(
-        json!({ "Kind": ROUTER_KIND, "Name": name, "Routes": all["Routes"], "Unmatched": all["Unmatched"] }),
-    )
-}
-
-/// Reads a rule of an `http-route` in the router's namespace.
-fn read(namespace: &str, rule: Value) -> Result<HttpRule, Refusal> {
-    let entry = json!({ "Kind": "http-route", "Name": "route", "Namespace": namespace, "Rules": [rule] });
-    let rule = match entries::read(&without_nulls(entry))?.body {
-        EntryBody::HttpRoute(mut route) => route.rules.pop(),
-        _ => None,
-    };
-    Ok(rule.expect("the entry is an http-route with one rule"))
+fn router(routes: Vec<Route>, unmatched: u32) -> EntryBody {
+    EntryBody::ServiceRouter(Box::new(ServiceRouter { routes, unmatched, ..ServiceRouter::default() }))
 }
 
 fn route_of(consumer: Option<&str>, http: RouteHttpMatch, to: RouteDestination) -> Route {
@@ -161,7 +151,7 @@ fn destination(kind: Kind, mut rule: HttpRule) -> RouteDestination {
     if invalid > 0 {
         // A split cannot respond, so a fault takes the share of invalid backends.
         let (status, percent) =
-            (failure_status(kind), Some(Decimal((Decimal::HUNDRED.0 * invalid / total).max(1))));
+            (failing::status(kind), Some(Decimal((Decimal::HUNDRED.0 * invalid / total).max(1))));
         let abort = FaultAbort { status, percent, ..FaultAbort::default() };
         if to.policy.fault.get_or_insert_with(Fault::default).abort.replace(abort).is_some() {
             return response(status);

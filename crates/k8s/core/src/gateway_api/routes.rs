@@ -1,25 +1,34 @@
 //! Attaches routes to listeners, and makes their statuses.
 
 use super::{
-    CONTROLLER,
     changes::Desired,
-    class::{Class, Classes},
+    class::{self, CONTROLLER, Classes},
     gateway::{Gateway, Gateways},
     hostnames::{covers, intersect},
+    keys::{Key, Kind},
     listener_sets,
-    listeners::Listener,
+    listeners::{Listener, Section},
+    object::{Malformed, Object},
     route_entries::TcpRoutes,
     rules::{self, Callers, Rules},
     service_routes,
-    snapshot::{Key, Kind, Snapshot, items, text},
+    snapshot::Snapshot,
+    sources::Hold,
+    spec::{
+        meta::Reference,
+        route::RouteSpec,
+        status::{ParentStatus, Status},
+    },
     status::{Condition, Problem, Statuses},
 };
-use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// The conditions of a route for some of its parent references.
+type Reports<'a> = Vec<(&'a Reference, [Condition; 3])>;
 
 pub(super) struct Route<'a> {
     pub(super) key: &'a Key,
-    pub(super) object: &'a Value,
+    pub(super) object: &'a Object,
     hostnames: Vec<&'a str>,
     pub(super) rules: Rules,
 }
@@ -32,65 +41,131 @@ pub(super) fn attach(
 ) {
     let (snapshot, mut tcp_routes) = (desired.snapshot, TcpRoutes::new());
     let mut of_services = service_routes::attach(desired);
-    for (key, object) in [Kind::HTTPRoute, Kind::GRPCRoute, Kind::TCPRoute, Kind::TLSRoute]
-        .into_iter()
-        .flat_map(|kind| snapshot.by_age(kind))
-    {
-        let parent = |reference: &Value| gateway_of(snapshot, &parent_of(key, reference)?);
-        let mut references = BTreeMap::<Key, Vec<&Value>>::new();
-        for reference in items(&object["spec"]["parentRefs"]) {
-            if let Some(gateway) = parent(reference).filter(|gateway| gateways.contains_key(gateway)) {
-                references.entry(gateway).or_default().push(reference);
-            }
-        }
-        let mut conditions = of_services.remove(key).unwrap_or_default();
-        if !references.is_empty() {
-            let hostnames = items(&object["spec"]["hostnames"]).iter().map(text).collect();
-            let rules = rules::translate(&mut desired.backends, key, object, Callers::Gateway);
-            let route = Route { key, object, hostnames, rules };
-            for (gateway, references) in references {
-                if let Some(gateway) = gateways.get_mut(&gateway) {
-                    conditions.extend(route.attach(gateway, &references, &mut tcp_routes, desired));
-                }
-            }
-        }
-        let is_foreign = |item: &Value| {
-            let gateway = parent(&item["parentRef"]).and_then(|gateway| snapshot.objects.get(&gateway));
-            let class = gateway.and_then(|gateway| classes.get(text(&gateway["spec"]["gatewayClassName"])));
-            item["controllerName"] != CONTROLLER
-                || matches!(class, Some(Class::OfAnotherRelease))
-                || service_routes::is_foreign(desired.release, key, &item["parentRef"])
+    for object in Kind::ROUTES.into_iter().flat_map(|kind| snapshot.by_age(kind)) {
+        let key = &object.key;
+        let mut reports = of_services.remove(key).unwrap_or_default();
+        reports.extend(match object.content() {
+            Ok(spec) => attach_to_gateways(object, spec, gateways, &mut tcp_routes, desired),
+            Err(malformed) => refuse(object, malformed, gateways, desired),
+        });
+        let is_foreign = |item: &ParentStatus| {
+            let gateway = gateway_of(snapshot, key, &item.parent_ref);
+            item.controller_name != CONTROLLER
+                || gateway.is_some_and(|gateway| class::is_left_alone(snapshot, classes, &gateway))
+                || service_routes::is_foreign(desired.release, key, &item.parent_ref)
         };
-        // Items keep their places. Controllers that each move their own to the end would never stop writing.
-        let mut parents = items(&object["status"]["parents"]).to_vec();
-        parents.retain(|item| is_foreign(item) || conditions.iter().any(|(r, _)| item["parentRef"] == **r));
-        for (reference, conditions) in conditions {
-            let place = parents.iter().position(|item| !is_foreign(item) && item["parentRef"] == *reference);
-            let old = place.map_or(&Value::Null, |i| &parents[i]["conditions"]);
-            let conditions = statuses.conditions(object, old, &conditions);
-            let item =
-                json!({ "parentRef": reference, "controllerName": CONTROLLER, "conditions": conditions });
-            match place {
-                Some(i) => parents[i] = item,
-                None => parents.push(item),
-            }
-        }
-        statuses.set(key, object, json!({ "parents": parents }));
+        report(object, reports, &is_foreign, statuses);
     }
+}
+
+fn attach_to_gateways<'a>(
+    object: &'a Object,
+    spec: &'a RouteSpec,
+    gateways: &mut Gateways<'_>,
+    tcp_routes: &mut TcpRoutes<'a>,
+    desired: &mut Desired<'_>,
+) -> Reports<'a> {
+    let key = &object.key;
+    let mut references = BTreeMap::<Key, Vec<&Reference>>::new();
+    for reference in &spec.parent_refs {
+        if let Some(gateway) =
+            gateway_of(desired.snapshot, key, reference).filter(|gateway| gateways.contains_key(gateway))
+        {
+            references.entry(gateway).or_default().push(reference);
+        }
+    }
+    let mut reports = Reports::new();
+    if references.is_empty() {
+        return reports;
+    }
+    let rules = rules::translate(&mut desired.backends, key, spec, Callers::Gateway);
+    if rules.has_malformed_input() {
+        desired.sources.hold(key, Hold::Closed);
+    }
+    let route = Route { key, object, hostnames: spec.hostnames.iter().map(String::as_str).collect(), rules };
+    for (gateway, references) in references {
+        if let Some(gateway) = gateways.get_mut(&gateway) {
+            reports.extend(route.attach(gateway, &references, tcp_routes, desired));
+        }
+    }
+    reports
+}
+
+/// Closes the entries of a malformed route, and reports that for the parents that it names or had.
+fn refuse<'a>(
+    object: &'a Object,
+    malformed: &'a Malformed,
+    gateways: &Gateways<'_>,
+    desired: &mut Desired<'_>,
+) -> Reports<'a> {
+    let key = &object.key;
+    desired.sources.hold(key, Hold::Closed);
+    let is_ours = |reference: &&Reference| match service_routes::parent_of(key, reference) {
+        Some(_) => !service_routes::is_foreign(desired.release, key, reference),
+        None => gateway_of(desired.snapshot, key, reference)
+            .is_some_and(|gateway| gateways.contains_key(&gateway)),
+    };
+    let earlier = object.status.parents.iter().flatten().map(|item| &item.parent_ref);
+    let references = malformed.links.parent_refs.iter().flatten().chain(earlier).filter(is_ours);
+    let problem = Problem::malformed("UnsupportedValue", &malformed.message);
+    references.map(|reference| (reference, Condition::refused(&problem))).collect()
+}
+
+/// Items keep their places. Controllers that each move their own to the end would never stop writing.
+fn report(
+    route: &Object,
+    reports: Reports<'_>,
+    is_foreign: &dyn Fn(&ParentStatus) -> bool,
+    statuses: &mut Statuses<'_>,
+) {
+    let mut parents = route.status.parents.clone().unwrap_or_default();
+    parents.retain(|item| {
+        is_foreign(item) || reports.iter().any(|(reference, _)| item.parent_ref == **reference)
+    });
+    for (reference, conditions) in reports {
+        let place = parents.iter().position(|item| !is_foreign(item) && item.parent_ref == *reference);
+        let old = place.and_then(|i| parents[i].conditions.as_deref());
+        let item = ParentStatus {
+            parent_ref: reference.clone(),
+            controller_name: CONTROLLER.to_owned(),
+            conditions: Some(statuses.conditions(route, old, &conditions)),
+            ..ParentStatus::default()
+        };
+        match place {
+            Some(i) => parents[i] = item,
+            None => parents.push(item),
+        }
+    }
+    statuses.set(route, Status { parents: Some(parents), ..Status::default() });
 }
 
 /// The Gateway or ListenerSet that a parent reference of a route names.
-fn parent_of(route: &Key, reference: &Value) -> Option<Key> {
+fn parent_of(route: &Key, reference: &Reference) -> Option<Key> {
     let mut kinds = [Kind::Gateway, Kind::ListenerSet].into_iter();
-    kinds.find(|kind| kind.is_named_by(reference, Kind::Gateway)).map(|kind| route.target(kind, reference))
+    kinds.find(|kind| reference.is(*kind, Kind::Gateway)).map(|kind| reference.target(kind, route))
 }
 
-/// The Gateway that serves the listeners of a parent.
-fn gateway_of(snapshot: &Snapshot, parent: &Key) -> Option<Key> {
+/// The Gateway that serves the listeners of that parent.
+fn gateway_of(snapshot: &Snapshot, route: &Key, reference: &Reference) -> Option<Key> {
+    let parent = parent_of(route, reference)?;
     match parent.kind == Kind::Gateway {
-        true => Some(parent.clone()),
-        false => listener_sets::parent(parent, snapshot.objects.get(parent)?),
+        true => Some(parent),
+        false => listener_sets::parent(snapshot.get(&parent)?),
     }
+}
+
+/// Why none of a route's listeners is served. Their messages may name objects that the route's owner cannot read.
+fn not_served<'l>(
+    gateway: &Gateway<'_>,
+    listeners: impl Iterator<Item = &'l Listener<'l>>,
+) -> Option<Problem> {
+    if let Err(problem) = &gateway.config {
+        return Some(Problem::new("Pending", format!("{} is not accepted: {}", gateway.key, problem.reason)));
+    }
+    let cause = |listener: &Listener<'_>| {
+        Some(format!("listener {} is not served: {}", listener.name, listener.problem()?.reason))
+    };
+    Some(Problem::new("Pending", listeners.map(cause).collect::<Option<Vec<_>>>()?.join("; ")))
 }
 
 impl<'a> Route<'a> {
@@ -98,43 +173,46 @@ impl<'a> Route<'a> {
     fn attach<'r>(
         &self,
         gateway: &mut Gateway<'_>,
-        references: &[&'r Value],
+        references: &[&'r Reference],
         tcp_routes: &mut TcpRoutes<'a>,
         desired: &mut Desired<'_>,
-    ) -> Vec<(&'r Value, [Condition; 3])> {
+    ) -> Reports<'r> {
         let selected: Vec<_> = references.iter().map(|r| self.select(gateway, r, desired.snapshot)).collect();
         let attached: BTreeSet<usize> = selected.iter().flatten().flatten().copied().collect();
         if self.rules.rejected.is_none() {
             attached.iter().for_each(|i| gateway.listeners[*i].attached_routes += 1);
         }
         let gateway = &*gateway;
-        let mut hosts = BTreeMap::<u16, BTreeSet<&str>>::new();
+        let mut hosts = BTreeMap::<Section, BTreeSet<&str>>::new();
         for listener in attached.iter().map(|i| &gateway.listeners[*i]) {
             if gateway.config.is_ok() && listener.problem().is_none() {
-                hosts.entry(listener.port).or_default().extend(self.hosts(gateway, listener));
+                hosts.entry(listener.section()).or_default().extend(self.hosts(gateway, listener));
             }
         }
         let mut problems = BTreeMap::new();
-        for (port, hosts) in hosts {
+        for (section, hosts) in hosts {
             let written = match self.key.kind {
-                Kind::HTTPRoute | Kind::GRPCRoute => self.write_http(gateway, port, &hosts, desired),
-                _ => self.write_tcp(gateway, port, hosts, tcp_routes, desired),
+                Kind::HTTPRoute | Kind::GRPCRoute => self.write_http(gateway, section.port, &hosts, desired),
+                _ => self.write_tcp(gateway, section, hosts, tcp_routes, desired),
             };
-            problems.extend(written.err().map(|problem| (port, problem)));
+            problems.extend(written.err().map(|problem| (section, problem)));
         }
         let conditions = |selected: Result<Vec<usize>, Problem>| {
             let listeners = || selected.iter().flatten().map(|i| &gateway.listeners[*i]);
-            let problem = listeners().find_map(|listener| problems.get(&listener.port));
+            let problem = listeners().find_map(|listener| problems.get(&listener.section()));
             let rejected = selected.as_ref().err().or(self.rules.rejected.as_ref());
             let rejected = rejected.or(problem.filter(|problem| problem.reason == "NotAllowedByListeners"));
             let wrong_protocol = problem.filter(|problem| problem.reason == "UnsupportedProtocol");
-            let is_served =
-                gateway.config.is_ok() && listeners().any(|listener| listener.problem().is_none());
-            let not_served = (!is_served).then(|| Problem::new("Pending", "the listener is not served"));
+            // A service that does not exist has no protocol either, which is not the cause.
+            let unreachable = self.rules.unreachable.as_ref();
+            let not_served = not_served(gateway, listeners());
             [
                 Condition::unless("Accepted", rejected),
-                Condition::unless("ResolvedRefs", self.rules.unresolved.as_ref().or(wrong_protocol)),
-                Condition::unless("Programmed", rejected.or(problem).or(not_served.as_ref())),
+                Condition::unless(
+                    "ResolvedRefs",
+                    self.rules.unresolved.as_ref().or(unreachable).or(wrong_protocol),
+                ),
+                Condition::unless("Programmed", rejected.or(unreachable).or(problem).or(not_served.as_ref())),
             ]
         };
         references.iter().copied().zip(selected.into_iter().map(conditions)).collect()
@@ -144,7 +222,7 @@ impl<'a> Route<'a> {
     fn select(
         &self,
         gateway: &Gateway<'_>,
-        reference: &Value,
+        reference: &Reference,
         snapshot: &Snapshot,
     ) -> Result<Vec<usize>, Problem> {
         let mut selected: Vec<usize> = (0..gateway.listeners.len()).collect();
@@ -160,8 +238,8 @@ impl<'a> Route<'a> {
             Some(listener.owner) == parent.as_ref()
         })?;
         narrow("NoMatchingParent", "no listener has this sectionName and port", &|listener| {
-            reference["sectionName"].as_str().is_none_or(|name| name == listener.name)
-                && reference["port"].as_u64().is_none_or(|port| port == u64::from(listener.port))
+            reference.section_name.as_deref().is_none_or(|name| name == listener.name)
+                && reference.port.is_none_or(|port| port == listener.port)
         })?;
         narrow(
             "NotAllowedByListeners",

@@ -1,18 +1,22 @@
 //! Translates the rules of a route: backends, matches and filters.
 
 use super::{
-    backends::{Backend, Backends, External},
+    backends::{self, Backend, Backends, External},
+    entry,
+    failing::{self, INVALID},
     filters::{self, Filters},
+    keys::{Key, Kind, MeshName},
     matches,
-    snapshot::{Key, Kind, Snapshot, items, text, without_nulls},
+    snapshot::Snapshot,
+    spec::{
+        meta::Reference,
+        policy::RoutePolicyFilter,
+        route::{Action, BackendRef, Filter, FilterType, RouteSpec, RuleSpec},
+    },
     status::Problem,
 };
-use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use types::entry::HttpMatch;
-
-/// The external service that takes the share of invalid backends. All others have dots in their names.
-pub(super) const INVALID: &str = "invalid_backend";
+use types::entry::{HttpMatch, HttpRule, HttpService, Mirror, ServiceRef};
 
 /// Whose proxies apply a route.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -33,6 +37,8 @@ pub(super) struct Rules {
     pub(super) rejected: Option<Problem>,
     /// The first reference that cannot be resolved.
     pub(super) unresolved: Option<Problem>,
+    /// The first backend in the mesh that leads to no instance. It stays in the rules, so that it serves as soon as it has one.
+    pub(super) unreachable: Option<Problem>,
     /// The services of the rules that are outside the mesh, by name.
     pub(super) externals: BTreeMap<String, External>,
     /// The Services that the route may use.
@@ -40,7 +46,8 @@ pub(super) struct Rules {
 }
 
 pub(super) struct Rule {
-    pub(super) entry: Value,
+    /// It has one match, or none in a TCPRoute or TLSRoute.
+    pub(super) entry: HttpRule,
     /// The match that decides its precedence.
     pub(super) ranked: HttpMatch,
 }
@@ -48,7 +55,12 @@ pub(super) struct Rule {
 impl Rules {
     /// Whether the route refuses some requests, which an earlier version of it may have served.
     pub(super) fn is_guarded(&self) -> bool {
-        self.rejected.is_some() || self.rules.iter().any(|rule| filters::guards(&rule.entry))
+        self.rejected.is_some() || self.rules.iter().any(|rule| rule.entry.authenticates())
+    }
+
+    /// Whether a rule, or an object that it needs, is malformed.
+    pub(super) fn has_malformed_input(&self) -> bool {
+        self.rejected.iter().chain(&self.unresolved).any(|problem| problem.is_malformed)
     }
 }
 
@@ -60,20 +72,28 @@ pub(super) struct Translator<'a, 'b> {
     out: Rules,
 }
 
-pub(super) fn translate(backends: &mut Backends<'_>, key: &Key, route: &Value, callers: Callers) -> Rules {
+pub(super) fn translate(
+    backends: &mut Backends<'_>,
+    key: &Key,
+    route: &RouteSpec,
+    callers: Callers,
+) -> Rules {
     let snapshot = backends.snapshot;
     let mut translator = Translator { backends, snapshot, route: key, callers, out: Rules::default() };
     let (mut rules, mut rejected) = (Vec::new(), None);
-    let specs = items(&route["spec"]["rules"]);
+    let specs = &route.rules;
     for (i, spec) in specs.iter().enumerate() {
-        let translated = match key.kind {
-            Kind::TCPRoute | Kind::TLSRoute => translator.tcp_rule(spec, specs.len()),
-            _ => translator.http_rule(spec),
+        let translated = match (&spec.action.0, key.kind) {
+            (Err(error), _) => Err(error.to_string()),
+            (Ok(action), Kind::TCPRoute | Kind::TLSRoute) => translator.tcp_rule(action, specs.len()),
+            (Ok(action), _) => translator.http_rule(spec, action),
         };
         match translated.and_then(|translated| validate(&translated).map(|()| translated)) {
             Ok(translated) => rules.extend(translated),
             Err(why) => {
-                rejected = rejected.or(Some(Problem::new("UnsupportedValue", format!("rules[{i}]: {why}"))));
+                let problem = rejected
+                    .get_or_insert_with(|| Problem::new("UnsupportedValue", format!("rules[{i}]: {why}")));
+                problem.is_malformed |= spec.action.0.is_err();
             }
         }
     }
@@ -89,43 +109,41 @@ pub(super) fn translate(backends: &mut Backends<'_>, key: &Key, route: &Value, c
     out
 }
 
-/// The status for requests that have no valid backend. For 503, gRPC clients get the status `UNAVAILABLE`.
-pub(super) fn failure_status(route: Kind) -> u32 {
-    if route == Kind::GRPCRoute { 503 } else { 500 }
+fn lacks_backend(rule: &HttpRule) -> bool {
+    rule.services.is_empty() && !rule.responds()
 }
 
 /// Makes the proxy answer the requests of a rule that has no valid backend.
-fn fail_without_backend(route: Kind, rule: &mut Value) {
-    let is_http = matches!(route, Kind::HTTPRoute | Kind::GRPCRoute);
-    if is_http && items(&rule["Services"]).is_empty() && !filters::responds(rule) {
-        let status = failure_status(route);
-        *rule = json!({ "Matches": rule["Matches"], "Filters": { "directResponse": { "status": status } } });
+fn fail_without_backend(route: Kind, rule: &mut HttpRule) {
+    if matches!(route, Kind::HTTPRoute | Kind::GRPCRoute) && lacks_backend(rule) {
+        *rule = failing::rule(route, rule);
     }
 }
 
-fn external_names(rule: &Value) -> impl Iterator<Item = &str> {
-    let services = items(&rule["Services"]).iter().filter(|to| to["Namespace"].is_null());
-    let mirrors = items(&rule["Filters"]["mirrors"]).iter().filter(|to| to["namespace"].is_null());
-    services.map(|to| text(&to["Name"])).chain(mirrors.map(|to| text(&to["service"])))
+fn external_names(rule: &HttpRule) -> impl Iterator<Item = &str> {
+    let services = rule.services.iter().filter(|to| to.name.namespace.is_empty());
+    let mirrors = rule.filters.policy.mirrors.iter().filter(|to| to.namespace.is_empty());
+    services.map(|to| to.name.as_str()).chain(mirrors.map(|to| to.service.as_str()))
 }
 
 fn validate(rules: &[Rule]) -> Result<(), String> {
     let with_backend = |rule: &Rule| {
         let mut rule = rule.entry.clone();
-        if items(&rule["Services"]).is_empty() && !filters::responds(&rule) {
-            rule["Services"] = json!([{ "Name": INVALID }]);
+        if lacks_backend(&rule) {
+            rule.services.push(backends::service(INVALID.into(), None));
         }
         rule
     };
-    let rules = Value::from_iter(rules.iter().map(with_backend));
-    let entry = without_nulls(json!({ "Kind": "http-route", "Name": "route", "Rules": rules }));
-    entries::read(&entry).map(drop).map_err(|refusal| refusal.to_string())
+    entry::prepared_rules("", rules.iter().map(with_backend).collect())
+        .map(drop)
+        .map_err(|refusal| refusal.to_string())
 }
 
-impl<'a> Translator<'a, '_> {
-    fn tcp_rule(&mut self, spec: &Value, rule_count: usize) -> Result<Vec<Rule>, String> {
-        let mut services: Vec<_> =
-            items(&spec["backendRefs"]).iter().filter_map(|b| self.backend(b)).collect();
+impl Translator<'_, '_> {
+    fn tcp_rule(&mut self, action: &Action, rule_count: usize) -> Result<Vec<Rule>, String> {
+        let used =
+            |backend: &BackendRef| self.backend(&backend.reference).filter(|_| backend.weight != Some(0));
+        let mut services: Vec<_> = action.backend_refs.iter().filter_map(used).collect();
         if rule_count > 1 || services.len() > 1 {
             return Err(format!("a {} can have only one rule with one backend", self.route.kind));
         }
@@ -133,64 +151,81 @@ impl<'a> Translator<'a, '_> {
         if services.is_empty() && self.route.kind == Kind::TLSRoute {
             services.push(self.invalid_backend());
         }
-        Ok(vec![Rule { entry: json!({ "Services": services }), ranked: HttpMatch::default() }])
+        Ok(vec![Rule { entry: HttpRule { services, ..HttpRule::default() }, ranked: HttpMatch::default() }])
     }
 
-    fn http_rule(&mut self, spec: &'a Value) -> Result<Vec<Rule>, String> {
-        let (mut services, mut has_valid) = (Vec::new(), false);
-        for backend in items(&spec["backendRefs"]) {
-            let is_header_modifier = |filter: &Value| text(&filter["type"]).ends_with("HeaderModifier");
-            if !items(&backend["filters"]).iter().all(is_header_modifier) {
+    /// The `Services` of a rule; none unless one of them is valid.
+    fn weighted(&mut self, backends: &[BackendRef]) -> Result<Vec<HttpService>, String> {
+        let mut services = Vec::new();
+        let mut has_valid = false;
+        for backend in backends {
+            let is_header_modifier = |filter: &Filter| {
+                matches!(filter.r#type, FilterType::RequestHeaders | FilterType::ResponseHeaders)
+            };
+            if !backend.filters.iter().all(is_header_modifier) {
                 return Err("a backend can have only header modifiers as filters".to_owned());
             }
-            let filters = Filters::read(&backend["filters"], self)?;
-            let found = self.backend(backend);
-            if backend["weight"] != 0 {
+            let filters = Filters::read(&backend.filters, self)?;
+            let found = self.backend(&backend.reference);
+            let weight = backend.weight.unwrap_or(1).into();
+            if weight != 0 {
                 has_valid |= found.is_some();
-                let mut service = found.unwrap_or_else(|| self.invalid_backend());
-                service["Weight"] = backend["weight"].as_u64().unwrap_or(1).into();
-                service["Filters"] = json!({ "Headers": filters.request });
-                service["ResponseFilters"] = json!({ "Headers": filters.response });
-                services.push(service);
+                let service = found.unwrap_or_else(|| self.invalid_backend());
+                services.push(HttpService {
+                    weight,
+                    filters: filters.request,
+                    response_filters: filters.response,
+                    ..service
+                });
             }
         }
-        if !has_valid {
-            services.clear();
-        }
-        if !spec["sessionPersistence"].is_null() {
+        Ok(if has_valid { services } else { Vec::new() })
+    }
+
+    fn http_rule(&mut self, spec: &RuleSpec, action: &Action) -> Result<Vec<Rule>, String> {
+        let services = self.weighted(&action.backend_refs)?;
+        if action.session_persistence.is_some() {
             return Err("sessionPersistence is not supported".to_owned());
         }
-        let mut filters = Filters::read(&spec["filters"], self)?;
-        filters.read_rule(spec)?;
-        if self.route.kind == Kind::GRPCRoute && has_valid {
+        let mut filters = Filters::read(&action.filters, self)?;
+        filters.read_rule(action)?;
+        if self.route.kind == Kind::GRPCRoute && !services.is_empty() {
             filters.allow_streams();
         }
         let mut rules = Vec::new();
-        for spec in matches::of_rule(spec) {
+        for spec in matches::of_rule(spec).iter() {
             let mut translated = matches::translate(self.route.kind, spec)?;
             filters.rank(&mut translated.original);
             for matched in translated.expanded {
                 let mut entry = filters.rule(spec, matched)?;
-                if self.callers != Callers::Gateway && filters::guards(&entry) {
+                if self.callers != Callers::Gateway && entry.authenticates() {
                     return Err(
                         "only a Gateway applies jwt and access; guard a Service with intentions".to_owned()
                     );
                 }
-                entry["Services"] = json!(services);
+                entry.services.clone_from(&services);
                 rules.push(Rule { entry, ranked: translated.original.clone() });
             }
         }
         Ok(rules)
     }
 
+    /// False only if no filter of the rule can be meant to make its paths ignore case.
+    fn may_ignore_case(&self, spec: &RuleSpec) -> bool {
+        let Ok(action) = &spec.action.0 else { return true };
+        let references = action.filters.iter().flat_map(|filter| &filter.extension_ref);
+        references.filter(|to| to.is(Kind::RoutePolicyFilter, Kind::Service)).any(|to| {
+            let found =
+                self.snapshot.get(&Key::new(Kind::RoutePolicyFilter, &self.route.namespace, &to.name));
+            found
+                .and_then(|filter| filter.content::<RoutePolicyFilter>().ok())
+                .is_none_or(|filter| filter.case_insensitive)
+        })
+    }
+
     /// Rules without `Services` for all requests that the rule `spec` may be meant to match.
-    fn failing_rules(&self, spec: &Value) -> Vec<Rule> {
-        let may_ignore_case =
-            items(&spec["filters"]).iter().map(|filter| &filter["extensionRef"]).any(|to| {
-                let found = self.snapshot.objects.get(&self.route.target(Kind::RoutePolicyFilter, to));
-                Kind::RoutePolicyFilter.is_named_by(to, Kind::Service)
-                    && found.is_none_or(|filter| filter["spec"]["caseInsensitive"] == true)
-            });
+    fn failing_rules(&self, spec: &RuleSpec) -> Vec<Rule> {
+        let may_ignore_case = self.may_ignore_case(spec);
         let mut rules = Vec::new();
         for translated in matches::of_rule(spec).iter().flat_map(|m| matches::translate(self.route.kind, m)) {
             for mut matched in translated.expanded {
@@ -198,7 +233,7 @@ impl<'a> Translator<'a, '_> {
                     filters::ignore_case(&mut matched);
                 }
                 rules.push(Rule {
-                    entry: json!({ "Matches": [matched] }),
+                    entry: HttpRule { matches: vec![matched], ..HttpRule::default() },
                     ranked: translated.original.clone(),
                 });
             }
@@ -207,61 +242,68 @@ impl<'a> Translator<'a, '_> {
     }
 
     /// A mirror of a RoutePolicyFilter with its Consul namespace, unless it needs a grant that does not exist.
-    pub(super) fn mirror(&mut self, spec: &Value) -> Option<Value> {
-        let key = self
-            .route
-            .target(Kind::Service, &json!({ "name": spec["service"], "namespace": spec["namespace"] }));
-        let granted = self.backends.grants.require(self.route, &key);
-        granted.map_err(|problem| self.note(problem.reason, problem.message)).ok()?;
-        let mut mirror = spec.clone();
-        mirror["namespace"] = self.backends.release.namespaces.of(&key.namespace).into();
-        Some(mirror)
+    pub(super) fn mirror(&mut self, mirror: Mirror) -> Option<Mirror> {
+        let namespace =
+            if mirror.namespace.is_empty() { self.route.namespace.as_str() } else { &mirror.namespace };
+        let key = Key::new(Kind::Service, namespace, &mirror.service);
+        self.backends.grants.require(self.route, &key).map_err(|problem| self.note(problem)).ok()?;
+        Some(Mirror { namespace: self.backends.release.namespaces.of(&key.namespace).into(), ..mirror })
     }
 
     /// The backend of a `RequestMirror`, unless it must get no requests.
-    pub(super) fn mirror_backend(&mut self, reference: &Value) -> Option<Value> {
-        let service = self.backend(reference)?;
-        let external = self.out.externals.get(text(&service["Name"]));
-        (!external.is_some_and(External::has_invalid_policy)).then_some(service)
+    pub(super) fn mirror_backend(&mut self, reference: &Reference) -> Option<ServiceRef> {
+        let name = self.backend(reference)?.name;
+        let external = self.out.externals.get(name.as_str());
+        (!external.is_some_and(External::has_invalid_policy)).then_some(name)
     }
 
-    /// The item of `Services` for a backend, unless it is unresolved or has weight 0.
-    fn backend(&mut self, reference: &Value) -> Option<Value> {
-        let service = self.service(reference).map_err(|problem| self.note(problem.reason, problem.message));
-        service.ok().filter(|_| reference["weight"] != 0)
+    /// The item of `Services` for a backend, unless it is unresolved.
+    fn backend(&mut self, reference: &Reference) -> Option<HttpService> {
+        self.service(reference).map_err(|problem| self.note(problem)).ok()
     }
 
-    fn service(&mut self, reference: &Value) -> Result<Value, Problem> {
+    fn service(&mut self, reference: &Reference) -> Result<HttpService, Problem> {
+        let port = reference.port.unwrap_or(0);
         // A route that moves only the calls of its own namespace gives them nothing that they could not dial.
         let needs_grant = self.callers != Callers::OwnNamespace;
-        let (key, object) = self.backends.find(self.route, reference, needs_grant)?;
+        let key = self.backends.find(self.route, reference, needs_grant)?;
         if self.callers != Callers::Gateway {
-            let service =
-                self.backends.resolve_for_sidecars(self.route.kind, (&key, object), &reference["port"])?;
+            let service = self.backends.resolve_for_sidecars(self.route.kind, &key, port)?;
+            self.check_instances(&key, &service.name);
             self.out.services.extend((key.kind == Kind::Service).then_some(key));
             return Ok(service);
         }
-        let backend = self.backends.resolve(self.route.kind, (&key, object), &reference["port"]);
+        let backend = self.backends.resolve(self.route.kind, &key, port);
+        if let Ok(Backend::Mesh(name, _)) = &backend {
+            self.check_instances(&key, name);
+        }
         self.out.services.insert(key);
         Ok(match backend? {
-            Backend::Mesh(service) => service,
+            Backend::Mesh(name, port) => backends::service(name, port),
             Backend::External(name, external) => self.external(name, external),
         })
     }
 
-    fn invalid_backend(&mut self) -> Value {
+    fn check_instances(&mut self, backend: &Key, service: &ServiceRef) {
+        let name = MeshName::new(&service.namespace, &service.name);
+        if let Some(why) = self.backends.membership.why_unreachable(backend, name) {
+            self.out.unreachable.get_or_insert(Problem::new("BackendNotFound", why));
+        }
+    }
+
+    fn invalid_backend(&mut self) -> HttpService {
         self.external(INVALID.to_owned(), External::invalid(self.route.kind))
     }
 
-    fn external(&mut self, name: String, external: External) -> Value {
-        let service = json!({ "Name": name });
+    fn external(&mut self, name: String, external: External) -> HttpService {
+        let service = backends::service(name.as_str().into(), None);
         self.out.externals.insert(name, external);
         service
     }
 
     /// Records an unresolved reference and returns its message.
-    pub(super) fn note(&mut self, reason: &'static str, message: String) -> String {
-        self.out.unresolved.get_or_insert_with(|| Problem::new(reason, &*message));
-        message
+    pub(super) fn note(&mut self, problem: Problem) -> String {
+        self.out.unresolved.get_or_insert_with(|| problem.clone());
+        problem.message
     }
 }

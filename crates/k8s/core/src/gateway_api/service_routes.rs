@@ -2,15 +2,24 @@
 
 use super::{
     changes::Desired,
-    class::Release,
+    class::CONTROLLER,
+    entry,
+    keys::{EntryKey, Key, Kind},
+    object::Object,
+    release::Release,
     router::{self, Part},
     rules::{self, Callers},
-    snapshot::{EntryKey, Key, Kind, ROUTER_KIND, items, text},
+    sources::Hold,
+    spec::{
+        built_in::{Service, ServicePort},
+        meta::Reference,
+        route::RouteSpec,
+    },
     status::{Condition, Problem},
 };
 use crate::install::NamespaceMapping;
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use types::entry::EntryKind;
 
 /// The metadata of a router with the cluster IP that leads to it. The registration controller assigns the address.
 pub const CLUSTER_IP_META: &str = "k8s-cluster-ip";
@@ -18,12 +27,12 @@ pub const CLUSTER_IP_META: &str = "k8s-cluster-ip";
 const KINDS: [Kind; 2] = [Kind::HTTPRoute, Kind::GRPCRoute];
 
 /// The conditions of each route's references to Services.
-pub(super) type Reports<'a> = BTreeMap<&'a Key, Vec<(&'a Value, [Condition; 3])>>;
+pub(super) type Reports<'a> = BTreeMap<&'a Key, Vec<(&'a Reference, [Condition; 3])>>;
 
 /// A route with its valid references to one Service.
 struct Attached<'a> {
     key: &'a Key,
-    references: Vec<&'a Value>,
+    references: Vec<&'a Reference>,
     part: Part,
 }
 
@@ -34,8 +43,8 @@ struct Parent<'a> {
 }
 
 /// The Service that a parent reference of a route names.
-fn parent_of(route: &Key, reference: &Value) -> Option<Key> {
-    Kind::Service.is_named_by(reference, Kind::Gateway).then(|| route.target(Kind::Service, reference))
+pub(super) fn parent_of(route: &Key, reference: &Reference) -> Option<Key> {
+    reference.is(Kind::Service, Kind::Gateway).then(|| reference.target(Kind::Service, route))
 }
 
 fn serves(release: &Release, route: &Key, service: &Key) -> bool {
@@ -44,36 +53,42 @@ fn serves(release: &Release, route: &Key, service: &Key) -> bool {
 }
 
 /// Whether a reference names a Service whose routes another release may serve.
-pub(super) fn is_foreign(release: &Release, route: &Key, reference: &Value) -> bool {
+pub(super) fn is_foreign(release: &Release, route: &Key, reference: &Reference) -> bool {
     parent_of(route, reference).is_some_and(|service| !serves(release, route, &service))
 }
 
 fn router_of(release: &Release, service: &Key) -> EntryKey {
     let namespace = release.namespaces.of(&service.namespace);
-    EntryKey::of(&json!({ "Kind": ROUTER_KIND, "Namespace": namespace, "Name": service.name }))
+    EntryKey::new(EntryKind::ServiceRouter, &namespace, &service.name)
 }
 
-fn cluster_ip(service: &Value) -> Option<&str> {
-    items(&service["spec"]["clusterIPs"]).iter().map(text).find(|address| address.contains('.'))
+fn cluster_ip(service: &Service) -> Option<&str> {
+    service.spec.cluster_ips.iter().map(String::as_str).find(|address| address.contains('.'))
 }
 
-fn refused(problem: &Problem) -> [Condition; 3] {
-    [
-        Condition::unless("Accepted", Some(problem)),
-        Condition::unless("ResolvedRefs", None),
-        Condition::unless("Programmed", Some(problem)),
-    ]
+/// A router does not record which of its rules are a malformed route's, so it stays as it is.
+fn freeze_routers(route: &Object, desired: &mut Desired<'_>) {
+    let ours = route.status.parents.iter().flatten().filter(|item| item.controller_name == CONTROLLER);
+    for service in ours.filter_map(|item| parent_of(&route.key, &item.parent_ref)) {
+        if service.namespace == route.key.namespace || desired.release.mesh_routes.consumer_routes {
+            desired.sources.hold(&service, Hold::Frozen);
+        }
+    }
 }
 
 pub(super) fn attach<'a>(desired: &mut Desired<'a>) -> Reports<'a> {
     let (release, snapshot) = (desired.release, desired.snapshot);
-    let kinds = KINDS.into_iter().chain([Kind::TCPRoute, Kind::TLSRoute]);
-    let mut routes: Vec<_> = kinds.flat_map(|kind| snapshot.by_age(kind)).collect();
-    routes.sort_by_key(|&(_, object)| text(&object["metadata"]["creationTimestamp"]));
+    let mut routes: Vec<_> = Kind::ROUTES.into_iter().flat_map(|kind| snapshot.by_age(kind)).collect();
+    routes.sort_by_key(|object| &object.metadata.creation_timestamp);
     let (mut reports, mut parents) = (Reports::new(), BTreeMap::<EntryKey, Parent<'a>>::new());
-    for (key, object) in routes {
-        let mut valid = BTreeMap::<Key, Vec<&Value>>::new();
-        for reference in items(&object["spec"]["parentRefs"]) {
+    for object in routes {
+        let key = &object.key;
+        let Ok(spec) = object.content::<RouteSpec>() else {
+            freeze_routers(object, desired);
+            continue;
+        };
+        let mut valid = BTreeMap::<Key, Vec<&Reference>>::new();
+        for reference in &spec.parent_refs {
             let Some(service) = parent_of(key, reference).filter(|service| serves(release, key, service))
             else {
                 continue;
@@ -86,15 +101,16 @@ pub(super) fn attach<'a>(desired: &mut Desired<'a>) -> Reports<'a> {
             };
             match outcome {
                 Ok(()) => valid.entry(service).or_default().push(reference),
-                Err(problem) => reports.entry(key).or_default().push((reference, refused(&problem))),
+                Err(problem) => {
+                    reports.entry(key).or_default().push((reference, Condition::refused(&problem)));
+                }
             }
         }
         for (service, references) in valid {
             let callers =
                 if service.namespace == key.namespace { Callers::All } else { Callers::OwnNamespace };
-            let rules = rules::translate(&mut desired.backends, key, object, callers);
-            let port =
-                references.iter().find_map(|reference| u16::try_from(reference["port"].as_u64()?).ok());
+            let rules = rules::translate(&mut desired.backends, key, spec, callers);
+            let port = references.iter().find_map(|reference| reference.port);
             let part = Part::new(release, (key, &service), port, rules);
             let parent = parents.entry(router_of(release, &service));
             parent.or_insert(Parent { key: service, routes: Vec::new() }).routes.push(Attached {
@@ -111,21 +127,25 @@ pub(super) fn attach<'a>(desired: &mut Desired<'a>) -> Reports<'a> {
 }
 
 /// Fails unless calls to what the reference names pass a router that this release may write.
-fn check(desired: &mut Desired<'_>, route: &Key, key: &Key, reference: &Value) -> Result<(), Problem> {
+fn check(desired: &mut Desired<'_>, route: &Key, key: &Key, reference: &Reference) -> Result<(), Problem> {
     let (release, snapshot) = (desired.release, desired.snapshot);
     let no_parent = |why: &str| Problem::new("NoMatchingParent", format!("{key} {why}"));
-    let service = snapshot.objects.get(key).ok_or_else(|| no_parent("does not exist"))?;
+    let service = snapshot.require::<Service>(key, "NoMatchingParent").inspect_err(|problem| {
+        if problem.is_malformed {
+            desired.sources.hold(key, Hold::Frozen);
+        }
+    })?;
     if !desired.backends.membership.is_called_through_mesh(key) {
         return Err(no_parent("is not in the mesh"));
     }
-    if cluster_ip(service).is_none() || !service["spec"]["selector"].is_object() {
+    if cluster_ip(service).is_none() || service.spec.selector.is_none() {
         return Err(no_parent("needs a selector and an IPv4 cluster IP"));
     }
-    let is_meant = |port: &&Value| {
-        reference["port"].as_u64().is_none_or(|number| port["port"] == number)
-            && reference["sectionName"].as_str().is_none_or(|name| port["name"] == name)
+    let is_meant = |port: &&ServicePort| {
+        reference.port.is_none_or(|number| port.port == number)
+            && reference.section_name.as_deref().is_none_or(|name| port.name == name)
     };
-    let ports: Vec<_> = items(&service["spec"]["ports"]).iter().filter(is_meant).collect();
+    let ports: Vec<_> = service.spec.ports.iter().filter(is_meant).collect();
     if ports.is_empty() {
         return Err(no_parent("has no port with this sectionName and number"));
     }
@@ -162,7 +182,8 @@ impl<'a> Parent<'a> {
                 format!("the mesh has no service {}: the Service's pods have other names", self.key.name);
             let problem = Problem::new("NoMatchingParent", message);
             let mut refuse = |route: &Attached<'a>| {
-                let conditions = route.references.iter().map(|reference| (*reference, refused(&problem)));
+                let conditions =
+                    route.references.iter().map(|reference| (*reference, Condition::refused(&problem)));
                 reports.entry(route.key).or_default().extend(conditions);
             };
             let looping =
@@ -201,6 +222,11 @@ impl<'a> Parent<'a> {
     fn write(&self, key: EntryKey, desired: &mut Desired<'_>) -> Result<(), String> {
         let snapshot = desired.snapshot;
         let stored = snapshot.entries.get(&key);
+        if stored.is_some() && desired.sources.is_held(&self.key) {
+            let message = format!("{key} is not updated, because another route of {} is malformed", self.key);
+            desired.keep_entry(key);
+            return Err(message);
+        }
         let mut sources = Vec::new();
         for kind in KINDS {
             match self.routes.iter().find(|route| route.key.kind == kind) {
@@ -216,19 +242,21 @@ impl<'a> Parent<'a> {
         }
         let parts: Vec<_> = self.routes.iter().map(|route| &route.part).collect();
         let namespace = desired.release.namespaces.of(&self.key.namespace);
-        let Some(failure) = desired.failure(ROUTER_KIND, &namespace, &self.key.name) else {
-            let mut entry = router::entry(&self.key.name, &parts);
-            let address =
-                snapshot.objects.get(&self.key).and_then(cluster_ip).filter(|_| self.has_own_route());
-            entry["Meta"] = json!({ CLUSTER_IP_META: address });
-            return desired.entry(&self.key, &sources, &namespace, entry).map(drop);
+        let with_address = |body, address: Option<&str>| {
+            let mut entry = entry::new(&namespace, &self.key.name, body);
+            entry.meta.extend(address.map(|address| (CLUSTER_IP_META.into(), address.into())));
+            entry
+        };
+        let Some(failure) = desired.failure(&key) else {
+            let service = snapshot.get(&self.key).and_then(|service| service.content().ok());
+            let address = service.and_then(cluster_ip).filter(|_| self.has_own_route());
+            return desired.entry(&self.key, &sources, with_address(router::body(&parts), address)).map(drop);
         };
         // The stored entry may serve requests that a refused filter is to guard.
-        match router::closed(&self.key.name, &parts, stored) {
-            Some(mut entry) => {
-                entry["Meta"] =
-                    json!({ CLUSTER_IP_META: stored.map(|stored| &stored["Meta"][CLUSTER_IP_META]) });
-                drop(desired.entry(&self.key, &sources, &namespace, entry));
+        match router::closed(&parts, stored) {
+            Some(body) => {
+                let address = stored.and_then(|stored| Some(stored.meta.get(CLUSTER_IP_META)?.as_str()));
+                drop(desired.entry(&self.key, &sources, with_address(body, address)));
             }
             None => desired.keep_entry(key),
         }

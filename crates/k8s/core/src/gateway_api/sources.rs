@@ -3,9 +3,18 @@
 //! Gateway API objects have no finalizer, so a deleted object is just missing from the snapshot. The record tells, also after
 //! a restart, whether it was deleted by itself or with its CRD.
 
-use super::snapshot::{EntryKey, Key, Kind, Snapshot, is_terminating, items, text};
-use serde_json::Value;
-use std::collections::BTreeSet;
+use super::{
+    entry,
+    keys::{EntryKey, Key, Kind},
+    snapshot::Snapshot,
+};
+use service_config::api_gateway::{default_jwt, override_jwt};
+use std::collections::{BTreeMap, BTreeSet};
+use types::{
+    Str,
+    entry::{ApiGatewayListener, ConfigEntry, EntryBody, ExternalService},
+    record::Map,
+};
 
 /// The kinds without which an entry would not be written.
 const REQUIRED: [Kind; 8] = [
@@ -19,23 +28,32 @@ const REQUIRED: [Kind; 8] = [
     Kind::TLSRoute,
 ];
 
-fn meta_key(kind: Kind) -> String {
-    format!("k8s-source-{}", kind.to_string().to_lowercase())
+fn meta_key(kind: Kind) -> Str {
+    format!("k8s-source-{}", kind.to_string().to_lowercase()).into()
 }
 
 /// Records `NAMESPACE/NAME@CREATED` of an object in an entry's metadata, which has room for one of each kind.
-pub(super) fn record(meta: &mut Value, snapshot: &Snapshot, key: &Key) {
+pub(super) fn record(meta: &mut Map, snapshot: &Snapshot, key: &Key) {
     if let Some(object) = snapshot.objects.get(key) {
-        let created = text(&object["metadata"]["creationTimestamp"]);
-        meta[meta_key(key.kind)] = format!("{}/{}@{created}", key.namespace, key.name).into();
+        let created = &object.metadata.creation_timestamp;
+        meta.insert(meta_key(key.kind), format!("{}/{}@{created}", key.namespace, key.name).into());
     }
 }
 
 /// The recorded object of a kind and its creation time.
-fn recorded(entry: &Value, kind: Kind) -> Option<(Key, &str)> {
-    let (path, created) = entry["Meta"][meta_key(kind)].as_str()?.rsplit_once('@')?;
+fn recorded(entry: &ConfigEntry, kind: Kind) -> Option<(Key, &str)> {
+    let (path, created) = entry.meta.get(&meta_key(kind))?.rsplit_once('@')?;
     let (namespace, name) = path.split_once('/')?;
     Some((Key::new(kind, namespace, name), created))
+}
+
+/// What becomes of the entries of an object that a malformed object affects, instead of their deletion.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Hold {
+    /// They stay as they are.
+    Frozen,
+    /// They stay, but deny all requests.
+    Closed,
 }
 
 /// Decides whether stored entries must stay as they are. While a CRD is unknown, they must.
@@ -43,11 +61,27 @@ pub(super) struct Sources<'a> {
     snapshot: &'a Snapshot,
     /// The kinds whose CRD was needed and is not in the snapshot.
     pub(super) unread: BTreeSet<Kind>,
+    holds: BTreeMap<Key, Hold>,
 }
 
 impl<'a> Sources<'a> {
     pub(super) fn new(snapshot: &'a Snapshot) -> Self {
-        Self { snapshot, unread: BTreeSet::new() }
+        Self { snapshot, unread: BTreeSet::new(), holds: BTreeMap::new() }
+    }
+
+    pub(super) fn hold(&mut self, key: &Key, hold: Hold) {
+        self.holds.insert(key.clone(), hold);
+    }
+
+    pub(super) fn is_held(&self, key: &Key) -> bool {
+        self.holds.contains_key(key)
+    }
+
+    /// The strictest hold on the objects of an entry, unless one of them was deleted.
+    pub(super) fn hold_on(&self, entry: &ConfigEntry) -> Option<Hold> {
+        let keys = || REQUIRED.into_iter().filter_map(|kind| Some(recorded(entry, kind)?.0));
+        let hold = keys().filter_map(|key| self.holds.get(&key).copied()).max();
+        hold.filter(|_| !keys().any(|key| self.is_missing(&key)))
     }
 
     /// Whether the CRD of a kind may have been deleted since an object was `created`. Without a time, whether it is deleted now.
@@ -66,24 +100,24 @@ impl<'a> Sources<'a> {
     }
 
     fn is_missing(&self, key: &Key) -> bool {
-        self.snapshot.objects.get(key).is_none_or(is_terminating)
+        self.snapshot.objects.get(key).is_none_or(|object| object.metadata.is_terminating())
     }
 
     /// Whether the entry's recorded object of a kind was deleted with its CRD.
-    pub(super) fn has_lost(&mut self, entry: &Value, kind: Kind) -> bool {
+    pub(super) fn has_lost(&mut self, entry: &ConfigEntry, kind: Kind) -> bool {
         recorded(entry, kind)
             .is_some_and(|(key, created)| self.is_missing(&key) && self.is_lost(kind, Some(created)))
     }
 
     /// Whether an entry that is no longer wanted stays: one of its objects was deleted with its CRD, and none by itself.
-    pub(super) fn keeps(&mut self, key: &EntryKey, entry: &Value) -> bool {
+    pub(super) fn keeps(&mut self, entry: &ConfigEntry) -> bool {
         let mut missing: Vec<_> = REQUIRED.into_iter().filter_map(|kind| recorded(entry, kind)).collect();
         if missing.is_empty() {
             // Earlier versions recorded nothing.
-            let route = match key.kind.as_str() {
-                "http-route" => Some(Kind::HTTPRoute),
-                "tcp-route" if !items(&entry["ServerNames"]).is_empty() => Some(Kind::TLSRoute),
-                "tcp-route" => Some(Kind::TCPRoute),
+            let route = match &entry.body {
+                EntryBody::HttpRoute(_) => Some(Kind::HTTPRoute),
+                EntryBody::TcpRoute(route) if !route.server_names.is_empty() => Some(Kind::TLSRoute),
+                EntryBody::TcpRoute(_) => Some(Kind::TCPRoute),
                 _ => None,
             };
             return [Kind::Gateway, Kind::GatewayClass]
@@ -94,44 +128,42 @@ impl<'a> Sources<'a> {
         missing.retain(|(key, _)| self.is_missing(key));
         if missing.is_empty() {
             // The entry is the only record that its listeners require a JWT.
-            return self.drops_jwt(entry, &Value::Null);
+            return self.drops_jwt(entry, &[]);
         }
         missing.iter().all(|(key, created)| self.is_lost(key.kind, Some(created)))
     }
 
     /// Gives the external services of a `new` route the TLS that they have lost because the BackendTLSPolicy CRD was deleted.
-    pub(super) fn keep_tls(&mut self, new: &mut Value) {
+    pub(super) fn keep_tls(&mut self, new: &mut ConfigEntry) {
         let kind = Kind::BackendTLSPolicy;
         let Some(stored) = self.snapshot.entries.get(&EntryKey::of(new)) else { return };
         let Some((_, created)) = recorded(stored, kind) else { return };
-        let mut is_kept = false;
-        for service in new["ExternalServices"].as_array_mut().into_iter().flatten() {
-            let old = items(&stored["ExternalServices"]).iter().find(|old| old["Name"] == service["Name"]);
+        let services = match &mut new.body {
+            EntryBody::HttpRoute(route) => &mut route.external_services,
+            EntryBody::TcpRoute(route) => &mut route.external_services,
+            _ => return,
+        };
+        for service in services {
+            let old = entry::externals(stored).iter().find(|old| old.name == service.name);
             let Some(old) = old.filter(|old| !is_plaintext(old) && is_plaintext(service)) else { continue };
             if self.is_lost(kind, Some(created)) {
-                match &old["TLS"] {
-                    Value::Null => *service = old.clone(),
-                    tls => service["TLS"] = tls.clone(),
+                match old.tls {
+                    None => service.clone_from(old),
+                    Some(_) => service.tls.clone_from(&old.tls),
                 }
-                is_kept = true;
+                new.meta
+                    .extend(stored.meta.get(&meta_key(kind)).map(|record| (meta_key(kind), record.clone())));
             }
-        }
-        if is_kept {
-            new["Meta"][meta_key(kind)] = stored["Meta"][meta_key(kind)].clone();
         }
     }
 
     /// Whether `new` lacks a JWT requirement or the access rules of the `stored` gateway entry because the GatewayPolicy CRD was deleted.
-    pub(super) fn drops_jwt(&mut self, stored: &Value, new: &Value) -> bool {
-        let is_dropped = |old: &Value| {
-            let new = items(&new["Listeners"]).iter().find(|new| new["Name"] == old["Name"]);
-            let new = new.unwrap_or(&Value::Null);
-            ["Default", "Override"]
-                .into_iter()
-                .any(|part| requires_jwt(old, part) && !requires_jwt(new, part))
-                || (!items(&old["Access"]).is_empty() && items(&new["Access"]).is_empty())
+    pub(super) fn drops_jwt(&mut self, stored: &ConfigEntry, new: &[ApiGatewayListener]) -> bool {
+        let is_dropped = |old: &ApiGatewayListener| {
+            let remaining = new.iter().find(|new| new.name == old.name).map(guards).unwrap_or_default();
+            guards(old).into_iter().zip(remaining).any(|(had, has)| had && !has)
         };
-        items(&stored["Listeners"]).iter().any(is_dropped)
+        entry::listeners(stored).iter().any(is_dropped)
             && self.is_lost(
                 Kind::GatewayPolicy,
                 recorded(stored, Kind::GatewayPolicy).map(|(_, created)| created),
@@ -139,12 +171,11 @@ impl<'a> Sources<'a> {
     }
 }
 
-fn is_plaintext(external: &Value) -> bool {
-    external["TLS"].is_null() && external["Unresolved"] != true
+fn is_plaintext(external: &ExternalService) -> bool {
+    external.tls.is_none() && !external.unresolved
 }
 
-/// The servers capitalize the keys that a policy has in lower case.
-fn requires_jwt(listener: &Value, part: &str) -> bool {
-    let jwt = [&listener[part]["JWT"]["Providers"], &listener[part.to_lowercase()]["jwt"]["providers"]];
-    jwt.into_iter().any(|providers| !items(providers).is_empty())
+/// Whether a listener has each of the guards that a GatewayPolicy can set.
+pub(super) fn guards(listener: &ApiGatewayListener) -> [bool; 3] {
+    [default_jwt(listener).is_some(), override_jwt(listener).is_some(), !listener.access.is_empty()]
 }

@@ -1,6 +1,11 @@
 //! Conditions, and the patches that bring a `status` up to date.
 
-use super::snapshot::{Key, fields, items};
+use super::{
+    decode::without_nulls,
+    keys::Key,
+    object::Object,
+    spec::status::{Status, StoredCondition},
+};
 use serde_json::{Value, json};
 
 const MESSAGE_CHARS_MAX: usize = 1024;
@@ -10,11 +15,22 @@ const MESSAGE_CHARS_MAX: usize = 1024;
 pub(super) struct Problem {
     pub(super) reason: &'static str,
     pub(super) message: String,
+    /// A malformed object causes it, so it must lead to no deletion.
+    pub(super) is_malformed: bool,
 }
 
 impl Problem {
     pub(super) fn new(reason: &'static str, message: impl Into<String>) -> Self {
-        Self { reason, message: message.into() }
+        Self { reason, message: message.into(), is_malformed: false }
+    }
+
+    pub(super) fn malformed(reason: &'static str, message: impl Into<String>) -> Self {
+        Self { is_malformed: true, ..Self::new(reason, message) }
+    }
+
+    /// The same cause, for another condition.
+    pub(super) fn with_reason(&self, reason: &'static str) -> Self {
+        Self { reason, ..self.clone() }
     }
 }
 
@@ -38,6 +54,15 @@ impl Condition {
         }
     }
 
+    /// The conditions of a route that its parent does not accept.
+    pub(super) fn refused(problem: &Problem) -> [Self; 3] {
+        [
+            Self::unless("Accepted", Some(problem)),
+            Self::unless("ResolvedRefs", None),
+            Self::unless("Programmed", Some(problem)),
+        ]
+    }
+
     /// The `Accepted` condition of an object that can be accepted although a part of it is invalid.
     pub(super) fn accepted(refused: Option<&Problem>, in_part: Option<&Problem>) -> Self {
         match (refused, in_part) {
@@ -58,43 +83,80 @@ impl<'a> Statuses<'a> {
     }
 
     /// Updates a list of conditions of `object`. Other types are kept, and so is the time of an unchanged status.
-    pub(super) fn conditions(&self, object: &Value, old: &Value, new: &[Condition]) -> Value {
-        let mut all = items(old).to_vec();
+    pub(super) fn conditions(
+        &self,
+        object: &Object,
+        old: Option<&[StoredCondition]>,
+        new: &[Condition],
+    ) -> Vec<StoredCondition> {
+        let mut all = old.unwrap_or_default().to_vec();
         for condition in new {
             let status = if condition.holds { "True" } else { "False" };
-            let position = all.iter().position(|old| old["type"] == condition.kind);
-            let unchanged = position.map(|i| &all[i]).filter(|old| old["status"] == status);
-            let value = json!({
-                "type": condition.kind,
-                "status": status,
-                "reason": condition.reason,
-                "message": condition.message,
-                "observedGeneration": object["metadata"]["generation"].as_i64().unwrap_or(0),
-                "lastTransitionTime": unchanged.and_then(|old| old["lastTransitionTime"].as_str()).unwrap_or(self.now),
-            });
+            let position = all.iter().position(|old| old.r#type == condition.kind);
+            let unchanged = position.map(|i| &all[i]).filter(|old| old.status == status);
+            let since = unchanged.and_then(|old| old.last_transition_time.as_deref()).unwrap_or(self.now);
+            let stored = StoredCondition {
+                r#type: condition.kind.to_owned(),
+                status: status.to_owned(),
+                reason: condition.reason.to_owned(),
+                message: condition.message.clone(),
+                observed_generation: Some(object.metadata.generation),
+                last_transition_time: Some(since.to_owned()),
+            };
             match position {
-                Some(i) => all[i] = value,
-                None => all.push(value),
+                Some(i) => all[i] = stored,
+                None => all.push(stored),
             }
         }
-        all.into()
+        all
     }
 
-    /// Records a patch if a list or count in `status` differs from the object's. A missing one is empty or 0.
-    pub(super) fn set(&mut self, key: &Key, object: &Value, status: Value) {
-        let differ =
-            |a: &Value, b: &Value| items(a) != items(b) || a.as_u64().unwrap_or(0) != b.as_u64().unwrap_or(0);
-        if fields(&status).any(|(name, value)| differ(value, &object["status"][name])) {
+    /// A status with only the updated top-level conditions of `object`.
+    pub(super) fn with_conditions(&self, object: &Object, new: &[Condition]) -> Status {
+        let conditions = self.conditions(object, object.status.conditions.as_deref(), new);
+        Status { conditions: Some(conditions), ..Status::default() }
+    }
+
+    /// Records a patch if a field that `status` sets differs from the object's.
+    pub(super) fn set(&mut self, object: &Object, status: Status) {
+        let Status {
+            conditions,
+            supported_features,
+            addresses,
+            attached_listener_sets,
+            listeners,
+            parents,
+            ancestors,
+        } = &object.status;
+        if differs(&status.conditions, conditions)
+            || differs(&status.supported_features, supported_features)
+            || differs(&status.addresses, addresses)
+            || differs(&status.attached_listener_sets, attached_listener_sets)
+            || differs(&status.listeners, listeners)
+            || differs(&status.parents, parents)
+            || differs(&status.ancestors, ancestors)
+        {
             // The resource version keeps the patch from overwriting what another controller has just added.
-            let metadata = json!({ "resourceVersion": object["metadata"]["resourceVersion"] });
-            self.patches.push((key.clone(), json!({ "metadata": metadata, "status": status })));
+            let metadata = json!({ "resourceVersion": object.metadata.resource_version });
+            let patch = json!({ "metadata": metadata, "status": status });
+            self.patches.push((object.key.clone(), without_nulls(patch)));
         }
     }
 
     /// Sets the `Accepted` condition of an object that has no other status.
-    pub(super) fn set_accepted(&mut self, key: &Key, object: &Value, problem: Option<&Problem>) {
-        let accepted = [Condition::unless("Accepted", problem)];
-        let conditions = self.conditions(object, &object["status"]["conditions"], &accepted);
-        self.set(key, object, json!({ "conditions": conditions }));
+    pub(super) fn set_accepted(&mut self, object: &Object, problem: Option<&Problem>) {
+        self.set(object, self.with_conditions(object, &[Condition::unless("Accepted", problem)]));
     }
+
+    /// Reports a Gateway or ListenerSet that cannot be decoded.
+    pub(super) fn set_malformed(&mut self, object: &Object, message: &str) {
+        let conditions =
+            ["Accepted", "Programmed"].map(|kind| Condition::new(kind, false, "Invalid", message));
+        self.set(object, self.with_conditions(object, &conditions));
+    }
+}
+
+/// A missing `old` value is empty or 0.
+fn differs<T: Default + PartialEq>(new: &Option<T>, old: &Option<T>) -> bool {
+    new.as_ref().is_some_and(|new| new != old.as_ref().unwrap_or(&T::default()))
 }

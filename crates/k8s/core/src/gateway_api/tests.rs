@@ -2,22 +2,26 @@ mod backends;
 mod crds;
 mod listener_sets;
 mod listeners;
+mod malformed;
+mod observed;
 mod policies;
 mod rules;
 mod service_routes;
+mod workload;
 
-use super::{snapshot::items, *};
+use super::*;
 use crate::{
     crd::Crd,
     install::{Install, NamespaceMapping, Servers},
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use observed::{Observed, entry_key, items, plan, text};
 use serde_json::json;
 
 /// A cluster and servers that apply every plan.
 struct World {
     release: Release,
-    snapshot: Snapshot,
+    snapshot: Observed,
     clock: u32,
 }
 
@@ -32,7 +36,7 @@ impl World {
     fn new(listeners: Value) -> Self {
         let release = release(NamespaceMapping::Mirror { prefix: String::new() }, Value::Null).unwrap();
         let crds = Kind::ALL.map(|kind| (kind, Crd::Installed { created: "0000".into() })).into();
-        let snapshot = Snapshot { served: Kind::ALL.into(), crds, ..Snapshot::default() };
+        let snapshot = Observed { served: Kind::ALL.into(), crds, ..Observed::default() };
         let mut world = Self { release, snapshot, clock: 0 };
         world.add(Kind::Gateway, "edge/gw", json!({ "gatewayClassName": "consul", "listeners": listeners }));
         world.add(Kind::Service, "edge/web", Value::Null);
@@ -53,7 +57,7 @@ impl World {
             "generation": 3,
             "creationTimestamp": format!("{:04}", self.clock),
         });
-        self.snapshot.objects.insert(key, json!({ "metadata": metadata, "spec": spec }));
+        self.snapshot.objects.insert(key, json!({ "apiVersion": "v1", "metadata": metadata, "spec": spec }));
         self.object(kind, path)
     }
 
@@ -96,7 +100,8 @@ impl World {
                         drop(self.snapshot.objects.insert(key, new));
                     }
                     Change::Delete(key, _) => drop(self.snapshot.objects.remove(&key)),
-                    Change::PutEntry(key, mut entry, _) => {
+                    Change::PutEntry(key, entry, _) => {
+                        let mut entry = encode_entry(&entry);
                         entry["Hash"] = entries::read(&entry).unwrap().hash.into();
                         self.snapshot.entries.insert(key, entry);
                     }
@@ -104,7 +109,7 @@ impl World {
                 }
             }
             for (key, patch) in statuses {
-                self.snapshot.objects.get_mut(&key).unwrap()["status"] = patch["status"].clone();
+                json_patch::merge(self.snapshot.objects.get_mut(&key).unwrap(), &patch);
             }
         }
         panic!("the plans do not converge");
@@ -121,7 +126,7 @@ impl World {
             let (path, rewrite) = (&rule["Matches"][0]["Path"], &rule["Filters"]["URLRewrite"]["Path"]);
             let rewrite = if rewrite.is_null() { String::new() } else { format!(" as {rewrite}") };
             let mut names: Vec<_> = items(&rule["Services"]).iter().map(|s| s["Name"].to_string()).collect();
-            names.extend(rule.pointer("/Filters/directResponse/status").map(Value::to_string));
+            names.extend(rule.pointer("/Filters/DirectResponse/Status").map(Value::to_string));
             format!("{} {}{rewrite} -> {}", path["Match"], path["Value"], names.join(",")).replace('"', "")
         };
         self.entries("http-route").iter().flat_map(|entry| items(&entry["Rules"])).map(show).collect()
@@ -204,8 +209,11 @@ fn weights_timeouts_and_retries_reach_the_entry() {
     assert_eq!(world.rules(), ["prefix / -> legacy"]);
     let rule = &world.entries("http-route")[0]["Rules"][0];
     assert_eq!(rule["Services"][0]["Weight"], 3);
-    assert_eq!(rule["Filters"]["RetryFilter"], json!({ "NumRetries": 2 }));
-    assert_eq!(rule["Filters"]["TimeoutFilter"], json!({ "RequestTimeout": -1, "IdleTimeout": "1m" }));
+    assert_eq!(rule["Filters"]["RetryFilter"], json!({ "NumRetries": 2, "RetryOnConnectFailure": false }));
+    assert_eq!(
+        rule["Filters"]["TimeoutFilter"],
+        json!({ "RequestTimeout": -1, "IdleTimeout": 60_000_000_000_u64 })
+    );
 }
 
 #[test]
@@ -388,7 +396,7 @@ fn nothing_that_belongs_to_others_is_taken_over() {
     }
     let mut world = World::http();
     let entry = json!({ "Kind": "api-gateway", "Namespace": "edge", "Name": "GW", "Meta": { OWNER_META: "another" } });
-    world.snapshot.entries.insert(EntryKey::of(&entry), entry.clone());
+    world.snapshot.entries.insert(entry_key(&entry), entry.clone());
     assert_eq!(world.of_gateway("", "Accepted"), "False Invalid");
     assert_eq!(world.entries("api-gateway"), [entry]);
 }

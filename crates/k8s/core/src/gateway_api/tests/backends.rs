@@ -45,16 +45,16 @@ impl World {
         self.entries("http-route")[0]["ExternalServices"][0].clone()
     }
 
-    fn ca(&mut self) -> String {
+    pub(super) fn ca(&mut self) -> String {
         self.secret("edge/www");
-        let encoded = snapshot::text(&self.object(Kind::Secret, "edge/www")["data"]["tls.crt"]);
+        let encoded = text(&self.object(Kind::Secret, "edge/www")["data"]["tls.crt"]);
         let pem = String::from_utf8(STANDARD.decode(encoded).unwrap()).unwrap();
         self.add(Kind::ConfigMap, "edge/ca", Value::Null)["data"]["ca.crt"] = json!(pem);
         pem
     }
 
     /// Adds a policy with the hostname `NAME.test`, and returns its `validation`.
-    fn tls_policy(&mut self, name: &str, section: Option<&str>) -> &mut Value {
+    pub(super) fn tls_policy(&mut self, name: &str, section: Option<&str>) -> &mut Value {
         let spec = json!({
             "targetRefs": [{ "group": "", "kind": "Service", "name": "web", "sectionName": section }],
             "validation": {
@@ -87,7 +87,7 @@ pub(super) fn of_pod(address: &str) -> Value {
 #[test]
 fn a_service_outside_the_mesh_has_the_ready_endpoints_of_its_port() {
     let mut world = World::outside();
-    assert_eq!(world.external(), json!({ "Name": "web.edge.80", "Addresses": [] }));
+    assert_eq!(world.external(), json!({ "Name": "web.edge.80" }));
     world.pod("10.0.0.2", &[]);
     let unready = json!({ "addresses": ["10.0.0.3"], "conditions": { "ready": false } });
     world.slice(json!([of_pod("10.0.0.2"), manual("10.0.0.1"), unready, manual("fd00::1")]));
@@ -126,7 +126,7 @@ fn local_and_virtual_addresses_and_unknown_pods_are_left_out() {
     .chain([of_pod("10.0.0.9")])
     {
         world.slice(json!([endpoint]));
-        assert_eq!(world.external()["Addresses"], json!([]), "{endpoint}");
+        assert_eq!(world.external(), json!({ "Name": "web.edge.80" }), "{endpoint}");
     }
 }
 
@@ -261,7 +261,7 @@ fn a_mirror_may_be_outside_the_mesh() {
         json!({ "type": "RequestMirror", "requestMirror": { "backendRef": { "name": "web", "port": 81 } } });
     world.object(Kind::HTTPRoute, "edge/r")["spec"]["rules"][0]["filters"] = json!([mirror]);
     let entry = &world.entries("http-route")[0];
-    assert_eq!(entry["Rules"][0]["Filters"]["mirrors"], json!([{ "service": "web.edge.81" }]));
+    assert_eq!(entry["Rules"][0]["Filters"]["Mirrors"], json!([{ "Service": "web.edge.81" }]));
     assert_eq!(entry["ExternalServices"][1]["Name"], "web.edge.81");
 }
 
@@ -314,6 +314,7 @@ fn an_invalid_tls_policy_fails_requests() {
             [world.of_policy("p", "Accepted"), world.of_policy("p", "ResolvedRefs")],
             [accepted, resolved]
         );
+        assert_eq!(world.of_route("edge/r", "Programmed"), "False Invalid");
     }
 }
 
@@ -350,4 +351,38 @@ fn passthrough_has_no_tls_of_its_own_and_closes_for_an_invalid_backend() {
         );
         assert_eq!(world.entries("tcp-route")[0]["ExternalServices"], json!([expected]));
     }
+}
+
+#[test]
+fn a_mesh_backend_that_leads_to_no_instance_is_reported_and_keeps_its_rule() {
+    let question = (MeshName::new("edge", "web"), "10.0.0.1".parse().unwrap());
+    for (answer, condition, message) in [
+        (Instances::Found, "True ResolvedRefs", ""),
+        (
+            Instances::Missing(vec!["shop".into()]),
+            "False BackendNotFound",
+            "shop, not web; use a MeshService",
+        ),
+        (Instances::Missing(Vec::new()), "False BackendNotFound", "recreate its pods with sidecars"),
+    ] {
+        let mut world = World::outside();
+        world.pod("10.0.0.1", &[INJECTED]);
+        world.slice(json!([of_pod("10.0.0.1")]));
+        assert_eq!(plan(&world.release, &world.snapshot, "t").unread_instances, [question.clone()].into());
+        world.snapshot.instances.insert(question.clone(), answer);
+        assert_eq!(world.of_route("edge/r", "ResolvedRefs"), condition);
+        assert!(world.object(Kind::HTTPRoute, "edge/r")["status"].to_string().contains(message));
+        assert_eq!(world.rules(), ["prefix / -> web"]);
+    }
+}
+
+#[test]
+fn a_mesh_service_with_an_unknown_name_is_reported() {
+    let mut world = World::outside();
+    world.add(Kind::MeshService, "edge/vm", json!({ "name": "web" }));
+    let backend = json!({ "group": "consul.hashicorp.com", "kind": "MeshService", "name": "vm" });
+    world.route("edge/r", json!([{ "backendRefs": [backend] }]));
+    assert_eq!(world.of_route("edge/r", "Programmed"), "False BackendNotFound");
+    world.snapshot.mesh_names.insert(MeshName::new("edge", "web"), true);
+    assert_eq!(world.of_route("edge/r", "Programmed"), "True Programmed");
 }

@@ -40,7 +40,7 @@ impl World {
     }
 
     fn requires_jwt(&mut self) -> bool {
-        self.entries("api-gateway")[0]["Listeners"][0]["default"].is_object()
+        self.entries("api-gateway")[0]["Listeners"][0]["Default"].is_object()
     }
 }
 

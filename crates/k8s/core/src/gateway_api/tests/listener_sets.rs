@@ -70,7 +70,7 @@ fn a_set_follows_the_state_of_its_gateway() {
     world.object(Kind::Service, "edge/gw")["status"]["loadBalancer"]["ingress"] =
         json!([{ "hostname": "lb" }]);
     assert_eq!(world.of_set("shop/s", "", "Programmed"), "True Programmed");
-    world.object(Kind::Gateway, "edge/gw")["spec"]["addresses"] = json!([{ "value": "192.0.2.1" }]);
+    world.object(Kind::Gateway, "edge/gw")["spec"]["addresses"] = json!([{ "type": "Hostname" }]);
     assert_eq!(world.of_set("shop/s", "", "Accepted"), "False ParentNotAccepted");
 }
 
@@ -163,15 +163,17 @@ fn a_set_escapes_no_policy() {
     world.listener_set("shop/s", json!([http("own", 80, "shop.test"), http("l", 81, "shop.test"), tcp]));
     let guards = |world: &mut World| {
         Value::from_iter(
-            items(&world.entries("api-gateway")[0]["Listeners"]).iter().map(|l| l["default"].clone()),
+            items(&world.entries("api-gateway")[0]["Listeners"])
+                .iter()
+                .map(|l| l["Default"]["JWT"]["Providers"][0]["Name"].clone()),
         )
     };
-    assert_eq!(guards(&mut world), json!([jwt, jwt]));
+    assert_eq!(guards(&mut world), json!(["okta", "okta"]));
     assert_eq!(world.service_ports(), json!([80, 81]));
     assert_eq!(world.condition(Kind::GatewayPolicy, "edge/p", "", "Accepted"), "True Accepted");
 
     world.object(Kind::GatewayPolicy, "edge/p")["spec"]["targetRef"]["sectionName"] = "own".into();
-    assert_eq!(guards(&mut world), json!([jwt, null, null]));
+    assert_eq!(guards(&mut world), json!(["okta", null, null]));
     assert_eq!(world.of_set("shop/s", "/listeners/0", "Conflicted"), "True ProtocolConflict");
 }
 

@@ -17,14 +17,14 @@ fn entry(world: &mut World) -> Value {
 
 /// Makes the servers refuse the pending change to the gateway's entry.
 fn refuse(world: &mut World) {
-    let key = EntryKey::of(&json!({ "Kind": "api-gateway", "Namespace": "edge", "Name": "gw" }));
+    let key = entry_key(&json!({ "Kind": "api-gateway", "Namespace": "edge", "Name": "gw" }));
     world.snapshot.failures.insert(Target::Entry(key), "refused".to_owned());
 }
 
 fn with_client_ca(mode: &str) -> World {
     let mut world = https(json!({ "certificateRefs": [{ "name": "www" }] }));
     world.secret("edge/www");
-    let encoded = snapshot::text(&world.object(Kind::Secret, "edge/www")["data"]["tls.crt"]);
+    let encoded = text(&world.object(Kind::Secret, "edge/www")["data"]["tls.crt"]);
     let pem = String::from_utf8(STANDARD.decode(encoded).unwrap()).unwrap();
     world.add(Kind::ConfigMap, "edge/ca", Value::Null)["data"]["ca.crt"] = pem.into();
     gateway(&mut world)["spec"]["tls"]["frontend"]["default"]["validation"] =
@@ -35,6 +35,12 @@ fn with_client_ca(mode: &str) -> World {
 fn add_access(world: &mut World, name: &str, access: Value) {
     let spec = json!({ "targetRef": { "kind": "Gateway", "name": "gw" }, "access": access });
     world.add(Kind::GatewayPolicy, name, spec);
+}
+
+/// Access rules as an entry spells them.
+fn stored(access: &Value) -> Value {
+    let entry = json!({ "Kind": "api-gateway", "Listeners": [{ "Access": access }] });
+    encode_entry(&decode_entry(&entry).unwrap())["Listeners"][0]["Access"].take()
 }
 
 fn office() -> Value {
@@ -49,7 +55,7 @@ fn a_class_lists_its_features_in_order_where_the_api_has_the_field() {
         world.settle();
         let listed = items(&world.object(Kind::GatewayClass, "consul")["status"]["supportedFeatures"]);
         assert_eq!(listed.contains(&json!({ "name": "HTTPRoute" })), is_recent);
-        assert!(listed.iter().map(|feature| snapshot::text(&feature["name"])).is_sorted());
+        assert!(listed.iter().map(|feature| text(&feature["name"])).is_sorted());
     }
 }
 
@@ -60,7 +66,7 @@ fn the_protocol_and_the_allowed_kinds_decide_the_supported_kinds() {
         ("HTTP", None, &["GRPCRoute"], &["GRPCRoute"], "True Accepted", "True ResolvedRefs"),
         ("HTTP", None, &["Other", "HTTPRoute"], &["HTTPRoute"], "True Accepted", "False InvalidRouteKinds"),
         ("TLS", Some("Passthrough"), &["TCPRoute"], &[], "True Accepted", "False InvalidRouteKinds"),
-        ("TLS", Some("Terminate"), &[], &[], "False UnsupportedValue", "False InvalidCertificateRef"),
+        ("TLS", Some("Terminate"), &[], &["TLSRoute"], "True Accepted", "False InvalidCertificateRef"),
     ] {
         let mut world = World::new(json!([{
             "name": "l",
@@ -71,17 +77,17 @@ fn the_protocol_and_the_allowed_kinds_decide_the_supported_kinds() {
         }]));
         let status = status(&mut world);
         let kinds = items(&status["listeners"][0]["supportedKinds"]).iter();
-        assert_eq!(Vec::from_iter(kinds.map(|kind| snapshot::text(&kind["kind"]))), supported);
+        assert_eq!(Vec::from_iter(kinds.map(|kind| text(&kind["kind"]))), supported);
         assert_eq!(world.of_gateway("/listeners/0", "Accepted"), accepted);
         assert_eq!(world.of_gateway("/listeners/0", "ResolvedRefs"), resolved);
     }
 }
 
 #[test]
-fn only_an_ip_address_without_a_value_can_be_requested() {
+fn only_an_ip_address_can_be_requested() {
     for (address, expected) in [
         (json!({ "type": "IPAddress" }), "True Accepted"),
-        (json!({ "type": "IPAddress", "value": "192.0.2.1" }), "False UnsupportedAddress"),
+        (json!({ "type": "IPAddress", "value": "192.0.2.1" }), "True Accepted"),
         (json!({ "type": "Hostname" }), "False UnsupportedAddress"),
     ] {
         let mut world = World::http();
@@ -112,7 +118,7 @@ fn the_insecure_fallback_is_reported_while_it_is_set_and_survives_older_servers(
     gateway(&mut world)["spec"]["tls"]["frontend"]["default"]["validation"]["mode"] = "AllowValidOnly".into();
     assert!(!status(&mut world).to_string().contains("Insecure"));
     let tls = &entry(&mut world)["Listeners"][0]["TLS"];
-    assert_eq!(json!([tls["ClientCertificateOptional"], tls["AcceptUntrusted"]]), json!([false, null]));
+    assert_eq!(json!([tls["ClientCertificateOptional"], tls["AcceptUntrusted"]]), json!([null, null]));
     refuse(&mut world);
     assert!(entry(&mut world).is_null());
 }
@@ -133,7 +139,7 @@ fn the_backend_certificate_is_mounted_while_it_may_be_used() {
     let files = world.entries("file-system-certificate").remove(0);
     assert_eq!(entry(&mut world)["BackendCertificate"]["Name"], files["Name"]);
     let pod = &world.object(Kind::Deployment, "edge/gw")["spec"]["template"]["spec"];
-    let directory = snapshot::text(&pod["containers"][0]["volumeMounts"][1]["mountPath"]);
+    let directory = text(&pod["containers"][0]["volumeMounts"][1]["mountPath"]);
     assert_eq!(files["PrivateKey"], format!("{directory}/tls.key"));
 }
 
@@ -151,7 +157,7 @@ fn access_rules_guard_a_listener_or_close_it() {
         let mut world = World::new(json!([{ "name": "l", "port": 80, "protocol": protocol }]));
         add_access(&mut world, "edge/p", access.clone());
         let entry = entry(&mut world);
-        assert_eq!(entry.pointer("/Listeners/0/Access"), is_served.then_some(&access));
+        assert_eq!(entry.pointer("/Listeners/0/Access"), is_served.then_some(&stored(&access)));
         assert_eq!(entry.is_object(), is_served, "{access}");
     }
     let closers: [fn(&mut World); 2] = [refuse, |world| add_access(world, "edge/second", office())];
@@ -167,7 +173,7 @@ fn access_rules_guard_a_listener_or_close_it() {
 #[test]
 fn access_rules_outlive_their_crd_but_not_their_policy() {
     for (crd, expected) in
-        [(Crd::Removed, office()), (Crd::Installed { created: "0000".into() }, Value::Null)]
+        [(Crd::Removed, stored(&office())), (Crd::Installed { created: "0000".into() }, Value::Null)]
     {
         let mut world = World::http();
         add_access(&mut world, "edge/p", office());
@@ -176,4 +182,46 @@ fn access_rules_outlive_their_crd_but_not_their_policy() {
         world.snapshot.crds.insert(Kind::GatewayPolicy, crd);
         assert_eq!(entry(&mut world)["Listeners"][0]["Access"], expected);
     }
+}
+
+/// A Gateway on port 443 with a listener for each hostname and TLS mode.
+fn sharing_a_port(protocol: &str, listeners: [(&str, &str); 2]) -> World {
+    let listeners = listeners.map(|(hostname, mode)| {
+        let tls = json!({ "mode": mode, "certificateRefs": [{ "name": "www" }] });
+        json!({ "name": hostname, "hostname": hostname, "port": 443, "protocol": protocol, "tls": tls })
+    });
+    let mut world = World::new(json!(listeners));
+    world.secret("edge/www");
+    world
+}
+
+fn listed(world: &mut World, field: &str) -> Value {
+    items(&entry(world)["Listeners"]).iter().map(|listener| listener[field].clone()).collect()
+}
+
+#[test]
+fn a_port_terminates_tls_for_some_hostnames_and_passes_it_through_for_others() {
+    let mut world = sharing_a_port("TLS", [("a.test", "Terminate"), ("b.test", "Passthrough")]);
+    world.add(Kind::TLSRoute, "edge/r", json!({ "parentRefs": [{ "name": "gw" }], "rules": to_web() }));
+    assert_eq!(listed(&mut world, "Name"), json!(["port-443", "port-443-terminate"]));
+    let routes = world.entries("tcp-route");
+    let bound = routes.iter().map(|route| json!([route["Parents"][0]["SectionName"], route["ServerNames"]]));
+    assert_eq!(
+        Value::from_iter(bound),
+        json!([["port-443-terminate", ["a.test"]], ["port-443", ["b.test"]]])
+    );
+    refuse(&mut world);
+    assert_eq!(listed(&mut world, "Name"), json!(["port-443"]));
+}
+
+#[test]
+fn the_entry_has_the_hostnames_only_if_the_class_detects_misdirected_requests() {
+    let mut world = sharing_a_port("HTTPS", [("", "Terminate"), ("a.test", "Terminate")]);
+    assert_eq!(listed(&mut world, "Hostname"), json!([""]));
+    world.object(Kind::GatewayClass, "consul")["metadata"]["annotations"] =
+        json!({ "api-gateway.consul.hashicorp.com/detect-misdirected-requests": "true" });
+    assert_eq!(listed(&mut world, "Hostname"), json!(["", "*", "a.test"]));
+    assert!(world.object(Kind::GatewayClass, "consul")["status"].to_string().contains("Misdirected"));
+    refuse(&mut world);
+    assert_eq!(listed(&mut world, "Hostname"), json!([""]));
 }

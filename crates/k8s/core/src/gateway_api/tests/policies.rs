@@ -33,7 +33,7 @@ impl World {
     /// Makes the servers refuse the pending changes to entries of a kind.
     pub(super) fn refuse(&mut self, kind: &str) {
         for change in plan(&self.release, &self.snapshot, "t").changes {
-            if matches!(&change, Change::PutEntry(key, ..) if key.kind == kind) {
+            if matches!(&change, Change::PutEntry(key, ..) if key.kind.as_str() == kind) {
                 self.snapshot.failures.insert(change.target(), "refused".to_owned());
             }
         }
@@ -75,7 +75,7 @@ fn a_redirect_needs_no_backend_and_gets_the_port_of_its_scheme() {
             "filters": [{ "type": "RequestRedirect", "requestRedirect": { "scheme": "https", "path": path } }],
         }));
         let expected = json!({ "Scheme": "https", "Port": port, "PrefixRewrite": "/new/", "Status": 302 });
-        assert_eq!(rule["Filters"]["Redirect"], snapshot::without_nulls(expected));
+        assert_eq!(rule["Filters"]["Redirect"], decode::without_nulls(expected));
         assert!(rule["Services"].is_null());
     }
 }
@@ -166,7 +166,7 @@ fn a_listener_is_served_only_with_its_client_ca() {
     world.object(Kind::Gateway, "edge/gw")["spec"]["tls"]["frontend"]["default"]["validation"] = validation;
     assert_eq!(world.of_gateway("/listeners/0", "ResolvedRefs"), "False InvalidCACertificateRef");
     assert!(world.listeners().is_empty());
-    let encoded = snapshot::text(&world.object(Kind::Secret, "edge/www")["data"]["tls.crt"]);
+    let encoded = text(&world.object(Kind::Secret, "edge/www")["data"]["tls.crt"]);
     let pem = String::from_utf8(STANDARD.decode(encoded).unwrap()).unwrap();
     world.add(Kind::ConfigMap, "edge/ca", Value::Null)["data"]["ca.crt"] = json!(pem);
     assert_eq!(world.listeners()[0]["TLS"]["ClientCA"], pem);
@@ -194,7 +194,7 @@ fn a_gateway_with_external_entries_only_gets_pods() {
     world.object(Kind::Gateway, "edge/gw")["metadata"]["annotations"] =
         json!({ "api-gateway.consul.hashicorp.com/external-entries": "true" });
     let entry = json!({ "Kind": "api-gateway", "Namespace": "edge", "Name": "gw" });
-    world.snapshot.entries.insert(EntryKey::of(&entry), entry.clone());
+    world.snapshot.entries.insert(entry_key(&entry), entry.clone());
     world.add(Kind::TCPRoute, "edge/r", json!({ "parentRefs": [{ "name": "gw" }], "rules": to_web() }));
     assert_eq!(world.of_gateway("", "Accepted"), "True Accepted");
     assert_eq!(Vec::from_iter(world.snapshot.entries.values()), [&entry]);

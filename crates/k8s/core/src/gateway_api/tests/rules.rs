@@ -90,7 +90,9 @@ fn a_listener_switches_to_priorities_after_all_its_routes_and_keeps_them() {
     world.route("edge/r", misordered());
     let switches = |world: &World| {
         let changes = plan(&world.release, &world.snapshot, "t").changes;
-        changes.iter().any(|change| matches!(change, Change::PutEntry(key, ..) if key.kind == "api-gateway"))
+        changes
+            .iter()
+            .any(|change| matches!(change, Change::PutEntry(key, ..) if key.kind.as_str() == "api-gateway"))
     };
     assert!(!switches(&world));
     world.settle();

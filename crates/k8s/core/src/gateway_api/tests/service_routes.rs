@@ -3,7 +3,6 @@
 use super::{
     backends::{INJECTED, of_pod},
     policies::{extension, jwt},
-    snapshot::text,
     *,
 };
 
@@ -176,7 +175,7 @@ fn a_service_without_pods_keeps_its_router() {
 fn somebody_elses_router_is_neither_written_nor_deleted() {
     let mut world = World::mesh();
     let theirs = json!({ "Kind": ROUTER, "Name": "web", "Namespace": "edge", "Routes": [] });
-    world.snapshot.entries.insert(EntryKey::of(&theirs), theirs.clone());
+    world.snapshot.entries.insert(entry_key(&theirs), theirs.clone());
     world.web_route("edge/r", json!([rule("/", "v1")]));
     assert_eq!(world.of_route("edge/r", "Accepted"), "False Conflicted");
     assert_eq!(world.router(), theirs);
@@ -285,4 +284,16 @@ fn a_router_outlives_the_crd_of_its_routes_but_not_its_service() {
         world.snapshot.objects.remove(&key(Kind::Service, "edge/web"));
         assert_eq!(world.router(), Value::Null);
     }
+}
+
+#[test]
+fn a_malformed_route_leaves_its_router_as_it_is() {
+    let mut world = World::mesh();
+    world.service_route(Kind::HTTPRoute, "edge/r", to_web());
+    let before = world.entries(ROUTER);
+    world.object(Kind::HTTPRoute, "edge/r")["spec"]["parentRefs"] = 1.into();
+    assert_eq!(world.of_route("edge/r", "Accepted"), "False UnsupportedValue");
+    assert_eq!(world.entries(ROUTER), before);
+    world.snapshot.objects.remove(&key(Kind::HTTPRoute, "edge/r"));
+    assert_eq!((before.len(), world.entries(ROUTER).len()), (1, 0));
 }

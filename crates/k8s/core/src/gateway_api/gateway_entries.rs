@@ -1,0 +1,146 @@
+//! Makes the `api-gateway` entry of a Gateway, and those of its certificates.
+
+use super::{
+    certificates::Certificate, changes::Desired, entry, gateway::Gateway, keys::EntryKey,
+    listeners::Listener, pod, policies, spec::gateway::Protocol,
+};
+use std::collections::BTreeMap;
+use types::entry::{ApiGateway, ApiGatewayListener, ApiGatewayTls, EntryBody, EntryKind, ResourceReference};
+
+impl Gateway<'_> {
+    /// Adds the entries. The error says why they are not in effect.
+    pub(super) fn write_entries(&self, desired: &mut Desired<'_>) -> Result<(), String> {
+        let key = self.entry_key();
+        if self.has_external_entries() {
+            return desired
+                .snapshot
+                .entries
+                .get(&key)
+                .map(drop)
+                .ok_or_else(|| format!("{key} does not exist"));
+        }
+        // If the servers refuse the entry, the stored one may lack a guard, so guarded listeners are closed.
+        let failure = desired.failure(&key);
+        let is_fallback = failure.is_some();
+        let mut outcome = failure.map_or(Ok(()), Err);
+        // So are those that terminate TLS for TLSRoutes, which older servers refuse beside passthrough.
+        let is_closed =
+            |listener: &Listener<'_>| listener.is_guarded() || listener.section().terminates_tls_routes;
+        let listeners: Vec<_> =
+            self.served().filter(|listener| !(is_fallback && is_closed(listener))).collect();
+        if listeners.is_empty() {
+            return outcome;
+        }
+        let of_listeners = listeners.iter().flat_map(|listener| &listener.certificates);
+        for certificate in of_listeners.chain(self.backend_certificate.iter().flatten()) {
+            outcome = outcome.and(self.write_certificate(certificate, desired));
+        }
+        let body = self.body(&listeners, is_fallback, desired);
+        self.keep_guards(&body, desired)?;
+        let policy = policies::oldest(desired.snapshot, self.key);
+        let sources: Vec<_> = self.sources.iter().cloned().chain(policy).collect();
+        let entry = entry::new(&self.namespace, &self.key.name, EntryBody::ApiGateway(Box::new(body)));
+        let stored = outcome.and(desired.entry(self.key, &sources, entry))?;
+        let no_provider =
+            entry::conditions(stored).iter().find(|condition| condition.reason == "InvalidJWTProviders");
+        no_provider.map_or(Ok(()), |condition| Err(condition.message.to_string()))
+    }
+
+    /// The fallback does without the settings that older servers cannot store.
+    fn body(&self, listeners: &[&Listener<'_>], is_fallback: bool, desired: &Desired<'_>) -> ApiGateway {
+        let mut sections = BTreeMap::<_, Vec<_>>::new();
+        for listener in listeners {
+            sections.entry(listener.section()).or_default().push(*listener);
+        }
+        let mut body = ApiGateway::default();
+        for sharing in sections.values() {
+            let mut merged = self.merged(sharing, desired);
+            merged.tls.accept_untrusted &= !is_fallback;
+            body.listeners.push(merged);
+            if !is_fallback {
+                body.listeners.extend(self.by_hostname(sharing, desired));
+            }
+        }
+        if let Ok(Some(certificate)) = &self.backend_certificate
+            && !is_fallback
+        {
+            body.backend_certificate = Some(self.reference(certificate));
+        }
+        body
+    }
+
+    /// One listener of the entry for those of a section. They have the same settings, and the routes carry their hostnames.
+    fn merged(&self, sharing: &[&Listener<'_>], desired: &Desired<'_>) -> ApiGatewayListener {
+        let first = sharing[0];
+        let protocol = first.entry_protocol();
+        let certificates = sharing.iter().flat_map(|listener| &listener.certificates);
+        let certificates = certificates.map(|certificate| self.reference(certificate)).collect();
+        ApiGatewayListener {
+            name: first.section().name().into(),
+            port: first.container_port.into(),
+            protocol: protocol.into(),
+            route_priorities: protocol == "http" && desired.order.is_enabled(&self.port(first.port)),
+            tls: ApiGatewayTls { certificates, ..first.tls.clone() },
+            ..first.policy.clone().unwrap_or_default()
+        }
+    }
+
+    /// Listeners without routes, which make the gateway compare the SNI of a connection with the host of each request.
+    fn by_hostname(&self, sharing: &[&Listener<'_>], desired: &Desired<'_>) -> Vec<ApiGatewayListener> {
+        let is_enabled = self.config.as_ref().is_ok_and(|config| config.detects_misdirected_requests);
+        if !is_enabled || sharing.len() < 2 || sharing[0].spec.protocol != Protocol::Https {
+            return Vec::new();
+        }
+        let named = sharing.iter().enumerate().map(|(i, listener)| ApiGatewayListener {
+            name: format!("{}-host-{i}", listener.section().name()).into(),
+            hostname: if listener.hostname.is_empty() { "*" } else { listener.hostname }.into(),
+            ..self.merged(&[listener], desired)
+        });
+        named.collect()
+    }
+
+    fn reference(&self, certificate: &Certificate<'_>) -> ResourceReference {
+        entry::reference(EntryKind::FileSystemCertificate, &self.entry_name(&certificate.id))
+    }
+
+    /// Adds the entry of a mounted certificate.
+    fn write_certificate(
+        &self,
+        certificate: &Certificate<'_>,
+        desired: &mut Desired<'_>,
+    ) -> Result<(), String> {
+        let directory = pod::directory(&certificate.id);
+        let files = types::entry::Certificate {
+            certificate: format!("{directory}/tls.crt").into(),
+            private_key: format!("{directory}/tls.key").into(),
+            ..Default::default()
+        };
+        let body = EntryBody::FileSystemCertificate(Box::new(files));
+        let entry = entry::new(&self.namespace, &self.entry_name(&certificate.id), body);
+        desired.entry(self.key, &self.sources, entry).map(drop)
+    }
+
+    /// Fails, and leaves the stored entry and its certificates, if `new` lacks a guard that was deleted with its CRD.
+    fn keep_guards(&self, new: &ApiGateway, desired: &mut Desired<'_>) -> Result<(), String> {
+        let key = self.entry_key();
+        let stored = desired
+            .snapshot
+            .entries
+            .get(&key)
+            .filter(|stored| desired.sources.drops_jwt(stored, &new.listeners));
+        let Some(EntryBody::ApiGateway(stored)) = stored.map(|stored| &stored.body) else { return Ok(()) };
+        let certificates = stored.listeners.iter().flat_map(|listener| &listener.tls.certificates);
+        for certificate in certificates.chain(&stored.backend_certificate) {
+            desired.keep_entry(EntryKey::new(
+                EntryKind::FileSystemCertificate,
+                &self.namespace,
+                &certificate.name,
+            ));
+        }
+        desired.keep_entry(key.clone());
+        Err(format!(
+            "{key} is not updated, because it has a JWT requirement or access rules whose GatewayPolicy was deleted with its CRD; \
+             apply the policy again, or delete the entry to drop them"
+        ))
+    }
+}

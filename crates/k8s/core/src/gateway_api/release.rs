@@ -1,0 +1,215 @@
+//! The settings of the Helm release.
+
+use super::{
+    decode::{decode, without_nulls},
+    spec::{class::Config, meta::Labels},
+};
+use crate::{
+    install::{Install, Login, MeshNamespaces, NamespaceMapping, Servers},
+    sidecar::{CA_BUNDLE_DIR, CA_BUNDLE_KEY, MeshProxy, Settings},
+};
+use k8s_openapi::api::core::v1::LocalObjectReference;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use types::entry::ConfigEntry;
+
+/// The config entry metadata that names the release and cluster that wrote the entry.
+pub const OWNER_META: &str = "k8s-gateway-controller";
+/// Names a release as `namespace/name`. On a GatewayClass, it makes all other releases ignore the class.
+pub(super) const RELEASE_ANNOTATION: &str = "gateway.consul.hashicorp.com/release";
+const CLASS_SECTION: &str = "connectInject.apiGateway.managedGatewayClass";
+
+/// The chart's settings for routes whose parent is a Service.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct MeshRoutes {
+    /// Whether the release serves them.
+    pub enabled: bool,
+    /// Whether it also serves those outside the Service's namespace.
+    pub consumer_routes: bool,
+}
+
+impl MeshRoutes {
+    /// The path of the chart value.
+    pub const SECTION: &str = "connectInject.apiGateway.meshRoutes";
+}
+
+/// The value of [`OWNER_META`] in the entries of a release.
+pub fn owner(install: &Install, cluster: &str) -> String {
+    format!("{cluster}/{}/{}", install.namespace, install.release)
+}
+
+/// What the translation needs to know about the Helm release.
+#[derive(Debug)]
+pub struct Release {
+    pub(super) name: String,
+    pub(super) owner: String,
+    pub(super) partition: String,
+    pub(super) namespaces: NamespaceMapping,
+    pub(super) image: String,
+    pub(super) image_pull_policy: String,
+    pub(super) image_pull_secrets: Vec<LocalObjectReference>,
+    /// The labels of all the release's objects.
+    pub(super) labels: Labels,
+    pub(super) is_openshift: bool,
+    /// The settings that all gateway pods share.
+    pub(super) sidecar: Settings,
+    /// The ConfigMap with the servers' CA bundle. The pod template has no certificate, so a new CA replaces no pod.
+    pub(super) ca_bundle: Option<String>,
+    pub(super) mesh_namespaces: MeshNamespaces,
+    pub(super) mesh_routes: MeshRoutes,
+    /// The `spec` of the managed GatewayClassConfig, as it is written.
+    pub(super) managed_spec: Value,
+    /// The same, decoded.
+    pub(super) managed_config: Config,
+}
+
+impl Release {
+    /// `cluster` tells this cluster from others with the same servers. `parse_yaml` reads the chart's text blocks.
+    ///
+    /// # Errors
+    /// A chart value is invalid. The message names it.
+    pub fn new(
+        install: &Install,
+        cluster: &str,
+        parse_yaml: &dyn Fn(&str) -> Result<Value, String>,
+    ) -> Result<Self, String> {
+        let managed_spec = managed_spec(install, parse_yaml)?;
+        let invalid = |why: String| format!("chart value {CLASS_SECTION}: {why}");
+        let managed_config: Config = decode(&managed_spec).map_err(|e| invalid(e.to_string()))?;
+        managed_config.check().map_err(invalid)?;
+        let custom = Some(install.section::<String>("connectInject.overrideAuthMethodName")?);
+        let standard = install.login.as_ref().map(|_| install.pod_auth_method());
+        let login = custom.filter(|name| !name.is_empty()).or(standard).map(|method| Login {
+            method,
+            datacenter: None,
+            namespace: match &install.namespaces {
+                NamespaceMapping::Single(name) => Some(name.clone()),
+                NamespaceMapping::Off | NamespaceMapping::Mirror { .. } => None,
+            },
+        });
+        let name = format!("{}/{}", install.namespace, install.release);
+        let ca_bundle = install.servers.ca_path().map(|_| install.ca_bundle_name());
+        Ok(Self {
+            owner: owner(install, cluster),
+            name,
+            partition: install.partition.clone(),
+            namespaces: install.namespaces.clone(),
+            image: install.image.clone(),
+            image_pull_policy: install.image_pull_policy.clone(),
+            image_pull_secrets: install.section("global.imagePullSecrets")?,
+            labels: extra_labels(install, parse_yaml)?,
+            is_openshift: install.section("global.openshift.enabled")?,
+            sidecar: Settings {
+                servers: Servers {
+                    ca_file: ca_bundle.as_ref().map(|_| format!("{CA_BUNDLE_DIR}/{CA_BUNDLE_KEY}")),
+                    ..install.servers.clone()
+                },
+                partition: install.partition.clone(),
+                login,
+                log: install.log.clone(),
+                mesh_proxy: install.section(MeshProxy::VALUE)?,
+                ..Settings::default()
+            },
+            ca_bundle,
+            mesh_namespaces: install.section("connectInject")?,
+            mesh_routes: install.section(MeshRoutes::SECTION)?,
+            managed_spec,
+            managed_config,
+        })
+    }
+
+    pub(super) fn owns(&self, entry: &ConfigEntry) -> bool {
+        entry.meta.get(OWNER_META).is_some_and(|owner| *owner == self.owner)
+    }
+}
+
+/// A map or YAML text. Only Helm can render a template, so lines with one are left out.
+fn extra_labels(
+    install: &Install,
+    parse_yaml: &dyn Fn(&str) -> Result<Value, String>,
+) -> Result<Labels, String> {
+    const PATH: &str = "global.extraLabels";
+    let map = match install.section(PATH)? {
+        Value::String(text) => {
+            let plain: Vec<_> =
+                text.lines().filter(|line| !line.trim().is_empty() && !line.contains("{{")).collect();
+            if plain.is_empty() {
+                return Ok(Labels::new());
+            }
+            parse_yaml(&plain.join("\n")).map_err(|e| format!("chart value {PATH}: {e}"))?
+        }
+        other => other,
+    };
+    let given = map.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null());
+    Ok(given
+        .map(|(name, value)| (name.clone(), value.as_str().map_or_else(|| value.to_string(), str::to_owned)))
+        .collect())
+}
+
+/// The chart's `managedGatewayClass`. Each `Value` may be YAML text, and is checked as a part of [`Config`].
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct ClassValues {
+    service_type: Option<String>,
+    node_selector: Value,
+    tolerations: Value,
+    resources: Value,
+    map_privileged_container_ports: Option<u16>,
+    metrics: MetricsValues,
+    deployment: InstanceValues,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct MetricsValues {
+    /// A boolean, or `-` for the global setting.
+    enabled: Value,
+    port: Value,
+    path: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct InstanceValues {
+    default_instances: Option<u32>,
+    min_instances: Option<u32>,
+    max_instances: Option<u32>,
+}
+
+/// Only the values that are set appear, so that the CRD's defaults apply to the others.
+fn managed_spec(
+    install: &Install,
+    parse_yaml: &dyn Fn(&str) -> Result<Value, String>,
+) -> Result<Value, String> {
+    const ANNOTATIONS: &str = "copyAnnotations.service.annotations";
+    let values = decode::<Option<ClassValues>>(&install.section(CLASS_SECTION)?);
+    let values = values.map_err(|e| format!("chart value {CLASS_SECTION}: {e}"))?.unwrap_or_default();
+    let annotations = install.section(&format!("{CLASS_SECTION}.{ANNOTATIONS}"))?;
+    let block = |path: &str, value: Value| match value {
+        Value::String(text) => {
+            parse_yaml(&text).map_err(|e| format!("chart value {CLASS_SECTION}.{path}: {e}"))
+        }
+        other => Ok(other),
+    };
+    let metrics_by_default = install.section("global.metrics.enabled") == Ok(true)
+        && install.section("global.metrics.enableGatewayMetrics") != Ok(Some(false));
+    Ok(without_nulls(json!({
+        "serviceType": values.service_type,
+        "nodeSelector": block("nodeSelector", values.node_selector)?,
+        "tolerations": block("tolerations", values.tolerations)?,
+        "copyAnnotations": { "service": block(ANNOTATIONS, annotations)? },
+        "mapPrivilegedContainerPorts": values.map_privileged_container_ports,
+        "metrics": {
+            "enabled": values.metrics.enabled.as_bool().unwrap_or(metrics_by_default),
+            "port": block("metrics.port", values.metrics.port)?,
+            "path": values.metrics.path,
+        },
+        "deployment": {
+            "defaultInstances": values.deployment.default_instances,
+            "minInstances": values.deployment.min_instances,
+            "maxInstances": values.deployment.max_instances,
+            "resources": block("resources", values.resources)?,
+        },
+    })))
+}
