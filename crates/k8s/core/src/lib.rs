@@ -12,6 +12,7 @@ pub mod inject;
 pub mod install;
 #[cfg(test)]
 mod model;
+mod quantity;
 pub mod registration;
 pub mod resources;
 pub mod setup;

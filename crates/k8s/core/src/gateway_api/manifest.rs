@@ -1,5 +1,6 @@
 //! The JSON form in which objects are applied, and its comparison with what the API server has stored.
 
+use crate::quantity::amount;
 use k8s_openapi::{Metadata, apimachinery::pkg::apis::meta::v1::ObjectMeta};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -48,14 +49,4 @@ pub(super) fn contains(found: &Value, wanted: &Value) -> bool {
 fn is_same_quantity(found: &Value, wanted: &Value) -> bool {
     let amounts = found.as_str().and_then(amount).zip(wanted.as_str().and_then(amount));
     amounts.map_or(found == wanted, |(found, wanted)| (found - wanted).abs() < 0.000_99)
-}
-
-fn amount(quantity: &str) -> Option<f64> {
-    const DECIMAL: [&str; 10] = ["n", "u", "m", "", "k", "M", "G", "T", "P", "E"];
-    const BINARY: [&str; 6] = ["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
-    let number = quantity.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let decimal = DECIMAL.into_iter().zip((-3..).map(|power| 1000_f64.powi(power)));
-    let binary = BINARY.into_iter().zip((1..).map(|power| 1024_f64.powi(power)));
-    let (_, factor) = decimal.chain(binary).find(|(suffix, _)| *suffix == &quantity[number.len()..])?;
-    Some(number.parse::<f64>().ok()? * factor)
 }

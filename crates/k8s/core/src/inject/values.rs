@@ -114,26 +114,6 @@ pub(super) struct Resources {
 #[serde(try_from = "Value")]
 pub(super) struct Quantity(pub(super) String);
 
-/// Each suffix of a quantity, with its base and exponent.
-const SUFFIXES: [(&str, f64, i32); 16] = [
-    ("", 10.0, 0),
-    ("Ki", 2.0, 10),
-    ("Mi", 2.0, 20),
-    ("Gi", 2.0, 30),
-    ("Ti", 2.0, 40),
-    ("Pi", 2.0, 50),
-    ("Ei", 2.0, 60),
-    ("n", 10.0, -9),
-    ("u", 10.0, -6),
-    ("m", 10.0, -3),
-    ("k", 10.0, 3),
-    ("M", 10.0, 6),
-    ("G", 10.0, 9),
-    ("T", 10.0, 12),
-    ("P", 10.0, 15),
-    ("E", 10.0, 18),
-];
-
 impl Quantity {
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let quantity = Some(Self(text.to_owned())).filter(|quantity| quantity.amount().is_some());
@@ -142,14 +122,7 @@ impl Quantity {
 
     /// The approximate value.
     pub(super) fn amount(&self) -> Option<f64> {
-        let text = &self.0;
-        let (number, suffix) =
-            text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
-        let (base, exponent) = match SUFFIXES.iter().find(|(known, ..)| *known == suffix) {
-            Some(&(_, base, exponent)) => (base, exponent),
-            None => (10.0, suffix.strip_prefix(['e', 'E'])?.parse::<i8>().ok()?.into()),
-        };
-        Some(number.parse::<f64>().ok()? * base.powi(exponent))
+        crate::quantity::amount(&self.0)
     }
 }
 
