@@ -14,7 +14,7 @@ use syn::{
 };
 
 /// The number of such functions in the workspace. It may only fall.
-const FUNCTIONS_MAX: usize = 83;
+const FUNCTIONS_MAX: usize = 79;
 
 /// Checks the crates of the workspace.
 ///

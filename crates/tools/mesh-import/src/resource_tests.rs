@@ -2,12 +2,12 @@
 
 use crate::{Format, Import, InputFile, Options, Source};
 use k8s_core::{
-    gateway_api::{self, Change, EntryKey, Key, Kind, Release, Snapshot},
+    gateway_api::{self, Change, Key, Kind, Object, Release, Snapshot},
     install::{Install, NamespaceMapping},
     resources::{self, Resource},
 };
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use types::entry::{ConfigEntry, EntryBody};
 
 const EDGE: &str = "
@@ -44,12 +44,13 @@ fn install() -> Install {
     Install { partition: "default".into(), namespaces, values: json!({}), ..Install::default() }
 }
 
-/// A cluster with these objects, after the gateway controller has settled.
-fn settled(objects: &[Value]) -> Snapshot {
+/// The objects and entries of a cluster with these objects, after the gateway controller has settled.
+fn settled(objects: &[Value]) -> (BTreeMap<Key, Value>, Vec<ConfigEntry>) {
     let release =
         Release::new(&install(), "cluster", &|text| serde_json::from_str(text).map_err(|e| e.to_string()))
             .unwrap();
     let mut snapshot = Snapshot { served: Kind::ALL.into(), ..Snapshot::default() };
+    let mut stored = BTreeMap::new();
     for object in objects {
         let Some(kind) = Kind::ALL.into_iter().find(|kind| object["kind"] == kind.to_string()) else {
             continue;
@@ -57,26 +58,31 @@ fn settled(objects: &[Value]) -> Snapshot {
         let mut object = object.clone();
         let namespace = object["metadata"]["namespace"].as_str().unwrap_or("default").to_owned();
         object["metadata"]["namespace"] = json!(namespace);
-        snapshot.objects.insert(Key::of(kind, &object), object);
+        stored.insert(Key::new(kind, &namespace, object["metadata"]["name"].as_str().unwrap()), object);
+        let key = Key::new(Kind::Namespace, "", &namespace);
         let namespace = json!({ "metadata": { "name": namespace, "labels": { "kubernetes.io/metadata.name": namespace } } });
-        snapshot.objects.insert(Key::of(Kind::Namespace, &namespace), namespace);
+        stored.insert(key, namespace);
     }
     for _ in 0..3 {
+        let decoded = stored.iter().map(|(key, object)| Object::decode(key.clone(), object.clone()));
+        snapshot.objects = decoded.map(|object| (object.key.clone(), object.into())).collect();
         let plan = gateway_api::plan(&release, &snapshot, "now");
         for change in plan.changes {
             match change {
                 Change::Create(key, object) | Change::Update(key, object) => {
-                    drop(snapshot.objects.insert(key, object));
+                    stored.insert(key, object);
                 }
-                Change::PutEntry(key, entry, _) => drop(snapshot.entries.insert(key, entry)),
+                Change::PutEntry(key, entry, _) => drop(snapshot.entries.insert(key, *entry)),
                 Change::Delete(..) | Change::DeleteEntry(..) => {}
             }
         }
         for (key, patch) in plan.statuses {
-            snapshot.objects.get_mut(&key).unwrap()["status"] = patch["status"].clone();
+            stored.get_mut(&key).unwrap()["status"] = patch["status"].clone();
         }
     }
-    snapshot
+    let written =
+        snapshot.entries.values().map(|entry| entries::read(&gateway_api::encode_entry(entry)).unwrap());
+    (stored, written.collect())
 }
 
 /// What gateways expose: each listener's port and protection, and the services behind routes.
@@ -147,8 +153,8 @@ fn round_trip(source: Source, input: &str) -> Import {
         documents.iter().for_each(|document| assert_prunable(source, document));
         objects.extend(documents);
     }
-    let snapshot = settled(&objects);
-    for (key, object) in &snapshot.objects {
+    let (stored, written) = settled(&objects);
+    for (key, object) in &stored {
         let status = &object["status"];
         let parts = ["listeners", "parents"]
             .iter()
@@ -161,9 +167,6 @@ fn round_trip(source: Source, input: &str) -> Import {
             assert!(!refused, "{key}: {condition}");
         }
     }
-    let is_gateway = |(key, _): &(&EntryKey, &Value)| key.kind != "service-defaults";
-    let written: Vec<_> =
-        snapshot.entries.iter().filter(is_gateway).map(|(_, entry)| entries::read(entry).unwrap()).collect();
     assert_eq!(exposed(written.iter()), exposed(import.entries.iter().map(|imported| &imported.entry)));
     import
 }
