@@ -186,6 +186,7 @@ Names and settings that several templates derive from the values, as JSON:
 {{- end -}}
 {{/* The agents' settings stay out: extraConfig may hold secrets, and a change must not restart the controller. */}}
 {{- $values := omit $v "server" "client" "ui" -}}
+{{- $_ := set $values.global "extraLabels" (include "consul.merged" (dict "root" $ "values" (list $g.extraLabels)) | fromJson) -}}
 {{- $_ := set $values "server" (pick $v.server "enabled") -}}
 {{- $_ := set $values "client" (pick $v.client "enabled") -}}
 {{- set $install "values" $values | toPrettyJson -}}
