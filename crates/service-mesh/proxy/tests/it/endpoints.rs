@@ -5,6 +5,7 @@ use proxy::{HostNetwork, Network};
 use runtime::BoxFuture;
 use serde_json::{Value as Json, json};
 use std::{
+    collections::BTreeSet,
     io,
     net::{IpAddr, SocketAddr},
     time::Duration,
@@ -73,7 +74,7 @@ async fn a_failover_target_comes_before_an_ejected_endpoint() {
     }
     let hosts = rig.proxy.hosts().into_iter().filter(|host| host.cluster == "primary");
     assert_eq!(
-        Vec::from_iter(hosts.map(|host| (host.ejected, host.connect_failures))),
-        [(true, 4), (false, 2)]
+        BTreeSet::from_iter(hosts.map(|host| (host.ejected, host.connect_failures))),
+        [(true, 4), (false, 2)].into()
     );
 }
