@@ -27,6 +27,8 @@ impl Agent {
         let mut command = Command::new("dig");
         // Not what stands in somebody's .digrc.
         command.args(["-r", "@127.0.0.1", "-p", &self.dns.to_string(), "+time=20", "+tries=2"]);
+        // Both use SO_REUSEPORT, so on the server's address dig could draw the server's port and read its own query.
+        command.args(["-b", "127.0.0.2"]);
         let ran = command.args(arguments.split_whitespace()).output()?;
         let text = String::from_utf8(ran.stdout)?;
         ensure!(ran.status.success(), "dig {arguments}: {text}");
