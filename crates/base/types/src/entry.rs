@@ -218,6 +218,9 @@ impl ConfigEntry {
     }
     /// Lowest format that a server must understand to have it, apart from the tagged fields that [`crate::codec::needs`] finds.
     pub fn format(&self) -> u8 {
+        if let Some(format) = self.enforcing_format() {
+            return format;
+        }
         if self.is_for_all_namespaces() {
             return 4;
         }

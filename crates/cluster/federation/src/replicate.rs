@@ -93,12 +93,14 @@ fn entries(local: &[Arc<ConfigEntry>], remote: &[Arc<ConfigEntry>]) -> Vec<Comma
     let (set_last, set): (Vec<_>, Vec<_>) =
         set.into_iter().partition(|e| stands_in(&(e.tenancy.clone(), e.key())));
     let (delete_last, delete) = delete.into_iter().partition(stands_in);
-    // Request limits go last and alone: while an older server makes the leader refuse them, the others still replicate.
-    let (limits, set) = set.into_iter().partition(|e| e.kind() == EntryKind::RequestLimit);
+    // These go last and alone: while an older server makes the leader refuse them, the others still replicate.
+    let (limits, set): (_, Vec<_>) = set.into_iter().partition(|e| e.kind() == EntryKind::RequestLimit);
+    let (gateways, set) = set.into_iter().partition(|e| e.enforcing_format().is_some());
     let command = |set, delete| Command::ReplicateConfigEntries { set, delete };
     let mut commands = batches(set, delete, command);
     commands.extend(batches(limits, Vec::new(), command));
     commands.extend(batches([wildcards, set_last].concat(), delete_last, command));
+    commands.extend(batches(gateways, Vec::new(), command));
     commands
 }
 
@@ -220,6 +222,16 @@ mod tests {
         let entries = [entry(EntryKind::RequestLimit, "global"), entry(EntryKind::ServiceDefaults, "web")];
         let plan = super::entries(&[], &entries.map(Arc::new));
         assert_eq!(plan.iter().map(|command| command.facts().format).collect::<Vec<_>>(), [1, 3]);
+    }
+
+    #[test]
+    fn a_gateway_with_a_mixed_port_is_replicated_after_what_older_servers_accept() {
+        let mut gateway = entry(EntryKind::ApiGateway, "edge");
+        let types::entry::EntryBody::ApiGateway(body) = &mut gateway.body else { panic!() };
+        body.listeners = vec![Default::default(); 2];
+        body.listeners[1].hostname = "a.test".into();
+        let plan = entries(&[], &[gateway, entry(EntryKind::ServiceDefaults, "web")].map(Arc::new));
+        assert_eq!(plan.iter().map(|command| command.facts().format).collect::<Vec<_>>(), [1, 5]);
     }
 
     #[test]

@@ -372,11 +372,18 @@ fn reassemble(frame: Frame, link: &Link, incoming: &mut Incoming) -> Result<Opti
 
 /// Encodes an answer for an agent of format `reader`.
 fn encode_answer(mut answer: Answer, reader: u8) -> Bytes {
-    let mut encoded = codec::encode(&answer);
-    if encoded.as_ref().is_ok_and(|bytes| of_message(bytes) >= TAGGED) {
-        if let Ok(Response::Query(found)) = &mut answer {
+    let restrict = |answer: &mut Answer| {
+        if let Ok(Response::Query(found)) = answer {
             found.result.restrict_for(reader);
         }
+    };
+    // An older agent can also misread an entry without tagged fields.
+    if reader < types::format::FORMAT {
+        restrict(&mut answer);
+    }
+    let mut encoded = codec::encode(&answer);
+    if encoded.as_ref().is_ok_and(|bytes| of_message(bytes) >= TAGGED) {
+        restrict(&mut answer);
         encoded = codec::encode_for(reader, &answer);
     }
     let refuse = |why: Str| encode_answer(Err(RequestError::Refused(why)), reader);

@@ -3,10 +3,10 @@
 use super::{ConfigEntry, DirectResponse, EntryBody, HttpRule, IntentionSource, ServiceIntentions};
 use crate::{
     codec,
-    format::TAGGED,
+    format::{FIRST, TAGGED},
     names::{ANY, Str},
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The `Meta` key that marks a restricted entry. It exceeds the limit on keys, so no release accepts the entry in a write.
 const RESTRICTED_KEY: &str = "praetor: this entry is shown without the fields of a later release. Upgrade the agent, or send the \
@@ -23,16 +23,29 @@ impl ConfigEntry {
         self.meta.insert(Str::new_static(RESTRICTED_KEY), format!("format {format}").into());
     }
 
+    /// The first format that enforces the entry, if earlier ones decode it but would admit other callers. They serve a port with the
+    /// settings of one listener, so they could skip the `ClientCA` of another.
+    pub fn enforcing_format(&self) -> Option<u8> {
+        let EntryBody::ApiGateway(body) = &self.body else { return None };
+        let mut ports = BTreeMap::new();
+        let is_mixed = body.listeners.iter().any(|listener| {
+            let selector = (&listener.hostname, listener.tls.passthrough);
+            *ports.entry(listener.port).or_insert(selector) != selector
+        });
+        is_mixed.then_some(5)
+    }
+
     /// The form for an agent of format `reader`: without the fields that it cannot hold, and admitting nobody if one of them is
     /// critical. `None` if the agent can have the entry as it is, or if the kind has no such form.
     pub fn restricted_for(&self, reader: u8) -> Option<Self> {
         let needs = codec::needs(self);
-        let is_critical = needs.withheld_from(reader).is_some();
+        let enforcing = self.enforcing_format().unwrap_or(FIRST);
+        let is_critical = needs.withheld_from(reader).is_some() || reader < enforcing;
         if !is_critical && (needs.format < TAGGED || reader >= TAGGED) {
             return None;
         }
         let mut restricted = codec::without_newer(reader, self).ok()?;
-        restricted.mark_restricted(needs.format);
+        restricted.mark_restricted(needs.format.max(enforcing));
         (!is_critical || restricted.close()).then_some(restricted)
     }
 

@@ -5,7 +5,7 @@ use ::types::{
     Tenancy,
     codec::{self, Unknown},
     command::Command,
-    entry::{ConfigEntry, EntryKind},
+    entry::{ConfigEntry, EntryBody, EntryKind},
     format::FORMAT,
     query::{IntentionsAbout, Query, QueryOptions, QueryResult},
 };
@@ -239,5 +239,39 @@ fn an_older_agent_gets_the_intentions_for_all_namespaces_in_its_own() -> Result<
     ensure!(entry.format() == 1 && entry.is_restricted(), "{entry:?}");
     assert_eq!(query(server, Some(FORMAT), single)?.1, QueryResult::ConfigEntry(None));
     assert_eq!(formats(server)?["Required"], 4);
+    Ok(())
+}
+
+#[test]
+fn an_older_agent_closes_a_gateway_whose_listeners_differ_on_one_port() -> Result<()> {
+    let cluster = started()?;
+    let server = &cluster.nodes[0];
+    let terminate = json!({ "Certificates": [{ "Name": "edge" }] });
+    let pass = json!({ "Passthrough": true });
+    let asked =
+        Query::ConfigEntry { tenancy: Tenancy::default(), kind: EntryKind::ApiGateway, name: "edge".into() };
+    for (protocol, port, hostname, tls, is_mixed) in [
+        ("http", 443, "", &terminate, false),
+        ("http", 444, "b.test", &terminate, false),
+        ("http", 443, "b.test", &terminate, true),
+        ("tcp", 444, "", &pass, false),
+        ("tcp", 443, "", &pass, true),
+    ] {
+        let entry = json!({ "Kind": "api-gateway", "Name": "edge", "Listeners": [
+            { "Name": "a", "Protocol": protocol, "Port": 443, "TLS": terminate },
+            { "Name": "b", "Protocol": protocol, "Port": port, "TLS": tls, "Hostname": hostname },
+        ] });
+        let answer = server.call("PUT", "/v1/config", &entry.to_string());
+        ensure!(answer.status == 200, "{answer:?}");
+        assert_eq!(formats(server)?["Required"] == 5, is_mixed, "{entry}");
+        for reader in 3..=FORMAT {
+            let (_, QueryResult::ConfigEntry(Some(read))) = query(server, Some(reader), asked.clone())?
+            else {
+                bail!("no entry")
+            };
+            let EntryBody::ApiGateway(body) = &read.body else { bail!("{read:?}") };
+            assert_eq!(body.listeners.is_empty(), is_mixed && reader < 5, "format {reader}: {entry}");
+        }
+    }
     Ok(())
 }
