@@ -9,6 +9,7 @@ use k8s_core::diagnosis::envoy;
 use k8s_openapi::api::core::v1::Pod;
 use kube::{Api, ResourceExt as _};
 use serde_json::Value;
+use std::collections::BTreeSet;
 
 const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
@@ -26,6 +27,13 @@ impl Admin<'_> {
         let mut dump = serde_json::from_str(&body).context("decoding the proxy's configuration")?;
         envoy::redact(&mut dump);
         Ok(dump)
+    }
+
+    /// The ports of the listeners that carry traffic.
+    pub(super) async fn listener_ports(&self) -> Result<BTreeSet<u16>> {
+        let summary = envoy::Summary::new(&self.config_dump().await?);
+        ensure!(summary.skipped == 0, "parts of the proxy's configuration cannot be decoded");
+        Ok(summary.listener_ports())
     }
 
     pub(super) async fn request(&self, method: Method, path: &str) -> Result<String> {

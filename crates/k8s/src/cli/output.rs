@@ -19,6 +19,11 @@ pub(super) fn print(text: &str) -> Result<()> {
     }
 }
 
+/// Writes to standard error, so that the output can still be parsed.
+pub(super) fn warn(text: &str) {
+    let _closed = writeln!(std::io::stderr(), "Warning: {}", text.replace(char::is_control, " "));
+}
+
 pub(super) fn print_json(value: &serde_json::Value) -> Result<()> {
     print(&serde_json::to_string_pretty(value)?)
 }

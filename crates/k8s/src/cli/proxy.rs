@@ -3,7 +3,7 @@
 use super::{
     admin::Admin,
     cluster::{self, Cluster, PODS},
-    output::{Format, print, print_json, table},
+    output::{Format, print, print_json, table, warn},
 };
 use anyhow::{Context as _, Result, ensure};
 use http::Method;
@@ -218,6 +218,12 @@ async fn read(cluster: &Cluster, namespace: &str, args: &Read) -> Result<()> {
         let dump = Admin { cluster, pod: &pod, port }.config_dump().await?;
         let mut summary = Summary::new(&dump);
         summary.retain(&filter);
+        if summary.skipped > 0 && args.output != ReadFormat::Raw {
+            warn(&format!(
+                "{} parts of the configuration of {proxy} cannot be decoded and are left out; use -output raw to see them",
+                summary.skipped
+            ));
+        }
         match args.output {
             ReadFormat::Raw => drop(documents.insert(proxy, dump)),
             ReadFormat::Json => {

@@ -12,7 +12,6 @@ use futures_util::future::{join_all, try_join_all};
 use k8s_core::{
     diagnosis::{
         Finding, Log, Severity,
-        envoy::Summary,
         objects::PodOwner,
         pods::{self, Diagnoser},
         release::{self, Component},
@@ -290,8 +289,8 @@ impl Inspection<'_> {
                 .list(Kind(CORE, "services"), namespace.as_deref(), ListParams::default())
                 .await?;
             let mut listeners =
-                match (Admin { cluster: self.cluster, pod, port: ADMIN_PORT }).config_dump().await {
-                    Ok(dump) => Summary::new(&dump).listener_ports(),
+                match (Admin { cluster: self.cluster, pod, port: ADMIN_PORT }).listener_ports().await {
+                    Ok(ports) => ports,
                     Err(error) => {
                         findings.push(release::unknown_listeners(pod, &format!("{error:#}")));
                         Default::default()

@@ -23,6 +23,9 @@ pub struct Summary {
     pub routes: Vec<Route>,
     /// The names of its secrets.
     pub secrets: Vec<Secret>,
+    /// How many parts of the dump could not be decoded.
+    #[serde(skip)]
+    pub skipped: usize,
 }
 
 /// A cluster.
@@ -136,10 +139,11 @@ pub struct Filter {
 }
 
 impl Summary {
-    /// Reads a config dump. Whatever it does not understand is left out.
+    /// Reads a config dump. Whatever it does not understand is left out and counted.
     pub fn new(dump: &Value) -> Self {
         let mut summary = Self::default();
-        for part in Dump::deserialize(dump).unwrap_or_default().configs {
+        let Ok(Dump { configs }) = Dump::deserialize(dump) else { return Self { skipped: 1, ..summary } };
+        for part in decoded([configs], &mut summary.skipped) {
             summary.add(part);
         }
         let mut addresses = HashMap::<_, Vec<_>>::new();
@@ -153,13 +157,16 @@ impl Summary {
     }
 
     fn add(&mut self, part: dump::Part) {
-        let assignments = decoded([part.static_endpoint_configs, part.dynamic_endpoint_configs]);
+        let assignments =
+            decoded([part.static_endpoint_configs, part.dynamic_endpoint_configs], &mut self.skipped);
         self.endpoints.extend(assignments.flat_map(|entry| endpoints(entry.endpoint_config)));
         let clusters = [part.static_clusters, part.dynamic_active_clusters, part.dynamic_warming_clusters];
-        self.clusters.extend(decoded(clusters).map(cluster));
-        self.listeners.extend(decoded([part.static_listeners]).map(|state| listener(state, None)));
-        self.listeners.extend(decoded([part.dynamic_listeners]).filter_map(dynamic_listener));
-        for entry in decoded([part.static_route_configs, part.dynamic_route_configs]) {
+        self.clusters.extend(decoded(clusters, &mut self.skipped).map(cluster));
+        self.listeners
+            .extend(decoded([part.static_listeners], &mut self.skipped).map(|state| listener(state, None)));
+        self.listeners
+            .extend(decoded([part.dynamic_listeners], &mut self.skipped).filter_map(dynamic_listener));
+        for entry in decoded([part.static_route_configs, part.dynamic_route_configs], &mut self.skipped) {
             for host in &entry.route_config.virtual_hosts {
                 self.routes.extend(host.routes.iter().map(|one| route(&entry.route_config, host, one)));
             }
@@ -170,11 +177,13 @@ impl Summary {
             (part.dynamic_warming_secrets, "warming"),
         ];
         for (entries, status) in secrets {
-            for dump::SecretEntry { name, last_updated } in decoded([entries]) {
+            for dump::SecretEntry { name, last_updated } in decoded([entries], &mut self.skipped) {
                 self.secrets.push(Secret { name, status, last_updated });
             }
         }
-        plans::add(self, decoded([part.plans]), decoded([part.rejected]));
+        let plans = decoded([part.plans], &mut self.skipped);
+        let rejected = decoded([part.rejected], &mut self.skipped);
+        plans::add(self, plans, rejected);
     }
 
     /// Keeps what matches the filter.
@@ -338,6 +347,15 @@ mod tests {
             json!([{ "listener": 1 }, { "listener": { "filter_chains": [{ "filters": filters }] } }]);
         let summary = Summary::new(&json!({ "configs": [{ "static_listeners": listeners }] }));
         assert_eq!(summary.listeners[0].filter_chains[0].filters, ["custom", "tcp_proxy -> db"]);
+        assert_eq!(summary.skipped, 1);
+    }
+
+    #[test]
+    fn a_dump_that_cannot_be_decoded_differs_from_an_empty_one() {
+        assert_eq!(Summary::new(&json!({ "configs": [{}] })).skipped, 0);
+        for dump in [json!({}), json!({ "configs": 1 }), json!({ "configs": [{ "plans": 1 }] })] {
+            assert_eq!(Summary::new(&dump).skipped, 1, "{dump}");
+        }
     }
 
     #[test]

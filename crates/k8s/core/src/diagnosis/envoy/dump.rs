@@ -16,15 +16,18 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for Lenient<T> {
 
 type Entries<T> = Vec<Lenient<T>>;
 
-/// The entries of these lists that could be decoded.
-pub(super) fn decoded<T, const N: usize>(lists: [Entries<T>; N]) -> impl Iterator<Item = T> {
+/// The entries of these lists that could be decoded. The others are added to `skipped`.
+pub(super) fn decoded<T, const N: usize>(
+    lists: [Entries<T>; N],
+    skipped: &mut usize,
+) -> impl Iterator<Item = T> + use<T, N> {
+    *skipped += lists.iter().flatten().filter(|entry| entry.0.is_none()).count();
     lists.into_iter().flatten().filter_map(|entry| entry.0)
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
+#[derive(Deserialize)]
 pub(super) struct Dump {
-    pub(super) configs: Vec<Part>,
+    pub(super) configs: Entries<Part>,
 }
 
 /// Envoy has one part for each type of resource. The built-in proxy has one, with `plans` and `rejected`.
