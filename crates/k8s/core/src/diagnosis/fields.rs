@@ -26,7 +26,7 @@ pub(super) fn changed(pod: &Pod, is_redirected: &dyn Fn(u16) -> bool) -> Vec<Fin
             fields.waiting_init_containers();
         }
         for container in pods::containers(pod).filter(|container| is_own_container(container)) {
-            fields.user(container, redirect);
+            fields.user(container, running_user(pod, container), redirect);
             fields.host_ports(container, is_redirected);
         }
     }
@@ -83,16 +83,16 @@ impl Fields<'_> {
         }
     }
 
-    fn user(&mut self, container: &Container, redirect: &Redirect) {
+    fn user(&mut self, container: &Container, running: Option<i64>, redirect: &Redirect) {
         let of_pod = self.spec.security_context.as_ref().and_then(|context| context.run_as_user);
         let own = container.security_context.as_ref().and_then(|context| context.run_as_user);
         let is_reserved = |user: &i64| [UID, INIT_UID].map(i64::from).contains(user);
-        if let Some(user) = own.or(of_pod).filter(is_reserved)
+        if let Some(user) = own.or(of_pod).or(running).filter(is_reserved)
             && !redirect.exclude_uids.contains(&user.to_string())
         {
             self.warn(
-                format!("Container {:?} has runAsUser {user}, which is reserved for the mesh.", container.name),
-                format!("Choose another user or, to bypass the proxy, list it in {PREFIX}transparent-proxy-exclude-uids."),
+                format!("Container {:?} runs as user {user}, which is reserved for the mesh.", container.name),
+                format!("Set another runAsUser or, to bypass the proxy, list it in {PREFIX}transparent-proxy-exclude-uids."),
             );
         }
     }
@@ -114,6 +114,14 @@ impl Fields<'_> {
     }
 }
 
+/// The user that the container runtime reports, which includes an image's `USER`.
+fn running_user(pod: &Pod, container: &Container) -> Option<i64> {
+    let status = pod.status.as_ref()?;
+    let mut statuses = status.container_statuses.iter().chain(&status.init_container_statuses).flatten();
+    let user = statuses.find(|status| status.name == container.name)?.user.as_ref()?;
+    Some(user.linux.as_ref()?.uid)
+}
+
 /// A guess from the container's name, image and command line.
 fn seems_to_wait(container: &Container) -> bool {
     let mut texts = container.command.iter().chain(&container.args).flatten().chain(&container.image);
@@ -123,4 +131,31 @@ fn seems_to_wait(container: &Container) -> bool {
             words.any(|word| PORT_TESTERS.contains(&word))
                 || PORT_TESTS.iter().any(|sign| text.contains(sign))
         })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        inject::SIDECAR,
+        sidecar::{Settings, VARIABLE},
+    };
+    use serde_json::{from_value, json};
+
+    #[test]
+    fn an_image_with_the_user_of_the_proxy_is_reported_once_it_runs() {
+        let settings = json!(Settings { redirect: Some(Redirect::default()), ..Settings::default() });
+        let sidecar =
+            json!({ "name": SIDECAR, "env": [{ "name": VARIABLE, "value": settings.to_string() }] });
+        for (user, expected) in [(UID, 1), (1000, 0)] {
+            let statuses = [(SIDECAR, UID), ("web", user)]
+                .map(|(name, uid)| json!({ "name": name, "user": { "linux": { "uid": uid, "gid": 0 } } }));
+            let pod = json!({
+                "metadata": { "name": "web" },
+                "spec": { "containers": [sidecar, { "name": "web" }] },
+                "status": { "containerStatuses": statuses },
+            });
+            assert_eq!(changed(&from_value(pod).unwrap(), &|_| true).len(), expected, "user {user}");
+        }
+    }
 }
