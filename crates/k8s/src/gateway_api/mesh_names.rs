@@ -3,6 +3,7 @@
 use crate::consul::Consul;
 use anyhow::{Context as _, Result};
 use api_client::Path;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use k8s_core::gateway_api::{Instances, MeshName, OWNER_META, Snapshot};
 use serde::{Deserialize, de::IgnoredAny};
 use std::{
@@ -14,6 +15,8 @@ use tokio::time::Instant;
 
 /// How long the answers are used. Pods that join the mesh are noticed at once, by their watch.
 const LIFETIME: Duration = Duration::from_secs(30);
+/// In sequence, the queries for a thousand backends would outlast [`LIFETIME`] if the servers are remote.
+const CONCURRENT_QUERIES: usize = 16;
 /// The kinds of entries that have the name of a mesh service.
 const NAMED: [&str; 5] =
     ["service-defaults", "service-intentions", "service-resolver", "service-router", "service-splitter"];
@@ -66,18 +69,26 @@ impl MeshNames {
         names: BTreeSet<MeshName>,
         backends: BTreeSet<(MeshName, IpAddr)>,
     ) -> Result<()> {
-        let Entries { configured, forwarded } = Entries::read(consul).await?;
+        let Entries { configured, forwarded } = &Entries::read(consul).await?;
         self.expiry.get_or_insert_with(|| Instant::now() + LIFETIME);
-        for name in names {
+        let names = stream::iter(names).map(|name| async move {
             let is_known = configured.contains(&name) || has_instances(consul, &name).await?;
+            anyhow::Ok((name, is_known))
+        });
+        let mut names = names.buffer_unordered(CONCURRENT_QUERIES);
+        while let Some((name, is_known)) = names.try_next().await? {
             self.answers.insert(name, is_known);
         }
-        for (name, address) in backends {
+        let backends = stream::iter(backends).map(|(name, address)| async move {
             let instances = match forwarded.contains(&name) || has_instances(consul, &name).await? {
                 true => Instances::Found,
                 false => Instances::Missing(names_at(consul, &name.namespace, address).await?),
             };
-            self.instances.insert((name, address), instances);
+            anyhow::Ok(((name, address), instances))
+        });
+        let mut backends = backends.buffer_unordered(CONCURRENT_QUERIES);
+        while let Some((backend, instances)) = backends.try_next().await? {
+            self.instances.insert(backend, instances);
         }
         Ok(())
     }

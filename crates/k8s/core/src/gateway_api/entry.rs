@@ -1,6 +1,9 @@
 //! Config entries: their JSON form, and validation of their parts.
 
-use super::decode::{DecodeError, decode, duration, without_nulls};
+use super::{
+    decode::{DecodeError, decode, duration, without_nulls},
+    release::OWNER_META,
+};
 use entries::Refusal;
 use serde::{Deserialize, de::Error as _};
 use serde_json::Value;
@@ -28,7 +31,8 @@ struct Envelope {
 /// Reads an entry as the servers return it, with its hash and index. The fields of newer servers are ignored.
 ///
 /// # Errors
-/// The kind is unknown, or a field has the wrong type.
+/// The kind is unknown, or a field of a controller's entry has the wrong type. Other entries are never rewritten, so they lose
+/// only that field.
 pub fn decode_entry(json: &Value) -> Result<ConfigEntry, DecodeError> {
     let envelope: Envelope = decode(json)?;
     let kind = EntryKind::parse(&envelope.kind).ok_or_else(|| DecodeError::custom("Kind is unknown"))?;
@@ -42,7 +46,7 @@ pub fn decode_entry(json: &Value) -> Result<ConfigEntry, DecodeError> {
     for (key, value) in json.as_object().into_iter().flatten() {
         entry.body.read_field(key, value, &mut reading);
     }
-    match reading.wrong.first() {
+    match reading.wrong.first().filter(|_| entry.meta.contains_key(OWNER_META)) {
         Some(message) => Err(DecodeError::custom(format_args!("{}: {message}", entry.name))),
         None => Ok(entry),
     }
@@ -118,5 +122,19 @@ pub(super) fn externals(entry: &ConfigEntry) -> &[ExternalService] {
         EntryBody::HttpRoute(route) => &route.external_services,
         EntryBody::TcpRoute(route) => &route.external_services,
         _ => &[],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn only_an_entry_of_a_controller_has_to_decode_in_full() {
+        let mut entry = json!({ "Kind": "http-route", "Name": "shop", "Rules": [7] });
+        assert_eq!(decode_entry(&entry).unwrap().name, "shop");
+        entry["Meta"] = json!({ OWNER_META: "cluster/consul/consul" });
+        assert!(decode_entry(&entry).unwrap_err().to_string().starts_with("shop: "));
     }
 }

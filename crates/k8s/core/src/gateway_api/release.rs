@@ -98,7 +98,7 @@ impl Release {
             image: install.image.clone(),
             image_pull_policy: install.image_pull_policy.clone(),
             image_pull_secrets: install.section("global.imagePullSecrets")?,
-            labels: extra_labels(install, parse_yaml)?,
+            labels: extra_labels(&install.section("global.extraLabels")?),
             is_openshift: install.section("global.openshift.enabled")?,
             sidecar: Settings {
                 servers: Servers {
@@ -124,27 +124,12 @@ impl Release {
     }
 }
 
-/// A map or YAML text. Only Helm can render a template, so lines with one are left out.
-fn extra_labels(
-    install: &Install,
-    parse_yaml: &dyn Fn(&str) -> Result<Value, String>,
-) -> Result<Labels, String> {
-    const PATH: &str = "global.extraLabels";
-    let map = match install.section(PATH)? {
-        Value::String(text) => {
-            let plain: Vec<_> =
-                text.lines().filter(|line| !line.trim().is_empty() && !line.contains("{{")).collect();
-            if plain.is_empty() {
-                return Ok(Labels::new());
-            }
-            parse_yaml(&plain.join("\n")).map_err(|e| format!("chart value {PATH}: {e}"))?
-        }
-        other => other,
-    };
+/// The chart has rendered them into a map, whose values may be numbers or booleans.
+fn extra_labels(map: &Value) -> Labels {
     let given = map.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null());
-    Ok(given
+    given
         .map(|(name, value)| (name.clone(), value.as_str().map_or_else(|| value.to_string(), str::to_owned)))
-        .collect())
+        .collect()
 }
 
 /// The chart's `managedGatewayClass`. Each `Value` may be YAML text, and is checked as a part of [`Config`].

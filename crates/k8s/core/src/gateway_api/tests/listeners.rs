@@ -225,3 +225,14 @@ fn the_entry_has_the_hostnames_only_if_the_class_detects_misdirected_requests() 
     refuse(&mut world);
     assert_eq!(listed(&mut world, "Hostname"), json!([""]));
 }
+
+#[test]
+fn the_class_reports_an_invalid_value_for_misdirected_requests() {
+    let mut world = sharing_a_port("HTTPS", [("", "Terminate"), ("a.test", "Terminate")]);
+    world.object(Kind::GatewayClass, "consul")["metadata"]["annotations"] =
+        json!({ "api-gateway.consul.hashicorp.com/detect-misdirected-requests": "yes" });
+    assert_eq!(listed(&mut world, "Hostname"), json!([""]));
+    let accepted = &world.object(Kind::GatewayClass, "consul")["status"]["conditions"][0];
+    assert_eq!(accepted["status"], "True");
+    assert!(accepted["message"].to_string().contains("is ignored: use true or false"), "{accepted}");
+}
