@@ -24,7 +24,8 @@ from run import build_image, load_images, own_lab
 
 NAMESPACE = "load"
 SERVICES = 100
-ADMISSIONS = 2000
+ADMISSIONS = 1000
+REPLICA_SET = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "app-0", "uid": "1", "controller": True}
 
 
 class Kubernetes:
@@ -63,7 +64,7 @@ def controller_pods(release: Release) -> list[Json]:
     return release.cluster.items(release.namespace, "pods", "component=connect-injector")
 
 
-def admission_latencies(release: Release) -> list[float]:
+def admission_latencies(release: Release, owners: list[Json]) -> list[float]:
     """The sorted milliseconds of reviews sent one after another to the webhook, on one TLS connection."""
     name = f"{release.full_name}-connect-injector"
     bundle = release.cluster.get("default", "mutatingwebhookconfiguration", name)["webhooks"][0]["clientConfig"]["caBundle"]
@@ -76,6 +77,7 @@ def admission_latencies(release: Release) -> list[float]:
         release.cluster.kubectl("create", "-n", NAMESPACE, "--dry-run=server", "-o", "json", "-f", "-", stdin=json.dumps(plain_pod()))
     )
     admitted["metadata"]["annotations"] = pod("", "", "")["metadata"]["annotations"]
+    admitted["metadata"]["ownerReferences"] = owners
     kind = {"group": "", "version": "v1", "kind": "Pod"}
     request = {"uid": "1", "kind": kind, "namespace": NAMESPACE, "operation": "CREATE", "object": admitted}
     body = json.dumps({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "request": request}).encode()
@@ -90,12 +92,12 @@ def admission_latencies(release: Release) -> list[float]:
 
 
 def lookup_latencies(api: Kubernetes) -> list[float]:
-    """The sorted milliseconds that the API server takes for the two reads of an admission, one after the other."""
+    """The sorted milliseconds that the API server takes for the four reads of an admission, one after the other."""
     latencies = []
     for _ in range(ADMISSIONS):
         began = time.perf_counter()
-        api.send("GET", "", None)
-        api.send("GET", "serviceaccounts/app-0", None)
+        for path in ("", "serviceaccounts/app-0", "resourcequotas", "limitranges"):
+            api.send("GET", path, None)
         latencies.append((time.perf_counter() - began) * 1000)
     return sorted(latencies)
 
@@ -131,7 +133,11 @@ def measure(release: Release, pods: int) -> dict[str, str]:
             name = f"app-{number}"
             api.send("POST", "serviceaccounts", account(name))
             api.send("POST", "services", {"metadata": {"name": name}, "spec": {"selector": {"app": name}, "ports": [{"port": 8080}]}})
-        for name, latencies in [("Admission", admission_latencies(release)), ("Its two reads from the API server", lookup_latencies(api))]:
+        for name, latencies in [
+            ("Admission of a Deployment's pod", admission_latencies(release, [REPLICA_SET])),
+            ("Its four reads from the API server", lookup_latencies(api)),
+            ("Admission of a bare pod", admission_latencies(release, [])),
+        ]:
             figures[f"{name}, median and p99"] = f"{latencies[ADMISSIONS // 2]:.1f} ms, {latencies[ADMISSIONS * 99 // 100]:.1f} ms"
 
         def create(number: int) -> None:

@@ -26,6 +26,7 @@ struct State {
     injector: Injector,
     kube: kube::Client,
     cluster: ArcSwapOption<Cluster>,
+    services: ArcSwapOption<lookup::Listing>,
     /// Set once the webhook configuration trusts the certificate.
     tls: ArcSwapOption<rustls::ServerConfig>,
     metrics: Metrics,
@@ -52,6 +53,7 @@ pub(crate) async fn run(context: &Context, metrics: Metrics, refused: Refused) -
         injector: Injector::new(&context.install)?,
         kube: context.kube.clone(),
         cluster: ArcSwapOption::empty(),
+        services: ArcSwapOption::empty(),
         tls: ArcSwapOption::empty(),
         metrics,
         refused,

@@ -1,13 +1,14 @@
 //! Reads the objects that a pod's admission depends on.
 //!
-//! Nothing is cached: a cache can be older than the label for which the API server called the webhook, and the pod would then
+//! Only Services are cached. A cached namespace could lack the label for which the API server called the webhook, and the pod would then
 //! start without its sidecar or its redirection.
 
 use anyhow::{Context as _, Result, bail};
+use arc_swap::ArcSwapOption;
 use k8s_core::{annotations::Annotations, inject::Quotas};
-use k8s_openapi::api::core::v1::{LimitRange, Namespace, ResourceQuota, Service, ServiceAccount};
+use k8s_openapi::api::core::v1::{LimitRange, Namespace, Pod, ResourceQuota, Service, ServiceAccount};
 use kube::{Api, api::ListParams};
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// Below the API server's timeout of the webhook, after which `failurePolicy: Ignore` would admit the pod unchanged.
@@ -15,6 +16,14 @@ const TIMEOUT: Duration = Duration::from_secs(8);
 /// Services are read only for warnings, so they are skipped once an admission has taken this long.
 const SERVICES_TIMEOUT: Duration = Duration::from_secs(2);
 const SERVICES_MAX: u32 = 200;
+const SERVICES_LIFETIME: Duration = Duration::from_secs(5);
+
+/// The Services of one namespace. Listing them takes longer than the rest of an admission.
+pub(super) struct Listing {
+    namespace: String,
+    services: Vec<Service>,
+    expiry: Instant,
+}
 
 /// Reads from one namespace.
 pub(super) struct Lookup<'a> {
@@ -65,15 +74,30 @@ impl<'a> Lookup<'a> {
     }
 
     /// The first Services. A failure is only logged, because the registration controller posts the same warnings as events.
-    pub(super) async fn services(&self) -> Vec<Service> {
+    pub(super) async fn services(&self, pod: &Pod, recent: &ArcSwapOption<Listing>) -> Vec<Service> {
+        // Only a controller creates pods in bulk, and no user reads the response.
+        let is_owned = pod.metadata.owner_references.as_ref().is_some_and(|owners| !owners.is_empty());
+        if let Some(listing) = recent.load_full()
+            && is_owned
+            && listing.namespace == self.namespace
+            && self.started < listing.expiry
+        {
+            return listing.services.clone();
+        }
         let api = Api::<Service>::namespaced(self.kube.clone(), self.namespace);
         let first = ListParams::default().limit(SERVICES_MAX);
         let read =
             async { anyhow::Ok(timeout_at(self.started + SERVICES_TIMEOUT, api.list(&first)).await??.items) };
-        read.await.unwrap_or_else(|error| {
+        let services = read.await.unwrap_or_else(|error| {
             tracing::warn!(namespace = self.namespace, "cannot read Services: {error:#}");
             Vec::new()
-        })
+        });
+        recent.store(Some(Arc::new(Listing {
+            namespace: self.namespace.to_owned(),
+            services: services.clone(),
+            expiry: self.started + SERVICES_LIFETIME,
+        })));
+        services
     }
 }
 
@@ -91,4 +115,32 @@ fn path_segment(name: &str) -> Result<&str> {
         bail!("{name:?} is not a valid Kubernetes name");
     }
     Ok(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    #[tokio::test]
+    async fn only_the_pods_of_controllers_share_a_recent_listing_of_their_namespace() {
+        let count = AtomicUsize::new(0);
+        let context = crate::fake_api::context(Default::default(), move |_| {
+            let name = count.fetch_add(1, Ordering::Relaxed).to_string();
+            Some(json!({ "metadata": {}, "items": [{ "metadata": { "name": name } }] }))
+        });
+        let recent = ArcSwapOption::empty();
+        // Far enough ahead that no read times out.
+        let start = Instant::now() + Duration::from_secs(600);
+        for (namespace, owners, seconds, expected) in
+            [("a", 1, 0, "0"), ("a", 1, 4, "0"), ("a", 1, 5, "1"), ("a", 0, 5, "2"), ("b", 1, 5, "3")]
+        {
+            let mut pod = Pod::default();
+            pod.metadata.owner_references = Some(vec![Default::default(); owners]);
+            let lookup =
+                Lookup { kube: &context.kube, namespace, started: start + Duration::from_secs(seconds) };
+            assert_eq!(lookup.services(&pod, &recent).await[0].metadata.name.as_deref(), Some(expected));
+        }
+    }
 }

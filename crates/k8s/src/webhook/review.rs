@@ -73,7 +73,7 @@ impl Admitted {
         if let Some(quotas) = target.quotas {
             quotas.apply_defaults(pod.spec.get_or_insert_default());
         }
-        let services = Services::new(&state.install, lookup.services().await);
+        let services = Services::new(&state.install, lookup.services(&pod, &state.services).await);
         warnings.extend(services.changed_fields(&pod).iter().map(Finding::message));
         Self { patch: Some(patch), warnings }
     }
