@@ -58,12 +58,28 @@ enum End {
     Skipped,
 }
 
+/// They allow 250 ms for two synced writes, which a loaded machine can exceed.
+const TIMED: [&str; 2] = ["TestAPI_LockOneShot", "TestAPI_SemaphoreOneShot"];
+
 #[test]
 fn go_client_suite() -> Result<()> {
+    suite(&PACKAGES, std::env::var("PRAETOR_GO_RUN").ok().as_deref(), &TIMED).map(drop)
+}
+
+/// `.config/nextest.toml` runs nothing beside it.
+#[test]
+fn go_client_timed_tests() -> Result<()> {
+    let ran = suite(&PACKAGES[..1], Some(&format!("^({})$", TIMED.join("|"))), &[])?;
+    ensure!(ran.is_none_or(|count| count == TIMED.len()), "{ran:?} of {TIMED:?} ran");
+    Ok(())
+}
+
+/// Returns how many tests ran, or `None` without Go.
+fn suite(packages: &[(&str, &str, &[&str])], only: Option<&str>, skipped: &[&str]) -> Result<Option<usize>> {
     let _permit = harness::load::deployment();
     let module = Path::new(env!("CARGO_MANIFEST_DIR")).join("conformance");
     if client("go").is_none() {
-        return Ok(());
+        return Ok(None);
     }
     // Go's cache may have been emptied since the installation, and the tests themselves run without an HTTP proxy.
     let mut download = downloading_command(Path::new("go"));
@@ -76,11 +92,10 @@ fn go_client_suite() -> Result<()> {
     let gaps = gaps(&fs::read_to_string(module.join("known_gaps.tsv"))?)?;
     let scratch = tempfile::tempdir()?;
     let path = search_path(scratch.path())?;
-    let only = std::env::var("PRAETOR_GO_RUN").ok();
 
     let (mut problems, mut counts) = (Vec::new(), BTreeMap::new());
     let mut seen = BTreeSet::new();
-    for (name, package, flags) in PACKAGES {
+    for &(name, package, flags) in packages {
         let mut command = clean_command(Path::new("go"));
         command.args(["test", "-count=1", "-json", LIMIT, PARALLEL]).args(flags);
         let endless: Vec<&str> = gaps
@@ -88,8 +103,8 @@ fn go_client_suite() -> Result<()> {
             .filter(|((of, _), reason)| of == name && reason.starts_with(ENDLESS))
             .map(|((_, test), _)| test.as_str())
             .collect();
+        command.arg(format!("-skip=^({})$", [&endless, skipped].concat().join("|")));
         if !endless.is_empty() {
-            command.arg(format!("-skip=^({})$", endless.join("|")));
             counts.insert((name, "known gaps, not run"), endless.len());
         }
         if let Some(only) = &only {
@@ -134,7 +149,7 @@ fn go_client_suite() -> Result<()> {
     if !problems.is_empty() {
         bail!("{} problems:\n{}", problems.len(), problems.join("\n"));
     }
-    Ok(())
+    Ok(Some(seen.len()))
 }
 
 /// A search path that starts with a directory where the program is called `consul`.
