@@ -8,12 +8,12 @@ from pathlib import Path
 
 import gateway_suite
 import walk_ca
-from harness import LAB, TIMEOUT, Cluster, Release, expect, step, until
+from harness import EXAMPLES, LAB, TIMEOUT, Cluster, Release, expect, step, until
 from nodes_site import CALLERS, WORKERS, Site
 from walk_upgrade import OLD_IMAGE, images
 
 VALUES = Path(__file__).resolve().with_name("values") / "nodes.yaml"
-# Seconds within which the built-in proxy's traffic leaves a dead node. Envoy waits for Kubernetes.
+# Seconds within which the mesh's traffic leaves a dead node.
 FAILOVER = 10
 
 
@@ -90,7 +90,7 @@ def lose(site: Site, name: str, node: str) -> None:
     def catalog_knows() -> bool:
         return not lost & {row["Service"]["Address"] for row in site.api.get("/v1/health/connect/api-v1?passing")}
 
-    with site.measure(name, calls=math.inf if cluster.programs.envoy else FAILOVER, writes=math.inf, gateway=gateway):
+    with site.measure(name, calls=FAILOVER, writes=math.inf, gateway=gateway):
         power(cluster, "off", node)
         until("the lost instance is critical", catalog_knows)
         power(cluster, "on", node)
@@ -110,13 +110,18 @@ def rotate_ca(site: Site) -> None:
 
 
 def uninstall_without_a_node(site: Site) -> None:
-    """A controller on a lost node never reports its exit."""
+    """A controller on a lost node never reports its exit, and the hook's pod is first scheduled on that node."""
     cluster = site.cluster
     with step("helm uninstall removes the finalizers while the controller's node is lost"):
         node = controller_node(site)
-        cluster.kubectl("cordon", node)
+        others = set(WORKERS) - {node}
+        cluster.kubectl("cordon", *others)
         power(cluster, "off", node)
-        cluster.run("helm", "uninstall", site.release.name, "-n", site.release.namespace)
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            helm = pool.submit(cluster.run, "helm", "uninstall", site.release.name, "-n", site.release.namespace)
+            until("the hook is scheduled", lambda: any(pod["spec"].get("nodeName") == node for pod in site.pods("component=uninstall")))
+            cluster.kubectl("uncordon", *others)
+            helm.result()
         expect(not cluster.get("default", "serviceintentions", "api-v1")["metadata"].get("finalizers"), "a finalizer is left")
 
 
@@ -131,6 +136,8 @@ def install(release: Release, old_chart: Path | None) -> Site:
             release.install(VALUES, {"global": {"image": OLD_IMAGE}}, chart=old_chart)
         else:
             release.install(VALUES)
+        if cluster.programs.envoy:
+            cluster.apply("default", EXAMPLES / "envoy-lost-nodes.yaml")
         return Site(release)
 
 

@@ -126,7 +126,7 @@ Any other Job is applied over its predecessor and is immutable, so its name chan
 */}}
 {{- define "consul.job" -}}
 {{- if and .hook (include "consul.live" .root) -}}
-  {{- include "consul.jobObject" (merge (dict "retries" 0) .) -}}
+  {{- include "consul.jobObject" (merge (dict "retries" (ternary 1 0 (eq .job "uninstall"))) .) -}}
 {{- else -}}
   {{- $job := merge (dict "retries" 6) . -}}
   {{- $hash := printf "%d%s" .root.Release.Revision (include "consul.jobObject" $job) | sha256sum | trunc 6 -}}
@@ -138,6 +138,12 @@ Any other Job is applied over its predecessor and is immutable, so its name chan
 {{- $ := .root -}}
 {{- $d := include "consul.derived" $ | fromJson -}}
 {{- $settings := merge (pick $.Values.global.acls "tolerations" "nodeSelector") (dict "annotations" .annotations) -}}
+{{- /* An uninstall cannot be repeated, so its pod is replaced as soon as Kubernetes notices a lost node, instead of after five minutes. */}}
+{{- if eq .job "uninstall" -}}
+  {{- $given := include "consul.block" (dict "root" $ "value" $settings.tolerations) | default "[]" | fromYamlArray -}}
+  {{- $lost := dict "key" "node.kubernetes.io/unreachable" "operator" "Exists" "effect" "NoExecute" "tolerationSeconds" 0 -}}
+  {{- $_ := set $settings "tolerations" (prepend $given $lost) -}}
+{{- end -}}
 {{- $labels := include "consul.labels" (dict "root" $ "component" "secret") | fromYaml -}}
 {{- $job := dict "namespace" $.Release.Namespace "labels" $labels "log" (include "consul.log" . | fromJson) "plan" .plan -}}
 {{- $hook := and .hook (dict "helm.sh/hook-weight" "1" "helm.sh/hook-output-log-policy" "hook-failed") -}}
