@@ -33,7 +33,8 @@ pub(super) fn adds_data(command: &Command, state: &Store) -> bool {
             matches!(&**change, EntryChange::Set { entry, .. } if !is_about_access(entry))
         }
         Command::Acl(acl) => match &**acl {
-            AclCommand::TokenSet(write) => write.purpose != TokenPurpose::Update,
+            // Without a login, an operator or a restarted controller could make none of the other changes.
+            AclCommand::TokenSet(write) => write.purpose == TokenPurpose::Create,
             AclCommand::PolicySet { create, .. }
             | AclCommand::RoleSet { create, .. }
             | AclCommand::BindingRuleSet { create, .. } => *create,

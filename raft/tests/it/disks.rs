@@ -10,6 +10,7 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout};
 use types::{
     RequestError, Tenancy,
+    acl::{AclCommand, TokenPurpose, TokenWrite},
     command::{Command, KvOp},
     format::FORMAT,
 };
@@ -76,6 +77,11 @@ async fn a_server_that_has_filled_its_disk_takes_deletions_and_recovers_by_itsel
     );
     assert!(warned && written > 80, "{written} keys");
     server.read_point().await.unwrap();
+    for (purpose, is_refused) in [(TokenPurpose::Create, true), (TokenPurpose::Login, false)] {
+        let token = AclCommand::TokenSet(Box::new(TokenWrite { purpose, ..TokenWrite::default() }));
+        let outcome = server.propose(Command::Acl(Box::new(token))).await;
+        assert_eq!(outcome.is_err_and(|error| error.to_string().contains("is full")), is_refused);
+    }
     server.propose(delete_large()).await.unwrap();
     until("it does not make room", || problem(server).is_none()).await;
     server.propose(large(0)).await.unwrap();
