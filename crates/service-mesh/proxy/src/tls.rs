@@ -81,8 +81,7 @@ impl Server {
                 })
             }
         };
-        let each = plan.certificates.iter().map(|certificate| secrets.certificate(certificate));
-        let certificates = each.collect::<Result<Vec<_>, _>>()?;
+        let certificates = secrets.usable_certificates(&plan.certificates)?;
         let facts = |own: &CertifiedKey| {
             own.cert.first().and_then(|leaf| CertFacts::read(leaf).ok()).unwrap_or_default()
         };

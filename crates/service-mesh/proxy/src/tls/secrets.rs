@@ -129,6 +129,27 @@ impl Secrets {
         }
     }
 
+    /// Fails only if none is usable, so that one host's certificate cannot close the port for the others.
+    pub(super) fn usable_certificates(
+        &self,
+        wanted: &[Certificate],
+    ) -> Result<Vec<Arc<CertifiedKey>>, String> {
+        let (mut usable, mut errors) = (Vec::new(), Vec::new());
+        for certificate in wanted {
+            match self.certificate(certificate) {
+                Ok(key) => usable.push(key),
+                Err(why) => errors.push(why),
+            }
+        }
+        if usable.is_empty() && !errors.is_empty() {
+            return Err(errors.join("; "));
+        }
+        for why in errors {
+            tracing::error!("a certificate is not served: {why}");
+        }
+        Ok(usable)
+    }
+
     fn parse(&self, pair: &KeyPair) -> Result<Arc<CertifiedKey>, String> {
         let chain = certificates(&self.read(&pair.chain)?)?;
         // The parser's error could quote the key.
@@ -167,5 +188,9 @@ mod tests {
         assert_eq!(write(&key, old.signing_key.serialize_pem()).as_ref(), Some(old.cert.der()));
         assert_eq!(write(&chain, new.cert.pem()).as_ref(), Some(old.cert.der()));
         assert_eq!(write(&key, new.signing_key.serialize_pem()).as_ref(), Some(new.cert.der()));
+
+        let both = [Certificate::Secret("missing".into()), wanted];
+        assert_eq!(secrets.usable_certificates(&both).unwrap().len(), 1);
+        assert!(secrets.usable_certificates(&both[..1]).unwrap_err().contains("missing"));
     }
 }
