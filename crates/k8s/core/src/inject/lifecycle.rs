@@ -46,8 +46,8 @@ pub(super) struct Lifecycle {
     first: bool,
     /// The seconds between the pod's deletion and SIGTERM.
     delay: i64,
-    /// Whether the pod's author has set the delay, and so has allowed for it in the grace period.
-    is_delay_explicit: bool,
+    /// Whether the grace period stays as it is. An author who sets the delay has allowed for it.
+    keeps_grace_period: bool,
     /// The timing of the startup probe, if there is one.
     startup: Option<Probe>,
     liveness_failure_seconds: u16,
@@ -114,7 +114,7 @@ impl Lifecycle {
             settings,
             first: if native { before_init } else { enabled },
             delay: delay(reader, default_delay, cluster)?,
-            is_delay_explicit: annotations.text(DELAY).is_some(),
+            keeps_grace_period: annotations.text(DELAY).is_some() || is_bare(reader),
             startup: startup_probe(reader, values, native)?,
             liveness_failure_seconds: annotations
                 .number("sidecar-proxy-liveness-failure-seconds")?
@@ -130,7 +130,7 @@ impl Lifecycle {
 
     /// The record of a pod before any of its containers is adapted.
     pub(super) fn unadapted(&self) -> Adapted {
-        let extension = if self.is_delay_explicit { 0 } else { self.delay };
+        let extension = if self.keeps_grace_period { 0 } else { self.delay };
         Adapted { delay: self.delay, extension, ..Adapted::default() }
     }
 
@@ -224,6 +224,12 @@ fn shutdown_grace(reader: &Reader<'_>, chart: u32, native: bool) -> Result<u32, 
         ));
     }
     Ok(seconds)
+}
+
+/// The manifest of such a pod may be applied again, which fails if an immutable field differs.
+fn is_bare(reader: &Reader<'_>) -> bool {
+    let metadata = &reader.target.pod.metadata;
+    metadata.generate_name.is_none() && metadata.owner_references.as_ref().is_none_or(Vec::is_empty)
 }
 
 fn delay(reader: &Reader<'_>, default: u16, cluster: &Cluster) -> Result<i64, Invalid> {

@@ -681,6 +681,9 @@ fn the_application_and_the_sidecar_keep_their_grace_periods() {
         )
     };
     assert_eq!(periods(Case::new(&[])), (45, 1));
+    let mut bare = Case::new(&[]);
+    bare.pod["metadata"] = json!({ "name": "web" });
+    assert_eq!(periods(bare), (40, 1));
     assert_eq!(periods(Case::new(&[]).version(28)), (40, 30));
     assert_eq!(periods(Case::new(&[("app-shutdown-delay-seconds", "9"), (GRACE, "30")])), (40, 30));
     let chart = json!({ "sidecarProxy": { "lifecycle": { "defaultShutdownGracePeriodSeconds": 20 } } });
