@@ -2,6 +2,7 @@
 
 mod certificate;
 mod cluster;
+mod disks;
 mod issue;
 mod lookup;
 mod review;
@@ -31,6 +32,7 @@ struct State {
     tls: ArcSwapOption<rustls::ServerConfig>,
     metrics: Metrics,
     refused: Refused,
+    disks: disks::Disks,
 }
 
 impl State {
@@ -57,6 +59,7 @@ pub(crate) async fn run(context: &Context, metrics: Metrics, refused: Refused) -
         tls: ArcSwapOption::empty(),
         metrics,
         refused,
+        disks: disks::Disks::new(context.consul.clone()),
     });
     let address = server::start(&state, &context.tasks).await?;
     tokio::try_join!(

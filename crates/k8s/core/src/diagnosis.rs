@@ -1,6 +1,7 @@
 //! Explains the state of a release, and why a pod is not in the mesh.
 
 pub mod audit;
+pub mod disks;
 mod documents;
 pub mod envoy;
 mod fields;

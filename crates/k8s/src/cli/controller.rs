@@ -1,4 +1,4 @@
-//! The part of `status` that asks the controller which pods it cannot register.
+//! The part of `status` that asks the controller which pods it cannot register, and about the servers' disks.
 
 use super::{
     admin::Admin,
@@ -7,7 +7,7 @@ use super::{
 use futures_util::{StreamExt as _, future::ready, stream::FuturesUnordered};
 use http::Method;
 use k8s_core::{
-    diagnosis::{audit::REFUSED_PATH, pods},
+    diagnosis::{Finding, audit::REFUSED_PATH, disks, pods},
     install::Install,
 };
 use k8s_openapi::api::core::v1::Pod;
@@ -19,12 +19,22 @@ const PORT: u16 = 9445;
 
 /// The UIDs of those pods. `None` if no replica tells them; only the leader does.
 pub(super) async fn refused_pods(cluster: &Cluster, install: &Install) -> Option<BTreeSet<String>> {
+    read(cluster, install, REFUSED_PATH).await
+}
+
+/// Nothing is reported if no replica knows, as in a partition.
+pub(super) async fn disk_problems(cluster: &Cluster, install: &Install) -> Vec<Finding> {
+    let problems = read(cluster, install, disks::PATH).await;
+    problems.iter().flatten().filter_map(|problem| disks::finding(problem)).collect()
+}
+
+/// The list from the first replica that has it.
+async fn read(cluster: &Cluster, install: &Install, path: &str) -> Option<BTreeSet<String>> {
     let selector =
         ListParams::default().labels(&format!("component=connect-injector,release={}", install.release));
     let replicas: Vec<Pod> = cluster.list(PODS, Some(&install.namespace), selector).await.ok()?;
     let ask = |pod| async move {
-        let response =
-            Admin { cluster, pod, port: PORT }.exchange(Method::GET, REFUSED_PATH, String::new()).await;
+        let response = Admin { cluster, pod, port: PORT }.exchange(Method::GET, path, String::new()).await;
         let (_, body) = response.ok().filter(|(status, _)| status.is_success())?;
         serde_json::from_slice(&body).ok()
     };

@@ -145,7 +145,12 @@ impl Inspection<'_> {
         let owner = injector.map(PodOwner::deserialize).transpose()?;
         let created = owner.and_then(|owner| owner.metadata.creation_timestamp).map(|time| time.0);
         let mut diagnoser = Diagnoser::new(self.install, created, &namespaces, &warnings)?;
-        if let Some(uids) = controller::refused_pods(cluster, self.install).await {
+        let (refused, disks) = tokio::join!(
+            controller::refused_pods(cluster, self.install),
+            controller::disk_problems(cluster, self.install)
+        );
+        report.findings.extend(disks);
+        if let Some(uids) = refused {
             diagnoser.set_refused(uids);
         }
         let exact = found.iter().any(|pod| pod.metadata.name.as_deref() == self.name);

@@ -11,7 +11,7 @@ use hyper::{
     service::service_fn,
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
-use k8s_core::diagnosis::audit::REFUSED_PATH;
+use k8s_core::diagnosis::{audit::REFUSED_PATH, disks};
 use runtime::Tasks;
 use serde_json::json;
 use std::{
@@ -171,6 +171,11 @@ impl Server {
                     StatusCode::SERVICE_UNAVAILABLE,
                     "not the leader, or the catalog has not been written yet",
                 ),
+            },
+            (Role::Probes, disks::PATH) => match self.state.disks.problems(tokio::time::Instant::now()).await
+            {
+                Some(problems) => reply(StatusCode::OK, "application/json", json!(problems).to_string()),
+                None => text(StatusCode::SERVICE_UNAVAILABLE, "cannot read the servers' state"),
             },
             (Role::Probes, "/readyz") => match self.state.missing() {
                 _ if self.tasks.shutdown().is_triggered() => {

@@ -163,7 +163,7 @@ impl<'a> Diagnoser<'a> {
         match proxy_kind(pod) {
             Some("sidecar") if !containers(pod).any(|c| c.name.starts_with(inject::SIDECAR)) => {
                 let problem = format!(
-                    "The pod has no sidecar, but is registered because it has the label {PREFIX}{MANAGED_BY}."
+                    "The pod has no sidecar, but counts as a mesh pod because it has the label {PREFIX}{MANAGED_BY}."
                 );
                 let remedy = format!(
                     "Remove that label and the annotation {PREFIX}connect-inject-status from the pod template; the injector sets them."

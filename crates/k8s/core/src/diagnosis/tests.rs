@@ -68,7 +68,7 @@ fn a_pod_without_a_sidecar_gets_its_cause_and_remedy() {
         &["no sidecar", "Remove"],
     );
     let labels = json!({ "consul.hashicorp.com/connect-inject-managed-by": crate::annotations::MANAGER });
-    assert_says(&of(json!({ "labels": labels }), false), &["no sidecar, but is registered"]);
+    assert_says(&of(json!({ "labels": labels }), false), &["no sidecar, but counts as a mesh pod"]);
 }
 
 #[test]
