@@ -25,6 +25,7 @@ from harness import (
     slow_scenario,
     until,
 )
+from steady_load import steady_load
 
 GATEWAY = "api-gateway"
 # A range that no client has, and a header that claims an address in it.
@@ -327,6 +328,27 @@ def check_backend_grant(edge: Edge, other: str) -> None:
     edge.answers("/shop", 500, host="www.shop.test")
 
 
+def check_added_certificate(edge: Edge, other: str, context: ssl.SSLContext) -> None:
+    """The first host of a port is served throughout the rollout that mounts the certificate of the second."""
+    cluster, deployment = edge.cluster, f"deployment/{GATEWAY}"
+
+    def call() -> None:
+        response = request(edge.address, 443, "/api", headers={"Host": "local.test"}, tls=context, server_name="local.test")
+        expect(response.status == 200, str(response))
+
+    edge.reports(f"gateway/{GATEWAY}", ".listeners[1]", "Programmed", "Programmed")
+    until("the old pod is gone", lambda: len(cluster.items(edge.namespace, "pods", "component=api-gateway")) == 1)
+    edge.answers("/api", 200, 443, "local.test", context)
+    with steady_load({"local": call}) as results:
+        cluster.kubectl("rollout", "pause", "-n", edge.namespace, deployment)
+        cluster.apply(other, grant(edge.namespace, "Gateway", "Secret"))
+        edge.reports(f"gateway/{GATEWAY}", ".listeners[2]", "Programmed", "Pending")
+        cluster.kubectl("rollout", "resume", "-n", edge.namespace, deployment)
+        edge.answers("/api", 200, 443, "granted.test", context)
+    failed = [result for result in results["local"] if result.error]
+    expect(not failed, f"failed during the rollout: {failed}")
+
+
 def check_https(edge: Edge, other: str) -> None:
     """Two listeners share port 443. One certificate is local, and the other needs a grant."""
     cluster, directory = edge.cluster, Path(tempfile.mkdtemp(dir=edge.cluster.scratch))
@@ -341,10 +363,8 @@ def check_https(edge: Edge, other: str) -> None:
         listeners.append({"name": name, "protocol": "HTTPS", "port": 443, "hostname": f"{name}.test", "tls": tls})
     edge.listen(*listeners)
     edge.reports(f"gateway/{GATEWAY}", ".listeners[2]", "ResolvedRefs", "RefNotPermitted")
-    cluster.apply(other, grant(edge.namespace, "Gateway", "Secret"))
     context = ssl.create_default_context(cafile=directory / "consul-agent-ca.pem")
-    for host in ("local.test", "granted.test"):
-        edge.answers("/api", 200, 443, host, context)
+    check_added_certificate(edge, other, context)
     expect(not edge.entries("inline-certificate"), "a private key is in a config entry")
 
     validation = {"caCertificateRefs": [{"group": "", "kind": "ConfigMap", "name": "clients"}]}

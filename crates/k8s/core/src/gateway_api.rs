@@ -25,6 +25,7 @@ mod listeners;
 mod manifest;
 mod matches;
 mod membership;
+mod mounts;
 mod namespaces;
 mod object;
 mod order;

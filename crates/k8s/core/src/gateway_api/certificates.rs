@@ -25,6 +25,8 @@ pub(super) struct Certificate<'a> {
     pub(super) id: String,
     pub(super) key: Key,
     pub(super) pair: &'a KeyPair,
+    /// False while a serving pod lacks its volume.
+    pub(super) is_mounted: bool,
 }
 
 impl<'a> Certificate<'a> {
@@ -56,7 +58,7 @@ impl<'a> Certificate<'a> {
         };
         entry::check(EntryBody::InlineCertificate(Box::new(inline)))
             .map_err(|refusal| invalid(format!("{key}: {refusal}")))?;
-        Ok(Self { id: digest(place), key, pair })
+        Ok(Self { id: digest(place), key, pair, is_mounted: true })
     }
 
     /// The server names for which Envoy may choose it, in lower case.

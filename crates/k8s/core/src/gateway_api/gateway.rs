@@ -8,6 +8,7 @@ use super::{
     keys::{EntryKey, Key, Kind},
     listener_sets::{self, ListenerSet},
     listeners::{self, Context, Listener, Section},
+    mounts,
     object::Object,
     order::Port,
     release::Release,
@@ -81,6 +82,7 @@ pub(super) fn resolve<'a, 's: 'a>(
         let backend_certificate = backend_certificate(&context);
         let mut gateway =
             Gateway { key, object, spec, namespace, listeners, sets, backend_certificate, config, sources };
+        gateway.find_mounts(snapshot);
         if gateway.has_malformed_input() {
             desired.sources.hold(key, Hold::Closed);
         }
@@ -129,6 +131,14 @@ impl<'a> Gateway<'a> {
         EntryKey::new(EntryKind::ApiGateway, &self.namespace, &self.key.name)
     }
 
+    fn find_mounts(&mut self, snapshot: &Snapshot) {
+        let Some(deployment) = snapshot.get(&self.namesake(Kind::Deployment)) else { return };
+        let served = self.listeners.iter_mut().filter(|listener| listener.problem().is_none());
+        let of_listeners = served.flat_map(|listener| &mut listener.certificates);
+        let all = of_listeners.chain(self.backend_certificate.iter_mut().flatten());
+        mounts::assign(deployment, all.map(|one| (workload::secret_name(self.key, one), one)).collect());
+    }
+
     /// Whether a malformed object takes away one of its listeners or certificates.
     fn has_malformed_input(&self) -> bool {
         let mut problems = self
@@ -166,7 +176,7 @@ impl<'a> Gateway<'a> {
         {
             return invalid(format!("{entry} exists and was not written by this release"));
         }
-        let copies = self.certificates().filter_map(|certificate| workload::copy_key(self, certificate));
+        let copies = self.certificates().filter_map(|certificate| workload::copy_key(self.key, certificate));
         for key in NAMESAKES.into_iter().map(|kind| self.namesake(kind)).chain(copies) {
             if snapshot
                 .objects

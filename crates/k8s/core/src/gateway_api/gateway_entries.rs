@@ -62,6 +62,7 @@ impl Gateway<'_> {
             }
         }
         if let Ok(Some(certificate)) = &self.backend_certificate
+            && certificate.is_mounted
             && !is_fallback
         {
             body.backend_certificate = Some(self.reference(certificate));
@@ -74,6 +75,9 @@ impl Gateway<'_> {
         let first = sharing[0];
         let protocol = first.entry_protocol();
         let certificates = sharing.iter().flat_map(|listener| &listener.certificates);
+        // Without any certificate, the port would serve plaintext.
+        let has_mounted = certificates.clone().any(|certificate| certificate.is_mounted);
+        let certificates = certificates.filter(|certificate| certificate.is_mounted || !has_mounted);
         let certificates = certificates.map(|certificate| self.reference(certificate)).collect();
         ApiGatewayListener {
             name: first.section().name().into(),
@@ -91,7 +95,9 @@ impl Gateway<'_> {
         if !is_enabled || sharing.len() < 2 || sharing[0].spec.protocol != Protocol::Https {
             return Vec::new();
         }
-        let named = sharing.iter().enumerate().map(|(i, listener)| ApiGatewayListener {
+        let mounted =
+            sharing.iter().enumerate().filter(|(_, l)| l.certificates.iter().any(|one| one.is_mounted));
+        let named = mounted.map(|(i, listener)| ApiGatewayListener {
             name: format!("{}-host-{i}", listener.section().name()).into(),
             hostname: if listener.hostname.is_empty() { "*" } else { listener.hostname }.into(),
             ..self.merged(&[listener], desired)

@@ -245,6 +245,12 @@ impl<'a> Listener<'a> {
         Ok(())
     }
 
+    /// The problem while the gateway's pods lack one of its certificates.
+    pub(super) fn unmounted(&self) -> Option<Problem> {
+        let message = || format!("a certificate of listener {} waits for new gateway pods", self.name);
+        self.certificates.iter().any(|one| !one.is_mounted).then(|| Problem::new("Pending", message()))
+    }
+
     pub(super) fn conflict_with(&self, other: &Self, other_is_earlier: bool) -> Option<Problem> {
         if self.route_kind.is_none()
             || other.route_kind.is_none()
@@ -337,6 +343,7 @@ impl<'a> Listener<'a> {
         let conflict = self.conflict.clone().filter(|_| !self.is_the_gateways());
         let invalid =
             conflict.or_else(|| self.problem().map(|problem| Problem::new("Invalid", &*problem.message)));
+        let unmounted = self.unmounted();
         let conditions = [
             Condition::unless("Accepted", self.rejected.as_ref().or(self.conflict.as_ref())),
             match &self.conflict {
@@ -344,7 +351,7 @@ impl<'a> Listener<'a> {
                 None => Condition::new("Conflicted", false, "NoConflicts", ""),
             },
             Condition::unless("ResolvedRefs", self.unresolved().as_ref()),
-            Condition::unless("Programmed", invalid.as_ref().or(pending)),
+            Condition::unless("Programmed", invalid.as_ref().or(pending).or(unmounted.as_ref())),
         ];
         let old = owner.status.listeners.iter().flatten().find(|old| old.name == self.name);
         let supported = self.route_kinds().filter(|kind| self.supports(*kind));

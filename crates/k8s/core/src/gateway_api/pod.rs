@@ -27,6 +27,8 @@ use serde_json::json;
 use std::collections::BTreeMap;
 
 const READY_PORT: u16 = 21000;
+/// Precedes the ID of a certificate in the name of its volume.
+pub(super) const CERTIFICATE_VOLUME: &str = "tls-";
 
 /// The ports that the pod needs for itself.
 pub(super) fn reserved_ports(config: &Config) -> Vec<u16> {
@@ -207,7 +209,7 @@ impl Pod<'_> {
             let secret =
                 SecretVolumeSource { secret_name: Some(name.clone()), ..SecretVolumeSource::default() };
             let source = Volume { secret: Some(secret), ..Volume::default() };
-            all.push(mounted(&format!("tls-{id}"), &directory(id), source));
+            all.push(mounted(&format!("{CERTIFICATE_VOLUME}{id}"), &directory(id), source));
         }
         all
     }

@@ -20,6 +20,7 @@ use super::{
         status::{ParentStatus, Status},
     },
     status::{Condition, Problem, Statuses},
+    workload,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -158,14 +159,20 @@ fn gateway_of(snapshot: &Snapshot, route: &Key, reference: &Reference) -> Option
 fn not_served<'l>(
     gateway: &Gateway<'_>,
     listeners: impl Iterator<Item = &'l Listener<'l>>,
+    snapshot: &Snapshot,
 ) -> Option<Problem> {
     if let Err(problem) = &gateway.config {
         return Some(Problem::new("Pending", format!("{} is not accepted: {}", gateway.key, problem.reason)));
     }
-    let cause = |listener: &Listener<'_>| {
-        Some(format!("listener {} is not served: {}", listener.name, listener.problem()?.reason))
+    let cause = |listener: &Listener<'_>| match listener.problem() {
+        Some(problem) => Some(format!("listener {} is not served: {}", listener.name, problem.reason)),
+        None => Some(listener.unmounted()?.message),
     };
-    Some(Problem::new("Pending", listeners.map(cause).collect::<Option<Vec<_>>>()?.join("; ")))
+    if let Some(causes) = listeners.map(cause).collect::<Option<Vec<_>>>() {
+        return Some(Problem::new("Pending", causes.join("; ")));
+    }
+    let is_ready = workload::has_ready_pod(gateway, snapshot);
+    (!is_ready).then(|| Problem::new("Pending", format!("{} has no ready pod", gateway.key)))
 }
 
 impl<'a> Route<'a> {
@@ -205,7 +212,7 @@ impl<'a> Route<'a> {
             let wrong_protocol = problem.filter(|problem| problem.reason == "UnsupportedProtocol");
             // A service that does not exist has no protocol either, which is not the cause.
             let unreachable = self.rules.unreachable.as_ref();
-            let not_served = not_served(gateway, listeners());
+            let not_served = not_served(gateway, listeners(), desired.snapshot);
             [
                 Condition::unless("Accepted", rejected),
                 Condition::unless(

@@ -3,6 +3,7 @@ mod crds;
 mod listener_sets;
 mod listeners;
 mod malformed;
+mod mounts;
 mod observed;
 mod policies;
 mod rules;
@@ -96,8 +97,11 @@ impl World {
             }
             for change in changes {
                 match change {
-                    Change::Create(key, new) | Change::Update(key, new) => {
-                        drop(self.snapshot.objects.insert(key, new));
+                    Change::Create(key, mut new) | Change::Update(key, mut new) => {
+                        if let Some(old) = self.snapshot.objects.get(&key) {
+                            mounts::start_rollout(old, &mut new);
+                        }
+                        self.snapshot.objects.insert(key, new);
                     }
                     Change::Delete(key, _) => drop(self.snapshot.objects.remove(&key)),
                     Change::PutEntry(key, entry, _) => {
@@ -141,7 +145,16 @@ impl World {
         format!("{} {}", found["status"], found["reason"]).replace('"', "")
     }
 
+    fn start_pod(&mut self) {
+        self.settle();
+        if let Some(deployment) = self.snapshot.objects.get_mut(&key(Kind::Deployment, "edge/gw")) {
+            deployment["status"] = json!({ "availableReplicas": 1 });
+        }
+    }
+
+    /// The condition once the Gateway has a ready pod.
     fn of_route(&mut self, path: &str, condition: &str) -> String {
+        self.start_pod();
         self.condition(Kind::HTTPRoute, path, "/parents/0", condition)
     }
 
@@ -375,6 +388,7 @@ fn the_oldest_tcp_route_has_the_listener() {
 #[test]
 fn the_parents_of_other_controllers_are_kept() {
     let mut world = World::http();
+    world.start_pod();
     let foreign = json!({ "parentRef": { "name": "other" }, "controllerName": "example.com/other" });
     let stale = json!({ "parentRef": { "name": "gone" }, "controllerName": CONTROLLER });
     world.route("edge/r", to_web())["status"] = json!({ "parents": [stale, foreign] });

@@ -8,6 +8,7 @@ use super::{
     keys::{Key, Kind, MANAGED_LABEL},
     listeners::Section,
     manifest::{self, digest},
+    mounts,
     object::Object,
     pod::Pod,
     release::{RELEASE_ANNOTATION, Release},
@@ -36,12 +37,17 @@ use std::{collections::BTreeMap, net::IpAddr};
 const NAME_LABEL: &str = "gateway.consul.hashicorp.com/name";
 
 /// A pod can mount only the Secrets of its own namespace. This is the copy of one from another namespace.
-pub(super) fn copy_key(gateway: &Gateway<'_>, certificate: &Certificate<'_>) -> Option<Key> {
-    let (own, source) = (gateway.key, &certificate.key);
+pub(super) fn copy_key(own: &Key, certificate: &Certificate<'_>) -> Option<Key> {
+    let source = &certificate.key;
     (source.namespace != own.namespace).then(|| {
         let name = format!("{}-tls-{}", own.name, digest(&json!([source.namespace, source.name])));
         Key::new(Kind::Secret, &own.namespace, &name)
     })
+}
+
+/// The name of the Secret that the pods of a Gateway mount.
+pub(super) fn secret_name(gateway: &Key, certificate: &Certificate<'_>) -> String {
+    copy_key(gateway, certificate).map_or_else(|| certificate.key.name.clone(), |copy| copy.name)
 }
 
 /// Whether this release has created a Deployment for a Gateway.
@@ -57,8 +63,7 @@ pub(super) fn build(
     desired: &mut Desired<'_>,
 ) -> Result<(), Problem> {
     let name = &gateway.key.name;
-    let found = desired.snapshot.get(&gateway.namesake(Kind::Deployment));
-    let found = found.and_then(|found| found.content::<built_in::Deployment>().ok());
+    let found = existing_deployment(gateway, desired.snapshot);
     let listeners = gateway.listeners.iter().filter(|l| l.route_kind.is_some() && l.has_its_hostname());
     let ports = listeners.map(|listener| (listener.port, listener.container_port)).collect();
     let workload = Workload { gateway, config, release: desired.release, ports };
@@ -70,7 +75,7 @@ pub(super) fn build(
         (gateway.namesake(Kind::Deployment), manifest::of(deployment)),
     ]);
     for certificate in gateway.certificates() {
-        if let Some(copy) = copy_key(gateway, certificate) {
+        if let Some(copy) = copy_key(gateway.key, certificate) {
             let secret = workload.secret(&copy.name, certificate.pair);
             objects.insert(copy, manifest::of(secret));
         }
@@ -83,10 +88,29 @@ pub(super) fn build(
     if !failures.is_empty() {
         return Err(Problem::new("NoResources", failures.join("; ")));
     }
-    match found.map(|found| found.status.available_replicas) {
-        Some(1..) => addresses::check_assigned(existing, address),
-        _ => Err(Problem::new("Pending", format!("no pod of Deployment {name} is ready"))),
-    }
+    let waiting = if !has_ready_pod(gateway, desired.snapshot) {
+        format!("no pod of Deployment {name} is ready")
+    } else if gateway.certificates().any(|certificate| !certificate.is_mounted) {
+        format!("a new certificate waits for the rollout of Deployment {name}")
+    } else {
+        return addresses::check_assigned(existing, address);
+    };
+    let mut conditions = found.iter().flat_map(|found| &found.status.conditions);
+    Err(match conditions.find(|one| one.r#type == "ReplicaFailure" && one.status == "True") {
+        Some(failure) => Problem::new("NoResources", format!("{waiting}: {}", failure.message)),
+        None => Problem::new("Pending", waiting),
+    })
+}
+
+pub(super) fn has_ready_pod(gateway: &Gateway<'_>, snapshot: &Snapshot) -> bool {
+    existing_deployment(gateway, snapshot).is_some_and(|found| found.status.available_replicas > 0)
+}
+
+fn existing_deployment<'a>(
+    gateway: &Gateway<'_>,
+    snapshot: &'a Snapshot,
+) -> Option<&'a built_in::Deployment> {
+    snapshot.get(&gateway.namesake(Kind::Deployment))?.content().ok()
 }
 
 pub(super) fn existing_service<'a>(
@@ -208,10 +232,9 @@ impl Workload<'_> {
         let (min, max) = config.instances().into_inner();
         let replicas = current.or(config.deployment.default_instances).unwrap_or(1).clamp(min, max);
         let selector = LabelSelector { match_labels: Some(self.selector()), match_expressions: None };
-        let certificates = gateway.certificates().map(|certificate| {
-            let secret = copy_key(gateway, certificate).unwrap_or_else(|| certificate.key.clone());
-            (certificate.id.as_str(), secret.name)
-        });
+        let certificates = gateway
+            .certificates()
+            .map(|certificate| (certificate.id.as_str(), secret_name(gateway.key, certificate)));
         let pod = Pod {
             release,
             config,
@@ -227,6 +250,9 @@ impl Workload<'_> {
             selector,
             ..DeploymentSpec::default()
         };
-        Deployment { metadata: self.metadata(&gateway.key.name), spec: Some(spec), status: None }
+        let mut metadata = self.metadata(&gateway.key.name);
+        let mounted = mounts::record(gateway.certificates());
+        metadata.annotations.get_or_insert_default().insert(mounts::ANNOTATION.to_owned(), mounted);
+        Deployment { metadata, spec: Some(spec), status: None }
     }
 }

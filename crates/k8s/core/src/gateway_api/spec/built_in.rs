@@ -69,10 +69,44 @@ structs! {
 
     struct DeploymentSpec {
         replicas: Option<u32>,
+        #[serde(default)]
+        template: PodTemplate,
+    }
+
+    #[serde(default)]
+    struct PodTemplate {
+        spec: PodSpec,
+    }
+
+    #[serde(default)]
+    struct PodSpec {
+        volumes: Vec<Volume>,
+    }
+
+    #[serde(default)]
+    struct Volume {
+        name: String,
+        secret: SecretVolume,
+    }
+
+    #[serde(default)]
+    struct SecretVolume {
+        secret_name: String,
     }
 
     #[serde(default)]
     struct DeploymentStatus {
+        observed_generation: i64,
+        replicas: u32,
+        updated_replicas: u32,
         available_replicas: u32,
+        conditions: Vec<DeploymentCondition>,
+    }
+
+    #[serde(default)]
+    struct DeploymentCondition {
+        r#type: String,
+        status: String,
+        message: String,
     }
 }

@@ -229,6 +229,7 @@ fn the_entry_has_the_hostnames_only_if_the_class_detects_misdirected_requests() 
 #[test]
 fn the_class_reports_an_invalid_value_for_misdirected_requests() {
     let mut world = sharing_a_port("HTTPS", [("", "Terminate"), ("a.test", "Terminate")]);
+    world.settle();
     world.object(Kind::GatewayClass, "consul")["metadata"]["annotations"] =
         json!({ "api-gateway.consul.hashicorp.com/detect-misdirected-requests": "yes" });
     assert_eq!(listed(&mut world, "Hostname"), json!([""]));

@@ -1,0 +1,79 @@
+//! Certificates and statuses while a Gateway's pods are replaced.
+
+use super::*;
+use std::collections::BTreeSet;
+
+/// An update leaves the pods of a Deployment that [`finish_rollout`] has started.
+pub(super) fn start_rollout(old: &Value, new: &mut Value) {
+    if let Some(observed) = old["status"]["observedGeneration"].as_i64() {
+        new["status"] = old["status"].clone();
+        new["metadata"]["generation"] = (observed + 1).into();
+    }
+}
+
+/// Returns the IDs of the certificates that the new pod mounts.
+fn finish_rollout(world: &mut World) -> BTreeSet<String> {
+    world.settle();
+    let deployment = world.object(Kind::Deployment, "edge/gw");
+    let generation = deployment["metadata"]["generation"].as_i64().unwrap_or(0);
+    deployment["status"] = json!({ "observedGeneration": generation, "replicas": 1, "updatedReplicas": 1, "availableReplicas": 1 });
+    let volumes = items(&deployment["spec"]["template"]["spec"]["volumes"]);
+    volumes.iter().filter_map(|volume| Some(text(&volume["name"]).strip_prefix("tls-")?.to_owned())).collect()
+}
+
+fn published(world: &mut World) -> BTreeSet<String> {
+    let entry = world.entries("api-gateway").remove(0);
+    let lists = items(&entry["Listeners"]).iter().map(|listener| items(&listener["TLS"]["Certificates"]));
+    let all = lists.inspect(|list| assert!(!list.is_empty(), "plaintext: {entry}")).flatten();
+    all.map(|reference| text(&reference["Name"]).replace("gw_", "")).collect()
+}
+
+/// Each name starts with that of its Secret.
+fn listen(world: &mut World, names: &[&str]) {
+    let listener = |name: &&str| {
+        let tls = json!({ "certificateRefs": [{ "name": &name[..1] }] });
+        json!({ "name": name, "hostname": format!("{name}.test"), "port": 443, "protocol": "HTTPS", "tls": tls })
+    };
+    world.object(Kind::Gateway, "edge/gw")["spec"]["listeners"] = names.iter().map(listener).collect();
+}
+
+#[test]
+fn a_change_of_listeners_names_no_certificate_that_a_serving_pod_lacks() {
+    let lists: [&[&str]; 6] = [&["a"], &["a2"], &["b"], &["a", "b"], &["b2", "a"], &["a", "a2", "b"]];
+    let changes = lists.iter().flat_map(|before| lists.map(|after| (*before, after)));
+    for ((before, after), by_hostname) in changes.flat_map(|change| [(change, "false"), (change, "true")]) {
+        let mut world = World::http();
+        world.secret("edge/a");
+        world.secret("edge/b");
+        listen(&mut world, before);
+        let old_pod = finish_rollout(&mut world);
+        world.object(Kind::GatewayClass, "consul")["metadata"]["annotations"] =
+            json!({ "api-gateway.consul.hashicorp.com/detect-misdirected-requests": by_hostname });
+        listen(&mut world, after);
+
+        let had_secret = |name: &&str| before.iter().any(|old| old[..1] == name[..1]);
+        let during = published(&mut world);
+        assert_eq!(during.is_subset(&old_pod), after.iter().any(had_secret), "{before:?} {after:?}");
+        let programmed = (0..after.len())
+            .filter(|i| world.of_gateway(&format!("/listeners/{i}"), "Programmed") == "True Programmed");
+        assert_eq!(programmed.count(), during.intersection(&old_pod).count(), "{before:?} {after:?}");
+
+        let status = &mut world.object(Kind::Deployment, "edge/gw")["status"];
+        json_patch::merge(status, &json!({ "observedGeneration": 9, "replicas": 2 }));
+        assert_eq!(published(&mut world), during, "an old pod still runs");
+        let new_pod = finish_rollout(&mut world);
+        assert_eq!((new_pod.len(), published(&mut world)), (after.len(), new_pod), "{before:?} {after:?}");
+    }
+}
+
+#[test]
+fn a_gateway_without_pods_names_the_cause_and_its_routes_are_pending() {
+    let mut world = World::http();
+    world.route("edge/r", to_web());
+    assert_eq!(world.condition(Kind::HTTPRoute, "edge/r", "/parents/0", "Programmed"), "False Pending");
+    world.object(Kind::Deployment, "edge/gw")["status"] = json!({ "conditions": [{ "type": "ReplicaFailure", "status": "True", "message": "exceeded quota" }] });
+    assert_eq!(world.of_gateway("", "Programmed"), "False NoResources");
+    assert!(world.object(Kind::Gateway, "edge/gw")["status"].to_string().contains("exceeded quota"));
+    assert!(world.object(Kind::HTTPRoute, "edge/r")["status"].to_string().contains("no ready pod"));
+    assert_eq!(world.of_route("edge/r", "Programmed"), "True Programmed");
+}
