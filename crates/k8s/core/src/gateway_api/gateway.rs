@@ -251,10 +251,13 @@ impl<'a> Gateway<'a> {
         } else {
             old.retain(|condition| condition.r#type != INSECURE);
         }
+        // One tenant's new certificate does not concern the ListenerSets of the others.
+        let is_rolling_out = self.certificates().any(|one| !one.is_mounted);
+        let is_serving =
+            not_programmed.is_none() || (pending.is_none() && is_rolling_out && !addresses.is_empty());
         let mut attached = 0_u32;
         for set in &self.sets {
-            attached +=
-                u32::from(set.report(&self.listeners, config.is_ok(), not_programmed.is_none(), statuses));
+            attached += u32::from(set.report(&self.listeners, config.is_ok(), is_serving, statuses));
         }
         let status = Status {
             addresses: Some(addresses),

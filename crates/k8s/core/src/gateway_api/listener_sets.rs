@@ -147,9 +147,10 @@ impl ListenerSet<'_> {
         // The Gateway's own message may name objects that the owner of the ListenerSet cannot read.
         let pending =
             (!parent_is_programmed).then(|| Problem::new("Pending", "the Gateway is not programmed"));
+        let unmounted = own.iter().find_map(|listener| listener.unmounted());
         let conditions = [
             Condition::accepted(refused.as_ref(), not_valid.as_ref()),
-            Condition::unless("Programmed", refused.as_ref().or(pending.as_ref())),
+            Condition::unless("Programmed", refused.as_ref().or(pending.as_ref()).or(unmounted.as_ref())),
         ];
         let listeners = own.iter().map(|listener| listener.status(self.object, pending.as_ref(), statuses));
         let status = Status {

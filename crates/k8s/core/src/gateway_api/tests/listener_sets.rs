@@ -184,3 +184,20 @@ fn the_listeners_of_a_gateway_are_limited() {
     assert_eq!(world.of_set("shop/s", "/listeners/510", "Accepted"), "True Accepted");
     assert_eq!(world.of_set("shop/s", "/listeners/511", "Accepted"), "False TooManyListeners");
 }
+
+#[test]
+fn only_the_set_with_a_new_certificate_waits_for_the_rollout() {
+    let mut world = shared(http("own", 80, "own.test"));
+    world.listener_set("shop/old", json!([http("l", 80, "shop.test")]));
+    mounts::finish_rollout(&mut world);
+    world.secret("shop/www");
+    let tls = json!({ "certificateRefs": [{ "name": "www" }] });
+    world.listener_set("shop/new", json!([{ "name": "l", "port": 443, "protocol": "HTTPS", "tls": tls }]));
+    world.settle();
+    world.object(Kind::Service, "edge/gw")["status"]["loadBalancer"]["ingress"] =
+        json!([{ "hostname": "lb" }]);
+    assert_eq!(world.of_set("shop/old", "", "Programmed"), "True Programmed");
+    assert_eq!(world.of_set("shop/new", "", "Programmed"), "False Pending");
+    mounts::finish_rollout(&mut world);
+    assert_eq!(world.of_set("shop/new", "", "Programmed"), "True Programmed");
+}

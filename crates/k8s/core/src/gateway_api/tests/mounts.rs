@@ -12,7 +12,7 @@ pub(super) fn start_rollout(old: &Value, new: &mut Value) {
 }
 
 /// Returns the IDs of the certificates that the new pod mounts.
-fn finish_rollout(world: &mut World) -> BTreeSet<String> {
+pub(super) fn finish_rollout(world: &mut World) -> BTreeSet<String> {
     world.settle();
     let deployment = world.object(Kind::Deployment, "edge/gw");
     let generation = deployment["metadata"]["generation"].as_i64().unwrap_or(0);
