@@ -156,6 +156,10 @@ spec:
     {{- include "consul.podMetadata" (dict "root" $ "component" .component "settings" $settings) | nindent 4 }}
     spec:
       restartPolicy: Never
+      {{- if eq .job "uninstall" }}
+      {{- /* A Job is not complete while it has a terminating pod, and a lost node never reports the exit. */}}
+      terminationGracePeriodSeconds: 0
+      {{- end }}
       {{- include "consul.podSpec" (dict "root" $ "account" .component "settings" $settings) | nindent 6 }}
       containers:
         - name: {{ .job }}
