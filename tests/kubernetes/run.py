@@ -23,6 +23,7 @@ import walk_ca
 import walk_clusters
 import walk_cni
 import walk_conformance
+import walk_disk
 import walk_federation
 import walk_lifecycle
 import walk_mesh
@@ -61,6 +62,7 @@ WALKS: dict[str, Callable[[Release], None]] = {
     "clusters": walk_clusters.run,
     "cni": walk_cni.run,
     "backup": walk_backup.run,
+    "disk": walk_disk.run,
     "federation": walk_federation.run,
     "federation-acls": walk_federation.run_with_acls,
     "gitops": walk_lifecycle.gitops,
