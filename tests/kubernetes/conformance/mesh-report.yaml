@@ -1,5 +1,5 @@
 apiVersion: gateway.networking.k8s.io/v1
-date: "2026-12-29T01:19:18Z"
+date: "2027-01-01T06:16:21Z"
 gatewayAPIChannel: experimental
 gatewayAPIVersion: v1.6.3
 implementation:
@@ -8,7 +8,7 @@ implementation:
   organization: Praetor
   project: Praetor
   url: none
-  version: 0.1.0
+  version: 0.3.0
 kind: ConformanceReport
 mode: default
 profiles:
