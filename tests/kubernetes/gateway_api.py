@@ -329,7 +329,7 @@ def check_backend_grant(edge: Edge, other: str) -> None:
 
 
 def check_added_certificate(edge: Edge, other: str, context: ssl.SSLContext) -> None:
-    """The first host of a port is served throughout the rollout that mounts the certificate of the second."""
+    """The first host of a port is served throughout the rollout that mounts the certificate of the second, and its own renaming."""
     cluster, deployment = edge.cluster, f"deployment/{GATEWAY}"
 
     def call() -> None:
@@ -345,6 +345,13 @@ def check_added_certificate(edge: Edge, other: str, context: ssl.SSLContext) -> 
         edge.reports(f"gateway/{GATEWAY}", ".listeners[2]", "Programmed", "Pending")
         cluster.kubectl("rollout", "resume", "-n", edge.namespace, deployment)
         edge.answers("/api", 200, 443, "granted.test", context)
+        template = cluster.get(edge.namespace, "deployment", GATEWAY)["spec"]["template"]
+        for name in ("renamed", "local"):
+            patch = [{"op": "replace", "path": "/spec/listeners/1/name", "value": name}]
+            cluster.kubectl("patch", "-n", edge.namespace, "gateway", GATEWAY, "--type=json", "-p", json.dumps(patch))
+            edge.reports(f"gateway/{GATEWAY}", f'.listeners[?(@.name=="{name}")]', "Programmed", "Programmed")
+            expect(cluster.get(edge.namespace, "deployment", GATEWAY)["spec"]["template"] == template, "a new name replaces the pods")
+            call()
     failed = [result for result in results["local"] if result.error]
     expect(not failed, f"failed during the rollout: {failed}")
 

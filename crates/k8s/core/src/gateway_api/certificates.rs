@@ -21,7 +21,9 @@ pub(super) const SECRET_TYPE: &str = "kubernetes.io/tls";
 
 /// A valid certificate that a gateway may use.
 pub(super) struct Certificate<'a> {
-    /// Depends on the reference and not on the Secret, so that old and new pods both serve while the Secret is replaced.
+    /// A digest of where the gateway refers to it.
+    pub(super) reference: String,
+    /// Names its volume and its entry. It stays when the Secret is replaced, so that old and new pods both serve meanwhile.
     pub(super) id: String,
     pub(super) key: Key,
     pub(super) pair: &'a KeyPair,
@@ -58,7 +60,8 @@ impl<'a> Certificate<'a> {
         };
         entry::check(EntryBody::InlineCertificate(Box::new(inline)))
             .map_err(|refusal| invalid(format!("{key}: {refusal}")))?;
-        Ok(Self { id: digest(place), key, pair, is_mounted: true })
+        let reference = digest(place);
+        Ok(Self { id: reference.clone(), reference, key, pair, is_mounted: true })
     }
 
     /// The server names for which Envoy may choose it, in lower case.

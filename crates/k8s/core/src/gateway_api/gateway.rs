@@ -231,7 +231,10 @@ impl<'a> Gateway<'a> {
                 (pending, workload::build(self, config, desired).err())
             }
         };
-        let not_programmed = pending.as_ref().or(unready.as_ref());
+        // One tenant's new certificate does not concern the ListenerSets of the others.
+        let is_serving = pending.is_none() && unready.is_none();
+        let rollout = workload::pending_rollout(self, desired.snapshot);
+        let not_programmed = pending.as_ref().or(unready.as_ref()).or(rollout.as_ref());
         let unresolved = self.backend_certificate.as_ref().err().cloned().or_else(|| {
             let listener = own().find(|listener| listener.unresolved().is_some())?;
             Some(Problem::new(
@@ -251,10 +254,6 @@ impl<'a> Gateway<'a> {
         } else {
             old.retain(|condition| condition.r#type != INSECURE);
         }
-        // One tenant's new certificate does not concern the ListenerSets of the others.
-        let is_rolling_out = self.certificates().any(|one| !one.is_mounted);
-        let is_serving =
-            not_programmed.is_none() || (pending.is_none() && is_rolling_out && !addresses.is_empty());
         let mut attached = 0_u32;
         for set in &self.sets {
             attached += u32::from(set.report(&self.listeners, config.is_ok(), is_serving, statuses));

@@ -1,48 +1,81 @@
-//! Which certificates all serving pods of a Gateway have.
+//! The volume of each certificate of a Gateway, and whether all serving pods have it.
 //!
 //! Only new pods get a new volume, but all pods get the entry. A missing file would close the port for its other hostnames, so the
 //! entry names a certificate only once the rollout is over.
 
-use super::{certificates::Certificate, object::Object, pod::CERTIFICATE_VOLUME, spec::built_in::Deployment};
+use super::{
+    certificates::Certificate, manifest::digest, object::Object, pod::CERTIFICATE_VOLUME,
+    spec::built_in::Deployment,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// On a Deployment, the IDs of those certificates. During a rollout, nothing else says what the old pods mount.
-pub(super) const ANNOTATION: &str = "gateway.consul.hashicorp.com/mounted-certificates";
+/// On a Deployment, the IDs of the mounted certificates. During a rollout, nothing else says what the old pods mount.
+const MOUNTED: &str = "gateway.consul.hashicorp.com/mounted-certificates";
+/// On a Deployment, `REFERENCE=ID` for each certificate whose ID is not the digest of its reference.
+const RENAMED: &str = "gateway.consul.hashicorp.com/renamed-certificates";
 
-/// The value of [`ANNOTATION`].
-pub(super) fn record<'a>(certificates: impl Iterator<Item = &'a Certificate<'a>>) -> String {
-    Vec::from_iter(certificates.filter(|one| one.is_mounted).map(|one| one.id.as_str())).join(",")
+/// A certificate, and the name of its Secret in the pods' namespace.
+type Claim<'a, 'c> = (String, &'a mut Certificate<'c>);
+
+/// The annotations that [`assign`] reads in the next pass.
+pub(super) fn annotations(certificates: &[&Certificate<'_>]) -> [(String, String); 2] {
+    let mounted = certificates.iter().filter(|one| one.is_mounted).map(|one| one.id.as_str());
+    let renamed = certificates.iter().filter(|one| one.id != one.reference);
+    let renamed = renamed.map(|one| format!("{}={}", one.reference, one.id));
+    [
+        (MOUNTED.to_owned(), Vec::from_iter(mounted).join(",")),
+        (RENAMED.to_owned(), Vec::from_iter(renamed).join(",")),
+    ]
 }
 
-/// Sets `is_mounted`. Each certificate comes with the name of its Secret in the pods' namespace. One without a volume takes over an
-/// unused volume of the same Secret, so renaming a listener replaces no pod.
-pub(super) fn assign(object: &Object, certificates: Vec<(String, &mut Certificate<'_>)>) {
+/// Sets `id` and `is_mounted` from the Deployment `object`.
+pub(super) fn assign(object: &Object, mut claims: Vec<Claim<'_, '_>>) {
     let Ok(deployment) = object.content::<Deployment>() else { return };
     let volumes: BTreeMap<&str, &str> = (deployment.spec.template.spec.volumes.iter())
         .filter_map(|volume| {
             Some((volume.name.strip_prefix(CERTIFICATE_VOLUME)?, &*volume.secret.secret_name))
         })
         .collect();
+    choose_ids(&volumes, object.metadata.annotation(RENAMED).unwrap_or_default(), &mut claims);
+
     let status = &deployment.status;
     let has_old_pods =
         status.observed_generation < object.metadata.generation || status.updated_replicas < status.replicas;
-    let recorded = object.metadata.annotation(ANNOTATION).filter(|_| has_old_pods);
+    let recorded = object.metadata.annotation(MOUNTED).filter(|_| has_old_pods);
     let of_old_pods: Option<BTreeSet<&str>> = recorded.map(|ids| ids.split(',').collect());
-
-    let mut unused = volumes.clone();
-    for (_, certificate) in &certificates {
-        unused.remove(certificate.id.as_str());
-    }
-    for (secret, certificate) in certificates {
-        if !volumes.contains_key(certificate.id.as_str())
-            && let Some((&id, _)) = unused.iter().find(|(_, name)| **name == secret)
-        {
-            unused.remove(id);
-            id.clone_into(&mut certificate.id);
-        }
+    for (_, certificate) in claims {
         let id = certificate.id.as_str();
         let is_everywhere =
             volumes.contains_key(id) && of_old_pods.as_ref().is_none_or(|ids| ids.contains(id));
         certificate.is_mounted = is_everywhere || status.available_replicas == 0;
+    }
+}
+
+/// A reference keeps its volume. A new one takes over an unused volume of the same Secret, so renaming a listener replaces no pod.
+fn choose_ids(volumes: &BTreeMap<&str, &str>, renamed: &str, claims: &mut [Claim<'_, '_>]) {
+    let references: BTreeMap<&str, &str> = renamed
+        .split(',')
+        .filter_map(|pair| pair.split_once('='))
+        .map(|(reference, id)| (id, reference))
+        .collect();
+    let mut unused: BTreeMap<&str, &str> =
+        volumes.keys().map(|id| (*references.get(id).unwrap_or(id), *id)).collect();
+    let mut added = Vec::new();
+    for (secret, certificate) in claims {
+        match unused.remove(certificate.reference.as_str()) {
+            Some(id) => id.clone_into(&mut certificate.id),
+            None => added.push((secret.as_str(), certificate)),
+        }
+    }
+    for (secret, certificate) in added {
+        if let Some((&reference, &id)) = unused.iter().find(|(_, id)| volumes.get(*id) == Some(&secret)) {
+            unused.remove(reference);
+            id.clone_into(&mut certificate.id);
+            continue;
+        }
+        // A listener that had this name earlier may still use the ID.
+        while volumes.contains_key(certificate.id.as_str()) {
+            certificate.id = digest(&certificate.id.as_str().into());
+        }
     }
 }

@@ -88,18 +88,27 @@ pub(super) fn build(
     if !failures.is_empty() {
         return Err(Problem::new("NoResources", failures.join("; ")));
     }
-    let waiting = if !has_ready_pod(gateway, desired.snapshot) {
-        format!("no pod of Deployment {name} is ready")
-    } else if gateway.certificates().any(|certificate| !certificate.is_mounted) {
-        format!("a new certificate waits for the rollout of Deployment {name}")
-    } else {
-        return addresses::check_assigned(existing, address);
-    };
-    let mut conditions = found.iter().flat_map(|found| &found.status.conditions);
-    Err(match conditions.find(|one| one.r#type == "ReplicaFailure" && one.status == "True") {
-        Some(failure) => Problem::new("NoResources", format!("{waiting}: {}", failure.message)),
-        None => Problem::new("Pending", waiting),
+    if !has_ready_pod(gateway, desired.snapshot) {
+        return Err(waiting_for_pods(found, format!("no pod of Deployment {name} is ready")));
+    }
+    addresses::check_assigned(existing, address)
+}
+
+/// A problem while some listeners wait for new pods. The other listeners are served meanwhile.
+pub(super) fn pending_rollout(gateway: &Gateway<'_>, snapshot: &Snapshot) -> Option<Problem> {
+    gateway.certificates().any(|certificate| !certificate.is_mounted).then(|| {
+        let message = format!("a new certificate waits for the rollout of Deployment {}", gateway.key.name);
+        waiting_for_pods(existing_deployment(gateway, snapshot), message)
     })
+}
+
+/// Adds to the message why Kubernetes creates no pod, if it does not.
+fn waiting_for_pods(deployment: Option<&built_in::Deployment>, message: String) -> Problem {
+    let mut conditions = deployment.iter().flat_map(|found| &found.status.conditions);
+    match conditions.find(|one| one.r#type == "ReplicaFailure" && one.status == "True") {
+        Some(failure) => Problem::new("NoResources", format!("{message}: {}", failure.message)),
+        None => Problem::new("Pending", message),
+    }
 }
 
 pub(super) fn has_ready_pod(gateway: &Gateway<'_>, snapshot: &Snapshot) -> bool {
@@ -251,8 +260,8 @@ impl Workload<'_> {
             ..DeploymentSpec::default()
         };
         let mut metadata = self.metadata(&gateway.key.name);
-        let mounted = mounts::record(gateway.certificates());
-        metadata.annotations.get_or_insert_default().insert(mounts::ANNOTATION.to_owned(), mounted);
+        let mounts = mounts::annotations(&Vec::from_iter(gateway.certificates()));
+        metadata.annotations.get_or_insert_default().extend(mounts);
         Deployment { metadata, spec: Some(spec), status: None }
     }
 }

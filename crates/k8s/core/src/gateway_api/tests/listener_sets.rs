@@ -198,6 +198,16 @@ fn only_the_set_with_a_new_certificate_waits_for_the_rollout() {
         json!([{ "hostname": "lb" }]);
     assert_eq!(world.of_set("shop/old", "", "Programmed"), "True Programmed");
     assert_eq!(world.of_set("shop/new", "", "Programmed"), "False Pending");
+    assert_eq!(world.of_gateway("", "Programmed"), "False Pending");
+
+    world.object(Kind::Gateway, "edge/gw")["spec"]["addresses"] = json!([{ "value": "192.0.2.1" }]);
+    world.settle();
+    world.object(Kind::Service, "edge/gw")["status"]["loadBalancer"]["ingress"] =
+        json!([{ "hostname": "lb" }]);
+    assert_eq!(world.of_gateway("", "Programmed"), "False AddressNotUsable");
+    assert_eq!(world.of_set("shop/old", "", "Programmed"), "False Pending");
+    world.object(Kind::Service, "edge/gw")["status"]["loadBalancer"]["ingress"] =
+        json!([{ "ip": "192.0.2.1" }]);
     mounts::finish_rollout(&mut world);
     assert_eq!(world.of_set("shop/new", "", "Programmed"), "True Programmed");
 }

@@ -67,6 +67,37 @@ fn a_change_of_listeners_names_no_certificate_that_a_serving_pod_lacks() {
 }
 
 #[test]
+fn a_listener_that_keeps_its_name_is_served_throughout_any_sequence_of_changes() {
+    // The Secrets of the listeners `x` and `y`.
+    let states = ["a-", "-a", "-b", "ba", "aa"];
+    let pairs = states.iter().flat_map(|second| states.map(|third| [*second, third]));
+    for [second, third] in pairs {
+        let mut world = World::http();
+        world.secret("edge/a");
+        world.secret("edge/b");
+        let mut before: Vec<(&str, char)> = Vec::new();
+        for state in ["a-", second, third, "ab"] {
+            let after = Vec::from_iter(["x", "y"].into_iter().zip(state.chars()).filter(|one| one.1 != '-'));
+            listen(&mut world, &Vec::from_iter(after.iter().map(|one| one.0)));
+            let listeners = &mut world.object(Kind::Gateway, "edge/gw")["spec"]["listeners"];
+            for (i, (_, secret)) in after.iter().enumerate() {
+                listeners[i]["tls"]["certificateRefs"][0]["name"] = json!(secret);
+            }
+            for (i, (name, secret)) in after.iter().enumerate().filter(|_| !before.is_empty()) {
+                let is_gone = |old: &str| after.iter().all(|new| new.0 != old);
+                let has_volume =
+                    before.iter().any(|old| old.0 == *name || old.1 == *secret && is_gone(old.0));
+                let status = world.of_gateway(&format!("/listeners/{i}"), "Programmed");
+                assert_eq!(status == "True Programmed", has_volume, "{name} at {state} of {second} {third}");
+            }
+            let pod = finish_rollout(&mut world);
+            assert_eq!((pod.len(), published(&mut world)), (after.len(), pod));
+            before = after;
+        }
+    }
+}
+
+#[test]
 fn a_gateway_without_pods_names_the_cause_and_its_routes_are_pending() {
     let mut world = World::http();
     world.route("edge/r", to_web());
