@@ -7,7 +7,7 @@ use super::{
 use futures_util::{StreamExt as _, future::ready, stream::FuturesUnordered};
 use http::Method;
 use k8s_core::{
-    diagnosis::{Finding, audit::REFUSED_PATH, disks, pods},
+    diagnosis::{audit::REFUSED_PATH, disks, pods},
     install::Install,
 };
 use k8s_openapi::api::core::v1::Pod;
@@ -22,10 +22,9 @@ pub(super) async fn refused_pods(cluster: &Cluster, install: &Install) -> Option
     read(cluster, install, REFUSED_PATH).await
 }
 
-/// Nothing is reported if no replica knows, as in a partition.
-pub(super) async fn disk_problems(cluster: &Cluster, install: &Install) -> Vec<Finding> {
-    let problems = read(cluster, install, disks::PATH).await;
-    problems.iter().flatten().filter_map(|problem| disks::finding(problem)).collect()
+/// The kinds of problems. `None` if no replica knows them, as in a partition.
+pub(super) async fn disk_problems(cluster: &Cluster, install: &Install) -> Option<BTreeSet<String>> {
+    read(cluster, install, disks::PATH).await
 }
 
 /// The list from the first replica that has it.

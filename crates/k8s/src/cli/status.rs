@@ -11,7 +11,7 @@ use anyhow::{Result, anyhow, ensure};
 use futures_util::future::{join_all, try_join_all};
 use k8s_core::{
     diagnosis::{
-        Finding, Log, Severity,
+        Finding, Log, Severity, disks,
         objects::PodOwner,
         pods::{self, Diagnoser},
         release::{self, Component},
@@ -145,11 +145,11 @@ impl Inspection<'_> {
         let owner = injector.map(PodOwner::deserialize).transpose()?;
         let created = owner.and_then(|owner| owner.metadata.creation_timestamp).map(|time| time.0);
         let mut diagnoser = Diagnoser::new(self.install, created, &namespaces, &warnings)?;
-        let (refused, disks) = tokio::join!(
+        let (refused, disk_problems) = tokio::join!(
             controller::refused_pods(cluster, self.install),
             controller::disk_problems(cluster, self.install)
         );
-        report.findings.extend(disks);
+        report.findings.extend(disks::findings(disk_problems.as_ref(), &report.components));
         if let Some(uids) = refused {
             diagnoser.set_refused(uids);
         }
