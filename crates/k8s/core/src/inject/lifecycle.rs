@@ -243,8 +243,20 @@ fn delay(reader: &Reader<'_>, default: u16, cluster: &Cluster) -> Result<i64, In
             format_args!("{seconds} must be less than the pod's terminationGracePeriodSeconds, {grace}"),
         )),
         Some(seconds) => Ok(seconds),
-        // A pod with a short grace period is meant to stop quickly.
-        None if supported => Ok(i64::from(default).min(grace / 2)),
+        None if supported => {
+            // A pod with a short grace period is meant to stop quickly.
+            let seconds = i64::from(default).min(grace / 2);
+            let sleeps =
+                |app: &Container| app.lifecycle.as_ref().is_none_or(|hooks| hooks.pre_stop.is_none());
+            let is_shortened = seconds > 0 && is_bare(reader) && reader.spec.containers.iter().any(sleeps);
+            if is_shortened && grace != DEFAULT_GRACE_SECONDS {
+                reader.warn(format_args!(
+                    "a preStop sleep takes {seconds} s of the pod's terminationGracePeriodSeconds, {grace}; \
+                     set {PREFIX}{DELAY} to confirm or change that"
+                ));
+            }
+            Ok(seconds)
+        }
         None => Ok(0),
     }
 }

@@ -681,9 +681,13 @@ fn the_application_and_the_sidecar_keep_their_grace_periods() {
         )
     };
     assert_eq!(periods(Case::new(&[])), (45, 1));
-    let mut bare = Case::new(&[]);
-    bare.pod["metadata"] = json!({ "name": "web" });
-    assert_eq!(periods(bare), (40, 1));
+    for (grace, warnings) in [(40, 1), (30, 0), (1, 0)] {
+        let mut bare = Case::new(&[]).spec(json!({ "terminationGracePeriodSeconds": grace }));
+        bare.pod["metadata"] = json!({ "name": "web" });
+        let Outcome(pod, all) = bare.admitted();
+        assert_eq!(pod["spec"]["terminationGracePeriodSeconds"], grace);
+        assert_eq!(all.iter().filter(|text| text.contains("preStop sleep takes 5 s")).count(), warnings);
+    }
     assert_eq!(periods(Case::new(&[]).version(28)), (40, 30));
     assert_eq!(periods(Case::new(&[("app-shutdown-delay-seconds", "9"), (GRACE, "30")])), (40, 30));
     let chart = json!({ "sidecarProxy": { "lifecycle": { "defaultShutdownGracePeriodSeconds": 20 } } });
