@@ -117,8 +117,10 @@ impl Shared {
         let adds_data = writes::adds_data(command, &self.published.store.load());
         // Twice the margin of a follower, whose segments end at other entries.
         let has_room = self.log.has_room(bytes, 2);
+        // Of the 8 margins that a full disk leaves at least, 6 are usable. Logins leave half of those for deletions.
+        let fits = if writes::is_login(command) { self.log.has_room(bytes, 5) } else { has_room };
         let own = self.disk_problem(self.id).filter(|problem| {
-            (!has_room && problem.refuses_data())
+            (!fits && problem.refuses_data())
                 || (adds_data && matches!(problem, DiskProblem::Full | DiskProblem::Unwritable))
         });
         let at_least = if adds_data { DiskProblem::Full } else { DiskProblem::Hung };

@@ -76,6 +76,18 @@ pub(super) fn adds_data(command: &Command, state: &Store) -> bool {
     }
 }
 
+/// Whether the command creates a token for a login.
+pub(super) fn is_login(command: &Command) -> bool {
+    match command {
+        Command::Batch(commands) => commands.iter().any(is_login),
+        Command::Revised(command) => is_login(command),
+        Command::Acl(acl) => {
+            matches!(&**acl, AclCommand::TokenSet(write) if write.purpose == TokenPurpose::Login)
+        }
+        _ => false,
+    }
+}
+
 /// Whether the node exists, and the service too if there is one. That is how agents report health.
 fn is_update(register: &Register, state: &Store) -> bool {
     let query = Query::NodeState { tenancy: register.tenancy.clone(), node: register.node.clone() };

@@ -50,6 +50,14 @@ fn delete_large() -> Command {
     Command::Kv { tenancy: Tenancy::default(), op: KvOp::DeleteTree { prefix: "large/".into() } }
 }
 
+async fn refuses_token(server: &RaftHandle, purpose: TokenPurpose) -> bool {
+    let token = AclCommand::TokenSet(Box::new(TokenWrite { purpose, ..TokenWrite::default() }));
+    server
+        .propose(Command::Acl(Box::new(token)))
+        .await
+        .is_err_and(|error| error.to_string().contains("is full"))
+}
+
 fn named(files: &MemFiles, extension: &str) -> Vec<PathBuf> {
     files.paths().into_iter().filter(|path| path.extension().is_some_and(|e| e == extension)).collect()
 }
@@ -77,11 +85,8 @@ async fn a_server_that_has_filled_its_disk_takes_deletions_and_recovers_by_itsel
     );
     assert!(warned && written > 80, "{written} keys");
     server.read_point().await.unwrap();
-    for (purpose, is_refused) in [(TokenPurpose::Create, true), (TokenPurpose::Login, false)] {
-        let token = AclCommand::TokenSet(Box::new(TokenWrite { purpose, ..TokenWrite::default() }));
-        let outcome = server.propose(Command::Acl(Box::new(token))).await;
-        assert_eq!(outcome.is_err_and(|error| error.to_string().contains("is full")), is_refused);
-    }
+    assert!(refuses_token(server, TokenPurpose::Create).await);
+    assert!(!refuses_token(server, TokenPurpose::Login).await);
     server.propose(delete_large()).await.unwrap();
     until("it does not make room", || problem(server).is_none()).await;
     server.propose(large(0)).await.unwrap();
@@ -98,7 +103,15 @@ async fn a_server_starts_and_leads_on_a_disk_that_other_files_have_filled() {
     until("it does not lead", || server.has_taken_over() && problem(&server) == Some(DiskProblem::Full))
         .await;
     assert!(matches!(server.propose(set("new")).await, Err(RequestError::Refused(_))));
-    server.propose(delete_large()).await.unwrap();
+    let mut logins = 0;
+    while !refuses_token(&server, TokenPurpose::Login).await {
+        logins += 1;
+        assert!(logins < 100_000, "logins are never refused");
+    }
+    assert!(logins > 0);
+    for _ in 0..20 {
+        server.propose(delete_large()).await.unwrap();
+    }
     files[0].change(|disk| disk.capacity = None);
     until("it does not notice the space", || problem(&server).is_none()).await;
     server.propose(set("new")).await.unwrap();
