@@ -92,11 +92,11 @@ def admission_latencies(release: Release, owners: list[Json]) -> list[float]:
 
 
 def lookup_latencies(api: Kubernetes) -> list[float]:
-    """The sorted milliseconds that the API server takes for the four reads of an admission, one after the other."""
+    """The sorted milliseconds that the API server takes for the two uncached reads of an admission, one after the other."""
     latencies = []
     for _ in range(ADMISSIONS):
         began = time.perf_counter()
-        for path in ("", "serviceaccounts/app-0", "resourcequotas", "limitranges"):
+        for path in ("", "serviceaccounts/app-0"):
             api.send("GET", path, None)
         latencies.append((time.perf_counter() - began) * 1000)
     return sorted(latencies)
@@ -135,7 +135,7 @@ def measure(release: Release, pods: int) -> dict[str, str]:
             api.send("POST", "services", {"metadata": {"name": name}, "spec": {"selector": {"app": name}, "ports": [{"port": 8080}]}})
         for name, latencies in [
             ("Admission of a Deployment's pod", admission_latencies(release, [REPLICA_SET])),
-            ("Its four reads from the API server", lookup_latencies(api)),
+            ("Its two reads from the API server", lookup_latencies(api)),
             ("Admission of a bare pod", admission_latencies(release, [])),
         ]:
             figures[f"{name}, median and p99"] = f"{latencies[ADMISSIONS // 2]:.1f} ms, {latencies[ADMISSIONS * 99 // 100]:.1f} ms"

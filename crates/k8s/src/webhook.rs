@@ -27,7 +27,7 @@ struct State {
     injector: Injector,
     kube: kube::Client,
     cluster: ArcSwapOption<Cluster>,
-    services: ArcSwapOption<lookup::Listing>,
+    cache: lookup::Cache,
     /// Set once the webhook configuration trusts the certificate.
     tls: ArcSwapOption<rustls::ServerConfig>,
     metrics: Metrics,
@@ -55,7 +55,7 @@ pub(crate) async fn run(context: &Context, metrics: Metrics, refused: Refused) -
         injector: Injector::new(&context.install)?,
         kube: context.kube.clone(),
         cluster: ArcSwapOption::empty(),
-        services: ArcSwapOption::empty(),
+        cache: Default::default(),
         tls: ArcSwapOption::empty(),
         metrics,
         refused,

@@ -1,11 +1,11 @@
 //! Reads the objects that a pod's admission depends on.
 //!
-//! Only Services are cached. A cached namespace could lack the label for which the API server called the webhook, and the pod would then
+//! Only lists are cached. A cached namespace could lack the label for which the API server called the webhook, and the pod would then
 //! start without its sidecar or its redirection.
 
 use anyhow::{Context as _, Result, bail};
 use arc_swap::ArcSwapOption;
-use k8s_core::{annotations::Annotations, inject::Quotas};
+use k8s_core::{annotations::Annotations, diagnosis::services::Services, inject::Quotas, install::Install};
 use k8s_openapi::api::core::v1::{LimitRange, Namespace, Pod, ResourceQuota, Service, ServiceAccount};
 use kube::{Api, api::ListParams};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -17,24 +17,41 @@ const TIMEOUT: Duration = Duration::from_secs(8);
 const SERVICES_TIMEOUT: Duration = Duration::from_secs(2);
 const SERVICES_MAX: u32 = 200;
 const SERVICES_LIFETIME: Duration = Duration::from_secs(5);
+/// The API server refuses a pod that does not fit a newer quota, and its controller then tries again.
+const QUOTAS_LIFETIME: Duration = Duration::from_secs(1);
 
-/// The Services of one namespace. Listing them takes longer than the rest of an admission.
-pub(super) struct Listing {
+/// The latest lists, which take longer to read than the rest of an admission.
+#[derive(Default)]
+pub(super) struct Cache {
+    services: ArcSwapOption<Listing<Arc<Services>>>,
+    quotas: ArcSwapOption<Listing<Option<Quotas>>>,
+}
+
+struct Listing<T> {
     namespace: String,
-    services: Vec<Service>,
+    items: T,
     expiry: Instant,
 }
 
-/// Reads from one namespace.
+/// Reads from the namespace of one pod.
 pub(super) struct Lookup<'a> {
     kube: &'a kube::Client,
+    cache: &'a Cache,
     namespace: &'a str,
+    /// Whether the pod has a controller. Only those create pods in bulk, and no user reads the response.
+    is_owned: bool,
     started: Instant,
 }
 
 impl<'a> Lookup<'a> {
-    pub(super) fn new(kube: &'a kube::Client, namespace: &'a str) -> Result<Self> {
-        Ok(Self { kube, namespace: path_segment(namespace)?, started: Instant::now() })
+    pub(super) fn new(
+        kube: &'a kube::Client,
+        cache: &'a Cache,
+        namespace: &'a str,
+        pod: &Pod,
+    ) -> Result<Self> {
+        let is_owned = pod.metadata.owner_references.as_ref().is_some_and(|owners| !owners.is_empty());
+        Ok(Self { kube, cache, namespace: path_segment(namespace)?, is_owned, started: Instant::now() })
     }
 
     /// The namespace's current labels.
@@ -70,34 +87,45 @@ impl<'a> Lookup<'a> {
                 "cannot read ResourceQuotas and LimitRanges: {error:#}"
             );
         };
-        bounded(read).await.inspect_err(warn).ok()
+        self.cached(&self.cache.quotas, QUOTAS_LIFETIME, async { bounded(read).await.inspect_err(warn).ok() })
+            .await
     }
 
     /// The first Services. A failure is only logged, because the registration controller posts the same warnings as events.
-    pub(super) async fn services(&self, pod: &Pod, recent: &ArcSwapOption<Listing>) -> Vec<Service> {
-        // Only a controller creates pods in bulk, and no user reads the response.
-        let is_owned = pod.metadata.owner_references.as_ref().is_some_and(|owners| !owners.is_empty());
-        if let Some(listing) = recent.load_full()
-            && is_owned
-            && listing.namespace == self.namespace
-            && self.started < listing.expiry
-        {
-            return listing.services.clone();
-        }
+    pub(super) async fn services(&self, install: &Install) -> Arc<Services> {
         let api = Api::<Service>::namespaced(self.kube.clone(), self.namespace);
         let first = ListParams::default().limit(SERVICES_MAX);
         let read =
             async { anyhow::Ok(timeout_at(self.started + SERVICES_TIMEOUT, api.list(&first)).await??.items) };
-        let services = read.await.unwrap_or_else(|error| {
+        let warn = |error: &anyhow::Error| {
             tracing::warn!(namespace = self.namespace, "cannot read Services: {error:#}");
-            Vec::new()
-        });
-        recent.store(Some(Arc::new(Listing {
+        };
+        let read =
+            async { Arc::new(Services::new(install, read.await.inspect_err(warn).unwrap_or_default())) };
+        self.cached(&self.cache.services, SERVICES_LIFETIME, read).await
+    }
+
+    async fn cached<T: Clone>(
+        &self,
+        slot: &ArcSwapOption<Listing<T>>,
+        lifetime: Duration,
+        read: impl Future<Output = T>,
+    ) -> T {
+        if let Some(listing) = slot.load_full()
+            && self.is_owned
+            && listing.namespace == self.namespace
+            && self.started < listing.expiry
+        {
+            return listing.items.clone();
+        }
+        let items = Box::pin(read).await;
+        let listing = Listing {
             namespace: self.namespace.to_owned(),
-            services: services.clone(),
-            expiry: self.started + SERVICES_LIFETIME,
-        })));
-        services
+            items: items.clone(),
+            expiry: self.started + lifetime,
+        };
+        slot.store(Some(Arc::new(listing)));
+        items
     }
 }
 
@@ -125,22 +153,33 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_pods_of_controllers_share_a_recent_listing_of_their_namespace() {
-        let count = AtomicUsize::new(0);
+        let version = Arc::new(AtomicUsize::new(0));
+        let current = version.clone();
         let context = crate::fake_api::context(Default::default(), move |_| {
-            let name = count.fetch_add(1, Ordering::Relaxed).to_string();
+            let name = current.load(Ordering::Relaxed).to_string();
             Some(json!({ "metadata": {}, "items": [{ "metadata": { "name": name } }] }))
         });
-        let recent = ArcSwapOption::empty();
+        let (cache, mut seen) = (Cache::default(), Vec::new());
         // Far enough ahead that no read times out.
         let start = Instant::now() + Duration::from_secs(600);
-        for (namespace, owners, seconds, expected) in
-            [("a", 1, 0, "0"), ("a", 1, 4, "0"), ("a", 1, 5, "1"), ("a", 0, 5, "2"), ("b", 1, 5, "3")]
-        {
+        // The last two columns are the rows in which the lists were read.
+        for (namespace, owners, seconds, services, quotas) in [
+            ("a", 1, 0, 0, "0"),
+            ("a", 1, 0, 0, "0"),
+            ("a", 1, 1, 0, "2"),
+            ("a", 1, 5, 3, "3"),
+            ("a", 0, 5, 4, "4"),
+            ("b", 1, 5, 5, "5"),
+        ] {
             let mut pod = Pod::default();
             pod.metadata.owner_references = Some(vec![Default::default(); owners]);
-            let lookup =
-                Lookup { kube: &context.kube, namespace, started: start + Duration::from_secs(seconds) };
-            assert_eq!(lookup.services(&pod, &recent).await[0].metadata.name.as_deref(), Some(expected));
+            let mut lookup = Lookup::new(&context.kube, &cache, namespace, &pod).unwrap();
+            lookup.started = start + Duration::from_secs(seconds);
+            let read = lookup.services(&Install::default()).await;
+            seen.push(read.clone());
+            assert_eq!(seen.iter().position(|one| Arc::ptr_eq(one, &read)), Some(services));
+            assert_eq!(lookup.quotas().await.unwrap().ranges[0].metadata.name.as_deref(), Some(quotas));
+            version.fetch_add(1, Ordering::Relaxed);
         }
     }
 }

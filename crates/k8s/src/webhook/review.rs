@@ -6,7 +6,7 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use json_patch::Patch;
 use k8s_core::{
     annotations::key,
-    diagnosis::{Finding, services::Services},
+    diagnosis::Finding,
     inject::{Injection, Target, admit_copy, has_sidecar, is_injected, unknown_keys},
 };
 use k8s_openapi::api::core::v1::Pod;
@@ -73,7 +73,7 @@ impl Admitted {
         if let Some(quotas) = target.quotas {
             quotas.apply_defaults(pod.spec.get_or_insert_default());
         }
-        let services = Services::new(&state.install, lookup.services(&pod, &state.services).await);
+        let services = lookup.services(&state.install).await;
         warnings.extend(services.changed_fields(&pod).iter().map(Finding::message));
         Self { patch: Some(patch), warnings }
     }
@@ -111,7 +111,7 @@ async fn admit(state: &State, request: &Request<'_>) -> Result<Admitted> {
     let pod: Pod = serde_json::from_str(request.object.context("the request has no pod")?.get())
         .context("cannot decode the pod")?;
     let namespace = request.namespace.as_str();
-    let lookup = Lookup::new(&state.kube, namespace)?;
+    let lookup = Lookup::new(&state.kube, &state.cache, namespace, &pod)?;
     let account = pod.spec.as_ref().and_then(|spec| spec.service_account_name.as_deref());
     let account = account.filter(|name| !name.is_empty() && state.injector.checks_accounts());
     let (labels, name, quotas) = tokio::join!(lookup.labels(), lookup.service_name(account), lookup.quotas());
