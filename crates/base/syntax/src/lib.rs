@@ -7,6 +7,9 @@
 
 pub mod hcl;
 pub mod json;
+mod spelling;
+
+pub use spelling::nearest;
 
 use std::fmt;
 
