@@ -5,7 +5,7 @@ use super::{
     decide::{
         chain::ends,
         dry_run,
-        intentions::intention,
+        intentions::{intention, missing_upstream},
         peers::{self, decided_by_peer},
         proxies::states,
         targets,
@@ -20,7 +20,7 @@ use api_client::{
     blocking::{Client, Params},
 };
 use serde_json::Value as Json;
-use types::names::DEFAULT;
+use types::names::{ANY, DEFAULT};
 
 /// The partition that is meant where nobody says one: that of the flags, or of the agent.
 pub(super) fn own_partition(client: &Client, destination: Service<'_>) -> Result<String, Failure> {
@@ -90,6 +90,10 @@ pub(super) fn follow(client: &Client, call: &Call<'_>) -> Result<Vec<Step>, Fail
         }
         steps.extend(found);
     }
+    if upstream["DestinationName"] == ANY && destination.peer.is_empty() && !steps.iter().any(Step::stops) {
+        let (found, default_allow) = intentions_of(client, destination)?;
+        steps.extend(missing_upstream(&found, default_allow, call));
+    }
     // Nobody but the agent beside a proxy knows how that one is.
     let served = client.get("/v1/agent/connect/proxies", Params::new()).and_then(|answer| answer.json());
     if let Ok(served) = served {
@@ -101,15 +105,21 @@ pub(super) fn follow(client: &Client, call: &Call<'_>) -> Result<Vec<Step>, Fail
     Ok(steps)
 }
 
-/// What intentions say of a call to a service.
-fn judge(client: &Client, protocol: &str, call: &Call<'_>) -> Result<Vec<Step>, Failure> {
-    let destination = call.destination;
+/// The intentions of a service by precedence, and whether the default policy allows.
+fn intentions_of(client: &Client, destination: Service<'_>) -> Result<(Json, bool), Failure> {
     let about = owner(destination).with("by", "destination").with("name", destination.name);
     let intentions = read(client, "/v1/connect/intentions/match", about)?;
     // No intention can name the partition `*`, so this source gets the default policy.
     let about = Params::new().with("source", "*/*/*").with("destination", destination.whole());
     let default_allow = read(client, "/v1/connect/intentions/check", about)?["Allowed"] == true;
-    let found = intentions.as_object().and_then(|o| o.values().next()).unwrap_or(&Json::Null);
+    let found = intentions.as_object().and_then(|o| o.values().next()).cloned();
+    Ok((found.unwrap_or_default(), default_allow))
+}
+
+/// What intentions say of a call to a service.
+fn judge(client: &Client, protocol: &str, call: &Call<'_>) -> Result<Vec<Step>, Failure> {
+    let destination = call.destination;
+    let (ref found, default_allow) = intentions_of(client, destination)?;
     // A listing, because the agent logs a warning for each entry that is missing or hidden.
     let listing = |namespace| {
         let listed =

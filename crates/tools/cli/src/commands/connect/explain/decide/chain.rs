@@ -25,11 +25,39 @@ pub(super) fn rewritten(path: &str, http: &Json, destination: &Json) -> String {
         "" => path.to_owned(),
         new => format!(
             "{new}{}",
-            path.strip_prefix(text(http, "PathPrefix"))
+            path.get(text(http, "PathPrefix").len()..)
                 .filter(|_| text(http, "PathExact").is_empty())
                 .unwrap_or_default()
         ),
     }
+}
+
+/// Whether a route with these `Callers` is for the source; `None` if that depends on its instance.
+fn applies_to_source(callers: &[Json], call: &Call<'_>) -> Option<bool> {
+    let is_source = |caller: &&Json| {
+        let is = |key: &str, own: &str| {
+            text(caller, key).is_empty() || text(caller, key).eq_ignore_ascii_case(own)
+        };
+        let source = call.source;
+        let is_local =
+            source.peer.is_empty() && source.partition.eq_ignore_ascii_case(call.destination.partition);
+        is_local && is("Name", source.name) && is("Namespace", source.namespace)
+    };
+    let own: Vec<_> = callers.iter().filter(is_source).collect();
+    if own.is_empty() {
+        return Some(callers.is_empty());
+    }
+    own.iter().any(|caller| caller["Subset"].is_null() && caller["Meta"].is_null()).then_some(true)
+}
+
+/// The step of a route that the caller's proxy answers itself.
+fn response(place: usize, destination: &Json) -> Option<Step> {
+    if !destination["Redirect"].is_null() {
+        return Some(Step::good("route", format!("route {place} redirects it")));
+    }
+    let status = destination["DirectResponse"]["Status"].as_u64()?;
+    let text = format!("route {place} answers it with status {status}");
+    Some(if status < 400 { Step::good("route", text) } else { Step::bad("route", text) })
 }
 
 /// Follows a request from a node of the chain.
@@ -40,10 +68,18 @@ pub(crate) fn ends(chain: &Json, node: &str, call: &Call<'_>, share: f64, steps:
             let http = |route: &Json| route["Definition"]["Match"]["HTTP"].clone();
             for (i, route) in list(&found["Routes"]).iter().enumerate() {
                 let matches = http(route);
-                if !fits(&matches, call) {
+                let applies = applies_to_source(list(&route["Definition"]["Match"]["Callers"]), call);
+                if !fits(&matches, call) || applies == Some(false) {
                     continue;
                 }
                 let place = i + 1;
+                if applies.is_none() {
+                    steps.push(Step::good(
+                        "route",
+                        format!("route {place} takes it from some of the caller's instances"),
+                    ));
+                    continue;
+                }
                 let conditions = ["Header", "QueryParam"].iter().any(|key| !list(&matches[*key]).is_empty());
                 if conditions {
                     steps.push(Step::good(
@@ -51,6 +87,10 @@ pub(crate) fn ends(chain: &Json, node: &str, call: &Call<'_>, share: f64, steps:
                         format!("route {place} takes it if headers and parameters fit"),
                     ));
                     continue;
+                }
+                if let Some(step) = response(place, &route["Definition"]["Destination"]) {
+                    steps.push(step);
+                    break;
                 }
                 steps.push(Step::good("route", format!("route {place} takes it")));
                 let path = rewritten(call.path, &matches, &route["Definition"]["Destination"]);

@@ -5,7 +5,7 @@ use crate::commands::connect::explain::{
     json::{list, text},
 };
 use entries::intentions::conditions::network;
-use mesh::access::{Condition, Request};
+use mesh::access::{Condition, Request, Text};
 use pattern::Regex;
 use serde_json::Value as Json;
 use std::net::IpAddr;
@@ -59,11 +59,12 @@ pub(super) fn requires_jwt(of: &Json) -> bool {
 /// Whether path and method of a request are those of a match. Its headers and parameters are not known here.
 pub(super) fn fits(http: &Json, call: &Call<'_>) -> bool {
     let asked = call.path.split_once('?').map_or(call.path, |(path, _query)| path);
+    let ignores_case = http["CaseInsensitive"] == true;
     let path = match (text(http, "PathExact"), text(http, "PathPrefix"), text(http, "PathRegex")) {
         ("", "", "") => true,
         ("", "", regex) => Regex::anchored(regex).is_ok_and(|r| r.is_match(asked)),
-        ("", prefix, _) => asked.starts_with(prefix),
-        (exact, ..) => asked == exact,
+        ("", prefix, _) => Text::Prefix(prefix.into(), ignores_case).matches(asked) == Some(true),
+        (exact, ..) => Text::Exact(exact.into(), ignores_case).matches(asked) == Some(true),
     };
     let methods = list(&http["Methods"]);
     path && (methods.is_empty() || methods.iter().any(|m| m == call.method))

@@ -8,9 +8,8 @@ use crate::commands::connect::explain::{
 };
 use serde_json::Value as Json;
 
-/// What the intention says that counts most; `found` has those of the destination in that order.
-pub(crate) fn intention(found: &Json, default_allow: bool, protocol: &str, call: &Call<'_>) -> Step {
-    let about = "intention";
+/// The first of a destination's intentions that is for the source.
+fn deciding<'a>(found: &'a Json, call: &Call<'_>) -> Option<&'a Json> {
     let is = |i: &&Json| {
         let (namespace, name) = (or_default(text(i, "SourceNS")), text(i, "SourceName"));
         let partition = Some(text(i, "SourcePartition")).filter(|p| !p.is_empty());
@@ -19,7 +18,28 @@ pub(crate) fn intention(found: &Json, default_allow: bool, protocol: &str, call:
             && (namespace == "*" || namespace.eq_ignore_ascii_case(call.source.namespace))
             && (name == "*" || name.eq_ignore_ascii_case(call.source.name))
     };
-    let Some(first) = list(found).iter().find(is) else {
+    list(found).iter().find(is)
+}
+
+/// Why a transparent proxy does not have the destination as an upstream, if it does not. Routes to other services then do not apply.
+pub(crate) fn missing_upstream(found: &Json, default_allow: bool, call: &Call<'_>) -> Option<Step> {
+    let is_near = call.destination.is(Service { name: call.destination.name, ..call.source });
+    let is_upstream =
+        deciding(found, call).map_or(default_allow && is_near, |first| text(first, "Action") != "deny");
+    let [source, destination] =
+        [call.source, call.destination].map(|service| service.shown(call.source.partition));
+    (!is_upstream).then(|| {
+        Step::bad(
+            "upstream",
+            format!("a transparent proxy needs an intention that allows {source} => {destination}"),
+        )
+    })
+}
+
+/// What the intention says that counts most; `found` has those of the destination in that order.
+pub(crate) fn intention(found: &Json, default_allow: bool, protocol: &str, call: &Call<'_>) -> Step {
+    let about = "intention";
+    let Some(first) = deciding(found, call) else {
         let near = call.source.partition;
         let both = format!("{} and {}", call.source.shown(near), call.destination.shown(near));
         return match default_allow {

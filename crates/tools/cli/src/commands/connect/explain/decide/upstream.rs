@@ -5,9 +5,10 @@ use crate::commands::connect::explain::{
     json::{list, text},
     step::Step,
 };
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
+use types::names::ANY;
 
-/// Whether the proxies of the source have the destination as an upstream, and that upstream.
+/// Whether the proxies of the source have the destination as an upstream, and that upstream. That of a transparent proxy is `*`.
 pub(crate) fn of_proxies(rows: &Json, call: &Call<'_>) -> (Step, Json) {
     let (about, mut found) = ("upstream", Json::Null);
     let (mut with, mut transparent) = (Vec::new(), false);
@@ -41,7 +42,10 @@ pub(crate) fn of_proxies(rows: &Json, call: &Call<'_>) -> (Step, Json) {
     let (source, destination) = (call.source.shown(near), call.destination.shown(near));
     let step = match with.is_empty() {
         false => Step::good(about, format!("{source} calls {destination} at {}", with.join(", "))),
-        true if transparent => Step::good(about, format!("proxies of {source} are transparent")),
+        true if transparent => {
+            found = json!({ "DestinationName": ANY });
+            Step::good(about, format!("proxies of {source} are transparent"))
+        }
         true => Step::bad(about, format!("no proxy of {source} has {destination} among its upstreams")),
     };
     (step, found)
