@@ -24,6 +24,7 @@ mod apply;
 mod catalog;
 mod changes;
 mod directory;
+mod draft;
 mod export_resources;
 mod gateway_vips;
 mod namespace_defaults;
@@ -46,6 +47,7 @@ pub use admit::prepare;
 pub use applier::Applier;
 pub use changes::{ApplyCtx, ChangeSet};
 pub use directory::topics::{topics_of, wake_topics};
+pub use draft::Draft;
 pub use export_resources::writes_exports;
 pub use query::{
     all_namespaces::spans_namespaces, lists_service_names, run_query, run_services_filtered, sort_near,

@@ -13,6 +13,7 @@ mod ca;
 mod clients;
 mod clusters;
 mod commands;
+mod config_plan;
 mod conformance_go;
 mod core;
 mod deployments;

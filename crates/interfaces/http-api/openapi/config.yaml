@@ -45,8 +45,81 @@ operations:
     responses:
       "200": boolean or object | With `cas`, whether it matched. Otherwise `{}`.
       "404": text/plain | The path has no name.
+  GET /v1/config-check:
+    id: config_check
+    summary: List the problems of the partition's config entries
+    acl: filtered by the read permissions of entries, service:read and node:read
+    responses:
+      "200": ConfigCheck | The problems.
+  POST /v1/config-plan:
+    id: config_plan
+    summary: Preview writing and deleting config entries
+    about: Writes nothing. See [Plan a change](../how-to/config-plan.md).
+    acl: the read permission of each entry; otherwise filtered
+    params:
+      changes-only: flag | Compares neither problems nor calls, and leaves those lists empty.
+    body: ConfigPlanRequest
+    responses:
+      "200": ConfigPlan | The plan.
 
 objects:
+  ConfigCheck:
+    about: The problems of config entries.
+    fields:
+      Problems!: ConfigProblem[] | By entry.
+      FilteredByACLs!: &filtered boolean | Whether ACLs may have hidden entries or services.
+  ConfigProblem:
+    about: A mistake in a config entry.
+    fields:
+      Problem!: string | Its class, such as `missing-target`.
+      Entry!: &label string | `KIND/NAME`, with the partition and namespace before the name unless they are the default ones.
+      Field!: string | The path of the field; empty for the whole entry.
+      Message!: string | What is wrong.
+  ConfigPlanRequest:
+    about: The changes to preview.
+    fields:
+      Entries: ConfigEntry[]? | Entries to write.
+      Delete: ConfigEntryBase[]? | Entries to delete.
+  ConfigPlan:
+    about: What a set of entries would change.
+    fields:
+      Changes!: ConfigChange[] | In an order that the servers accept. Refused ones come last, and the rest of the plan is without them.
+      NewProblems!: ConfigProblem[] | Problems that would appear.
+      ResolvedProblems!: ConfigProblem[] | Problems that would disappear.
+      Calls!: ConfigCall[] | Calls with another outcome.
+      Truncated!: boolean | Whether more calls change than are listed.
+      FilteredByACLs!: *filtered
+  ConfigChange:
+    about: What would happen to one entry.
+    fields:
+      Entry!: *label
+      Position!: integer | Its position in the request. Deletions count after the entries.
+      Action!: (create,update,delete,none) | The kind of change.
+      ModifyIndex!: uint64 | That of the stored entry, or 0.
+      Fields!: object[] | The values that differ, each with `Path`, `Before` and `After`.
+      Error!: string | Why the servers would refuse it; empty if they would not.
+      Writable!: boolean | Whether the token may write the entry.
+  ConfigCall:
+    about: Requests of one service whose outcome would change.
+    fields:
+      Source!: string | The service or gateway that sends them.
+      Destination!: string | The upstream, or `HOST:PORT` of an API gateway.
+      Request!: string | The next four fields as text; empty for all requests.
+      Path!: string | Their path. It is a prefix if it ends with `*`.
+      ExceptPaths!: string[] | Paths below it that are not included.
+      Methods!: string[] | Their methods; empty for all.
+      ExceptMethods!: string[] | Methods that are not included.
+      Change!: string | The first of `Effects`.
+      Effects!: string[] | Any of `denied`, `allowed`, `rerouted` and `conditions`.
+      Before!: ConfigOutcome[] | Empty without a route.
+      After!: ConfigOutcome[] | Empty without a route.
+  ConfigOutcome:
+    about: What happens to a share of the requests.
+    fields:
+      Target!: string | Where they go, and the condition under which they do.
+      Alternative!: boolean | Whether that takes a condition, such as a header or a failover.
+      Percent!: number | Their share.
+      Access!: (allowed,denied,conditional,unknown) | Whether the target accepts them.
   ConfigEntryBase:
     about: What all kinds have.
     extends: [Tenancy]

@@ -14,6 +14,7 @@ mod catalog;
 mod chain;
 mod common;
 mod config;
+mod config_plan;
 mod connect;
 mod coordinate;
 mod event;
@@ -205,6 +206,8 @@ pub(crate) const TABLE: &[Route] = routes! {
 
     ENTRIES   "/v1/config" => Put THERE wait(config::put);
     ENTRIES   "/v1/config/" => Get THERE Read(config::get, config::show, Meta::Index), Delete THERE wait(config::delete);
+    ENTRIES   "/v1/config-check" => Get ITEMS wait(config_plan::check);
+    ENTRIES   "/v1/config-plan" => Post ITEMS wait(config_plan::plan);
     SERVERS   "/v1/exported-services" => Get THERE wait(exports::list);
     SERVERS   "/v1/imported-services" => Get THERE wait(exports::imported);
     SERVERS   "/api/multicluster/v2/" =>

@@ -189,7 +189,10 @@ fn other_partitions(entry: &ConfigEntry) -> BTreeSet<Tenancy> {
 }
 
 /// Authorizes writing or deleting an entry. Wildcard intentions need the permission for every service that they cover.
-pub(crate) fn change_entry(caller: &Caller, kind: EntryKind, tenancy: &Tenancy, name: &str) -> Checked {
+///
+/// # Errors
+/// The permission is missing.
+pub fn change_entry(caller: &Caller, kind: EntryKind, tenancy: &Tenancy, name: &str) -> Checked {
     let permission = entry_write(kind, tenancy, name)?;
     if kind != EntryKind::ServiceIntentions || name != "*" {
         return caller.require(&permission);

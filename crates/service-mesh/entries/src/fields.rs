@@ -52,8 +52,11 @@ pub(crate) fn is_hostname(host: &str) -> bool {
 }
 
 /// The HTTP methods that conditions may name.
+pub(crate) const HTTP_METHODS: [&str; 9] =
+    ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "CONNECT", "OPTIONS", "TRACE"];
+
 pub(crate) fn is_http_method(method: &str) -> bool {
-    matches!(method, "GET" | "HEAD" | "POST" | "PUT" | "PATCH" | "DELETE" | "CONNECT" | "OPTIONS" | "TRACE")
+    HTTP_METHODS.contains(&method)
 }
 
 /// Upper-cases methods.

@@ -7,6 +7,7 @@
 //! [`intentions`] how they are shown and changed one by one.
 
 mod decide;
+pub mod document;
 mod fields;
 pub mod intentions;
 pub mod lint;

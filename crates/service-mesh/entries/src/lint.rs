@@ -1,12 +1,17 @@
-//! Finds mistakes in a set of valid entries: rules that nothing reaches, and references to what does not exist.
+//! Finds mistakes in a set of valid entries: unlikely values, rules that nothing reaches, and references to what does not exist.
 
+mod references;
 mod shadowing;
 mod targets;
 #[cfg(test)]
 mod tests;
+mod values;
 
+pub use references::{References, Referent};
 pub use targets::Target;
 
+use crate::document::Document;
+use serde::{Deserialize, Serialize};
 use service_config::{
     View,
     api_gateway::{Bindings, WITH_STATUS},
@@ -23,7 +28,8 @@ use types::{
 };
 
 /// The class of a [`Finding`].
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum Problem {
     /// A server would refuse the entry.
     Invalid,
@@ -37,6 +43,8 @@ pub enum Problem {
     NotServed,
     /// A value has no effect.
     NoEffect,
+    /// A value is probably misspelt, or lacks its unit.
+    Suspicious,
 }
 
 impl Problem {
@@ -49,12 +57,14 @@ impl Problem {
             Self::MissingTarget => "missing-target",
             Self::NotServed => "not-served",
             Self::NoEffect => "no-effect",
+            Self::Suspicious => "suspicious",
         }
     }
 }
 
 /// One mistake.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
 pub struct Finding {
     /// The entry, as [`label`] names it.
     pub entry: String,
@@ -80,6 +90,8 @@ pub struct Report {
     pub findings: Vec<Finding>,
     /// Services and subsets that need instances, each with the finding for every reference to it if it has none.
     pub targets: BTreeMap<Target, Vec<Finding>>,
+    /// Other names that should exist. [`Referent::missing`] checks them.
+    pub references: BTreeMap<Referent, References>,
 }
 
 /// `KIND/NAME`, or `KIND/NAMESPACE/NAME` outside the default namespace.
@@ -87,7 +99,8 @@ pub fn label(entry: &ConfigEntry) -> String {
     format!("{}/{}", entry.kind(), qualified(&entry.tenancy, &entry.name))
 }
 
-fn qualified(tenancy: &Tenancy, name: &str) -> String {
+/// `NAME`, `NAMESPACE/NAME` or `PARTITION/NAMESPACE/NAME`.
+pub fn qualified(tenancy: &Tenancy, name: &str) -> String {
     match (tenancy.partition(), tenancy.namespace()) {
         ("default", "default") => name.to_owned(),
         ("default", namespace) => format!("{namespace}/{name}"),
@@ -97,11 +110,16 @@ fn qualified(tenancy: &Tenancy, name: &str) -> String {
 
 /// Checks prepared entries. References into partitions that have no entry here are not followed.
 pub fn check(entries: &[Arc<ConfigEntry>]) -> Report {
+    check_selected(entries, |_| true)
+}
+
+/// As [`check`], but reports only on the entries that are selected.
+pub fn check_selected(entries: &[Arc<ConfigEntry>], is_selected: impl Fn(&ConfigEntry) -> bool) -> Report {
     let index = EntryIndex::new(entries);
     let partitions = entries.iter().map(|entry| entry.tenancy.partition()).collect();
     let (mut report, mut chains, mut chain_errors) =
         (Report::default(), Validator::default(), BTreeSet::new());
-    for entry in entries {
+    for entry in entries.iter().filter(|entry| is_selected(entry)) {
         let view = View::new(&index, &entry.tenancy);
         let before = report.findings.len();
         let mut linter = Linter { entry, view: &view, partitions: &partitions, report: &mut report };
@@ -118,6 +136,7 @@ pub fn check(entries: &[Arc<ConfigEntry>]) -> Report {
         }
         linter.shadowing();
         linter.jwt_providers();
+        linter.fields();
         if WITH_STATUS.contains(&entry.kind()) {
             // A route's status depends on no other route, and a gateway's on all of them.
             let routes =
@@ -147,6 +166,22 @@ impl Linter<'_> {
     fn add(&mut self, problem: Problem, field: &str, message: String) {
         let finding = self.finding(problem, field, message);
         self.report.findings.push(finding);
+    }
+
+    /// The checks that depend on the type of a field, wherever it stands.
+    fn fields(&mut self) {
+        let mut json = Vec::new();
+        api::entry::encode(&mut json, self.entry);
+        match syntax::json::read(&String::from_utf8_lossy(&json)) {
+            Ok(node) => {
+                let document = Document::new(&node);
+                self.values(&document);
+                self.references(&document);
+            }
+            Err(error) => {
+                self.add(Problem::Suspicious, "", format!("its values cannot be checked: {}", error.what));
+            }
+        }
     }
 
     fn status(&mut self, bindings: &Bindings<'_>) {

@@ -89,3 +89,52 @@ fn entries_that_do_not_fit_together_are_reported_once() {
     ];
     assert_eq!(found, expected);
 }
+
+#[test]
+fn an_accepted_slip_is_suspicious() {
+    let upstream = |settings: Json| json!({ "UpstreamConfig": { "Defaults": settings } });
+    let lua =
+        json!([{ "Name": "builtin/lua", "Arguments": { "proxy_type": "connect-proxy", "Scirpt": "" } }]);
+    for (kind, mut entry, field) in [
+        ("service-resolver", json!({ "ConnectTimeout": 5, "RequestTimeout": "1ms" }), "ConnectTimeout"),
+        ("service-defaults", json!({ "LocalRequestTimeoutMs": 5 }), "LocalRequestTimeoutMs"),
+        ("service-defaults", upstream(json!({ "Protocol": "https" })), "UpstreamConfig.Defaults.Protocol"),
+        (
+            "service-defaults",
+            upstream(json!({ "PassiveHealthCheck": { "Interval": 30 } })),
+            "UpstreamConfig.Defaults.PassiveHealthCheck.Interval",
+        ),
+        ("service-defaults", json!({ "EnvoyExtensions": lua }), "EnvoyExtensions[0].Arguments.Scirpt"),
+        ("proxy-defaults", json!({ "Config": { "Protocol": "htpp", "team": "a" } }), "Config.Protocol"),
+        ("proxy-defaults", json!({ "Config": { "protocl": "http", "BindPort": 1 } }), "Config.protocl"),
+        ("proxy-defaults", json!({ "Config": { "bind-port": 1 } }), "Config.bind-port"),
+        (
+            "proxy-defaults",
+            json!({ "Config": { "local_idle_timeout_ms": "5s" } }),
+            "Config.local_idle_timeout_ms",
+        ),
+        ("proxy-defaults", json!({ "Config": { "mesh_gateway": {} } }), "Config.mesh_gateway"),
+    ] {
+        (entry["Kind"], entry["Name"]) = (kind.into(), "global".into());
+        assert_eq!(lint(&[entry]).0, [format!("suspicious {kind}/global {field}")]);
+    }
+}
+
+#[test]
+fn a_missing_service_is_reported_only_beside_a_similar_one() {
+    let names = ["paymnets", "payment", "api_v1", "Payments", "api-v2", "db-us", "new"];
+    let mut sources = Vec::from(names.map(|name| json!({ "Name": name, "Action": "allow" })));
+    sources.push(json!({ "Name": "paiments", "Peer": "west", "Namespace": "theirs", "Action": "allow" }));
+    let entry =
+        crate::read(&json!({ "Kind": "service-intentions", "Name": "*", "Sources": sources })).unwrap();
+    let references = check(&[Arc::new(entry)]).references.into_iter();
+    let found =
+        references.flat_map(|(referent, names)| referent.missing(names, ["payments", "api-v1", "db-eu"]));
+    let expected = [
+        r#"there is no service "api_v1"; did you mean "api-v1"?"#,
+        r#"there is no service "payment"; did you mean "payments"?"#,
+        r#"there is no service "paymnets"; did you mean "payments"?"#,
+        r#"there is no peer "west""#,
+    ];
+    assert_eq!(Vec::from_iter(found.map(|finding| finding.message)), expected);
+}

@@ -234,8 +234,9 @@ pub(crate) static ALL: &[Entry] = &[
     C(&config::check::CHECK),
     C(&config::DELETE),
     C(&config::LIST),
+    C(&config::plan::PLAN),
     C(&config::READ),
-    C(&config::WRITE),
+    C(&config::write::WRITE),
     group(
         "connect",
         "Interact with the service mesh",

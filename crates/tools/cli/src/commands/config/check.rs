@@ -1,24 +1,26 @@
 //! `config check`: mistakes in config entries, in files or in a cluster.
 
+use super::files::Files;
 use crate::{
     commands::{Command, Common, Context, Failure, Outcome},
     flags::{Flag, Kind},
-    text::text_argument,
 };
-use ::config::text::Format;
-use api_client::blocking::{Client, Params};
-use entries::lint::{self, Finding, Problem, Target};
+use api_client::{
+    ClientError,
+    blocking::{Client, Params},
+};
+use entries::lint::{self, Finding, Referent, Report, Target};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::{collections::BTreeMap, path::Path, sync::Arc};
-use types::{
-    Tenancy,
-    entry::{ConfigEntry, EntryKey, EntryKind},
-};
+use std::{collections::BTreeMap, sync::Arc};
+use types::entry::{ConfigEntry, EntryKind};
+
+pub(super) const FORMAT: Flag =
+    Flag::new("format", Kind::Text, "Output format: pretty or json. Default: pretty.");
 
 pub(in crate::commands) static CHECK: Command = Command {
     path: "config check",
-    synopsis: "Find unreachable routes, empty subsets and missing targets",
+    synopsis: "Find misspelt values, unreachable routes and missing targets",
     usage: "[options] [FILE|DIRECTORY...]",
     about: "Checks configuration entries against each other. Without arguments, it checks\n\
             the partition's entries and their instances. With files, it needs no agent and\n\
@@ -27,41 +29,35 @@ pub(in crate::commands) static CHECK: Command = Command {
             cannot read counts as missing.",
     flags: &[
         Flag::new("live", Kind::Bool, "Check the files together with the cluster's entries and instances."),
-        Flag::new("format", Kind::Text, "Output format: pretty or json. Default: pretty."),
+        FORMAT,
     ],
     common: Common::ServerTenancy,
     run,
 };
 
-type Entries = BTreeMap<(Tenancy, EntryKey), Arc<ConfigEntry>>;
+pub(super) fn wants_json(session: &Context<'_, '_>) -> Result<bool, Failure> {
+    match session.flags.text("format") {
+        "" | "pretty" => Ok(false),
+        "json" => Ok(true),
+        other => Err(Failure::new(format!("Invalid -format {other:?}: must be pretty or json"))),
+    }
+}
 
 fn run(session: &mut Context<'_, '_>) -> Outcome {
-    let as_json = match session.flags.text("format") {
-        "" | "pretty" => false,
-        "json" => true,
-        other => return Err(Failure::new(format!("Invalid -format {other:?}: must be pretty or json"))),
-    };
+    let as_json = wants_json(session)?;
     let client = session.client()?;
     let live = session.flags.args.is_empty() || session.flags.bool("live");
-    let (mut entries, mut findings) = read_files(session, &client.tenancy())?;
+    let files = Files::read(session, &client.tenancy())?;
+    let mut entries: Vec<_> = files.valid.iter().map(|(_, entry)| entry.clone()).collect();
     if live {
-        for entry in stored(&client)? {
-            entries.entry((entry.tenancy.clone(), entry.key())).or_insert_with(|| Arc::new(entry));
-        }
+        entries = with_stored(&client, &entries)?;
     }
-    let entries: Vec<_> = entries.into_values().collect();
     let report = lint::check(&entries);
-    findings.extend(report.findings);
-    for (target, if_empty) in report.targets.into_iter().filter(|_| live) {
-        if !has_instances(&client, &target)? {
-            findings.extend(if_empty);
-        }
-    }
+    let mut findings = if live { confirm(&client, report)? } else { report.findings };
+    findings.extend(files.ignored_keys().into_iter().chain(files.invalid));
     findings.sort_by(|a, b| a.entry.cmp(&b.entry));
     if as_json {
-        let row = |f: &Finding| json!({ "Problem": f.problem.as_str(), "Entry": f.entry, "Field": f.field, "Message": f.message });
-        let rows: Value = findings.iter().map(row).collect();
-        session.io.put(&api::encode::pretty(rows.to_string().as_bytes()));
+        session.io.put(&api::encode::pretty(json!(findings).to_string().as_bytes()));
     } else {
         findings.iter().for_each(|finding| session.io.say(finding.to_string()));
         let scope = if live { "" } else { " Add -live to check their instances." };
@@ -70,52 +66,53 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     if findings.is_empty() { Ok(()) } else { Err(Failure::silent(2)) }
 }
 
-/// The valid entries of the arguments, and a finding for each other file.
-fn read_files(session: &mut Context<'_, '_>, tenancy: &Tenancy) -> Result<(Entries, Vec<Finding>), Failure> {
-    let (mut entries, mut findings) = (Entries::new(), Vec::new());
-    for argument in session.flags.args.clone() {
-        for file in files_of(&argument)? {
-            let source = if file == "-" { file.clone() } else { format!("@{file}") };
-            let text = text_argument(&source, session.io)
-                .map_err(|e| Failure::new(format!("Failed to load data: {e}")))?;
-            let message = match parse(&text, tenancy) {
-                Ok(entry) => match entries.insert((entry.tenancy.clone(), entry.key()), Arc::new(entry)) {
-                    Some(earlier) => format!("an earlier file also defines {}", lint::label(&earlier)),
-                    None => continue,
-                },
-                Err(why) => why.split_whitespace().collect::<Vec<_>>().join(" "),
-            };
-            findings.push(Finding { entry: file, field: String::new(), problem: Problem::Invalid, message });
-        }
-    }
-    Ok((entries, findings))
+/// The cluster's entries as they would be with these.
+pub(super) fn with_stored(
+    client: &Client,
+    entries: &[Arc<ConfigEntry>],
+) -> Result<Vec<Arc<ConfigEntry>>, Failure> {
+    let all = stored(client)?.into_iter().map(Arc::new).chain(entries.iter().cloned());
+    let by_key: BTreeMap<_, _> = all.map(|entry| ((entry.tenancy.clone(), entry.key()), entry)).collect();
+    Ok(by_key.into_values().collect())
 }
 
-/// The HCL and JSON files of a directory, or the argument itself.
-fn files_of(argument: &str) -> Result<Vec<String>, Failure> {
-    if !Path::new(argument).is_dir() {
-        return Ok(vec![argument.to_owned()]);
-    }
-    let failed = |e: std::io::Error| Failure::new(format!("Failed to read {argument}: {e}"));
-    let mut files = Vec::new();
-    for item in std::fs::read_dir(argument).map_err(failed)? {
-        let path = item.map_err(failed)?.path();
-        if path.extension().is_some_and(|e| e.eq_ignore_ascii_case("hcl") || e.eq_ignore_ascii_case("json")) {
-            files.push(path.to_string_lossy().into_owned());
+/// The findings of a report, with those that the cluster confirms. This uses only endpoints that every release has.
+pub(super) fn confirm(client: &Client, report: Report) -> Result<Vec<Finding>, Failure> {
+    let mut findings = report.findings;
+    for (target, if_empty) in report.targets {
+        if !has_instances(client, &target)? {
+            findings.extend(if_empty);
         }
     }
-    if files.is_empty() {
-        return Err(Failure::new(format!("{argument} has no .hcl or .json file")));
+    for (referent, references) in report.references {
+        match names(client, referent) {
+            Ok(names) => findings.extend(referent.missing(references, names.iter().map(String::as_str))),
+            Err(ClientError::Status { status: 403, .. }) => {}
+            Err(error) => return Err(Failure::request("Error checking references")(error)),
+        }
     }
-    files.sort();
-    Ok(files)
+    Ok(findings)
 }
 
-fn parse(text: &str, tenancy: &Tenancy) -> Result<ConfigEntry, String> {
-    let value = ::config::free_value(text, Format::Hcl).map_err(|e| e.to_string())?;
-    let mut entry = api::entry::decode_for(&value, tenancy).map_err(|e| e.to_string())?;
-    entries::prepare(&mut entry).map_err(|e| e.to_string())?;
-    Ok(entry)
+#[derive(Deserialize)]
+struct Named {
+    #[serde(rename = "Name")]
+    name: String,
+}
+
+fn names(client: &Client, referent: Referent) -> Result<Vec<String>, ClientError> {
+    let get = |path: &str, namespace: &str| {
+        client.get(path, client.scoped(Params::new().with_some("ns", namespace)))
+    };
+    let named = |path| Ok(get(path, "")?.json::<Vec<Named>>()?.into_iter().map(|one| one.name).collect());
+    match referent {
+        Referent::Service => {
+            Ok(get("/v1/catalog/services", "*")?.json::<BTreeMap<String, Value>>()?.into_keys().collect())
+        }
+        Referent::Namespace => named("/v1/namespaces"),
+        Referent::Peer => named("/v1/peerings"),
+        Referent::Datacenter => get("/v1/catalog/datacenters", "")?.json(),
+    }
 }
 
 /// The entries of all namespaces of the partition.

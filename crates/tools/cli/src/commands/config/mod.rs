@@ -1,46 +1,24 @@
-//! `config write`, `read`, `list` and `delete`.
+//! `config read`, `list` and `delete`.
 
 pub(super) mod check;
+mod files;
+pub(super) mod plan;
+pub(super) mod write;
 
 use super::{Command, Common, Context, Failure, Outcome};
 use crate::{
     flags::{Flag, Kind},
-    text::{quote, text_argument},
+    text::quote,
 };
-use ::config::text::{self, Data, Format, Node};
-use api::entry::{
-    EntryError,
-    older_clients::{self, FIELDS_KEY},
-};
-use api_client::blocking::Params;
+use api::entry::older_clients::{self, FIELDS_KEY};
+use api_client::{ClientError, blocking::Params};
+use entries::document::kind_hint;
 use serde_json::Value;
-use types::{
-    Str,
-    entry::{ConfigEntry, EntryKind},
-};
+use types::{Str, entry::EntryKind};
 
 const NAME: Flag = Flag::new("name", Kind::Text, "Name of the entry.");
 const KIND: Flag = Flag::new("kind", Kind::Text, "Kind of the entry, such as service-defaults.");
 const MODIFY_INDEX: Flag = Flag::new("modify-index", Kind::Uint, "Expected modify index for -cas.");
-
-pub(super) static WRITE: Command = Command {
-    path: "config write",
-    synopsis: "Create or update a configuration entry",
-    usage: "[options] FILE",
-    about: "Writes the configuration entry from FILE, or from stdin if FILE is -. The\n\
-            format is HCL or JSON, with keys in either style: ServiceSubset or\n\
-            service_subset.",
-    flags: &[
-        Flag::new(
-            "cas",
-            Kind::Bool,
-            "Check-and-set: write only if -modify-index matches (0: the entry must not exist).",
-        ),
-        MODIFY_INDEX,
-    ],
-    common: Common::ServerTenancy,
-    run: write,
-};
 
 pub(super) static READ: Command = Command {
     path: "config read",
@@ -87,95 +65,21 @@ pub(super) static DELETE: Command = Command {
     run: delete,
 };
 
-/// The entry of a file or of stdin, and the parameters that say whose it is. Flags and the agent do as far as the file does not.
-fn load(arg: &str, session: &mut Context<'_, '_>) -> Result<(ConfigEntry, Params), Failure> {
-    let source = if arg == "-" { arg.to_owned() } else { format!("@{arg}") };
-    let text =
-        text_argument(&source, session.io).map_err(|e| Failure::new(format!("Failed to load data: {e}")))?;
-    let refuse = |why: String| Failure::new(format!("Failed to decode config entry input: {why}"));
-    let written = text::read(&text, Format::Hcl).map_err(|e| refuse(e.to_string()))?;
-    if lists_kind(&written) {
-        return Err(refuse(EntryError::KindType.to_string()));
-    }
-    let value = ::config::free_value(&text, Format::Hcl).map_err(|e| refuse(e.to_string()))?;
-    let tenancy = session.client()?.tenancy();
-    let entry = api::entry::decode_for(&value, &tenancy).map_err(|e| refuse(e.to_string()))?;
-    let given = |name: &str| {
-        let mut fields = value.as_object().into_iter().flatten();
-        fields
-            .find(|(key, _)| key.eq_ignore_ascii_case(name))
-            .and_then(|(_, v)| v.as_str())
-            .unwrap_or_default()
-    };
-    let owner = Params::new().with_some("ns", given("Namespace")).with_some("partition", given("Partition"));
-    Ok((entry, owner))
+/// Adds the valid kinds to a failure, unless `kind` is one of them.
+fn with_kinds(kind: &str, failure: Failure) -> Failure {
+    let kinds = EntryKind::parse(kind).is_none().then(|| format!("-kind: {}", kind_hint(kind)));
+    Failure { hint: kinds.or(failure.hint), ..failure }
 }
 
-/// Whether the kind is a list. Elsewhere a list of one is read as its element.
-fn lists_kind(written: &Node) -> bool {
-    let Data::Object(members) = &written.data else { return false };
-    members.iter().any(|m| matches!(m.key.as_str(), "Kind" | "kind") && matches!(m.value.data, Data::List(_)))
-}
-
-/// `kind/name`
-fn label(entry: &ConfigEntry) -> String {
-    format!("{}/{}", entry.kind(), api::entry::shown_name(entry))
-}
-
-fn write(session: &mut Context<'_, '_>) -> Outcome {
-    let [file] = session.flags.args.as_slice() else {
-        return Err(Failure::new(
-            "Must provide exactly one positional argument to specify the config entry to write",
-        ));
-    };
-    let file = file.clone();
-    let (mut entry, mut query) = load(&file, session)?;
-    let mut body = Vec::new();
-    api::entry::encode(&mut body, &entry);
-    let flags = &session.flags;
-    if flags.bool("cas") {
-        query = query.with("cas", flags.number::<u64>("modify-index").unwrap_or(0).to_string());
-    }
-    let label = label(&entry);
-    let client = session.client()?;
-    let answer = client
-        .put("/v1/config", client.scoped(query), body)
-        .map_err(Failure::request(format!("Error writing config entry {label}")))?;
-    if answer.text() != "true" {
-        return Err(Failure::new(format!("Config entry not updated: {label}")));
-    }
-    session.io.say(format!("Config entry written: {label}"));
-    if older_clients::take_key(&mut entry) {
-        session.io.warn(format!(
-            "Kept the stored Praetor fields, because the file has the Meta key {FIELDS_KEY:?}."
-        ));
-    }
-    if is_permissive(&entry) {
-        session.io.warn(
-            "WARNING: MutualTLSMode=permissive lets services accept unencrypted connections from anyone who can reach them.",
-        );
-    }
-    Ok(())
-}
-
-fn is_permissive(entry: &ConfigEntry) -> bool {
-    use types::entry::EntryBody;
-    match &entry.body {
-        EntryBody::ServiceDefaults(b) => {
-            b.mutual_tls_mode == "permissive"
-                || b.ports.iter().any(|port| port.mutual_tls_mode == "permissive")
-        }
-        EntryBody::ProxyDefaults(b) => b.mutual_tls_mode == "permissive",
-        EntryBody::Mesh(b) => b.allow_enabling_permissive_mutual_tls,
-        _ => false,
-    }
+fn failed(kind: &str, what: String) -> impl FnOnce(ClientError) -> Failure {
+    move |error| with_kinds(kind, Failure::request(what)(error))
 }
 
 /// `-kind` and `-name`, of which neither may be missing.
 fn named(session: &Context<'_, '_>) -> Result<(String, String), Failure> {
     let (kind, name) = (session.flags.text("kind"), session.flags.text("name"));
     if kind.is_empty() {
-        return Err(Failure::new("Must specify the -kind parameter"));
+        return Err(with_kinds("", Failure::new("Must specify the -kind parameter")));
     }
     if name.is_empty() {
         return Err(Failure::new("Must specify the -name parameter"));
@@ -193,7 +97,7 @@ fn read(session: &mut Context<'_, '_>) -> Outcome {
     let what = format!("Error reading config entry {kind}/{name}");
     if EntryKind::parse(&kind).is_none() {
         // No agent need be asked for that.
-        return Err(Failure::new(format!("{what}: invalid config entry kind: {kind}")));
+        return Err(with_kinds(&kind, Failure::new(format!("{what}: invalid config entry kind: {kind}"))));
     }
     let client = session.client()?;
     let answer =
@@ -230,13 +134,14 @@ fn take_fields_key(entry: &mut Value) -> Option<Value> {
 fn list(session: &mut Context<'_, '_>) -> Outcome {
     let kind = session.flags.text("kind").to_owned();
     if kind.is_empty() {
-        return Err(Failure::new("Must specify the -kind parameter"));
+        return Err(with_kinds("", Failure::new("Must specify the -kind parameter")));
     }
     let what = format!("Error listing config entries for kind {}", quote(&kind));
     let query = Params::new().with_some("filter", session.flags.text("filter"));
     let client = session.client()?;
-    let answer =
-        client.get(&format!("/v1/config/{kind}"), client.scoped(query)).map_err(Failure::request(&what))?;
+    let answer = client
+        .get(&format!("/v1/config/{kind}"), client.scoped(query))
+        .map_err(failed(&kind, what.clone()))?;
     let entries: Vec<Value> = answer.json().map_err(Failure::request(&what))?;
     for entry in entries {
         let name = entry
@@ -269,9 +174,9 @@ fn delete(session: &mut Context<'_, '_>) -> Outcome {
     let (kind, name) = if file.is_empty() {
         named(session)?
     } else {
-        let (entry, owner) = load(&file, session)?;
-        query = owner;
-        (entry.kind().to_string(), api::entry::shown_name(&entry).to_string())
+        let file = files::File::load(session, &file)?;
+        query = file.owner();
+        (file.entry.kind().to_string(), api::entry::shown_name(&file.entry).to_string())
     };
     if cas {
         query = query.with("cas", index.to_string());
@@ -279,22 +184,10 @@ fn delete(session: &mut Context<'_, '_>) -> Outcome {
     let client = session.client()?;
     let answer = client
         .delete(&path(&kind, &name), client.scoped(query), "")
-        .map_err(Failure::request(format!("Error deleting config entry {kind}/{name}")))?;
+        .map_err(failed(&kind, format!("Error deleting config entry {kind}/{name}")))?;
     if cas && answer.text() != "true" {
         return Err(Failure::new(format!("Config entry not deleted: {kind}/{name}")));
     }
     session.io.say(format!("Config entry deleted: {kind}/{name}"));
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_kind_is_no_list() {
-        let lists = |written: &str| lists_kind(&text::read(written, Format::Hcl).unwrap());
-        assert!(lists("Kind = [\"mesh\"]") && lists("{\"kind\": [\"mesh\"]}"));
-        assert!(!lists("Kind = \"mesh\"\nTLS { Incoming = [{}] }"));
-    }
 }

@@ -1,0 +1,86 @@
+//! The body of a request for a plan.
+
+use crate::error::HttpError;
+use api::entry::older_clients::{self, FIELDS_KEY};
+use config_plan::Proposal;
+use entries::{document::Document, lint::label};
+use serde::Deserialize;
+use serde_json::Value as Json;
+use std::{collections::BTreeSet, sync::Arc};
+use types::{
+    Tenancy,
+    entry::{ConfigEntry, EntryKind},
+};
+
+/// Most entries and deletions in one plan.
+const PROPOSALS_MAX: usize = 10_000;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+struct Body {
+    entries: Option<Vec<Json>>,
+    delete: Option<Vec<Json>>,
+}
+
+pub(super) fn decode(body: &[u8], tenancy: &Tenancy) -> Result<Vec<Proposal>, HttpError> {
+    let refuse = |why: String| HttpError::bad_request(format!("Request decoding failed: {why}"));
+    let body = api::decode::first_value(body).map_err(|error| refuse(error.to_string()))?;
+    let body = Body::deserialize(body.to_value()).map_err(|error| refuse(error.to_string()))?;
+    let mut proposals = Vec::new();
+    for (key, values, is_deletion) in [("Entries", body.entries, false), ("Delete", body.delete, true)] {
+        for (i, value) in values.iter().flatten().enumerate() {
+            if proposals.len() == PROPOSALS_MAX {
+                return Err(refuse(format!("a plan can have at most {PROPOSALS_MAX} entries")));
+            }
+            let entry = api::entry::decode_for(value, tenancy).map_err(|error| {
+                refuse(format!("{key}[{i}]: {}", explain(value).unwrap_or_else(|| error.to_string())))
+            })?;
+            proposals.push(Proposal { entry: Arc::new(entry), is_deletion });
+        }
+    }
+    Ok(proposals)
+}
+
+fn explain(value: &Json) -> Option<String> {
+    let node = syntax::json::read(&value.to_string()).ok()?;
+    let messages =
+        Vec::from_iter(Document::new(&node).decoding_mistakes().into_iter().map(|mistake| mistake.message));
+    (!messages.is_empty()).then(|| messages.join("\n"))
+}
+
+/// Does to each entry what a write would do before it is proposed.
+pub(super) fn prepare(proposals: &mut [Proposal], stored: &[Arc<ConfigEntry>]) -> Result<(), HttpError> {
+    let mut seen = BTreeSet::new();
+    for proposal in proposals {
+        let entry = Arc::make_mut(&mut proposal.entry);
+        let name = api::entry::shown_name(entry);
+        let prepared = match proposal.is_deletion {
+            true if name.is_empty() || entry.kind() == EntryKind::BoundApiGateway => {
+                Err("it cannot be deleted".to_owned())
+            }
+            true => {
+                entry.name = name;
+                Ok(())
+            }
+            false => prepare_write(entry, &name, stored),
+        };
+        prepared.map_err(|why| HttpError::bad_request(format!("{}: {why}", label(entry))))?;
+        if !seen.insert((entry.tenancy.clone(), entry.key())) {
+            return Err(HttpError::bad_request(format!("{} is in the plan twice", label(entry))));
+        }
+    }
+    Ok(())
+}
+
+fn prepare_write(entry: &mut ConfigEntry, name: &str, stored: &[Arc<ConfigEntry>]) -> Result<(), String> {
+    if older_clients::take_key(entry) {
+        let is_it = |old: &&Arc<ConfigEntry>| {
+            old.kind() == entry.kind() && old.name.eq_ignore_ascii_case(name) && old.tenancy == entry.tenancy
+        };
+        let old = stored.iter().find(is_it).ok_or_else(|| {
+            format!("no stored entry has the fields that the Meta key {FIELDS_KEY:?} names")
+        })?;
+        *entry = older_clients::restore(entry, old)?;
+    }
+    entries::prepare(entry).map_err(|refusal| refusal.to_string())
+}

@@ -1,0 +1,207 @@
+//! The calls whose outcome a change of entries changes.
+//!
+//! Each upstream or gateway host has a table of rules (`table`). The paths and methods in the old and new rules and intentions divide
+//! all requests into classes that behave alike (`requests`), and one request of each class is followed through both (`outcomes`).
+//! Other conditions are not evaluated but compared, so that a change of one is never missed.
+
+mod branch;
+mod budget;
+mod callers;
+mod gateways;
+mod intentions;
+mod outcomes;
+mod requests;
+mod table;
+mod version;
+
+pub use budget::TooLarge;
+
+use crate::{
+    cluster::{Cluster, Permissions, ServiceId},
+    report::Call,
+};
+use budget::Budget;
+use callers::{Callers, Upstream, Way};
+use outcomes::Side;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+use table::{Rule, Table};
+use types::{entry::ConfigEntry, record::ServiceKind};
+use version::Version;
+
+/// Most changed calls that a plan lists.
+const CALLS_MAX: usize = 5_000;
+
+/// The changed calls, and whether there are more.
+pub(crate) fn compare(
+    cluster: &Cluster,
+    after: &[Arc<ConfigEntry>],
+    permissions: &dyn Permissions,
+) -> Result<(Vec<Call>, bool), TooLarge> {
+    let versions = [&cluster.entries[..], after].map(|entries| Version::new(cluster, entries, permissions));
+    let callers = versions.each_ref().map(Callers::new);
+    let mut groups = BTreeMap::<_, BTreeSet<_>>::new();
+    for source in callers.iter().flat_map(|callers| callers.implicit.keys()) {
+        let ways = callers.each_ref().map(|callers| callers.implicit.get(source).copied());
+        groups.entry((&source.tenancy, ways)).or_default().insert(source);
+    }
+    let comparison = Comparison {
+        versions: &versions,
+        callers: &callers,
+        groups: groups.into_values().collect(),
+        changed_intentions: versions[0].intentions.changed(&versions[1].intentions),
+        has_same_modes: callers[0].implicit == callers[1].implicit,
+        budget: Budget::default(),
+    };
+
+    let mut calls = Vec::new();
+    for gateway in cluster.services(&ServiceKind::ApiGateway) {
+        comparison.gateway(&gateway, &mut calls)?;
+    }
+    for upstream in callers.iter().flat_map(|callers| callers.explicit.keys()).collect::<BTreeSet<_>>() {
+        if calls.len() <= CALLS_MAX {
+            comparison.upstream(upstream, &mut calls)?;
+        }
+    }
+    let truncated = calls.len() > CALLS_MAX;
+    calls.sort_by(|a, b| (a.change, &a.source, &a.destination).cmp(&(b.change, &b.source, &b.destination)));
+    calls.truncate(CALLS_MAX);
+    Ok((calls, truncated))
+}
+
+/// Each pair is before and after the change.
+struct Comparison<'a> {
+    versions: &'a [Version<'a>; 2],
+    callers: &'a [Callers; 2],
+    /// The services that need no upstream for a call. Those of a group differ only where an entry names one of them.
+    groups: Vec<BTreeSet<&'a ServiceId>>,
+    changed_intentions: BTreeSet<&'a ServiceId>,
+    has_same_modes: bool,
+    budget: Budget,
+}
+
+impl Comparison<'_> {
+    fn has_same_intentions(&self, service: &ServiceId) -> bool {
+        !service.with_wildcards().iter().any(|name| self.changed_intentions.contains(name))
+    }
+
+    fn is_unchanged(&self, [before, after]: [&[Rule]; 2]) -> bool {
+        before == after && table::services(before).all(|service| self.has_same_intentions(service))
+    }
+
+    fn gateway(&self, gateway: &ServiceId, calls: &mut Vec<Call>) -> Result<(), TooLarge> {
+        let [before, after] =
+            self.versions.each_ref().map(|version| gateways::Hosts::new(version, gateway, &self.budget));
+        let hosts = [before?, after?];
+        for (port, host) in hosts.iter().flat_map(gateways::Hosts::names).collect::<BTreeSet<_>>() {
+            let tables = hosts.each_ref().map(|hosts| hosts.table(*port, host));
+            if !self.is_unchanged(tables) {
+                let sides = [0, 1].map(|i| Side { version: &self.versions[i], rules: tables[i] });
+                calls.extend(outcomes::compare(gateway, &format!("{host}:{port}"), sides, &self.budget)?);
+            }
+        }
+        Ok(())
+    }
+
+    fn upstream(&self, upstream: &Upstream, calls: &mut Vec<Call>) -> Result<(), TooLarge> {
+        let tables = self.versions.each_ref().map(|version| Tables::new(version, upstream));
+        let all = || tables.iter().flat_map(Tables::all);
+        self.budget.spend(all().map(table::size).sum())?;
+        let explicit = self.callers.each_ref().map(|callers| callers.explicit.get(upstream));
+        let has_same_callers = self.has_same_modes && explicit[0] == explicit[1];
+        if has_same_callers && tables[0].all().zip(tables[1].all()).all(|pair| self.is_unchanged(pair.into()))
+        {
+            return Ok(());
+        }
+
+        let compare = |source: &ServiceId| {
+            let sides = [0, 1].map(|i| {
+                let version = &self.versions[i];
+                Side {
+                    version,
+                    rules: tables[i].of(self.callers[i].way(source, upstream), version, source, upstream),
+                }
+            });
+            outcomes::compare(source, &upstream.to_string(), sides, &self.budget)
+        };
+        let mut named: BTreeSet<&ServiceId> =
+            explicit.into_iter().flatten().flat_map(BTreeMap::keys).collect();
+        if !self.groups.is_empty() {
+            for service in all().flat_map(table::services).collect::<BTreeSet<_>>() {
+                named.extend(self.versions.iter().flat_map(|version| version.intentions.sources(service)));
+                self.budget.spend(named.len())?;
+            }
+        }
+        for caller in all().flatten().flat_map(|rule| &rule.callers) {
+            let tenancies = self.groups.iter().filter_map(BTreeSet::first).map(|first| &first.tenancy);
+            named.extend(
+                tenancies.filter_map(|tenancy| self.implicit(&ServiceId::new(tenancy, &caller.name))),
+            );
+        }
+        for source in &named {
+            calls.extend(compare(source)?);
+        }
+        for group in &self.groups {
+            let mut others =
+                group.iter().filter(|one| !named.contains(*one) && ***one != upstream.service).peekable();
+            let Some(first) = others.peek() else { continue };
+            let changes = compare(first)?;
+            while let Some(source) = others.next_if(|_| !changes.is_empty() && calls.len() <= CALLS_MAX) {
+                self.budget.keep(&changes)?;
+                calls.extend(changes.iter().map(|call| Call { source: source.to_string(), ..call.clone() }));
+            }
+        }
+        Ok(())
+    }
+
+    fn implicit(&self, service: &ServiceId) -> Option<&ServiceId> {
+        self.callers
+            .iter()
+            .find_map(|callers| callers.implicit.get_key_value(service))
+            .map(|(service, _)| service)
+    }
+}
+
+/// The rules for one upstream, by the way in which it is called.
+struct Tables {
+    routed: Table,
+    tcp: Table,
+    native: Table,
+    closed: Table,
+}
+
+impl Tables {
+    fn new(version: &Version<'_>, upstream: &Upstream) -> Self {
+        let Upstream { service, datacenter } = upstream;
+        Self {
+            routed: table::of_chain(version, service, datacenter, ""),
+            tcp: table::of_chain(version, service, datacenter, "tcp"),
+            native: table::direct(version, service),
+            closed: table::closed(service),
+        }
+    }
+
+    fn all(&self) -> impl Iterator<Item = &[Rule]> {
+        [&self.routed, &self.tcp, &self.native].into_iter().map(Vec::as_slice)
+    }
+
+    fn of(
+        &self,
+        way: Option<Way>,
+        version: &Version<'_>,
+        source: &ServiceId,
+        upstream: &Upstream,
+    ) -> &[Rule] {
+        match way {
+            None => &[],
+            Some(Way::Transparent) if !version.intentions.is_upstream(source, &upstream.service) => {
+                &self.closed
+            }
+            Some(Way::Routed | Way::Transparent) => &self.routed,
+            Some(Way::Tcp) => &self.tcp,
+            Some(Way::Native) => &self.native,
+        }
+    }
+}

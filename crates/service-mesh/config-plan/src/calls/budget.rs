@@ -1,0 +1,45 @@
+//! Bounds on the time and memory of a comparison.
+
+use crate::report::{Call, Outcome};
+use std::cell::Cell;
+
+/// Most rules and permissions that one plan evaluates.
+const STEPS_MAX: usize = 200_000_000;
+/// Most memory for the outcomes of one pair of services, and for all that a plan keeps.
+const BYTES_MAX: usize = 64 << 20;
+/// The cost of looking up the intentions of one target, in evaluations of a rule.
+pub(super) const LOOKUP_STEPS: usize = 20;
+
+/// The error of a plan that exceeds its limits.
+#[derive(Debug, thiserror::Error)]
+#[error("the entries affect too many routes and callers to compare them; plan fewer entries at once")]
+pub struct TooLarge;
+
+#[derive(Default)]
+pub(super) struct Budget {
+    steps: Cell<usize>,
+    bytes: Cell<usize>,
+}
+
+impl Budget {
+    pub(super) fn spend(&self, steps: usize) -> Result<(), TooLarge> {
+        charge(&self.steps, steps, STEPS_MAX)
+    }
+
+    pub(super) fn store(&self, bytes: usize) -> Result<(), TooLarge> {
+        charge(&self.bytes, bytes, BYTES_MAX)
+    }
+
+    pub(super) fn keep(&self, calls: &[Call]) -> Result<(), TooLarge> {
+        calls.iter().try_for_each(|call| {
+            let outcomes =
+                call.before.iter().chain(&call.after).map(|one| size_of::<Outcome>() + one.target.len());
+            self.store(size_of::<Call>() + 2 * call.request.len() + outcomes.sum::<usize>())
+        })
+    }
+}
+
+fn charge(used: &Cell<usize>, amount: usize, limit: usize) -> Result<(), TooLarge> {
+    used.set(used.get().saturating_add(amount));
+    if used.get() > limit { Err(TooLarge) } else { Ok(()) }
+}

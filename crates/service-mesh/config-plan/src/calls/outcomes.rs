@@ -1,0 +1,224 @@
+//! Follows the requests of one caller through the old and the new rules.
+
+use super::{
+    branch::{Branch, effects},
+    budget::{Budget, LOOKUP_STEPS, TooLarge},
+    intentions::{Received, Verdict},
+    requests::{self, Paths, has_method},
+    table::{self, End, Receiver, Rule},
+    version::Version,
+};
+use crate::{
+    cluster::ServiceId,
+    report::{Access, Call, Effect},
+};
+use std::collections::{BTreeMap, BTreeSet};
+use types::{Str, entry::RouteCaller};
+
+/// The rules of a caller before or after the change.
+#[derive(Clone, Copy)]
+pub(super) struct Side<'a> {
+    pub(super) version: &'a Version<'a>,
+    pub(super) rules: &'a [Rule],
+}
+
+pub(super) fn compare(
+    source: &ServiceId,
+    destination: &str,
+    sides: [Side<'_>; 2],
+    budget: &Budget,
+) -> Result<Vec<Call>, TooLarge> {
+    let (mut paths, mut methods) = (BTreeSet::from([Paths::all()]), BTreeSet::from([""]));
+    let scratch = Budget::default();
+    for side in sides {
+        budget.spend(LOOKUP_STEPS * (1 + table::size(side.rules)))?;
+        for (class, named) in side.rules.iter().flat_map(|rule| side.distinctions(source, rule)) {
+            budget.spend(LOOKUP_STEPS)?;
+            if let Some(class) = class.filter(|class| !paths.contains(class)) {
+                scratch.store(size_of::<Paths>() + class.text.len())?;
+                paths.insert(class);
+            }
+            methods.extend(named.iter().map(Str::as_str));
+        }
+    }
+    let methods = Vec::from_iter(methods);
+    let mut rows = Vec::new();
+    for class in paths {
+        let follow = |method: &&str| {
+            let [before, after] = sides.map(|side| side.follow(source, &class, method, budget));
+            let (before, after) = (before?, after?);
+            let both = || before.iter().chain(&after);
+            if before == after || both().all(|branch| branch.verdict.access == Access::Denied) {
+                return Ok(None);
+            }
+            scratch.store(
+                both()
+                    .map(|branch| size_of::<Branch<'_>>() + branch.name.len() + branch.condition.len())
+                    .sum(),
+            )?;
+            Ok(Some((before, after)))
+        };
+        let results = methods.iter().map(follow).collect::<Result<Vec<_>, _>>()?;
+        rows.push((class, results));
+    }
+
+    let mut calls = Vec::new();
+    for (requests, result) in requests::merge(&rows, &methods) {
+        let Some((before, after)) = result else { continue };
+        let effects = effects(before, after);
+        let [before, after] = [before, after].map(|branches| branches.iter().map(Branch::outcome).collect());
+        let (source, destination, request) =
+            (source.to_string(), destination.to_owned(), requests::describe(&requests));
+        let change = effects.first().copied().unwrap_or(Effect::Conditions);
+        calls.push(Call { source, destination, request, requests, change, effects, before, after });
+    }
+    budget.keep(&calls)?;
+    Ok(calls)
+}
+
+impl<'a> Side<'a> {
+    /// The paths and methods that a rule and the permissions behind it name, as the caller sends them.
+    fn distinctions(
+        self,
+        source: &ServiceId,
+        rule: &'a Rule,
+    ) -> impl Iterator<Item = (Option<Paths>, &'a [Str])> {
+        let own = Paths::of(&rule.http.path_exact, &rule.http.path_prefix);
+        let of_rule = (Some(own.clone()), &rule.http.methods[..]);
+        let services = rule.ends.iter().filter_map(End::service);
+        let permissions =
+            services.flat_map(move |service| self.version.intentions.permissions(source, service));
+        let matches =
+            permissions.flat_map(|one| one.http.iter().chain(one.not.iter().flat_map(|not| &not.http)));
+        let of_permissions = matches.map(move |http| {
+            let received = Paths::of(&http.path_exact, &http.path_prefix);
+            let sent = if rule.prefix_rewrite.is_empty() {
+                Some(received)
+            } else {
+                received.rewritten(&rule.prefix_rewrite, &own.text)
+            };
+            (sent, &http.methods[..])
+        });
+        of_permissions.chain([of_rule])
+    }
+
+    /// The branches of the rules that may match, up to the first that always does.
+    fn follow(
+        self,
+        source: &ServiceId,
+        paths: &Paths,
+        method: &str,
+        budget: &Budget,
+    ) -> Result<Vec<Branch<'a>>, TooLarge> {
+        budget.spend(self.rules.len())?;
+        let mut branches = Vec::new();
+        for rule in self.rules.iter().filter(|rule| has_method(&rule.http.methods, method)) {
+            let Some(conditions) = conditions(rule, source, paths) else { continue };
+            let received = received_paths(rule, paths);
+            let mut shares = BTreeMap::new();
+            for end in rule.ends.iter() {
+                let permissions = end
+                    .service()
+                    .map_or(0, |service| self.version.intentions.permissions(source, service).len());
+                budget.spend(LOOKUP_STEPS + permissions + conditions.len())?;
+                shares.entry((end.failover, end.name.as_str())).or_insert((end, 0)).1 += end.share;
+            }
+            for ((failover, name), (end, share)) in shares {
+                let mut verdict = self.verdict(source, end, method, received.as_ref());
+                if verdict.access == Access::Allowed && !rule.guard.is_empty() {
+                    verdict = Access::Conditional.into();
+                }
+                let is_open = matches!(verdict.access, Access::Conditional | Access::Unknown);
+                let context = is_open.then_some((&rule.guard, &rule.prefix_rewrite, &rule.regex_rewrite));
+                let condition = if failover == 0 {
+                    conditions.clone()
+                } else {
+                    format!("{conditions} on failover {failover}")
+                };
+                branches.push(Branch { name, condition, share, verdict, context });
+            }
+            if conditions.is_empty() {
+                break;
+            }
+        }
+        Ok(branches)
+    }
+
+    fn verdict(self, source: &ServiceId, end: &End, method: &str, paths: Option<&Paths>) -> Verdict<'a> {
+        let intentions = &self.version.intentions;
+        match &end.receiver {
+            Receiver::Other(access) => (*access).into(),
+            Receiver::Service { id, is_http, exported_to } => {
+                match intentions.without_export(source, id, exported_to) {
+                    Some(access) => access.into(),
+                    None => intentions.decide(source, id, Received { is_http: *is_http, method, paths }),
+                }
+            }
+        }
+    }
+}
+
+/// `None` if the rule matches none of these requests; otherwise what else it needs, such as ` if header x-canary`.
+fn conditions(rule: &Rule, source: &ServiceId, paths: &Paths) -> Option<String> {
+    let (http, mut open) = (&rule.http, Vec::new());
+    let wanted = Paths::of(&http.path_exact, &http.path_prefix);
+    if !wanted.contains(paths) {
+        if !(http.case_insensitive && wanted.overlaps_ignoring_case(paths)) {
+            return None;
+        }
+        open.push(format!("path {wanted} in any case"));
+    }
+    let is_source = |caller: &&RouteCaller| {
+        let is = |wanted: &str, own: &str| wanted.is_empty() || wanted.eq_ignore_ascii_case(own);
+        rule.partition == source.tenancy.partition()
+            && is(&caller.namespace, source.tenancy.namespace())
+            && is(&caller.name, &source.name)
+    };
+    let instances: Vec<_> = rule.callers.iter().filter(is_source).map(describe_instances).collect();
+    match instances.is_empty() {
+        true if !rule.callers.is_empty() => return None,
+        false if !instances.contains(&String::new()) => {
+            open.push(format!("the caller has {}", instances.join(" or ")))
+        }
+        _ => {}
+    }
+
+    let test = |tests: &[(&str, &Str)]| {
+        tests
+            .iter()
+            .find(|(_, value)| !value.is_empty())
+            .map(|(how, value)| format!(" {how} {value:?}"))
+            .unwrap_or_default()
+    };
+    if !http.path_regex.is_empty() {
+        open.push(format!("path matches {:?}", http.path_regex));
+    }
+    for h in &http.header {
+        let test = test(&[
+            ("is", &h.exact),
+            ("starts with", &h.prefix),
+            ("ends with", &h.suffix),
+            ("matches", &h.regex),
+        ]);
+        open.push(format!("{}header {}{test}", if h.invert { "not " } else { "" }, h.name));
+    }
+    for q in &http.query_param {
+        open.push(format!("parameter {}{}", q.name, test(&[("is", &q.exact), ("matches", &q.regex)])));
+    }
+    Some(if open.is_empty() { String::new() } else { format!(" if {}", open.join(" and ")) })
+}
+
+fn describe_instances(caller: &RouteCaller) -> String {
+    let subset = (!caller.subset.is_empty()).then(|| format!("subset {}", caller.subset));
+    Vec::from_iter(caller.meta.iter().map(|(key, value)| format!("{key}={value}")).chain(subset)).join(", ")
+}
+
+/// The paths after the rule's rewrite, if they are known.
+fn received_paths(rule: &Rule, sent: &Paths) -> Option<Paths> {
+    match rule.prefix_rewrite.as_str() {
+        _ if rule.regex_rewrite.is_some() => None,
+        "" => Some(sent.clone()),
+        _ if !rule.http.path_regex.is_empty() => None,
+        new => sent.rewritten(&Paths::of(&rule.http.path_exact, &rule.http.path_prefix).text, new),
+    }
+}

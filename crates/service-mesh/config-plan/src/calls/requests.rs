@@ -1,0 +1,103 @@
+//! Classes of requests that routes and permissions cannot tell apart by path and method.
+
+use crate::report::Requests;
+use std::fmt;
+use types::Str;
+
+/// One path, or those with a prefix that belong to no narrower class. A class sorts directly before those that it contains.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Paths {
+    pub(super) text: Str,
+    pub(super) is_exact: bool,
+}
+
+impl Paths {
+    /// What a match names; all paths if it names none.
+    pub(super) fn of(exact: &Str, prefix: &Str) -> Self {
+        let text = [exact, prefix].into_iter().find(|text| !text.is_empty());
+        Self { text: text.cloned().unwrap_or(Str::new_static("/")), is_exact: !exact.is_empty() }
+    }
+
+    pub(super) fn all() -> Self {
+        Self { text: Str::new_static("/"), is_exact: false }
+    }
+
+    pub(super) fn contains(&self, other: &Self) -> bool {
+        if self.is_exact { self == other } else { other.text.starts_with(self.text.as_str()) }
+    }
+
+    pub(super) fn overlaps_ignoring_case(&self, other: &Self) -> bool {
+        let [a, b] =
+            [self, other].map(|paths| Self { text: paths.text.to_ascii_lowercase().into(), ..*paths });
+        a.contains(&b) || b.contains(&a)
+    }
+
+    /// With another beginning; `None` unless it has the old one.
+    pub(super) fn rewritten(&self, old: &str, new: &str) -> Option<Self> {
+        Some(Self { text: [new, self.text.strip_prefix(old)?].concat().into(), ..*self })
+    }
+}
+
+impl fmt::Display for Paths {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", self.text, if self.is_exact { "" } else { "*" })
+    }
+}
+
+/// Whether a list of methods matches. The empty method stands for those that nothing names.
+pub(super) fn has_method(methods: &[Str], method: &str) -> bool {
+    methods.is_empty() || methods.iter().any(|one| one == method)
+}
+
+/// Joins classes with the same result. `rows` are sorted, and have a result for each of `methods`, of which the first is empty.
+pub(super) fn merge<'a, T: PartialEq>(
+    rows: &'a [(Paths, Vec<T>)],
+    methods: &[&str],
+) -> Vec<(Requests, &'a T)> {
+    let mut distinct: Vec<(&Paths, &[T], Vec<String>)> = Vec::new();
+    let mut enclosing = Vec::<usize>::new();
+    for (paths, results) in rows {
+        enclosing.retain(|at| distinct[*at].0.contains(paths));
+        if let Some((_, of_parent, exceptions)) = enclosing.last().map(|at| &mut distinct[*at]) {
+            if of_parent == results {
+                continue;
+            }
+            exceptions.push(paths.to_string());
+        }
+        enclosing.push(distinct.len());
+        distinct.push((paths, results, Vec::new()));
+    }
+
+    let mut merged = Vec::new();
+    for (paths, results, except_paths) in distinct {
+        for (at, result) in results.iter().enumerate().filter(|(at, result)| !results[..*at].contains(result))
+        {
+            let names = |is_same: bool| {
+                let selected = methods.iter().zip(results).filter(|(_, other)| (*other == result) == is_same);
+                selected.map(|(method, _)| (*method).to_owned()).collect()
+            };
+            let (methods, except_methods) =
+                if at == 0 { (Vec::new(), names(false)) } else { (names(true), Vec::new()) };
+            merged.push((
+                Requests {
+                    path: paths.to_string(),
+                    except_paths: except_paths.clone(),
+                    methods,
+                    except_methods,
+                },
+                result,
+            ));
+        }
+    }
+    merged
+}
+
+/// Such as `GET /api* except /api/health`; empty for all requests.
+pub(super) fn describe(requests: &Requests) -> String {
+    let exceptions = [&requests.except_methods[..], &requests.except_paths].concat().join(", ");
+    let except = if exceptions.is_empty() { "" } else { " except " };
+    match format!("{} {}{except}{exceptions}", requests.methods.join(","), requests.path).trim_start() {
+        "/*" => String::new(),
+        text => text.to_owned(),
+    }
+}

@@ -1,0 +1,203 @@
+//! A discovery chain as a flat list of rules.
+
+use super::version::Version;
+use crate::{cluster::ServiceId, report::Access};
+use service_config::{
+    View,
+    chain::{self, Chain, Node, Overrides, Request, Target},
+    is_http,
+};
+use std::rc::Rc;
+use types::{
+    Str,
+    entry::{RegexRewrite, RouteCaller, RouteDestination, RouteHttpMatch},
+};
+
+/// All requests, in hundredths of a percent.
+pub(super) const WHOLE: i64 = 10_000;
+
+/// The first rule that matches a request takes it.
+pub(super) type Table = Vec<Rule>;
+
+#[derive(Clone, Default, PartialEq)]
+pub(super) struct Rule {
+    pub(super) http: RouteHttpMatch,
+    /// Empty for all callers.
+    pub(super) callers: Vec<RouteCaller>,
+    /// The partition of those callers.
+    pub(super) partition: Str,
+    pub(super) prefix_rewrite: Str,
+    pub(super) regex_rewrite: Option<RegexRewrite>,
+    /// What a gateway requires of its clients, in a form that is only compared.
+    pub(super) guard: Str,
+    pub(super) ends: Rc<[End]>,
+}
+
+/// Where a share of a rule's requests ends.
+#[derive(Clone, PartialEq)]
+pub(super) struct End {
+    pub(super) name: Str,
+    pub(super) share: i64,
+    /// Its position among the failover targets, or 0.
+    pub(super) failover: usize,
+    pub(super) receiver: Receiver,
+}
+
+#[derive(Clone, PartialEq)]
+pub(super) enum Receiver {
+    /// A service whose intentions decide.
+    Service { id: ServiceId, is_http: bool, exported_to: Vec<Str> },
+    /// A peer, a backend outside the mesh, or the caller's own proxy.
+    Other(Access),
+}
+
+impl End {
+    pub(super) fn new(name: impl Into<Str>, receiver: Receiver) -> Self {
+        Self { name: name.into(), share: WHOLE, failover: 0, receiver }
+    }
+
+    pub(super) fn status(status: u32) -> Self {
+        Self::new(
+            format!("status {status}"),
+            Receiver::Other(if status < 400 { Access::Allowed } else { Access::Denied }),
+        )
+    }
+
+    pub(super) fn service(&self) -> Option<&ServiceId> {
+        if let Receiver::Service { id, .. } = &self.receiver { Some(id) } else { None }
+    }
+}
+
+impl Rule {
+    /// A rule for all requests.
+    pub(super) fn to(ends: Vec<End>) -> Self {
+        Self { ends: ends.into(), ..Self::default() }
+    }
+
+    /// Likewise, with the rewrites or the response of a route.
+    pub(super) fn of_destination(to: &RouteDestination, ends: Vec<End>) -> Self {
+        let ends = match (&to.policy.direct_response, &to.policy.redirect) {
+            (Some(response), _) => vec![End::status(response.status)],
+            (None, Some(url)) => {
+                let name = format!("redirect {}{}{}", url.host, url.path, url.prefix_rewrite);
+                vec![End::new(name.trim_end(), Receiver::Other(Access::Allowed))]
+            }
+            (None, None) => ends,
+        };
+        Self {
+            prefix_rewrite: to.prefix_rewrite.clone(),
+            regex_rewrite: to.policy.path_regex_rewrite.clone(),
+            ..Self::to(ends)
+        }
+    }
+}
+
+pub(super) fn services(rules: &[Rule]) -> impl Iterator<Item = &ServiceId> {
+    rules.iter().flat_map(|rule| rule.ends.iter()).filter_map(End::service)
+}
+
+pub(super) fn size(rules: &[Rule]) -> usize {
+    rules.iter().map(|rule| 1 + rule.ends.len() + rule.callers.len()).sum()
+}
+
+/// For a caller that connects to the service's instances itself.
+pub(super) fn direct(version: &Version<'_>, service: &ServiceId) -> Table {
+    vec![Rule::to(vec![End::new(service.to_string(), receiver(version, service.clone()))])]
+}
+
+/// For a transparent proxy whose intentions do not make the service an upstream.
+pub(super) fn closed(service: &ServiceId) -> Table {
+    vec![Rule::to(vec![End::new(service.to_string(), Receiver::Other(Access::Denied))])]
+}
+
+/// An empty `datacenter` is the local one, and an empty `protocol` that of the service.
+pub(super) fn of_chain(
+    version: &Version<'_>,
+    service: &ServiceId,
+    datacenter: &str,
+    protocol: &str,
+) -> Table {
+    of_view(version, &version.view(&service.tenancy), service, datacenter, protocol)
+}
+
+/// As [`of_chain`], from the entries of `view`.
+pub(super) fn of_view(
+    version: &Version<'_>,
+    view: &View<'_>,
+    service: &ServiceId,
+    datacenter: &str,
+    protocol: &str,
+) -> Table {
+    let datacenter = if datacenter.is_empty() { &version.cluster.datacenter } else { datacenter };
+    let overrides = Overrides { protocol: protocol.into(), ..Overrides::default() };
+    let request = Request { service: &service.name, datacenter, trust_domain: "", overrides: &overrides };
+    let chain = match chain::compile(view, &request) {
+        Ok(chain) => chain,
+        Err(why) => {
+            return vec![Rule::to(vec![End::new(
+                format!("{service} ({why})"),
+                Receiver::Other(Access::Unknown),
+            )])];
+        }
+    };
+    let Some(Node::Router(routes)) = chain.nodes.get(&chain.start) else {
+        return vec![Rule::to(ends(version, &chain, &chain.start, WHOLE))];
+    };
+    let rule = |routed: &chain::Routed| {
+        let matches = routed.route.matches.clone().unwrap_or_default();
+        let to = routed.route.destination.clone().unwrap_or_default();
+        Rule {
+            http: matches.http.unwrap_or_default(),
+            callers: matches.callers,
+            partition: service.tenancy.partition().into(),
+            ..Rule::of_destination(&to, ends(version, &chain, &routed.next, WHOLE))
+        }
+    };
+    routes.iter().map(rule).collect()
+}
+
+/// The recursion ends after three levels: a route's splits, a service's splitter and a resolver.
+fn ends(version: &Version<'_>, chain: &Chain, node: &str, share: i64) -> Vec<End> {
+    match chain.nodes.get(node) {
+        Some(Node::Splitter { splits, .. }) => (splits.iter().filter(|split| split.weight.0 > 0))
+            .flat_map(|split| ends(version, chain, &split.next, (share * split.weight.0 / WHOLE).max(1)))
+            .collect(),
+        Some(Node::Resolver(resolver)) => {
+            let targets = [&resolver.target]
+                .into_iter()
+                .chain(&resolver.failover)
+                .filter_map(|id| chain.targets.get(id));
+            targets
+                .enumerate()
+                .map(|(failover, target)| End { share, failover, ..end(version, target) })
+                .collect()
+        }
+        Some(Node::Router(_)) | None => Vec::new(),
+    }
+}
+
+fn end(version: &Version<'_>, target: &Target) -> End {
+    let service = ServiceId::new(&target.tenancy, &target.service);
+    if !target.peer.is_empty() {
+        return End::new(format!("peer:{}/{service}", target.peer), Receiver::Other(Access::Unknown));
+    }
+    let mut words = vec![service.to_string()];
+    if !target.subset.is_empty() {
+        words.push(format!("subset {} [{}]", target.subset, target.instances.filter));
+    }
+    if target.datacenter == version.cluster.datacenter {
+        words.extend(version.gateways_to(&service).iter().map(|gateway| format!("via {gateway}")));
+    } else {
+        words.push(format!("in {}", target.datacenter));
+    }
+    End::new(words.join(" "), receiver(version, service))
+}
+
+fn receiver(version: &Version<'_>, id: ServiceId) -> Receiver {
+    let view = version.view(&id.tenancy);
+    Receiver::Service {
+        is_http: is_http(view.upstream_protocol(&id.name)),
+        exported_to: view.exported_to(&id.name),
+        id,
+    }
+}

@@ -1,0 +1,107 @@
+//! What a plan is computed from.
+
+use entries::lint::qualified;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+};
+use types::{
+    Str, Tenancy,
+    entry::{ConfigEntry, EntryBody, EntryKind},
+    names::{ANY, fold},
+    record::{CheckServiceNode, NodeService, ServiceKind},
+};
+
+/// The part of a datacenter that the requester may read.
+#[derive(Default)]
+pub struct Cluster {
+    /// The datacenter.
+    pub datacenter: Str,
+    /// The partition of the request. Only its entries are checked for problems.
+    pub partition: Str,
+    /// The partitions that were read: that of the request, and those that entries refer to.
+    pub partitions: BTreeSet<Str>,
+    /// Their namespaces.
+    pub namespaces: BTreeSet<Tenancy>,
+    /// Their stored entries.
+    pub entries: Vec<Arc<ConfigEntry>>,
+    /// Their instances.
+    pub instances: Vec<CheckServiceNode>,
+    /// The peers of the request's partition, unless they are hidden.
+    pub peers: Option<Vec<Str>>,
+    /// All datacenters.
+    pub datacenters: Vec<Str>,
+    /// Whether a call that matches no intention is allowed.
+    pub default_allow: bool,
+    /// Whether ACLs hid anything.
+    pub is_filtered: bool,
+}
+
+/// What the requester may do with entries, whether or not they exist.
+pub trait Permissions {
+    /// If not, the entry's absence from [`Cluster::entries`] says nothing.
+    fn may_read(&self, kind: EntryKind, tenancy: &Tenancy, name: &str) -> bool;
+    /// Whether it may write or delete an entry of this kind and name.
+    fn may_write(&self, entry: &ConfigEntry) -> bool;
+}
+
+/// A service, with its name in lower case.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct ServiceId {
+    pub(crate) tenancy: Tenancy,
+    pub(crate) name: Str,
+}
+
+impl ServiceId {
+    pub(crate) fn new(tenancy: &Tenancy, name: &str) -> Self {
+        Self { tenancy: tenancy.clone(), name: fold(name) }
+    }
+
+    /// The service for which a sidecar or a native instance accepts calls.
+    pub(crate) fn in_mesh(instance: &NodeService) -> Option<Self> {
+        let sidecar = instance.proxy.as_ref().filter(|_| instance.kind == ServiceKind::ConnectProxy);
+        let native = instance.connect.native.then(|| instance.service.as_str());
+        let name = sidecar.map(|proxy| proxy.destination_service_name.as_str()).or(native)?;
+        Some(Self::new(&instance.tenancy, name))
+    }
+
+    /// The names that cover it, from the most specific one.
+    pub(crate) fn with_wildcards(&self) -> [Self; 3] {
+        [self.clone(), Self::new(&self.tenancy, ANY), Self::new(&self.tenancy.all_namespaces(), ANY)]
+    }
+}
+
+impl fmt::Display for ServiceId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&qualified(&self.tenancy, &self.name))
+    }
+}
+
+impl Cluster {
+    /// The registered services of a kind.
+    pub(crate) fn services(&self, kind: &ServiceKind) -> BTreeSet<ServiceId> {
+        let instances = self.instances.iter().map(|row| &row.service).filter(|service| service.kind == *kind);
+        instances.map(|service| ServiceId::new(&service.tenancy, &service.service)).collect()
+    }
+
+    /// The registered terminating gateways by the services, or wildcards, that these entries link to them.
+    pub(crate) fn terminating_gateways(
+        &self,
+        entries: &[Arc<ConfigEntry>],
+    ) -> BTreeMap<ServiceId, BTreeSet<ServiceId>> {
+        let registered = self.services(&ServiceKind::TerminatingGateway);
+        let mut linked = BTreeMap::<_, BTreeSet<_>>::new();
+        for entry in entries {
+            let EntryBody::TerminatingGateway(body) = &entry.body else { continue };
+            let Some(gateway) = registered.get(&ServiceId::new(&entry.tenancy, &entry.name)) else {
+                continue;
+            };
+            for service in &body.services {
+                let service = ServiceId::new(&service.name.owner(&entry.tenancy), &service.name);
+                linked.entry(service).or_default().insert(gateway.clone());
+            }
+        }
+        linked
+    }
+}

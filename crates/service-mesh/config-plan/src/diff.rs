@@ -1,0 +1,88 @@
+//! The difference between two versions of an entry.
+
+use crate::report::FieldChange;
+use serde_json::Value as Json;
+use std::collections::{BTreeMap, BTreeSet};
+use types::entry::ConfigEntry;
+
+/// Keys that identify an entry, or that the servers set.
+const NOT_CONTENT: [&str; 8] =
+    ["Kind", "Name", "Namespace", "Partition", "Hash", "CreateIndex", "ModifyIndex", "Status"];
+/// Keys that identify the source of an intention, each with its prefix in a path.
+const SOURCE_NAME: [(&str, &str); 5] = [
+    ("Peer", "peer:"),
+    ("SamenessGroup", "sameness-group:"),
+    ("Partition", "partition:"),
+    ("Namespace", ""),
+    ("Name", ""),
+];
+/// Plans end up in CI logs. A key set may hold symmetric keys.
+const SECRETS: [&str; 2] = ["PrivateKey", "JSONWebKeySet.Local.JWKS"];
+/// A value whose path is longer is compared as a whole, because each of its parts would repeat the path.
+const PATH_BYTES_MAX: usize = 256;
+
+/// What the author of an entry controls; `null` without an entry.
+pub(crate) fn content(entry: Option<&ConfigEntry>) -> Json {
+    let Some(entry) = entry else { return Json::Null };
+    let mut bytes = Vec::new();
+    api::entry::encode(&mut bytes, entry);
+    // JSON that is nested too deeply to be parsed is compared as text.
+    let mut value =
+        serde_json::from_slice(&bytes).unwrap_or_else(|_| Json::from(String::from_utf8_lossy(&bytes)));
+    if let Some(fields) = value.as_object_mut() {
+        fields.retain(|key, _| !NOT_CONTENT.contains(&key.as_str()));
+    }
+    value
+}
+
+pub(crate) fn fields(before: &Json, after: &Json) -> Vec<FieldChange> {
+    let [old, new] = [before, after].map(|value| {
+        let mut leaves = BTreeMap::new();
+        flatten(String::new(), value, &mut leaves);
+        leaves
+    });
+    let paths: BTreeSet<_> =
+        old.keys().chain(new.keys()).filter(|path| old.get(*path) != new.get(*path)).collect();
+    let change = |path: &String| {
+        let shown = |value: &&Json| {
+            if SECRETS.contains(&path.as_str()) { "(hidden)".into() } else { Json::clone(value) }
+        };
+        let [before, after] = [&old, &new].map(|leaves| leaves.get(path).map(shown).unwrap_or_default());
+        FieldChange { path: path.clone(), before, after }
+    };
+    paths.into_iter().map(change).collect()
+}
+
+fn flatten<'a>(path: String, value: &'a Json, leaves: &mut BTreeMap<String, &'a Json>) {
+    match value {
+        Json::Null => {}
+        Json::String(text) if text.is_empty() => {}
+        _ if path.len() > PATH_BYTES_MAX => drop(leaves.insert(path, value)),
+        Json::Object(fields) if !(fields.is_empty() && path.ends_with(']')) => {
+            for (key, inner) in fields {
+                flatten(if path.is_empty() { key.clone() } else { format!("{path}.{key}") }, inner, leaves);
+            }
+        }
+        // The order of sources has no meaning.
+        Json::Array(sources) if matches!(path.as_str(), "Sources" | "DryRunSources") => {
+            for source in sources {
+                let part = |(key, prefix): &(&str, &str)| Some(format!("{prefix}{}", source[key].as_str()?));
+                let name = Vec::from_iter(SOURCE_NAME.iter().filter_map(part)).join("/");
+                let is_implied = |key: &str| {
+                    matches!(key, "Precedence" | "Type") || SOURCE_NAME.iter().any(|one| one.0 == key)
+                };
+                for (key, inner) in
+                    source.as_object().into_iter().flatten().filter(|(key, _)| !is_implied(key))
+                {
+                    flatten(format!("{path}[{name}].{key}"), inner, leaves);
+                }
+            }
+        }
+        Json::Array(items) if items.iter().any(Json::is_object) => {
+            for (i, item) in items.iter().enumerate() {
+                flatten(format!("{path}[{i}]"), item, leaves);
+            }
+        }
+        _ => drop(leaves.insert(path, value)),
+    }
+}

@@ -1,0 +1,53 @@
+//! Predicts what writing and deleting config entries would change.
+//!
+//! [`plan`] tries the changes on the servers' own state machine to find an order that works (`order`). It then compares the entries
+//! (`diff`), their problems (`problems`) and the calls between services (`calls`) before and after. It knows only the [`Cluster`] that
+//! it is given, so a plan reveals nothing that its requester could not read.
+
+mod calls;
+mod cluster;
+mod diff;
+mod order;
+mod problems;
+pub mod report;
+#[cfg(test)]
+mod tests;
+
+pub use calls::TooLarge;
+pub use cluster::{Cluster, Permissions};
+pub use order::Proposal;
+pub use problems::problems;
+
+use entries::lint::Finding;
+use report::Plan;
+use std::collections::BTreeSet;
+
+/// Compares the cluster with what the accepted proposals would make of it. No two proposals may be for the same entry.
+///
+/// # Errors
+/// The calls are too many to compare.
+pub fn plan(
+    cluster: &Cluster,
+    proposals: &[Proposal],
+    permissions: &dyn Permissions,
+) -> Result<Plan, TooLarge> {
+    let (changes, after) = order::apply(cluster, proposals, permissions);
+    let (calls, truncated) = calls::compare(cluster, &after, permissions)?;
+    let [old, new] = [&cluster.entries, &after].map(|entries| problems(cluster, entries));
+    let (new_problems, resolved_problems) = (without(&new, &old), without(&old, &new));
+    Ok(Plan { changes, new_problems, resolved_problems, calls, truncated, is_filtered: cluster.is_filtered })
+}
+
+/// Only the changes of a plan, for which the cluster needs no instances.
+pub fn changes(cluster: &Cluster, proposals: &[Proposal], permissions: &dyn Permissions) -> Plan {
+    let (changes, _) = order::apply(cluster, proposals, permissions);
+    Plan { changes, is_filtered: cluster.is_filtered, ..Plan::default() }
+}
+
+/// A problem stays the same one when its item moves in a list.
+fn without(findings: &[Finding], others: &[Finding]) -> Vec<Finding> {
+    let identity =
+        |one: &Finding| Finding { field: one.field.replace(|c: char| c.is_ascii_digit(), ""), ..one.clone() };
+    let others: BTreeSet<_> = others.iter().map(identity).collect();
+    findings.iter().filter(|one| !others.contains(&identity(one))).cloned().collect()
+}

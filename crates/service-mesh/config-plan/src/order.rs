@@ -1,0 +1,154 @@
+//! Finds an order in which the servers accept the changes.
+
+use crate::{
+    cluster::{Cluster, Permissions},
+    diff,
+    report::{Action, Change},
+};
+use catalog::Draft;
+use entries::lint::label;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+use types::{
+    Str,
+    entry::{ConfigEntry, EntryBody, EntryKind},
+    names::{ANY, fold},
+};
+
+/// Most times that a refused change is tried, which bounds the length of a sequence of entries that need each other.
+const PASSES_MAX: usize = 64;
+
+/// A write or a deletion.
+pub struct Proposal {
+    /// A prepared entry. Of a deletion, only the kind, name and tenancy count.
+    pub entry: Arc<ConfigEntry>,
+    /// Whether to delete it.
+    pub is_deletion: bool,
+}
+
+/// The preferred order: what a route needs comes before the route, so that no request is sent to a target that still denies it.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    Foundation,
+    Protocol,
+    Intention,
+    WildcardIntention,
+    /// A source that is removed falls to the wildcard, which must by then be the new one.
+    ShrunkIntention,
+    Resolver,
+    Splitter,
+    Router,
+    Exposure,
+    Deletion,
+}
+
+impl Proposal {
+    fn stage(&self, stored: Option<&ConfigEntry>) -> Stage {
+        match self.entry.kind() {
+            _ if self.is_deletion => Stage::Deletion,
+            EntryKind::ProxyDefaults | EntryKind::ServiceDefaults => Stage::Protocol,
+            EntryKind::ServiceIntentions if self.entry.name == ANY => Stage::WildcardIntention,
+            EntryKind::ServiceIntentions
+                if stored.is_some_and(|old| !sources(old).is_subset(&sources(&self.entry))) =>
+            {
+                Stage::ShrunkIntention
+            }
+            EntryKind::ServiceIntentions => Stage::Intention,
+            EntryKind::ServiceResolver => Stage::Resolver,
+            EntryKind::ServiceSplitter => Stage::Splitter,
+            EntryKind::ServiceRouter | EntryKind::ApiGateway => Stage::Router,
+            EntryKind::HttpRoute
+            | EntryKind::TcpRoute
+            | EntryKind::IngressGateway
+            | EntryKind::TerminatingGateway
+            | EntryKind::ExportedServices
+            | EntryKind::BoundApiGateway
+            | EntryKind::RequestLimit => Stage::Exposure,
+            EntryKind::Mesh
+            | EntryKind::SamenessGroup
+            | EntryKind::JwtProvider
+            | EntryKind::InlineCertificate
+            | EntryKind::FileSystemCertificate => Stage::Foundation,
+        }
+    }
+
+    fn change(&self, position: usize, stored: Option<&ConfigEntry>, writable: bool) -> Change {
+        let [before, after] = [stored, (!self.is_deletion).then_some(&*self.entry)].map(diff::content);
+        let action = match stored {
+            _ if before == after => Action::None,
+            None => Action::Create,
+            Some(_) if self.is_deletion => Action::Delete,
+            Some(_) => Action::Update,
+        };
+        let (modify_index, fields) =
+            (stored.map_or(0, |old| old.index.modify), diff::fields(&before, &after));
+        Change {
+            entry: label(&self.entry),
+            position,
+            action,
+            modify_index,
+            fields,
+            error: String::new(),
+            writable,
+        }
+    }
+
+    fn try_on(&self, draft: &mut Draft, cluster: &Cluster) -> Result<(), Str> {
+        let tenancy = &self.entry.tenancy;
+        if !cluster.is_filtered && tenancy.namespace() != ANY && !cluster.namespaces.contains(tenancy) {
+            return Err(format!(
+                "partition {:?} has no namespace {:?}",
+                tenancy.partition(),
+                tenancy.namespace()
+            )
+            .into());
+        }
+        if self.is_deletion { draft.delete(&self.entry) } else { draft.set(&self.entry) }
+    }
+}
+
+fn sources(entry: &ConfigEntry) -> BTreeSet<[Str; 5]> {
+    let EntryBody::ServiceIntentions(body) = &entry.body else { return BTreeSet::new() };
+    let parts =
+        body.sources.iter().map(|s| [&s.peer, &s.sameness_group, &s.partition, &s.namespace, &s.name]);
+    parts.map(|parts| parts.map(|part| fold(part))).collect()
+}
+
+/// The changes in order, and all entries after those that are accepted.
+pub(crate) fn apply(
+    cluster: &Cluster,
+    proposals: &[Proposal],
+    permissions: &dyn Permissions,
+) -> (Vec<Change>, Vec<Arc<ConfigEntry>>) {
+    let key = |entry: &ConfigEntry| (entry.tenancy.clone(), entry.key());
+    let mut entries: BTreeMap<_, _> =
+        cluster.entries.iter().map(|entry| (key(entry), entry.clone())).collect();
+    let stored = |proposal: &Proposal| entries.get(&key(&proposal.entry)).map(Arc::as_ref);
+    let mut pending: Vec<_> = (proposals.iter().enumerate())
+        .map(|(position, one)| (one, one.change(position, stored(one), permissions.may_write(&one.entry))))
+        .collect();
+    pending.sort_by_cached_key(|(one, _)| one.stage(stored(one)));
+
+    let (mut draft, mut changes) = (Draft::new(&cluster.entries), Vec::new());
+    for _ in 0..PASSES_MAX {
+        let accepted = changes.len();
+        for (proposal, change) in std::mem::take(&mut pending) {
+            if let Err(error) = proposal.try_on(&mut draft, cluster) {
+                pending.push((proposal, Change { error: error.into(), ..change }));
+                continue;
+            }
+            match proposal.is_deletion {
+                true => entries.remove(&key(&proposal.entry)),
+                false => entries.insert(key(&proposal.entry), proposal.entry.clone()),
+            };
+            changes.push(Change { error: String::new(), ..change });
+        }
+        if changes.len() == accepted {
+            break;
+        }
+    }
+    changes.extend(pending.into_iter().map(|(_, change)| change));
+    (changes, entries.into_values().collect())
+}

@@ -1,0 +1,224 @@
+use super::*;
+use report::Action;
+use serde_json::{Value as Json, json};
+use std::sync::Arc;
+use types::{
+    Tenancy,
+    entry::{ConfigEntry, EntryKind},
+    record::{CheckServiceNode, NodeService, ServiceKind, ServiceProxy, Upstream},
+};
+
+/// May read all entries but those of this name.
+struct Hides(&'static str);
+
+impl Permissions for Hides {
+    fn may_read(&self, _: EntryKind, _: &Tenancy, name: &str) -> bool {
+        name != self.0
+    }
+    fn may_write(&self, _: &ConfigEntry) -> bool {
+        true
+    }
+}
+
+fn entry(kind: &str, name: &str, mut body: Json) -> Arc<ConfigEntry> {
+    (body["Kind"], body["Name"]) = (kind.into(), name.into());
+    Arc::new(entries::read(&body).unwrap())
+}
+
+fn intention(source: &str, destination: &str, decision: Json) -> Arc<ConfigEntry> {
+    let key = if decision.is_string() { "Action" } else { "Permissions" };
+    entry("service-intentions", destination, json!({ "Sources": [{ "Name": source, key: decision }] }))
+}
+
+fn router(http: Json, to: Json) -> Arc<ConfigEntry> {
+    entry("service-router", "api", json!({ "Routes": [{ "Match": { "HTTP": http }, "Destination": to }] }))
+}
+
+fn row(service: NodeService) -> CheckServiceNode {
+    CheckServiceNode { node: Arc::default(), service: Arc::new(service), checks: Default::default() }
+}
+
+fn sidecar(name: &str, mode: &str, upstreams: &[&str]) -> CheckServiceNode {
+    let upstreams = upstreams
+        .iter()
+        .map(|name| Upstream { destination_name: (*name).into(), ..Upstream::default() })
+        .collect();
+    let proxy = ServiceProxy {
+        destination_service_name: name.into(),
+        mode: mode.into(),
+        upstreams,
+        ..ServiceProxy::default()
+    };
+    row(NodeService { kind: ServiceKind::ConnectProxy, proxy: Some(proxy.into()), ..NodeService::default() })
+}
+
+/// `web` calls `api` over HTTP, under default allow.
+fn cluster(stored: &[Arc<ConfigEntry>]) -> Cluster {
+    let gateway =
+        |name: &str, kind| row(NodeService { service: name.into(), kind, ..NodeService::default() });
+    Cluster {
+        datacenter: "dc1".into(),
+        partition: "default".into(),
+        partitions: ["default".into()].into(),
+        namespaces: [Tenancy::default()].into(),
+        entries: [&[entry("proxy-defaults", "global", json!({ "Config": { "protocol": "http" } }))], stored]
+            .concat(),
+        instances: vec![
+            sidecar("web", "", &["api"]),
+            sidecar("api", "", &[]),
+            sidecar("pay", "", &[]),
+            gateway("edge", ServiceKind::ApiGateway),
+            gateway("ingress", ServiceKind::IngressGateway),
+        ],
+        default_allow: true,
+        ..Cluster::default()
+    }
+}
+
+fn write(cluster: &Cluster, entries: &[Arc<ConfigEntry>]) -> Plan {
+    let proposals: Vec<_> =
+        entries.iter().map(|entry| Proposal { entry: entry.clone(), is_deletion: false }).collect();
+    plan(cluster, &proposals, &Hides("pay")).unwrap()
+}
+
+fn calls(cluster: &Cluster, entries: &[Arc<ConfigEntry>]) -> Vec<String> {
+    let line = |call: &report::Call| {
+        let after: Vec<_> = call.after.iter().map(|one| format!("{} {:?}", one.target, one.access)).collect();
+        format!(
+            "{:?} {}>{} {}: {}",
+            call.effects,
+            call.source,
+            call.destination,
+            call.request,
+            after.join("; ")
+        )
+    };
+    write(cluster, entries).calls.iter().map(line).collect()
+}
+
+#[test]
+fn requests_are_named_as_the_caller_sends_them() {
+    let stored =
+        [router(json!({ "PathPrefix": "/pay/" }), json!({ "Service": "pay", "PrefixRewrite": "/" }))];
+    let permissions = json!([
+        { "Action": "allow", "HTTP": { "PathExact": "/admin/health" } },
+        { "Action": "deny", "HTTP": { "PathPrefix": "/admin", "Methods": ["PUT"] } },
+    ]);
+    let found = calls(&cluster(&stored), &[intention("web", "pay", permissions)]);
+    assert_eq!(found, ["{Denied} web>api PUT /pay/admin* except /pay/admin/health: pay Denied"]);
+}
+
+#[test]
+fn a_condition_that_is_not_evaluated_is_still_compared() {
+    let header = |value: &str| json!({ "Header": [{ "Name": "x", "Exact": value }] });
+    let denies = |value| intention("web", "api", json!([{ "Action": "deny", "HTTP": header(value) }]));
+    assert_eq!(calls(&cluster(&[denies("a")]), &[denies("b")]), ["{Conditions} web>api : api Conditional"]);
+    assert_eq!(calls(&cluster(&[denies("a")]), &[denies("a")]), [""; 0]);
+
+    let closed = cluster(&[intention("*", "pay", "deny".into())]);
+    let canary = router(header("a"), json!({ "Service": "pay" }));
+    assert_eq!(
+        calls(&closed, &[canary]),
+        ["{Denied, Rerouted} web>api : pay if header x is \"a\" Denied; api Allowed"]
+    );
+    let failover =
+        entry("service-resolver", "api", json!({ "Failover": { "*": { "Datacenters": ["dc2"] } } }));
+    assert_eq!(
+        calls(&closed, &[failover]),
+        ["{Rerouted} web>api : api Allowed; api in dc2 on failover 1 Allowed"]
+    );
+}
+
+#[test]
+fn a_hidden_intention_is_unknown() {
+    let filtered = Cluster { is_filtered: true, ..cluster(&[]) };
+    assert_eq!(
+        calls(&filtered, &[router(json!({}), json!({ "Service": "pay" }))]),
+        ["{Rerouted} web>api : pay Unknown"]
+    );
+}
+
+#[test]
+fn gateways_are_callers() {
+    let gateway = |name: &str| {
+        entry(
+            "api-gateway",
+            "edge",
+            json!({ "Listeners": [{ "Name": name, "Port": 80, "Protocol": "http" }] }),
+        )
+    };
+    let route = |name: &str, hosts: Json, matches: Json| {
+        let rules = json!([{ "Matches": matches, "Services": [{ "Name": name }] }]);
+        entry(
+            "http-route",
+            name,
+            json!({ "Parents": [{ "Name": "edge", "SectionName": "l" }], "Hostnames": hosts, "Rules": rules }),
+        )
+    };
+    let stored = cluster(&[gateway("l"), route("api", json!([]), json!([]))]);
+    let narrow =
+        route("pay", json!(["pay.test"]), json!([{ "Path": { "Match": "prefix", "Value": "/v1" } }]));
+    let expected =
+        ["{Denied} edge>pay.test:80 /* except /v1*: ", "{Rerouted} edge>pay.test:80 /v1*: pay Allowed"];
+    assert_eq!(calls(&stored, &[narrow]), expected);
+    assert_eq!(calls(&stored, &[gateway("renamed")]), ["{Denied} edge>*:80 : "]);
+    assert_eq!(write(&stored, &[gateway("renamed")]).new_problems[0].entry, "http-route/api");
+
+    let listeners =
+        json!({ "Listeners": [{ "Port": 80, "Protocol": "http", "Services": [{ "Name": "*" }] }] });
+    let found = calls(
+        &stored,
+        &[entry("ingress-gateway", "ingress", listeners), intention("ingress", "web", "deny".into())],
+    );
+    assert_eq!(found, ["{Allowed} ingress>api : api Allowed", "{Allowed} ingress>pay : pay Allowed"]);
+}
+
+#[test]
+fn transparent_proxies_are_not_compared_pair_by_pair() {
+    // Their pairs would exceed the budget.
+    let instances = (0..1500).map(|n| sidecar(&format!("s{n}"), "transparent", &[])).collect();
+    let large = Cluster { instances, ..cluster(&[]) };
+    let one = write(&large, &[intention("s7", "*", "deny".into())]);
+    assert_eq!((one.calls.len(), one.truncated), (1499, false));
+    assert!(write(&large, &[intention("*", "*", "deny".into())]).truncated);
+}
+
+#[test]
+fn changes_are_ordered_so_that_the_servers_accept_them() {
+    let defaults = |protocol: &str| entry("service-defaults", "api", json!({ "Protocol": protocol }));
+    let permissions = intention("web", "api", json!([{ "Action": "deny", "HTTP": { "PathPrefix": "/" } }]));
+    let order = |plan: Plan| {
+        Vec::from_iter(plan.changes.iter().map(|change| (change.position, change.error.is_empty())))
+    };
+    assert_eq!(
+        order(write(&cluster(&[defaults("tcp")]), &[permissions.clone(), defaults("http")])),
+        [(1, true), (0, true)]
+    );
+    let stored = cluster(&[permissions]);
+    assert_eq!(
+        order(write(&stored, &[defaults("tcp"), intention("web", "api", "deny".into())])),
+        [(1, true), (0, true)]
+    );
+    assert_eq!(order(write(&stored, &[defaults("tcp")])), [(0, false)]);
+    // `web` must not fall to the old default in between.
+    let moved = [
+        intention("pay", "api", "allow".into()),
+        intention("*", "*", "deny".into()),
+        intention("api", "pay", "allow".into()),
+    ];
+    assert_eq!(order(write(&stored, &moved)), [(2, true), (1, true), (0, true)]);
+}
+
+#[test]
+fn a_difference_names_sources_and_hides_keys() {
+    let certificate =
+        |key: &str| entry("file-system-certificate", "c", json!({ "Certificate": "c", "PrivateKey": key }));
+    let stored = cluster(&[intention("web", "api", "deny".into()), certificate("old")]);
+    let plan = write(&stored, &[certificate("new"), intention("web", "api", "allow".into())]);
+    let expected = json!([
+        [{ "Path": "PrivateKey", "Before": "(hidden)", "After": "(hidden)" }],
+        [{ "Path": "Sources[web].Action", "Before": "deny", "After": "allow" }],
+    ]);
+    assert_eq!(json!(Vec::from_iter(plan.changes.iter().map(|change| &change.fields))), expected);
+    assert!(write(&stored, &stored.entries).changes.iter().all(|change| change.action == Action::None));
+}

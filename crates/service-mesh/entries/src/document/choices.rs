@@ -1,0 +1,50 @@
+//! The fields that take one of a few words.
+
+use super::Value;
+use types::entry::EntryKind;
+
+pub(crate) const PROTOCOLS: &[&str] = &["tcp", "http", "http2", "grpc"];
+
+impl Value<'_> {
+    /// What is wrong, if the field has a fixed set of values.
+    pub(crate) fn invalid_choice(&self) -> Option<String> {
+        let valid: &[&str] = match (self.field.record, self.field.name) {
+            ("ServiceDefaults" | "UpstreamSettings" | "IngressListener", "Protocol") => PROTOCOLS,
+            ("ApiGatewayListener", "Protocol") => &["http", "tcp"],
+            ("ExposePath", "Protocol") => &["http", "http2"],
+            ("IntentionSource" | "IntentionPermission", "Action") => &["allow", "deny"],
+            ("AccessLogs", "Type") => &["stdout", "stderr", "file"],
+            ("LoadBalancer", "Policy") => &["round_robin", "random", "least_request", "ring_hash", "maglev"],
+            ("HashPolicy", "Field") => &["header", "cookie", "query_parameter"],
+            ("HttpNamedMatch", "Match") => &["present", "exact", "prefix", "suffix", "regex"],
+            ("HttpPathMatch", "Match") => &["exact", "prefix", "regex"],
+            ("RouteHttpMatch" | "IntentionHttp", "Methods") | ("HttpMatch", "Method") => {
+                &crate::fields::HTTP_METHODS
+            }
+            (_, "MutualTLSMode") => &["strict", "permissive"],
+            (_, "BalanceInboundConnections" | "BalanceOutboundConnections") => &["exact_balance"],
+            _ => return None,
+        };
+        invalid_choice(self.text(), valid)
+    }
+}
+
+/// `None` for an empty word, and for a valid one in any letter case.
+pub(crate) fn invalid_choice(word: &str, valid: &[&str]) -> Option<String> {
+    let is_valid = word.is_empty() || valid.iter().any(|one| one.eq_ignore_ascii_case(word));
+    (!is_valid).then(|| format!("{:?} is not valid; {}", format!("{word:.64}"), hint(word, valid)))
+}
+
+/// What to write instead of an unknown kind.
+pub fn kind_hint(word: &str) -> String {
+    let kinds = EntryKind::ALL.iter().filter(|kind| **kind != EntryKind::BoundApiGateway);
+    hint(word, &Vec::from_iter(kinds.map(|kind| kind.as_str())))
+}
+
+fn hint(word: &str, valid: &[&str]) -> String {
+    let list = valid.join(", ");
+    match syntax::nearest(word, valid.iter().copied()) {
+        Some(nearest) => format!("did you mean {nearest:?}? Valid values: {list}"),
+        None => format!("use one of: {list}"),
+    }
+}

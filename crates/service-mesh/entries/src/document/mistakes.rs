@@ -1,0 +1,159 @@
+//! Unknown keys, and values of the wrong type.
+
+use super::{Document, UnknownKey, Value, fields_of, join, kind_hint, kind_member, members};
+use serde_json::Value as Json;
+use std::collections::VecDeque;
+use syntax::Data;
+use types::{
+    Str,
+    entry::{self, EntryKind, Field, Hundredths, Reading, Shape, Span},
+};
+
+/// Most mistakes that are explained. Each suggestion searches all fields.
+const MISTAKES_MAX: usize = 20;
+
+/// A mistake in a file.
+#[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Mistake {
+    /// Its line, from 1.
+    pub line: u32,
+    /// What is wrong, and the remedy.
+    pub message: String,
+}
+
+impl Document<'_> {
+    /// Explains why the entry cannot be decoded.
+    pub fn decoding_mistakes(&self) -> Vec<Mistake> {
+        let Some(kind) = self.kind else { return vec![self.missing_kind()] };
+        let keys =
+            self.unknown.iter().map(|key| key.mistake(&key.spelling().unwrap_or_else(|| key.place(kind))));
+        let types = self.values.iter().filter_map(|value| Some(value.mistake(value.expectation()?)));
+        let mut all: Vec<_> = keys.chain(types).take(MISTAKES_MAX).collect();
+        all.sort();
+        all
+    }
+
+    /// The words that their fields do not take, which may be why validation refuses the entry.
+    pub fn invalid_choices(&self) -> Vec<Mistake> {
+        let invalid = self.values.iter().filter_map(|value| Some(value.mistake(&value.invalid_choice()?)));
+        invalid.take(MISTAKES_MAX).collect()
+    }
+
+    /// Misspelt keys of an entry that can be decoded. They are ignored, because their values are false or empty.
+    pub fn ignored_keys(&self) -> Vec<Mistake> {
+        self.unknown.iter().take(MISTAKES_MAX).filter_map(|key| Some(key.mistake(&key.spelling()?))).collect()
+    }
+
+    fn missing_kind(&self) -> Mistake {
+        let has = |key: &str| members(self.root).iter().any(|member| member.key == key);
+        let kind = kind_member(self.root);
+        let message = match kind.map(|member| &member.value.data) {
+            _ if has("apiVersion") => "this is a Kubernetes resource; apply it with kubectl".to_owned(),
+            Some(Data::Text(word)) => format!("Kind: {}", kind_hint(word)),
+            Some(_) => "Kind must be one string, and a file holds one entry".to_owned(),
+            None if has("service") || has("services") => {
+                "this is a service definition; register it with `praetor services register`".to_owned()
+            }
+            None if has("config_entries") => {
+                "this is an agent's file; put each entry into its own file".to_owned()
+            }
+            None => format!("the key Kind is required; {}", kind_hint("")),
+        };
+        Mistake { line: kind.map_or(1, |member| member.line), message }
+    }
+}
+
+impl UnknownKey<'_> {
+    fn mistake(&self, remedy: &str) -> Mistake {
+        let key = join(&self.parent, &format!("{:.64}", self.member.key));
+        Mistake { line: self.member.line, message: format!("unknown key {key:?}; {remedy}") }
+    }
+
+    fn spelling(&self) -> Option<String> {
+        let nearest = syntax::nearest(&self.member.key, self.known.iter().map(|field| field.name))?;
+        Some(format!("did you mean {nearest:?}?"))
+    }
+
+    /// Where a correctly spelt key belongs, or else the keys that are valid here.
+    fn place(&self, kind: EntryKind) -> String {
+        let key = self.member.key.replace('_', "");
+        if kind == EntryKind::ProxyDefaults && key.eq_ignore_ascii_case("protocol") {
+            return "it belongs in Config".to_owned();
+        }
+        let has_it =
+            |other: &&EntryKind| fields_of(**other).iter().any(|field| field.name.eq_ignore_ascii_case(&key));
+        let kinds: Vec<_> = EntryKind::ALL.iter().filter(has_it).collect();
+        let below = holder(self.known, &key).map(|path| join(&self.parent, &path));
+        match (below.or_else(|| holder(fields_of(kind), &key)).as_deref(), &kinds[..]) {
+            (Some(""), _) => "it belongs at the top level".to_owned(),
+            (Some(path), _) => format!("it belongs in {path}"),
+            (None, [other]) => format!("it belongs in an entry of kind {other}"),
+            (None, _) => format!(
+                "use one of: {}",
+                Vec::from_iter(self.known.iter().map(|field| field.name)).join(", ")
+            ),
+        }
+    }
+}
+
+/// The path of the outermost record that has the key.
+fn holder(fields: &[Field], key: &str) -> Option<String> {
+    let mut pending = VecDeque::from([(String::new(), fields)]);
+    while let Some((path, fields)) = pending.pop_front() {
+        for field in fields {
+            if field.name.eq_ignore_ascii_case(key) {
+                return Some(path);
+            }
+            let mut shape = &field.shape;
+            while let Shape::Optional(inner) | Shape::List(inner) | Shape::Map(inner) = shape {
+                shape = inner;
+            }
+            if let Shape::Record(_, fields) = shape {
+                pending.push_back((join(&path, field.name), fields));
+            }
+        }
+    }
+    None
+}
+
+impl Value<'_> {
+    fn mistake(&self, message: &str) -> Mistake {
+        Mistake { line: self.node.line, message: format!("{}: {message}", self.path) }
+    }
+
+    /// What it must be, if it is something else. The value is not quoted, because it may be a secret.
+    fn expectation(&self) -> Option<&'static str> {
+        let data = &self.node.data;
+        let (is_valid, expectation) = match (self.shape, data) {
+            (_, Data::Null) => return None,
+            (Shape::Text, _) => (reads_as::<Str>(data), "must be one string"),
+            (Shape::Bool, _) => (reads_as::<bool>(data), "must be true or false"),
+            (Shape::Int, _) => (reads_as::<i64>(data), "must be a whole number, without a unit"),
+            (Shape::Uint, _) => (reads_as::<u32>(data), "must be a whole number from 0 to 4294967295"),
+            (Shape::Number, _) => (reads_as::<Hundredths>(data), "must be a number, without a unit"),
+            (Shape::Nanos | Shape::Span, _) => {
+                (reads_as::<Span>(data), "must be a duration with the unit ms, s, m or h, such as \"5s\"")
+            }
+            (_, Data::List(items)) => {
+                (items.is_empty(), "must be one object, not a list or a repeated block")
+            }
+            _ => (matches!(data, Data::Object(_)), "must be an object, with its keys in braces"),
+        };
+        (!is_valid).then_some(expectation)
+    }
+}
+
+/// Asks the decoder, which converts between strings, numbers and booleans.
+fn reads_as<T: entry::Value>(data: &Data) -> bool {
+    let scalar: Json = match data {
+        Data::Bool(value) => (*value).into(),
+        Data::Int(value) => (*value).into(),
+        Data::Float(value) => (*value).into(),
+        Data::Text(value) => value.as_str().into(),
+        Data::Null | Data::List(_) | Data::Object(_) => return false,
+    };
+    let duration = |text: &str| api::duration::parse_ns(text).map_err(|error| error.to_string());
+    let mut reading = Reading::new(&duration);
+    T::default().read(&scalar, &mut reading);
+    reading.wrong.is_empty()
+}

@@ -1,0 +1,118 @@
+//! The names in entries that only a cluster can confirm.
+
+use super::{Finding, Linter, Problem};
+use crate::document::{Document, Value};
+use std::collections::{BTreeMap, BTreeSet};
+use syntax::Data;
+use types::{
+    Str,
+    entry::EntryKind,
+    names::{ANY, DEFAULT, fold},
+};
+
+/// What a name refers to.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Referent {
+    /// A service that an entry configures, allows or exports, in any namespace.
+    Service,
+    /// A namespace of the entry's partition.
+    Namespace,
+    /// A peer of the entry's partition.
+    Peer,
+    /// A datacenter.
+    Datacenter,
+}
+
+/// The uses of names of one [`Referent`], by the name in lower case.
+pub type References = BTreeMap<Str, Vec<Finding>>;
+
+impl Referent {
+    fn of(kind: EntryKind, value: &Value<'_>) -> Option<Self> {
+        let is_set =
+            |key| value.siblings.iter().any(|m| m.key == key && m.value.data != Data::Text(String::new()));
+        let is_local = !["Peer", "Partition", "SamenessGroup"].into_iter().any(is_set);
+        let is_of_service = matches!(kind, EntryKind::ServiceDefaults | EntryKind::ServiceIntentions);
+        match (value.field.record, value.field.name) {
+            ("", "Name") if is_of_service => Some(Self::Service),
+            ("", _) => None,
+            ("IntentionSource" | "ExportedService" | "RouteCaller", "Name") if is_local => {
+                Some(Self::Service)
+            }
+            (_, "Name") if kind == EntryKind::TerminatingGateway && is_local => Some(Self::Service),
+            (_, "Namespace") if is_local && value.text() != DEFAULT => Some(Self::Namespace),
+            (_, "Peer") => Some(Self::Peer),
+            (_, "Datacenter" | "Datacenters") => Some(Self::Datacenter),
+            _ => None,
+        }
+    }
+
+    /// The findings about those names that are not among `existing`.
+    ///
+    /// Entries are often written before their service is deployed, so a service is reported only if its name is nearly that of another.
+    pub fn missing<'a>(
+        self,
+        references: References,
+        existing: impl IntoIterator<Item = &'a str>,
+    ) -> Vec<Finding> {
+        let existing: BTreeSet<Str> = existing.into_iter().map(fold).collect();
+        let by_variant: BTreeMap<String, &Str> = existing
+            .iter()
+            .flat_map(|name| variants(name).into_iter().map(move |variant| (variant, name)))
+            .collect();
+        let mut findings = Vec::new();
+        for (name, uses) in references.into_iter().filter(|(name, _)| !existing.contains(name)) {
+            let similar = variants(&name).iter().find_map(|variant| by_variant.get(variant));
+            let (problem, noun) = match self {
+                Self::Service if similar.is_none() => continue,
+                Self::Service => (Problem::Suspicious, "service"),
+                Self::Namespace => (Problem::MissingTarget, "namespace"),
+                Self::Peer => (Problem::MissingTarget, "peer"),
+                Self::Datacenter => (Problem::MissingTarget, "datacenter"),
+            };
+            let hint = similar.map(|similar| format!("; did you mean {similar:?}?")).unwrap_or_default();
+            let message = format!("there is no {noun} {name:?}{hint}");
+            findings.extend(uses.into_iter().map(|one| Finding { problem, message: message.clone(), ..one }));
+        }
+        findings
+    }
+}
+
+/// A name, and that name without each one of its letters. Two names share a variant if one typing mistake separates them, which
+/// finds similar names without comparing all pairs. Digits and short words stay, because they tell `api-v1` or `db-eu` from a sibling.
+fn variants(name: &str) -> Vec<String> {
+    let name = name.replace('_', "-");
+    let (mut out, mut start) = (Vec::new(), 0);
+    if name.is_ascii() && name.len() <= 64 {
+        for word in name.split(|c: char| !c.is_ascii_alphabetic()) {
+            let letters = (start..start + word.len()).filter(|_| word.len() > 3);
+            out.extend(letters.map(|at| [&name[..at], &name[at + 1..]].concat()));
+            start += word.len() + 1;
+        }
+    }
+    out.push(name);
+    out
+}
+
+impl Linter<'_> {
+    pub(super) fn references(&mut self, document: &Document<'_>) {
+        for value in document.values.iter().filter(|value| !matches!(value.text(), "" | ANY)) {
+            if value.field.name == "SamenessGroup" && self.view.group(value.text()).is_empty() {
+                self.add(
+                    Problem::MissingTarget,
+                    &value.path,
+                    format!("there is no sameness-group {:?}", value.text()),
+                );
+            }
+            if let Some(referent) = Referent::of(self.entry.kind(), value) {
+                let finding = self.finding(Problem::MissingTarget, &value.path, String::new());
+                self.report
+                    .references
+                    .entry(referent)
+                    .or_default()
+                    .entry(fold(value.text()))
+                    .or_default()
+                    .push(finding);
+            }
+        }
+    }
+}

@@ -1,0 +1,229 @@
+//! Reads config entries from files, and points to the lines of their mistakes.
+
+use crate::{
+    commands::{Context, Failure},
+    text::text_argument,
+};
+use api::entry::EntryError;
+use api_client::blocking::Params;
+use entries::{
+    document::{Document, Mistake},
+    lint::{self, Finding, Problem},
+};
+use serde_json::Value;
+use std::{collections::BTreeMap, path::Path, sync::Arc};
+use syntax::{Data, Format, Node};
+use types::{Tenancy, entry::ConfigEntry};
+
+/// A file that holds an entry.
+pub(super) struct File {
+    pub(super) name: String,
+    node: Node,
+    /// The content, as the API takes it.
+    pub(super) value: Value,
+    pub(super) entry: ConfigEntry,
+}
+
+/// Why a file holds no entry.
+pub(super) struct Undecodable {
+    /// The decoder's message, which scripts match.
+    error: String,
+    mistakes: Vec<Mistake>,
+}
+
+/// The text of a file, or of stdin for `-`.
+fn read(session: &mut Context<'_, '_>, name: &str) -> Result<String, Failure> {
+    let source = if name == "-" { name.to_owned() } else { format!("@{name}") };
+    text_argument(&source, session.io).map_err(|e| Failure::new(format!("Failed to load data: {e}")))
+}
+
+fn place(name: &str, line: Option<u32>) -> String {
+    let name = if name == "-" { "stdin" } else { name };
+    line.map_or_else(|| name.to_owned(), |line| format!("{name}:{line}"))
+}
+
+fn lines(name: &str, mistakes: &[Mistake]) -> Vec<String> {
+    mistakes.iter().map(|one| format!("{}: {}", place(name, Some(one.line)), one.message)).collect()
+}
+
+impl File {
+    pub(super) fn load(session: &mut Context<'_, '_>, name: &str) -> Result<Self, Failure> {
+        let text = read(session, name)?;
+        Self::parse(name, &text, &session.client()?.tenancy()).map_err(|Undecodable { error, mistakes }| {
+            let summary = format!("Failed to decode config entry input: {}", error.trim_end());
+            Failure::new([vec![summary], lines(name, &mistakes)].concat().join("\n"))
+        })
+    }
+
+    fn parse(name: &str, text: &str, tenancy: &Tenancy) -> Result<Self, Undecodable> {
+        let malformed = |error: syntax::SyntaxError| {
+            let message = match text.trim_start() {
+                text if text.starts_with('[') => "a file holds one entry, not a list".to_owned(),
+                text if text.lines().any(|line| line.to_ascii_lowercase().starts_with("kind:")) => {
+                    "an entry is HCL or JSON, not YAML; apply a Kubernetes resource with kubectl".to_owned()
+                }
+                _ => error.what.clone(),
+            };
+            Undecodable { error: error.to_string(), mistakes: vec![Mistake { line: error.line, message }] }
+        };
+        let node = syntax::read(text, Format::Hcl).map_err(malformed)?;
+        let value = ::config::free_value(text, Format::Hcl).map_err(malformed)?;
+        let decoded = if lists_kind(&node) {
+            Err(EntryError::KindType)
+        } else {
+            api::entry::decode_for(&value, tenancy)
+        };
+        let entry = decoded.map_err(|error| {
+            let mistakes = Document::new(&node).decoding_mistakes();
+            let error = match error {
+                // The details name Go's types.
+                EntryError::Types(all) if !mistakes.is_empty() => format!("{} error(s) decoding:", all.len()),
+                other => other.to_string(),
+            };
+            Undecodable { error, mistakes }
+        })?;
+        Ok(Self { name: name.to_owned(), node, value, entry })
+    }
+
+    /// The namespace and partition that the file names. Otherwise the flags, the token and the agent decide.
+    pub(super) fn owner(&self) -> Params {
+        let given = |name: &str| {
+            let mut fields = self.value.as_object().into_iter().flatten();
+            fields
+                .find(|(key, _)| key.eq_ignore_ascii_case(name))
+                .and_then(|(_, v)| v.as_str())
+                .unwrap_or_default()
+        };
+        Params::new().with_some("ns", given("Namespace")).with_some("partition", given("Partition"))
+    }
+
+    /// The entry as it would be stored, or why it is invalid.
+    pub(super) fn prepared(&self) -> Result<Arc<ConfigEntry>, Vec<Finding>> {
+        let mut entry = self.entry.clone();
+        let Err(refusal) = entries::prepare(&mut entry) else { return Ok(Arc::new(entry)) };
+        let (document, error) = (Document::new(&self.node), one_line(&refusal.to_string()));
+        let choices = document.invalid_choices();
+        if choices.is_empty() {
+            return Err(vec![invalid(&self.name, document.line_of_error(&error), error)]);
+        }
+        Err(choices.into_iter().map(|one| invalid(&self.name, Some(one.line), one.message)).collect())
+    }
+
+    /// The misspelt keys that decoding has skipped.
+    pub(super) fn ignored_keys(&self) -> Vec<Finding> {
+        let keys = Document::new(&self.node).ignored_keys().into_iter();
+        keys.map(|one| Finding {
+            problem: Problem::Suspicious,
+            ..invalid(&self.name, Some(one.line), one.message)
+        })
+        .collect()
+    }
+
+    /// `FILE:LINE` of a field.
+    pub(super) fn place_of(&self, field: &str) -> String {
+        // Stored sources are sorted by precedence, so their positions are not those of the file.
+        let line = Document::new(&self.node).line_of(field).filter(|_| !field.contains("Sources["));
+        place(&self.name, line)
+    }
+}
+
+/// A finding about a file, with the line in place of a field.
+fn invalid(name: &str, line: Option<u32>, message: String) -> Finding {
+    let field = line.map(|line| format!("line {line}")).unwrap_or_default();
+    Finding { entry: name.to_owned(), field, problem: Problem::Invalid, message }
+}
+
+/// Such a finding as `FILE:LINE: MESSAGE`.
+pub(super) fn describe(finding: &Finding) -> String {
+    let line = finding.field.strip_prefix("line ").and_then(|line| line.parse().ok());
+    format!("{}: {}", place(&finding.entry, line), finding.message)
+}
+
+pub(super) fn one_line(message: &str) -> String {
+    Vec::from_iter(message.split_whitespace()).join(" ").trim_start_matches("1 error occurred: * ").to_owned()
+}
+
+/// Whether the kind is a list. Elsewhere a list of one is read as its element.
+fn lists_kind(written: &Node) -> bool {
+    let Data::Object(members) = &written.data else { return false };
+    members.iter().any(|m| matches!(m.key.as_str(), "Kind" | "kind") && matches!(m.value.data, Data::List(_)))
+}
+
+/// The files that the arguments name.
+#[derive(Default)]
+pub(super) struct Files {
+    /// Each with its prepared entry.
+    pub(super) valid: Vec<(File, Arc<ConfigEntry>)>,
+    /// What is wrong with the others.
+    pub(super) invalid: Vec<Finding>,
+}
+
+impl Files {
+    pub(super) fn read(session: &mut Context<'_, '_>, tenancy: &Tenancy) -> Result<Self, Failure> {
+        let names =
+            session.flags.args.iter().map(|argument| files_of(argument)).collect::<Result<Vec<_>, _>>()?;
+        let (mut files, mut seen) = (Self::default(), BTreeMap::new());
+        for name in names.iter().flatten() {
+            let parsed = File::parse(name, &read(session, name)?, tenancy).map_err(
+                |Undecodable { error, mistakes }| match mistakes.is_empty() {
+                    true => vec![invalid(name, None, one_line(&error))],
+                    false => {
+                        mistakes.into_iter().map(|one| invalid(name, Some(one.line), one.message)).collect()
+                    }
+                },
+            );
+            match parsed.and_then(|file| Ok((file.prepared()?, file))) {
+                Ok((entry, file)) => match seen.insert((entry.tenancy.clone(), entry.key()), name) {
+                    Some(earlier) => {
+                        let message =
+                            format!("an earlier file also defines {}: {earlier}", lint::label(&entry));
+                        files.invalid.push(invalid(name, None, message));
+                    }
+                    None => files.valid.push((file, entry)),
+                },
+                Err(findings) => files.invalid.extend(findings),
+            }
+        }
+        Ok(files)
+    }
+
+    pub(super) fn ignored_keys(&self) -> Vec<Finding> {
+        self.valid.iter().flat_map(|(file, _)| file.ignored_keys()).collect()
+    }
+}
+
+/// The HCL and JSON files of a directory, or the argument itself.
+fn files_of(argument: &str) -> Result<Vec<String>, Failure> {
+    if argument.len() > 1 && argument.starts_with('-') && !Path::new(argument).exists() {
+        let flag = argument.split('=').next().unwrap_or_default();
+        return Err(Failure::new(format!("Flags come first: move {flag} before the files")));
+    }
+    if !Path::new(argument).is_dir() {
+        return Ok(vec![argument.to_owned()]);
+    }
+    let failed = |e: std::io::Error| Failure::new(format!("Failed to read {argument}: {e}"));
+    let mut files = Vec::new();
+    for item in std::fs::read_dir(argument).map_err(failed)? {
+        let path = item.map_err(failed)?.path();
+        if path.extension().is_some_and(|e| e.eq_ignore_ascii_case("hcl") || e.eq_ignore_ascii_case("json")) {
+            files.push(path.to_string_lossy().into_owned());
+        }
+    }
+    if files.is_empty() {
+        return Err(Failure::new(format!("{argument} has no .hcl or .json file")));
+    }
+    files.sort();
+    Ok(files)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_kind_is_no_list() {
+        let lists = |written: &str| lists_kind(&syntax::read(written, Format::Hcl).unwrap());
+        assert!(lists("Kind = [\"mesh\"]") && lists("{\"kind\": [\"mesh\"]}"));
+        assert!(!lists("Kind = \"mesh\"\nTLS { Incoming = [{}] }"));
+    }
+}

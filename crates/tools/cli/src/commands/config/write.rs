@@ -1,0 +1,170 @@
+//! `config write`.
+
+use super::{
+    MODIFY_INDEX, check,
+    files::{self, File, Files},
+    plan,
+};
+use crate::{
+    commands::{Command, Common, Context, Failure, Outcome},
+    flags::{Flag, Kind},
+};
+use api::entry::older_clients::FIELDS_KEY;
+use api_client::blocking::{Client, Params};
+use entries::lint::{self, Problem};
+use std::{collections::BTreeMap, path::Path, sync::Arc};
+use types::entry::{ConfigEntry, EntryBody};
+
+pub(in crate::commands) static WRITE: Command = Command {
+    path: "config write",
+    synopsis: "Create or update configuration entries",
+    usage: "[options] FILE|DIRECTORY...",
+    about: "Writes the configuration entry from each FILE, or from stdin if FILE is -. The\n\
+            format is HCL or JSON, with keys in either style: ServiceSubset or\n\
+            service_subset. Several entries are validated together, and then written one\n\
+            by one in an order that works. Likely mistakes cause warnings.",
+    flags: &[
+        Flag::new(
+            "cas",
+            Kind::Bool,
+            "Check-and-set: write only if -modify-index matches (0: the entry must not exist).",
+        ),
+        MODIFY_INDEX,
+    ],
+    common: Common::ServerTenancy,
+    run,
+};
+
+fn run(session: &mut Context<'_, '_>) -> Outcome {
+    match session.flags.args.clone().as_slice() {
+        [] => Err(Failure::new(
+            "Must provide exactly one positional argument to specify the config entry to write, or several files or directories",
+        )),
+        [name] if !Path::new(name).is_dir() => {
+            let file = File::load(session, name)?;
+            let client = session.client()?;
+            write(session, &client, &file)?;
+            let valid = Vec::from_iter(file.prepared().ok().map(|entry| (file, entry)));
+            warn(session, &client, &Files { valid, invalid: Vec::new() });
+            Ok(())
+        }
+        _ if session.flags.bool("cas") => Err(Failure::new("-cas needs a single file")),
+        _ => write_all(session),
+    }
+}
+
+fn write_all(session: &mut Context<'_, '_>) -> Outcome {
+    let refuse = |reasons: Vec<String>| match reasons.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::new(format!("Nothing was written:\n{}", reasons.join("\n")))),
+    };
+    let client = session.client()?;
+    let files = Files::read(session, &client.tenancy())?;
+    refuse(files.invalid.iter().map(files::describe).collect())?;
+
+    let changes = plan::request(&client, &files, &[], Params::new().flag("changes-only", true))?.changes;
+    let ordered: Vec<_> =
+        changes.iter().filter_map(|change| Some((&files.valid.get(change.position)?.0, change))).collect();
+    if ordered.len() != files.valid.len() {
+        return refuse(vec!["the agent's plan is not for these files".to_owned()]);
+    }
+    let reasons = ordered.iter().filter_map(|(file, change)| match change.error.as_str() {
+        _ if !change.writable => {
+            Some(format!("{}: Permission denied: the token may not write {}", file.name, change.entry))
+        }
+        "" => None,
+        error => Some(format!("{}: {}", file.name, plan::with_remedy(error))),
+    });
+    refuse(reasons.collect())?;
+
+    for (done, (file, _)) in ordered.iter().enumerate() {
+        write(session, &client, file).map_err(|failure| {
+            let progress = format!(
+                "Stopped after {done} of {} entries. Run the command again to continue.",
+                ordered.len()
+            );
+            Failure { message: failure.message.map(|message| format!("{message}\n{progress}")), ..failure }
+        })?;
+    }
+    warn(session, &client, &files);
+    Ok(())
+}
+
+fn write(session: &mut Context<'_, '_>, client: &Client, file: &File) -> Outcome {
+    let (entry, mut query, mut body) = (&file.entry, file.owner(), Vec::new());
+    api::entry::encode(&mut body, entry);
+    if session.flags.bool("cas") {
+        query = query.with("cas", session.flags.number::<u64>("modify-index").unwrap_or(0).to_string());
+    }
+    let label = format!("{}/{}", entry.kind(), api::entry::shown_name(entry));
+    let answer = client.put("/v1/config", client.scoped(query), body).map_err(|error| {
+        let mistakes =
+            file.prepared().err().map(|all| Vec::from_iter(all.iter().map(files::describe)).join("\n"));
+        let help = mistakes.or_else(|| plan::remedy(&error.to_string()).map(str::to_owned));
+        let failure = Failure::request(format!("Error writing config entry {label}"))(error);
+        Failure { hint: failure.hint.or(help), ..failure }
+    })?;
+    if answer.text() != "true" {
+        let hint = "Its ModifyIndex is not the expected one. `praetor config read` shows the current entry.";
+        return Err(Failure {
+            hint: Some(hint.to_owned()),
+            ..Failure::new(format!("Config entry not updated: {label}"))
+        });
+    }
+    session.io.say(format!("Config entry written: {label}"));
+    if entry.meta.contains_key(FIELDS_KEY) {
+        session.io.warn(format!(
+            "Kept the stored Praetor fields, because the file has the Meta key {FIELDS_KEY:?}."
+        ));
+    }
+    if is_permissive(entry) {
+        session.io.warn(
+            "WARNING: MutualTLSMode=permissive lets services accept unencrypted connections from anyone who can reach them.",
+        );
+    }
+    Ok(())
+}
+
+fn is_permissive(entry: &ConfigEntry) -> bool {
+    match &entry.body {
+        EntryBody::ServiceDefaults(b) => {
+            b.mutual_tls_mode == "permissive"
+                || b.ports.iter().any(|port| port.mutual_tls_mode == "permissive")
+        }
+        EntryBody::ProxyDefaults(b) => b.mutual_tls_mode == "permissive",
+        EntryBody::Mesh(b) => b.allow_enabling_permissive_mutual_tls,
+        _ => false,
+    }
+}
+
+/// Reports the problems of the entries that were written.
+fn warn(session: &mut Context<'_, '_>, client: &Client, files: &Files) {
+    for key in files.ignored_keys() {
+        session.io.warn(format!("Warning: {}", files::describe(&key)));
+    }
+    let by_label: BTreeMap<_, _> =
+        files.valid.iter().map(|(file, entry)| (lint::label(entry), file)).collect();
+    let written: Vec<Arc<ConfigEntry>> = files.valid.iter().map(|(_, entry)| entry.clone()).collect();
+    let live = || {
+        let mut report = lint::check(&written);
+        // Most entries refer to no other, and are checked without reading all of them.
+        if !(report.findings.is_empty() && report.targets.is_empty()) {
+            let all = check::with_stored(client, &written)?;
+            report = lint::check_selected(&all, |entry| by_label.contains_key(&lint::label(entry)));
+        }
+        check::confirm(client, report)
+    };
+    let findings = live().unwrap_or_else(|failure| {
+        session
+            .io
+            .warn(format!("Warning: references were not checked: {}", failure.message.unwrap_or_default()));
+        lint::check(&written).findings.into_iter().filter(|one| one.problem == Problem::Suspicious).collect()
+    });
+    // The servers have accepted the entries, so what looks invalid depends on entries that the token cannot read.
+    for finding in findings.iter().filter(|finding| finding.problem != Problem::Invalid) {
+        let place =
+            by_label.get(&finding.entry).map(|file| file.place_of(&finding.field)).unwrap_or_default();
+        let colon = if finding.field.is_empty() { "" } else { ": " };
+        session.io.warn(format!("Warning: {place}: {}{colon}{}", finding.field, finding.message));
+    }
+}
