@@ -175,7 +175,7 @@ impl Key {
         Self { material, id: None, algorithm: None }
     }
 
-    /// Parses a `PUBLIC KEY` or `CERTIFICATE` PEM block.
+    /// Parses a PEM block with a public key or a certificate. As in Consul, its contents decide and its label does not.
     ///
     /// # Errors
     /// The text contains no supported key.
@@ -186,16 +186,15 @@ impl Key {
     fn read_pem(text: &str) -> Result<Self, String> {
         let block = Pem::iter_from_buffer(text.as_bytes()).next();
         let block = block.ok_or("data does not contain any valid public keys")?.map_err(|e| e.to_string())?;
-        let material = match block.label.as_str() {
-            "PUBLIC KEY" => {
-                let read = SubjectPublicKeyInfo::from_der(&block.contents);
-                Material::from_spki(&read.map_err(|e| format!("it is no public key: {e}"))?.1)
-            }
-            "CERTIFICATE" => {
-                let read = X509Certificate::from_der(&block.contents);
-                Material::from_spki(read.map_err(|e| format!("it is no certificate: {e}"))?.1.public_key())
-            }
-            other => return Err(format!("a PEM block PUBLIC KEY or CERTIFICATE is wanted, not {other}")),
+        let material = if let Ok((_, info)) = SubjectPublicKeyInfo::from_der(&block.contents) {
+            Material::from_spki(&info)
+        } else if let Ok((_, certificate)) = X509Certificate::from_der(&block.contents) {
+            Material::from_spki(certificate.public_key())
+        } else {
+            return Err(format!(
+                "the PEM block {:.32} holds neither a PKIX public key nor a certificate; `openssl pkey -pubout` writes such a key",
+                block.label
+            ));
         };
         Ok(Self::unnamed(
             material.ok_or("it is no RSA key, and on none of the curves P-256, P-384, P-521, Ed25519")?,

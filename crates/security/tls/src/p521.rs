@@ -89,10 +89,18 @@ pub(crate) struct Keys;
 
 impl KeyProvider for Keys {
     fn load_private_key(&self, der: PrivateKeyDer<'static>) -> Result<Arc<dyn sign::SigningKey>, Error> {
-        if let Some(key) = Key::read(&der) {
-            return Ok(Arc::new(key));
-        }
-        ring::default_provider().key_provider.load_private_key(der)
+        // Like Consul, try each encoding: the label of a PEM block is often wrong.
+        let bytes = || der.secret_der().to_vec();
+        load_as(PrivateKeyDer::Pkcs8(bytes().into()))
+            .or_else(|_not_pkcs8| load_as(PrivateKeyDer::Sec1(bytes().into())))
+            .or_else(|_not_sec1| load_as(PrivateKeyDer::Pkcs1(bytes().into())))
+    }
+}
+
+fn load_as(der: PrivateKeyDer<'static>) -> Result<Arc<dyn sign::SigningKey>, Error> {
+    match Key::read(&der) {
+        Some(key) => Ok(Arc::new(key)),
+        None => ring::default_provider().key_provider.load_private_key(der),
     }
 }
 

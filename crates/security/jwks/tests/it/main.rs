@@ -51,6 +51,16 @@ fn a_key_verifies_only_its_own_signature_of_the_message() {
 }
 
 #[test]
+fn the_label_of_a_pem_block_is_ignored() {
+    for (form, own) in [("pem", "PUBLIC KEY"), ("certificate", "CERTIFICATE")] {
+        for label in ["PUBLIC KEY", "CERTIFICATE", "RSA PUBLIC KEY"] {
+            let key = Key::of_pem(&text("p-256", form).replace(own, label)).unwrap();
+            assert!(verifies(&key, "p-256"), "{form} as {label}");
+        }
+    }
+}
+
+#[test]
 fn an_rsa_modulus_counts_without_its_leading_zeros() {
     let padded = |name: &str| {
         let modulus = BASE64.decode(field(name, "jwk")["n"].as_str().unwrap()).unwrap();
@@ -101,7 +111,10 @@ fn an_error_says_what_is_missing() {
     assert!(Key::of_document(&json!({})).unwrap_err().to_string().contains("\"keys\""));
     for (pem, error) in [
         (String::new(), "does not contain any valid public keys"),
-        (text("rsa", "pem").replace("PUBLIC", "PRIVATE"), "not PRIVATE KEY"),
+        (
+            "-----BEGIN PRIVATE KEY-----\nMAMCAQA=\n-----END PRIVATE KEY-----\n".into(),
+            "PRIVATE KEY holds neither",
+        ),
         (text("x25519", "pem"), "none of the curves"),
     ] {
         let found = Key::of_pem(&pem).unwrap_err().to_string();
