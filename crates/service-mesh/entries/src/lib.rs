@@ -78,16 +78,23 @@ pub fn read(value: &serde_json::Value) -> Result<ConfigEntry, Refusal> {
     Ok(entry)
 }
 
-/// As [`read`] for `config_entries.bootstrap`, where an error stops the agent. Headers with operators that are not allowed are removed
-/// instead of rejected, and the reason for each is returned.
+/// As [`read`] for `config_entries.bootstrap`, where an error stops the agent, so what Consul accepts gives only a warning. Headers with
+/// operators that are not allowed are removed. An entry with a value that proxies reject is kept, because the rest of it may restrict access.
 ///
 /// # Errors
-/// As [`read`].
+/// The entry breaks a rule of its kind.
 pub fn read_bootstrap(value: &serde_json::Value) -> Result<(ConfigEntry, Vec<String>), Refusal> {
     let mut entry = decode(value)?;
     let removed = proxy::headers::remove_unsafe(&mut entry.body);
-    prepare(&mut entry)?;
-    Ok((entry, removed))
+    let mut warnings: Vec<_> = removed.iter().map(|why| format!("a header is ignored: {why}")).collect();
+    rules::forget_legacy(&mut entry);
+    entry.meta.remove(api::entry::older_clients::FIELDS_KEY);
+    finish(&mut entry)?;
+    if let Err(why) = check_values(&entry.body) {
+        warnings
+            .push(format!("{why}; proxies cannot use this value, so correct it before the entry is created"));
+    }
+    Ok((entry, warnings))
 }
 
 fn decode(value: &serde_json::Value) -> Result<ConfigEntry, Refusal> {

@@ -9,10 +9,10 @@ pub(super) fn bootstrap(r: &Reader<'_>) -> Result<Vec<Json>, ConfigError> {
     let mut out = Vec::new();
     for (i, entry) in list.iter().enumerate() {
         let Value::Any(entry @ Json::Object(_)) = entry else { continue };
-        let (_, removed) = entries::read_bootstrap(entry)
+        let (_, warnings) = entries::read_bootstrap(entry)
             .map_err(|e| rule(format!("config_entries.bootstrap[{i}]: {e}")))?;
-        for why in removed {
-            r.warn(format!("config_entries.bootstrap[{i}]: a header is ignored: {why}"));
+        for warning in warnings {
+            r.warn(format!("config_entries.bootstrap[{i}]: {warning}"));
         }
         out.push(entry.clone());
     }
