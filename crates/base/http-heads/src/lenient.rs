@@ -11,7 +11,7 @@ const HEADERS_PLAIN: usize = 100;
 /// Headers that it gets of a head with more, besides those that say how long the body is.
 const HEADERS_KEPT: usize = 50;
 /// Most headers of a request.
-const HEADERS_MAX: usize = 10_000;
+pub const HEADERS_MAX: usize = 10_000;
 /// Bytes of a head that hyper reads in any case.
 const BYTES_PLAIN: usize = 256 << 10;
 /// Longest header that it gets of a longer head, in bytes.
@@ -33,6 +33,8 @@ pub(super) enum Seen {
 pub struct Odd {
     /// The client greets as if this were HTTPS, and there is no request.
     pub tls: bool,
+    /// The head exceeds a limit, and hyper got a placeholder. See [`crate::Line::report_oversized`].
+    pub is_oversized: bool,
     /// A folded header mentions the length of the body, so another server may have seen the request end elsewhere.
     pub has_folded_framing: bool,
     /// What is asked for, if hyper only got `/`.
@@ -84,6 +86,13 @@ fn lines(bytes: &[u8]) -> (usize, bool) {
         folded |= matches!(first, b' ' | b'\t');
     }
     (lines, folded)
+}
+
+/// Whether a whole head has more than [`HEADERS_MAX`] headers.
+pub(super) fn has_too_many_headers(head: &[u8]) -> bool {
+    let head = head.trim_ascii();
+    let line_starts = memchr_iter(b'\n', head).filter_map(|end| head.get(end + 1));
+    line_starts.filter(|first| !matches!(first, b' ' | b'\t')).count() > HEADERS_MAX
 }
 
 fn is_tls(bytes: &[u8]) -> bool {

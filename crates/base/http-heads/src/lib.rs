@@ -9,7 +9,7 @@
 mod chunks;
 mod lenient;
 
-pub use lenient::{Odd, is_odd};
+pub use lenient::{HEADERS_MAX, Odd, is_odd};
 
 use bytes::{Buf as _, BytesMut};
 use chunks::{Chunks, Scanned};
@@ -51,6 +51,7 @@ struct State {
     next: Next,
     odd: Option<Box<Odd>>,
     head_bytes_max: usize,
+    reports_oversized: bool,
 }
 
 /// What to do with the bytes that come next.
@@ -61,11 +62,17 @@ enum Step {
     Wait,
     /// So many of them are a head that must be made smaller.
     Reduce(usize),
+    /// They are a head that exceeds a limit.
+    Oversized,
     /// So many of them are a chunk extension, which hyper does not get.
     Skip(usize, Chunks),
 }
 
 impl State {
+    fn is_oversized(&self, head: &[u8]) -> bool {
+        head.len() > self.head_bytes_max || lenient::has_too_many_headers(head)
+    }
+
     /// Decides about `bytes`, of which `searched` are known to hold no end of a head. Only [`Step::Pass`] changes the state.
     fn step(&mut self, bytes: &[u8], searched: usize) -> Step {
         let (next, length) = match self.next {
@@ -73,6 +80,10 @@ impl State {
             Next::Head if bytes.iter().all(|b| matches!(b, b'\r' | b'\n')) => (Next::Head, bytes.len()),
             Next::Head => match lenient::look(bytes, searched) {
                 Seen::Part if bytes.len() <= self.head_bytes_max => return Step::Wait,
+                Seen::Part if self.reports_oversized => return Step::Oversized,
+                Seen::Odd { length } if self.reports_oversized && self.is_oversized(&bytes[..length]) => {
+                    return Step::Oversized;
+                }
                 Seen::Part => (Next::Anything, bytes.len()),
                 Seen::Odd { length } if length <= self.head_bytes_max => return Step::Reduce(length),
                 Seen::Plain { length } | Seen::Odd { length } => (Next::Request, length),
@@ -107,6 +118,11 @@ impl Line {
             };
         }
         state.odd.take()
+    }
+
+    /// Turns a head that exceeds a limit into a last request with [`Odd::is_oversized`], because hyper's own refusal has no body.
+    pub fn report_oversized(&self) {
+        self.0.lock().reports_oversized = true;
     }
 
     /// Passes all further bytes unchanged, because they may belong to another protocol.
@@ -146,7 +162,12 @@ pub struct Heads<I> {
 impl<I> Heads<I> {
     /// A head that exceeds `head_bytes_max` passes unchanged, so that hyper refuses it.
     pub fn new(io: I, head_bytes_max: usize) -> (Self, Arc<Line>) {
-        let line = Arc::new(Line(Mutex::new(State { next: Next::Head, odd: None, head_bytes_max })));
+        let line = Arc::new(Line(Mutex::new(State {
+            next: Next::Head,
+            odd: None,
+            head_bytes_max,
+            reports_oversized: false,
+        })));
         (Self { io, line: line.clone(), held: BytesMut::new(), passed: 0, searched: 0 }, line)
     }
 
@@ -186,6 +207,12 @@ impl<I> Heads<I> {
             Step::Skip(length, next) => {
                 state.next = Next::Chunked(next);
                 self.held.advance(length);
+            }
+            Step::Oversized => {
+                state.next = Next::Anything;
+                state.odd = Some(Box::new(Odd { is_oversized: true, ..Odd::default() }));
+                self.held = "GET / HTTP/1.1\r\nConnection: close\r\n\r\n".into();
+                self.passed = self.held.len();
             }
             Step::Reduce(length) => {
                 let (mut head, odd) = lenient::reduce(&self.held[..length]);

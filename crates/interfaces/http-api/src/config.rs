@@ -76,8 +76,7 @@ pub struct HttpConfig {
     pub max_body: usize,
     /// `limits.https_handshake_timeout`.
     pub https_handshake_timeout: Duration,
-    /// How long a client may take to send the head of a request, counted from the end of the one before; so also how long an
-    /// idle connection is kept.
+    /// How long a client may take to finish the head of a request. A slower one is disconnected within twice this time.
     pub header_read_timeout: Duration,
     /// How long a client may take to send a body.
     pub body_read_timeout: Duration,

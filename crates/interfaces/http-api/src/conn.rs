@@ -18,7 +18,7 @@ use futures_util::{
     future::{Either, Map},
 };
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
-use http_heads::{Heads, Line};
+use http_heads::{HEADERS_MAX, Heads, Line};
 use hyper::{
     body::{Body as _, Incoming},
     rt::Timer as _,
@@ -52,15 +52,21 @@ const LINGER: Duration = Duration::from_secs(2);
 /// To a client that greets as if this were HTTPS: it shows an answer of plain text, and load balancers say what it was.
 fn not_http() -> Response<ReplyBody> {
     let text = "400 Bad Request: the client sent an HTTPS request to an HTTP server";
-    let mut r = closing(StatusCode::BAD_REQUEST, text);
-    r.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
-    r
+    closing(StatusCode::BAD_REQUEST, text)
+}
+
+fn oversized_head() -> Response<ReplyBody> {
+    let text = format!(
+        "431 Request Header Fields Too Large: a request may have {HEADERS_MAX} headers, and {HEAD_MAX} bytes in its request line and headers"
+    );
+    closing(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, text)
 }
 
 /// A response after which the connection closes.
-fn closing(status: StatusCode, text: &'static str) -> Response<ReplyBody> {
+fn closing(status: StatusCode, text: impl Into<bytes::Bytes>) -> Response<ReplyBody> {
     let mut r = Response::new(ReplyBody::Bytes(text.into()));
     *r.status_mut() = status;
+    r.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
     r.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     r
 }
@@ -90,6 +96,7 @@ pub(crate) async fn drive(
     shutdown: Shutdown,
 ) {
     let (stream, line) = Heads::new(io, HEAD_MAX);
+    line.report_oversized();
     let mut transport = Transport::new(stream);
     let timer = PatientTimer::default();
     let connection = Connection { dispatcher: &dispatcher, peer, shutdown: &shutdown, line, timer };
@@ -155,7 +162,7 @@ struct Connection<'a> {
 enum Served<'a> {
     /// A request waits.
     Parked(Parked<'a>),
-    /// The response of a parked request is sent. Many wake at once, so they do not keep buffers until their next request.
+    /// The response of a parked request is sent, or no request has come for long. There are many such connections, so they keep no buffers.
     Idle,
     Closed,
     Failed(hyper::Error),
@@ -226,7 +233,15 @@ impl<'a> Connection<'a> {
         .await;
         let parts = hyper.into_parts();
         parts.io.into_inner().transport.unread(&parts.read_buf);
-        served
+        match served {
+            // Hyper counts the pause between requests as part of the next head. Some clients never reconnect, so a pause ends nothing.
+            Served::Failed(e)
+                if e.is_timeout() && flushed.load(Relaxed) && self.line.is_between_requests() =>
+            {
+                Served::Idle
+            }
+            other => other,
+        }
     }
 
     /// Starts the handler of a request that hyper has read.
@@ -251,6 +266,9 @@ impl<'a> Connection<'a> {
         if let Some(odd) = self.line.requested(length) {
             if odd.tls {
                 return Either::Left(ready(not_http()));
+            }
+            if odd.is_oversized {
+                return Either::Left(ready(oversized_head()));
             }
             if let Some(target) = odd.restore(request.headers_mut()) {
                 request.extensions_mut().insert(Target::read(&target));
@@ -305,17 +323,21 @@ impl<'a> Connection<'a> {
         })
     }
 
-    /// Waits until hyper has something to do: a request, the end of the stream or a shutdown. `false` after a timeout or an error.
+    /// Waits until hyper has something to do: a request, the end of the stream or a shutdown. `false` after an error or a slow head.
     fn idle(
         &self,
         transport: &mut Transport,
         stop: &mut (impl Future<Output = ()> + Unpin),
     ) -> impl Future<Output = bool> {
-        let mut timeout = self.timer.sleep(self.header_read_timeout());
+        let mut timeout = None;
         poll_fn(move |cx| match transport.poll_input(cx) {
             Poll::Ready(input) => Poll::Ready(input.is_ok()),
             Poll::Pending if Pin::new(&mut *stop).poll(cx).is_ready() => Poll::Ready(true),
-            Poll::Pending => timeout.as_mut().poll(cx).map(|()| false),
+            Poll::Pending if transport.stream.held().1 == 0 => Poll::Pending,
+            Poll::Pending => {
+                let timeout = timeout.get_or_insert_with(|| self.timer.sleep(self.header_read_timeout()));
+                timeout.as_mut().poll(cx).map(|()| false)
+            }
         })
     }
 }

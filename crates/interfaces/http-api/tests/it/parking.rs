@@ -258,7 +258,23 @@ async fn the_header_timeout_applies_after_the_response_and_not_before() {
     let mut c = s.connect().await;
     c.send("GET", "/v1/kv/a?index=5&wait=400ms", &[], b"").await;
     assert_eq!(c.answer(false).await.header("x-consul-index"), Some("5"));
+    c.raw(b"GET /v1/status/leader HTT").await;
     assert!(c.rest().await.is_empty());
+}
+
+#[tokio::test]
+async fn an_idle_connection_outlasts_the_header_timeout() {
+    let header_read_timeout = Duration::from_millis(20);
+    let s = Running::start(HttpConfig { header_read_timeout, ..HttpConfig::default() }).await;
+    let mut idle = s.connect().await;
+    for path in ["/v1/status/leader", "/v1/kv/a?index=5&wait=1ms", "/v1/status/leader"] {
+        // Once a later head has timed out, so has any timer of the idle connection.
+        let mut slow = s.connect().await;
+        slow.raw(b"GET /").await;
+        assert!(slow.rest().await.is_empty());
+        idle.send("GET", path, &[], b"").await;
+        assert_eq!(idle.answer(false).await.status, 200, "{path}");
+    }
 }
 
 #[tokio::test]

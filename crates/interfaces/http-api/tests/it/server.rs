@@ -477,6 +477,23 @@ async fn pipelined_requests_are_answered_in_order() {
 }
 
 #[tokio::test]
+async fn an_oversized_head_is_told_the_limits_and_ends_the_connection() {
+    let s = server().await;
+    let request = |headers: &str| format!("GET /v1/status/leader HTTP/1.1\r\n{headers}\r\n");
+    let long = |bytes| format!("A: {}\r\n", "b".repeat(bytes));
+    for headers in ["A: b\r\n".repeat(10_001), long(1 << 20), long(2 << 20)] {
+        let mut c = s.connect().await;
+        c.raw([request(&"A: b\r\n".repeat(10_000)), request(&headers), request("")].concat().as_bytes())
+            .await;
+        assert_eq!(c.answer(false).await.status, 200);
+        let refused = c.answer(false).await;
+        assert_eq!(refused.status, 431);
+        assert!(refused.text().contains("10000 headers, and 1048576 bytes"), "{refused:?}");
+        assert!(c.rest().await.is_empty());
+    }
+}
+
+#[tokio::test]
 async fn slow_heads_and_bodies_do_not_hold_a_connection() {
     let s = Running::start(HttpConfig {
         header_read_timeout: Duration::from_millis(50),
