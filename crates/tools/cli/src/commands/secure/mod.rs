@@ -58,7 +58,9 @@ pub(super) static COMMAND: Command = Command {
         Flag::new("dc", Kind::Text, "Datacenter name. Default: dc1."),
         Flag::new("days", Kind::Int, "Validity of agent certificates, in days. Default: 365."),
         Flag::new("domain", Kind::Text, "Cluster domain. Default: consul."),
+        Flag::new("grpc", Kind::Bool, "Open the gRPC port, which proxies need, on client agents too."),
         Flag::new("server", Kind::List, "Server, as ADDRESS or NAME=ADDRESS. May be repeated."),
+        Flag::new("ui", Kind::Bool, "Serve the web UI on the servers."),
     ],
     common: Common::Client,
     run,
@@ -89,6 +91,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
             plan
         }
     };
+    change_options(session, &dir, &mut plan)?;
     let mut grown = plan.clone();
     for (text, server) in added {
         if let Some((name, address)) = grown.addition(&text, server).map_err(Failure::new)? {
@@ -115,6 +118,21 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         session.io.say(format!("{} is complete: nothing to do", dir.display()));
     }
     Ok(())
+}
+
+/// Applies `-grpc` and `-ui` to the plan of an earlier run.
+fn change_options(session: &mut Context<'_, '_>, dir: &Path, plan: &mut Plan) -> Outcome {
+    let mut changed = false;
+    for (flag, option) in [("grpc", &mut plan.grpc), ("ui", &mut plan.ui)] {
+        if session.flags.given(flag).is_some() && session.flags.bool(flag) != *option {
+            *option = !*option;
+            changed = true;
+            session.io.warn(format!(
+                "Warning: -{flag} does not change existing files. Delete an agent's agent.hcl and run this command again to apply it."
+            ));
+        }
+    }
+    if changed { keep(dir, plan) } else { Ok(()) }
 }
 
 fn failed(what: &str, path: &Path) -> impl FnOnce(std::io::Error) -> Failure {
@@ -179,6 +197,8 @@ fn new_plan(session: &Context<'_, '_>) -> Result<Plan, Failure> {
         gossip_key: SecretToken::new(base64::engine::general_purpose::STANDARD.encode(random::<32>()?)),
         management: new_secret()?,
         agents,
+        grpc: flags.bool("grpc"),
+        ui: flags.bool("ui"),
     })
 }
 

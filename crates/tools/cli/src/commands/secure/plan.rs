@@ -7,6 +7,8 @@ use types::SecretToken;
 
 /// Where agents answer over TLS.
 pub(super) const HTTPS: u16 = 8501;
+/// The gRPC port with TLS, which servers open by default.
+const GRPC_TLS: u16 = 8503;
 
 /// A datacenter.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -18,6 +20,12 @@ pub(super) struct Plan {
     /// Secret of the token that may do everything.
     pub(super) management: SecretToken,
     pub(super) agents: Vec<Agent>,
+    /// Whether client agents open the gRPC port.
+    #[serde(default)]
+    pub(super) grpc: bool,
+    /// Whether servers serve the web UI.
+    #[serde(default)]
+    pub(super) ui: bool,
 }
 
 /// One agent.
@@ -129,7 +137,14 @@ impl Plan {
         out += &format!("client_addr = {}\n", text(&agent.local_address().to_string()));
         let join: Vec<&str> = self.servers().map(|s| s.address.as_str()).collect();
         out += &format!("retry_join = {}\nencrypt = {}\n", json!(join), text(self.gossip_key.expose()));
-        out += &format!("\nports {{\n  http  = -1\n  https = {HTTPS}\n}}\n");
+        out += &format!("\nports {{\n  http  = -1\n  https = {HTTPS}\n");
+        if self.grpc {
+            out += &format!("  grpc_tls = {GRPC_TLS}\n");
+        }
+        out += "}\n";
+        if self.ui && agent.server {
+            out += "\nui_config { enabled = true }\n";
+        }
         out += "\ntls {\n  defaults {\n    ca_file         = \"tls/ca.pem\"\n    cert_file       = \"tls/cert.pem\"\n    \
                 key_file        = \"tls/key.pem\"\n    verify_incoming = true\n    verify_outgoing = true\n  }\n  \
                 # Callers of the API show a token, not a certificate.\n  https { verify_incoming = false }\n  \
@@ -183,6 +198,8 @@ mod tests {
             domain: "consul".into(),
             gossip_key: SecretToken::default(),
             management: SecretToken::default(),
+            grpc: false,
+            ui: false,
             agents: vec![server("server-1", "10.0.0.1", false), server("server-3", "10.0.0.3", true)],
         };
         assert!(plan.configuration(&plan.agents[0]).contains("bootstrap_expect = 1\n"));
