@@ -463,12 +463,33 @@ pub async fn dns(config: &RuntimeConfig) -> Result<DnsConfig, String> {
     })
 }
 
-async fn recursor(text: &str) -> Result<SocketAddr, String> {
-    if let Ok(addr) = text.parse::<SocketAddr>() {
-        return Ok(addr);
+/// The domains that DNS answers for.
+pub(crate) fn zone(config: &RuntimeConfig) -> Result<dns::Zone, dns::InvalidDomain> {
+    let datacenter = config.node.datacenter.clone();
+    dns::Zone::new(&config.dns.domain, &config.dns.alt_domain, datacenter, config.net.translate_wan_addrs)
+}
+
+/// The address of a recursor; `None` for a name that must be resolved.
+pub(crate) fn recursor_address(text: &str) -> Result<Option<SocketAddr>, String> {
+    if let Ok(addr) = text.parse() {
+        return Ok(Some(addr));
     }
     if let Ok(ip) = text.trim_matches(['[', ']']).parse::<IpAddr>() {
-        return Ok(SocketAddr::new(ip, 53));
+        return Ok(Some(SocketAddr::new(ip, 53)));
+    }
+    let has_bad_port =
+        text.split_once(':').is_some_and(|(_, port)| !port.contains(':') && port.parse::<u16>().is_err());
+    if has_bad_port || text.contains(['/', ',']) {
+        return Err(format!(
+            "Invalid recursor address: {text}: write each of the recursors as host or host:port"
+        ));
+    }
+    Ok(None)
+}
+
+async fn recursor(text: &str) -> Result<SocketAddr, String> {
+    if let Some(addr) = recursor_address(text)? {
+        return Ok(addr);
     }
     let target = if text.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok()) {
         text.to_owned()

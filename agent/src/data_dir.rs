@@ -118,6 +118,17 @@ impl DataDir {
         Ok(Self { root: root.to_owned(), _lock: lock })
     }
 
+    /// Checks whose directory this is, without locking or changing it: its agent may be running.
+    pub(crate) fn inspect(root: &Path, configured_id: &str, is_server: bool) -> Result<(), DataDirError> {
+        let data = Self { root: root.to_owned(), _lock: Lock::None };
+        let id = data.known_node_id(configured_id)?;
+        if is_server {
+            data.refuse_copied(&id.unwrap_or_default())?;
+            data.refuse_consul_server()?;
+        }
+        Ok(())
+    }
+
     /// A path below the directory.
     pub fn path(&self, below: &str) -> PathBuf {
         self.root.join(below)
@@ -163,20 +174,27 @@ impl DataDir {
     /// # Errors
     /// [`DataDirError`].
     pub fn node_id(&self, configured: &str, fresh: impl FnOnce() -> String) -> Result<Str, DataDirError> {
+        if let Some(id) = self.known_node_id(configured)? {
+            return Ok(id);
+        }
+        let id = fresh();
+        let path = self.root.join("node-id");
+        write_secret(&path, id.as_bytes()).map_err(|source| DataDirError::Io { path, source })?;
+        Ok(Str::from(id))
+    }
+
+    fn known_node_id(&self, configured: &str) -> Result<Option<Str>, DataDirError> {
         if !configured.is_empty() {
             return node_id(configured)
+                .map(Some)
                 .map_err(|e| DataDirError::NodeId(format!("specified NodeID is invalid: {e}")));
         }
         let path = self.root.join("node-id");
         match read_text(&path) {
             Ok(text) => node_id(text.trim())
+                .map(Some)
                 .map_err(|e| DataDirError::NodeId(format!("NodeID in {} is invalid: {e}; write the node's ID from the catalog into it, or empty the data directory", path.display()))),
-            Err(e) if e.kind() == io::ErrorKind::NotFound => {
-                let id = fresh();
-                write_secret(&path, id.as_bytes())
-                    .map_err(|source| DataDirError::Io { path: path.clone(), source })?;
-                Ok(Str::from(id))
-            }
+            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(source) => Err(DataDirError::Io { path, source }),
         }
     }

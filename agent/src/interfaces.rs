@@ -36,13 +36,7 @@ pub(crate) async fn start_dns(
     settings.token = base.tokens.dns();
     let settings = Arc::new(ArcSwap::from_pointee(settings));
     let node = &config.node;
-    let zone = dns::Zone::new(
-        &config.dns.domain,
-        &config.dns.alt_domain,
-        node.datacenter.clone(),
-        config.net.translate_wan_addrs,
-    )
-    .map_err(|e| StartError::Setting(e.to_string()))?;
+    let zone = convert::zone(&config).map_err(|e| StartError::Setting(e.to_string()))?;
     let deps = dns_server::Deps {
         config: settings.clone(),
         query: requests.query.clone(),

@@ -32,6 +32,7 @@ mod peering;
 mod pid_file;
 mod pools;
 mod ports;
+mod preflight;
 mod programs;
 mod readiness;
 mod recovery;

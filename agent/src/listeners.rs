@@ -1,7 +1,10 @@
 //! The ports that this agent answers on, opened before anything runs, so that one in use fails before there is anything to end.
 
 use crate::{base::Base, error::StartError};
-use config::{RuntimeConfig, settings::ListenAddr};
+use config::{
+    RuntimeConfig,
+    settings::{ListenAddr, UnixSocketSettings},
+};
 use grpc::GrpcListener;
 use http_api::HttpListener;
 use runtime::{Listener, wildcard};
@@ -144,14 +147,33 @@ fn bind_unix(path: &Path, config: &RuntimeConfig) -> io::Result<tokio::net::Unix
     Ok(listener)
 }
 
-fn own_socket(path: &Path, settings: &config::settings::UnixSocketSettings) -> io::Result<()> {
+fn own_socket(path: &Path, settings: &UnixSocketSettings) -> io::Result<()> {
+    if let Some(mode) = socket_mode(settings)? {
+        std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))?;
+    }
+    let (user, group) = socket_owner(settings)?;
+    if user.is_some() || group.is_some() {
+        std::os::unix::fs::chown(path, user, group)?;
+    }
+    Ok(())
+}
+
+/// The permissions of Unix sockets, if they are configured.
+pub(crate) fn socket_mode(settings: &UnixSocketSettings) -> io::Result<Option<u32>> {
+    let mode = settings.mode.as_str();
+    let parsed = (!mode.is_empty()).then(|| u32::from_str_radix(mode, 8)).transpose();
+    parsed.map_err(|_e| {
+        io::Error::other(format!(
+            "unix_sockets.mode: {mode:?} is not known; write octal digits, such as \"0660\""
+        ))
+    })
+}
+
+/// The user and group of Unix sockets, where they are configured.
+pub(crate) fn socket_owner(settings: &UnixSocketSettings) -> io::Result<(Option<u32>, Option<u32>)> {
     let bad = |what: &str, text: &str| {
         io::Error::new(io::ErrorKind::InvalidInput, format!("unix_sockets.{what}: {text:?} is not known"))
     };
-    if !settings.mode.is_empty() {
-        let mode = u32::from_str_radix(&settings.mode, 8).map_err(|_e| bad("mode", &settings.mode))?;
-        std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))?;
-    }
     let id = |text: &str, file: &str, what: &str| -> io::Result<Option<u32>> {
         if text.is_empty() {
             return Ok(None);
@@ -166,10 +188,5 @@ fn own_socket(path: &Path, settings: &config::settings::UnixSocketSettings) -> i
         });
         found.next_back().map(Some).ok_or_else(|| bad(what, text))
     };
-    let (user, group) =
-        (id(&settings.user, "/etc/passwd", "user")?, id(&settings.group, "/etc/group", "group")?);
-    if user.is_some() || group.is_some() {
-        std::os::unix::fs::chown(path, user, group)?;
-    }
-    Ok(())
+    Ok((id(&settings.user, "/etc/passwd", "user")?, id(&settings.group, "/etc/group", "group")?))
 }

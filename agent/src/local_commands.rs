@@ -1,6 +1,5 @@
 //! What the program does on the command line without an agent.
 
-use checks::FileDefinitions;
 use cli::{AwsLogin, Local, Loss, RecoveryPlan, ServerRecord, StateRecord};
 use config::RuntimeConfig;
 use std::{
@@ -24,13 +23,11 @@ impl Local for Program {
     }
 
     fn check_startup(&self, config: &RuntimeConfig) -> Result<(), String> {
-        config::startup::check(config)?;
-        let files = FileDefinitions {
-            services: config.services.clone(),
-            checks: config.checks.clone(),
-            ..FileDefinitions::default()
-        };
-        files.validate(&crate::convert::local(config, &config.node.id, None)).map_err(|e| e.to_string())
+        crate::preflight::everything(config).map_err(|e| e.to_string())
+    }
+
+    fn host_problems(&self, config: &RuntimeConfig) -> Vec<String> {
+        crate::preflight::host::problems(config)
     }
 
     fn walk_state(&self, state: &mut dyn Read, each: &mut dyn FnMut(&StateRecord<'_>)) -> Result<(), String> {

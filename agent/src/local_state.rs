@@ -1,6 +1,8 @@
 //! The start of this agent's own services and checks.
 
-use crate::{base::Base, convert, error::StartError, requests::Requests, tokens::Tokens};
+use crate::{
+    base::Base, convert, error::StartError, preflight::definitions, requests::Requests, tokens::Tokens,
+};
 use checks::{Environment, FileDefinitions, LocalState};
 use config::RuntimeConfig;
 use membership::{Members, members::duplicate_node_id};
@@ -47,8 +49,9 @@ pub(crate) async fn start(
         tasks: base.tasks.clone(),
     };
     let mut additions = servers.additions();
-    let local =
-        LocalState::start(settings, files, ports).await.map_err(|e| StartError::Setting(e.to_string()))?;
+    let local = LocalState::start(settings, files, ports)
+        .await
+        .map_err(|e| StartError::Setting(definitions::explain(&config, &e)))?;
     let (state, shutdown) = (local.clone(), base.tasks.shutdown().clone());
     base.tasks.spawn("sync on server join", async move {
         loop {

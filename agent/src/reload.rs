@@ -1,6 +1,6 @@
 //! A new configuration while the agent runs.
 
-use crate::{agent::Agent, convert, local_state, metering};
+use crate::{agent::Agent, convert, local_state, metering, preflight::definitions};
 use config::RuntimeConfig;
 use dns::DnsConfig;
 use membership::tags;
@@ -88,7 +88,11 @@ impl Agent {
         self.base.tokens.reload(&new);
         self.use_tokens();
         let files = local_state::files(&new, &self.base.tokens);
-        let result = self.local.reload(files).await.map_err(|e| format!("Failed reloading services: {e}"));
+        let result = self
+            .local
+            .reload(files)
+            .await
+            .map_err(|e| format!("Failed reloading services: {}", definitions::explain(&new, &e)));
         if old.node.meta != new.node.meta {
             self.gossip
                 .members

@@ -6,6 +6,7 @@ use crate::{
     data_dir::DataDir,
     gauges,
     pid_file::PidFile,
+    preflight,
     world::World,
 };
 use config::RuntimeConfig;
@@ -63,8 +64,8 @@ pub fn agent_command(args: Vec<String>) -> i32 {
         }
     };
     let config = built.config;
-    if let Err(text) = config::startup::log_level(&config.log.level) {
-        say(&format!("==> {text}"), true);
+    if let Err(error) = preflight::logging(&config) {
+        say(&format!("==> {error}"), true);
         return 1;
     }
     let level = config.log.level.parse::<Level>().unwrap_or(Level::Info);
@@ -124,12 +125,8 @@ fn start_logs(config: &RuntimeConfig, level: Level) -> Result<Logs, telemetry::l
         rotate_bytes: log.rotate_bytes,
         max_files: log.rotate_max_files,
     });
-    let syslog = match log.syslog {
-        true => Some(log.syslog_facility.parse().map_err(|e: telemetry::logs::UnknownFacility| {
-            telemetry::logs::LogError::Syslog(io::Error::new(io::ErrorKind::InvalidInput, e.to_string()))
-        })?),
-        false => None,
-    };
+    // `preflight::logging` has refused an unknown facility.
+    let syslog = log.syslog_facility.parse().ok().filter(|_| log.syslog);
     let init = |file| {
         let config = LogConfig { level, json: log.json, stdout: true, file, syslog };
         telemetry::logs::init(&config, Arc::new(SystemClock))
@@ -166,8 +163,8 @@ async fn run(mut config: RuntimeConfig, mut warnings: Vec<String>, logs: Logs, l
         manager.status(&format!("failed to start: {text}"));
         1
     };
-    if let Err(text) = config::startup::check(&config) {
-        return failed(text);
+    if let Err(error) = preflight::settings(&config) {
+        return failed(error.to_string());
     }
     let mut pid_file = match claim(config.data_dir.as_deref(), config.process.pid_file.clone()) {
         Ok(file) => file,
@@ -196,7 +193,7 @@ async fn run(mut config: RuntimeConfig, mut warnings: Vec<String>, logs: Logs, l
     };
     let shutdown = Shutdown::new();
     if !json {
-        say("==> Starting Consul agent...", false);
+        say(&format!("==> Starting {} agent...", own_name()), false);
     }
     let mut configured = None;
     if config.auto_config.enabled {

@@ -1,6 +1,6 @@
 //! What a server needs to reach other datacenters through mesh gateways.
 
-use crate::{base::Base, error::StartError, world::World};
+use crate::{base::Base, convert, error::StartError, world::World};
 use auto_join::{Host, Source, Targets};
 use config::RuntimeConfig;
 use federation::{Dialer, Endpoint, Inbound, gateways::Tier};
@@ -22,24 +22,7 @@ pub(crate) fn federate(
     tls: &Arc<tls::Tls>,
     source: Option<IpAddr>,
 ) -> Result<Option<Tunnels>, StartError> {
-    if !config.server || !config.connect.mesh_gateway_wan_federation {
-        return Ok(None);
-    }
-    let setting = |why: String| {
-        StartError::Setting(format!("'connect.enable_mesh_gateway_wan_federation = true': {why}"))
-    };
-    tls.can_tunnel().map_err(|why| setting(why.to_owned()))?;
-    if config.net.serf_wan_bind.is_none() {
-        return Err(setting("it needs the WAN pool, which ports.serf_wan = -1 turns off".to_owned()));
-    }
-    if let Some(part) =
-        [config.node.name.as_str(), &config.node.datacenter].into_iter().find(|n| n.contains('.'))
-    {
-        return Err(setting(format!(
-            "gateways go by names, and {part:?} has a dot in it; rename the node or the datacenter"
-        )));
-    }
-    let configured = fixed_gateways(&Targets::new(&config.join.primary_gateways))?;
+    let Some(configured) = configured_gateways(config)? else { return Ok(None) };
     let node = &config.node;
     let name = format!("{}.{}", node.name.as_str(), tls::server_name(&node.datacenter, &config.dns.domain));
     if let Some(why) = tls.missing_tunnel_name(&name) {
@@ -52,6 +35,28 @@ pub(crate) fn federate(
     let settings = federation::DialerConfig { domain: config.dns.domain.clone(), source };
     let dialer = Dialer::new(settings, world.net.clone(), tls.clone(), gateways, world.seed);
     Ok(Some((dialer, Inbound::new())))
+}
+
+/// Checks the settings of federation through mesh gateways, and returns the fixed `primary_gateways`. `None` if it is off.
+pub(crate) fn configured_gateways(config: &RuntimeConfig) -> Result<Option<Vec<Endpoint>>, StartError> {
+    if !config.server || !config.connect.mesh_gateway_wan_federation {
+        return Ok(None);
+    }
+    let setting = |why: String| {
+        StartError::Setting(format!("'connect.enable_mesh_gateway_wan_federation = true': {why}"))
+    };
+    convert::tls(config).can_tunnel().map_err(|why| setting(why.to_owned()))?;
+    if config.net.serf_wan_bind.is_none() {
+        return Err(setting("it needs the WAN pool, which ports.serf_wan = -1 turns off".to_owned()));
+    }
+    if let Some(part) =
+        [config.node.name.as_str(), &config.node.datacenter].into_iter().find(|n| n.contains('.'))
+    {
+        return Err(setting(format!(
+            "gateways go by names, and {part:?} has a dot in it; rename the node or the datacenter"
+        )));
+    }
+    fixed_gateways(&Targets::new(&config.join.primary_gateways)).map(Some)
 }
 
 fn fixed_gateways(targets: &Targets) -> Result<Vec<Endpoint>, StartError> {

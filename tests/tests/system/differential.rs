@@ -39,6 +39,11 @@ fn recorded_agent_files_get_consuls_verdicts_and_values() -> Result<()> {
 }
 
 #[test]
+fn validate_predicts_whether_an_agent_starts() -> Result<()> {
+    run("startup.py", &["--seeds", "0:10"])
+}
+
+#[test]
 fn a_write_changes_only_what_its_token_may_write() -> Result<()> {
     run("permissions.py", &["--seeds", "0:1"])
 }

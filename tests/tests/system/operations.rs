@@ -253,14 +253,13 @@ fn validate_refuses_a_service_zone_without_a_region() -> Result<()> {
 }
 
 #[test]
-fn validate_warns_about_what_stops_the_agent_at_startup() -> Result<()> {
+fn validate_fails_for_what_stops_the_agent_at_startup() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("agent.hcl");
-    let warnings = |text: &str| -> Result<String> {
+    let validate = |text: &str| -> Result<(bool, String)> {
         fs::write(&file, format!("data_dir = {:?}\nbind_addr = \"127.0.0.1\"\n{text}", dir.path()))?;
         let output = clean_command(&binary()?).arg("validate").arg(&file).output()?;
-        ensure!(output.status.success(), "{output:?}");
-        Ok(String::from_utf8([output.stdout, output.stderr].concat())?)
+        Ok((output.status.success(), String::from_utf8(output.stderr)?))
     };
     let sidecar = |upstream_port: u16| {
         let proxy = format!(r#"upstreams {{ destination_name = "db" local_bind_port = {upstream_port} }}"#);
@@ -273,9 +272,9 @@ fn validate_warns_about_what_stops_the_agent_at_startup() -> Result<()> {
         (r#"service { name = "a\nb" }"#, "Failed to register service"),
         (&sidecar(21000), "21000"),
     ] {
-        let output = warnings(text)?;
-        ensure!(output.lines().any(|l| l.contains("would not start") && l.contains(cause)), "{output}");
+        let (is_valid, output) = validate(text)?;
+        ensure!(!is_valid && output.contains(cause) && output.contains("agent.hcl, line 3"), "{output}");
     }
-    ensure!(!warnings(&sidecar(9000))?.contains("would not start"));
+    ensure!(validate(&sidecar(9000))?.0);
     Ok(())
 }

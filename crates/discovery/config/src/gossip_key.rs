@@ -8,10 +8,14 @@ pub struct NotBase64(pub usize);
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum KeyError {
     /// Not base64.
-    #[error("encrypt has invalid key: illegal base64 data at input byte {0}")]
+    #[error(
+        "encrypt has invalid key: illegal base64 data at input byte {0}; `praetor keygen` prints a valid key"
+    )]
     Base64(usize),
-    /// Wrong length; said when the keyring is set up, not by `validate`.
-    #[error("Failed to configure keyring: Invalid key: key size must be 16, 24 or 32 bytes")]
+    /// Wrong length.
+    #[error(
+        "Failed to configure keyring: Invalid key: key size must be 16, 24 or 32 bytes; `praetor keygen` prints a valid key"
+    )]
     Length,
 }
 

@@ -60,8 +60,15 @@ pub enum Error {
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// Arguments that are no flags.
-    #[error("Unexpected extra arguments: [{}]", crate::auto_join::redact(&.0.join(" ")))]
+    #[error("Unexpected extra arguments: [{}]; {}", crate::auto_join::redact(&.0.join(" ")), extra_hint(.0))]
     ExtraArguments(Vec<String>),
+}
+
+fn extra_hint(extra: &[String]) -> &'static str {
+    match extra.first().map(String::as_str) {
+        Some("true" | "false") => "a switch takes its value after =, as in -server=true",
+        _ => "name files with -config-file or -config-dir, and repeat a flag for each of its values",
+    }
 }
 
 /// Loads the configuration of an agent: everything at once, at start and at each reload.

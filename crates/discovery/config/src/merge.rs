@@ -1,6 +1,9 @@
 //! Decoded settings of one source, and how later sources override earlier ones.
 
-use crate::schema::{self, Kind, Rule};
+use crate::{
+    origin::{Origin, Origins},
+    schema::{self, Kind, Rule},
+};
 use std::{collections::BTreeMap, fmt};
 use types::Str;
 
@@ -24,8 +27,15 @@ pub enum Value {
 }
 
 /// The keys of one stanza, or of a whole source.
-#[derive(Clone, Default, PartialEq)]
-pub struct Settings(pub BTreeMap<Str, Value>);
+#[derive(Clone, Default)]
+pub struct Settings(pub BTreeMap<Str, Value>, pub(crate) Origins);
+
+/// A setting that moves to another line or file has not changed.
+impl PartialEq for Settings {
+    fn eq(&self, other: &Self) -> bool {
+        self.0 == other.0
+    }
+}
 
 /// Values may be secrets: only the keys are shown.
 impl fmt::Debug for Settings {
@@ -54,6 +64,24 @@ impl Settings {
             at = next;
         }
         None
+    }
+    /// Where the value under a dotted path was written. A list that several sources add to has no origin.
+    pub fn origin(&self, path: &str) -> Option<&Origin> {
+        let Some((head, rest)) = path.split_once('.') else { return self.1.keys.get(path) };
+        let Value::Map(inner) = self.0.get(head)? else { return None };
+        inner.origin(rest)
+    }
+    /// Where this block begins.
+    pub fn start(&self) -> Option<&Origin> {
+        self.1.block.as_ref()
+    }
+    /// The block under a dotted path, or the blocks of the list there.
+    pub fn blocks(&self, path: &str) -> impl Iterator<Item = &Self> {
+        let values = match self.get(path) {
+            Some(Value::List(list)) => list.as_slice(),
+            other => other.map(std::slice::from_ref).unwrap_or_default(),
+        };
+        values.iter().filter_map(|value| if let Value::Map(block) = value { Some(block) } else { None })
     }
     /// Sets the value under a dotted path, making stanzas on the way.
     pub fn set(&mut self, path: &str, value: Value) {
@@ -84,11 +112,16 @@ impl Settings {
     }
     /// Lays `later` over `self`.
     pub fn merge(&mut self, later: Self) {
-        merge_stanza(&mut self.0, later.0, schema::TOP);
+        merge_stanza(self, later, schema::TOP);
     }
 }
 
-fn merge_stanza(into: &mut BTreeMap<Str, Value>, later: BTreeMap<Str, Value>, fields: &[schema::Field]) {
+fn merge_stanza(into: &mut Settings, later: Settings, fields: &[schema::Field]) {
+    let Settings(into, origins) = into;
+    let Settings(later, mut later_origins) = later;
+    later_origins.keys.retain(|key, _| !matches!(into.get(*key), Some(Value::List(_))));
+    origins.keys.retain(|key, _| !later.contains_key(*key));
+    origins.keys.extend(later_origins.keys);
     for (key, new) in later {
         let Some(field) = schema::field(fields, &key) else { continue };
         match into.remove(&key) {
@@ -109,7 +142,7 @@ fn merge_value(old: Value, new: Value, field: &schema::Field) -> Value {
             Value::List(a)
         }
         (Value::Map(mut a), Value::Map(b), Kind::Stanza(fields)) if field.rule != Rule::Replace => {
-            merge_stanza(&mut a.0, b.0, fields);
+            merge_stanza(&mut a, b, fields);
             Value::Map(a)
         }
         (Value::Map(mut a), Value::Map(b), Kind::TextMap | Kind::MapOf(_)) => {

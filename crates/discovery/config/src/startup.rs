@@ -1,6 +1,6 @@
-//! Rules that stop an agent from starting. `validate` reports them as warnings, since Consul accepts such files.
+//! Rules that stop an agent from starting, although a reload tolerates some of them.
 
-use crate::{gossip_key, node_id, settings::RuntimeConfig, watch};
+use crate::{gossip_key, hint, node_id, origin::located, settings::RuntimeConfig, watch};
 
 const LEVELS: [&str; 6] = ["TRACE", "DEBUG", "INFO", "WARN", "ERR", "ERROR"];
 
@@ -13,11 +13,18 @@ pub fn is_log_level(level: &str) -> bool {
 ///
 /// # Errors
 /// The text for the operator.
-pub fn log_level(level: &str) -> Result<(), String> {
+pub fn log_level(c: &RuntimeConfig) -> Result<(), String> {
+    let level = c.log.level.as_str();
     if is_log_level(level) {
         return Ok(());
     }
-    Err(format!("Invalid log level: {level}. Valid log levels are: [{}]", LEVELS.join(" ")))
+    let meant = if level.eq_ignore_ascii_case("warning") { "warn" } else { level };
+    let text = format!(
+        "Invalid log level: {level}. Valid log levels are: [{}]{}",
+        LEVELS.join(" "),
+        hint::suggestion(meant, &LEVELS)
+    );
+    Err(located(text, c.written.origin("log_level")))
 }
 
 /// Everything that can be said before anything is opened, in the order in which an agent meets it.
@@ -25,9 +32,11 @@ pub fn log_level(level: &str) -> Result<(), String> {
 /// # Errors
 /// The text for the operator.
 pub fn check(c: &RuntimeConfig) -> Result<(), String> {
-    log_level(&c.log.level)?;
-    node_id::configured(&c.node.id).map_err(|e| e.to_string())?;
-    gossip_key::key(c.gossip.encrypt.expose()).map_err(|e| e.to_string())?;
+    let at = |path: &str, text: String| located(text, c.written.origin(path));
+    log_level(c)?;
+    node_id::configured(&c.node.id)
+        .map_err(|e| at("node_id", format!("{e}; write a UUID, or omit node_id")))?;
+    gossip_key::key(c.gossip.encrypt.expose()).map_err(|e| at("encrypt", e.to_string()))?;
     let kind = if c.server { "server" } else { "client" };
     let failed = |what: String| format!("Failed to start Consul {kind}: {what}");
     let protocol = c.rpc.protocol;
@@ -36,13 +45,16 @@ pub fn check(c: &RuntimeConfig) -> Result<(), String> {
         let side = if protocol < 2 { "low" } else { "high" };
         return Err(failed(format!("Protocol version '{protocol}' too {side}. Must be in range: [2, 3]")));
     }
-    if !matches!(c.acl.default_policy.as_str(), "allow" | "deny") {
-        return Err(failed(format!("Unsupported default ACL policy: {}", c.acl.default_policy)));
+    for (which, policy, valid) in [
+        ("default", &c.acl.default_policy, &["allow", "deny"][..]),
+        ("down", &c.acl.down_policy, &["allow", "deny", "extend-cache", "async-cache"]),
+    ] {
+        if !valid.contains(&policy.as_str()) {
+            let text = format!("Unsupported {which} ACL policy: {policy}; {}", hint::one_of(policy, valid));
+            return Err(at(&format!("acl.{which}_policy"), failed(text)));
+        }
     }
-    if !matches!(c.acl.down_policy.as_str(), "allow" | "deny" | "extend-cache" | "async-cache") {
-        return Err(failed(format!("Unsupported down ACL policy: {}", c.acl.down_policy)));
-    }
-    watch::parse_all(&c.watches)?;
+    watch::parse_all(&c.watches).map_err(|e| at("watches", e))?;
     if !c.watches.is_empty() && c.net.http.is_empty() && c.net.https.is_empty() {
         return Err("watch plans require an HTTP or HTTPS endpoint".to_owned());
     }

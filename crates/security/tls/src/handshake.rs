@@ -21,7 +21,7 @@ pub(crate) const TLS_HELLO: u8 = 0x16;
 pub(crate) const ENROLL: [u8; 8] = *b"praetor\x02";
 
 /// Why there can be no tunnel through mesh gateways.
-const NO_TUNNELS: &str = "tls.internal_rpc needs ca_file (or ca_path), cert_file and key_file";
+pub(crate) const NO_TUNNELS: &str = "tls.internal_rpc needs ca_file (or ca_path), cert_file and key_file";
 
 /// A connection that does not come about.
 #[derive(Debug, thiserror::Error)]

@@ -20,6 +20,7 @@ mod p521;
 mod peering;
 mod reason;
 mod refusals;
+mod requirements;
 mod settings;
 mod state;
 mod stream;

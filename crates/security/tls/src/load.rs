@@ -83,11 +83,13 @@ pub(crate) fn authorities(part: &Part) -> Result<Option<RootCertStore>, LoadErro
 
 pub(crate) fn add(store: &mut RootCertStore, file: &Path, pem: &[u8]) -> Result<(), String> {
     let found = certificates(pem).map_err(|e| format!("failed to parse PEM {}: {e}", file.display()))?;
-    if found.is_empty() {
-        return Err(format!("failed to parse PEM {}", file.display()));
-    }
-    for cert in found {
-        store.add(cert).map_err(|e| format!("{}: {e}", file.display()))?;
+    // Like Consul, skip a block that is no certificate. That never adds trust.
+    match store.add_parsable_certificates(found) {
+        (0, _) => return Err(format!("failed to parse PEM {}", file.display())),
+        (_, 0) => {}
+        (_, skipped) => {
+            tracing::warn!(file = %file.display(), skipped, "ignoring CA certificates that cannot be parsed");
+        }
     }
     Ok(())
 }
@@ -108,7 +110,7 @@ pub(crate) fn authority_texts(part: &Part) -> Vec<Str> {
 }
 
 /// All files below `dir`, sorted.
-fn walk(dir: &Path, out: &mut Vec<PathBuf>) -> Result<(), String> {
+pub(crate) fn walk(dir: &Path, out: &mut Vec<PathBuf>) -> Result<(), String> {
     let fail = |e: &io::Error| format!("open {}: {}", dir.display(), words(e));
     let mut entries: Vec<_> = fs::read_dir(dir)
         .and_then(|entries| entries.map(|e| e.map(|e| e.path())).collect::<io::Result<_>>())

@@ -4,6 +4,7 @@ use crate::{
     auto_encrypt::{self, Enrollment, Learned},
     handshake::Lane,
     load::{self, Fault, LocalIdentity},
+    requirements,
     settings::{LoadError, Part, Settings},
     suites,
     verify::{AcceptAny, ClientVerifier, ServerVerifier},
@@ -98,7 +99,6 @@ impl Loaded {
 
     fn read_with(part: &Part, learned: &Learned, learns: bool) -> Result<Self, LoadError> {
         let provider = suites::provider(part)?;
-        let fault = Fault(part.name);
         let roots = auto_encrypt::with(load::authorities(part)?, &learned.server_authorities)?;
         let client_roots = auto_encrypt::with(roots.clone(), &learned.client_authorities)?.map(Arc::new);
         let roots = roots.map(Arc::new);
@@ -106,19 +106,7 @@ impl Loaded {
             (None, Some((chain, key))) => Some(auto_encrypt::own(chain, key, &provider)?),
             (own, _) => own,
         };
-        if part.verify_incoming {
-            if roots.is_none() {
-                return Err(fault.plain("VerifyIncoming set but no CA certificates were provided"));
-            }
-            if own.is_none() && !learns {
-                return Err(fault.plain(
-                    "VerifyIncoming requires either a Cert and Key pair in the configuration file, or auto_encrypt/auto_config be enabled",
-                ));
-            }
-        }
-        if part.verify_outgoing && roots.is_none() {
-            return Err(fault.plain("VerifyOutgoing set but no CA certificates were provided"));
-        }
+        requirements::verification(part, roots.is_some(), own.is_some() || learns)?;
         Ok(Self { roots, client_roots, own, learns })
     }
 

@@ -22,7 +22,7 @@ pub use journal::print_error;
 pub use layer::LogLayer;
 pub use level::{Level, UnknownLevel};
 pub use monitor::{LogStream, TooManyStreams};
-pub use syslog::{Facility, UnknownFacility};
+pub use syslog::{Facility, SOCKETS as SYSLOG_SOCKETS, UnknownFacility};
 
 use layer::Shared;
 use runtime::WallClock;

@@ -4,7 +4,8 @@ use super::{Level, LogError, print_error};
 use std::{io, os::unix::net::UnixDatagram, str::FromStr, thread, time::Duration};
 use thiserror::Error;
 
-const SOCKETS: [&str; 3] = ["/dev/log", "/var/run/syslog", "/var/run/log"];
+/// Where the syslog daemon may listen.
+pub const SOCKETS: [&str; 3] = ["/dev/log", "/var/run/syslog", "/var/run/log"];
 const ATTEMPTS: u32 = 12;
 const PAUSE: Duration = Duration::from_secs(5);
 

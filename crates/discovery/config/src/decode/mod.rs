@@ -1,12 +1,14 @@
 //! From a tree to settings: types are strict, unknown keys are errors, and both are collected, each with its line.
 
 mod nearest;
+mod remedy;
 mod value;
 
 pub(crate) use value::free;
 
 use crate::{
     merge::Settings,
+    origin::Origin,
     schema::{self, Field},
     text::{Data, Member, Node},
 };
@@ -45,16 +47,13 @@ pub struct Decoded {
 /// # Errors
 /// Every wrong type, or else every unknown key.
 pub fn decode(root: &Node) -> Result<Decoded, DecodeError> {
-    decode_as(root, schema::TOP)
+    decode_file("", root)
 }
 
-/// Decodes a tree against any keys.
-///
-/// # Errors
-/// As [`decode`].
-pub fn decode_as(root: &Node, fields: &[Field]) -> Result<Decoded, DecodeError> {
-    let mut d = Decoder::default();
-    let settings = d.stanza(root, &Path::default(), fields).unwrap_or_default();
+/// As [`decode`], with the name that later messages give the file.
+pub(crate) fn decode_file(name: &str, root: &Node) -> Result<Decoded, DecodeError> {
+    let mut d = Decoder { file: Str::new(name), ..Decoder::default() };
+    let settings = d.stanza(root, &Path::default(), schema::TOP).unwrap_or_default();
     if d.types.is_empty() && d.unknown.is_empty() {
         Ok(Decoded { settings, warnings: d.warnings })
     } else {
@@ -77,6 +76,7 @@ impl Path {
 
 #[derive(Default)]
 struct Decoder {
+    file: Str,
     types: Vec<String>,
     unknown: Vec<String>,
     warnings: Vec<String>,
@@ -87,6 +87,7 @@ impl Decoder {
     fn stanza(&mut self, node: &Node, path: &Path, fields: &[Field]) -> Option<Settings> {
         let members = self.object(node, path)?;
         let mut out = Settings::default();
+        out.1.block = Some(self.origin(unwrap_single(node).line));
         for m in members {
             let Some(field) = schema::field_any_case(fields, &m.key) else {
                 self.unknown_key(m, path, fields);
@@ -99,9 +100,14 @@ impl Decoder {
             let at = path.key(field.name);
             if let Some(v) = self.value(&m.value, &at, field.kind) {
                 out.0.insert(Str::new_static(field.name), v);
+                out.1.keys.insert(field.name, self.origin(m.line));
             }
         }
         Some(out)
+    }
+
+    fn origin(&self, line: u32) -> Origin {
+        Origin { file: self.file.clone(), line }
     }
 
     /// The members of an object, or of a list of one object.
@@ -110,15 +116,17 @@ impl Decoder {
             Data::Object(members) => Some(members),
             Data::Null => None,
             other => {
-                let got = other.type_name();
-                self.types.push(format!("'{}' expected a map, got '{got}' (line {})", path.0, node.line));
+                let got = remedy::type_name(other);
+                let remedy = remedy::for_block(&path.0, other);
+                self.types
+                    .push(format!("'{}' expected a map, got '{got}' (line {}); {remedy}", path.0, node.line));
                 None
             }
         }
     }
 
     fn unknown_key(&mut self, m: &Member, path: &Path, fields: &[Field]) {
-        let hint = nearest::key(&m.key, fields).map(|k| format!(", did you mean {k}?")).unwrap_or_default();
+        let hint = nearest::hint(&m.key, &path.0, fields).map(|hint| format!(", {hint}")).unwrap_or_default();
         self.unknown.push(format!("invalid config key {} (line {}{hint})", path.key(&m.key).0, m.line));
     }
 }

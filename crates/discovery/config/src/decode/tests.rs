@@ -34,16 +34,10 @@ fn types_are_strict() {
             "'ports.http' expected type 'int', got unconvertible type 'string', value: '8500'",
         ),
         ("retry_join = \"a\"", "'retry_join': source data must be an array or slice, got string"),
-        (
-            "retry_join = [{ a = 1 }]",
-            "'retry_join[0]' expected type 'string', got unconvertible type 'map[string]interface {}'",
-        ),
-        ("ports { http = 1 }\nports { http = 2 }", "'ports' expected a map, got 'slice'"),
+        ("retry_join = [{ a = 1 }]", "'retry_join[0]' expected type 'string', got unconvertible type 'map'"),
+        ("ports { http = 1 }\nports { http = 2 }", "'ports' expected a map, got 'list'"),
         ("limits { kv_max_value_size = -1 }", "cannot parse 'limits.kv_max_value_size', -1 overflows uint"),
-        (
-            "log_level = [\"a\", \"b\"]",
-            "'log_level' expected type 'string', got unconvertible type '[]interface {}'",
-        ),
+        ("log_level = [\"a\", \"b\"]", "'log_level' expected type 'string', got unconvertible type 'list'"),
     ] {
         let e = hcl(text);
         assert!(e.starts_with("1 error(s) decoding:\n\n* ") && e.contains(want), "{e}");

@@ -1,6 +1,6 @@
 //! One value, by the kind that its key has.
 
-use super::{Decoder, Path, unwrap_single};
+use super::{Decoder, Path, remedy, unwrap_single};
 use crate::{
     merge::{Settings, Value},
     schema::{Field, Kind},
@@ -52,11 +52,8 @@ impl Decoder {
             (Kind::Float, Data::Float(v)) => Some(Value::Float(*v)),
             (Kind::Text | Kind::Duration, Data::Text(s)) => Some(Value::Text(Str::new(s))),
             (_, got) => {
-                let got_name = match (got, &node.data) {
-                    (_, Data::List(_)) => "[]interface {}",
-                    (Data::Object(_), _) => "map[string]interface {}",
-                    (other, _) => other.type_name(),
-                };
+                let got_name = remedy::type_name(got);
+                let remedy = remedy::for_scalar(kind, got);
                 let shown = match got {
                     _ if is_secret(&path.0) => String::new(),
                     Data::Text(s) => format!(", value: '{s}'"),
@@ -66,7 +63,7 @@ impl Decoder {
                     _ => String::new(),
                 };
                 self.types.push(format!(
-                    "'{}' expected type '{}', got unconvertible type '{got_name}'{shown} (line {})",
+                    "'{}' expected type '{}', got unconvertible type '{got_name}'{shown} (line {}); {remedy}",
                     path.0,
                     expected(kind),
                     node.line
@@ -77,7 +74,10 @@ impl Decoder {
     }
 
     fn overflow(&mut self, path: &Path, node: &Node, number: &str) -> Option<Value> {
-        self.types.push(format!("cannot parse '{}', {number} overflows uint (line {})", path.0, node.line));
+        self.types.push(format!(
+            "cannot parse '{}', {number} overflows uint (line {}); it cannot be negative",
+            path.0, node.line
+        ));
         None
     }
 
@@ -88,9 +88,9 @@ impl Decoder {
         mut each: impl FnMut(&mut Self, &Node, &Path) -> Option<Value>,
     ) -> Option<Value> {
         let Data::List(items) = &node.data else {
-            let got = node.data.type_name();
+            let got = remedy::type_name(&node.data);
             self.types.push(format!(
-                "'{}': source data must be an array or slice, got {got} (line {})",
+                "'{}': source data must be an array or slice, got {got} (line {}); write a list in square brackets",
                 path.0, node.line
             ));
             return None;
@@ -135,7 +135,7 @@ fn expected(kind: Kind) -> &'static str {
         Kind::Bool => "bool",
         Kind::Int => "int",
         Kind::Uint => "uint",
-        Kind::Float => "float64",
+        Kind::Float => "number",
         _ => "string",
     }
 }

@@ -85,7 +85,7 @@ pub enum FlagsError {
     #[error("flag: help requested")]
     Help,
     /// No such flag.
-    #[error("error parsing flags: flag provided but not defined: -{0}")]
+    #[error("error parsing flags: flag provided but not defined: -{0}{hint}", hint = suggestion(.0))]
     Unknown(String),
     /// A dash without a name.
     #[error("error parsing flags: bad flag syntax: {0}")]
@@ -94,7 +94,7 @@ pub enum FlagsError {
     #[error("error parsing flags: flag needs an argument: -{0}")]
     NeedsArgument(String),
     /// Not a boolean.
-    #[error("error parsing flags: invalid boolean value {} for -{name}: parse error", crate::quote(.value))]
+    #[error("error parsing flags: invalid boolean value {} for -{name}: parse error; write true or false", crate::quote(.value))]
     Bool {
         /// Flag.
         name: String,
@@ -102,13 +102,27 @@ pub enum FlagsError {
         value: String,
     },
     /// Not a number.
-    #[error("error parsing flags: invalid value {} for flag -{name}: parse error", crate::quote(.value))]
+    #[error("error parsing flags: invalid value {} for flag -{name}: parse error; write a whole number", crate::quote(.value))]
     Value {
         /// Flag.
         name: String,
         /// What was given.
         value: String,
     },
+}
+
+/// Suggests the flag of the setting `written`, `-hcl` for a setting without one, or the nearest flag.
+fn suggestion(written: &str) -> String {
+    let key = written.replace('-', "_");
+    let of_setting = FLAGS.iter().find(|flag| flag.key == key).map(|flag| flag.name);
+    if of_setting.is_none() && crate::schema::field(crate::schema::TOP, &key).is_some() {
+        return format!("; set {key} in a file or with -hcl");
+    }
+    let names = || FLAGS.iter().map(|flag| flag.name);
+    let flag = of_setting
+        .or_else(|| syntax::nearest(written, names()))
+        .or_else(|| names().find(|name| name.starts_with(written)));
+    flag.map(|name| format!("; did you mean -{name}?")).unwrap_or_default()
 }
 
 /// The flag of that name.
@@ -294,15 +308,18 @@ mod tests {
     #[test]
     fn refusals() {
         let text = |args: &[&str]| parse(args).unwrap_err().to_string();
-        assert_eq!(text(&["-nope"]), "error parsing flags: flag provided but not defined: -nope");
+        assert_eq!(
+            text(&["-nope"]),
+            "error parsing flags: flag provided but not defined: -nope; did you mean -node?"
+        );
         assert_eq!(text(&["-node"]), "error parsing flags: flag needs an argument: -node");
         assert_eq!(
             text(&["-server=x"]),
-            "error parsing flags: invalid boolean value \"x\" for -server: parse error"
+            "error parsing flags: invalid boolean value \"x\" for -server: parse error; write true or false"
         );
         assert_eq!(
             text(&["-dns-port", "x"]),
-            "error parsing flags: invalid value \"x\" for flag -dns-port: parse error"
+            "error parsing flags: invalid value \"x\" for flag -dns-port: parse error; write a whole number"
         );
         assert_eq!(parse(&["-h"]).unwrap_err(), FlagsError::Help);
     }

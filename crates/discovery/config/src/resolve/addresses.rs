@@ -2,6 +2,7 @@
 
 use super::{ConfigError, Env, Reader, rule};
 use crate::{
+    hint,
     settings::{Cidr, ListenAddr, NetSettings, PortRange, PortSettings, UnixSocketSettings},
     sockaddr::{self, IfAddr, is_private},
 };
@@ -45,7 +46,7 @@ impl<'a> Expander<'a> {
             .filter_map(|w| {
                 let place = Place::parse(w);
                 if place.is_none() {
-                    self.r.error(format!("{key}: invalid ip address: {w}"));
+                    self.r.error(format!("{key}: invalid ip address: {w}; {}", hint::ip_address(w)));
                 }
                 place
             })
@@ -70,7 +71,7 @@ impl<'a> Expander<'a> {
                 None
             }
             None => {
-                self.r.error(format!("{key}: invalid ip address: {word}"));
+                self.r.error(format!("{key}: invalid ip address: {word}; {}", hint::ip_address(word)));
                 None
             }
         }
@@ -120,7 +121,9 @@ fn port(r: &Reader<'_>, name: &str, default: i64) -> Option<u16> {
     if n <= 0 {
         return None;
     }
-    u16::try_from(n).map_err(|_too_large| r.error(format!("{key}: invalid port: {n}"))).ok()
+    u16::try_from(n)
+        .map_err(|_too_large| r.error(format!("{key}: invalid port: {n}; the highest is 65535")))
+        .ok()
 }
 
 fn range(r: &Reader<'_>, name: &str, min: i64, max: i64) -> Result<PortRange, ConfigError> {
@@ -160,14 +163,21 @@ fn ports(r: &Reader<'_>, server: bool) -> Result<PortSettings, ConfigError> {
 }
 
 fn bind_addr(x: &Expander<'_>) -> Result<IpAddr, ConfigError> {
-    // Whatever is wrong with a template here, the address is said to be missing.
-    let words = x.words(x.r.text_or("bind_addr", "0.0.0.0")).unwrap_or_default();
+    let refused = |text: String| rule(x.r.located("bind_addr", &text));
+    // Consul calls every unusable address empty, and scripts match those words.
+    let unusable = |why: String| refused(format!("bind_addr cannot be empty or invalid: {why}"));
+    let written = x.r.text_or("bind_addr", "0.0.0.0");
+    let words = x.words(written).map_err(|e| unusable(e.to_string()))?;
     match words.as_slice() {
-        [] => Err(rule("bind_addr cannot be empty")),
+        [] => Err(unusable(format!("{} gives no address on this host", crate::quote(written)))),
         [one] => match Place::parse(one) {
             Some(Place::Ip(ip)) => Ok(ip),
             Some(Place::Unix(_)) => Err(rule("bind_addr cannot be a unix socket")),
-            None => Err(rule("bind_addr cannot be empty")),
+            None if one.parse::<SocketAddr>().is_ok() => Err(refused(format!(
+                "bind_addr must have no port: {} or with -serf-lan-port",
+                hint::ip_address(one)
+            ))),
+            None => Err(unusable(format!("instead of {}, {}", crate::quote(one), hint::ip_address(one)))),
         },
         _ => Err(rule(
             "bind_addr cannot contain multiple addresses. Use 'addresses.{dns,http,https}' instead.",

@@ -10,7 +10,11 @@ pub(super) fn dns(r: &Reader<'_>, recursors: Vec<Str>) -> DnsSettings {
         "sequential" | "" => false,
         "random" => true,
         other => {
-            r.error(format!("dns_config.recursor_strategy: invalid strategy: {}", crate::quote(other)));
+            let hint = crate::hint::one_of(other, &["sequential", "random"]);
+            r.error(format!(
+                "dns_config.recursor_strategy: invalid strategy: {}; {hint}",
+                crate::quote(other)
+            ));
             false
         }
     };
@@ -77,7 +81,8 @@ pub(super) fn limits(r: &Reader<'_>) -> LimitSettings {
         "permissive" => RequestLimitMode::Permissive,
         "enforcing" => RequestLimitMode::Enforcing,
         other => {
-            r.error(format!("limits.request_limits.mode: invalid mode: {}", crate::quote(other)));
+            let hint = crate::hint::one_of(other, &["disabled", "permissive", "enforcing"]);
+            r.error(format!("limits.request_limits.mode: invalid mode: {}; {hint}", crate::quote(other)));
             RequestLimitMode::Disabled
         }
     };

@@ -16,13 +16,14 @@ mod parts;
 mod reader;
 mod rules;
 mod services;
+mod slips;
 mod tls;
 mod tolerated;
 mod ui;
 
 pub use env::{Disk, Env, NoDisk, PathKind};
 pub use error::ConfigError;
-pub use services::{ServiceFileError, parse_service_file};
+pub use services::{ServiceFile, ServiceFileError, parse_service_file};
 
 use crate::{
     auto_join, decode, deprecated,
@@ -129,8 +130,8 @@ fn read_source(
 ) -> Result<Settings, ConfigError> {
     let root =
         text::read(text, format).map_err(|error| ConfigError::Syntax { name: name.to_owned(), error })?;
-    let mut decoded =
-        decode::decode(&root).map_err(|error| ConfigError::Decode { name: name.to_owned(), error })?;
+    let mut decoded = decode::decode_file(name, &root)
+        .map_err(|error| ConfigError::Decode { name: name.to_owned(), error })?;
     warnings.append(&mut decoded.warnings);
     deprecated::rewrite(&mut decoded.settings, warnings);
     Ok(decoded.settings)

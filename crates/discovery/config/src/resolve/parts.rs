@@ -2,7 +2,7 @@
 
 use super::{
     ConfigError, Env, Reader, addresses, audit, auto_config, config_entry, groups, limits, names, rules,
-    services, tls, tolerated, ui,
+    services, slips, tls, tolerated, ui,
 };
 use crate::settings::{AutoEncryptSettings, RuntimeConfig};
 use std::path::PathBuf;
@@ -62,6 +62,8 @@ pub(super) fn config(r: &Reader<'_>, env: &Env<'_>, dev: bool) -> Result<Runtime
     services::validate(&config)?;
     rules::late(r, env, &config)?;
     tolerated::warn(r, &config);
+    slips::in_definitions(r);
+    slips::in_agent(r, &config);
     Ok(config)
 }
 

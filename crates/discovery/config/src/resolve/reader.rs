@@ -1,7 +1,9 @@
 //! Reading of merged settings: defaults are applied where a value is read, bad values are collected.
 
 use crate::{
+    hint,
     merge::{Settings, Value},
+    origin::located,
     settings::Cidr,
 };
 use api::duration;
@@ -39,8 +41,14 @@ impl<'a> Reader<'a> {
     pub(super) fn paths_read(&self) -> BTreeSet<String> {
         self.read.borrow().clone()
     }
+    /// Adds the file and line of the setting at `path` to a message.
+    pub(super) fn located(&self, path: &str, text: &str) -> String {
+        located(text, self.settings.origin(path))
+    }
+    /// Notes a bad value. A message of the form `path: problem` gets the origin of that setting.
     pub(super) fn error(&self, text: impl Into<String>) {
-        let text = text.into();
+        let text: String = text.into();
+        let text = self.located(text.split(':').next().unwrap_or_default(), &text);
         let mut errors = self.errors.borrow_mut();
         if !errors.contains(&text) {
             errors.push(text);
@@ -164,7 +172,7 @@ impl<'a> Reader<'a> {
 
 /// The text of a bad duration.
 pub(crate) fn invalid_duration(shown: &str, text: &str, e: &duration::DurationError) -> String {
-    format!("{shown}: invalid duration: {}: {e}", crate::quote(text))
+    format!("{shown}: invalid duration: {}: {e}; {}", crate::quote(text), hint::DURATION)
 }
 
 fn as_text(v: &Value) -> Option<&Str> {

@@ -103,7 +103,7 @@ pub(super) fn validate(
     }
     names::check_meta(&c.node)?;
     if let Err(at) = crate::gossip_key::decode(c.gossip.encrypt.expose()) {
-        return Err(rule(format!("encrypt has invalid key: illegal base64 data at input byte {}", at.0)));
+        return Err(rule(r.located("encrypt", &crate::gossip_key::KeyError::Base64(at.0).to_string())));
     }
     federation(c)?;
     server_files(env, c, r)?;
@@ -115,7 +115,13 @@ pub(super) fn validate(
 
 fn data_dir(env: &Env<'_>, c: &RuntimeConfig) -> Result<(), ConfigError> {
     let Some(dir) = &c.data_dir else {
-        return if c.dev_mode { Ok(()) } else { Err(rule("data_dir cannot be empty")) };
+        return if c.dev_mode {
+            Ok(())
+        } else {
+            Err(rule(
+                "data_dir cannot be empty; set it in a file or with -data-dir, or try the agent with -dev",
+            ))
+        };
     };
     let shown = crate::quote(&dir.display().to_string());
     match env.disk.kind(dir) {
@@ -144,9 +150,11 @@ fn bootstrap_rules(r: &Reader<'_>, c: &RuntimeConfig, expect: i64) -> Result<(),
         return Err(rule("'bootstrap_expect > 0' and 'bootstrap = true' are mutually exclusive"));
     }
     if expect == 2 {
-        r.warn("bootstrap_expect = 2: A cluster with 2 servers will provide no failure tolerance. See https://www.consul.io/docs/internals/consensus.html#deployment-table");
+        r.warn(
+            "bootstrap_expect = 2: A cluster with 2 servers will provide no failure tolerance. Use 3 or 5.",
+        );
     } else if expect > 2 && expect % 2 == 0 {
-        r.warn("bootstrap_expect is even number: A cluster with an even number of servers does not achieve optimum fault tolerance. See https://www.consul.io/docs/internals/consensus.html#deployment-table");
+        r.warn("bootstrap_expect is even number: A cluster with an even number of servers does not achieve optimum fault tolerance. Use 3 or 5.");
     }
     if expect > 1 {
         r.warn(format!("bootstrap_expect > 0: expecting {expect} servers"));
@@ -206,7 +214,7 @@ fn server_files(env: &Env<'_>, c: &RuntimeConfig, r: &Reader<'_>) -> Result<(), 
     {
         let shown = crate::quote(&mdb.display().to_string());
         return Err(rule(format!(
-            "CRITICAL: Deprecated data folder found at {shown}!\nConsul will refuse to boot with this directory present.\nSee https://www.consul.io/docs/upgrade-specific.html for more information."
+            "CRITICAL: Deprecated data folder found at {shown}!\nA server does not start with this directory present: move it away, or use another data_dir."
         )));
     }
     if !matches!(c.raft.log_store.backend.as_str(), "default" | "wal" | "boltdb") {
@@ -226,7 +234,10 @@ fn server_files(env: &Env<'_>, c: &RuntimeConfig, r: &Reader<'_>) -> Result<(), 
 pub(super) fn late(r: &Reader<'_>, env: &Env<'_>, c: &RuntimeConfig) -> Result<(), ConfigError> {
     let provider = c.connect.ca_provider.as_str();
     if c.connect.enabled && !matches!(provider, "" | "consul" | "vault" | "aws-pca") {
-        return Err(rule(format!("{provider} is not a valid CA provider")));
+        let hint = crate::hint::one_of(provider, &["consul", "vault"]);
+        return Err(rule(
+            r.located("connect.ca_provider", &format!("{provider} is not a valid CA provider; {hint}")),
+        ));
     }
     if c.auto_encrypt.tls && c.server {
         return Err(rule("auto_encrypt.tls can only be used on a client."));
@@ -252,7 +263,7 @@ pub(super) fn late(r: &Reader<'_>, env: &Env<'_>, c: &RuntimeConfig) -> Result<(
 
 fn late_warnings(r: &Reader<'_>, c: &RuntimeConfig) {
     if c.check.enable_remote_scripts && !c.acl.enabled && c.http.allow_write_from.is_empty() {
-        r.warn("using enable-script-checks without ACLs and without allow_write_http_from is DANGEROUS, use enable-local-script-checks instead, see https://www.hashicorp.com/blog/protecting-consul-from-rce-risk-in-specific-configurations/");
+        r.warn("using enable-script-checks without ACLs and without allow_write_http_from is DANGEROUS, use enable-local-script-checks instead: anyone who reaches the HTTP API can run commands on this host");
     }
     if !c.server && c.rpc.enable_streaming {
         r.warn("rpc.enable_streaming = true has no effect when not running in server mode");

@@ -1,9 +1,10 @@
 //! Services, checks and watches of files.
 
-use super::{ConfigError, Reader, names, reader::invalid_duration, rule};
+use super::{ConfigError, Reader, names, reader::invalid_duration, rule, slips};
 use crate::{
-    decode,
+    decode, hint,
     merge::{Settings, Value},
+    origin::{Origin, located},
     settings::{RuntimeConfig, WatchDefinition},
     text::{self, Format},
 };
@@ -79,15 +80,36 @@ impl<'a> Block<'a> {
     fn duration(&self, name: &str) -> Duration {
         let Some(Value::Text(s)) = self.get(name) else { return Duration::ZERO };
         api::duration::parse(s).unwrap_or_else(|e| {
-            (self.errors)(invalid_duration(&format!("check[].{name}"), s, &e));
+            self.error(name, invalid_duration(&format!("check[].{name}"), s, &e));
             Duration::ZERO
         })
     }
-    fn noted(&self, result: Result<(), Violation>) {
+    /// Notes an error at the line of `key`, or else of the block.
+    fn error(&self, key: &str, text: impl std::fmt::Display) {
+        (self.errors)(located(text, self.s.origin(key).or(self.s.start())));
+    }
+    fn noted(&self, key: &str, result: Result<(), Violation>) {
         if let Err(e) = result {
-            (self.errors)(e.to_string());
+            self.error(key, explained(&e));
         }
     }
+}
+
+/// A violation, whose text names the fields of the API, with the remedy in the terms of a file.
+fn explained(violation: &Violation) -> String {
+    let remedy: &str = match violation {
+        Violation::ProxyMode(mode) => &hint::one_of(mode, &["direct", "transparent"]),
+        Violation::MeshGatewayMode(mode) => &hint::one_of(mode, &["none", "local", "remote"]),
+        Violation::UpstreamSocketMode(_) => "write octal digits, such as \"0600\"",
+        Violation::CheckInterval => "set interval, such as \"10s\"",
+        Violation::CheckIntervalAndTtl => {
+            "keep interval if the agent runs the check, or ttl if the service reports its health"
+        }
+        Violation::CheckTtl => "set one of http, tcp, udp, grpc, h2ping, args, alias_service or ttl",
+        Violation::CheckFailures => "raise failures_before_critical",
+        _ => return violation.to_string(),
+    };
+    format!("{violation}; {remedy}")
 }
 
 fn blocks<'a>(list: &'a [Value], errors: &'a dyn Fn(String)) -> Vec<Block<'a>> {
@@ -153,13 +175,13 @@ fn check(b: &Block<'_>) -> CheckDefinition {
 /// `None` for the mode that is written as nothing.
 fn mesh_gateway(b: &Block<'_>) -> MeshGatewayConfig {
     let mode = b.text("mesh_gateway.mode");
-    b.noted(validate::mesh_gateway_mode(&mode));
+    b.noted("mesh_gateway.mode", validate::mesh_gateway_mode(&mode));
     MeshGatewayConfig { mode, ..Default::default() }
 }
 
 fn upstream(b: &Block<'_>) -> Upstream {
     let socket_mode = b.text("local_bind_socket_mode");
-    b.noted(validate::socket_mode(&socket_mode));
+    b.noted("local_bind_socket_mode", validate::socket_mode(&socket_mode));
     let destination_type = b.text("destination_type");
     let mut upstream = Upstream {
         destination_type: if destination_type.is_empty() {
@@ -193,7 +215,7 @@ fn named_ports(b: &Block<'_>, key: &str) -> Vec<ServicePort> {
 
 fn proxy(b: &Block<'_>) -> ServiceProxy {
     let mode = b.text("mode");
-    b.noted(validate::proxy_mode(&mode));
+    b.noted("mode", validate::proxy_mode(&mode));
     let paths = b.list("expose.paths");
     let paths = paths.iter().map(|p| ExposePath {
         listener_port: p.int("listener_port"),
@@ -226,7 +248,7 @@ fn proxy(b: &Block<'_>) -> ServiceProxy {
         transparent_proxy: (transparent != TransparentProxy::default()).then_some(transparent),
         ..ServiceProxy::default()
     };
-    b.noted(proxy.accept_local_ports(&named_ports(b, "local_service_ports")));
+    b.noted("local_service_ports", proxy.accept_local_ports(&named_ports(b, "local_service_ports")));
     proxy
 }
 
@@ -237,14 +259,21 @@ fn service(b: &Block<'_>) -> ServiceDefinition {
     if let Some(meta) = &meta
         && let Err(e) = validate::metadata(meta, kind == "mesh-gateway")
     {
-        (b.errors)(format!("invalid meta for service {name}: {e}"));
+        let hint =
+            if meta.keys().flat_map(|key| key.chars()).all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
+            {
+                ""
+            } else {
+                "; a key may have letters, digits, - and _"
+            };
+        b.error("meta", format!("invalid meta for service {name}: {e}{hint}"));
     }
     let weights = b.inner("weights").map(|w| {
         let or_one = |key: &str| if w.get(key).is_some() { w.int(key) } else { 1 };
         Weights { passing: or_one("passing"), warning: or_one("warning") }
     });
     if let Some(Err(e)) = weights.as_ref().map(validate::weights) {
-        (b.errors)(format!("Invalid weight definition for service {name}: {e}"));
+        b.error("weights", format!("Invalid weight definition for service {name}: {e}"));
     }
     let (address, mut port, socket_path) = (b.text("address"), b.int("port"), b.text("socket_path"));
     let mut tagged_addresses = b.inner("tagged_addresses").map(|t| {
@@ -253,10 +282,13 @@ fn service(b: &Block<'_>) -> ServiceDefinition {
     });
     let ports = service_ports::accept(named_ports(b, "ports"), &mut port, &mut tagged_addresses);
     let ports = ports
-        .inspect_err(|e| (b.errors)(format!("invalid ports for service {name}: {e}")))
+        .inspect_err(|e| b.error("ports", format!("invalid ports for service {name}: {e}")))
         .unwrap_or_default();
     if !socket_path.is_empty() && (port != 0 || !address.is_empty()) {
-        (b.errors)(format!("service {name} cannot have both socket path {socket_path} and address/port"));
+        b.error(
+            "socket_path",
+            format!("service {name} cannot have both socket path {socket_path} and address/port"),
+        );
     }
     // The list first, then the single block.
     let mut checks: Vec<CheckDefinition> = b.list("checks").iter().map(check).collect();
@@ -286,10 +318,13 @@ fn service(b: &Block<'_>) -> ServiceDefinition {
 
 fn sidecar(b: &Block<'_>) -> ServiceDefinition {
     if !b.text("id").is_empty() {
-        (b.errors)("sidecar_service can't specify an ID".to_owned());
+        b.error(
+            "id",
+            "sidecar_service can't specify an ID; remove it, since the ID follows from the service's",
+        );
     }
     if b.inner("connect.sidecar_service").is_some() {
-        (b.errors)("sidecar_service can't have a nested sidecar_service".to_owned());
+        b.error("connect.sidecar_service", "sidecar_service can't have a nested sidecar_service");
         let mut flat = b.s.clone();
         flat.take("connect");
         return service(&Block { s: &flat, errors: b.errors });
@@ -312,39 +347,50 @@ fn owner(r: &Reader<'_>, b: &Block<'_>) -> Tenancy {
     let own = names::owner(r);
     let given = own.named(&b.text("partition"), &b.text("namespace"));
     if let Err(e) = validate::owner_name("namespace", given.namespace()) {
-        (b.errors)(format!("{}: {e}", crate::quote(&b.text("name"))));
+        b.error("namespace", format!("{}: {e}", crate::quote(&b.text("name"))));
     }
     if given.partition() != own.partition() {
-        (b.errors)(format!(
-            "partition of {}: {} is not that of this agent, {}",
-            crate::quote(&b.text("name")),
-            crate::quote(given.partition()),
-            crate::quote(own.partition())
-        ));
+        b.error(
+            "partition",
+            format!(
+                "partition of {}: {} is not that of this agent, {}",
+                crate::quote(&b.text("name")),
+                crate::quote(given.partition()),
+                crate::quote(own.partition())
+            ),
+        );
     }
     given
 }
 
 pub(super) fn services(r: &Reader<'_>) -> Vec<ServiceDefinition> {
     let mut services = services_of(r, owner);
-    for service in &mut services {
-        drop_unknown_kind(r, service);
+    for (service, block) in services.iter_mut().zip(r.settings().blocks("services")) {
+        drop_unknown_kind(r, service, block.start());
     }
     services
 }
 
+/// A warning if the service's kind does not exist.
+fn unknown_kind(service: &ServiceDefinition, origin: Option<&Origin>) -> Option<String> {
+    let ServiceKind::Other(kind) = ServiceKind::parse(&service.kind) else { return None };
+    let kinds = ["connect-proxy", "api-gateway", "ingress-gateway", "mesh-gateway", "terminating-gateway"];
+    let hint = hint::one_of(&kind, &kinds);
+    let name = crate::quote(&service.name);
+    Some(located(
+        format!("service {name}: the unknown kind {} is ignored; {hint}", crate::quote(&kind)),
+        origin,
+    ))
+}
+
 /// In an agent's files, an unknown kind means a regular service, as in Consul.
-fn drop_unknown_kind(r: &Reader<'_>, service: &mut ServiceDefinition) {
-    if let ServiceKind::Other(kind) = ServiceKind::parse(&service.kind) {
-        r.warn(format!(
-            "service {}: the unknown kind {} is ignored",
-            crate::quote(&service.name),
-            crate::quote(&kind)
-        ));
+fn drop_unknown_kind(r: &Reader<'_>, service: &mut ServiceDefinition, origin: Option<&Origin>) {
+    if let Some(warning) = unknown_kind(service, origin) {
+        r.warn(warning);
         service.kind = Str::default();
     }
     if let Some(sidecar) = &mut service.sidecar {
-        drop_unknown_kind(r, sidecar);
+        drop_unknown_kind(r, sidecar, origin);
     }
 }
 
@@ -372,28 +418,42 @@ pub(super) fn watches(r: &Reader<'_>) -> Vec<WatchDefinition> {
 
 /// The rules of definitions: of a service with `kind` and of all checks; of a sidecar block only the locality.
 pub(super) fn validate(c: &RuntimeConfig) -> Result<(), ConfigError> {
-    for s in &c.services {
-        validate_service(s).map_err(rule)?;
+    for (service, block) in c.services.iter().zip(c.written.blocks("services")) {
+        validate_service(service, block).map_err(rule)?;
     }
-    for check in &c.checks {
-        validate::check(check).map_err(|e| rule(format!("check {}: {e}", crate::quote(&check.name))))?;
+    validate_checks(&c.checks, &c.written).map_err(rule)
+}
+
+/// `holder` is the block in which the checks were written.
+fn validate_checks(checks: &[CheckDefinition], holder: &Settings) -> Result<(), String> {
+    for (check, block) in checks.iter().zip(holder.blocks("checks").chain(holder.blocks("check"))) {
+        if let Err(e) = validate::check(check) {
+            let text = format!("check {}: {}", crate::quote(&check.name), explained(&e));
+            return Err(located(text, block.start()));
+        }
     }
     Ok(())
 }
 
-fn validate_service(s: &ServiceDefinition) -> Result<(), String> {
+fn validate_service(s: &ServiceDefinition, block: &Settings) -> Result<(), String> {
     let name = crate::quote(&s.name);
     if !s.kind.is_empty() {
-        validate::definition(s).map_err(|e| format!("service {name}: {e}"))?;
+        validate::definition(s).map_err(|e| located(format!("service {name}: {e}"), block.start()))?;
     }
     for locality in s.locality.iter().chain(s.sidecar.iter().flat_map(|sidecar| &sidecar.locality)) {
-        validate::locality(locality).map_err(|e| format!("service {name}: locality is invalid: {e}"))?;
+        validate::locality(locality)
+            .map_err(|e| located(format!("service {name}: locality is invalid: {e}"), block.start()))?;
     }
-    for check in &s.checks {
-        validate::check(check)
-            .map_err(|e| format!("service {name}: check {}: {e}", crate::quote(&check.name)))?;
-    }
-    Ok(())
+    validate_checks(&s.checks, block).map_err(|e| format!("service {name}: {e}"))
+}
+
+/// What a file of definitions holds.
+#[derive(Debug)]
+pub struct ServiceFile {
+    /// Its services, and where each begins.
+    pub services: Vec<(ServiceDefinition, Option<Origin>)>,
+    /// Likely mistakes.
+    pub warnings: Vec<String>,
 }
 
 /// Why a file of definitions is refused.
@@ -414,14 +474,31 @@ pub enum ServiceFileError {
 ///
 /// # Errors
 /// [`ServiceFileError`].
-pub fn parse_service_file(text: &str, format: Format) -> Result<Vec<ServiceDefinition>, ServiceFileError> {
+pub fn parse_service_file(name: &str, text: &str, format: Format) -> Result<ServiceFile, ServiceFileError> {
     let root = text::read(text, format).map_err(ServiceFileError::Syntax)?;
-    let mut settings = decode::decode(&root).map_err(ServiceFileError::Decode)?.settings;
+    let mut settings = decode::decode_file(name, &root).map_err(ServiceFileError::Decode)?.settings;
     crate::deprecated::rewrite(&mut settings, &mut Vec::new());
     let r = Reader::new(&settings);
     // Whether its partition is that of an agent, the agent says.
     let list = services_of(&r, |_, b| Tenancy::new(&b.text("partition"), &b.text("namespace")));
     let mut errors = r.take_errors();
-    errors.extend(list.iter().filter_map(|s| validate_service(s).err()));
-    if errors.is_empty() { Ok(list) } else { Err(ServiceFileError::Values(errors)) }
+    let mut services = Vec::new();
+    for (service, block) in list.into_iter().zip(settings.blocks("services")) {
+        errors.extend(validate_service(&service, block).err());
+        if let Some(warning) = unknown_kind(&service, block.start()) {
+            r.warn(warning);
+        }
+        services.push((service, block.start().cloned()));
+    }
+    if !errors.is_empty() {
+        return Err(ServiceFileError::Values(errors));
+    }
+    slips::in_definitions(&r);
+    for check in settings.blocks("checks") {
+        r.warn(located(
+            "a check outside a service is not registered; move it into the service's block",
+            check.start(),
+        ));
+    }
+    Ok(ServiceFile { services, warnings: r.take_warnings() })
 }

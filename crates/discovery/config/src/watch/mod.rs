@@ -1,5 +1,4 @@
-//! Watches of the configuration: what they look at and what they call. They are checked at start and on reload, not by
-//! `validate`.
+//! Watches of the configuration: what they look at and what they call.
 
 mod params;
 
@@ -115,7 +114,12 @@ pub fn parse(definition: &WatchDefinition) -> Result<Watch, String> {
     let handler = match (handler_type.as_str(), watch.handler) {
         ("http", Some(http)) => http,
         ("script", _) => script(raw)?,
-        (other, _) => return Err(format!("Handler type '{other}' not recognized")),
+        (other, _) => {
+            return Err(format!(
+                "Handler type '{other}' not recognized; {}",
+                crate::hint::one_of(other, &["script", "http"])
+            ));
+        }
     };
     Ok(Watch { plan: watch.plan, handler })
 }
@@ -184,7 +188,11 @@ fn target(p: &mut Params, kind: &str) -> Result<Target, String> {
         }
         "event" => Target::Event(p.text("name")?),
         "agent_service" => Target::AgentService(p.text("service_id")?),
-        other => return Err(format!("Unsupported watch type: {other}")),
+        other => {
+            let types =
+                ["key", "keyprefix", "services", "nodes", "service", "checks", "event", "agent_service"];
+            return Err(format!("Unsupported watch type: {other}; {}", crate::hint::one_of(other, &types)));
+        }
     })
 }
 
@@ -224,7 +232,9 @@ fn script(raw: &serde_json::Map<String, serde_json::Value>) -> Result<Handler, S
             let words: Option<Vec<Str>> = list.iter().map(|v| v.as_str().map(Str::new)).collect();
             words.map(Handler::Args).ok_or_else(|| "Watch args must be a list of strings".to_owned())
         }
-        (None, Some(Json::Array(_)) | None) => Err("Must define a watch handler".to_owned()),
+        (None, Some(Json::Array(_)) | None) => {
+            Err("Must define a watch handler; set args to a program and its arguments".to_owned())
+        }
         (None, Some(_)) => Err("Watch args must be a list of strings".to_owned()),
     }
 }

@@ -1,4 +1,5 @@
-//! The example files and the generated reference.
+//! The example files, the generated reference and the messages for typical mistakes.
 
 mod examples;
 mod manual;
+mod mistakes;

@@ -8,15 +8,17 @@ pub(super) static COMMAND: Command = Command {
     path: "validate",
     synopsis: "Validate config files or directories",
     usage: "[options] FILE_OR_DIRECTORY...",
-    about: "Loads the configuration as the agent would and reports errors. The\n\
-            configuration must be complete, with every setting that an agent needs to\n\
-            start.",
+    about: "Loads the configuration as the agent would, and fails if the agent would not\n\
+            start with it. What depends on the host, such as a missing certificate, gives\n\
+            a warning. The configuration must be complete: use -hcl for settings that the\n\
+            agent gets from flags.",
     flags: &[
         Flag::new(
             "config-format",
             Kind::Text,
             "Format of all files: hcl or json. Default: by file extension.",
         ),
+        Flag::new("hcl", Kind::List, "Settings in HCL that override the files. May be repeated."),
         Flag::new("quiet", Kind::Bool, "Print errors only."),
     ],
     common: Common::None,
@@ -35,6 +37,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     let agent = AgentFlags {
         config_paths: flags.args.clone(),
         config_format: Some(format.to_owned()).filter(|f| !f.is_empty()),
+        fragments: flags.list("hcl").to_vec(),
         ..AgentFlags::default()
     };
     let failed = |e: String| Failure::new(format!("Config validation failed: {e}"));
@@ -60,13 +63,13 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         ca_warnings = connect_ca::check_provider(&connect.ca_provider, &connect.ca_config, primary)
             .map_err(|e| failed(format!("connect.ca_config: {e}")))?;
     }
+    session.local.check_startup(&built.config).map_err(failed)?;
     if !session.flags.bool("quiet") {
         for warning in built.warnings.into_iter().chain(ca_warnings).chain(skipped) {
             session.io.warn(warning);
         }
-        // Only a warning: Consul accepts these files, and flags of the agent may still complete them.
-        if let Err(error) = session.local.check_startup(&built.config) {
-            session.io.warn(format!("Warning: an agent would not start with this configuration: {error}"));
+        for problem in session.local.host_problems(&built.config) {
+            session.io.warn(format!("Warning: check on the agent's host: {problem}"));
         }
         session.io.say("Configuration is valid!");
     }

@@ -1,6 +1,6 @@
 //! `services register`, `services deregister`.
 
-use super::definitions::services_in;
+use super::definitions::services_in_files;
 use crate::{
     commands::{Command, Common, Context, Failure, Outcome},
     flags::{Flag, Kind},
@@ -9,6 +9,7 @@ use api_client::{
     Path,
     blocking::{Client, Params},
 };
+use config::origin::Origin;
 use serde_json::{Map, json};
 use std::net::IpAddr;
 
@@ -49,6 +50,7 @@ pub(super) struct Registration {
     pub(super) name: String,
     pub(super) id: String,
     pub(super) body: Vec<u8>,
+    pub(super) origin: Option<Origin>,
 }
 
 fn register(session: &mut Context<'_, '_>) -> Outcome {
@@ -60,7 +62,7 @@ fn register(session: &mut Context<'_, '_>) -> Outcome {
     if !flags.args.is_empty() && (!name.is_empty() || !id.is_empty()) {
         return Err(Failure::new("Service registration requires arguments or -id, not both."));
     }
-    let all = if flags.args.is_empty() { vec![from_flags(session)?] } else { services_in(&flags.args)? };
+    let all = if flags.args.is_empty() { vec![from_flags(session)?] } else { services_in_files(session)? };
     let client = session.client()?;
     for service in all {
         send(&client, &service)?;
@@ -73,7 +75,12 @@ fn send(client: &Client, service: &Registration) -> Outcome {
     let failed = Failure::request(format!("Error registering service {:?}", service.name));
     client
         .put("/v1/agent/service/register", client.scoped(Params::new()), service.body.clone())
-        .map_err(failed)?;
+        .map_err(failed)
+        .map_err(|mut failure| {
+            let place = service.origin.as_ref().map(|origin| format!("The service is defined in {origin}."));
+            failure.hint = failure.hint.or(place);
+            failure
+        })?;
     Ok(())
 }
 
@@ -102,7 +109,12 @@ fn from_flags(session: &Context<'_, '_>) -> Result<Registration, Failure> {
         "TaggedAddresses": tagged,
         "Meta": flags.map("meta"),
     });
-    Ok(Registration { name: name.to_owned(), id: id.to_owned(), body: body.to_string().into_bytes() })
+    Ok(Registration {
+        name: name.to_owned(),
+        id: id.to_owned(),
+        body: body.to_string().into_bytes(),
+        origin: None,
+    })
 }
 
 /// Whether `address` is `host:port` (and not an IPv6 address).
@@ -138,7 +150,7 @@ fn deregister(session: &mut Context<'_, '_>) -> Outcome {
     let all = if flags.args.is_empty() {
         vec![(String::new(), id)]
     } else {
-        let found = services_in(&flags.args)?.into_iter();
+        let found = services_in_files(session)?.into_iter();
         found.map(|s| (s.name.clone(), if s.id.is_empty() { s.name } else { s.id })).collect()
     };
     let client = session.client()?;

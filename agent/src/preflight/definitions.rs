@@ -1,0 +1,41 @@
+//! Registers the services and checks of files in an empty registry, to find the one that is refused.
+
+use crate::{convert, error::StartError};
+use checks::FileDefinitions;
+use config::{RuntimeConfig, origin::located};
+use local::LocalError;
+
+/// Registers the first `count` definitions. Services come before checks.
+fn register(config: &RuntimeConfig, count: usize) -> Result<(), LocalError> {
+    let services: Vec<_> = config.services.iter().take(count).cloned().collect();
+    let checks = config.checks.iter().take(count - services.len()).cloned().collect();
+    let files = FileDefinitions { services, checks, ..FileDefinitions::default() };
+    files.validate(&convert::local(config, &config.node.id, None))
+}
+
+pub(super) fn check(config: &RuntimeConfig) -> Result<(), StartError> {
+    register(config, usize::MAX).map_err(|e| StartError::Setting(explain(config, &e)))
+}
+
+/// Adds the file and line of the definition that causes `error`, if one does.
+pub(crate) fn explain(config: &RuntimeConfig, error: &LocalError) -> String {
+    // The error has only a name, which several definitions may share.
+    let counts: Vec<_> = (1..=config.services.len() + config.checks.len()).collect();
+    let index = counts.partition_point(|count| register(config, *count).as_ref() != Err(error));
+    let block = config.written.blocks("services").chain(config.written.blocks("checks")).nth(index);
+    let check = index.checked_sub(config.services.len()).and_then(|index| config.checks.get(index));
+    let hint = check.and_then(|check| service_hint(config, &check.service_id)).unwrap_or_default();
+    located(format!("{error}{hint}"), block.and_then(|block| block.start()))
+}
+
+/// Suggests the ID that a check's `service_id` was meant to be.
+fn service_hint(config: &RuntimeConfig, written: &str) -> Option<String> {
+    let ids =
+        || config.services.iter().map(|s| if s.id.is_empty() { s.name.as_str() } else { s.id.as_str() });
+    if written.is_empty() || ids().any(|id| id == written) {
+        return None;
+    }
+    let by_name = config.services.iter().find(|s| s.name == written).map(|s| s.id.as_str());
+    let id = by_name.or_else(|| config::text::nearest(written, ids()))?;
+    Some(format!("; did you mean the ID {id}?"))
+}

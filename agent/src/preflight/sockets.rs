@@ -1,0 +1,45 @@
+//! The sockets that an agent listens on, and which of them cannot be opened on any host.
+
+use crate::listeners::socket_mode;
+use config::settings::{ListenAddr, NetSettings};
+
+/// Each listener, with its key in `ports`.
+pub(super) fn all(net: &NetSettings, is_server: bool) -> Vec<(&'static str, ListenAddr)> {
+    let mut tcp: Vec<_> = net.dns.iter().map(|address| ("dns", *address)).collect();
+    tcp.push(("serf_lan", net.serf_lan_bind));
+    if is_server {
+        tcp.push(("server", net.rpc_bind));
+        tcp.extend(net.serf_wan_bind.map(|address| ("serf_wan", address)));
+    }
+    let mut all: Vec<_> = tcp.into_iter().map(|(key, address)| (key, ListenAddr::Tcp(address))).collect();
+    for (key, addresses) in
+        [("http", &net.http), ("https", &net.https), ("grpc", &net.grpc), ("grpc_tls", &net.grpc_tls)]
+    {
+        all.extend(addresses.iter().map(|address| (key, address.clone())));
+    }
+    all
+}
+
+pub(super) fn check(net: &NetSettings, is_server: bool) -> Result<(), String> {
+    let all = all(net, is_server);
+    for (index, (key, address)) in all.iter().enumerate() {
+        if let Some((other_key, other)) = all[..index].iter().find(|(_, other)| overlap(address, other)) {
+            return Err(format!(
+                "Address already in use: the {key} listener on {address} overlaps the {other_key} listener on {other}; change ports.{key} or one of the addresses"
+            ));
+        }
+        if let ListenAddr::Unix(path) = address {
+            std::os::unix::net::SocketAddr::from_pathname(path).map_err(|e| {
+                format!("addresses.{key}: {address}: {e}; a socket's path may have 107 bytes")
+            })?;
+            socket_mode(&net.unix_sockets).map_err(|e| e.to_string())?;
+        }
+    }
+    Ok(())
+}
+
+fn overlap(a: &ListenAddr, b: &ListenAddr) -> bool {
+    let (ListenAddr::Tcp(a), ListenAddr::Tcp(b)) = (a, b) else { return a == b };
+    let has_wildcard = a.ip().is_unspecified() || b.ip().is_unspecified();
+    a == b || (has_wildcard && a.port() == b.port() && a.is_ipv4() == b.is_ipv4())
+}

@@ -1,0 +1,28 @@
+//! Help that follows the fixed text of an error.
+
+use std::net::{IpAddr, SocketAddr};
+
+/// How a duration is written.
+pub(crate) const DURATION: &str = "write a number and a unit (ms, s, m or h) in quotes, such as \"10s\"";
+
+/// Lists the valid words, and suggests the nearest.
+pub(crate) fn one_of(written: &str, valid: &[&str]) -> String {
+    format!("the valid values are {}{}", valid.join(", "), suggestion(written, valid))
+}
+
+/// Suggests the nearest word, as the end of a sentence. Empty if none is near.
+pub(crate) fn suggestion(written: &str, valid: &[&str]) -> String {
+    let nearest = syntax::nearest(written, valid.iter().copied());
+    nearest.map(|word| format!("; did you mean {word}?")).unwrap_or_default()
+}
+
+/// What to write instead of something that is no IP address.
+pub(crate) fn ip_address(written: &str) -> String {
+    if let Ok(address) = written.parse::<SocketAddr>() {
+        format!("write {} without a port, and set the port in the ports block", address.ip())
+    } else if let Ok(ip) = written.trim_matches(['[', ']']).parse::<IpAddr>() {
+        format!("write {ip} without brackets")
+    } else {
+        "write an IP address, or a template such as {{ GetInterfaceIP \"eth0\" }}".to_owned()
+    }
+}

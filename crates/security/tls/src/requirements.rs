@@ -1,0 +1,72 @@
+//! What settings require, told apart by whether the answer depends on the host's files.
+
+use crate::{
+    handshake::NO_TUNNELS,
+    load::{self, Fault},
+    settings::{LoadError, Part, Settings},
+    suites,
+};
+use std::collections::BTreeSet;
+
+/// Checks that a part has what its `verify_*` settings need.
+pub(crate) fn verification(part: &Part, has_ca: bool, has_certificate: bool) -> Result<(), LoadError> {
+    let problem = if part.verify_incoming && !has_ca {
+        "VerifyIncoming set but no CA certificates were provided"
+    } else if part.verify_incoming && !has_certificate {
+        "VerifyIncoming requires either a Cert and Key pair in the configuration file, or auto_encrypt/auto_config be enabled"
+    } else if part.verify_outgoing && !has_ca {
+        "VerifyOutgoing set but no CA certificates were provided"
+    } else {
+        return Ok(());
+    };
+    Err(Fault(part.name).plain(problem))
+}
+
+impl Part {
+    fn names_ca(&self) -> bool {
+        self.ca_file.is_some() || self.ca_path.is_some()
+    }
+
+    fn names_certificate(&self) -> bool {
+        self.cert_file.is_some() && self.key_file.is_some()
+    }
+}
+
+impl Settings {
+    fn parts(&self) -> [&Part; 3] {
+        [&self.internal_rpc, &self.https, &self.grpc]
+    }
+
+    /// Checks the settings without opening a file.
+    ///
+    /// # Errors
+    /// No contents of the named files could satisfy them.
+    pub fn check(&self) -> Result<(), LoadError> {
+        for part in self.parts() {
+            suites::provider(part)?;
+            verification(part, part.names_ca(), part.names_certificate() || self.learns)?;
+        }
+        Ok(())
+    }
+
+    /// As [`crate::Tls::can_tunnel`], before the files are loaded.
+    ///
+    /// # Errors
+    /// The settings that are missing.
+    pub fn can_tunnel(&self) -> Result<(), &'static str> {
+        let part = &self.internal_rpc;
+        if part.names_ca() && part.names_certificate() { Ok(()) } else { Err(NO_TUNNELS) }
+    }
+
+    /// A message for each named file or directory that this process cannot read.
+    pub fn unreadable_files(&self) -> BTreeSet<String> {
+        let mut problems = BTreeSet::new();
+        for part in self.parts() {
+            problems.extend(load::files(part).iter().filter_map(|file| load::read(file).err()));
+            if let (None, Some(dir)) = (&part.ca_file, &part.ca_path) {
+                problems.extend(load::walk(dir, &mut Vec::new()).err());
+            }
+        }
+        problems
+    }
+}
