@@ -43,7 +43,7 @@ operations:
       name: string | Entry name.
       cas: uint64 | Deletes only if this is the entry's `ModifyIndex`.
     responses:
-      "200": boolean or object | With `cas`, whether it matched. Otherwise `{}`.
+      "200": any | With `cas`, a boolean: whether it matched. Otherwise `{}`.
       "404": text/plain | The path has no name.
   GET /v1/config-check:
     id: config_check
@@ -127,6 +127,6 @@ objects:
       Kind!: string | The kind.
       Name: string | Entry name.
       Meta: string{}? | Metadata.
-      Hash: uint64 | Changes with the content. Ignored in requests.
+      Hash: any | An unsigned 64-bit integer that changes with the content. Ignored in requests.
       CreateIndex: uint64 | Raft index of its creation. Ignored in requests.
       ModifyIndex: uint64 | Raft index of its last change. Ignored in requests.

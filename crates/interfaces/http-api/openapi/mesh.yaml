@@ -121,7 +121,7 @@ objects:
     fields:
       ID!: string | Its fingerprint.
       Name!: string | Display name.
-      SerialNumber!: uint64 | Serial number.
+      SerialNumber!: any | Serial number, an unsigned 64-bit integer.
       SigningKeyID!: string | ID of the key that signs leaf certificates.
       ExternalTrustDomain!: string | Cluster ID in the trust domain.
       NotBefore!: time | Start of validity.

@@ -10,6 +10,7 @@ mod schema;
 mod source;
 
 use crate::handlers::TABLE;
+use serde_json::{Value, json};
 use source::Sources;
 use std::{fs, path::Path};
 
@@ -50,6 +51,49 @@ fn config_entry_fields_have_the_manuals_descriptions() {
         about("EntryPassiveHealthCheck", "Interval"),
         "Time between evaluations. Default: `10s`. A duration. Responses have nanoseconds."
     );
+}
+
+/// Collects the places below `value` for which OpenAPI Generator writes a client that does not compile or cannot decode.
+fn generator_hazards(value: &Value, place: &str, found: &mut Vec<String>) {
+    let has_type = |schema: &Value, kind: &str| {
+        schema["type"] == kind || schema["type"].as_array().is_some_and(|kinds| kinds.contains(&kind.into()))
+    };
+    if has_type(value, "integer") && value["format"] != "int64" {
+        found.push(format!("{place}: an integer without the format int64 gets 32 bits"));
+    }
+    let alternatives = ["anyOf", "oneOf"].into_iter().filter_map(|key| value[key].as_array()).flatten();
+    let alternatives: Vec<_> = alternatives.filter(|schema| schema["type"] != "null").collect();
+    if alternatives.len() > 1
+        && alternatives.iter().any(|one| has_type(one, "object") || has_type(one, "array"))
+    {
+        found.push(format!("{place}: an alternative must be a scalar or a named object"));
+    }
+    let types = value["type"].as_array().into_iter().flatten().filter(|kind| *kind != "null");
+    if types.count() > 1 || (alternatives.len() > 1 && value["anyOf"].is_array()) {
+        found.push(format!("{place}: a choice must be a oneOf"));
+    }
+    for (key, inner) in value.as_object().into_iter().flatten() {
+        generator_hazards(inner, &format!("{place} {key}"), found);
+    }
+    for inner in value.as_array().into_iter().flatten() {
+        generator_hazards(inner, place, found);
+    }
+}
+
+#[test]
+fn the_document_avoids_what_breaks_generated_clients() {
+    let hazards = |value: &Value| {
+        let mut found = Vec::new();
+        generator_hazards(value, "", &mut found);
+        found
+    };
+    let unsigned = json!({ "type": ["integer", "null"], "format": "uint64" });
+    assert_eq!(
+        hazards(&json!([unsigned, schema::of("boolean or object"), schema::of("string or string[]")])).len(),
+        3
+    );
+    let document = serde_json::from_str(&document::text(&Sources::read())).unwrap();
+    assert_eq!(hazards(&document), [""; 0]);
 }
 
 #[test]

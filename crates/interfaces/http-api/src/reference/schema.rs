@@ -14,6 +14,10 @@ fn reference(name: &str) -> Value {
 }
 
 fn nullable(mut schema: Value) -> Value {
+    if let Some(Value::Array(alternatives)) = schema.get_mut("oneOf") {
+        alternatives.push(json!({ "type": "null" }));
+        return schema;
+    }
     match schema.get_mut("type") {
         Some(Value::Array(kinds)) if kinds.contains(&json!("null")) => {}
         Some(Value::Array(kinds)) => kinds.push(json!("null")),
@@ -34,7 +38,13 @@ fn map(value: &Value) -> Value {
 /// The schema of a type such as `Node[]?`.
 pub(super) fn of(kind: &str) -> Value {
     if kind.contains(" or ") {
-        return json!({ "anyOf": kind.split(" or ").map(of).collect::<Value>() });
+        // OpenAPI Generator writes Java that does not compile for a choice between lists.
+        if let Some(items) = kind.split(" or ").map(|one| one.strip_suffix("[]")).collect::<Option<Vec<_>>>()
+        {
+            return list(&of(&items.join(" or ")));
+        }
+        // Its TypeScript merges the alternatives of an `anyOf` into one object, and so loses scalars.
+        return json!({ "oneOf": kind.split(" or ").map(of).collect::<Value>() });
     } else if let Some(inner) = kind.strip_suffix('?') {
         return nullable(of(inner));
     } else if let Some(inner) = kind.strip_suffix("[]") {
@@ -47,7 +57,9 @@ pub(super) fn of(kind: &str) -> Value {
     match kind {
         "string" | "boolean" | "number" => json!({ "type": kind }),
         "integer" => json!({ "type": "integer", "format": "int64" }),
-        "uint64" => json!({ "type": "integer", "format": "uint64", "minimum": 0 }),
+        // OpenAPI Generator gives any format but `int64` 32 bits. The extension keeps the type that oapi-codegen's clients have.
+        "uint64" => json!({ "type": "integer", "format": "int64", "minimum": 0, "x-go-type": "uint64" }),
+        "any" => json!({}),
         "flag" => json!({ "type": "boolean", "enum": [true] }),
         "duration" => json!({ "type": "string", "examples": ["10s"] }),
         "time" => json!({ "type": "string", "format": "date-time" }),
@@ -99,7 +111,7 @@ fn of_shape(all: &mut Map<String, Value>, shape: &Shape) -> Value {
         Shape::Uint => json!({ "type": "integer", "format": "int64", "minimum": 0, "maximum": u32::MAX }),
         Shape::Number => of("number"),
         Shape::Nanos => {
-            json!({ "type": ["integer", "string"], "format": "int64", "description": "A duration. Responses have nanoseconds." })
+            json!({ "oneOf": [of("integer"), of("string")], "description": "A duration. Responses have nanoseconds." })
         }
         Shape::Span => of("duration"),
         Shape::Free => of("object?"),
