@@ -1,20 +1,31 @@
 //! Links the default policies and roles of a namespace to the ACL table.
 
 use crate::store::Store;
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 use types::{
     Str, Tenancy,
     acl::{AclLink, AclToken, NamespaceDefaults, Resolved},
     record::Namespace,
 };
 
-/// The links of a namespace, sorted, by whether their target exists.
+/// The links of a namespace, in the given order, by whether their target exists.
 #[derive(Default, PartialEq)]
 struct Linked {
     /// With the current ID and name.
     live: NamespaceDefaults,
     /// As they were written.
     dangling: NamespaceDefaults,
+}
+
+impl Linked {
+    /// For comparisons: the order of links has no effect on permissions.
+    fn sorted(mut self) -> Self {
+        for defaults in [&mut self.live, &mut self.dangling] {
+            defaults.policies.sort();
+            defaults.roles.sort();
+        }
+        self
+    }
 }
 
 impl Store {
@@ -32,7 +43,9 @@ impl Store {
 
     /// Whether storing `row` would add, remove or replace a default. A malformed field counts as a change.
     pub fn changes_defaults(&self, row: &Namespace) -> bool {
-        self.linked(row).ok().is_none_or(|new| new != self.stored_defaults(&row.partition, &row.name))
+        self.linked(row)
+            .ok()
+            .is_none_or(|new| new.sorted() != self.stored_defaults(&row.partition, &row.name).sorted())
     }
 
     /// Replaces the links of a namespace that is about to be written with the IDs and names of their targets, so that renaming a
@@ -42,7 +55,7 @@ impl Store {
     /// The message for the client: the field is malformed, or a new link has no target.
     pub fn pin_defaults(&self, row: &mut Namespace) -> Result<(), Str> {
         let Linked { live, dangling } = self.linked(row)?;
-        let stored = self.stored_defaults(&row.partition, &row.name).dangling;
+        let stored = self.stored_defaults(&row.partition, &row.name).sorted().dangling;
         for (kind, links, stored) in
             [("policy", &dangling.policies, &stored.policies), ("role", &dangling.roles, &stored.roles)]
         {
@@ -93,8 +106,8 @@ fn split(links: Vec<AclLink>, target: impl Fn(&AclLink) -> Option<AclLink>) -> (
         }
     }
     for list in [&mut live, &mut dangling] {
-        list.sort();
-        list.dedup();
+        let mut seen = BTreeSet::new();
+        list.retain(|link| seen.insert(link.clone()));
     }
     (live, dangling)
 }

@@ -7,10 +7,10 @@ use crate::{
 };
 use proptest::{collection::vec, proptest};
 use types::{
-    acl::{AclCommand, AclGrants, AclLink, AclPolicy, AclRole},
+    acl::{AclCommand, AclGrants, AclLink, AclPolicy, AclRole, NamespaceDefaults},
     command::{Command, CommandResponse, Register},
     entry::ConfigEntry,
-    record::{HealthCheck, Node, SERF_HEALTH, Session},
+    record::{HealthCheck, Namespace, Node, SERF_HEALTH, Session},
     txn::{KvVerb, RowVerb, TxnOp},
 };
 
@@ -51,6 +51,28 @@ fn links_keep_their_order() {
     assert_eq!((original.format(), revised.format()), (2, 5));
     assert_eq!(links_after(&mut w, original), ["1", "2"]);
     assert_eq!(links_after(&mut w, revised), ["2", "1"]);
+}
+
+#[test]
+fn namespace_defaults_keep_their_order_without_revised_rules() {
+    let namespace = |names: &[&str]| {
+        let policies =
+            names.iter().map(|&name| AclLink { name: name.into(), ..Default::default() }).collect();
+        let acls = Some(NamespaceDefaults { policies, roles: Vec::new() }.to_opaque());
+        Namespace { partition: "default".into(), name: "shop".into(), acls, ..Default::default() }
+    };
+    let mut w = World::default();
+    w.all([policy("1", "a"), policy("2", "b")]);
+    let mut row = namespace(&["b", "a", "b"]);
+    w.store.pin_defaults(&mut row).unwrap();
+    let links = NamespaceDefaults::of(&row).unwrap().policies;
+    assert_eq!(links.iter().map(|link| link.id.as_str()).collect::<Vec<_>>(), ["2", "1"]);
+
+    let command = Command::NamespaceSet(Box::new(row));
+    assert_eq!(w.store.revise(&command).command, None);
+    w.apply(command);
+    assert!(!w.store.changes_defaults(&namespace(&["a", "b"])));
+    assert!(w.store.changes_defaults(&namespace(&["a"])));
 }
 
 #[test]

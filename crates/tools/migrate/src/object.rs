@@ -216,6 +216,8 @@ pub(crate) struct Object {
     /// What a write sends. For a KV key, `[flags, base64 value]`.
     pub(crate) body: Value,
     pub(crate) digest: Digest,
+    /// `body` with its lists in the cluster's order, if that differs.
+    pub(crate) unsorted: Option<Box<Value>>,
     /// The IDs that its cluster assigned. Only identical binding rules have several.
     pub(crate) handles: Vec<String>,
     /// `ModifyIndex`, for a check-and-set.
@@ -227,7 +229,20 @@ pub(crate) struct Object {
 
 impl Object {
     pub(crate) fn new(body: Value) -> Self {
-        Self { digest: Digest::of(&body), body, handles: Vec::new(), index: 0, needs: Vec::new(), hold: None }
+        Self {
+            digest: Digest::of(&body),
+            body,
+            unsorted: None,
+            handles: Vec::new(),
+            index: 0,
+            needs: Vec::new(),
+            hold: None,
+        }
+    }
+
+    /// The body for a write to the destination.
+    pub(crate) fn to_write(&self) -> Value {
+        self.unsorted.as_deref().unwrap_or(&self.body).clone()
     }
 
     /// A string field of the body, or `""`.

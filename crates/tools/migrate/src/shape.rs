@@ -32,9 +32,22 @@ fn each(row: &mut Value, key: &str, change: impl FnMut(&mut Value)) {
     row.get_mut(key).and_then(Value::as_array_mut).into_iter().flatten().for_each(change);
 }
 
-fn sort(row: &mut Value, key: &str) {
-    if let Some(list) = row.get_mut(key).and_then(Value::as_array_mut) {
-        list.sort_by_cached_key(Value::to_string);
+/// The order of the lists of an ACL object or namespace.
+#[derive(Clone, Copy, PartialEq)]
+enum Order {
+    /// For comparisons, because some versions of both products reorder these lists.
+    Sorted,
+    /// For writes, because tools such as Ansible take another order for a change.
+    AsListed,
+}
+
+impl Order {
+    fn apply(self, row: &mut Value, key: &str) {
+        if self == Self::Sorted
+            && let Some(list) = row.get_mut(key).and_then(Value::as_array_mut)
+        {
+            list.sort_by_cached_key(Value::to_string);
+        }
     }
 }
 
@@ -76,7 +89,7 @@ fn is_builtin_policy(row: &Value) -> bool {
 }
 
 /// Rewrites links to use names. Built-in policies can be renamed, so they are linked by their fixed IDs.
-fn links(row: &mut Value, key: &str, kind: Kind, scope: &Scope) -> Vec<Id> {
+fn links(row: &mut Value, key: &str, kind: Kind, scope: &Scope, order: Order) -> Vec<Id> {
     let mut needs = Vec::new();
     each(row, key, |link| {
         *link = if kind == Kind::Policy && is_builtin_policy(link) {
@@ -86,37 +99,47 @@ fn links(row: &mut Value, key: &str, kind: Kind, scope: &Scope) -> Vec<Id> {
             json!({ "Name": link["Name"] })
         };
     });
-    sort(row, key);
+    order.apply(row, key);
     needs
 }
 
-fn grants(row: &mut Value, scope: &Scope) -> Vec<Id> {
-    let mut needs = links(row, "Policies", Kind::Policy, scope);
-    needs.extend(links(row, "Roles", Kind::Role, scope));
+fn grants(row: &mut Value, scope: &Scope, order: Order) -> Vec<Id> {
+    let mut needs = links(row, "Policies", Kind::Policy, scope, order);
+    needs.extend(links(row, "Roles", Kind::Role, scope, order));
     for key in GRANTS {
         each(row, key, |grant| {
             remove(grant, &["TemplateID"]);
-            sort(grant, "Datacenters");
+            order.apply(grant, "Datacenters");
         });
-        sort(row, key);
+        order.apply(row, key);
     }
     needs
 }
 
 /// The object for a row of a listing. `None` for what every cluster creates itself.
-pub(crate) fn object(kind: Kind, scope: &Scope, mut row: Value) -> Option<(Id, Object)> {
+pub(crate) fn object(kind: Kind, scope: &Scope, row: Value) -> Option<(Id, Object)> {
+    if !matches!(kind, Kind::Namespace | Kind::Policy | Kind::Role | Kind::Token) {
+        return in_order(kind, scope, row, Order::AsListed);
+    }
+    let (_, listed) = in_order(kind, scope, row.clone(), Order::AsListed)?;
+    let (id, mut object) = in_order(kind, scope, row, Order::Sorted)?;
+    object.unsorted = (listed.body != object.body).then(|| Box::new(listed.body));
+    Some((id, object))
+}
+
+fn in_order(kind: Kind, scope: &Scope, mut row: Value, order: Order) -> Option<(Id, Object)> {
     let mut name = text(&row, "Name").to_owned();
     let object = match kind {
         Kind::Partition if name == "default" => return None,
         Kind::Partition => finish(scope, row, &["DeletedAt"], Vec::new()),
-        Kind::Namespace => namespace(scope, row)?,
+        Kind::Namespace => namespace(scope, row, order)?,
         Kind::Policy if is_builtin_policy(&row) => return None,
         Kind::Policy => {
-            sort(&mut row, "Datacenters");
+            order.apply(&mut row, "Datacenters");
             finish(scope, row, &["ID"], Vec::new())
         }
         Kind::Role => {
-            let needs = grants(&mut row, scope);
+            let needs = grants(&mut row, scope, order);
             finish(scope, row, &["ID"], needs)
         }
         Kind::AuthMethod => finish(scope, row, &[], Vec::new()),
@@ -127,7 +150,7 @@ pub(crate) fn object(kind: Kind, scope: &Scope, mut row: Value) -> Option<(Id, O
             name = format!("{}/{}", rule.text("AuthMethod"), short_hash(&rule.body));
             rule
         }
-        Kind::Token => return token(scope, row),
+        Kind::Token => return token(scope, row, order),
         Kind::Config if text(&row, "Kind") == "bound-api-gateway" => return None,
         Kind::Config => {
             let entry_kind = text(&row, "Kind");
@@ -147,10 +170,10 @@ pub(crate) fn object(kind: Kind, scope: &Scope, mut row: Value) -> Option<(Id, O
 }
 
 /// Of a default namespace only the ACL defaults are copied; without any, it counts as absent.
-fn namespace(scope: &Scope, mut row: Value) -> Option<Object> {
+fn namespace(scope: &Scope, mut row: Value, order: Order) -> Option<Object> {
     let mut acls = row["ACLs"].clone();
-    let mut needs = links(&mut acls, "PolicyDefaults", Kind::Policy, scope);
-    needs.extend(links(&mut acls, "RoleDefaults", Kind::Role, scope));
+    let mut needs = links(&mut acls, "PolicyDefaults", Kind::Policy, scope, order);
+    needs.extend(links(&mut acls, "RoleDefaults", Kind::Role, scope, order));
     let has_defaults = ["PolicyDefaults", "RoleDefaults"].iter().any(|key| !items(&acls[key]).is_empty());
     if text(&row, "Name") == "default" {
         row = has_defaults.then(|| json!({ "Name": "default" }))?;
@@ -159,7 +182,7 @@ fn namespace(scope: &Scope, mut row: Value) -> Option<Object> {
     Some(finish(scope, row, &["DeletedAt"], needs))
 }
 
-fn token(scope: &Scope, mut row: Value) -> Option<(Id, Object)> {
+fn token(scope: &Scope, mut row: Value, order: Order) -> Option<(Id, Object)> {
     let method = text(&row, "AuthMethod");
     if !method.is_empty() {
         // There may be very many, so one object stands for all of a method.
@@ -169,7 +192,7 @@ fn token(scope: &Scope, mut row: Value) -> Option<(Id, Object)> {
         return Some((id, Object { hold, ..Object::new(Value::Null) }));
     }
     let id = Id::new(Kind::Token, scope, text(&row, "AccessorID"));
-    let mut needs = grants(&mut row, scope);
+    let mut needs = grants(&mut row, scope, order);
     let namespace = if scope.namespace.is_empty() { "default" } else { &scope.namespace };
     needs.push(Id::new(Kind::Namespace, &scope.top(), namespace));
     let hidden = text(&row, "SecretID") == HIDDEN;

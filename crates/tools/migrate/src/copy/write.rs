@@ -93,7 +93,7 @@ impl Writer<'_> {
     }
 
     async fn put(&self, id: &Id, source: &Object, dest: Option<&Object>) -> Result<Outcome, Error> {
-        let (mut body, mut params) = (source.body.clone(), id.scope.params());
+        let (mut body, mut params) = (source.to_write(), id.scope.params());
         let handle = dest.and_then(|dest| dest.handles.first());
         let path = match id.kind {
             Kind::Config => {

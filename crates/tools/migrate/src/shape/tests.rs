@@ -70,3 +70,22 @@ fn a_token_is_linked_by_name_except_to_built_in_policies() {
     assert_eq!(body(Kind::Token, row), Some(expected));
     assert_eq!(body(Kind::Token, json!({"AccessorID": ANONYMOUS, "SecretID": "anonymous"})), None);
 }
+
+#[test]
+fn lists_are_written_in_their_order_and_compared_without_it() {
+    let rows = |names: [&str; 3]| {
+        let links = names.map(|name| json!({"Name": name}));
+        let services = names.map(|name| json!({"ServiceName": name}));
+        [
+            (Kind::Policy, json!({"Name": "x", "Datacenters": names})),
+            (Kind::Role, json!({"Name": "x", "Policies": links, "ServiceIdentities": services})),
+            (Kind::Token, json!({"AccessorID": "x", "SecretID": "s", "Policies": links, "Roles": links})),
+            (Kind::Namespace, json!({"Name": "x", "ACLs": {"PolicyDefaults": links, "RoleDefaults": links}})),
+        ]
+    };
+    for ((kind, row), (_, sorted)) in rows(["c", "a", "b"]).into_iter().zip(rows(["a", "b", "c"])) {
+        let (_, found) = object(kind, &Scope::default(), row.clone()).unwrap();
+        assert_eq!(found.to_write(), row);
+        assert_eq!(found.digest, Object::new(sorted).digest);
+    }
+}
