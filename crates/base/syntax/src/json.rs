@@ -1,6 +1,6 @@
 //! JSON files. Duplicate keys: the last wins. No comments.
 
-use super::{DEPTH_MAX, Data, Member, Node, SyntaxError, position};
+use super::{DEPTH_MAX, Data, Member, Node, SyntaxError, is_wrong_quote, position};
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use std::{borrow::Cow, collections::HashMap, fmt};
@@ -13,7 +13,7 @@ pub fn read(text: &str) -> Result<Node, SyntaxError> {
     let raw: &RawValue = serde_json::from_str(text).map_err(|e| SyntaxError {
         line: u32::try_from(e.line()).unwrap_or(u32::MAX).max(1),
         column: u32::try_from(e.column()).unwrap_or(u32::MAX),
-        what: without_position(&e.to_string()),
+        what: describe(text, &e),
     })?;
     let reader = Reader { text, lines: line_starts(text) };
     let node = reader.node(raw.get(), 0)?;
@@ -22,6 +22,25 @@ pub fn read(text: &str) -> Result<Node, SyntaxError> {
         return Err(SyntaxError { line: node.line, column: 1, what });
     }
     Ok(node)
+}
+
+/// For a raw value, the parser reports a trailing comma, a comment and wrong quotes alike.
+fn describe(text: &str, error: &serde_json::Error) -> String {
+    let what = without_position(&error.to_string());
+    if what != "key must be a string" && !what.starts_with("expected ") {
+        return what;
+    }
+    let line_start = line_starts(text).get(error.line().saturating_sub(1)).copied().unwrap_or_default();
+    let offset = line_start + error.column().saturating_sub(1);
+    let Some((before, rest)) = text.split_at_checked(offset) else { return what };
+    match rest.chars().next() {
+        Some(end @ ('}' | ']')) if before.trim_end().ends_with(',') => {
+            format!("trailing comma; remove the comma before this {end}")
+        }
+        Some('/' | '#') => format!("{what}; JSON has no comments"),
+        Some(ch) if is_wrong_quote(ch) => format!("{what}; use straight double quotes"),
+        _ => what,
+    }
 }
 
 /// The parser's message without its own position, which is shown in ours.

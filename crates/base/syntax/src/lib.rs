@@ -138,6 +138,11 @@ fn wrap_objects(node: Node) -> Node {
     Node { line: node.line, data }
 }
 
+/// Quotes of other languages, and those that word processors substitute.
+pub(crate) fn is_wrong_quote(ch: char) -> bool {
+    matches!(ch, '\'' | '`' | '‘' | '’' | '“' | '”' | '„')
+}
+
 /// Line and column of a byte offset.
 pub(crate) fn position(text: &str, offset: usize) -> (u32, u32) {
     let mut before = offset.min(text.len());

@@ -81,7 +81,10 @@ fn a_value_that_is_given_twice_is_told() {
     let again = "The argument \"b\" at 3:2 was already set. Each argument can only be defined once";
     assert_eq!(told("a {\n b = 1\n b = 2 }"), Err(again.to_owned()));
     assert_eq!(told("a \"x\" { b = 1 }\na \"x\" { b = 2 }").unwrap(), "{a:[{x:[{b:1}]},{x:[{b:2}]}]}");
-    assert_eq!(told("a = 1\na = 2\na {").unwrap_err(), "At 3:4: object expected closing RBRACE got: EOF");
+    assert_eq!(
+        told("a = 1\na = 2\na {").unwrap_err(),
+        "At 3:4: object expected closing RBRACE got: EOF; the { on line 3 needs a }"
+    );
 }
 
 #[test]
@@ -168,4 +171,28 @@ fn blanks_at_the_end_of_lines_do_not_count() {
     assert_eq!(text("a = <<EOT\none \ntwo\nEOT\n"), "one \ntwo\n");
     assert_eq!(text("a = <<EOT \t\none \ntwo\nEOT  \n"), "one \ntwo\n");
     assert_eq!(text("a = <<-EOT \n  one\n  EOT \n"), "one\n");
+}
+
+#[test]
+fn usual_mistakes_are_named() {
+    for (text, ending) in [
+        ("{\"ü\": 1,\r\n}", "At 2:1: trailing comma; remove the comma before this }"),
+        (r#"{"ü": [1, ]}"#, "trailing comma; remove the comma before this ]"),
+        (r#"{"a": "x,}"#, "EOF while parsing a string"),
+        (r#"{"a": }"#, "expected value"),
+        ("{\"a\": 1 // one\n}", "JSON has no comments"),
+        ("{'a': 1}", "use straight double quotes"),
+        ("a = “b”", "use straight double quotes"),
+        ("// a\n{}", "even comments"),
+        ("```hcl\na = 1", "Markdown fences"),
+        ("a: 1", "HCL assigns with ="),
+        ("a = 1;", "HCL has no semicolons"),
+        ("a\u{a0}= 1", "replace it with a plain space"),
+        ("key web/ {}", "needs double quotes"),
+        ("key \"a\" = {}", "without ="),
+        ("a {}\nb {\nc {}\n", "the { on line 2 needs a }"),
+    ] {
+        let error = read(text, Format::Hcl).unwrap_err().to_string();
+        assert!(error.ends_with(ending), "{text}: {error}");
+    }
 }

@@ -1,7 +1,7 @@
 //! Position in an HCL text, and what may stand between tokens.
 
 use super::Repeated;
-use crate::{SyntaxError, position};
+use crate::{SyntaxError, is_wrong_quote, position};
 
 /// A place to come back to for a message.
 #[derive(Clone, Copy)]
@@ -87,7 +87,20 @@ impl<'a> Cursor<'a> {
     pub(super) fn unexpected(&self, expected: &str) -> SyntaxError {
         match self.peek() {
             None => self.error(&format!("expected {expected}, got: EOF")),
-            Some(ch) => self.error(&format!("expected {expected}, got: {ch:?}")),
+            Some(ch) => self.error(&format!("expected {expected}, got: {ch:?}{}", remedy(ch))),
         }
+    }
+}
+
+/// The end of the message for an unexpected character that has a usual cause.
+fn remedy(found: char) -> &'static str {
+    match found {
+        ':' => "; HCL assigns with =",
+        '`' => "; HCL has no backticks or Markdown fences",
+        ';' => "; HCL has no semicolons",
+        '/' | '*' => "; a text with this character needs double quotes",
+        _ if is_wrong_quote(found) => "; use straight double quotes",
+        _ if found.is_whitespace() => "; replace it with a plain space",
+        _ => "",
     }
 }

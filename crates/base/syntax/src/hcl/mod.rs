@@ -61,12 +61,16 @@ fn body(c: &mut Cursor<'_>, top: bool, depth: usize) -> Result<Data, SyntaxError
     if depth > DEPTH_MAX {
         return Err(c.error("nested too deeply"));
     }
+    let first_line = c.line();
     let mut object = ObjectBuilder::default();
     loop {
         c.skip_blank()?;
         match c.peek() {
             None if top => return Ok(object.done()),
-            None => return Err(c.error("object expected closing RBRACE got: EOF")),
+            None => {
+                let remedy = format!("the {{ on line {first_line} needs a }}");
+                return Err(c.error(&format!("object expected closing RBRACE got: EOF; {remedy}")));
+            }
             Some('}') if !top => {
                 c.bump();
                 return Ok(object.done());
@@ -102,7 +106,9 @@ fn item(c: &mut Cursor<'_>, top: bool, depth: usize) -> Result<Option<Member>, S
                 return Ok(nest(keys, value));
             }
             Some('=') if keys.len() > 1 => {
-                return Err(c.error("nested object expected: LBRACE got: ASSIGN"));
+                return Err(
+                    c.error("nested object expected: LBRACE got: ASSIGN; write { after a label, without =")
+                );
             }
             Some('{') if !keys.is_empty() => {
                 let value = value(c, depth)?;
@@ -110,6 +116,11 @@ fn item(c: &mut Cursor<'_>, top: bool, depth: usize) -> Result<Option<Member>, S
             }
             Some('"') => keys.push((literal::quoted(c)?, line)),
             Some(ch) if literal::starts_word(ch) => keys.push((literal::word(c), line)),
+            Some('{') if top => {
+                return Err(c.error(
+                    "expected a key, got: '{'; if this is JSON, remove everything before it, even comments",
+                ));
+            }
             Some(_) | None if keys.is_empty() => return Err(c.unexpected("a key")),
             Some(_) | None => {
                 let last = keys.last().map_or("", |(k, _)| k.as_str());
