@@ -250,10 +250,15 @@ fn check_role(role: &AclRole) -> Result<(), RequestError> {
     if name.is_empty() {
         return Err(refuse("Invalid Role: no Name is set"));
     }
-    if name.len() > ROLE_NAME_MAX || !name.bytes().all(is_word) {
-        return Err(refuse(
-            "Invalid Role: invalid Name. Only alphanumeric characters, '-' and '_' are allowed",
-        ));
+    let invalid = "Invalid Role: invalid Name. Only alphanumeric characters, '-' and '_' are allowed";
+    if !name.bytes().all(is_word) {
+        return Err(refuse(invalid));
+    }
+    if name.len() > ROLE_NAME_MAX {
+        return Err(refuse(format!(
+            "{invalid}, and at most {ROLE_NAME_MAX} of them; this name has {}",
+            name.len()
+        )));
     }
     grants(&role.grants, &role.tenancy, false, "role")
 }

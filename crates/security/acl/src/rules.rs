@@ -2,12 +2,17 @@
 //!
 //! Texts that other servers took are taken, too: what has no effect in them is ignored, and told to who writes it.
 
+mod advice;
+
 use crate::permission::{Level, Resource};
 use syntax::{
     Data, Format, Member, Node,
     hcl::{self, OnceError},
 };
 use types::{Str, Tenancy, acl::RULES_BYTES_MAX};
+
+/// Later warnings get no suggestion: rules are also read to resolve tokens, and the search for the nearest word is slow.
+const SUGGESTIONS_MAX: usize = 20;
 
 /// Which names a rule is for.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -160,6 +165,11 @@ impl Reader<'_> {
         self.out.warnings.push(format!("line {line}: {text}"));
     }
 
+    fn warn_ignored(&mut self, line: u32, what: &str, advice: impl FnOnce() -> String) {
+        let advice = if self.out.warnings.len() < SUGGESTIONS_MAX { advice() } else { String::new() };
+        self.warn(line, &format!("there is no {what}, it is ignored{advice}"));
+    }
+
     fn members(&mut self, node: &Node) -> Result<(), RulesError> {
         let Data::Object(members) = &node.data else {
             return Err(RulesError::Syntax(format!("line {}: a block was expected", node.line)));
@@ -184,7 +194,9 @@ impl Reader<'_> {
                 self.single(member, resource)
             }
             _ => {
-                self.warn(member.line, &format!("there is no resource {:?}, it is ignored", member.key));
+                self.warn_ignored(member.line, &format!("resource {:?}", member.key), || {
+                    advice::resource(&name)
+                });
                 Ok(())
             }
         }
@@ -193,10 +205,10 @@ impl Reader<'_> {
     /// `operator = "read"`.
     fn single(&mut self, member: &Member, resource: Resource) -> Result<(), RulesError> {
         let Data::Text(text) = &member.value.data else {
-            let kind = member.value.data.type_name();
             return Err(RulesError::Syntax(format!(
-                "line {}: {} must be a text such as \"read\", not a {kind}",
-                member.line, member.key
+                "line {}: {key} takes only a level, as in {key} = \"read\"",
+                member.line,
+                key = member.key
             )));
         };
         if text.is_empty() {
@@ -204,7 +216,7 @@ impl Reader<'_> {
         }
         let level = self.level(member.line, text).filter(|level| *level != Level::List);
         let Some(level) = level else {
-            return Err(RulesError::Level(format!("Invalid {} policy: {text:?}", resource.name())));
+            return Err(invalid_level(member, text, resource));
         };
         self.push(member.line, resource, None, level, None)
     }
@@ -213,12 +225,12 @@ impl Reader<'_> {
     fn labelled(&mut self, member: &Member, resource: Resource, is_prefix: bool) -> Result<(), RulesError> {
         for (label, line, value) in labels(member)? {
             let what = Label::of(label, is_prefix);
-            let dump = |level: &str| {
+            let invalid = |level: &str, help: String| {
                 let (kind, field) = dump_names(resource);
-                format!(
-                    "Invalid {} policy: &acl.{kind}{{{field}:{label:?}, Policy:{level:?}, EnterpriseRule:acl.EnterpriseRule{{}}}}",
+                RulesError::Level(format!(
+                    "Invalid {} policy: &acl.{kind}{{{field}:{label:?}, Policy:{level:?}, EnterpriseRule:acl.EnterpriseRule{{}}}}; {help}",
                     resource.name()
-                )
+                ))
             };
             let Some(fields) = fields(value) else {
                 // `service { policy = "read" }` names a service `policy`.
@@ -227,7 +239,9 @@ impl Reader<'_> {
                         "line {line}: a block was expected after {label:?}"
                     )));
                 };
-                let Some(level) = self.level(line, text) else { return Err(RulesError::Level(dump(text))) };
+                let Some(level) = self.level(line, text) else {
+                    return Err(invalid(text, format!("line {line}: {}", advice::form(resource))));
+                };
                 self.warn(
                     line,
                     &format!(
@@ -239,12 +253,12 @@ impl Reader<'_> {
                 continue;
             };
             let (mut policy, mut intentions) = ("", None);
-            for field in fields {
+            for field in &fields {
                 let text = if let Data::Text(text) = &field.value.data { text.as_str() } else { "" };
                 match field.key.to_ascii_lowercase().as_str() {
                     "policy" => policy = text,
                     "intentions" if resource == Resource::Service => {
-                        intentions = Some(text).filter(|t| !t.is_empty());
+                        intentions = (!text.is_empty()).then_some((field.line, text));
                     }
                     "sentinel" => {
                         return Err(RulesError::Syntax(format!(
@@ -252,25 +266,30 @@ impl Reader<'_> {
                             field.line
                         )));
                     }
-                    _ => self
-                        .warn(field.line, &format!("there is no field {:?} here, it is ignored", field.key)),
+                    _ => self.warn_ignored(field.line, &format!("field {:?} here", field.key), || {
+                        advice::field(&field.key, resource)
+                    }),
                 }
             }
             let level = self.level(line, policy);
             let Some(level) = level.filter(|l| *l != Level::List || resource == Resource::Key) else {
-                return Err(RulesError::Level(dump(policy)));
+                return Err(invalid(policy, advice::policy(line, &fields, policy, resource)));
             };
             let intentions = match intentions {
                 None => None,
-                Some(text) => match self.level(line, text) {
+                Some((line, text)) => match self.level(line, text) {
                     Some(level) if level != Level::List => Some(level),
                     _ => {
                         return Err(RulesError::Level(format!(
-                            "Invalid service intentions policy: &acl.ServiceRule{{Name:{label:?}, Policy:{policy:?}, Intentions:{text:?}, EnterpriseRule:acl.EnterpriseRule{{}}}}"
+                            "Invalid service intentions policy: &acl.ServiceRule{{Name:{label:?}, Policy:{policy:?}, Intentions:{text:?}, EnterpriseRule:acl.EnterpriseRule{{}}}}; line {line}: {}",
+                            advice::levels("intentions", text, resource)
                         )));
                     }
                 },
             };
+            if let Some(warning) = advice::label(resource, label, is_prefix) {
+                self.warn(line, &warning);
+            }
             self.push(line, resource, Some(what), level, intentions)?;
         }
         Ok(())
@@ -292,7 +311,7 @@ impl Reader<'_> {
         };
         if !fits {
             return Err(RulesError::Syntax(format!(
-                "line {}: {} cannot stand here",
+                "line {}: {} cannot stand here; only a namespace block can be nested, in a partition block",
                 member.line, member.key
             )));
         }
@@ -338,7 +357,7 @@ impl Reader<'_> {
         let text = if let Data::Text(text) = &member.value.data { text.as_str() } else { "" };
         let level = self.level(member.line, text).filter(|level| *level != Level::List);
         let Some(level) = level else {
-            return Err(RulesError::Level(format!("Invalid namespace policy: {text:?}")));
+            return Err(invalid_level(member, text, Resource::Namespace));
         };
         let label = self.zone.namespace.clone();
         self.push(member.line, Resource::Namespace, Some(label), level, None)
@@ -390,12 +409,17 @@ impl Label {
     }
 }
 
+/// The error for `member = "text"`.
+fn invalid_level(member: &Member, text: &str, resource: Resource) -> RulesError {
+    let help = advice::levels(&member.key, text, resource);
+    RulesError::Level(format!("Invalid {} policy: {text:?}; line {}: {help}", resource.name(), member.line))
+}
+
 /// Labels of a block with their lines and contents. Those of the same label are one after the other.
 fn labels(member: &Member) -> Result<Vec<(&str, u32, &Node)>, RulesError> {
     let wrong = || {
-        let kind = member.value.data.type_name();
         RulesError::Syntax(format!(
-            "line {}: {key} needs a label and a block, as in {key} \"name\" {{ policy = \"read\" }}, not a {kind}",
+            "line {}: {key} needs a label and a block, as in {key} \"name\" {{ policy = \"read\" }}",
             member.line,
             key = member.key
         ))

@@ -83,3 +83,58 @@ fn the_length_of_a_policy_is_limited() {
     assert!(parse("", &" ".repeat(RULES_BYTES_MAX)).is_ok());
     assert_eq!(parse("", &" ".repeat(RULES_BYTES_MAX + 1)), Err(RulesError::TooLong(RULES_BYTES_MAX + 1)));
 }
+
+#[test]
+fn a_refusal_has_the_line_and_the_remedy() {
+    let form = "line 1: a rule has one name and a policy, as in service 'web' { policy = 'read' }";
+    for (text, ending) in [
+        (
+            "key 'a' {\n policy = 'rw' }",
+            "line 2: policy must be 'read', 'list', 'write' or 'deny', not 'rw'; did you mean 'write'?",
+        ),
+        ("node 'a' { policy = 'list' }", "line 1: policy must be 'read', 'write' or 'deny', not 'list'"),
+        ("node 'a' { policy = 'read-only' }", "did you mean 'read'?"),
+        ("node 'a' { policy = ['read'] }", "line 1: policy must be 'read', 'write' or 'deny'"),
+        ("node 'a' {\n polcy = 'read' }", "line 2: there is no field 'polcy'; did you mean 'policy'?"),
+        (
+            "service 'a' { policy = 'read'\n intentions = 'allow' }",
+            "line 2: intentions must be 'read', 'write' or 'deny', not 'allow'",
+        ),
+        ("service 'a' { }", form),
+        ("service 'a' 'b' { policy = 'read' }", form),
+        ("service { name = 'web' policy = 'read' }", form),
+        (
+            "\nacl = 'wirte'",
+            "line 2: acl must be 'read', 'write' or 'deny', not 'wirte'; did you mean 'write'?",
+        ),
+        ("mesh { policy = 'read' }", "line 1: mesh takes only a level, as in mesh = 'read'"),
+    ] {
+        let error = parse("", text).unwrap_err().to_string().replace('"', "'");
+        assert!(error.ends_with(ending), "{text}: {error}");
+    }
+}
+
+#[test]
+fn a_rule_that_matches_less_than_it_seems_is_accepted_with_a_warning() {
+    for (head, ending) in [
+        ("key 'web/*'", "line 1: key 'web/*': * is not a wildcard; did you mean key_prefix 'web/'?"),
+        ("key_prefix '/web/**'", "did you mean key_prefix 'web/'?"),
+        ("service '*'", "did you mean service_prefix ''?"),
+        ("service '*-proxy'", "a rule matches one name or a prefix"),
+        ("key_prefix '/web'", "without a leading slash; did you mean 'web'?"),
+        ("key 'web/'", "did you mean key_prefix 'web/'?"),
+        ("node ''", "did you mean node_prefix ''?"),
+        ("services 'web'", "did you mean 'service'?"),
+        ("key-prefix 'web'", "did you mean 'key_prefix'?"),
+        ("kv 'web'", "did you mean 'key'?"),
+        ("intention 'web'", "in the service rule of the destination"),
+        ("key_prefix 'web/'", ""),
+        ("node_prefix ''", ""),
+        ("event '/a/'", ""),
+    ] {
+        let found = parse("", &format!("{head} {{ policy = 'read' }}")).unwrap();
+        let warning = found.warnings.concat().replace('"', "'");
+        assert!(warning.ends_with(ending) && warning.is_empty() == ending.is_empty(), "{head}: {warning}");
+        assert_eq!(found.rules.is_empty(), warning.contains("is ignored"), "{head}");
+    }
+}

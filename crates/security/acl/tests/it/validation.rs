@@ -171,7 +171,7 @@ fn names_of_policies_and_roles() {
         (&"a".repeat(128), "", ""),
         (&"a".repeat(129), "Length", ""),
         (&"a".repeat(256), "Length", ""),
-        (&"a".repeat(257), "Length", "invalid Name"),
+        (&"a".repeat(257), "Length", "at most 256 of them; this name has 257"),
     ] {
         assert_outcome(policy(ID, name), of_policy);
         assert_outcome(role(json!({ "Name": name })), of_role);

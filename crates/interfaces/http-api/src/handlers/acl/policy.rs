@@ -1,7 +1,13 @@
 //! ACL policies: list, read, create, update and delete.
 
 use super::{Answer, bad, name, plan_list, plan_one, submit, uuid, written};
-use crate::{context::Ctx, error::HttpError, handlers::read_back::or_submitted, read::Read, reply::Reply};
+use crate::{
+    context::Ctx,
+    error::{HttpError, elide},
+    handlers::read_back::or_submitted,
+    read::Read,
+    reply::Reply,
+};
 use acl::rules;
 use api::{encode as e, request};
 use bytes::Bytes;
@@ -34,7 +40,18 @@ async fn write_policy(ctx: &Ctx<'_>, policy: AclPolicy, create: bool) -> Result<
     let reply = Reply::json(out);
     let warnings = rules::read(&policy.rules, &policy.tenancy).map(|read| read.warnings).unwrap_or_default();
     // Clients reject unknown fields, so warnings go in a header.
-    Ok(if warnings.is_empty() { reply } else { reply.with("x-praetor-warning", &warnings.join("; ")) })
+    Ok(if warnings.is_empty() { reply } else { reply.with("x-praetor-warning", &warning_header(&warnings)) })
+}
+
+/// Stays below 3 KiB, because reverse proxies refuse a response whose headers exceed 4 KiB.
+fn warning_header(warnings: &[String]) -> String {
+    const SHOWN: usize = 10;
+    const BYTES_EACH: usize = 250;
+    let mut parts: Vec<_> = warnings.iter().take(SHOWN).map(|warning| elide(warning, BYTES_EACH)).collect();
+    if warnings.len() > SHOWN {
+        parts.push(format!("and {} more warnings", warnings.len() - SHOWN).into());
+    }
+    parts.join("; ")
 }
 
 pub(crate) fn create_policy<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
@@ -65,4 +82,13 @@ pub(crate) fn delete_policy<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
         let id = uuid(ctx.required_tail("Missing policy ID")?, "acl policy")?;
         submit(ctx, AclCommand::PolicyDelete { id }).await.map(|()| Reply::bool(true))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_warning_header_is_bounded() {
+        let header = super::warning_header(&vec!["x".repeat(5000); 100]);
+        assert!(header.len() < 3 << 10 && header.ends_with("; and 90 more warnings"), "{header}");
+    }
 }
