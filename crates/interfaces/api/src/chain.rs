@@ -40,9 +40,8 @@ pub fn overrides(body: &[u8]) -> Result<Overrides, ChainError> {
     };
     let connect_timeout_ns = match field(&value, "OverrideConnectTimeout") {
         None => 0,
-        Some(Json::String(text)) => {
-            duration::parse_ns(&text).map_err(|e| ChainError::Body(format!("OverrideConnectTimeout: {e}")))?
-        }
+        Some(Json::String(text)) => duration::parse_ns(&text)
+            .map_err(|e| ChainError::Body(format!("OverrideConnectTimeout: {}", e.explain())))?,
         Some(Json::Number(ns)) => ns.as_i64().unwrap_or(0),
         Some(_) => return Err(ChainError::Body("'OverrideConnectTimeout' expected a duration".into())),
     };

@@ -31,7 +31,7 @@ pub enum DecodeError {
     #[error("json: unknown field {}", quote(.0))]
     UnknownField(String),
     /// A value of the wrong type.
-    #[error("json: cannot unmarshal {found} into Go value of type {wanted}")]
+    #[error("json: cannot unmarshal {found}: expected {}", in_json_terms(.wanted))]
     Type {
         /// What was there.
         found: String,
@@ -39,7 +39,7 @@ pub enum DecodeError {
         wanted: &'static str,
     },
     /// The same, of a field.
-    #[error("json: cannot unmarshal {found} into Go struct field {path} of type {wanted}")]
+    #[error("json: cannot unmarshal {found} into field {path}: expected {}", in_json_terms(.wanted))]
     Field {
         /// Names from the outside in, as they were sent.
         path: String,
@@ -54,6 +54,23 @@ pub enum DecodeError {
     /// The `Ports` of a service break a rule.
     #[error("{0}")]
     Ports(types::validate::Violation),
+}
+
+/// Decoders name types as Consul's Go client does, which means nothing to the author of a JSON body.
+fn in_json_terms(wanted: &str) -> &'static str {
+    match wanted {
+        "string" => "a string",
+        "bool" => "true or false",
+        "int" => "a whole number within the field's range",
+        "uint" | "uint64" => "a whole number, 0 or more",
+        "float64" => "a number",
+        "time.Duration" => "a duration such as \"30s\"",
+        "[]string" => "an array of strings",
+        "map[string]string" => "an object of strings",
+        "map[string][]string" => "an object of arrays of strings",
+        _ if wanted.starts_with("[]") => "an array",
+        _ => "an object",
+    }
 }
 
 impl DecodeError {

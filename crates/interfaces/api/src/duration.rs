@@ -28,6 +28,18 @@ pub enum DurationError {
     },
 }
 
+impl DurationError {
+    /// The problem and its remedy, for a message that already quotes the value.
+    pub fn explain(&self) -> String {
+        let problem = match self {
+            Self::Invalid(_) => "invalid duration".to_owned(),
+            Self::MissingUnit(_) => "missing unit".to_owned(),
+            Self::UnknownUnit { unit, .. } => format!("unknown unit {}", crate::decode::quote(unit)),
+        };
+        format!("{problem}; write a duration such as 200ms, 30s, 5m or 24h")
+    }
+}
+
 /// Reads a duration as signed nanoseconds.
 ///
 /// # Errors

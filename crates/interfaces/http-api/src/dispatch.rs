@@ -404,9 +404,8 @@ async fn let_in(ctx: &mut Ctx<'_>, needs: Needs) -> Result<(), HttpError> {
     Ok(())
 }
 
-const TXN_LIMIT_PAGE: &str = "https://developer.hashicorp.com/docs/agent/config/config-files#txn_max_req_len";
-const KV_LIMIT_PAGE: &str =
-    "https://developer.hashicorp.com/docs/agent/config/config-files#kv_max_value_size";
+const TXN_LIMIT_PAGE: &str = "txn_max_req_len in the manual's configuration reference";
+const KV_LIMIT_PAGE: &str = "kv_max_value_size in the manual's configuration reference";
 
 /// Answers a read from the local state, or returns what the servers have to be asked. Continues with the reply of the agent's cache,
 /// if that is asked for. Only that may wait, so the plan takes no space in the future of every request.

@@ -147,7 +147,8 @@ impl Json {
 /// [`DecodeError::Type`], [`DecodeError::Value`].
 pub fn duration_value(v: &Json) -> Result<i64, DecodeError> {
     match v {
-        Json::String(s) => crate::duration::parse_ns(s).map_err(|e| DecodeError::Value(e.to_string())),
+        Json::String(s) => crate::duration::parse_ns(s)
+            .map_err(|e| DecodeError::Value(format!("{}: {}", super::quote(s), e.explain()))),
         Json::Number(Number::Unsigned(n)) => Ok(i64::try_from(*n).unwrap_or(i64::MAX)),
         Json::Number(Number::Signed(n)) => Ok(*n),
         // Saturating, as the cast is.

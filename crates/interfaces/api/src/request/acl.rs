@@ -46,7 +46,7 @@ fn each<T: Default>(
             }
             Ok(true)
         }
-        other => Err(DecodeError::Type { found: other.kind().to_owned(), wanted }),
+        other => Err(DecodeError::Type { found: other.kind().to_owned(), wanted: "[]object" }),
     }
 }
 
@@ -297,7 +297,7 @@ pub fn authorize_question(body: &[u8]) -> Result<AuthorizeQuestion, DecodeError>
 /// What is wrong with the body.
 pub fn authorize_questions(body: &[u8]) -> Result<Vec<AuthorizeQuestion>, DecodeError> {
     let mut out = Vec::new();
-    each(&first_value(body)?, "[]structs.ACLAuthorizationRequest", &mut out, question)?;
+    each(&first_value(body)?, "structs.ACLAuthorizationRequest", &mut out, question)?;
     Ok(out)
 }
 

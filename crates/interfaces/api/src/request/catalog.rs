@@ -57,7 +57,7 @@ pub fn register(body: &[u8]) -> Result<Register, DecodeError> {
             }
             Ok(true)
         }
-        "checks" => list(v, "structs.HealthChecks", health_check, &mut r.checks),
+        "checks" => list(v, "[]structs.HealthCheck", health_check, &mut r.checks),
         "skipnodeupdate" => v.set_bool(&mut r.skip_node_update),
         "peername" => v.set_str(&mut peer),
         "namespace" => v.set_str(&mut owner.namespace),

@@ -57,7 +57,7 @@ pub fn prepared_query(body: &[u8]) -> Result<PreparedQueryBody, DecodeError> {
     if !q.dns_ttl.is_empty() {
         match duration::parse_ns(&q.dns_ttl) {
             Ok(ns) => q.dns_ttl_ns = ns,
-            Err(e) => bad_ttl = Some(e.to_string()),
+            Err(e) => bad_ttl = Some(e.explain()),
         }
     }
     Ok(PreparedQueryBody { query: q, bad_ttl })

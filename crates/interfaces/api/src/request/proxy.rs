@@ -24,7 +24,7 @@ pub(super) fn proxy(v: &Json) -> Result<Option<Box<ServiceProxy>>, DecodeError> 
         "localservicesocketpath" | "local_service_socket_path" => v.set_str(&mut p.local_service_socket_path),
         "mode" => v.set_str(&mut p.mode),
         "config" => opaque(v).map(|c| p.config = c).map(|()| true),
-        "upstreams" => list(v, "structs.Upstreams", upstream, &mut p.upstreams),
+        "upstreams" => list(v, "[]structs.Upstream", upstream, &mut p.upstreams),
         "meshgateway" | "mesh_gateway" => mesh_gateway(v, &mut p.mesh_gateway),
         "expose" => expose(v, &mut p.expose),
         "transparentproxy" | "transparent_proxy" => {

@@ -50,7 +50,7 @@ fn service(v: &Json) -> Result<ServiceDefinition, DecodeError> {
             }
             Ok(true)
         }
-        "checks" => list(v, "structs.CheckTypes", service_check, &mut d.checks),
+        "checks" => list(v, "[]structs.CheckType", service_check, &mut d.checks),
         "weights" => weights(v).map(|w| d.weights = w).map(|()| true),
         "token" => v.set_secret(&mut d.token),
         "enabletagoverride" | "enable_tag_override" => v.set_bool(&mut d.enable_tag_override),
@@ -90,7 +90,7 @@ pub(super) fn ports(v: &Json, to: &mut Vec<ServicePort>) -> Result<bool, DecodeE
             _ => Ok(false),
         })
     };
-    list(v, "structs.ServicePorts", one, to)
+    list(v, "[]structs.ServicePort", one, to)
 }
 
 /// Named addresses; `null` is none.

@@ -39,7 +39,8 @@ impl SessionRequest {
             .ok_or_else(|| format!("Invalid Behavior setting '{}'", self.behavior))?;
         if !self.session.ttl.is_empty() {
             let ttl = self.session.ttl.as_str();
-            let ns = duration::parse_ns(ttl).map_err(|e| format!("Session TTL '{ttl}' invalid: {e}"))?;
+            let ns = duration::parse_ns(ttl)
+                .map_err(|e| format!("Session TTL '{ttl}' invalid: {}", e.explain()))?;
             if ns != 0 && !(ttl_min_ns..=TTL_MAX_NS).contains(&ns) {
                 let text = |ns: i64| duration::format(duration::from_ns(ns));
                 let (low, high) = (text(ttl_min_ns), text(TTL_MAX_NS));

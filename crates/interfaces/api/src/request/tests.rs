@@ -38,14 +38,22 @@ fn refusals_in_the_words_clients_know() {
         ),
         (r#"{"Connect":{"SidecarService":{"Bogus":1}}}"#, "json: unknown field \"Bogus\""),
         (r#"{"service_name":1}"#, "json: unknown field \"service_name\""),
-        ("[]", "json: cannot unmarshal array into Go value of type structs.ServiceDefinition"),
-        (r#"{"Name":5}"#, "json: cannot unmarshal number into Go struct field Name of type string"),
-        (r#"{"Port":1.5}"#, "json: cannot unmarshal number 1.5 into Go struct field Port of type int"),
+        ("[]", "json: cannot unmarshal array: expected an object"),
+        (r#"{"Checks":{}}"#, "json: cannot unmarshal object into field Checks: expected an array"),
+        (r#"{"Tags":"a"}"#, "json: cannot unmarshal string into field Tags: expected an array of strings"),
+        (r#"{"Name":5}"#, "json: cannot unmarshal number into field Name: expected a string"),
+        (
+            r#"{"Port":1.5}"#,
+            "json: cannot unmarshal number 1.5 into field Port: expected a whole number within the field's range",
+        ),
         (
             r#"{"Port":99999999999999999999}"#,
-            "json: cannot unmarshal number 100000000000000000000 into Go struct field Port of type int",
+            "json: cannot unmarshal number 100000000000000000000 into field Port: expected a whole number within the field's range",
         ),
-        (r#"{"Check":{"TTL":"bogus"}}"#, "time: invalid duration \"bogus\""),
+        (
+            r#"{"Check":{"TTL":"bogus"}}"#,
+            "\"bogus\": invalid duration; write a duration such as 200ms, 30s, 5m or 24h",
+        ),
     ] {
         assert_eq!(service_error(body), text, "{body}");
     }
@@ -106,7 +114,7 @@ fn durations_of_a_check_have_two_names() {
     );
     assert_eq!(
         check(r#"{"IntervalDuration":"soon"}"#).unwrap_err().to_string(),
-        "time: invalid duration \"soon\""
+        "\"soon\": invalid duration; write a duration such as 200ms, 30s, 5m or 24h"
     );
 }
 

@@ -21,7 +21,7 @@ pub fn txn(body: &[u8], tenancy: &Tenancy) -> Result<Vec<TxnOp>, DecodeError> {
         Json::Null => return Ok(Vec::new()),
         Json::Array(list) => list,
         other => {
-            return Err(DecodeError::Type { found: other.kind().to_owned(), wanted: "api.TxnOps" });
+            return Err(DecodeError::Type { found: other.kind().to_owned(), wanted: "[]api.TxnOp" });
         }
     };
     let mut out = Vec::with_capacity(list.len().min(types::txn::TXN_OPS_MAX + 1));

@@ -60,10 +60,10 @@ pub(crate) fn put<'a>(ctx: &'a Ctx<'a>, value: Bytes) -> BoxFuture<'a, Result<Re
         refuse_conflict(ctx, &["cas", "acquire", "release"])?;
         let flags = match ctx.params.get("flags") {
             "" if !ctx.params.has("flags") => 0,
-            text => number(text)?,
+            _ => number(ctx, "flags")?,
         };
         let op = if ctx.params.has("cas") {
-            KvOp::Cas { key, value, flags, index: number(ctx.params.get("cas"))? }
+            KvOp::Cas { key, value, flags, index: number(ctx, "cas")? }
         } else if ctx.params.has("acquire") {
             KvOp::Lock { key, value, flags, session: fold_id(ctx.params.get("acquire")) }
         } else if ctx.params.has("release") {
@@ -87,7 +87,7 @@ pub(crate) fn delete<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result
         }
         let key = Str::new(ctx.required_tail(NO_KEY)?);
         let op = if ctx.params.has("cas") {
-            KvOp::DeleteCas { key, index: number(ctx.params.get("cas"))? }
+            KvOp::DeleteCas { key, index: number(ctx, "cas")? }
         } else {
             KvOp::Delete { key }
         };
@@ -114,7 +114,7 @@ fn ttl_ms(ctx: &Ctx<'_>) -> Result<Option<u64>, HttpError> {
     }
     let text = ctx.params.get("ttl");
     let bad = |why: &str| HttpError::bad_request(format!("Invalid ttl {}: {why}", api::decode::quote(text)));
-    let ns = api::duration::parse_ns(text).map_err(|e| bad(&e.to_string()))?;
+    let ns = api::duration::parse_ns(text).map_err(|e| bad(&e.explain()))?;
     let ms = u64::try_from(ns / 1_000_000).unwrap_or(0);
     if (TTL_MIN_MS..=TTL_MAX_MS).contains(&ms) {
         Ok(Some(ms))
@@ -131,13 +131,11 @@ fn refuse_conflict(ctx: &Ctx<'_>, names: &[&str]) -> Result<(), HttpError> {
 }
 
 /// A number of a parameter; what is wrong with it is a 500, as it always was.
-fn number(text: &str) -> Result<u64, HttpError> {
-    text.parse().map_err(|e: std::num::ParseIntError| {
-        let why = match e.kind() {
-            std::num::IntErrorKind::PosOverflow => "value out of range",
-            _ => "invalid syntax",
-        };
-        HttpError::internal(format!("strconv.ParseUint: parsing {}: {why}", api::decode::quote(text)))
+fn number(ctx: &Ctx<'_>, name: &str) -> Result<u64, HttpError> {
+    let text = ctx.params.get(name);
+    text.parse().map_err(|_invalid| {
+        let text = api::decode::quote(text);
+        HttpError::internal(format!("Invalid {name} {text}: expected a whole number from 0 to 2^64-1"))
     })
 }
 

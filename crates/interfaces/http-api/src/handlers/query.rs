@@ -56,8 +56,11 @@ pub(crate) fn execute(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
     let p = &ctx.params;
     let limit = match p.get("limit") {
         "" => 0,
-        text => text.parse::<i64>().map_err(|e| {
-            HttpError::internal(format!("Bad limit: strconv.Atoi: parsing {}: {e}", api::decode::quote(text)))
+        text => text.parse::<i64>().map_err(|_invalid| {
+            HttpError::internal(format!(
+                "Bad limit: expected a whole number, not {}",
+                api::decode::quote(text)
+            ))
         })?,
     };
     let connect = match p.get("connect") {
@@ -65,7 +68,7 @@ pub(crate) fn execute(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
         text => parse_bool(text).ok_or_else(|| {
             let quoted = api::decode::quote(text);
             HttpError::internal(format!(
-                "Error parsing 'connect' value: strconv.ParseBool: parsing {quoted}: invalid syntax"
+                "Error parsing 'connect' value: expected true or false, not {quoted}"
             ))
         })?,
     };

@@ -188,7 +188,10 @@ async fn keys() {
         "Conflicting flags: cas=1&recurse=\n"
     );
     let flags = s.ask("PUT", "/v1/kv/a?flags=-1", "v").await;
-    assert_eq!((flags.status, flags.text()), (500, "strconv.ParseUint: parsing \"-1\": invalid syntax"));
+    assert_eq!(
+        (flags.status, flags.text()),
+        (500, "Invalid flags \"-1\": expected a whole number from 0 to 2^64-1")
+    );
 }
 
 #[tokio::test]
@@ -199,10 +202,12 @@ async fn bodies_have_a_bound() {
     assert_eq!(a.status, 413);
     assert_eq!(
         a.text(),
-        "Request body(524289 bytes) too large, max size: 524288 bytes. See https://developer.hashicorp.com/docs/agent/config/\
-         config-files#kv_max_value_size."
+        "Request body(524289 bytes) too large, max size: 524288 bytes. See kv_max_value_size in the manual's \
+         configuration reference."
     );
     assert_eq!(s.ask_with("PUT", "/v1/kv/big", &[], &vec![b'x'; max]).await.text(), "true");
+    let txn = s.ask_with("PUT", "/v1/txn", &[], &vec![b' '; max + 1]).await;
+    assert!(txn.status == 413 && txn.text().contains("See txn_max_req_len in the manual"), "{}", txn.text());
     // Announced too large to be worth reading: refused without waiting for it.
     let mut c = s.connect().await;
     c.raw(b"PUT /v1/catalog/register HTTP/1.1\r\nHost: x\r\nContent-Length: 99999999999\r\n\r\n").await;
@@ -232,7 +237,7 @@ async fn malformed_bodies() {
         (
             "/v1/catalog/register",
             "[]",
-            "Request decode failed: json: cannot unmarshal array into Go value of type structs.RegisterRequest",
+            "Request decode failed: json: cannot unmarshal array: expected an object",
         ),
         (
             "/v1/operator/autopilot/configuration",
