@@ -15,7 +15,7 @@ const PURE: &[(&str, &[&str])] = &[
     ("pattern", &[]),
     ("jwks", &[]),
     ("proxy-core", &["jwks", "proxy-plan"]),
-    ("filter", &["types", "pattern"]),
+    ("filter", &["types", "pattern", "syntax"]),
     ("service-config", &["types"]),
     ("envoy", &[]),
     ("mesh", &["types", "service-config", "connect-ca", "entries", "envoy", "pattern", "proxy-plan"]),

@@ -13,7 +13,12 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::{Body, Incoming};
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
-use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    pin::pin,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 use tokio::{runtime::Runtime, sync::Notify};
 use types::Tenancy;
 
@@ -89,6 +94,7 @@ pub struct Client {
     runtime: Runtime,
     /// Notified whenever a part of a file is sent.
     uploading: Arc<Notify>,
+    acl_hint: OnceLock<&'static str>,
 }
 
 impl Client {
@@ -102,7 +108,7 @@ impl Client {
             .enable_all()
             .build()
             .map_err(SetupError::Runtime)?;
-        Ok(Self { dialer, runtime, uploading: Arc::default() })
+        Ok(Self { dialer, runtime, uploading: Arc::default(), acl_hint: OnceLock::new() })
     }
 
     /// What tenancy and consistency flags add to a query. One that names its namespace or partition keeps that.
@@ -126,6 +132,24 @@ impl Client {
     pub fn tenancy(&self) -> Tenancy {
         let s = &self.dialer.settings;
         Tenancy::new(&s.partition, &s.namespace)
+    }
+
+    /// An explanation for missing results, if ACLs may have filtered a response to this client.
+    pub fn acl_hint(&self) -> Option<&'static str> {
+        self.acl_hint.get().copied()
+    }
+
+    fn note_filtering(&self, headers: &http::HeaderMap) {
+        let has = |name: &str, value: &str| headers.get(name).is_some_and(|found| found == value);
+        let hint = if has("x-consul-results-filtered-by-acls", "true") {
+            "ACLs hide results that this token may not read. `acl token read -self` shows its policies."
+        } else if has("x-consul-default-acl-policy", "deny") && self.dialer.settings.token().is_empty() {
+            // Agents do not tell an anonymous caller whether anything was filtered.
+            "ACLs may hide results, because no token was given. Use -token, -token-file or CONSUL_HTTP_TOKEN."
+        } else {
+            return;
+        };
+        self.acl_hint.get_or_init(|| hint);
     }
 
     /// GET
@@ -226,6 +250,7 @@ impl Client {
         self.runtime.block_on(async {
             let (ask, response) = self.send(&method, ask, body).await?;
             let status = response.status().as_u16();
+            self.note_filtering(response.headers());
             let remarks = response.headers().get_all("x-praetor-warning").iter();
             let warnings = remarks.map(|v| String::from_utf8_lossy(v.as_bytes()).into_owned()).collect();
             let limited = http_body_util::Limited::new(response.into_body(), ANSWER_BYTES);
@@ -342,7 +367,9 @@ impl Client {
                 return self.network(method, ask, format!("tls: {why}"), Some(hint.to_owned()));
             }
             let text = if e.is_incomplete_message() { "EOF".to_owned() } else { e.to_string() };
-            self.network(method, ask, text, None)
+            let hint = "No HTTP response came. Check that the address has the port of the HTTP API (8500 by default), and see \
+                        the agent's log.";
+            self.network(method, ask, text, Some(hint.to_owned()))
         })
     }
 

@@ -1,6 +1,6 @@
 //! What can go wrong with a request, in the words scripts know, and what to do about it.
 
-use crate::rejection::Rejection;
+use crate::rejection::{Rejection, remedy};
 use thiserror::Error;
 
 /// A failed request.
@@ -74,6 +74,7 @@ fn advice(rejection: Rejection<'_>) -> Option<String> {
         | Rejection::LegacyIntentionApi
         | Rejection::ObjectNotFound
         | Rejection::NamespaceNotFound
+        | Rejection::InvalidRules { .. }
         | Rejection::InvalidBindName => {
             return None;
         }
@@ -109,7 +110,10 @@ impl ClientError {
     pub fn hint(&self) -> Option<String> {
         match self {
             Self::Network { hint, .. } => hint.clone(),
-            Self::Status { .. } | Self::Decode { .. } => self.rejection().and_then(advice),
+            Self::Status { body, .. } => {
+                remedy(body).map(str::to_owned).or_else(|| self.rejection().and_then(advice))
+            }
+            Self::Decode { .. } => None,
         }
     }
 }

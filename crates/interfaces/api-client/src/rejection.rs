@@ -24,6 +24,13 @@ pub enum Rejection<'a> {
         /// Name of the resource; empty if it has none.
         name: &'a str,
     },
+    /// The rules of a policy are invalid.
+    InvalidRules {
+        /// Where, from 1.
+        line: usize,
+        /// What is wrong, without the position and the text that exists for Consul's clients.
+        reason: &'a str,
+    },
     /// Any other 401 or 403.
     Denied,
 }
@@ -40,8 +47,17 @@ impl<'a> Rejection<'a> {
             400 if body.starts_with("Namespace ") && has(" does not exist") => Self::NamespaceNotFound,
             _ if has("invalid bind name") => Self::InvalidBindName,
             _ if has("legacy intention API") || has("legacy APIs") => Self::LegacyIntentionApi,
-            _ => return None,
+            _ => return Self::invalid_rules(body),
         })
+    }
+
+    fn invalid_rules(body: &'a str) -> Option<Self> {
+        let located = match body.strip_prefix("Failed to parse ACL rules: ") {
+            Some(rest) => rest.strip_prefix("At ").or_else(|| rest.strip_prefix("line "))?,
+            None => body.strip_prefix("Invalid ")?.split_once(" policy: ")?.1.split_once("; line ")?.1,
+        };
+        let (position, reason) = located.split_once(": ")?;
+        Some(Self::InvalidRules { line: position.split(':').next()?.parse().ok()?, reason })
     }
 
     fn missing_permission(body: &'a str) -> Option<Self> {
@@ -50,4 +66,47 @@ impl<'a> Rejection<'a> {
             rest.strip_prefix(" on \"").and_then(|rest| rest.split_once('"')).map_or("", |(name, _)| name);
         Some(Self::MissingPermission { permission, name })
     }
+}
+
+const TEMPLATES: &str = "`acl templated-policy list` shows the names, such as builtin/service.";
+
+/// Parts of messages that must stay as Consul words them, and the remedy that they lack.
+const REMEDIES: &[(&str, &str)] = &[
+    ("ACL support disabled", "Set acl.enabled = true in the configuration of every agent, and restart them."),
+    (
+        "No path to datacenter",
+        "`catalog datacenters` lists the known datacenters, and `members -wan` their servers.",
+    ),
+    (
+        "not a recognized HTTP API endpoint",
+        "Give the agent's address without /v1. If it has none, the agent may be too old for this command.",
+    ),
+    ("No such ACL policy with", "`acl policy list` shows the policies. For several, repeat the flag."),
+    ("No such ACL role with", "`acl role list` shows the roles. For several, repeat the flag."),
+    ("A Policy with Name", "Change it with `acl policy update`, or choose another name."),
+    ("A Role with Name", "Change it with `acl role update`, or choose another name."),
+    ("cannot find auth method with name", "`acl auth-method list` shows the auth methods."),
+    ("no such ACL templated policy", TEMPLATES),
+    ("invalid templated name", TEMPLATES),
+    ("Invalid templated policy Name", TEMPLATES),
+    ("Expected: object, given: null", "This templated policy needs a name: add -var name:NAME."),
+    ("not a valid UUID", "Generate one with `uuidgen`, or leave it out to get a random one."),
+    (
+        "config entry lookup: index error",
+        "A single argument is an intention's ID. Otherwise give its source and destination.",
+    ),
+    (
+        "invalid session \"",
+        "The session has ended or never existed. PUT /v1/session/create returns the ID of a new one.",
+    ),
+    ("No node found with name", "`members` lists the names of the nodes."),
+    ("not found in the Raft configuration", "`operator raft list-peers` shows the IDs and addresses."),
+    ("Unknown log level", "The levels are trace, debug, info, warn and error."),
+    ("(LAN) error: illegal base64", "A gossip key is in base64. `keygen` generates one."),
+    ("failed to decode token", "Give the whole output of `peering generate-token` in the other cluster."),
+    ("gzip: invalid header", "Give a file that `snapshot save` wrote, without unpacking it."),
+];
+
+pub(crate) fn remedy(body: &str) -> Option<&'static str> {
+    REMEDIES.iter().find(|(part, _)| body.contains(part)).map(|(_, remedy)| *remedy)
 }

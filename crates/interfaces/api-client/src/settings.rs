@@ -45,7 +45,7 @@ impl Settings {
             let text = env(var)?;
             let value = parse_bool(text);
             if value.is_none() {
-                warn(format!("could not parse {var}: invalid syntax: {text:?}"));
+                warn(format!("could not parse {var}: expected true or false, not {text:?}"));
             }
             value
         };
@@ -64,7 +64,7 @@ impl Settings {
             client_cert: path("client-cert", "CONSUL_CLIENT_CERT"),
             client_key: path("client-key", "CONSUL_CLIENT_KEY"),
             server_name: either("tls-server-name", "CONSUL_TLS_SERVER_NAME").map(str::to_owned),
-            token: token(flag, env)?,
+            token: token(flag, env, warn)?,
             basic_auth: env("CONSUL_HTTP_AUTH").map(SecretToken::new),
             namespace: either("namespace", "CONSUL_NAMESPACE").unwrap_or_default().to_owned(),
             partition: either("partition", "CONSUL_PARTITION").unwrap_or_default().to_owned(),
@@ -90,6 +90,7 @@ impl Settings {
 fn token<'a>(
     flag: &dyn Fn(&str) -> Option<&'a str>,
     env: &dyn Fn(&str) -> Option<&'a str>,
+    mut warn: impl FnMut(String),
 ) -> Result<Token, SetupError> {
     let given = |value: Option<&'a str>| value.filter(|value| !value.is_empty());
     if let Some(path) = given(flag("token-file")) {
@@ -99,7 +100,13 @@ fn token<'a>(
         return Ok(Token::fixed(token));
     }
     if let Some(path) = given(env("CONSUL_HTTP_TOKEN_FILE")) {
-        return Token::from_file(path);
+        let token = Token::from_file(path)?;
+        if given(env("CONSUL_HTTP_TOKEN")).is_some_and(|other| other != token.get().expose()) {
+            warn(format!(
+                "Warning: CONSUL_HTTP_TOKEN is ignored, because CONSUL_HTTP_TOKEN_FILE is set ({path}). Unset one of them."
+            ));
+        }
+        return Ok(token);
     }
     Ok(Token::fixed(env("CONSUL_HTTP_TOKEN").unwrap_or_default()))
 }

@@ -83,11 +83,22 @@ pub(crate) fn resolve(path: &[String], schema: &'static Schema) -> Result<(Vec<S
             Type::Text | Type::Address | Type::Integer | Type::Boolean | Type::List => &[],
         };
         let place = fields.iter().position(|(field, _)| field == name);
-        let place = place.ok_or_else(|| FilterError::Selector(path.join(".")))?;
+        let place = place.ok_or_else(|| unknown_field(path, name, fields))?;
         steps.push(Step::Field(place));
         at = fields[place].1;
     }
     Ok((steps, at))
+}
+
+fn unknown_field(path: &[String], name: &str, fields: &Schema) -> FilterError {
+    let selector = path.join(".");
+    let known: Vec<&str> = fields.iter().map(|(field, _)| *field).collect();
+    let advice = match syntax::nearest(name, known.iter().copied()) {
+        Some(field) => format!("did you mean {field:?} for {name:?}?"),
+        None if known.is_empty() => return FilterError::Selector(selector),
+        None => format!("in place of {name:?}, use one of {}", known.join(", ")),
+    };
+    FilterError::Field { selector, advice }
 }
 
 fn walk(view: View<'_>, path: &[Step], test: &Test, negated: bool) -> bool {

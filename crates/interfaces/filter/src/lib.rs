@@ -46,16 +46,26 @@ pub enum FilterError {
     #[error("the expression has more than {REGEXES_MAX} regular expressions")]
     TooManyRegexes,
     /// Not an expression.
-    #[error("1:{column}: {expected}")]
+    #[error("1:{column}: {expected}{remedy}")]
     Syntax {
         /// Where, in bytes from 1.
         column: usize,
         /// What was expected there.
         expected: &'static str,
+        /// The end of the message, if the mistake is a usual one.
+        remedy: &'static str,
     },
     /// There is no such field.
     #[error("Selector {0:?} is not valid")]
     Selector(String),
+    /// A record has no such field, but others.
+    #[error("Selector {selector:?} is not valid; {advice}")]
+    Field {
+        /// The selector.
+        selector: String,
+        /// The nearest field, or all of them.
+        advice: String,
+    },
     /// The field has no such operator.
     #[error("Invalid match operator {operator:?} for selector {selector:?}")]
     Operator {

@@ -74,7 +74,7 @@ impl Parser<'_> {
         &self.text[self.at..]
     }
     fn error(&self, expected: &'static str) -> FilterError {
-        FilterError::Syntax { column: self.at + 1, expected }
+        FilterError::Syntax { column: self.at + 1, expected, remedy: remedy(self.rest()) }
     }
     /// Skips blanks; whether there were any.
     fn blanks(&mut self) -> bool {
@@ -124,10 +124,10 @@ impl Parser<'_> {
     }
 
     fn not(&mut self) -> Result<Expression, FilterError> {
-        self.depth += 1;
         if self.depth > NESTING_MAX {
             return Err(FilterError::TooDeep);
         }
+        self.depth += 1;
         let start = self.at;
         let negation = self.attempt(|p| (p.eat("not") && p.blanks()).then_some(()));
         let parsed = if negation.is_some() {
@@ -279,6 +279,26 @@ impl Parser<'_> {
         let text = if quote == '`' { raw.to_owned() } else { unescape(raw)? };
         self.at += n + 2;
         Some(text)
+    }
+}
+
+/// Advice for the syntax of other languages, at the start of the text that could not be parsed.
+fn remedy(rest: &str) -> &'static str {
+    // The parser backtracks, so it may build an error for every term.
+    const LOOKAHEAD: usize = 80;
+    let unquoted: String = rest.chars().take(LOOKAHEAD).take_while(|c| !matches!(c, '"' | '`')).collect();
+    let value = unquoted.split_once('=').map_or("", |(_, value)| value).trim_start_matches(['=', ' ']);
+    if ["&&", "||", "AND ", "OR ", "NOT ", "!"].iter().any(|word| unquoted.starts_with(word)) {
+        "; the logical operators are and, or and not, in lower case"
+    } else if unquoted.replace("==", "").replace("!=", "").contains(['=', '<', '>']) {
+        "; compare with ==, !=, in, contains, matches or is empty"
+    } else if unquoted.contains('\'')
+        || unquoted.starts_with(['-', '.', '/', ':'])
+        || value.starts_with(|c: char| c.is_ascii_digit())
+    {
+        "; put the value in double quotes"
+    } else {
+        ""
     }
 }
 

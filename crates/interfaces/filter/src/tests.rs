@@ -279,6 +279,11 @@ fn proxies_and_members() {
 
 #[test]
 fn bounds_are_errors() {
+    for (open, close) in [("(", ")"), ("not ", "")] {
+        let nested = |n| Filter::<Node>::compile(&format!("{}Node == x{}", open.repeat(n), close.repeat(n)));
+        assert!(nested(NESTING_MAX).is_ok());
+        assert_eq!(nested(NESTING_MAX + 1).unwrap_err(), FilterError::TooDeep);
+    }
     let deep = format!("{}Node == x{}", "(".repeat(70_000), ")".repeat(70_000));
     assert_eq!(Filter::<Node>::compile(&deep).unwrap_err(), FilterError::TooLong);
     let deep = format!("{}Node == x{}", "(".repeat(100), ")".repeat(100));
@@ -302,7 +307,19 @@ fn bounds_are_errors() {
 #[test]
 fn errors_say_what_is_wrong() {
     let text = |e: &str| Filter::<Node>::compile(e).unwrap_err().to_string();
-    assert_eq!(text("Nope.x == 1"), "Selector \"Nope.x\" is not valid");
+    assert_eq!(text("Node.x == 1"), "Selector \"Node.x\" is not valid");
+    for (expression, help) in [
+        ("Nope.x == 1", "Selector \"Nope.x\" is not valid; did you mean \"Node\" for \"Nope\"?"),
+        ("Hostname == a", "Node, "),
+        ("Node = a", "compare with =="),
+        ("Node == a && Node == b", "and, or and not"),
+        ("Node == a OR Node == b", "in lower case"),
+        ("Node == 'a'", "double quotes"),
+        ("Node == web-1", "double quotes"),
+        ("Address == 10.0.0.1", "double quotes"),
+    ] {
+        assert!(text(expression).contains(help), "{}", text(expression));
+    }
     assert_eq!(text("Meta == 1"), "Invalid match operator \"==\" for selector \"Meta\"");
     assert_eq!(text("Node == a b"), "1:11: expected \"and\", \"or\" or the end of the expression");
 }

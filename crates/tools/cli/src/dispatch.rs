@@ -9,6 +9,7 @@ use crate::{
     },
     flags::{FlagError, Parsed},
     io::Io,
+    mistakes,
 };
 use std::path::Path;
 
@@ -44,8 +45,15 @@ pub(crate) fn run(args: Vec<String>, env: &Env, io: &mut Io<'_>, local: &dyn Loc
         return UNKNOWN;
     }
     let Some((entry, used)) = table::find(words) else {
-        io.warn(format!("{program}: there is no command {:?}.\n", words[0]));
-        io.warn(top_help(&program));
+        if before.last().is_some_and(|flag| !flag.contains('=')) && words.len() > 1 {
+            // The word is probably the flag's value, which may be a token.
+            io.warn(format!(
+                "{program}: flags must come after the name of the command.\n\n{}",
+                top_help(&program)
+            ));
+        } else {
+            io.warn(unknown_command(&program, "", &words[0], &top_help(&program)));
+        }
         return UNKNOWN;
     };
     let help = entry.help(&program);
@@ -54,9 +62,10 @@ pub(crate) fn run(args: Vec<String>, env: &Env, io: &mut Io<'_>, local: &dyn Loc
         return 0;
     }
     if !before.is_empty() {
+        let names: Vec<&str> = before.iter().filter_map(|flag| flag.split('=').next()).collect();
         io.warn(format!(
             "Invalid flags before the subcommand: {}. Flags of a command stand after its name.\n\n{help}",
-            before.join(" ")
+            names.join(" ")
         ));
         return 1;
     }
@@ -69,6 +78,18 @@ pub(crate) fn run(args: Vec<String>, env: &Env, io: &mut Io<'_>, local: &dyn Loc
         return local.agent(rest.to_vec());
     }
     run_entry(entry.path(), rest, &program, env, io, local)
+}
+
+/// The suggestion comes last, where a long list of commands does not push it off the screen.
+fn unknown_command(program: &str, group: &str, word: &str, help: &str) -> String {
+    let written = format!("{group} {word}");
+    let suggestion =
+        mistakes::command(group, word).map(|meant| format!("\n\nDid you mean `{program} {meant}`?"));
+    format!(
+        "{program}: there is no command {:?}.\n\n{help}{}",
+        written.trim_start(),
+        suggestion.unwrap_or_default()
+    )
 }
 
 fn run_entry(
@@ -90,7 +111,13 @@ fn run_entry(
             0
         }
         Entry::Group { .. } => {
-            io.warn(help);
+            io.warn(match args.first() {
+                None => help,
+                Some(word) if word.starts_with('-') => {
+                    format!("{help}\n\nFlags must come after the name of the subcommand.")
+                }
+                Some(word) => unknown_command(program, path, word, &help),
+            });
             1
         }
         Entry::Later { path, .. } => {
@@ -120,14 +147,28 @@ fn run_command(
             io.say(help);
             return 0;
         }
+        Err(FlagError::Unknown(name)) => {
+            let usage = || help.lines().next().unwrap_or_default().to_owned();
+            let suggestion = mistakes::flag(&command.all_flags(), &name).unwrap_or_else(usage);
+            io.warn(format!("flag provided but not defined: -{name}\n\n{help}\n"));
+            io.warn(format!("`{}` has no flag -{name}. {suggestion}", command.path));
+            return 1;
+        }
         Err(FlagError::Bad(text)) => {
             io.warn(format!("{text}\n\n{help}"));
             return 1;
         }
     };
+    let misread = mistakes::misread_flag(command, args, &flags.args);
+    let ignored = mistakes::ignored_arguments(command, &flags.args);
     let mut session = Context { flags, env, io, help, program, local };
     match (command.run)(&mut session) {
-        Ok(()) => 0,
+        Ok(()) => {
+            if let Some(warning) = misread.or(ignored) {
+                io.warn(format!("Warning: {warning}"));
+            }
+            0
+        }
         Err(Failure { message, hint, help: with_help, code }) => {
             if let Some(text) = message {
                 io.warn(text);
@@ -135,7 +176,7 @@ fn run_command(
             if with_help {
                 io.warn(format!("\n{help}"));
             }
-            if let Some(hint) = hint {
+            for hint in [hint, misread].into_iter().flatten() {
                 io.warn(format!("\n{hint}"));
             }
             code

@@ -56,7 +56,9 @@ pub(crate) struct Parsed {
 pub(crate) enum FlagError {
     /// `-h`, `-help`.
     Help,
-    /// A mistake, in words.
+    /// The command has no flag of this name.
+    Unknown(String),
+    /// Another mistake, in words.
     Bad(String),
 }
 
@@ -98,7 +100,7 @@ impl Parsed {
             let Some(flag) = flags.iter().find(|f| f.name == name) else {
                 return Err(match name {
                     "h" | "help" => FlagError::Help,
-                    _ => FlagError::Bad(format!("flag provided but not defined: -{name}")),
+                    _ => FlagError::Unknown(name.to_owned()),
                 });
             };
             let value = match (flag.kind, given) {
@@ -122,13 +124,15 @@ impl Parsed {
         };
         match flag.kind {
             Kind::Bool => {
-                parse_bool(value).ok_or_else(|| invalid("parse error"))?;
+                parse_bool(value).ok_or_else(|| invalid("parse error; write true or false"))?;
             }
             Kind::Int => {
-                value.parse::<i64>().map_err(|_why| invalid("parse error"))?;
+                value.parse::<i64>().map_err(|_why| invalid("parse error; write a whole number"))?;
             }
             Kind::Uint => {
-                value.parse::<u64>().map_err(|_why| invalid("parse error"))?;
+                value
+                    .parse::<u64>()
+                    .map_err(|_why| invalid("parse error; write a whole number, 0 or more"))?;
             }
             Kind::Map if !value.contains('=') => {
                 return Err(invalid(&format!("Missing \"=\" value in argument: {value}")));
@@ -203,15 +207,15 @@ mod tests {
     #[test]
     fn mistakes_are_worded_as_in_go() {
         for (line, text) in [
-            ("-nope", "flag provided but not defined: -nope"),
             ("-status", "flag needs an argument: -status"),
-            ("-wan=maybe", "invalid boolean value \"maybe\" for -wan: parse error"),
-            ("-port x", "invalid value \"x\" for flag -port: parse error"),
+            ("-wan=maybe", "invalid boolean value \"maybe\" for -wan: parse error; write true or false"),
+            ("-port x", "invalid value \"x\" for flag -port: parse error; write a whole number"),
             ("-meta kv", "invalid value \"kv\" for flag -meta: Missing \"=\" value in argument: kv"),
             ("---x", "bad flag syntax: ---x"),
         ] {
             assert_eq!(parse(line).unwrap_err(), FlagError::Bad(text.to_owned()));
         }
+        assert_eq!(parse("-nope").unwrap_err(), FlagError::Unknown("nope".to_owned()));
         assert_eq!(parse("--help").unwrap_err(), FlagError::Help);
     }
 }

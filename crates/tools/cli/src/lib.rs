@@ -16,6 +16,7 @@ mod dispatch;
 mod flags;
 mod io;
 mod local;
+mod mistakes;
 mod product;
 mod table;
 #[cfg(test)]

@@ -6,6 +6,7 @@ mod completion;
 mod connection;
 mod dispatch;
 mod import;
+mod mistakes;
 
 use crate::{Env, Streams};
 use std::{
@@ -119,6 +120,11 @@ struct Fake {
 impl Fake {
     /// `routes`: request line without version, status, body.
     fn start(routes: &[(&str, u16, &str)]) -> Self {
+        Self::with_headers("", routes)
+    }
+
+    /// Adds `headers`, each with its line end, to every response.
+    fn with_headers(headers: &'static str, routes: &[(&str, u16, &str)]) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let addr = listener.local_addr().unwrap();
         let routes: Vec<_> = routes.iter().map(|(r, s, b)| ((*r).to_owned(), *s, (*b).to_owned())).collect();
@@ -147,7 +153,8 @@ impl Fake {
                     .find(|(r, ..)| *r == request)
                     .map_or((404, String::new()), |(_, s, b)| (*s, b.clone()));
                 log.lock().unwrap().push(format!("{head}\n{}", String::from_utf8_lossy(&body)));
-                let head = format!("HTTP/1.1 {status} X\r\nContent-Length: {}\r\n\r\n", answer.len());
+                let head =
+                    format!("HTTP/1.1 {status} X\r\n{headers}Content-Length: {}\r\n\r\n", answer.len());
                 // A client that hung up is the client's matter.
                 let _ = stream.get_mut().write_all(format!("{head}{answer}").as_bytes());
             }

@@ -41,3 +41,19 @@ pub(crate) fn text_argument(arg: &str, io: &mut Io<'_>) -> Result<String, String
     };
     as_text(shown, &bytes).map_err(|e| e.to_string())
 }
+
+/// The valid values, after the one that is nearest to `written`.
+pub(crate) fn choices(written: &str, valid: &[&str]) -> String {
+    let nearest =
+        syntax::nearest(written, valid.iter().copied()).map(|word| format!("Did you mean {word:?}? "));
+    format!("{}Valid values: {}.", nearest.unwrap_or_default(), valid.join(", "))
+}
+
+/// A hint for an argument that could not be parsed as content, if it looks like the name of a file.
+pub(crate) fn missing_at_sign(arg: &str) -> Option<String> {
+    let path = std::path::Path::new(arg);
+    let is_name =
+        path.is_file() || path.extension().is_some_and(|suffix| suffix == "hcl" || suffix == "json");
+    (is_name && !arg.starts_with('@') && !arg.contains(['{', '=']))
+        .then(|| format!("To read a file, put @ before its name: @{arg}"))
+}

@@ -104,6 +104,7 @@ fn nodes(session: &mut Context<'_, '_>) -> Outcome {
         found.unwrap_or_default().into_iter().filter(|n| seen.insert(n.node.clone())).collect();
     if found.is_empty() {
         session.io.warn("No nodes match the given query - try expanding your search.");
+        session.warn_if_filtered(&client);
         return Ok(());
     }
     let detailed = session.flags.bool("detailed");
@@ -139,6 +140,7 @@ fn services(session: &mut Context<'_, '_>) -> Outcome {
     .map_err(Failure::request("Error listing services"))?;
     if found.is_empty() {
         session.io.warn("No services match the given query - try expanding your search.");
+        session.warn_if_filtered(&client);
         return Ok(());
     }
     if !session.flags.bool("tags") {

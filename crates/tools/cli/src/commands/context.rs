@@ -39,6 +39,19 @@ impl Failure {
     pub(crate) fn with_help(message: impl Into<String>) -> Self {
         Self { help: true, ..Self::new(message) }
     }
+    /// Adds a hint, unless there is one already.
+    pub(crate) fn advise(self, hint: impl Into<String>) -> Self {
+        Self { hint: self.hint.or_else(|| Some(hint.into())), ..self }
+    }
+    /// A `-format` other than `pretty` and `json`.
+    pub(crate) fn unknown_format(format: &str) -> Self {
+        Self::new(format!("Unknown format: {format}"))
+            .advise(crate::text::choices(format, &["pretty", "json"]))
+    }
+    /// A flag whose value is not a duration.
+    pub(crate) fn duration(flag: &str, value: &str, error: &api::duration::DurationError) -> Self {
+        Self::new(format!("invalid value {value:?} for flag -{flag}: {}", error.explain()))
+    }
     /// Only an exit code.
     pub(crate) fn silent(code: i32) -> Self {
         Self { message: None, hint: None, help: false, code }
@@ -86,11 +99,19 @@ impl Context<'_, '_> {
         outcome
     }
 
+    /// Says so if ACLs may be the reason for missing results.
+    pub(crate) fn warn_if_filtered(&mut self, client: &blocking::Client) {
+        if let Some(hint) = client.acl_hint() {
+            self.io.warn(hint);
+        }
+    }
+
     /// Refuses surplus arguments.
     pub(crate) fn at_most(&self, expected: usize) -> Outcome {
         match self.flags.args.len() {
             n if n > expected => {
-                Err(Failure::new(format!("Too many arguments (expected {expected}, got {n})")))
+                let usage = self.help.lines().next().unwrap_or_default();
+                Err(Failure::new(format!("Too many arguments (expected {expected}, got {n})")).advise(usage))
             }
             _ => Ok(()),
         }

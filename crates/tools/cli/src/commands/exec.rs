@@ -78,8 +78,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
 fn wanted(session: &mut Context<'_, '_>) -> Result<Wanted, Failure> {
     let time = |session: &Context<'_, '_>, name: &str, usual: Duration| match session.flags.given(name) {
         None => Ok(usual),
-        Some(text) => ::api::duration::parse(text)
-            .map_err(|e| Failure::with_help(format!("invalid value {text:?} for flag -{name}: {e}"))),
+        Some(text) => ::api::duration::parse(text).map_err(|e| Failure::duration(name, text, &e)),
     };
     let wait = time(session, "wait", Duration::from_secs(2))?;
     let wait_repl = time(session, "wait-repl", Duration::from_millis(200))?;

@@ -267,6 +267,14 @@ fn create(session: &mut Context<'_, '_>) -> Outcome {
             Err(e) if refused(&e) && find(&client, &source, &destination).map_err(failed())?.is_none() => {
                 exact().map_err(failed())?;
             }
+            Err(e @ ClientError::Status { status: 500, .. })
+                if matches!(find(&client, &source, &destination), Ok(Some(_))) =>
+            {
+                let hint = format!(
+                    "An intention from {source} to {destination} already exists. To change it, add -replace."
+                );
+                return Err(failed()(e).advise(hint));
+            }
             other => drop(other.map_err(failed())?),
         }
         session.io.say(format!("Created: {}", shown(&one)));
@@ -347,7 +355,8 @@ fn list(session: &mut Context<'_, '_>) -> Outcome {
         .and_then(|a| a.json())
         .map_err(Failure::request("Failed to retrieve the intentions list"))?;
     if all.is_empty() {
-        return Err(Failure { code: 2, ..Failure::new("There are no intentions.") });
+        let hint = client.acl_hint().map(str::to_owned);
+        return Err(Failure { code: 2, hint, ..Failure::new("There are no intentions.") });
     }
     let mut rows = vec![row(["ID", "Source", "Action", "Destination", "Precedence"])];
     rows.extend(all.iter().map(|one| {

@@ -32,7 +32,10 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         }
     }
     if joined == 0 {
-        return Err(Failure { hint, ..Failure::new("Failed to join any nodes.") });
+        let failure = Failure { hint, ..Failure::new("Failed to join any nodes.") };
+        return Err(failure.advise(
+            "Give HOST or HOST:PORT, without a scheme. The port is that of gossip: by default 8301, or 8302 with -wan.",
+        ));
     }
     session.io.say(format!("Successfully joined cluster by contacting {joined} nodes."));
     Ok(())

@@ -4,6 +4,7 @@ use super::{Command, Common, Context, Failure, Outcome};
 use crate::{
     flags::{Flag, Kind},
     table::{columns, row},
+    text::choices,
 };
 use api_client::blocking::Params;
 use serde::Deserialize;
@@ -26,6 +27,9 @@ pub(super) static COMMAND: Command = Command {
     run,
 };
 
+/// By their number in the API.
+const STATUSES: [&str; 5] = ["none", "alive", "leaving", "left", "failed"];
+
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Member {
@@ -44,13 +48,7 @@ impl Member {
         self.tag("role") == "consul"
     }
     fn status(&self) -> &'static str {
-        match self.status {
-            1 => "alive",
-            2 => "leaving",
-            3 => "left",
-            4 => "failed",
-            _ => "none",
-        }
+        STATUSES.get(usize::from(self.status)).unwrap_or(&STATUSES[0])
     }
     fn address(&self) -> String {
         if self.addr.contains(':') {
@@ -83,6 +81,14 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     let mut found: Vec<Member> = found.unwrap_or_default();
     found.retain(|m| status.is_match(m.status()));
     if found.is_empty() {
+        if STATUSES.iter().any(|name| status.is_match(name)) {
+            session.warn_if_filtered(&client);
+        } else {
+            session.io.warn(format!(
+                "-status matches no status. {}",
+                choices(session.flags.text("status"), &STATUSES)
+            ));
+        }
         return Err(Failure::silent(2));
     }
     found.sort_by_cached_key(|m| (!m.is_server(), m.tag("segment").to_owned(), m.name.clone()));

@@ -248,7 +248,13 @@ fn fetch(session: &mut Context<'_, '_>) -> Result<(Answer, bool), Failure> {
     let answer = client
         .find(Path::of("/v1/peering/", &name), client.scoped(Params::new()))
         .map_err(Failure::request("Error reading peering"))?;
-    Ok((answer.ok_or_else(|| Failure::new(format!("No peering with name {name} found.")))?, as_json))
+    Ok((
+        answer.ok_or_else(|| {
+            Failure::new(format!("No peering with name {name} found."))
+                .advise("`peering list` shows those that exist.")
+        })?,
+        as_json,
+    ))
 }
 
 fn describe(p: &Peering) -> String {

@@ -27,7 +27,7 @@ impl Entry {
     }
 
     /// The last word of the path.
-    pub(super) fn name(&self) -> &'static str {
+    pub(crate) fn name(&self) -> &'static str {
         self.path().rsplit(' ').next().unwrap_or_default()
     }
 
@@ -62,7 +62,7 @@ impl Entry {
 }
 
 /// The entries directly below a group, sorted by name. The top level is `""`.
-pub(super) fn children(group: &str) -> Vec<&'static Entry> {
+pub(crate) fn children(group: &str) -> Vec<&'static Entry> {
     let parent = |entry: &Entry| entry.path().rsplit_once(' ').map_or("", |(parent, _)| parent);
     let mut entries: Vec<_> = ALL.iter().filter(|entry| parent(entry) == group).collect();
     entries.sort_by_key(|entry| entry.path());

@@ -113,7 +113,10 @@ fn create_cert(session: &mut Context<'_, '_>) -> Outcome {
     let domain = flags.given("domain").unwrap_or("consul");
     let datacenter = flags.given("dc").unwrap_or("dc1");
     let (ca, ca_key) = (ca.replace(DOMAIN, domain), ca_key.replace(DOMAIN, domain));
-    let ca_pem = read(&ca).map_err(|e| Failure::new(format!("Error reading CA: {e}")))?;
+    let ca_pem = read(&ca).map_err(|e| {
+        Failure::new(format!("Error reading CA: {e}"))
+            .advise("Create a CA with `tls ca create`, or name its files with -ca and -key.")
+    })?;
     let ca_key_pem = read(&ca_key).map_err(|e| Failure::new(format!("Error reading CA key: {e}")))?;
     let (cert_file, key_file) = free_names(&format!("{datacenter}-{}-{domain}", role.label()));
     let wanted = AgentCert {

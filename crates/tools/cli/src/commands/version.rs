@@ -55,6 +55,6 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
             ));
             Ok(())
         }
-        other => Err(Failure::new(format!("Unknown format: {other}"))),
+        other => Err(Failure::unknown_format(other)),
     }
 }

@@ -4,6 +4,7 @@ use super::{Command, Common, Context, Failure, Outcome};
 use crate::{
     child::{Running, Signals, Stdin},
     flags::{Flag, Kind},
+    text::choices,
 };
 use ::watch::{Progress, Step};
 use api_client::{Answer, Client, ClientError, parse_bool};
@@ -42,6 +43,9 @@ pub(super) static COMMAND: Command = Command {
     run,
 };
 
+const TYPES: [&str; 7] = ["key", "keyprefix", "services", "nodes", "service", "checks", "event"];
+const STATES: [&str; 4] = ["any", "passing", "warning", "critical"];
+
 /// Longest a blocked request may take: the agent's own wait is at most eleven minutes.
 const ANSWER_LIMIT: Duration = Duration::from_secs(15 * 60);
 
@@ -53,6 +57,13 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     }
     if kind.starts_with("connect_") || kind == "agent_service" {
         return Err(Failure::new(format!("Type {kind} is not supported in the CLI tool")));
+    }
+    if !TYPES.contains(&kind.as_str()) {
+        return Err(Failure::new(format!("Unsupported watch type: {kind}")).advise(choices(&kind, &TYPES)));
+    }
+    let state = flags.text("state");
+    if !state.is_empty() && !STATES.contains(&state) {
+        session.io.warn(format!("Warning: {state:?} is not a state of checks. {}", choices(state, &STATES)));
     }
     let mut params = Map::from_iter([("type".to_owned(), Value::from(kind))]);
     let mut put = |name: &str, value: Value| params.insert(name.to_owned(), value);
@@ -68,12 +79,10 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         put("stale", Value::from(true));
     }
     if let Some(text) = flags.given("passingonly").filter(|t| !t.is_empty()) {
-        let wrong = || {
-            format!("Failed to parse passingonly flag: strconv.ParseBool: parsing {text:?}: invalid syntax")
-        };
+        let wrong = || format!("Failed to parse passingonly flag: write true or false, not {text:?}");
         put("passingonly", Value::from(parse_bool(text).ok_or_else(|| Failure::new(wrong()))?));
     }
-    let plan = config::watch::plan(params).map_err(Failure::new)?;
+    let plan = config::watch::plan(params).map_err(Failure::with_help)?;
     session.with_link(async |session, link| {
         // An agent that does not answer at all is an error; later it is waited for.
         ask(link, Method::GET, "/v1/status/leader", &[])

@@ -82,7 +82,10 @@ fn ids_may_be_cut_short_while_they_are_unique() {
     );
     let ran = fake.run(&["acl", "token", "delete", "-accessor-id", "1112"]);
     assert_eq!(ran.out, format!("Token \"{OTHER}\" deleted successfully\n"));
-    for (id, why) in [("111", "Partial token ID is not unique"), ("9", "No such token ID with prefix: 9")] {
+    for (id, why) in [
+        ("111", "Partial token ID is not unique"),
+        ("9", "No such token ID with prefix: 9\n\n`acl token list` shows those that exist."),
+    ] {
         let ran = fake.run(&["acl", "token", "delete", "-accessor-id", id]);
         assert_eq!((ran.code, ran.err), (1, format!("Error determining token ID: {why}\n")));
     }

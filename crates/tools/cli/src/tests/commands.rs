@@ -165,7 +165,7 @@ fn info_and_monitor() {
     assert!(ran.out.starts_with("a line\n\nRemote side ended the monitor!"), "{}", ran.out);
     assert_eq!(
         fake.run(&["monitor", "-log-level", "bogus"]).err,
-        "Error starting monitor: Unexpected response code: 400 (Unknown log level: bogus)\n"
+        "Error starting monitor: Unexpected response code: 400 (Unknown log level: bogus)\n\nThe levels are trace, debug, info, warn and error.\n"
     );
 }
 

@@ -1,7 +1,7 @@
 //! `acl set-agent-token`.
 
 use super::{Command, Common, Context, Failure, Outcome};
-use crate::text::text_argument;
+use crate::text::{choices, text_argument};
 use api_client::{Path, blocking::Params};
 
 pub(in crate::commands) static COMMAND: Command = Command {
@@ -41,7 +41,8 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         [kind, given, ..] => (kind.clone(), given.clone()),
     };
     let Some((_, slot)) = TYPES.iter().find(|(name, _)| *name == kind) else {
-        return Err(Failure::with_help(format!("Unknown token type: {kind}")));
+        let hint = choices(&kind, &TYPES.map(|(name, _)| name));
+        return Err(Failure::with_help(format!("Unknown token type: {kind}")).advise(hint));
     };
     let token = text_argument(&given, session.io)
         .map_err(|e| Failure::new(format!("Error reading the token: {e}")))?;

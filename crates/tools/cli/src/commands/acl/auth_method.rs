@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     flags::{Flag, Kind},
-    text::text_argument,
+    text::{missing_at_sign, text_argument},
 };
 use api_client::blocking::Client;
 use serde::Deserialize;
@@ -152,7 +152,8 @@ fn apply_flags(context: &mut Context<'_, '_>, method: &mut Fields) -> Outcome {
     if !config.is_empty() {
         let wrong = |why: String| Failure::new(format!("Error loading configuration file: {why}"));
         let text = text_argument(&config, context.io).map_err(wrong)?;
-        let config: Fields = serde_json::from_str(&text).map_err(|e| wrong(e.to_string()))?;
+        let config: Fields = serde_json::from_str(&text)
+            .map_err(|e| Failure { hint: missing_at_sign(&config), ..wrong(e.to_string()) })?;
         method.insert("Config".to_owned(), Value::Object(config));
     }
     for (flag, setting) in KUBERNETES {

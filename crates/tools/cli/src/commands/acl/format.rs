@@ -31,7 +31,7 @@ impl Format {
                 Ok(Self::Pretty { meta })
             }
             "json" => Ok(Self::Json),
-            other => Err(Failure::new(format!("Unknown format: {other}"))),
+            other => Err(Failure::unknown_format(other)),
         }
     }
 

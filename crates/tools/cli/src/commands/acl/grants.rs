@@ -104,14 +104,16 @@ fn service_identity(given: &str) -> Result<Value, Failure> {
         [name, datacenters] => {
             Ok(json!({ "ServiceName": name, "Datacenters": datacenters.split(',').collect::<Vec<_>>() }))
         }
-        _ => Err(Failure::new(format!("Malformed -service-identity argument: {given:?}"))),
+        _ => Err(Failure::new(format!("Malformed -service-identity argument: {given:?}"))
+            .advise("Write SERVICE or SERVICE:DC1,DC2.")),
     }
 }
 
 fn node_identity(given: &str) -> Result<Value, Failure> {
     match given.split(':').collect::<Vec<_>>()[..] {
         [name, datacenter] => Ok(json!({ "NodeName": name, "Datacenter": datacenter })),
-        _ => Err(Failure::new(format!("Malformed -node-identity argument: {given:?}"))),
+        _ => Err(Failure::new(format!("Malformed -node-identity argument: {given:?}"))
+            .advise("Write NODE:DATACENTER, such as web-1:dc1.")),
     }
 }
 

@@ -14,6 +14,7 @@ mod grants;
 mod object;
 pub(super) mod policy;
 pub(super) mod role;
+mod rule_messages;
 pub(super) mod templated_policy;
 mod templates;
 pub(super) mod token;

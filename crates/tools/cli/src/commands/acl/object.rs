@@ -5,6 +5,7 @@
 use super::{
     Context, Failure, Outcome,
     format::{Format, capitalize},
+    rule_messages,
 };
 use crate::flags::{Flag, Kind, Parsed};
 use api_client::{
@@ -53,6 +54,11 @@ pub(super) trait Object: DeserializeOwned {
         Failure::request(action)(error)
     }
 
+    /// The hint for an unknown ID or name.
+    fn list_hint() -> String {
+        format!("`acl {} list` shows those that exist.", Self::NOUN.replace(' ', "-"))
+    }
+
     /// Endpoint of one object.
     fn path(key: &str) -> Path {
         Path::of(&format!("{}/", Self::PATH), key)
@@ -69,7 +75,8 @@ pub(super) trait Object: DeserializeOwned {
         let ids = all.iter().flatten().filter_map(|object| object.get(Self::ID_FIELD)?.as_str());
         match ids.filter(|id| id.to_ascii_lowercase().starts_with(&lowercase)).collect::<Vec<_>>()[..] {
             [id] => Ok(id.to_owned()),
-            [] => Err(Failure::new(format!("{action}: No such {noun} ID with prefix: {prefix}"))),
+            [] => Err(Failure::new(format!("{action}: No such {noun} ID with prefix: {prefix}"))
+                .advise(Self::list_hint())),
             _ => Err(Failure::new(format!("{action}: Partial {noun} ID is not unique"))),
         }
     }
@@ -94,7 +101,8 @@ pub(super) trait Object: DeserializeOwned {
         let action = format!("Error determining {} ID", Self::NOUN);
         let missing = format!("{action}: {unknown} {name}");
         let path = Path::of(&format!("{}/name/", Self::PATH), &name);
-        let fields = find(&client, path, action, &missing)?.fields()?;
+        let fields =
+            find(&client, path, action, &missing).map_err(|e| e.advise(Self::list_hint()))?.fields()?;
         let id = fields.get("ID").and_then(Value::as_str).ok_or_else(|| Failure::new(missing))?;
         Ok((client, id.to_owned()))
     }
@@ -162,9 +170,14 @@ fn put(
     fields: Fields,
     action: String,
 ) -> Result<Answer, Failure> {
-    let body = Value::Object(fields).to_string();
-    let answer = client.put(path, client.scoped(Params::new()), body).map_err(Failure::request(action))?;
-    answer.warnings.iter().for_each(|warning| context.io.warn(format!("Warning: {warning}")));
+    let body = Value::Object(fields);
+    let argument = context.flags.text("rules");
+    let failed =
+        |error| rule_messages::failure(&action, error, argument, body["Rules"].as_str().unwrap_or_default());
+    let answer = client.put(path, client.scoped(Params::new()), body.to_string()).map_err(failed)?;
+    for header in &answer.warnings {
+        context.io.warn(rule_messages::warnings(header, argument));
+    }
     Ok(answer)
 }
 

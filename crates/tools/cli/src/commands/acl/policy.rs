@@ -78,7 +78,8 @@ impl Object for Policy {
             prefix => Self::full_id(&client, prefix).map(|id| (Self::path(&id), id))?,
         };
         let missing = format!("Error policy not found: {key}");
-        let found = object::find(&client, path, format!("Error reading policy {key:?}"), &missing)?;
+        let found = object::find(&client, path, format!("Error reading policy {key:?}"), &missing)
+            .map_err(|e| e.advise(Self::list_hint()))?;
         format.show(context, &found.answer, Self::pretty)
     }
 
@@ -129,5 +130,10 @@ fn describe(policy: &Policy, meta: bool, in_list: bool) -> String {
 /// The text of `-rules`, if given.
 fn rules(context: &mut Context<'_, '_>) -> Result<Option<String>, Failure> {
     let Some(given) = context.flags.given("rules").map(str::to_owned) else { return Ok(None) };
-    text_argument(&given, context.io).map(Some).map_err(|e| Failure::new(format!("Error loading rules: {e}")))
+    let rules =
+        text_argument(&given, context.io).map_err(|e| Failure::new(format!("Error loading rules: {e}")))?;
+    if rules.trim().is_empty() {
+        context.io.warn("Warning: the rules are empty, so the policy grants and denies nothing.");
+    }
+    Ok(Some(rules))
 }

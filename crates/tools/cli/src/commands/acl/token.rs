@@ -230,9 +230,7 @@ pub(super) fn duration(flags: &Parsed, name: &str) -> Result<Option<Value>, Fail
     let Some(text) = flags.given(name).filter(|t| !t.is_empty()) else { return Ok(None) };
     match ::api::duration::parse_ns(text) {
         Ok(_) => Ok(Some(Value::from(text))),
-        Err(e) => Err(Failure::with_help(format!(
-            "invalid value {text:?} for flag -{name}: {e}; write a duration such as 30m or 24h"
-        ))),
+        Err(e) => Err(Failure::duration(name, text, &e)),
     }
 }
 

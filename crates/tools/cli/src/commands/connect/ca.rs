@@ -69,8 +69,10 @@ fn set(session: &mut Context<'_, '_>) -> Outcome {
         return Err(Failure::new("The -config-file flag is required"));
     }
     let text = text_file(&file).map_err(|e| Failure::new(format!("Error reading config file: {e}")))?;
-    let mut config: Map<String, Value> =
-        serde_json::from_str(&text).map_err(|e| Failure::new(format!("Error parsing config file: {e}")))?;
+    let mut config: Map<String, Value> = serde_json::from_str(&text).map_err(|e| {
+        Failure::new(format!("Error parsing config file: {file}: {e}"))
+            .advise("The file must be JSON, as `connect ca get-config` prints it.")
+    })?;
     if session.flags.bool("force-without-cross-signing") {
         config.retain(|key, _| !key.replace('_', "").eq_ignore_ascii_case("ForceWithoutCrossSigning"));
         config.insert("ForceWithoutCrossSigning".into(), Value::Bool(true));

@@ -220,7 +220,5 @@ fn timeout(session: &Context<'_, '_>, flag: &str) -> Result<Option<Duration>, St
 
 fn duration(session: &Context<'_, '_>, flag: &str) -> Result<Option<Duration>, String> {
     let Some(text) = session.flags.given(flag) else { return Ok(None) };
-    ::api::duration::parse(text)
-        .map(Some)
-        .map_err(|e| format!("-{flag} {text:?}: {e}; write a duration such as 10s or 1m"))
+    ::api::duration::parse(text).map(Some).map_err(|e| format!("-{flag} {text:?}: {}", e.explain()))
 }

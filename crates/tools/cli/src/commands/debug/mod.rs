@@ -68,7 +68,7 @@ fn wanted(session: &Context<'_, '_>) -> Result<Wanted, String> {
     let flags = &session.flags;
     let time = |name: &str, usual: u64| match flags.given(name) {
         None => Ok(Duration::from_secs(usual)),
-        Some(text) => ::api::duration::parse(text).map_err(|e| format!("-{name} {text:?}: {e}")),
+        Some(text) => ::api::duration::parse(text).map_err(|e| format!("-{name} {text:?}: {}", e.explain())),
     };
     let (interval, duration) = (time("interval", 30)?, time("duration", 300)?);
     if duration < Duration::from_secs(10) {
@@ -88,7 +88,7 @@ fn wanted(session: &Context<'_, '_>) -> Result<Wanted, String> {
     for target in flags.list("capture").iter().flat_map(|t| t.split(',')) {
         let target = if target == "cluster" { "members" } else { target };
         if !TARGETS.contains(&target) {
-            return Err(format!("target not found: {target}"));
+            return Err(format!("target not found: {target}. {}", crate::text::choices(target, &TARGETS)));
         }
         if !targets.iter().any(|t| t == target) {
             targets.push(target.to_owned());

@@ -61,5 +61,8 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     } else {
         format!("Success! Deleted key: {key}")
     });
+    if !recurse && key.ends_with('/') {
+        session.io.warn("Warning: any keys under this prefix remain. To delete them too, add -recurse.");
+    }
     Ok(())
 }

@@ -41,5 +41,6 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     let text = crate::text::json_with_tabs(&entries)
         .map_err(|e| Failure::new(format!("Error exporting KV data: {e}")))?;
     session.io.say(text);
+    session.warn_if_filtered(&client);
     Ok(())
 }

@@ -72,6 +72,9 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         let query =
             Params::new().flag("keys", true).with_some("separator", if recurse { "" } else { &separator });
         let found: Vec<String> = fetch(&client, &key, query)?.unwrap_or_default();
+        if found.is_empty() {
+            session.warn_if_filtered(&client);
+        }
         for name in found {
             session.io.say(name);
         }
@@ -80,7 +83,10 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     let pairs: Option<Vec<Pair>> = fetch(&client, &key, Params::new().flag("recurse", recurse))?;
     if !recurse {
         let Some(pair) = pairs.as_ref().and_then(|p| p.first()) else {
-            return Err(Failure::new(format!("Error! No key exists at: {key}")));
+            let hint = key
+                .ends_with('/')
+                .then(|| "To read the keys under a prefix, add -recurse or -keys.".to_owned());
+            return Err(Failure { hint, ..Failure::new(format!("Error! No key exists at: {key}")) });
         };
         if detailed {
             show_detailed(session, pair, base64, true);
@@ -90,7 +96,11 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         }
         return Ok(());
     }
-    for (i, pair) in pairs.unwrap_or_default().iter().enumerate() {
+    let pairs = pairs.unwrap_or_default();
+    if pairs.is_empty() {
+        session.warn_if_filtered(&client);
+    }
+    for (i, pair) in pairs.iter().enumerate() {
         if detailed {
             if i > 0 {
                 session.io.say("");

@@ -4,7 +4,7 @@ use super::export::Entry;
 use crate::{
     commands::{Command, Common, Context, Failure, Outcome},
     flags::{Flag, Kind},
-    text::text_argument,
+    text::{missing_at_sign, text_argument},
 };
 use api_client::blocking::Params;
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -28,7 +28,13 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         return Err(Failure::new("Error! Missing DATA argument"));
     };
     let data = text_argument(&argument, session.io).map_err(|e| Failure::new(format!("Error! {e}")))?;
-    let entries = entries(&data).map_err(|e| Failure::new(format!("Cannot unmarshal data: {e}")))?;
+    let entries = entries(&data).map_err(|e| {
+        let failure = Failure {
+            hint: missing_at_sign(&argument),
+            ..Failure::new(format!("Cannot unmarshal data: {e}"))
+        };
+        failure.advise(r#"DATA must be as `kv export` prints it: [{"key": "a", "value": "BASE64"}]"#)
+    })?;
     let prefix = session.flags.text("prefix").to_owned();
     // All of them are looked at before the first is written.
     let entries: Vec<(String, Vec<u8>, Entry)> =

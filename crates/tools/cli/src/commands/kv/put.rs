@@ -26,6 +26,7 @@ pub(crate) static COMMAND: Command = Command {
         Flag::new("session", Kind::Text, "Session ID for -acquire and -release."),
         Flag::new("acquire", Kind::Bool, "Acquire the lock on the key."),
         Flag::new("release", Kind::Bool, "Release the lock on the key."),
+        Flag::new("ttl", Kind::Text, "Delete the key after this time, such as 30s. Default: never."),
     ],
     common: Common::ServerTenancy,
     run,
@@ -39,7 +40,8 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         [key, data] => (key, Some(data)),
         more => {
             let n = more.len();
-            return Err(Failure::new(format!("Error! Too many arguments (expected 1 or 2, got {n})")));
+            return Err(Failure::new(format!("Error! Too many arguments (expected 1 or 2, got {n})"))
+                .advise("Give one KEY and one DATA. Quote DATA if it has spaces."));
         }
     };
     let mut data = match data {
@@ -72,6 +74,10 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     if let Some(flags) = flags.number::<u64>("flags").filter(|n| *n != 0) {
         query = query.with("flags", flags.to_string());
     }
+    if let Some(ttl) = flags.given("ttl") {
+        api::duration::parse(ttl).map_err(|e| Failure::duration("ttl", ttl, &e))?;
+        query = query.with("ttl", ttl);
+    }
     let (query, done, refused) = if acquire {
         let refused = "Error! Did not acquire lock".to_owned();
         (query.with("acquire", holder), "Lock acquired on", refused)
@@ -96,5 +102,8 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         return Err(Failure::new(refused));
     }
     session.io.say(format!("Success! {done}: {key}"));
+    if args.len() == 1 && key.contains('=') && !acquire && !release {
+        session.io.warn("Warning: the value is empty. Separate KEY and DATA with a space, not with \"=\".");
+    }
     Ok(())
 }

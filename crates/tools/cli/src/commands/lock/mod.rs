@@ -73,10 +73,12 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
 fn wanted(session: &Context<'_, '_>) -> Result<Wanted, Failure> {
     let flags = &session.flags;
     let [prefix, child @ ..] = flags.args.as_slice() else {
-        return Err(Failure::new("Key prefix and child command must be specified"));
+        return Err(Failure::new("Key prefix and child command must be specified")
+            .advise("For example: lock jobs/backup ./backup.sh"));
     };
     if child.is_empty() {
-        return Err(Failure::new("Key prefix and child command must be specified"));
+        return Err(Failure::new("Key prefix and child command must be specified")
+            .advise("For example: lock jobs/backup ./backup.sh"));
     }
     let limit = match flags.number::<i64>("n").unwrap_or(1) {
         n if n <= 0 => return Err(Failure::new("Lock holder limit must be positive")),
@@ -85,8 +87,7 @@ fn wanted(session: &Context<'_, '_>) -> Result<Wanted, Failure> {
     let mut timeout = None;
     for name in ["try", "timeout"] {
         if let Some(text) = flags.given(name) {
-            let nanos = ::api::duration::parse_ns(text)
-                .map_err(|e| Failure::with_help(format!("invalid value {text:?} for flag -{name}: {e}")))?;
+            let nanos = ::api::duration::parse_ns(text).map_err(|e| Failure::duration(name, text, &e))?;
             if nanos < 0 {
                 return Err(Failure::new("Timeout must be positive"));
             }

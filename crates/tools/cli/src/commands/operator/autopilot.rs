@@ -130,11 +130,7 @@ fn set(session: &mut Context<'_, '_>) -> Outcome {
         ("server-stabilization-time", "ServerStabilizationTime"),
     ] {
         if let Some(text) = flags.given(flag) {
-            ::api::duration::parse(text).map_err(|e| {
-                Failure::with_help(format!(
-                    "invalid value {text:?} for flag -{flag}: {e}; write a duration such as 200ms or 10s"
-                ))
-            })?;
+            ::api::duration::parse(text).map_err(|e| Failure::duration(flag, text, &e))?;
             changes.insert(member.to_owned(), Value::from(text));
         }
     }
@@ -205,7 +201,7 @@ fn state(session: &mut Context<'_, '_>) -> Outcome {
     session.at_most(0)?;
     let format = session.flags.given("format").unwrap_or("pretty").to_owned();
     if format != "pretty" && format != "json" {
-        return Err(Failure::new(format!("Unknown format: {format}")));
+        return Err(Failure::unknown_format(&format));
     }
     let client = session.client()?;
     let answer = client

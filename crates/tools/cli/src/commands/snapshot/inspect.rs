@@ -53,7 +53,10 @@ fn open(path: &Path) -> Result<(Meta, File), Failure> {
             os_error(&format!("open {}", path.display()), &e)
         ))
     })?;
-    let bad = |e: String| Failure::new(format!("Error reading snapshot: {e}"));
+    let bad = |e: String| {
+        Failure::new(format!("Error reading snapshot: {e}"))
+            .advise("Give a complete file that `snapshot save` wrote.")
+    };
     if path.file_name().is_some_and(|n| n == "state.bin") {
         let beside = path.with_file_name("meta.json");
         let json = text_file(&beside.display().to_string()).map_err(|e| bad(e.to_string()))?;
@@ -166,7 +169,7 @@ fn inspect(session: &mut Context<'_, '_>) -> Outcome {
     let format = flags.given("format").unwrap_or("pretty").to_owned();
     if format != "pretty" && format != "json" {
         return Err(Failure::new(format!(
-            "Error outputting enhanced snapshot data: Unknown format: {format}"
+            "Error outputting enhanced snapshot data: Unknown format: {format}; use pretty or json"
         )));
     }
     let (mut kinds, mut keys) = (Counts::default(), Counts::default());

@@ -380,7 +380,9 @@ pub(super) fn find(
     match (found.len(), kind) {
         (1, _) => Ok(found.remove(0)),
         (0, Some(kind)) => Err(Failure::new(format!("No {kind} services registered with this agent"))),
-        (0, None) => Err(Failure::new(format!("No sidecar proxy registered for {sidecar_for}"))),
+        (0, None) => Err(Failure::new(format!("No sidecar proxy registered for {sidecar_for}")).advise(
+            "-sidecar-for takes the ID of a service on this agent that has connect { sidecar_service {} }.",
+        )),
         (_, kind) => {
             let ids: Vec<&str> = found.iter().map(|s| s.id.as_str()).collect();
             let what = match kind {
