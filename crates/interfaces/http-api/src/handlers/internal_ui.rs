@@ -3,6 +3,7 @@
 //! No public contract in Consul, and read by other people's dashboards all the same. `mesh` is our own page's: services and calls in few bytes.
 
 mod calls;
+mod connections;
 mod graph;
 mod overview;
 mod peers;
@@ -26,6 +27,7 @@ use acl::{Level, Resource};
 use api::encode::{Array, Object};
 use bytes::Bytes;
 use calls::Mesh;
+use connections::Connections;
 use graph::Graph;
 use http::StatusCode;
 use runtime::BoxFuture;
@@ -283,28 +285,22 @@ pub(crate) fn gateway_intentions<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'
 
 /// The services of a namespace and the calls between them.
 struct MeshRead {
-    mesh: Mesh,
+    connections: Connections,
     graph: Option<serde_json::Value>,
     meta: QueryMeta,
     options: QueryOptions,
 }
 
 /// Instances and what decides about calls between them; a request that waits is answered when either changes.
-async fn mesh_of(ctx: &Ctx<'_>, with_graph: bool) -> Result<MeshRead, HttpError> {
+async fn mesh_of(ctx: &Ctx<'_>, focus: Option<&str>, with_graph: bool) -> Result<MeshRead, HttpError> {
     let options = query_options(ctx, Family::Other)?;
     let entries = |kind| Query::ConfigEntries { tenancy: ctx.tenancy(), kind: Some(kind) };
-    let (tenancy, partition) = (ctx.tenancy(), ctx.tenancy().node_scope());
-    let mut for_graph = Vec::new();
-    if with_graph {
-        for_graph.extend(graph::KINDS.map(entries));
-        if partition != tenancy {
-            for_graph.push(Query::ConfigEntries { tenancy: partition, kind: Some(EntryKind::ProxyDefaults) });
-        }
-    }
+    let tenancy = ctx.tenancy();
+    let for_routing = routing_queries(&tenancy);
     let wildcard =
         Query::ConfigEntries { tenancy: tenancy.all_namespaces(), kind: Some(EntryKind::ServiceIntentions) };
     let own = [entries(EntryKind::ServiceIntentions), entries(EntryKind::IngressGateway), wildcard.clone()];
-    let watched = [&own, &for_graph[..]].concat();
+    let watched = [&own, &for_routing[..]].concat();
     if options.min_index > 0 {
         let queries = watched.iter().cloned().chain([Query::Instances { tenancy: ctx.tenancy() }]);
         let changes = queries.map(|query| Box::pin(ask(ctx, query, &options)));
@@ -340,16 +336,31 @@ async fn mesh_of(ctx: &Ctx<'_>, with_graph: bool) -> Result<MeshRead, HttpError>
         exposed.extend(own.map(|row| (row.gateway, row.service.name)));
     }
     let mut routing = Vec::new();
-    for query in for_graph {
+    for query in for_routing {
         routing.extend(read(query).await?);
     }
-    let implied_max = if with_graph { graph::IMPLIED_PAIRS_MAX } else { usize::MAX };
-    let mesh =
-        Mesh::new(&tenancy, &rows, intentions, &exposed, intentions::allowed_by_default(ctx), implied_max);
+    let mesh = Mesh::new(&tenancy, &rows, intentions, &exposed, intentions::allowed_by_default(ctx), focus);
     let datacenter = ctx.datacenter().unwrap_or_else(|| ctx.config.datacenter.clone());
     let graph =
         Graph { mesh: &mesh, rows: &rows, entries: &routing, tenancy: &tenancy, datacenter: &datacenter };
-    Ok(MeshRead { graph: with_graph.then(|| graph.build()), mesh, meta, options })
+    let (routes, graph) = graph.build(with_graph);
+    Ok(MeshRead { connections: Connections::new(mesh, routes, meta.filtered_by_acls), graph, meta, options })
+}
+
+/// The queries for the entries that route the calls of a namespace.
+fn routing_queries(tenancy: &Tenancy) -> Vec<Query> {
+    let entries =
+        |tenancy: &Tenancy, kind| Query::ConfigEntries { tenancy: tenancy.clone(), kind: Some(kind) };
+    let partition = tenancy.node_scope();
+    let mut out = Vec::from(graph::KINDS.map(|kind| entries(tenancy, kind)));
+    out.extend(graph::ROUTE_KINDS.map(|kind| Query::AllNamespaces {
+        partition: Str::new(tenancy.partition()),
+        query: Box::new(entries(&partition, kind)),
+    }));
+    if partition != *tenancy {
+        out.push(entries(&partition, EntryKind::ProxyDefaults));
+    }
+    out
 }
 
 /// Intentions as proxies get them: the servers replace sameness groups by their members.
@@ -389,7 +400,7 @@ pub(crate) fn topology<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
                 api::decode::quote(kind)
             )));
         }
-        let MeshRead { mesh, meta, options, .. } = mesh_of(ctx, false).await?;
+        let MeshRead { connections, meta, options, .. } = mesh_of(ctx, Some(service), false).await?;
         let chain = Query::Chain { tenancy: ctx.tenancy(), service: ServiceName::new(service) };
         let chain = ask(ctx, chain, &QueryOptions { min_index: 0, filter: None, ..options.clone() }).await?;
         let protocol = match &chain.result {
@@ -398,16 +409,31 @@ pub(crate) fn topology<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
             }
             _ => "tcp".to_owned(),
         };
-        let out = mesh.around(service, &protocol, meta.filtered_by_acls);
+        let out = connections.around(service, &protocol);
         Ok(with_meta(out, meta, &options))
     })
 }
 
 pub(crate) fn mesh<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
     Box::pin(async move {
-        let MeshRead { mesh, graph, meta, options } = mesh_of(ctx, ctx.params.has("graph")).await?;
-        Ok(with_meta(mesh.whole(graph.as_ref()), meta, &options))
+        if ctx.params.has("services") {
+            return services_only(ctx).await;
+        }
+        let MeshRead { connections, graph, meta, options } =
+            mesh_of(ctx, None, ctx.params.has("graph")).await?;
+        Ok(with_meta(connections.whole(graph), meta, &options))
     })
+}
+
+/// The list of services needs no config entries, so it neither waits for them nor reports hidden ones.
+async fn services_only(ctx: &Ctx<'_>) -> Result<Reply, HttpError> {
+    let options = QueryOptions { filter: None, ..query_options(ctx, Family::Other)? };
+    let (rows, meta) = instances(ctx, &options).await?;
+    let mut out = Vec::new();
+    let mut o = Object::open(&mut out);
+    connections::write_services(&mut o, &summaries(&rows));
+    o.close();
+    Ok(with_meta(out, meta, &options))
 }
 
 /// Passes a question on to where metrics are kept, with what the configuration adds and nothing of the caller's.

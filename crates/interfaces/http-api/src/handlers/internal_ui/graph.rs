@@ -2,9 +2,11 @@
 
 mod routes;
 
-use super::calls::Mesh;
+pub(super) use routes::{Leaf, Place};
+
+use super::calls::{Mesh, Why};
 use filter::Filter;
-use routes::{Leaf, Place, Routes};
+use routes::Routes;
 use serde_json::{Value as Json, json};
 use service_config::{View, api_gateway::Externals, chain::EntryIndex};
 use std::{
@@ -13,24 +15,22 @@ use std::{
 };
 use types::{
     Str, Tenancy,
-    entry::{ConfigEntry, EntryBody, EntryKind, ResourceReference},
+    entry::{ConfigEntry, EntryBody, EntryKind},
     names::{ANY, fold},
     record::{CheckServiceNode, ServiceKind, status},
 };
 
-/// The entries that the graph needs besides intentions.
-pub(super) const KINDS: [EntryKind; 7] = [
+/// The entries that the graph needs from its own namespace, besides intentions.
+pub(super) const KINDS: [EntryKind; 5] = [
     EntryKind::ProxyDefaults,
     EntryKind::ServiceDefaults,
     EntryKind::ServiceRouter,
     EntryKind::ServiceSplitter,
     EntryKind::ServiceResolver,
-    EntryKind::HttpRoute,
-    EntryKind::TcpRoute,
 ];
 
-/// Most pairs of a transparent proxy's service and a possible destination that the graph examines.
-pub(super) const IMPLIED_PAIRS_MAX: usize = 2_500;
+/// The entries that may attach to a gateway from any namespace.
+pub(super) const ROUTE_KINDS: [EntryKind; 2] = [EntryKind::HttpRoute, EntryKind::TcpRoute];
 
 /// What the graph is built from.
 pub(super) struct Graph<'a> {
@@ -55,36 +55,41 @@ impl Instance<'_> {
 }
 
 impl Graph<'_> {
-    /// `Nodes`, `Edges`, and the `Marks` of routed services.
-    pub(super) fn build(&self) -> Json {
+    /// Where each call ends up. With `drawn`, also the `Nodes`, and the `Marks` of routed services.
+    pub(super) fn build(&self, drawn: bool) -> (Vec<(Str, Leaf, Why)>, Option<Json>) {
         let index = EntryIndex::new(self.entries);
         let view = View::new(&index, self.tenancy);
         let mut routes = Routes::new(&view, self.datacenter, self.entries);
-        let mut edges = Vec::new();
+        let mut edges = self.service_routes(&routes);
+        edges.extend(self.gateway_routes(&mut routes));
+        let drawing = drawn.then(|| {
+            let nodes =
+                self.instances().into_iter().map(|(name, instances)| self.node(&view, &name, &instances));
+            json!({
+                "Nodes": nodes.collect::<Vec<_>>(),
+                "Marks": routes.marks(),
+                "ImpliedOmitted": self.mesh.implied_omitted,
+            })
+        });
+        (edges, drawing)
+    }
+
+    /// The destinations of sidecars and ingress gateways.
+    fn service_routes(&self, routes: &Routes<'_>) -> Vec<(Str, Leaf, Why)> {
+        let mut out = Vec::new();
         let upstreams = self.upstreams();
-        for (source, destination, implied) in self.mesh.calls() {
+        for (call @ (source, destination), why) in &self.mesh.calls {
             // `Mesh` also lists upstreams in other datacenters.
-            let places = upstreams.get(&(source.clone(), destination.clone()));
-            if places.is_some_and(|places| !places.iter().any(Place::is_local)) {
+            if upstreams.get(call).is_some_and(|places| !places.iter().any(Place::is_local)) {
                 continue;
             }
-            edges.extend(routes.leaves(destination).into_iter().map(|leaf| (source.clone(), leaf, implied)));
+            out.extend(routes.leaves(destination).into_iter().map(|leaf| (source.clone(), leaf, *why)));
         }
         for ((source, name), places) in upstreams {
             let remote = places.into_iter().filter(|place| !place.is_local());
-            edges.extend(remote.map(|place| (source.clone(), Leaf::plain(&name, place), false)));
+            out.extend(remote.map(|place| (source.clone(), Leaf::plain(&name, place), Why::Registered)));
         }
-        edges
-            .extend(self.gateway_routes(&mut routes).into_iter().map(|(source, leaf)| (source, leaf, false)));
-        let edges: Vec<Json> =
-            edges.iter().map(|(from, leaf, implied)| self.edge(from, leaf, *implied)).collect();
-        let nodes = self.instances().into_iter().map(|(name, instances)| self.node(&view, &name, &instances));
-        json!({
-            "Nodes": nodes.collect::<Vec<_>>(),
-            "Edges": edges,
-            "Marks": routes.marks(),
-            "ImpliedOmitted": self.mesh.implied_omitted,
-        })
+        out
     }
 
     /// Mesh instances by the folded name of their service.
@@ -162,48 +167,43 @@ impl Graph<'_> {
         found
     }
 
-    /// The services that routes attach to this namespace's API gateways.
-    fn gateway_routes(&self, routes: &mut Routes<'_>) -> Vec<(Str, Leaf)> {
+    /// The destinations of this namespace's API gateways.
+    fn gateway_routes(&self, routes: &mut Routes<'_>) -> Vec<(Str, Leaf, Why)> {
         let mut out = Vec::new();
         for entry in self.entries {
+            let gateways = self.bound_gateways(entry);
+            if gateways.is_empty() {
+                continue;
+            }
             let externals = Externals::of(entry);
-            let (parents, leaves): (&[ResourceReference], Vec<Leaf>) = match &entry.body {
-                EntryBody::HttpRoute(route) => (
-                    &route.parents,
-                    route.rules.iter().flat_map(|rule| routes.of_rule(rule, &externals)).collect(),
-                ),
-                EntryBody::TcpRoute(route) => (
-                    &route.parents,
-                    route.services.iter().flat_map(|s| routes.of_backend(&s.name, &externals)).collect(),
-                ),
+            let owner = &entry.tenancy;
+            let leaves: Vec<Leaf> = match &entry.body {
+                EntryBody::HttpRoute(route) => {
+                    route.rules.iter().flat_map(|rule| routes.of_rule(rule, owner, &externals)).collect()
+                }
+                EntryBody::TcpRoute(route) => route
+                    .services
+                    .iter()
+                    .flat_map(|s| routes.of_backend(&s.name, owner, &externals))
+                    .collect(),
                 _ => continue,
             };
-            let local = parents.iter().filter(|p| self.tenancy.named("", &p.namespace) == *self.tenancy);
-            for gateway in local.map(|parent| fold(&parent.name)).collect::<BTreeSet<_>>() {
-                out.extend(leaves.iter().map(|leaf| (gateway.clone(), leaf.clone())));
+            for gateway in gateways {
+                out.extend(leaves.iter().map(|leaf| (gateway.clone(), leaf.clone(), Why::Registered)));
             }
         }
         out
     }
 
-    fn edge(&self, source: &Str, leaf: &Leaf, implied: bool) -> Json {
-        let destination = fold(&leaf.service);
-        // Intentions of other namespaces and clusters are not known here.
-        let verdict = leaf.place.is_local().then(|| self.mesh.verdict(source, &destination));
-        let mut out = json!({
-            "Source": self.mesh.name(source).as_str(),
-            "Destination": self.mesh.name(&destination).as_str(),
-            "Place": leaf.place.describe(),
-            "Subset": leaf.subset.as_str(),
-            "Weight": leaf.weight,
-            "Mirror": leaf.mirror,
-            "Fault": leaf.fault,
-            "Implied": implied,
-            "Denied": verdict.is_some_and(|v| !v.allowed && !v.by_requests),
-        });
-        if let Json::Object(fields) = &mut out {
-            fields.retain(|_, value| !(value.is_null() || *value == false || *value == ""));
-        }
-        out
+    /// The folded names of this namespace's gateways that serve a route.
+    fn bound_gateways(&self, entry: &ConfigEntry) -> BTreeSet<Str> {
+        let status = match &entry.body {
+            EntryBody::HttpRoute(route) => &route.status,
+            EntryBody::TcpRoute(route) => &route.status,
+            _ => return BTreeSet::new(),
+        };
+        let bound = status.conditions.iter().filter(|c| c.condition_type == "Bound" && c.status == "True");
+        let local = bound.filter(|c| c.resource.owner(&entry.tenancy) == *self.tenancy);
+        local.map(|c| fold(&c.resource.name)).collect()
     }
 }

@@ -18,7 +18,7 @@ use types::{
 
 /// Where a service is. A field is empty if it equals the graph's.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
+pub(crate) struct Place {
     namespace: Str,
     partition: Str,
     datacenter: Str,
@@ -44,12 +44,17 @@ impl Place {
         Self { is_external: true, ..Self::default() }
     }
 
-    pub(super) fn is_local(&self) -> bool {
+    pub(crate) fn is_local(&self) -> bool {
         *self == Self::default()
     }
 
+    /// Whether the graph's intentions apply there. Federated datacenters replicate them.
+    pub(crate) fn shares_intentions(&self) -> bool {
+        Self { datacenter: Str::default(), ..self.clone() }.is_local()
+    }
+
     /// With the keys of the UI's `scope`; `null` if it is local.
-    pub(super) fn describe(&self) -> Json {
+    pub(crate) fn describe(&self) -> Json {
         if self.is_external {
             return json!({ "external": "true" });
         }
@@ -66,16 +71,16 @@ impl Place {
 
 /// A destination of calls.
 #[derive(Clone, Default)]
-pub(super) struct Leaf {
-    pub(super) service: Str,
-    pub(super) subset: Str,
-    pub(super) place: Place,
+pub(crate) struct Leaf {
+    pub(crate) service: Str,
+    pub(crate) subset: Str,
+    pub(crate) place: Place,
     /// Its percentage of a split.
-    pub(super) weight: Option<f64>,
+    pub(crate) weight: Option<f64>,
     /// The percentage of requests that are mirrored to it.
-    pub(super) mirror: Option<f64>,
+    pub(crate) mirror: Option<f64>,
     /// The fault on its route, in words.
-    pub(super) fault: Option<String>,
+    pub(crate) fault: Option<String>,
 }
 
 impl Leaf {
@@ -183,22 +188,32 @@ impl<'a> Routes<'a> {
     }
 
     /// The destinations of calls to a backend of a route. One outside the mesh has no routing and no intentions.
-    pub(super) fn of_backend(&self, service: &ServiceRef, externals: &Externals<'_>) -> Vec<Leaf> {
+    pub(super) fn of_backend(
+        &self,
+        service: &ServiceRef,
+        owner: &Tenancy,
+        externals: &Externals<'_>,
+    ) -> Vec<Leaf> {
         if externals.get(service).is_some() {
             return vec![Leaf::plain(&service.name, Place::external())];
         }
-        let place = self.place(&service.owner(self.view.tenancy()), "", "");
+        let place = self.place(&service.owner(owner), "", "");
         if place.is_local() { self.leaves(&service.name) } else { vec![Leaf::plain(&service.name, place)] }
     }
 
     /// The destinations of one rule of an `http-route`.
-    pub(super) fn of_rule(&mut self, rule: &HttpRule, externals: &Externals<'_>) -> Vec<Leaf> {
+    pub(super) fn of_rule(
+        &mut self,
+        rule: &HttpRule,
+        owner: &Tenancy,
+        externals: &Externals<'_>,
+    ) -> Vec<Leaf> {
         let total = rule.services.iter().fold(0, |sum: i64, s| sum.saturating_add(s.weight.max(1)));
         let fault = rule.filters.policy.fault.as_ref().map(describe);
         let mut out = Vec::new();
         for service in &rule.services {
             let weight = share(service.weight.max(1), total);
-            out.extend(self.of_backend(&service.name, externals).into_iter().map(|leaf| Leaf {
+            out.extend(self.of_backend(&service.name, owner, externals).into_iter().map(|leaf| Leaf {
                 weight: leaf.weight.or(weight),
                 fault: fault.clone().or(leaf.fault),
                 ..leaf
@@ -214,7 +229,7 @@ impl<'a> Routes<'a> {
             };
             let place = match externals.get(&to) {
                 Some(_) => Place::external(),
-                None => self.place(&to.owner(self.view.tenancy()), "", ""),
+                None => self.place(&to.owner(owner), "", ""),
             };
             let (subset, mirror) = (service_subset.clone(), Some(percent(*part)));
             out.push(Leaf { subset, mirror, ..Leaf::plain(service, place) });
