@@ -36,7 +36,11 @@ pub(super) fn collect(root: &Path, programs: &[&str]) -> Result<String> {
             libraries.push(library(package)?);
         }
     }
-    Ok(render(libraries))
+    let mut text = render(libraries);
+    if programs.contains(&"praetor") {
+        text += &fs::read_to_string(root.join("ui/vendor/LICENSES.txt")).context("licences of the web UI")?;
+    }
+    Ok(text)
 }
 
 /// Ids of everything that `name` is built from, without tools that only build or test it.
