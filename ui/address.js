@@ -7,7 +7,7 @@ import { h } from './dom.js';
 /** @typedef {import('./dom.js').Child} Child */
 
 const PAGES = [
-  'overview', 'services', 'mesh', 'nodes', 'kv', 'intentions', 'acls', 'datacenters', 'namespaces', 'partitions', 'peers', 'events', 'routing-config', 'settings', 'setting',
+  'overview', 'services', 'mesh', 'nodes', 'kv', 'intentions', 'config-entries', 'acls', 'datacenters', 'namespaces', 'partitions', 'peers', 'events', 'routing-config', 'settings', 'setting',
 ];
 
 /** @param {string} part */
@@ -88,7 +88,7 @@ export function go(path, instead = false) {
   dispatchEvent(new PopStateEvent('popstate'));
 }
 
-/** @param {string} name @param {Partial<typeof scope>} [where] @param {string} [text] */
+/** @param {string} name @param {Partial<typeof scope>} [where] @param {Child} [text] */
 export const service = (name, where, text = name) => h('a', { href: href(`services/${encode(name)}`, where) }, text);
 /** @param {string} name */
 export const node = (name) => link(`nodes/${encode(name)}`, name);

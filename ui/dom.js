@@ -210,112 +210,19 @@ export const facts = (facts) =>
 export const table = (heads, rows, caption) =>
   h('div.scroll', { tabindex: '0', role: 'region', 'aria-label': caption },
     h('table', null, h('caption.hidden', null, caption), h('thead', null, h('tr', null, heads.map((head) => h('th', { scope: 'col' }, head)))),
-      h('tbody', null, rows.map((row) => h('tr', null, row.map((cell) => h('td', null, cell)))))));
+      h('tbody', null, rows.map((row) => h('tr', null, row.map((cell, i) => h('td', { 'data-label': heads[i] }, cell === '' ? null : cell)))))));
 
-/**
- * @template T
- * @typedef {object} Rows a list that may be long
- * @property {string} name what the rows are, in the plural
- * @property {(item: T) => string} key
- * @property {(item: T) => Child[]} row
- * @property {(item: T) => string} text what is searched
- * @property {Record<string, (item: T, value: string) => boolean>} [words] `name:value` in the search
- * @property {Record<string, [string, string][]>} [filters] values to choose from, by one of the words
- * @property {Record<string, (a: T, b: T) => number>} orders the first one counts if nothing is chosen
- * @property {number} [height] of a row, pixels
- * @property {Child} [empty] what is said when there is nothing
- */
+/** A page's title with its actions. @param {string} title @param {...Child} actions */
+export const heading = (title, ...actions) => h('div.heading', null, h('h1', null, title), h('div.actions', null, actions));
 
-/**
- * A searched, ordered list that draws only what is in sight. What is chosen stands in the address.
- * @template T
- * @param {Rows<T>} rows
- */
-export function list(rows) {
-  const height = rows.height ?? 44;
-  /** @type {T[]} */
-  let all = [];
-  /** @type {T[]} */
-  let shown = [];
-  let loaded = false;
-  let hidden = false;
-  const query = new URLSearchParams(location.search);
-  const count = h('output.count', { 'aria-live': 'polite' });
-  const search = input('filter', query.get('filter') || '', {
-    type: 'search', placeholder: `Search ${rows.name}`, 'aria-label': `Search ${rows.name}`, title: 'All terms must match. Use -term to exclude and field:value to filter by a field.',
-  });
-  const chosen = Object.entries(rows.filters || {}).map(([name, values]) =>
-    select(name, [['', `Any ${name}`], ...values], query.get(name) || '', { 'aria-label': `Filter by ${name}` }));
-  const orders = Object.keys(rows.orders);
-  const order = select('sort', orders.map((name) => [name, `Sort by ${name.replace(' backwards', ' (reversed)')}`]), query.get('sort') || orders[0], { 'aria-label': 'Sort order' });
-  const body = h('ul.rows', { 'aria-label': rows.name });
-  const view = h('div.view', { tabindex: '0', role: 'group', 'aria-label': rows.name, scroll: draw }, body);
-  const none = h('div.none');
+/** The tags and characters that fit into a table cell. */
+const [TAGS_MAX, TAGS_LENGTH_MAX] = [4, 24];
 
-  function matches(/** @type {string} */ text) {
-    const words = text.toLowerCase().split(/\s+/).filter(Boolean);
-    return (/** @type {T} */ item) => words.every((word) => {
-      const not = word.length > 1 && word.startsWith('-');
-      const plain = not ? word.slice(1) : word;
-      const colon = plain.indexOf(':');
-      const special = colon > 0 ? rows.words?.[plain.slice(0, colon)] : undefined;
-      return not !== (special ? special(item, plain.slice(colon + 1)) : rows.text(item).toLowerCase().includes(plain));
-    });
-  }
-
-  function choose() {
-    const next = new URLSearchParams(location.search);
-    for (const field of [search, ...chosen, order]) {
-      const usual = field === order ? orders[0] : '';
-      if (field.value === usual) next.delete(field.name); else next.set(field.name, field.value);
-    }
-    const text = next.toString();
-    history.replaceState(history.state, '', text ? `?${text}` : location.pathname);
-    const fits = matches(search.value);
-    const filters = chosen.filter((f) => f.value);
-    shown = all.filter((item) => fits(item) && filters.every((f) => rows.words?.[f.name]?.(item, f.value) ?? true));
-    shown.sort(rows.orders[order.value] ?? rows.orders[orders[0]]);
-    count.textContent = shown.length === all.length ? quantity(all.length, rows.name) : `${shown.length} of ${quantity(all.length, rows.name)}`;
-    if (hidden) put(count, ' (filtered by ACLs)');
-    replace(none, loaded && !shown.length && (all.length ? `No ${rows.name} match your search.` : rows.empty ?? `No ${rows.name} found, or you lack permission to view them.`));
-    body.style.height = `${shown.length * height}px`;
-    draw();
-  }
-
-  /** @type {Map<string, { item: T, row: HTMLElement }>} */
-  let drawn = new Map();
-  function draw() {
-    const from = Math.max(0, Math.floor(view.scrollTop / height) - 5);
-    const to = Math.min(shown.length, from + Math.ceil((view.clientHeight || 800) / height) + 10);
-    const now = new Map();
-    for (let at = from; at < to; at++) {
-      const item = shown[at];
-      const key = rows.key(item);
-      const old = drawn.get(key);
-      const row = old && old.item === item ? old.row : h('li', null, rows.row(item));
-      row.style.top = `${at * height}px`;
-      row.style.height = `${height}px`;
-      row.setAttribute('aria-setsize', String(shown.length));
-      row.setAttribute('aria-posinset', String(at + 1));
-      now.set(key, { item, row });
-      // Rows that stay are not touched, so that focus stays, too.
-      if (row.parentNode !== body) body.append(row);
-    }
-    for (const [key, { row }] of drawn) if (now.get(key)?.row !== row) row.remove();
-    drawn = now;
-  }
-
-  search.addEventListener('input', choose);
-  for (const field of [...chosen, order]) field.addEventListener('change', choose);
-  addEventListener('resize', draw);
-  const node = h('section.list', null, h('div.bar', null, search, chosen, order, count), none, view);
-  return {
-    node,
-    /** @param {T[]} items @param {boolean} [filtered] there are more, which the reader may not see */
-    show(items, filtered = false) {
-      [all, loaded, hidden] = [items, true, filtered];
-      choose();
-    },
-    stop: () => removeEventListener('resize', draw),
-  };
+/** The first tags on one line, and the count of the others. @param {string[]} all @param {string} address of the page that shows them all */
+export function tagLine(all, address) {
+  const shown = all.slice(0, TAGS_MAX);
+  while (shown.length > 1 && shown.join('').length > TAGS_LENGTH_MAX) shown.pop();
+  const others = all.slice(shown.length);
+  return all.length > 0 && h('div.tag-line', null, shown.map((tag) => h('span.tag', { title: tag }, tag)),
+    others.length > 0 && h('a', { href: address, title: others.join('\n') }, `+${others.length} more`));
 }

@@ -9,13 +9,8 @@
 /** @typedef {{ column: number, height: number, y: number, left: Tie[], right: Tie[] }} Slot */
 /** @typedef {{ other: Slot, own: number, its: number }} Tie a link to a slot in the next column, with its offset in both */
 
-export const [BOX, LABEL, BEND] = [136, 104, 30];
+const [LABEL, BEND] = [104, 30];
 const [MARGIN, BOX_GAP, LABEL_HEIGHT, LINE_HEIGHT, SWEEPS] = [8, 28, 46, 14, 8];
-
-/** @param {number} column */
-const left = (column) => MARGIN + Math.floor(column / 2) * (BOX + LABEL + 2 * BEND) + (column % 2) * (BOX + BEND);
-/** @param {number} column */
-const right = (column) => left(column) + (column % 2 ? LABEL : BOX);
 
 /**
  * The column of each box, in depth-first order. Links that close a cycle point backwards.
@@ -66,8 +61,8 @@ function settle(column, ties) {
 }
 
 /**
- * @param {{ id: string, height: number }[]} boxes @param {Link[]} links
- * @returns {{ width: number, height: number, boxes: { x: number, y: number }[], links: { points: number[][], label: number[] }[] }} in the order given; points run from source to destination
+ * @param {{ id: string, width: number, height: number }[]} boxes @param {Link[]} links
+ * @returns {{ width: number, height: number, boxes: { x: number, y: number, width: number }[], links: { points: number[][], label: number[] }[] }} in the order given; points run from source to destination
  */
 export function layout(boxes, links) {
   const heights = new Map(boxes.map((box) => [box.id, box.height]));
@@ -109,10 +104,17 @@ export function layout(boxes, links) {
   const top = all.reduce((y, s) => Math.min(y, s.y), Infinity);
   for (const s of all) s.y = Math.round(s.y - top + MARGIN);
 
+  // A column of boxes is as wide as its widest one.
+  /** @type {number[]} */
+  const widths = columns.map((_, column) => (column % 2 ? LABEL : 0));
+  for (const { id, width } of boxes) widths[box(id).column] = Math.max(widths[box(id).column], width);
+  const left = (/** @type {number} */ column) => widths.slice(0, column).reduce((x, width) => x + width + BEND, MARGIN);
+  const right = (/** @type {number} */ column) => left(column) + widths[column];
+
   return {
     width: right(columns.length - 1) + MARGIN,
     height: all.reduce((y, s) => Math.max(y, s.y + s.height), 0),
-    boxes: boxes.map(({ id }) => ({ x: left(box(id).column), y: box(id).y })),
+    boxes: boxes.map(({ id }) => ({ x: left(box(id).column), y: box(id).y, width: widths[box(id).column] })),
     links: paths.map(({ stops, backwards, link }) => {
       const points = stops.flatMap(({ slot: s, at }) => [[left(s.column), s.y + at], [right(s.column), s.y + at]]).slice(1, -1);
       const label = [points[1][0] + LABEL / 2, points[1][1]];

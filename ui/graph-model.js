@@ -30,9 +30,12 @@ export const nodeId = (name, place = {}) => [name.toLowerCase(), place.namespace
 /** @param {Traffic | undefined} t */
 export const active = (t) => Boolean(t?.rate || t?.bytes);
 
+/** The share of requests that fail. A proxy answers 403 to those that intentions deny. @param {Traffic | undefined} t */
+export const failures = (t) => Math.min(1, (t?.errors ?? 0) + (t?.forbidden ?? 0));
+
 /** Kiali's thresholds. @param {Traffic | undefined} t */
 export function severity(t) {
-  const [errors, refused] = [t?.errors ?? 0, t?.refused ?? 0];
+  const [errors, refused] = [failures(t), t?.refused ?? 0];
   if (!active(t)) return 'none';
   return errors >= 0.1 || refused >= 0.2 ? 'critical' : errors >= 0.001 || refused >= 0.1 ? 'warning' : 'passing';
 }
@@ -41,9 +44,9 @@ export function severity(t) {
 export function add(a, b) {
   if (!a) return b;
   const [x, y] = [a.rate ?? 0, b.rate ?? 0];
-  const share = (/** @type {'errors' | 'refused'} */ key) => ((a[key] ?? 0) * x + (b[key] ?? 0) * y) / (x + y || 1);
+  const share = (/** @type {'errors' | 'refused' | 'forbidden'} */ key) => ((a[key] ?? 0) * x + (b[key] ?? 0) * y) / (x + y || 1);
   const slow = Math.max(a.slow ?? 0, b.slow ?? 0);
-  return { rate: x + y || undefined, errors: share('errors'), refused: share('refused'), slow: slow || undefined, bytes: (a.bytes ?? 0) + (b.bytes ?? 0) };
+  return { rate: x + y || undefined, errors: share('errors'), refused: share('refused'), forbidden: share('forbidden'), slow: slow || undefined, bytes: (a.bytes ?? 0) + (b.bytes ?? 0) };
 }
 
 /** @param {Here} here @param {Place} place @returns {Place} */
@@ -99,9 +102,7 @@ export function join({ Services, Graph }, measured, here, filtered) {
   const configured = new Map();
   for (const e of Graph.Edges) {
     const to = node(e.Destination, e.Place);
-    // Without access to the destination, its intentions are hidden too.
-    const denied = e.Denied && (!filtered || Boolean(to.service));
-    const edge = { from: node(e.Source).id, fromVersion: '', to: to.id, toVersion: version(to, e.Subset), weight: e.Weight, mirror: e.Mirror, fault: e.Fault, denied, implied: e.Implied };
+    const edge = { from: node(e.Source).id, fromVersion: '', to: to.id, toVersion: version(to, e.Subset), weight: e.Weight, mirror: e.Mirror, fault: e.Fault, denied: e.Denied, implied: e.Implied && !e.Denied };
     const first = configured.get(route(edge)) ?? edge;
     // Several routes may lead to one version. It is a mirror only if all of them are.
     configured.set(route(edge), { ...first, weight: first.weight ?? edge.weight, fault: first.fault ?? edge.fault, mirror: edge.mirror === undefined ? undefined : first.mirror, implied: first.implied && edge.implied });
@@ -142,7 +143,10 @@ export function join({ Services, Graph }, measured, here, filtered) {
     // The caller's proxy injects a fault before it picks a cluster, so only its listener counts the result, and only per service.
     const id = nodeId(labels.consul_upstream_service, relative(here, { namespace: labels.consul_upstream_namespace }));
     const [to, [only, ...more] = []] = [nodes.get(id), pairs.get(`${own.id}\n${id}`)];
-    if (to && only?.fault && !more.length) edge(own, labels, to, only.toVersion).traffic = traffic;
+    if (!to || !only?.fault || more.length) continue;
+    const faulty = edge(own, labels, to, only.toVersion);
+    const { forbidden = 0, rate = 0 } = faulty.traffic ?? {};
+    faulty.traffic = { ...traffic, forbidden: Math.min(1, (forbidden * rate) / (traffic.rate || 1)) };
   }
 
   for (const { versions } of nodes.values()) versions.sort((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true }));
@@ -150,6 +154,27 @@ export function join({ Services, Graph }, measured, here, filtered) {
   const edges = [...live.values(), ...[...configured.values()].filter((e) => !used.has(route(e)))];
   const order = (/** @type {Edge} */ e) => `${route(e)}\n${e.fromVersion}`;
   return { nodes, edges: edges.sort((a, b) => (order(a) < order(b) ? -1 : 1)) };
+}
+
+/** @typedef {{ Source: string, Destination: string, Place?: Place, Allowed?: boolean, ByRequests?: boolean, Intention?: string }} Call without `Allowed`, its intentions are not known */
+/** @typedef {Call & { id: string, from: Place, traffic?: Traffic }} Connection */
+
+/** @param {Call} call */
+export const access = ({ Allowed, ByRequests }) => (ByRequests ? 'by-request' : Allowed === undefined ? 'unknown' : Allowed ? 'allowed' : 'denied');
+
+/** The edges of a graph, summed for each pair of services. @param {ReturnType<typeof join>} graph @param {Call[]} calls @returns {Connection[]} */
+export function connections({ nodes, edges }, calls) {
+  const configured = new Map(calls.map((call) => [`${nodeId(call.Source)}\n${nodeId(call.Destination, call.Place)}`, call]));
+  /** @type {Map<string, Connection>} */
+  const found = new Map();
+  for (const edge of edges) {
+    const id = `${edge.from}\n${edge.to}`;
+    const [from, to] = /** @type {Node[]} */ ([nodes.get(edge.from), nodes.get(edge.to)]);
+    const connection = found.get(id) ?? { id, Source: from.name, from: from.place, Destination: to.name, Place: to.place, ...configured.get(id) };
+    if (edge.traffic) connection.traffic = add(connection.traffic, edge.traffic);
+    found.set(id, connection);
+  }
+  return [...found.values()];
 }
 
 /**

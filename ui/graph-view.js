@@ -3,16 +3,18 @@
 
 import { service } from './address.js';
 import { h, mark, quantity, svg, table } from './dom.js';
-import { BOX, layout } from './graph-layout.js';
-import { active, severity } from './graph-model.js';
+import { layout } from './graph-layout.js';
+import { active, failures, severity } from './graph-model.js';
 import { rate, shown } from './metrics.js';
 import { health } from './pages/services.js';
 
 /** @typedef {import('./graph-model.js').Node} Node */
 /** @typedef {import('./graph-model.js').Edge} Edge */
 
-/** Heights of a box's head and of each version, as in the style sheet. */
-const [HEAD, ROW] = [52, 36];
+/** Heights of a box's head, of each further line of its name and of each version, as in the style sheet. */
+const [HEAD, LINE, ROW] = [52, 20, 36];
+/** Widths of the narrowest box, of its padding, and of an icon with its gap. */
+const [BOX_MIN, PADDING, ICON] = [136, 18, 19];
 
 /** Name and path of each mark, on a grid of 14 by 14. @type {Record<string, [string, string]>} */
 const ICONS = {
@@ -30,17 +32,21 @@ function icon(kind, details = []) {
   return svg('svg', { class: `icon ${kind}`, width: 14, height: 14, viewBox: '0 0 14 14', role: 'img', 'aria-label': text }, svg('title', null, text), svg('path', { d }));
 }
 
+/** @param {import('./graph-model.js').Place} place */
+export const where = (place) => [place.external && 'outside the mesh', place.peer && `peer ${place.peer}`, place.dc, place.partition, place.namespace].filter(Boolean).join(' / ');
+/** A long name wraps, after a separator if it has one. @param {Node} node */
+const nameLines = ({ name }) => name.match(/.{1,22}(?:$|[-_. ])|.{22}/gsu) ?? [name];
 /** @param {Node} node */
-const where = ({ place }) => [place.external && 'outside the mesh', place.peer && `peer ${place.peer}`, place.dc, place.partition, place.namespace].filter(Boolean).join(' / ');
+const headHeight = (node) => HEAD + (nameLines(node).length - 1) * LINE;
 /** A single version is named in the head. @param {Node} node */
 const rows = (node) => (node.versions.length > 1 ? node.versions : []);
 /** @param {Node} node @param {string} version */
 function port(node, version) {
   const row = rows(node).findIndex((v) => v.name === version);
-  return row < 0 ? HEAD / 2 : HEAD + (row + 0.5) * ROW;
+  return row < 0 ? headHeight(node) / 2 : headHeight(node) + (row + 0.5) * ROW;
 }
 /** @param {Node} node @param {string} version */
-const title = (node, version) => [node.name, version, where(node) && `(${where(node)})`].filter(Boolean).join(' ');
+const title = (node, version) => [node.name, version, where(node.place) && `(${where(node.place)})`].filter(Boolean).join(' ');
 /** @param {number} share */
 const percent = (share) => `${(share * 100).toFixed(share < 0.1 ? 1 : 0)} %`;
 
@@ -49,23 +55,46 @@ const policy = (e) => [e.denied && 'denied', e.weight !== undefined && `${e.weig
 /** @param {Edge} e */
 const traffic = ({ traffic: t }) => (t ? [shown(t), t.refused ? `${percent(t.refused)} 4xx` : ''].filter(Boolean).join(' · ') : '');
 
-/** @param {Node} node @param {{ x: number, y: number }} at */
-function box(node, { x, y }) {
-  const { service: found, versions, marks } = node;
+const ruler = /** @type {HTMLCanvasElement} */ (h('canvas')).getContext('2d');
+
+/** @param {string} text @param {string} font its weight and size, as in the style sheet */
+function textWidth(text, font) {
+  if (!ruler) return text.length * 14;
+  ruler.font = `${font} system-ui, sans-serif`;
+  // Text does not shrink quite in proportion when the graph is zoomed out.
+  return Math.ceil(ruler.measureText(text).width * 1.06);
+}
+
+/** The width at which no text of a box is cut off. @param {Node} node */
+const boxWidth = (node) => Math.max(
+  BOX_MIN,
+  ...nameLines(node).map((text) => PADDING + ICON + textWidth(text, '600 14px')),
+  PADDING + ICON * (Object.keys(node.marks).length + 1) + textWidth(subtitle(node), '12px'),
+  ...rows(node).map((version) => PADDING + ICON + textWidth(`${version.name} 9999/s`, '13px')));
+
+/** @param {Node} node */
+function subtitle({ place, service: found, versions, traffic: t }) {
+  const kind = found?.Kind?.replace('-', ' ').replace('api', 'API');
+  return where(place) || kind || (versions.length === 1 ? versions[0].name : t?.rate ? rate(t.rate) : '');
+}
+
+/** @param {Node} node @param {{ x: number, y: number, width: number }} at */
+function box(node, { x, y, width }) {
+  const { service: found, marks } = node;
   const status = found ? health(found) : 'none';
   const state = found ? `${found.Passing} of ${quantity(found.Instances, 'instances')} passing` : 'no instances known here';
-  const kind = found?.Kind?.replace('-', ' ').replace('api', 'API');
+  const wrapped = nameLines(node).map((text, i) => [i > 0 && h('br'), text]);
   const out = h(`div.node.${status}`, { 'data-node': node.id, role: 'group', 'aria-label': title(node, '') },
     h('div.head', null,
-      h('div', { title: `${title(node, '')}: ${state}` }, mark(status, state), node.place.external ? h('span', null, node.name) : service(node.name, node.place)),
-      h('div', null, h('small', null, where(node) || kind || (versions.length === 1 ? versions[0].name : node.traffic?.rate ? rate(node.traffic.rate) : '')),
+      h('div', { title: `${title(node, '')}: ${state}` }, mark(status, state), node.place.external ? h('span', null, wrapped) : service(node.name, node.place, wrapped)),
+      h('div', null, h('small', null, subtitle(node)),
         Object.entries(marks).map(([name, details]) => icon(name, details)), node.mtls && icon(node.mtls))),
     rows(node).map(({ name, count, traffic: t }) => {
       const passing = count ? `${count.Passing} of ${quantity(count.Instances, 'instances')} passing` : 'no instances known here';
       return h('div.version', { 'data-version': name, title: [name, passing, t && shown(t)].filter(Boolean).join(' · ') },
         mark(count ? health(count) : 'none', passing), h('span', null, name), t?.rate ? h(`small.${severity(t)}`, null, rate(t.rate)) : null);
     }));
-  Object.assign(out.style, { left: `${x}px`, top: `${y}px`, width: `${BOX}px` });
+  Object.assign(out.style, { left: `${x}px`, top: `${y}px`, width: `${width}px` });
   return out;
 }
 
@@ -80,7 +109,7 @@ function line(e, name, { points, label: [x, y] }) {
   const t = e.traffic;
   const slow = t?.slow === undefined ? '' : t.slow < 1000 ? ` · ${Math.round(t.slow)} ms` : ` · ${(t.slow / 1000).toFixed(1)} s`;
   const above = t?.rate ? `${rate(t.rate)}${slow}` : active(t) && shown({ bytes: t?.bytes });
-  const failing = t?.errors ? `${percent(t.errors)} errors` : t?.refused ? `${percent(t.refused)} 4xx` : '';
+  const failing = failures(t) ? `${percent(failures(t))} errors` : t?.refused ? `${percent(t.refused)} 4xx` : '';
   const below = e.denied ? '✕ denied' : failing || (e.mirror !== undefined ? `${e.mirror} % mirrored` : e.weight !== undefined ? `${e.weight} % split` : e.fault && 'fault');
   const classes = ['edge', e.denied ? 'critical denied' : severity(t), e.mirror !== undefined && 'mirrored'].filter(Boolean).join(' ');
   return svg('g', { class: classes, 'data-from': e.from, 'data-to': e.to },
@@ -100,7 +129,7 @@ export function draw({ nodes, edges }, available) {
   const ends = edges.map((e) => /** @type {Node[]} */ ([byId.get(e.from), byId.get(e.to)]));
   const names = edges.map((e, i) => [title(ends[i][0], e.fromVersion), title(ends[i][1], e.toVersion)]);
   const { width, height, boxes, links } = layout(
-    nodes.map((node) => ({ id: node.id, height: HEAD + rows(node).length * ROW })),
+    nodes.map((node) => ({ id: node.id, width: boxWidth(node), height: headHeight(node) + rows(node).length * ROW })),
     edges.map((e, i) => ({ from: e.from, to: e.to, fromY: port(ends[i][0], e.fromVersion), toY: port(ends[i][1], e.toVersion) })));
   const lines = edges.map((e, i) => line(e, names[i].join(' → '), links[i]));
   /** Fades the edges of other services. @param {Event} event */
@@ -121,8 +150,8 @@ export function draw({ nodes, edges }, available) {
 export function legend() {
   const sample = (/** @type {string} */ classes) =>
     svg('svg', { width: 24, height: 14, 'aria-hidden': 'true' }, svg('g', { class: `edge ${classes}` }, svg('path', { d: 'M0 7h24', 'stroke-width': 2 })));
-  const lines = { passing: 'healthy', warning: '5xx ≥ 0.1 % or 4xx ≥ 10 %', critical: '5xx ≥ 10 % or 4xx ≥ 20 %', none: 'no traffic measured', 'critical denied': 'denied', 'none mirrored': 'mirrored' };
+  const lines = { passing: 'healthy', warning: 'errors ≥ 0.1 % or 4xx ≥ 10 %', critical: 'errors ≥ 10 % or 4xx ≥ 20 %', none: 'no traffic measured', 'critical denied': 'denied', 'none mirrored': 'mirrored' };
   return h('div.legend', { role: 'group', 'aria-label': 'Legend' },
     h('ul', null, Object.entries(lines).map(([classes, text]) => h('li', null, sample(classes), text))),
-    h('ul', null, Object.entries(ICONS).map(([kind, [name]]) => h('li', null, h('span', { 'aria-hidden': 'true' }, icon(kind)), name)), h('li', null, 'Edges show requests per second and p99 latency')));
+    h('ul', null, Object.entries(ICONS).map(([kind, [name]]) => h('li', null, h('span', { 'aria-hidden': 'true' }, icon(kind)), name)), h('li', null, 'Edges show requests per second and p99 latency. Errors are 5xx and 403 responses')));
 }

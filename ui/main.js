@@ -21,6 +21,7 @@ const pages = {
   nodes: ['Nodes', '', () => import('./pages/nodes.js')],
   kv: ['Key/Value', '', () => import('./pages/keys.js')],
   intentions: ['Intentions', '', () => import('./pages/intentions.js')],
+  'config-entries': ['Config Entries', '', () => import('./pages/config.js')],
   acls: ['Access Controls', 'acl', () => import('./pages/access.js')],
   peers: ['Peers', 'peering', () => import('./pages/peers.js')],
   datacenters: ['Datacenters', '', () => import('./pages/datacenters.js')],
@@ -149,6 +150,8 @@ function frame(name) {
     if (needs) may(needs, 'read').then((can) => (entry.hidden = !can));
     return entry;
   }));
+  // On a narrow screen the menu scrolls sideways.
+  menu.scrollLeft = (/** @type {HTMLElement | null} */ (menu.querySelector('[aria-current]'))?.offsetLeft ?? 0) - menu.clientWidth / 3;
   account();
 }
 
@@ -331,7 +334,7 @@ document.addEventListener('click', (event) => {
   });
 });
 document.addEventListener('keydown', (event) => {
-  const typing = event.target instanceof HTMLElement && event.target.closest('input, textarea, select, dialog');
+  const typing = event.target instanceof HTMLElement && event.target.closest('input, textarea, select, dialog, .editor');
   if (event.key === '/' && !typing && !event.metaKey && !event.ctrlKey) {
     event.preventDefault();
     jump.focus();

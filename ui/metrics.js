@@ -2,8 +2,9 @@
 /** Traffic of the mesh as Envoys count it, asked of Prometheus through the agent, or as a script of the operator's own tells it. */
 
 import { read, scope, settings } from './api.js';
+import { failures } from './graph-model.js';
 
-/** @typedef {{ rate?: number, errors?: number, refused?: number, slow?: number, bytes?: number }} Traffic requests a second, shares of 5xx and 4xx, 99th percentile in ms; bytes a second where there are no requests */
+/** @typedef {{ rate?: number, errors?: number, refused?: number, forbidden?: number, slow?: number, bytes?: number }} Traffic requests a second, shares of 5xx, 4xx and 403, 99th percentile in ms; bytes a second where there are no requests */
 /** @typedef {{ unitSuffix?: string, labels?: Record<string, string>, data?: Record<string, number>[] }} Series curves by their labels; `time` of each point in ms */
 /** @typedef {{ self: string, series: Series, made: Map<string, string>, got: Map<string, string> }} Numbers of a service, of the calls that it makes, and of those that it gets, in words */
 
@@ -20,7 +21,7 @@ const ENDS = ['consul_source_service', 'consul_destination_service'];
 const [SPAN, STEP] = [900, 15];
 
 /**
- * The traffic from and to a namespace, in nine queries whatever its size.
+ * The traffic from and to a namespace, in ten queries whatever its size.
  * @param {import('./graph-model.js').Here} here @param {string} window a Prometheus duration @param {AbortSignal} signal
  * @returns {Promise<import('./graph-model.js').Measured>}
  */
@@ -74,6 +75,8 @@ async function numbers(by, of, signal, { family = CLUSTERS, window, refused } = 
     errors: share(5),
     slow: `histogram_quantile(0.99, ${sum(`${family}_rq_time_bucket`, '', 'le,')})`,
     ...(refused && { refused: share(4) }),
+    // Only clusters count single status codes.
+    ...(family === CLUSTERS && { forbidden: `${sum(`${family}_rq`, ',envoy_response_code="403"')} / ${sum(`${family}_rq_xx`)}` }),
     ...(family === CLUSTERS && { bytes: `${sum(`${family}_cx_rx_bytes_total`)} + ${sum(`${family}_cx_tx_bytes_total`)}` }),
   };
   /** @type {Map<string, Traffic>} */
@@ -92,19 +95,19 @@ async function numbers(by, of, signal, { family = CLUSTERS, window, refused } = 
 /** @param {string[]} of which calls @param {AbortSignal} signal @returns {Promise<Series>} */
 async function curve(of, signal) {
   const end = Math.floor(Date.now() / 1000);
-  const query = sums(of, ['envoy_response_code_class'])('envoy_cluster_upstream_rq_xx');
+  const query = sums(of, ['envoy_response_code'])(`${CLUSTERS}_rq`);
   const answer = await read('internal/ui/metrics-proxy/api/v1/query_range', { query, start: String(end - SPAN), end: String(end), step: String(STEP), ...ANYWHERE }, signal);
   /** @type {Map<number, Record<string, number>>} */
   const points = new Map();
   for (const { metric, values } of answer.data?.result || []) {
-    const label = metric.envoy_response_code_class === '5' ? 'Errors' : 'Successes';
+    const label = /^(5|403)/.test(metric.envoy_response_code) ? 'Errors' : 'Successes';
     for (const [time, value] of values || []) {
       const point = points.get(time) ?? { time: time * 1000, Successes: 0, Errors: 0 };
       point[label] += Number(value) || 0;
       points.set(time, point);
     }
   }
-  return { unitSuffix: '/s', labels: { Successes: 'Requests without a server error', Errors: 'Responses with a 5xx status' }, data: [...points.values()].sort((a, b) => a.time - b.time) };
+  return { unitSuffix: '/s', labels: { Successes: 'All other responses', Errors: 'Responses with a 5xx or 403 status' }, data: [...points.values()].sort((a, b) => a.time - b.time) };
 }
 
 /** @param {number} n */
@@ -113,9 +116,13 @@ const number = (n) => (n > 0 && n < 0.05 ? '<0.1' : n < 10 ? n.toFixed(1) : n < 
 export const rate = (n) => `${number(n)}/s`;
 
 /** @param {Traffic | undefined} t */
-export const shown = (t) => t?.rate === undefined
-  ? t?.bytes ? `${number(t.bytes / 1024)} KB/s` : 'no recent traffic'
-  : [rate(t.rate), `${((t.errors || 0) * 100).toFixed(1)} % errors`, t.slow !== undefined && `p99 ${Math.round(t.slow)} ms`].filter(Boolean).join(' · ');
+export function shown(t) {
+  // A TCP cluster may report a request rate of zero.
+  if (!t?.rate) return t?.bytes ? `${number(t.bytes / 1024)} KB/s` : 'no recent traffic';
+  const percent = (/** @type {number} */ share) => `${(share * 100).toFixed(1)} %`;
+  const forbidden = !t.forbidden ? '' : t.errors ? ` (403: ${percent(t.forbidden)})` : ' (403)';
+  return [rate(t.rate), `${percent(failures(t))} errors${forbidden}`, t.slow !== undefined && `p99 ${Math.round(t.slow)} ms`].filter(Boolean).join(' · ');
+}
 
 /** Where the numbers of another datacenter are, nobody knows. */
 export const elsewhere = () => Boolean(scope.dc) && scope.dc !== settings.LocalDatacenter;

@@ -132,7 +132,8 @@ if (picture) {
   await put('connect/intentions/exact?source=reviews&destination=ratings', { Action: 'deny' });
   await entry('mesh', undefined, { AllowEnablingPermissiveMutualTLS: true });
   await entry('service-defaults', 'details', { Protocol: 'http', MutualTLSMode: 'permissive' });
-  await shows(({ edges, marks }) => {
+  await shows(({ edges, marks, text }) => {
+    assert.match(text, /denied\s+ratings\s[^/]*\/s · [\d.]+ % errors \(403/);
     assert.match(edges['frontpage > reviews v3'].text, /\/s.*100 % mirrored/);
     assert.match(edges['reviews v3 > ratings'].text, /denied/);
     assert.equal(marks.reviews, 'mirror: 100 % mirrored to v3 | strict mTLS');

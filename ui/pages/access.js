@@ -3,7 +3,8 @@
 
 import { encode, go, link } from '../address.js';
 import { ask, login, may, read, settings } from '../api.js';
-import { confirmed, copy, facts, field, guarded, h, input, list, mark, overtaken, replace, saved, select, time, trouble } from '../dom.js';
+import { confirmed, copy, facts, field, guarded, h, heading, input, mark, overtaken, replace, saved, select, time, trouble } from '../dom.js';
+import { list } from '../list.js';
 
 /** @typedef {import('../main.js').Context} Context */
 
@@ -19,20 +20,24 @@ const lists = {
   tokens: {
     key: (/** @type {any} */ t) => t.AccessorID,
     text: (/** @type {any} */ t) => [t.AccessorID, t.Description, named(t.Policies), named(t.Roles)].join(' '),
-    row: (/** @type {any} */ t) => [h('strong', null, link(`acls/tokens/${t.AccessorID}`, t.Description || t.AccessorID)), t.AccessorID === login()?.AccessorID && h('span.tag', null, 'your token'), t.Local && h('span.tag', null, 'local'),
+    columns: [{ title: 'Token' }, { title: 'Permissions' }, { title: 'Created', width: '12rem' }],
+    row: (/** @type {any} */ t) => [[h('strong', null, link(`acls/tokens/${t.AccessorID}`, t.Description || t.AccessorID)), ' ', t.AccessorID === login()?.AccessorID && h('span.tag', null, 'your token'), t.Local && h('span.tag', null, 'local')],
       h('span.dim', null, [named(t.Policies), named(t.Roles), named(t.ServiceIdentities), named(t.NodeIdentities), named(t.TemplatedPolicies)].filter(Boolean).join(' · ')), h('span.dim', null, born(t))],
     orders: { newest: (/** @type {any} */ a, /** @type {any} */ b) => (a.CreateTime > b.CreateTime ? -1 : 1), description: (/** @type {any} */ a, /** @type {any} */ b) => (a.Description < b.Description ? -1 : 1) },
   },
   policies: {
     key: (/** @type {any} */ p) => p.ID, text: (/** @type {any} */ p) => `${p.Name} ${p.Description}`, orders: { name: byName },
+    columns: [{ title: 'Policy', width: '35%' }, { title: 'Description' }],
     row: (/** @type {any} */ p) => [h('strong', null, link(`acls/policies/${p.ID}`, p.Name)), h('span.dim', null, p.Description)],
   },
   roles: {
     key: (/** @type {any} */ r) => r.ID, text: (/** @type {any} */ r) => `${r.Name} ${r.Description} ${named(r.Policies)}`, orders: { name: byName },
+    columns: [{ title: 'Role' }, { title: 'Permissions' }, { title: 'Description' }],
     row: (/** @type {any} */ r) => [h('strong', null, link(`acls/roles/${r.ID}`, r.Name)), h('span.dim', null, [named(r.Policies), named(r.ServiceIdentities), named(r.NodeIdentities), named(r.TemplatedPolicies)].filter(Boolean).join(' · ')), h('span.dim', null, r.Description)],
   },
   'auth-methods': {
     key: (/** @type {any} */ m) => m.Name, text: (/** @type {any} */ m) => `${m.Name} ${m.DisplayName || ''}`, orders: { name: byName },
+    columns: [{ title: 'Auth method' }, { title: 'Type', width: '10rem' }, { title: 'Description' }],
     row: (/** @type {any} */ m) => [h('strong', null, link(`acls/auth-methods/${encode(m.Name)}`, m.DisplayName || m.Name)), h('span.dim', null, m.Type), h('span.dim', null, m.Description)],
   },
 };
@@ -50,7 +55,7 @@ async function all(part, signal) {
   const found = await read(`acl/${part}`, {}, signal);
   rows.show(found);
   const can = part !== 'auth-methods' && (await may('acl', 'write'));
-  return { title: PARTS[/** @type {keyof typeof PARTS} */ (part)], stop: rows.stop, node: h('div', null, h('h1', null, 'Access Controls'), tabs(part), h('div.actions', null, can && link(`acls/${part}/create`, `Create`)), rows.node) };
+  return { title: PARTS[/** @type {keyof typeof PARTS} */ (part)], stop: rows.stop, node: h('div', null, heading('Access Controls', can && link(`acls/${part}/create`, 'Create')), tabs(part), rows.node) };
 }
 
 /** Names of policies or roles, written with commas. @param {string} text */

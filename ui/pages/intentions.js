@@ -3,7 +3,8 @@
 
 import { encode, go, link } from '../address.js';
 import { Failure, ask, live, may, read, scope, settings } from '../api.js';
-import { confirmed, field, h, input, list, overtaken, quantity, replace, select, trouble } from '../dom.js';
+import { confirmed, field, h, heading, input, mark, overtaken, quantity, replace, select, trouble } from '../dom.js';
+import { list } from '../list.js';
 
 /** @typedef {{ SourceName: string, SourceNS: string, SourcePartition?: string, SourcePeer?: string, SourceSamenessGroup?: string, DestinationNS?: string, DestinationName: string, Action: string, Permissions?: any[], Precedence: number, Description?: string }} Intention */
 /** @typedef {{ Name: string, Namespace?: string, Partition?: string, Peer?: string, SamenessGroup?: string }} Service */
@@ -109,6 +110,9 @@ export async function setAction(caller, to, Action) {
 /** @param {Intention} i */
 const word = (i) => (i.Permissions ? 'app-aware' : i.Action);
 
+/** @param {Intention} i */
+export const actionMark = (i) => (i.Permissions ? mark('warning', quantity(i.Permissions.length, 'L7 permissions')) : mark(i.Action === 'allow' ? 'passing' : 'critical', i.Action));
+
 /** @param {import('../main.js').Context} context */
 async function all({ signal, again }) {
   const note = h('div');
@@ -118,8 +122,9 @@ async function all({ signal, again }) {
     name: 'intentions',
     key: (i) => `${from(i)}:${destinationOf(i)}`,
     text: (i) => `${from(i)} ${destinationOf(i)} ${i.Description || ''}`,
-    row: (i) => [h(`span.mark.${i.Permissions ? 'warning' : i.Action === 'allow' ? 'passing' : 'critical'}`, null, i.Permissions ? quantity(i.Permissions.length, 'L7 permissions') : i.Action),
-      h('strong', null, link(`intentions/${encode(`${from(i)}:${destinationOf(i)}`)}`, `${from(i)} → ${destinationOf(i)}`)), h('span.dim', null, `precedence ${i.Precedence}`), h('span.dim', null, i.Description)],
+    columns: [{ title: 'Action', width: '12rem' }, { title: 'Source → destination' }, { title: 'Precedence', width: '10rem' }, { title: 'Description', width: '30%' }],
+    row: (i) => [actionMark(i),
+      h('strong', null, link(`intentions/${encode(`${from(i)}:${destinationOf(i)}`)}`, `${from(i)} → ${destinationOf(i)}`)), h('span.dim', null, h('span.narrow', null, 'precedence '), i.Precedence), h('span.dim', null, i.Description)],
     words: { access: (i, value) => word(i) === value },
     filters: { access: [['allow', 'allow'], ['deny', 'deny'], ['app-aware', 'app aware']] },
     orders: { precedence: (a, b) => b.Precedence - a.Precedence || (a.SourceName < b.SourceName ? -1 : 1), source: (a, b) => (a.SourceName < b.SourceName ? -1 : 1), destination: (a, b) => (a.DestinationName < b.DestinationName ? -1 : 1) },
@@ -131,8 +136,8 @@ async function all({ signal, again }) {
   }) }, 'Deny by default');
   return {
     title: 'Intentions', stop: rows.stop,
-    node: h('div', null, h('h1', null, 'Intentions'), h('p.dim', null, 'The matching intention with the highest precedence applies. An exact name outranks a wildcard (*), and the destination outranks the source.'), note,
-      h('div.actions', null, link('intentions/create', 'Create intention'), can ? deny : h('span.dim', null, 'Requires intentions = "write" for the destination.')), rows.node),
+    node: h('div', null, heading('Intentions', link('intentions/create', 'Create intention'), can ? deny : h('span.dim', null, 'Requires intentions = "write" for the destination.')),
+      h('p.dim', null, 'The matching intention with the highest precedence applies. An exact name outranks a wildcard (*), and the destination outranks the source.'), note, rows.node),
   };
 }
 

@@ -3,7 +3,9 @@
 
 import { encode, encodeKey, go, link } from '../address.js';
 import { Failure, ask, may, read } from '../api.js';
-import { confirmed, copy, dialog, download, facts, field, guarded, h, input, list, overtaken, quantity, replace, saved, time, trouble } from '../dom.js';
+import { confirmed, copy, dialog, download, facts, field, guarded, h, input, overtaken, quantity, replace, saved, time, trouble } from '../dom.js';
+import { editor } from '../editor.js';
+import { list } from '../list.js';
 
 /** @typedef {{ Key: string, Value: string | null, Flags: string, ModifyIndex: number, LockIndex: number, Session?: string, ExpirationTime?: string }} Entry */
 
@@ -169,11 +171,11 @@ async function tree(folder, { signal, again }) {
     name: deep ? 'keys under this prefix' : 'keys',
     key: (k) => k,
     text: (k) => k.slice(folder.length),
-    row: (k) => [h('span', { 'aria-hidden': 'true' }, isFolder(k) ? '▸' : '·'), h('strong', null, link(at(isFolder(k) ? k : `${k}/edit`), k.slice(folder.length) || '(folder key)'))],
+    columns: [{ title: 'Kind', width: '6rem' }, { title: 'Name' }],
+    row: (k) => [h('span.dim', null, isFolder(k) ? 'folder' : 'key'), h('strong', null, link(at(isFolder(k) ? k : `${k}/edit`), k.slice(folder.length) || '(folder key)'))],
     words: { kind: (k, value) => isFolder(k) === (value === 'folder') },
     filters: { kind: [['folder', 'folders'], ['key', 'keys']] },
     orders: { kind: (a, b) => Number(isFolder(b)) - Number(isFolder(a)) || (a < b ? -1 : 1), name: (a, b) => (a < b ? -1 : 1) },
-    height: 36,
     empty: 'No keys found, or you lack permission to list them.',
   });
   try {
@@ -229,7 +231,7 @@ async function tree(folder, { signal, again }) {
   } }));
   return {
     title: folder || 'Key/Value', stop: keys.stop,
-    node: h('div', null, crumbs(folder), h('h1', null, folder || 'Key/Value'), note,
+    node: h('div', null, folder && crumbs(folder), h('h1', null, folder || 'Key/Value'), note,
       h('div.actions', null, can ? link(at(`${folder}create`), 'Create key') : h('span.dim', null, `Writing here requires key_prefix "${folder}" = "write".`), can && folder && h('button.danger', { type: 'button', click: remove }, 'Delete folder'), h('button', { type: 'button', click: save }, 'Export'), can && [file, h('button', { type: 'button', click: () => file.click() }, 'Import')], h('label.check', null, box, 'Include subfolders')), keys.node),
   };
 }
@@ -301,15 +303,14 @@ async function edit(key, { signal, again }) {
   const can = await may('key', 'write', key);
   const folder = key.slice(0, key.lastIndexOf('/') + 1);
   const there = await get(key, signal);
-  if (!there && can) return create(key, `Key ${key} does not exist yet.`);
+  if (!there && can) return create(key, signal, `Key ${key} does not exist yet.`);
   if (!there) throw new Error(`Key ${key} does not exist, or you lack permission to read it.`);
   let entry = there;
   const value = bytes(entry.Value);
   const shown = text(value);
   const note = h('div', { 'aria-live': 'polite' });
   const life = lifetime(left(entry));
-  const area = /** @type {HTMLTextAreaElement} */ (h('textarea', { rows: 18, spellcheck: 'false', readonly: !can, 'aria-label': 'Value' }));
-  area.defaultValue = shown ?? '';
+  const code = shown === null ? null : await editor({ label: 'Value', text: shown, readOnly: !can, name: () => key }, signal);
   let unsaved = false;
   /** @param {Uint8Array<ArrayBuffer>} value */
   async function save(value) {
@@ -352,31 +353,34 @@ async function edit(key, { signal, again }) {
   const about = h('div');
   const describe = () => replace(about, facts({ Flags: entry.Flags !== '0' && entry.Flags, Expires: entry.ExpirationTime && time(entry.ExpirationTime), 'Lock session': entry.Session && [entry.Session, ' ', unlock] }));
   describe();
-  area.addEventListener('input', () => (unsaved = true));
+  code?.area.addEventListener('input', () => (unsaved = true));
   return {
     title: key,
     node: h('form', { submit: (/** @type {SubmitEvent} */ event) => event.preventDefault() }, crumbs(key), h('h1', null, key.slice(folder.length) || key, copy(key, 'Copy key')), !can && h('p.dim', null, `Read-only. Editing requires key "${key}" = "write".`), about,
-      shown === null ? [h('p', null, `Binary value, ${quantity(value.length, 'bytes')}. Hex preview:`), h('pre', { tabindex: '0', 'aria-label': 'Hex preview' }, dump(value)), can && field('Replace with a file', file)] : area, can && field('TTL', life, LIVES), note,
-      h('div.actions', null, can && shown !== null && h('button.main', { type: 'button', click: guarded(note, () => save(new TextEncoder().encode(withEnds(area.value, text(bytes(entry.Value)) ?? '')))) }, 'Save'), fetched, can && [move, remove])),
+      !code ? [h('p', null, `Binary value, ${quantity(value.length, 'bytes')}. Hex preview:`), h('pre', { tabindex: '0', 'aria-label': 'Hex preview' }, dump(value)), can && field('Replace with a file', file)] : code.node, can && field('TTL', life, LIVES), note,
+      h('div.actions', null, can && code && h('button.main', { type: 'button', click: guarded(note, () => save(new TextEncoder().encode(withEnds(code.area.value, text(bytes(entry.Value)) ?? '')))) }, 'Save'), fetched, can && [move, remove])),
   };
 }
 
-/** @param {string} start of its name @param {string} [why] one is to be created */
-function create(start, why) {
+/** @param {string} start of its name @param {AbortSignal} signal @param {string} [why] one is to be created */
+async function create(start, signal, why) {
   const life = lifetime();
-  const [key, value, note] = [input('key', start, { required: true }), /** @type {HTMLTextAreaElement} */ (h('textarea', { rows: 12, spellcheck: 'false' })), h('div')];
+  const key = input('key', start, { required: true });
+  const note = h('div');
+  const code = await editor({ label: 'Value', text: '', name: () => key.value }, signal);
+  key.addEventListener('input', code.refresh);
   /** @param {SubmitEvent} event */
   async function submit(event) {
     event.preventDefault();
     try {
-      const made = await set(key.value, new TextEncoder().encode(value.value), { index: 0, ttl: life.value });
+      const made = await set(key.value, new TextEncoder().encode(code.area.value), { index: 0, ttl: life.value });
       if (!made) return replace(note, trouble('A key with this name already exists.'), link(at(`${key.value}/edit`), `Open ${key.value}`));
       go(at(key.value.endsWith('/') ? key.value : `${key.value}/edit`));
     } catch (error) {
       replace(note, trouble(error));
     }
   }
-  return { title: 'Create key', node: h('div', null, crumbs(start), h('h1', null, 'Create key'), why && h('p.dim', null, why), h('form', { submit }, field('Key', key, 'End the name with / to create a folder.'), field('Value', value), field('TTL', life, LIVES), note, h('div.actions', null, h('button.main', { type: 'submit' }, 'Create')))) };
+  return { title: 'Create key', node: h('div', null, crumbs(start), h('h1', null, 'Create key'), why && h('p.dim', null, why), h('form', { submit }, field('Key', key, 'End the name with / to create a folder.'), h('strong', null, 'Value'), code.node, field('TTL', life, LIVES), note, h('div.actions', null, h('button.main', { type: 'submit' }, 'Create')))) };
 }
 
 /** @param {import('../main.js').Context} context */
@@ -386,7 +390,7 @@ export async function show(context) {
   const named = (rest.at(-1) === 'create' && rest.at(-2) === '' ? rest.filter((_, i) => i !== rest.length - 2) : rest).join('/');
   const path = new URLSearchParams(location.search).get('at') ?? named;
   if (path.endsWith('/edit')) return edit(path.slice(0, -5), context);
-  if (path === 'create' || path.endsWith('/create')) return create(path.slice(0, -6));
+  if (path === 'create' || path.endsWith('/create')) return create(path.slice(0, -6), context.signal);
   if (path && !path.endsWith('/')) {
     go(at(`${path}/`), true);
     return { title: path, node: h('div') };

@@ -3,19 +3,29 @@
 
 import { service } from '../address.js';
 import { scope, settings } from '../api.js';
-import { h, input, list, quantity, replace, select as chooser, trouble } from '../dom.js';
-import { EDGES_MAX, NODES_MAX, add, join, nodeId, select } from '../graph-model.js';
-import { draw, legend } from '../graph-view.js';
+import { h, input, mark, quantity, replace, select as chooser, trouble } from '../dom.js';
+import { list } from '../list.js';
+import { EDGES_MAX, NODES_MAX, access, connections, join, select } from '../graph-model.js';
+import { draw, legend, where } from '../graph-view.js';
 import { elsewhere, measured, ofNamespace, shown } from '../metrics.js';
 import { mesh, steady } from './services.js';
 import { LOOK, decision } from './service.js';
 
-/** @typedef {{ Source: string, Destination: string, Allowed: boolean, ByRequests?: boolean, Intention: string, Why: string, traffic?: import('../metrics.js').Traffic }} Call */
+/** @typedef {import('../graph-model.js').Call} Call */
+/** @typedef {import('../graph-model.js').Connection} Connection */
 /** @typedef {{ Services: import('./services.js').Service[], Calls: Call[], DefaultAllow: boolean, Graph: import('../graph-model.js').Configured }} Mesh */
 
 const WINDOWS = ['5m', '1m', '15m', '1h'];
 /** @type {import('../graph-model.js').Measured} */
 const UNMEASURED = { calls: [], listeners: [] };
+
+const ACCESS = ['denied', 'by-request', 'unknown', 'allowed'];
+
+/** @param {string} name @param {import('../graph-model.js').Place} [place] */
+const end = (name, place = {}) => [h('strong', null, place.external ? name : service(name, place)), ' ', h('small', null, where(place))];
+
+/** @param {Call} call */
+const reason = ({ Intention }) => (Intention === undefined ? 'not evaluated here' : Intention ? `intention ${Intention}` : 'default policy');
 
 /** What the graph leaves out, and why. @param {ReturnType<typeof select>} graph @param {Mesh} seen @param {boolean} filtered */
 const omissions = ({ edges, hidden }, seen, filtered) => [
@@ -40,18 +50,19 @@ export function show({ signal }) {
   let [traffic, focused, part, drawn] = [UNMEASURED, query.get('service') ?? '', false, ''];
   /** @type {Mesh | undefined} */
   let seen;
-  /** @type {ReturnType<typeof list<Call>>} */
+  /** @type {ReturnType<typeof list<Connection>>} */
   const calls = list({
     name: 'connections',
-    key: (c) => `${c.Source}\0${c.Destination}`,
+    key: (c) => c.id,
     text: (c) => `${c.Source} ${c.Destination}`,
-    row: (c) => [h('span.from', null, service(c.Source)), decision(c, () => {}), h('span.to', null, service(c.Destination)), h('span.dim', null, c.Intention ? `intention ${c.Intention}` : 'default policy', measured() && ` · ${shown(c.traffic)}`)],
-    words: { access: (c, value) => (value === 'by-request' ? Boolean(c.ByRequests) : !c.ByRequests && c.Allowed === (value === 'allowed')), source: (c, v) => c.Source.toLowerCase() === v, destination: (c, v) => c.Destination.toLowerCase() === v },
-    filters: { access: [['denied', 'denied'], ['allowed', 'allowed'], ['by-request', 'app aware']] },
-    orders: { decision: (a, b) => Number(a.Allowed) - Number(b.Allowed) || (a.Source < b.Source ? -1 : 1), source: (a, b) => (a.Source < b.Source ? -1 : 1), destination: (a, b) => (a.Destination < b.Destination ? -1 : 1) },
+    columns: [{ title: 'Source' }, { title: 'Access', width: '9.5rem' }, { title: 'Destination' }, { title: 'Decided by' }, ...(live ? [{ title: 'Traffic', width: '27%' }] : [])],
+    row: (c) => [end(c.Source, c.from), c.Allowed === undefined ? mark('none', 'unknown') : decision(c, () => {}), end(c.Destination, c.Place), h('span.dim', null, reason(c)), ...(live ? [shown(c.traffic)] : [])],
+    words: { access: (c, value) => access(c) === value, source: (c, v) => c.Source.toLowerCase() === v, destination: (c, v) => c.Destination.toLowerCase() === v },
+    filters: { access: [['denied', 'denied'], ['allowed', 'allowed'], ['by-request', 'app aware'], ['unknown', 'unknown']] },
+    orders: { decision: (a, b) => ACCESS.indexOf(access(a)) - ACCESS.indexOf(access(b)) || (a.Source < b.Source ? -1 : 1), source: (a, b) => (a.Source < b.Source ? -1 : 1), destination: (a, b) => (a.Destination < b.Destination ? -1 : 1) },
     empty: 'No connections between mesh services. Define upstreams in their proxy registrations.',
   });
-  const same = steady((/** @type {Call} */ c) => `${c.Source}\0${c.Destination}`);
+  const same = steady((/** @type {Connection} */ c) => c.id);
 
   /** @param {ReturnType<typeof select>} graph */
   function paint(graph) {
@@ -78,10 +89,7 @@ export function show({ signal }) {
     if (names.join() !== [...focus.options].map((o) => o.value).join() || !focus.length) {
       replace(focus, names.map((name) => h('option', { value: name, selected: name === focused }, name || 'All services')));
     }
-    /** @type {Map<string, import('../metrics.js').Traffic>} */
-    const totals = new Map();
-    for (const e of whole.edges) if (e.traffic) totals.set(e.from + e.to, add(totals.get(e.from + e.to), e.traffic));
-    calls.show(same(seen.Calls.map((c) => ({ ...c, traffic: totals.get(nodeId(c.Source) + nodeId(c.Destination)) }))), part);
+    calls.show(same(connections(whole, seen.Calls)), part);
   }
 
   let polling = new AbortController();
@@ -119,8 +127,11 @@ export function show({ signal }) {
 
   if (live) poll();
   mesh((/** @type {Mesh} */ found, filtered) => {
+    const isFirst = !seen;
     [seen, part] = [found, filtered];
     update();
+    // The overview links to the denied connections, which are below the graph.
+    if (isFirst && query.has('access')) calls.node.scrollIntoView({ block: 'nearest' });
   }, (error) => replace(canvas, trouble(error)), signal, { graph: '' });
   return {
     title: 'Mesh',

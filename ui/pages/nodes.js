@@ -1,9 +1,10 @@
 // @ts-check
 /** Nodes, and one of them with all that is on it. */
 
-import { encode, go, link, service } from '../address.js';
+import { encode, go, href, link, service } from '../address.js';
 import { ask, live, may, optional, read } from '../api.js';
-import { confirmed, copy, facts, h, list, mark, quantity, replace, table, trouble, worse } from '../dom.js';
+import { confirmed, copy, facts, h, mark, quantity, replace, table, tagLine, trouble, worse } from '../dom.js';
+import { list } from '../list.js';
 import { outputs, renew, worst } from './service.js';
 import { any, bothWays, linked, steady } from './services.js';
 
@@ -17,6 +18,7 @@ function all(signal) {
     name: 'nodes',
     key: (n) => n.Node,
     text: (n) => [n.Node, n.Address, ...Object.entries(n.Meta || {}).flat()].join(' '),
+    columns: [{ title: 'Health', width: '7.5rem' }, { title: 'Node' }, { title: 'Address', width: '28%' }, { title: 'Version', width: '14%' }],
     row: (n) => [mark(n.health), h('strong', null, link(`nodes/${encode(n.Node)}`, n.Node)), h('span', null, n.Address, copy(n.Address, 'Copy address')), h('span.dim', null, n.Meta?.['consul-version'])],
     words: { status: any((n, value) => n.health === value), version: any((n, value) => n.Meta?.['consul-version'] === value) },
     filters: linked({ status: [['critical', 'critical'], ['warning', 'warning'], ['passing', 'passing']], version: [] }),
@@ -70,7 +72,7 @@ export async function show({ rest, signal, again }) {
   const gone = (/** @type {any} */ found) => found.Checks.find((/** @type {any} */ c) => c.CheckID === 'serfHealth')?.Status !== 'passing';
   live(`internal/ui/node/${encode(name)}`, {}, (found) => renew(body, h('p', null, mark(worst(found.Checks)), ' ', found.Address, copy(found.Address, 'Copy address')),
     facts({ ID: found.ID, Metadata: Object.entries(found.Meta || {}).map(([k, v]) => `${k}=${v}`).join(', ') }),
-    h('h2', null, 'Service instances'), table(['Service', 'ID', 'Port', 'Tags'], found.Services.map((/** @type {any} */ s) => [service(s.Service), s.ID, s.Port || '', (s.Tags || []).join(', ')]), `Services on ${name}`),
+    h('h2', null, 'Service instances'), table(['Service', 'ID', 'Port', 'Tags'], found.Services.map((/** @type {any} */ s) => [service(s.Service), s.ID, s.Port || '', tagLine(s.Tags || [], href(`services/${encode(s.Service)}/tags`))]), `Services on ${name}`),
     h('h2', null, 'Health checks'), outputs(found.Checks),
     h('h2', null, 'Lock sessions'), locks.length ? table(['Name', 'ID', 'Behavior', 'TTL', 'Action'], locks.map((/** @type {any} */ s) => [s.Name, s.ID, s.Behavior, s.TTL, release(s, name, again)]), `Lock sessions on ${name}`) : h('p.dim', null, sees ? 'No sessions on this node.' : `Viewing sessions on this node requires session "${name}" = "read".`),
     times.length > 0 && [h('h2', null, 'Round-trip times'), table(['Node', 'RTT (ms)'], times.slice(0, 50).map((/** @type {any} */ t) => [t[0], t[1].toFixed(2)]), `Round-trip times from ${name}`)],

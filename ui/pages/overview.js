@@ -1,12 +1,15 @@
 // @ts-check
-/** What is broken, and who leads. */
+/** A summary of the datacenter, its servers, and the checks that fail. */
 
-import { link, node, service } from '../address.js';
+import { href, node, service } from '../address.js';
 import { live, login, may } from '../api.js';
 import { h, mark, quantity, replace, table, time, trouble, worse } from '../dom.js';
+import { checker, severity } from '../entry-status.js';
+import { access } from '../graph-model.js';
 import { renew } from './service.js';
+import { health, withSidecars } from './services.js';
 
-/** @typedef {{ Node: string, Name: string, Status: string, Output: string, ServiceName: string, Since: string }} Check */
+/** @typedef {{ Node: string, Name: string, Status: string, Output: string, ServiceID: string, ServiceName: string, Since: string }} Check */
 
 /** Who sees a part only must not take it for everything. */
 const partly = () => (login() ? 'ACLs may hide some services and nodes from your token.' : 'You are not logged in, so ACLs may hide some services and nodes.');
@@ -25,19 +28,83 @@ const servers = (found) => h('div', null,
   h('p', null, found.Healthy ? mark('passing', `Healthy; failure tolerance: ${found.FailureTolerance}`) : mark('critical', `Unhealthy; failure tolerance: ${found.FailureTolerance}`)),
   table(['Server', 'Status', 'Role', 'Address'], (found.Servers || []).map((/** @type {any} */ s) => [node(s.Name), mark(s.Healthy ? 'passing' : 'critical', s.Healthy ? 'healthy' : s.Disk ? `disk ${s.Disk.replace('-', ' ')}` : s.SerfStatus), s.Leader ? 'leader' : s.Voter ? 'voter' : 'non-voter', s.Address]), 'Servers'));
 
+/** One figure of the summary. @param {string} title */
+function tile(title) {
+  const body = h('div', null, h('div.figure', null, '…'));
+  /** @param {string | number} figure @param {string} status @param {string} text @param {string} [path] of the page with the details */
+  const show = (figure, status, text, path) =>
+    renew(body, h('div.figure', null, figure.toLocaleString('en')), path ? h('a', { href: href(path) }, mark(status, text)) : mark(status, text));
+  return { node: h('li', null, h('span.dim', null, title), body), show, unknown: () => show('?', 'none', 'unknown') };
+}
+/** @typedef {ReturnType<typeof tile>} Tile */
+
+/** @param {Tile} into @param {string[]} statuses @param {string} page @param {boolean} complete whether the reader sees everything */
+function showHealth(into, statuses, page, complete) {
+  const failing = statuses.filter((status) => status !== 'passing');
+  if (failing.length) into.show(statuses.length, failing.includes('critical') ? 'critical' : 'warning', `${failing.length} unhealthy`, `${page}?status=critical,warning`);
+  else into.show(statuses.length, complete ? 'passing' : 'none', complete ? 'all healthy' : 'partial view', page);
+}
+
+/** @param {Tile} into @param {import('../graph-model.js').Call[]} calls @param {boolean} complete */
+function showConnections(into, calls, complete) {
+  const denied = calls.filter((call) => access(call) === 'denied').length;
+  const unknown = calls.filter((call) => access(call) === 'unknown').length;
+  if (denied) into.show(calls.length, 'critical', `${denied} denied`, 'mesh?access=denied');
+  else if (unknown) into.show(calls.length, 'none', `${unknown} not evaluated`, 'mesh?access=unknown');
+  else into.show(calls.length, complete ? 'passing' : 'none', complete ? 'none denied' : 'partial view', 'mesh');
+}
+
+/** @param {Tile} into @param {import('../entry-status.js').Checked} checked @param {boolean} everything */
+function showProblems(into, { Problems, FilteredByACLs }, everything) {
+  if (!Problems) return into.show('?', 'none', 'unknown', 'config-entries');
+  const entries = new Set(Problems.map((problem) => problem.Entry)).size;
+  const complete = everything && !FilteredByACLs;
+  if (entries) into.show(Problems.length, severity(Problems), `in ${quantity(entries, 'entries')}`, 'config-entries?status=problems');
+  else into.show(0, complete ? 'passing' : 'none', complete ? 'none found' : 'partial view', 'config-entries');
+}
+
+/** A node is as bad as the worst check on it. @param {{ Node: string }[]} nodes @param {Check[]} failing */
+function nodeStatuses(nodes, failing) {
+  const worst = new Map();
+  for (const check of failing) if (worst.get(check.Node) !== 'critical') worst.set(check.Node, check.Status);
+  return nodes.map((one) => worst.get(one.Node) ?? 'passing');
+}
+
 /** @param {import('../main.js').Context} context */
 export async function show({ signal }) {
-  const [checks, raft, calls] = [h('div'), h('div'), h('div')];
+  const tiles = { servers: tile('Servers'), nodes: tile('Nodes'), services: tile('Services'), calls: tile('Mesh connections'), problems: tile('Config problems') };
+  const [checks, raft, note] = [h('div'), h('div'), h('div')];
   // Who has no token is not told by the answers that something was left out.
   const everything = (await Promise.all([may('node', 'read'), may('service', 'read')])).every(Boolean);
-  live('internal/ui/failing', {}, (found, filtered) => renew(checks, broken(found, everything && !filtered)), (error) => replace(checks, trouble(error)), signal);
-  live('internal/ui/mesh', {}, (mesh, filtered) => {
-    const denied = mesh.Calls.filter((/** @type {any} */ c) => !c.Allowed && !c.ByRequests).length;
-    replace(calls, h('p', null, `${quantity(mesh.Services.length, 'services')}, ${quantity(mesh.Calls.length, 'mesh connections')}, `, denied ? link('mesh?access=denied', `${denied} denied`) : 'none denied', '.', (filtered || !everything) && ` ${partly()}`));
-  }, (error) => replace(calls, trouble(error)), signal);
-  live('operator/autopilot/health', {}, (found) => renew(raft, servers(found)), (error) => replace(raft, trouble(error)), signal);
-  return {
-    title: 'Overview',
-    node: h('div', null, h('h1', null, 'Overview'), h('h2', null, 'Health checks'), checks, h('h2', null, 'Services'), calls, h('h2', null, 'Servers'), raft),
+  /** @type {{ failing?: Check[], complete?: boolean, nodes?: { Node: string }[], services?: import('./services.js').Service[] }} */
+  const seen = {};
+  /** @param {typeof seen} news */
+  function update(news) {
+    const { failing, complete = false, nodes, services } = Object.assign(seen, news);
+    if (failing && nodes) showHealth(tiles.nodes, nodeStatuses(nodes, failing), 'nodes', complete);
+    if (failing && services) showHealth(tiles.services, withSidecars(services, failing).map(health), 'services', complete);
+  }
+  /** @param {Element} into @param {...Tile} affected */
+  const fail = (into, ...affected) => (/** @type {unknown} */ error) => {
+    replace(into, trouble(error));
+    for (const one of affected) one.unknown();
   };
+  live('internal/ui/failing', {}, (failing, filtered) => {
+    renew(checks, broken(failing, everything && !filtered));
+    update({ failing, complete: everything && !filtered });
+  }, fail(checks, tiles.nodes, tiles.services), signal);
+  live('internal/ui/mesh', {}, (mesh, filtered) => {
+    showConnections(tiles.calls, mesh.Calls, everything && !filtered);
+    replace(note, (filtered || !everything) && h('p.dim', null, partly()));
+    update({ services: mesh.Services });
+  }, fail(note, tiles.services, tiles.calls), signal);
+  live('operator/autopilot/health', {}, (found) => {
+    tiles.servers.show(found.Servers?.length ?? 0, found.Healthy ? 'passing' : 'critical', found.Healthy ? 'healthy' : 'unhealthy');
+    renew(raft, servers(found));
+  }, fail(raft, tiles.servers), signal);
+  live('catalog/nodes', {}, (nodes) => update({ nodes }), fail(note, tiles.nodes), signal);
+  const check = checker((checked) => showProblems(tiles.problems, checked, everything), signal);
+  check();
+  const summary = h('ul.tiles', { 'aria-label': 'Summary' }, Object.values(tiles).map((one) => one.node));
+  return { title: 'Overview', node: h('div', null, h('h1', null, 'Overview'), summary, note, h('h2', null, 'Servers'), raft, h('h2', null, 'Health checks'), checks) };
 }

@@ -3,7 +3,8 @@
 
 import { encode, go, link, service } from '../address.js';
 import { ask, live, may, scope, settings } from '../api.js';
-import { confirmed, copy, dialog, facts, field, h, input, list, mark, quantity, replace, time, trouble } from '../dom.js';
+import { confirmed, copy, dialog, facts, field, h, heading, input, mark, quantity, replace, time, trouble } from '../dom.js';
+import { list } from '../list.js';
 import { renew } from './service.js';
 import { any, bothWays, linked, steady } from './services.js';
 
@@ -121,10 +122,11 @@ async function all(signal) {
     name: 'peers',
     key: (p) => p.ID,
     text: (p) => `${p.Name} ${p.ID}`,
+    columns: [{ title: 'State', width: '10rem' }, { title: 'Peer' }, { title: 'Services', width: '24%' }, { title: 'Last heartbeat', width: '18%' }],
     row: (p) => [
-      h('span.peer-state', null, state(p)), h('strong', { title: p.Name }, link(`peers/${encode(p.Name)}`, p.Name)),
+      state(p), [h('strong', null, link(`peers/${encode(p.Name)}`, p.Name)), p.StreamStatus.LastError && h('small.reason', null, p.StreamStatus.LastError.Message)],
       h('span', null, `${p.StreamStatus.ImportedServices?.length ?? 0} imported · ${p.StreamStatus.ExportedServices?.length ?? 0} exported`),
-      h('span.dim', null, 'last heartbeat ', ago(p.StreamStatus.LastHeartbeat)), p.StreamStatus.LastError && h('span.critical.peer-error', { title: p.StreamStatus.LastError.Message }, p.StreamStatus.LastError.Message),
+      h('span.dim', null, h('span.narrow', null, 'last heartbeat '), ago(p.StreamStatus.LastHeartbeat)),
     ],
     words: { state: any((p, value) => p.State.toLowerCase() === value) },
     filters: linked({ state: Object.keys(STATES).map((name) => [name.toLowerCase(), name.toLowerCase()]) }),
@@ -136,7 +138,7 @@ async function all(signal) {
   const add = (await may('peering', 'write'))
     ? [h('button', { type: 'button', click: () => generate() }, 'Generate token'), h('button', { type: 'button', click: () => establish() }, 'Enter token')]
     : h('span.dim', null, NEEDS_WRITE);
-  return { title: 'Peers', node: h('div', null, h('h1', null, 'Peers'), h('div.actions', null, add), note, rows.node), stop: rows.stop };
+  return { title: 'Peers', node: h('div', null, heading('Peers', add), note, rows.node), stop: rows.stop };
 }
 
 /** @param {Peering} p @param {string} tab */

@@ -2,10 +2,12 @@
 /** One service: its instances, who calls it, its rules and routes. */
 
 import { encode, go, href, link, node, service } from '../address.js';
-import { live, may, read, scope, settings } from '../api.js';
+import { live, may, optional, read, scope, settings } from '../api.js';
 import { around, elsewhere, known } from '../metrics.js';
-import { confirmed, copy, facts, h, mark, quantity, replace, svg, table, time, trouble, worse } from '../dom.js';
-import { destinationOf, from, setAction } from './intentions.js';
+import { confirmed, copy, facts, h, mark, replace, svg, table, time, trouble, worse } from '../dom.js';
+import { addressOf } from '../entries.js';
+import { GATEWAYS, followGateway } from './gateway.js';
+import { actionMark, destinationOf, from, setAction } from './intentions.js';
 import { inactivePeers } from './services.js';
 
 /** @typedef {{ CheckID: string, Name: string, Status: string, Output: string, Notes: string, Type: string, ServiceID: string }} Check */
@@ -115,7 +117,7 @@ async function deciding({ Source, Destination }) {
 
 /**
  * A call in the mesh and what may be done about it.
- * @param {{ Source: string, Destination: string, Allowed: boolean, ByRequests?: boolean, Intention?: string }} call without `Intention`, that is asked for when it is needed
+ * @param {{ Source: string, Destination: string, Allowed?: boolean, ByRequests?: boolean, Intention?: string }} call without `Intention`, that is asked for when it is needed
  * @param {() => void} done
  */
 export function decision(call, done) {
@@ -153,7 +155,7 @@ function topology(found, failing, name, again) {
       const line = h(`div.line.${other.Intention.Allowed ? 'passing' : other.Intention.HasPermissions ? 'warning' : 'critical'}`, null, decision(call, again));
       return h('li', { 'data-key': other.Name }, calls ? [line, card] : [card, line]);
     })));
-  return h('div', null, found.FilteredByACLs && h('p.dim', null, 'Some services are hidden because your token cannot read them.'),
+  return h('div', null, found.FilteredByACLs && h('p.dim', null, 'Some services or routes are hidden because your token cannot read them.'),
     h('div.topology', null, column('Downstreams', found.Downstreams, false), h('section.column.self', null, h('h2', null, 'Service'), h('div.card', null, h('strong', null, name), h('small.dim', null, found.Protocol), h('div', { 'data-self': true }))), column('Upstreams', found.Upstreams, true)));
 }
 
@@ -162,7 +164,7 @@ function intentions(rows, name) {
   const own = rows.filter((i) => [i.SourceName, i.DestinationName].some((n) => n === name || n === '*'));
   return h('div', null, h('p', null, link(`intentions/create?destination=${encode(name)}`, 'Create intention')),
     table(['Source', 'Destination', 'Action', 'Precedence'], own.map((i) => [from(i), destinationOf(i),
-      link(`intentions/${encode(`${from(i)}:${destinationOf(i)}`)}`, i.Permissions ? quantity(i.Permissions.length, 'L7 permissions') : i.Action), i.Precedence]), `Intentions for ${name}`));
+      link(`intentions/${encode(`${from(i)}:${destinationOf(i)}`)}`, actionMark(i)), i.Precedence]), `Intentions for ${name}`));
 }
 
 /** @param {any} chain */
@@ -236,6 +238,23 @@ function proxies(rows, known) {
   }), 'Proxies');
 }
 
+/** Shows a gateway's listeners and routes, or another service's discovery chain. @param {string} name @param {Element} body @param {AbortSignal} signal */
+async function followRouting(name, body, signal) {
+  /** @type {{ ServiceKind: string, Namespace?: string }[]} */
+  const registered = await read(`catalog/service/${encode(name)}`, {}, signal);
+  // The graph also links to gateways that have an entry but no instances.
+  const configured = async (/** @type {string} */ kind) => (await optional(read(`config/${kind}/${encode(name)}`, {}, signal), null))?.Kind;
+  const kinds = registered.length ? registered.map((one) => one.ServiceKind) : await Promise.all(GATEWAYS.map(configured));
+  const Kind = GATEWAYS.find((kind) => kinds.includes(kind));
+  if (Kind) {
+    const gateway = { Kind, Name: name, Namespace: registered[0]?.Namespace ?? scope.namespace };
+    followGateway(gateway, (content, exists) => renew(body, content, exists && h('p', null, h('a', { href: addressOf(gateway) }, 'View config entry'))), signal);
+  } else {
+    const entries = () => h('p', null, link(`config-entries?filter=${encode(`/${name}`)}`, 'View config entries'));
+    live(`discovery-chain/${encode(name)}`, {}, (chain) => renew(body, routing(chain), entries()), (error) => replace(body, trouble(error)), signal);
+  }
+}
+
 const TABS = { instances: 'Instances', topology: 'Topology', proxies: 'Proxies', intentions: 'Intentions', routing: 'Routing', tags: 'Tags' };
 
 /** @param {import('../main.js').Context} context */
@@ -295,7 +314,7 @@ export async function show({ rest, signal }) {
   } else if (tab === 'intentions') {
     live('connect/intentions', {}, (rows) => renew(body, intentions(rows, name)), fail, signal);
   } else {
-    live(`discovery-chain/${encode(name)}`, {}, (chain) => renew(body, routing(chain)), fail, signal);
+    await followRouting(name, body, signal);
   }
   const stale = h('div');
   if (peer) inactivePeers((names) => replace(stale, names.has(peer) && trouble(`The peering with ${peer} is not active. This is the last health that the peer reported.`)), signal);

@@ -1,9 +1,10 @@
 // @ts-check
 /** The list of services, and one of them. */
 
-import { service } from '../address.js';
+import { encode, href, service } from '../address.js';
 import { live, scope } from '../api.js';
-import { h, list, mark, replace, trouble, worse } from '../dom.js';
+import { h, mark, replace, tagLine, trouble, worse } from '../dom.js';
+import { list } from '../list.js';
 
 /**
  * @typedef {object} Service a line of the catalog
@@ -146,10 +147,11 @@ export async function show(context) {
     name: 'services',
     key: identity,
     text: (s) => [s.Name, s.Peer, ...(s.Tags || [])].join(' '),
+    columns: [{ title: 'Health', width: '7.5rem' }, { title: 'Service' }, { title: 'Type', width: '22%' }, { title: 'Tags', width: '30%' }],
     row: (s) => [
-      mark(health(s), s.Stale ? 'unknown' : `${s.Passing}/${s.Instances}`), h('strong', { title: s.Name }, service(s.Name, { peer: s.Peer })),
+      mark(health(s), s.Stale ? 'unknown' : `${s.Passing}/${s.Instances}`), h('strong', null, service(s.Name, { peer: s.Peer })),
       h('span.dim', null, [s.Peer && `imported from ${s.Peer}`, s.Kind, s.Mesh && !s.Kind && 'in service mesh', ...(s.Sources || [])].filter(Boolean).join(' · ')),
-      h('span.tags', null, (s.Tags || []).slice(0, 8).map((tag) => h('span.tag', null, tag))),
+      tagLine(s.Tags || [], href(`services/${encode(s.Name)}/tags`, { peer: s.Peer })),
     ],
     words: {
       status: any((s, value) => (s.Stale ? value === 'unknown' : health(s) === (value === 'empty' ? 'none' : value))),
@@ -176,7 +178,7 @@ export async function show(context) {
   let ofPeers = [];
   const draw = () => local && all.show(same([...local[0], ...ofPeers]), local[1]);
   const fail = (/** @type {unknown} */ error) => replace(note, trouble(error));
-  mesh((found, filtered) => ((local = [found.Services, filtered]), draw()), fail, context.signal);
+  mesh((found, filtered) => ((local = [found.Services, filtered]), draw()), fail, context.signal, { services: '' });
   imported((found) => ((ofPeers = found), draw()), fail, context.signal);
   return { title: 'Services', node: h('div', null, h('h1', null, 'Services'), note, all.node), stop: all.stop };
 }

@@ -10,7 +10,11 @@ use crate::{
 };
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode, header};
-use std::{collections::BTreeMap, path::PathBuf, sync::LazyLock};
+use std::{
+    collections::BTreeMap,
+    path::PathBuf,
+    sync::{LazyLock, OnceLock},
+};
 
 const ASSETS: &str = "assets/";
 const PAGE: &str = include_str!("../../../../ui/index.html");
@@ -24,15 +28,26 @@ const FILES: &[(&str, &[u8])] = files![
     "address.js",
     "api.js",
     "dom.js",
+    "editor-hcl.js",
+    "editor-syntax.js",
+    "editor-view.js",
+    "editor.js",
+    "entries.js",
+    "entry-status.js",
     "graph-layout.js",
     "graph-model.js",
     "graph-view.js",
     "icon.svg",
+    "list.js",
     "main.js",
     "metrics.js",
     "pages/access.js",
+    "pages/config-editor.js",
+    "pages/config-plan.js",
+    "pages/config.js",
     "pages/datacenters.js",
     "pages/events.js",
+    "pages/gateway.js",
     "pages/intentions.js",
     "pages/keys.js",
     "pages/mesh.js",
@@ -44,19 +59,21 @@ const FILES: &[(&str, &[u8])] = files![
     "pages/services.js",
     "provider.js",
     "style.css",
+    "vendor/codemirror.js",
 ];
 
 struct Files {
     /// Changes with any of them.
     version: String,
-    compressed: BTreeMap<&'static str, Bytes>,
+    /// Filled on first use, because most pages do not load the editor.
+    compressed: BTreeMap<&'static str, OnceLock<Bytes>>,
 }
 
 static READY: LazyLock<Files> = LazyLock::new(|| {
     let hasher = ahash::RandomState::with_seeds(1, 2, 3, 4);
     Files {
         version: format!("{:016x}", hasher.hash_one((PAGE, FILES))),
-        compressed: FILES.iter().map(|(name, bytes)| (*name, compress(bytes))).collect(),
+        compressed: FILES.iter().map(|(name, _)| (*name, OnceLock::new())).collect(),
     }
 });
 
@@ -106,7 +123,8 @@ fn file(asset: &str, gzip: bool) -> Reply {
     let Some((name, bytes)) = FILES.iter().find(|(known, _)| *known == name) else {
         return Reply::new(StatusCode::NOT_FOUND, Content::Text, "There is no such file\n");
     };
-    let compressed = READY.compressed.get(name).filter(|_| gzip).cloned();
+    let compressed =
+        READY.compressed.get(name).filter(|_| gzip).map(|cell| cell.get_or_init(|| compress(bytes)).clone());
     // A page that was opened before an upgrade gets the new files, but must not keep them under the old name.
     let keep = if version == READY.version { "public, max-age=31536000, immutable" } else { "no-cache" };
     body(kind(name), Bytes::from_static(bytes), compressed).with("cache-control", keep)
@@ -170,7 +188,7 @@ mod tests {
                 .map(|n| format!("{sub}{n}"))
                 .collect()
         };
-        let mut found = [in_dir(""), in_dir("pages/")].concat();
+        let mut found = [in_dir(""), in_dir("pages/"), in_dir("vendor/")].concat();
         found.sort();
         assert_eq!(found, FILES.iter().map(|(name, _)| (*name).to_owned()).collect::<Vec<_>>());
     }

@@ -5,6 +5,8 @@ import { createServer } from 'node:http';
 import { createInterface } from 'node:readline';
 import puppeteer from 'puppeteer-core';
 import { editing } from './page/editing.mjs';
+import { editor } from './page/editor.mjs';
+import { entries } from './page/entries.mjs';
 import { outages } from './page/outages.mjs';
 import { peers } from './page/peers.mjs';
 
@@ -38,9 +40,32 @@ async function picture(name) {
   await page.screenshot({ path: `${PICTURES}/${name}.png` });
 }
 async function accessible(name) {
-  await page.evaluate(axe);
+  if (!(await page.evaluate(() => 'axe' in window))) await page.evaluate(axe);
   const { violations } = await page.evaluate(() => axe.run(document, { runOnly: ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'best-practice'] }));
   assert.deepEqual(violations.map((v) => `${name}: ${v.id}: ${v.nodes.map((n) => n.html).slice(0, 3).join(' ')}`), []);
+}
+/** Checks the page dark and narrow, then light and wide. @param {string} name */
+async function everyLook(name) {
+  for (const [value, width] of [['dark', 390], ['light', 1280]]) {
+    await page.emulateMediaFeatures([{ name: 'prefers-color-scheme', value }, { name: 'prefers-reduced-motion', value: 'reduce' }]);
+    await page.setViewport({ width, height: 800 });
+    await picture(`${name}-${value}`);
+    await accessible(`${name}, ${value}`);
+    assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${name} is wider than ${width} pixels`);
+  }
+}
+/** Replaces the text of the editor by pasting. @param {string} text */
+async function write(text) {
+  const content = await page.waitForSelector('main:not([inert]) .code >>> .cm-content');
+  await content.focus();
+  await page.keyboard.down('Control');
+  await page.keyboard.press('a');
+  await page.keyboard.up('Control');
+  await content.evaluate((target, text) => {
+    const clipboardData = new DataTransfer();
+    clipboardData.setData('text/plain', text);
+    target.dispatchEvent(new ClipboardEvent('paste', { clipboardData }));
+  }, text);
 }
 const put = async (path, body, base = OPEN, token = '') => {
   const answer = await fetch(new URL(`v1/${path}`, base), { method: 'PUT', headers: { 'X-Consul-Token': token }, body: typeof body === 'string' ? body : JSON.stringify(body) });
@@ -105,13 +130,15 @@ await page.screenshot({ path: `${PICTURES}/topology.png`, clip: { x: 0, y: 0, wi
 // Numbers of a store of metrics stand beside the calls, or why there are none.
 await sees('Metrics unavailable: GET /v1/internal/ui/metrics-proxy');
 const asked = [];
+/** The value of the first of these words that a query has. */
+let measured = { '%22403%22': 0, class: 0.05, quantile: 12, '': 2.5 };
 const store = createServer((request, answer) => {
   asked.push(request.url, request.headers['x-from']);
   if (request.url.includes('query_range')) {
     const values = (n) => [[100, '0'], [115, String(n)]];
-    return answer.end(JSON.stringify({ status: 'success', data: { result: [['2', 1], ['5', 3]].map(([digit, n]) => ({ metric: { envoy_response_code_class: digit }, values: values(n) })) } }));
+    return answer.end(JSON.stringify({ status: 'success', data: { result: [['200', 1], ['503', 2], ['403', 1]].map(([code, n]) => ({ metric: { envoy_response_code: code }, values: values(n) })) } }));
   }
-  const value = /errors|class/.test(request.url) ? '0.05' : /quantile/.test(request.url) ? '12' : '2.5';
+  const value = String(Object.entries(measured).find(([word]) => request.url.includes(word))[1]);
   const metric = { consul_source_service: 'web', consul_destination_service: 'db', consul_destination_full_target: 'db.default.dc1.internal.domain' };
   answer.end(JSON.stringify({ status: 'success', data: { result: [{ metric, value: [0, value] }] } }));
 });
@@ -122,16 +149,24 @@ await sees('Successes 1.0/s, Errors 3.0/s');
 await picture('curves');
 await accessible('curves');
 await goto('mesh');
-await sees('intention web → db · 2.5/s · 5.0 % errors · p99 12 ms');
+await sees(/intention web → db\s+2.5\/s · 5.0 % errors · p99 12 ms/);
 await page.locator('svg .rate').wait();
 await picture('mesh-traffic');
 await accessible('mesh-traffic');
+// Denied requests are failures, and TCP has bytes in place of requests.
+for (const [values, wanted] of [[{ '%22403%22': 1, class: 0, '': 2.5 }, '100.0 % errors (403)'], [{ bytes: 512, '': 0 }, '0.5 KB/s']]) {
+  measured = values;
+  for (const [path, place] of [['mesh', '.rows td'], ['services/web', '[data-traffic]']]) {
+    await goto(path);
+    await page.waitForSelector(`${place}::-p-text("${wanted}")`);
+  }
+}
 assert.ok(asked.every((one) => one === 'praetor' || one.startsWith('/prometheus/api/v1/query')), asked.join());
 store.close();
 
 // Another changes a key meanwhile: nothing is lost.
 await goto('kv/app/config/log/edit');
-await page.locator('textarea').fill('level = "mine"');
+await write('level = "mine"');
 await put('kv/app/config/log', 'level = "theirs"');
 await button('Save');
 await sees('Conflict: this key was modified after you opened it');
@@ -184,19 +219,28 @@ const listed = Math.round(await page.evaluate(() => performance.now()));
 const figures = await page.evaluate(() => {
   const sent = performance.getEntriesByType('resource').filter((r) => !r.name.includes('/v1/'));
   const paint = performance.getEntriesByName('first-contentful-paint')[0];
-  return { requests: sent.length + 1, bytes: sent.reduce((sum, r) => sum + r.encodedBodySize, 0), paint: Math.round(paint?.startTime ?? 0), rows: document.querySelectorAll('.rows li').length };
+  return { requests: sent.length + 1, bytes: sent.reduce((sum, r) => sum + r.encodedBodySize, 0), paint: Math.round(paint?.startTime ?? 0), rows: document.querySelectorAll('.rows tr').length };
 });
 console.log(`the page: ${figures.requests} files, ${Math.round(figures.bytes / 1024)} KB compressed, first content after ${figures.paint} ms, 10,000 services after ${listed} ms`);
 assert.ok(figures.bytes < 150 * 1024 && figures.rows < 100, JSON.stringify(figures));
+// The end of the list can be reached, also where rows are taller than assumed.
+for (const width of [390, 1280]) {
+  await page.setViewport({ width, height: 800 });
+  await page.$eval('.view', (view) => (view.scrollTop = view.scrollHeight));
+  await page.waitForFunction(() => {
+    const last = document.querySelector(`[aria-rowindex="${document.querySelector('.rows').ariaRowCount}"]`);
+    return Math.abs(last?.getBoundingClientRect().bottom - document.querySelector('.view').getBoundingClientRect().bottom) < 4;
+  });
+}
 await page.locator('.list input[type=search]').fill('many-9999');
 await sees(/1 of 10\d\d\d services/);
 await picture('many');
 
 // Dark, for those who like it.
 await page.emulateMediaFeatures([{ name: 'prefers-color-scheme', value: 'dark' }]);
-for (const path of ['overview', 'services/web', 'intentions']) {
+for (const [path, wanted] of [['overview', /\d+ unhealthy/], ['services/web', 'web'], ['intentions', 'web']]) {
   await goto(path);
-  await sees('web');
+  await sees(wanted);
   await accessible(`${path} in the dark`);
 }
 await picture('dark');
@@ -297,10 +341,12 @@ for (const unsaved of [false, true]) {
 await click('main button.main');
 await sees('typed-before');
 
-const people = { page, goto, sees, click, button, put, text, picture, accessible, until, OPEN, CLOSED, ROOT };
+const people = { page, goto, sees, click, button, put, text, picture, accessible, everyLook, write, until, OPEN, CLOSED, ROOT };
 await outages(people);
 await editing(people);
 await peers(people);
+await editor(people);
+await entries(people);
 
 assert.deepEqual(faults, []);
 await browser.close();

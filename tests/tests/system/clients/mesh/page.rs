@@ -117,7 +117,7 @@ fn people_use_the_page() -> Result<()> {
         (Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/system/clients/mesh"), modules.join("page.mjs"));
     std::fs::copy(from.join("page.mjs"), &script)?;
     std::fs::create_dir_all(modules.join("page"))?;
-    for part in ["editing.mjs", "outages.mjs", "peers.mjs"] {
+    for part in ["editing.mjs", "editor.mjs", "entries.mjs", "outages.mjs", "peers.mjs"] {
         std::fs::copy(from.join("page").join(part), modules.join("page").join(part))?;
     }
     let errors = File::create(open.dir.path().join("node"))?;

@@ -56,7 +56,7 @@ async function oddKeys(t) {
     await sees('Save');
     const value = (await stored(t))[key];
     assert.equal(await page.$eval('textarea', (area) => area.value), value, key);
-    await page.locator('textarea').fill(`${value} edited`);
+    await t.write(`${value} edited`);
     await button('Save');
     await sees('✓ Saved');
     assert.equal((await stored(t))[key], `${value} edited`);
@@ -102,7 +102,7 @@ async function asTheyWere(t) {
   await sees('✓ Saved');
   assert.equal((await stored(t))['kept/ends'], '\ufeffone\r\ntwo\nthree\r\n');
   assert.match(await json(), /"Flags": ?18446744073709551615\b/);
-  await page.locator('textarea').fill('\ufeffone\ntwo\nand a half\nthree\n');
+  await t.write('\ufeffone\ntwo\nand a half\nthree\n');
   await button('Save');
   await sees('✓ Saved');
   assert.equal((await stored(t))['kept/ends'], '\ufeffone\r\ntwo\nand a half\r\nthree\r\n');
@@ -130,7 +130,7 @@ async function files(t) {
   };
   await put('kv/files/one?flags=9007199254740993', 'before');
   await goto('kv/files/one/edit');
-  await page.locator('textarea').fill('after');
+  await t.write('after');
   await button('Save');
   await sees('✓ Saved');
   await button('Download');

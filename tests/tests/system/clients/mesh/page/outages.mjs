@@ -6,7 +6,7 @@ const json = (body, status = 200, headers = {}) => ({ status, headers, contentTy
 /**
  * Plays an agent that fails: `answer` gets the path of each request, that below `/v1/` if it is one of the API, and its query, and gives an answer, `'never'`, `'gone'`, or nothing for that of the real one.
  */
-async function played({ page }, answer, work) {
+export async function played({ page }, answer, work) {
   const each = (request) => {
     const { pathname, searchParams } = new URL(request.url());
     const at = pathname.indexOf('/v1/');
@@ -321,7 +321,7 @@ async function signsOn(t) {
 /** Links that were made for Consul's page lead to the same things. */
 async function links(t) {
   await t.put('agent/service/register', { Name: 'uneasy', Check: { Name: 'so-so', TTL: '1h', Status: 'warning' } });
-  const names = () => t.page.$$eval('.rows li a', (all) => all.map((one) => one.textContent));
+  const names = () => t.page.$$eval('.rows strong a', (all) => all.map((one) => one.textContent));
   await t.goto('services?sort=Name:desc&status=warning,critical');
   await t.sees('uneasy');
   assert.ok(!(await names()).includes('0-steady'));
@@ -344,7 +344,7 @@ async function links(t) {
 }
 
 /** Opens the page with a token for these rules, or without one. */
-async function as(t, rules, path) {
+export async function as(t, rules, path) {
   const name = `rules-${Date.now()}`;
   let token = null;
   if (rules) {

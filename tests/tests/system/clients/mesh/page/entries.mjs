@@ -1,0 +1,162 @@
+// Config entries, gateways, and the pages that show their effect.
+import assert from 'node:assert/strict';
+import { as, played } from './outages.mjs';
+
+/** @typedef {Record<string, any>} Tools the browser and its helpers */
+
+const LONG = 'customer-notification-preferences-synchronizer-eu-central-1';
+
+/** Opens a page of the namespace `mall`. @param {Tools} t @param {string} path */
+const open = (t, path) => t.goto(`../~mall/dc1/${path}`);
+/** @param {Tools} t @param {string} Kind @param {string} Name @param {object} fields */
+const entry = (t, Kind, Name, fields) => t.put('config?ns=mall', { Kind, Name, ...fields });
+/** @param {Tools} t @param {string} path */
+const stored = async (t, path) => (await fetch(new URL(`v1/config/${path}?ns=mall`, t.OPEN))).text();
+
+/** Edits the text, and asks for the plan. @param {Tools} t @param {string | RegExp} from @param {string} to */
+async function review(t, from, to) {
+  await t.sees('Review changes');
+  await t.write((await t.page.$eval('textarea', (area) => area.value)).replace(from, to));
+  await t.button('Review changes');
+}
+
+/** @param {Tools} t */
+async function save(t) {
+  await t.button('Save');
+  await t.sees('Modify index');
+}
+
+/** @param {Tools} t */
+async function setUp(t) {
+  await t.put('namespace', { Name: 'mall' });
+  const register = (/** @type {object} */ Service) => t.put('catalog/register?ns=mall', { Node: 'mall', Address: '127.0.0.9', Service });
+  for (const name of ['front', 'basket', LONG]) {
+    const Upstreams = name === 'front' ? [{ DestinationName: 'basket', LocalBindPort: 2 }] : [];
+    await register({ Service: name, Tags: [LONG.repeat(3), 'x', 'y'] });
+    await register({ Kind: 'connect-proxy', Service: `${name}-proxy`, Port: 1, Proxy: { DestinationServiceName: name, Upstreams } });
+    await entry(t, 'service-defaults', name, { Protocol: 'http' });
+  }
+  await register({ Kind: 'api-gateway', Service: 'door', Port: 1 });
+  await entry(t, 'api-gateway', 'door', { Listeners: [{ Name: 'http', Port: 8080, Protocol: 'http' }] });
+  for (const [Name, SectionName] of [['front', 'http'], ['basket', 'htp']]) {
+    await entry(t, 'http-route', Name, { Parents: [{ Name: 'door', SectionName }], Rules: [{ Services: [{ Name }] }] });
+  }
+  await entry(t, 'service-router', 'basket', { Routes: [{ Match: { HTTP: { PathPrefix: '/notify' } }, Destination: { Service: LONG, Fault: { Delay: { Fixed: '1s' } } } }] });
+  await entry(t, 'service-intentions', '*', { Sources: [{ Name: '*', Action: 'deny' }] });
+  await entry(t, 'service-intentions', 'basket', { Sources: [{ Name: 'front', Action: 'allow' }] });
+}
+
+/** The overview, the list and the graph agree, and show whole names. @param {Tools} t */
+async function agreement(t) {
+  const clipped = (/** @type {string} */ selector) => t.page.$$eval(selector, (all) => all.filter((one) => one.scrollWidth > one.clientWidth).map((one) => one.textContent));
+  await open(t, 'overview');
+  await t.sees(/Mesh connections\s+3\s+✕\s+2 denied[^]*failure tolerance[^]*Health checks/);
+  await t.click('.tiles a[href$=denied]');
+  await t.sees('2 of 3 connections');
+  assert.equal((await t.page.$$('.graph .edge.denied')).length, 2);
+  assert.deepEqual(await clipped('.node a, .rows td'), []);
+  await t.everyLook('denied-connections');
+  await open(t, 'services');
+  await t.sees('+2 more');
+  assert.deepEqual(await clipped('.rows td'), []);
+  await t.everyLook('long-names');
+}
+
+/** A route that is not bound is found and repaired. @param {Tools} t */
+async function repair(t) {
+  await open(t, 'services/door/routing');
+  await t.sees(/valid\s+http\s+8080[^]*not bound\s+mall\/basket[^]*no listener "htp"[^]*✓\s+bound\s+mall\/front/);
+  await t.everyLook('gateway');
+  await open(t, 'config-entries?kind=http-route');
+  await t.sees(/1 problem\s+http-route\s+basket[^]*ok\s+http-route\s+front/);
+  await t.everyLook('entries');
+  await t.click('.rows a');
+  await t.sees(/not served[^]*FailedToBind/);
+  await t.page.waitForSelector('.editor');
+  await t.everyLook('entry');
+  await t.click('a[href$="/edit"]');
+  await review(t, '"htp"', '"http"');
+  await t.sees('1 problem resolved');
+  // This raises the route's index, but is no conflict.
+  await entry(t, 'api-gateway', 'door', { Listeners: [{ Name: 'http', Port: 8081, Protocol: 'http' }] });
+  await save(t);
+  await t.sees(/No problems found[^]*Bound: True/);
+}
+
+/** A plan writes nothing and is valid only for its text. A save overwrites nothing unseen. @param {Tools} t */
+async function planned(t) {
+  const path = 'service-intentions/basket';
+  await open(t, `config-entries/${path}/edit`);
+  await review(t, '"allow"', '"deny"');
+  await t.sees(/"allow"\s+"deny"[^]*denied\s+\S*front → \S*basket/);
+  await t.everyLook('plan');
+  assert.match(await stored(t, path), /"allow"/);
+  await t.click('.code >>> .cm-line');
+  await t.page.keyboard.type(' ');
+  await t.page.waitForSelector('.plan:empty');
+  await review(t, '"basket"', '"other"');
+  await t.sees('cannot be changed');
+  await review(t, '"other"', '"basket"');
+  await entry(t, 'service-intentions', 'basket', { Sources: [{ Name: 'theirs', Action: 'allow' }] });
+  await t.button('Save');
+  await t.sees(/Conflict: this entry[^]*theirs/);
+  assert.match(await stored(t, path), /theirs/);
+  await t.button('Review against this version');
+  await save(t);
+  assert.match(await stored(t, path), /"deny"/);
+
+  await open(t, 'config-entries/service-router/basket/edit');
+  await review(t, /,\s*"Fault": [^}]*\}\s*\}/, '');
+  await save(t);
+  assert.doesNotMatch(await stored(t, 'service-router/basket'), /Fault/);
+
+  await open(t, 'config-entries/service-defaults/basket/delete');
+  await t.sees('The servers would refuse this change');
+  assert.equal(await t.page.$('.plan button'), null);
+}
+
+/** @param {Tools} t */
+async function createAndDelete(t) {
+  await open(t, 'config-entries/create');
+  await review(t, '""', '"front"');
+  await t.sees('already exists');
+  await review(t, '"front"', '"new", "Nonsense": 9007199254740993');
+  await t.sees('Nonsense');
+  assert.equal(await t.page.$('.plan button'), null);
+  await t.accessible('new entry');
+  await review(t, 'Nonsense', 'MaxInboundConnections');
+  await save(t);
+  assert.match(await stored(t, 'service-defaults/new'), /9007199254740993/);
+  await t.click('a[href$="/edit"]');
+  await t.button('Review changes');
+  await t.sees('No changes to');
+  await open(t, 'config-entries/service-defaults/new/delete');
+  await t.button('Delete');
+  await t.sees('Create entry');
+  assert.match(await stored(t, 'service-defaults/new'), /not found/);
+}
+
+/** What failed or is hidden is not reported as fine. @param {Tools} t */
+async function unknown(t) {
+  await played(t, (path) => path.startsWith('config-') && { status: 500, body: 'out of order' }, async () => {
+    await open(t, 'overview');
+    await t.sees(/Config problems\s+\?\s+–\s+unknown/);
+    await t.click('.tiles a[href$=config-entries]');
+    await t.sees(/Problems are unknown.*out of order[^]*unknown\s+api-gateway/);
+    await open(t, 'config-entries/http-route/front/delete');
+    await t.sees(/effect of this change is unknown[^]*Delete without a plan/);
+  });
+  await t.put('config', { Kind: 'api-gateway', Name: 'door', Listeners: [{ Name: 'http', Port: 80, Protocol: 'http' }] }, t.CLOSED, t.ROOT);
+  await as(t, 'service "door" { policy = "read" }', 'config-entries/api-gateway/door');
+  await t.sees(/Editing requires mesh = "write"[^]*Viewing routes requires mesh = "read"/);
+}
+
+/** @param {Tools} t */
+export async function entries(t) {
+  await setUp(t);
+  await agreement(t);
+  await repair(t);
+  await planned(t);
+  await createAndDelete(t);
+  await unknown(t);
+}

@@ -1,0 +1,53 @@
+// @ts-check
+/** The formats that the editor highlights and checks. Pure. */
+
+import { checkHcl, nextToken, startState } from './editor-hcl.js';
+import { StreamLanguage, json, parseYaml, printParseErrorCode, visitJson, yaml } from './vendor/codemirror.js';
+
+/** @typedef {{ from: number, message: string }} Mistake */
+
+/** Not `JSON.parse`, whose errors often lack a position. @param {string} text @returns {Mistake | undefined} */
+function checkJson(text) {
+  /** @type {Mistake | undefined} */
+  let first;
+  const words = (/** @type {string} */ name) => name.replace(/\B[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`);
+  visitJson(text.replace(/^\ufeff/, ' '), { onError: (code, from) => void (first ??= { from, message: words(printParseErrorCode(code)) }) }, { disallowComments: true });
+  return first;
+}
+
+/** The library finds duplicate keys in quadratic time. */
+const UNIQUE_KEYS_LENGTH_MAX = 50_000;
+
+/** @param {string} text @returns {Mistake | undefined} */
+function checkYaml(text) {
+  const [first] = parseYaml(text, { prettyErrors: false, uniqueKeys: text.length <= UNIQUE_KEYS_LENGTH_MAX }).flatMap((document) => document.errors);
+  return first && { from: first.pos[0], message: first.message };
+}
+
+const hcl = StreamLanguage.define({
+  startState,
+  token(stream, state) {
+    const [kind, end] = nextToken(stream.string, stream.pos, state);
+    stream.pos = end;
+    return kind || null;
+  },
+  languageData: { commentTokens: { line: '#' } },
+});
+
+export const FORMATS = new Map([
+  ['JSON', { language: json().extension, check: checkJson }],
+  ['YAML', { language: yaml().extension, check: checkYaml }],
+  ['HCL', { language: hcl.extension, check: checkHcl }],
+]);
+
+/** The format of a value, by the ending of its name or else by its first lines. @param {string} name @param {string} text */
+export function detect(name, text) {
+  if (/\.json$/i.test(name)) return 'JSON';
+  if (/\.ya?ml$/i.test(name)) return 'YAML';
+  if (/\.(hcl|tf|tfvars|nomad)$/i.test(name)) return 'HCL';
+  if (/\.(txt|toml|ini|conf|env|properties|md|c?tmpl|tpl)$/i.test(name)) return 'Text';
+  const start = text.slice(0, 2000).replace(/^\s*#.*/gm, '').trimStart();
+  if (/^(\{\s*["}]|\[\s*["{\d\]])/.test(start)) return 'JSON';
+  if (/^(---|[\w.-]+:)\s/.test(start)) return 'YAML';
+  return /^[\w-]+( += +["[{]|( +"[^"]*")* +\{\s)/.test(start) ? 'HCL' : 'Text';
+}

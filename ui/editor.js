@@ -1,0 +1,27 @@
+// @ts-check
+/** A code editor as a form field. CodeMirror is loaded on first use. */
+
+import { h } from './dom.js';
+
+/**
+ * @typedef {object} Options
+ * @property {string} label
+ * @property {string} text
+ * @property {boolean} [readOnly]
+ * @property {string} [format] if the user has no choice
+ * @property {() => string} [name] whose ending suggests the format
+ */
+
+/**
+ * The text area holds the text and emits `input`, so forms treat the editor like any other field. `refresh` detects the format again.
+ * @param {Options} options @param {AbortSignal} signal destroys the editor
+ * @returns {Promise<{ node: HTMLElement, area: HTMLTextAreaElement, refresh: () => void }>}
+ */
+export async function editor(options, signal) {
+  const area = /** @type {HTMLTextAreaElement} */ (h('textarea', { rows: 18, spellcheck: 'false', readonly: options.readOnly, 'aria-label': options.label }));
+  area.defaultValue = options.text;
+  const view = await import('./editor-view.js').catch(() => null);
+  signal.throwIfAborted();
+  if (view) return { area, ...view.mount(area, options, signal) };
+  return { area, node: h('div', null, area, h('p.dim', null, 'The editor failed to load. Reload the page for highlighting and syntax checks.')), refresh: () => {} };
+}

@@ -1,0 +1,140 @@
+// @ts-check
+/** Config entries: their names, their text in the editor, and the requests that read, plan and write them. */
+
+import { encode, href } from './address.js';
+import { Failure, ask, scope, settings } from './api.js';
+
+/** @typedef {{ Kind: string, Name?: string, Namespace?: string, Partition?: string, SectionName?: string }} Reference */
+/** @typedef {{ Type: string, Status: string, Reason: string, Message: string, Resource?: Reference }} Condition */
+/** @typedef {Reference & { ModifyIndex?: number, Meta?: Record<string, string>, Status?: { Conditions: Condition[] | null }, [field: string]: any }} Entry */
+
+/** The kinds that can be written, each with the fields that a new entry starts from. @type {Record<string, object>} */
+export const KINDS = {
+  'service-defaults': { Protocol: 'http' },
+  'proxy-defaults': { Name: 'global', Config: { protocol: 'http' } },
+  'service-router': { Routes: [{ Match: { HTTP: { PathPrefix: '/' } }, Destination: { Service: '' } }] },
+  'service-splitter': { Splits: [{ Weight: 90, ServiceSubset: 'v1' }, { Weight: 10, ServiceSubset: 'v2' }] },
+  'service-resolver': { Subsets: { v1: { Filter: 'Service.Meta.version == v1' } } },
+  'service-intentions': { Sources: [{ Name: '', Action: 'allow' }] },
+  'api-gateway': { Listeners: [{ Name: 'http', Port: 8080, Protocol: 'http' }] },
+  'http-route': { Parents: [{ Name: '' }], Rules: [{ Services: [{ Name: '' }] }] },
+  'tcp-route': { Parents: [{ Name: '' }], Services: [{ Name: '' }] },
+  'ingress-gateway': { Listeners: [{ Port: 8080, Protocol: 'http', Services: [{ Name: '' }] }] },
+  'terminating-gateway': { Services: [{ Name: '' }] },
+  'inline-certificate': { Certificate: '', PrivateKey: '' },
+  'file-system-certificate': { Certificate: '', PrivateKey: '' },
+  'jwt-provider': { Issuer: '', JSONWebKeySet: { Remote: { URI: '' } } },
+  mesh: { Name: undefined, TransparentProxy: { MeshDestinationsOnly: false } },
+  'exported-services': { Name: 'default', Services: [{ Name: '', Consumers: [{ Peer: '' }] }] },
+  'sameness-group': { Members: [{ Peer: '' }] },
+  'control-plane-request-limit': { Mode: 'permissive', ReadRate: 100, WriteRate: 100 },
+};
+const PARTITION_KINDS = ['proxy-defaults', 'mesh', 'exported-services', 'sameness-group'];
+/** Responses of these kinds spell out every unset field, and have no opaque map in which `null` is a value. */
+const VERBOSE_KINDS = ['api-gateway', 'http-route', 'tcp-route', 'ingress-gateway'];
+
+/** The `mesh` entry has no name. @param {Reference} entry */
+export const nameOf = ({ Kind, Name }) => (Kind === 'mesh' ? 'mesh' : Name ?? '');
+
+/** The label that problems and plans give an entry, in lower case. @param {Reference} entry */
+export function label(entry) {
+  const namespace = entry.Namespace || 'default';
+  const partition = entry.Partition || scope.partition || settings.LocalPartition || 'default';
+  const owner = partition !== 'default' ? [partition, namespace] : namespace !== 'default' ? [namespace] : [];
+  return [entry.Kind, ...owner, nameOf(entry)].join('/').toLowerCase();
+}
+
+/** Whether an entry applies to the chosen namespace. @param {Reference} entry */
+export const inScope = ({ Kind, Namespace }) =>
+  PARTITION_KINDS.includes(Kind) || ['*', scope.namespace.toLowerCase() || 'default'].includes(Namespace?.toLowerCase() || 'default');
+
+/** The namespace of an entry that names none. @param {string} kind */
+export const usualNamespace = (kind) => (PARTITION_KINDS.includes(kind) ? 'default' : scope.namespace || 'default');
+
+/** @param {Reference} entry @param {string} [page] such as `/edit` */
+export function pathOf(entry, page = '') {
+  const namespace = entry.Namespace || 'default';
+  const query = namespace === usualNamespace(entry.Kind) ? '' : `?ns=${encode(namespace)}`;
+  return `config-entries/${encode(entry.Kind)}/${encode(nameOf(entry))}${page}${query}`;
+}
+
+/** @param {Reference} entry @param {string} [page] */
+export const addressOf = (entry, page) => href(pathOf(entry, page));
+
+/** The ACL resource and segment that a write needs. @param {Reference} entry @returns {[string, string]} */
+export function resourceOf({ Kind, Name = '' }) {
+  if (Kind === 'service-intentions') return ['intention', Name];
+  if (Kind.startsWith('service-')) return ['service', Name];
+  return [Kind === 'control-plane-request-limit' ? 'operator' : 'mesh', ''];
+}
+
+/** Parses JSON without rounding 64-bit integers. @param {string} text @returns {any} */
+const parseExactly = (text) => JSON.parse(text, (key, value, /** @type {{ source: string }[]} */ ...[context]) => {
+  if (typeof value !== 'number' || Math.abs(value) <= Number.MAX_SAFE_INTEGER) return value;
+  if (context) return /** @type {any} */ (JSON).rawJSON(context.source);
+  if (key === 'Hash') return value;
+  throw new Error(`This browser would round the number in ${key}. Use a newer browser, or the praetor config command.`);
+});
+
+/** An entry without what the servers add. @param {Entry} entry @returns {Entry} */
+function writable(entry) {
+  const Meta = { ...entry.Meta };
+  // With this key, the servers would restore the fields that the user deleted.
+  delete Meta['praetor-fields'];
+  return { ...entry, Meta: Object.keys(Meta).length ? Meta : undefined, Status: undefined, Hash: undefined, CreateIndex: undefined, ModifyIndex: undefined };
+}
+
+/** @param {Entry} entry */
+export const toText = (entry) =>
+  JSON.stringify(writable(entry), (_, value) => (value === null && VERBOSE_KINDS.includes(entry.Kind) ? undefined : value), 2);
+
+/** @param {string} text @returns {{ entry: Entry, reference: Reference }} */
+export function fromText(text) {
+  const entry = parseExactly(text.trim());
+  // The servers ignore the case of field names.
+  const field = (/** @type {string} */ name) => String(Object.entries(entry ?? {}).find(([key]) => key.toLowerCase() === name)?.[1] ?? '');
+  const Kind = field('kind');
+  if (!Kind) throw new Error('The entry must be a JSON object with a Kind.');
+  delete entry.Meta?.['praetor-fields'];
+  return { entry, reference: { Kind, Name: field('name'), Namespace: field('namespace'), Partition: field('partition') } };
+}
+
+/** @param {Reference} entry */
+export const apiPath = (entry) => `config/${encode(entry.Kind)}/${encode(nameOf(entry))}`;
+
+/** Writes go to the primary datacenter, so only its indexes are valid for check-and-set. @param {Reference} entry */
+const home = ({ Kind, Namespace }) => ({ ns: Namespace || 'default', ...(Kind !== 'exported-services' && settings.PrimaryDatacenter && { dc: settings.PrimaryDatacenter }) });
+
+/** @param {Reference} entry @param {Record<string, string>} [params] @returns {Promise<Entry | null>} by default, the version that a write would replace */
+export async function load(entry, params = home(entry)) {
+  try {
+    return parseExactly(await (await ask(apiPath(entry), { params })).text());
+  } catch (error) {
+    if (error instanceof Failure && error.status === 404) return null;
+    throw error;
+  }
+}
+
+/** @param {Reference} reference @param {Entry | null} next `null` to delete it @returns {Promise<import('./pages/config-plan.js').Plan>} */
+export async function plan(reference, next) {
+  const body = next ? { Entries: [next] } : { Delete: [{ Kind: reference.Kind, Name: nameOf(reference) }] };
+  return parseExactly(await (await ask('config-plan', { method: 'POST', params: { ns: reference.Namespace || 'default' }, body })).text());
+}
+
+/**
+ * Replaces or deletes an entry, unless it changed since it was loaded.
+ * @param {Reference} reference @param {Entry | null} loaded @param {Entry | null} next
+ * @returns {Promise<{ now: Entry | null } | null>} the conflicting version, if there is one
+ */
+export async function store(reference, loaded, next) {
+  /** @param {Entry | null} expected @returns {Promise<boolean>} */
+  async function attempt(expected) {
+    const params = { ...home(reference), cas: String(expected?.ModifyIndex ?? 0) };
+    return (await (next ? ask('config', { method: 'PUT', params, body: next }) : ask(apiPath(reference), { method: 'DELETE', params }))).json();
+  }
+  if (await attempt(loaded)) return null;
+  const now = await load(reference);
+  // The index of a gateway or route also rises with the entries that its status depends on.
+  const unchanged = now && loaded && toText(now) === toText(loaded);
+  return unchanged && (await attempt(now)) ? null : { now };
+}

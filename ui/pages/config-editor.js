@@ -1,0 +1,129 @@
+// @ts-check
+/** Creates, edits and deletes a config entry. Each change shows its plan first, and overwrites nobody else's. */
+
+import { encode, go, href, link } from '../address.js';
+import { Failure } from '../api.js';
+import { h, overtaken, replace, trouble } from '../dom.js';
+import { editor } from '../editor.js';
+import { KINDS, addressOf, fromText, label, load, nameOf, pathOf, plan, store, toText, usualNamespace } from '../entries.js';
+import { showPlan } from './config-plan.js';
+
+/** @typedef {import('../entries.js').Entry} Entry */
+/** @typedef {import('../entries.js').Reference} Reference */
+/** @typedef {import('../main.js').Context} Context */
+/** @typedef {{ reference: Reference, loaded: Entry | null, next: Entry | null }} Change `loaded` is `null` to create, and `next` to delete */
+
+/** @param {string} [kind] */
+export const crumbs = (kind) => h('p.crumbs', null, link('config-entries', 'Config Entries'), kind && [' / ', link(`config-entries?kind=${encode(kind)}`, kind)]);
+
+/** @param {Entry | null} entry */
+function managedNotice(entry) {
+  const source = entry?.Meta?.['external-source'];
+  return source && h('p.notice', null, `This entry is managed by ${source}, which may undo your change.`);
+}
+
+/** @param {Reference} reference */
+async function loadExisting(reference) {
+  const entry = await load(reference);
+  if (!entry) throw new Error(`Config entry ${label(reference)} does not exist.`);
+  return entry;
+}
+
+/** @param {Reference} reference */
+const exists = (reference) => [trouble(`Config entry ${label(reference)} already exists.`), h('a', { href: addressOf(reference) }, 'View entry')];
+
+/** The button that makes a change. @param {Change} change @param {string} action @param {HTMLElement} panel @param {Context} context */
+function applyButton(change, action, panel, context) {
+  const { reference, loaded, next } = change;
+  const note = h('div');
+  const button = h(next ? 'button.main' : 'button.danger', { type: 'button', click: apply }, action);
+  async function apply() {
+    // Text that was typed during the write would be lost with the page.
+    const form = panel.closest('form') ?? panel;
+    form.inert = true;
+    try {
+      const conflict = await store(reference, loaded, next);
+      if (!conflict) return panel.isConnected && go(next ? pathOf(reference) : 'config-entries');
+      if (!loaded) return replace(panel, exists(reference));
+      const { now } = conflict;
+      const reviewAgain = () => review({ ...change, loaded: now }, panel, context);
+      replace(panel, overtaken('this entry', now ? toText(now) : '(the entry was deleted)', 'Review against this version', reviewAgain, context.again));
+    } catch (error) {
+      replace(note, trouble(error));
+    } finally {
+      form.inert = false;
+      panel.focus({ preventScroll: true });
+    }
+  }
+  return [note, h('div.actions', null, button, !next && h('a', { href: addressOf(reference) }, 'Cancel'))];
+}
+
+/** Shows the plan of a change in `panel`, and offers to apply it. @param {Change} change @param {HTMLElement} panel @param {Context} context */
+async function review(change, panel, context) {
+  // An edit empties the panel, so a late plan for older text is never shown.
+  const place = h('div', null, h('p.dim', null, 'Planning…'));
+  const verb = change.next ? 'Save' : 'Delete';
+  replace(panel, h('h2', null, 'Plan'), place);
+  try {
+    const found = await plan(change.reference, change.next);
+    if (!change.loaded && found.Changes.some((one) => one.ModifyIndex)) return replace(place, exists(change.reference));
+    const applicable = found.Changes.every((one) => !one.Error && one.Action !== 'none');
+    replace(place, showPlan(found), applicable && applyButton(change, verb, panel, context));
+  } catch (error) {
+    if (error instanceof Failure && error.status === 400) return replace(place, trouble(error.text));
+    const reason = error instanceof Error ? error.message : error;
+    replace(place, trouble(`The effect of this change is unknown. ${reason}`), applyButton(change, `${verb} without a plan`, panel, context));
+  } finally {
+    if (place.isConnected) {
+      panel.focus({ preventScroll: true });
+      panel.scrollIntoView({ block: 'nearest' });
+    }
+  }
+}
+
+/** @param {string} text @param {Reference | null} opened @param {Entry | null} loaded @returns {Change} */
+function toChange(text, opened, loaded) {
+  const { entry, reference } = fromText(text);
+  reference.Namespace ||= opened?.Namespace ?? usualNamespace(reference.Kind);
+  if (opened && label(reference) !== label(opened)) throw new Error('Kind, Name, Namespace and Partition cannot be changed. Create a new entry instead.');
+  if (label(reference) !== label({ ...reference, Partition: '' })) throw new Error(`Choose the partition ${reference.Partition} at the top of the page to create an entry in it.`);
+  return { reference, loaded, next: entry };
+}
+
+/** @param {string} chosen */
+const templates = (chosen) => h('nav.chips', { 'aria-label': 'Kind' },
+  Object.keys(KINDS).map((kind) => h('a', { href: href(`config-entries/create?kind=${kind}`), 'aria-current': kind === chosen && 'true' }, kind)));
+
+const planPanel = () => h('section.plan', { tabindex: '-1', 'aria-label': 'Plan' });
+
+/** @param {Reference | null} reference `null` for a new entry @param {Context} context */
+export async function edit(reference, context) {
+  const query = new URLSearchParams(location.search);
+  const Kind = query.get('kind') || 'service-defaults';
+  const loaded = reference && (await loadExisting(reference));
+  const text = toText(loaded ?? { Kind, Name: query.get('name') ?? '', ...KINDS[Kind] });
+  const { node, area } = await editor({ label: 'Definition', text, format: 'JSON' }, context.signal);
+  const panel = planPanel();
+  area.addEventListener('input', () => replace(panel));
+  /** @param {SubmitEvent} event */
+  function submit(event) {
+    event.preventDefault();
+    try {
+      review(toChange(area.value, reference, loaded), panel, context);
+    } catch (error) {
+      replace(panel, trouble(error instanceof SyntaxError ? `The entry is not valid JSON: ${error.message}` : error));
+    }
+  }
+  const title = reference ? `Edit ${nameOf(reference)}` : 'Create entry';
+  const actions = h('div.actions', null, h('button.main', { type: 'submit' }, 'Review changes'), link(reference ? pathOf(reference) : 'config-entries', 'Cancel'));
+  return { title, node: h('form', { submit }, crumbs(reference?.Kind), h('h1', null, title), reference ? managedNotice(loaded) : templates(Kind), node, actions, panel) };
+}
+
+/** @param {Reference} reference @param {Context} context */
+export async function remove(reference, context) {
+  const loaded = await loadExisting(reference);
+  const panel = planPanel();
+  review({ reference, loaded, next: null }, panel, context);
+  const title = `Delete ${nameOf(reference)}?`;
+  return { title, node: h('div', null, crumbs(reference.Kind), h('h1', null, title), managedNotice(loaded), panel) };
+}
