@@ -14,7 +14,7 @@ export const KINDS = {
   'proxy-defaults': { Name: 'global', Config: { protocol: 'http' } },
   'service-router': { Routes: [{ Match: { HTTP: { PathPrefix: '/' } }, Destination: { Service: '' } }] },
   'service-splitter': { Splits: [{ Weight: 90, ServiceSubset: 'v1' }, { Weight: 10, ServiceSubset: 'v2' }] },
-  'service-resolver': { Subsets: { v1: { Filter: 'Service.Meta.version == v1' } } },
+  'service-resolver': { Subsets: { v1: { Filter: 'Service.Meta.version == v1' }, v2: { Filter: 'Service.Meta.version == v2' } } },
   'service-intentions': { Sources: [{ Name: '', Action: 'allow' }] },
   'api-gateway': { Listeners: [{ Name: 'http', Port: 8080, Protocol: 'http' }] },
   'http-route': { Parents: [{ Name: '' }], Rules: [{ Services: [{ Name: '' }] }] },

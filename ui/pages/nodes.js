@@ -42,6 +42,18 @@ function all(signal) {
   return { title: 'Nodes', node: h('div', null, h('h1', null, 'Nodes'), note, rows.node), stop: rows.stop };
 }
 
+/** @typedef {{ ID: string, Service: string, Port?: number, Tags?: string[] }} Instance */
+
+/** A node of external services may have thousands. @returns {ReturnType<typeof list<Instance>>} */
+const instanceList = () => list({
+  name: 'instances',
+  key: (s) => s.ID,
+  text: (s) => [s.Service, s.ID, s.Port, ...(s.Tags || [])].join(' '),
+  columns: [{ title: 'Service' }, { title: 'ID' }, { title: 'Port', width: '5rem' }, { title: 'Tags', width: '30%' }],
+  row: (s) => [h('strong', null, service(s.Service)), h('span.dim', null, s.ID), s.Port, tagLine(s.Tags || [], href(`services/${encode(s.Service)}/tags`))],
+  orders: { service: (a, b) => (a.Service < b.Service ? -1 : 1), port: (a, b) => (a.Port ?? 0) - (b.Port ?? 0) },
+});
+
 /** Distance by coordinates, milliseconds. @param {any} a @param {any} b */
 function distance(a, b) {
   const flat = Math.sqrt(a.Vec.reduce((/** @type {number} */ sum, /** @type {number} */ x, /** @type {number} */ i) => sum + (x - b.Vec[i]) ** 2, 0)) + a.Height + b.Height;
@@ -58,7 +70,6 @@ const release = (session, name, again) => h('button', { type: 'button', click: (
 export async function show({ rest, signal, again }) {
   if (!rest[0]) return all(signal);
   const name = rest[0];
-  const body = h('div');
   const [places, locks] = await Promise.all([
     optional(read('coordinate/nodes', {}, signal), []), optional(read(`session/node/${encode(name)}`, {}, signal), []),
   ]);
@@ -70,12 +81,20 @@ export async function show({ rest, signal, again }) {
     go('nodes');
   }) }, 'Deregister node');
   const gone = (/** @type {any} */ found) => found.Checks.find((/** @type {any} */ c) => c.CheckID === 'serfHealth')?.Status !== 'passing';
-  live(`internal/ui/node/${encode(name)}`, {}, (found) => renew(body, h('p', null, mark(worst(found.Checks)), ' ', found.Address, copy(found.Address, 'Copy address')),
-    facts({ ID: found.ID, Metadata: Object.entries(found.Meta || {}).map(([k, v]) => `${k}=${v}`).join(', ') }),
-    h('h2', null, 'Service instances'), table(['Service', 'ID', 'Port', 'Tags'], found.Services.map((/** @type {any} */ s) => [service(s.Service), s.ID, s.Port || '', tagLine(s.Tags || [], href(`services/${encode(s.Service)}/tags`))]), `Services on ${name}`),
-    h('h2', null, 'Health checks'), outputs(found.Checks),
+  const summary = (/** @type {any} */ found) => [h('p', null, mark(worst(found.Checks)), ' ', found.Address, copy(found.Address, 'Copy address')),
+    facts({ ID: found.ID, Metadata: Object.entries(found.Meta || {}).map(([k, v]) => `${k}=${v}`).join(', ') })];
+  const details = (/** @type {any} */ found) => [h('h2', null, 'Health checks'), outputs(found.Checks),
     h('h2', null, 'Lock sessions'), locks.length ? table(['Name', 'ID', 'Behavior', 'TTL', 'Action'], locks.map((/** @type {any} */ s) => [s.Name, s.ID, s.Behavior, s.TTL, release(s, name, again)]), `Lock sessions on ${name}`) : h('p.dim', null, sees ? 'No sessions on this node.' : `Viewing sessions on this node requires session "${name}" = "read".`),
     times.length > 0 && [h('h2', null, 'Round-trip times'), table(['Node', 'RTT (ms)'], times.slice(0, 50).map((/** @type {any} */ t) => [t[0], t[1].toFixed(2)]), `Round-trip times from ${name}`)],
-    gone(found) && can && h('p', null, remove(found))), (error) => replace(body, trouble(error)), signal);
-  return { title: name, node: h('div', null, h('p.crumbs', null, link('nodes', 'Nodes')), h('h1', null, name), body) };
+    gone(found) && can && h('p', null, remove(found))];
+  const instances = instanceList();
+  const same = steady((/** @type {Instance} */ s) => s.ID);
+  const [above, below] = [h('div'), h('div')];
+  const body = h('div', null, above, h('h2', null, 'Service instances'), instances.node, below);
+  live(`internal/ui/node/${encode(name)}`, {}, (found) => {
+    renew(above, summary(found));
+    instances.show(same(found.Services));
+    renew(below, details(found));
+  }, (error) => replace(body, trouble(error)), signal);
+  return { title: name, node: h('div', null, h('p.crumbs', null, link('nodes', 'Nodes')), h('h1', null, name), body), stop: instances.stop };
 }

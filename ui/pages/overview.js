@@ -33,7 +33,7 @@ function tile(title) {
   const body = h('div', null, h('div.figure', null, '…'));
   /** @param {string | number} figure @param {string} status @param {string} text @param {string} [path] of the page with the details */
   const show = (figure, status, text, path) =>
-    renew(body, h('div.figure', null, figure.toLocaleString('en')), path ? h('a', { href: href(path) }, mark(status, text)) : mark(status, text));
+    renew(body, h('div.figure', null, figure), path ? h('a', { href: href(path) }, mark(status, text)) : mark(status, text));
   return { node: h('li', null, h('span.dim', null, title), body), show, unknown: () => show('?', 'none', 'unknown') };
 }
 /** @typedef {ReturnType<typeof tile>} Tile */

@@ -142,11 +142,20 @@ export function decision(call, done) {
   return button;
 }
 
+/** Most services on each side of a topology. */
+const NEIGHBOURS_MAX = 75;
+
+/** Past the limit, denied connections stay, then registered ones. @param {any[]} all */
+function neighbours(all) {
+  const rank = (/** @type {any} */ other) => (!other.Intention.Allowed ? 0 : other.Source === 'proxy-registration' ? 1 : 2);
+  return all.length > NEIGHBOURS_MAX ? [...all].sort((a, b) => rank(a) - rank(b)).slice(0, NEIGHBOURS_MAX) : all;
+}
+
 /** @param {any} found @param {import('./services.js').Failing[]} failing @param {string} name @param {() => void} again */
 function topology(found, failing, name, again) {
   /** @param {string} title @param {any[]} list @param {boolean} calls */
   const column = (title, list, calls) => h('section.column', null, h('h2', null, title), !list.length && h('p.dim', null, `No ${title.toLowerCase()}.`),
-    h('ul', null, list.map((other) => {
+    h('ul', null, neighbours(list).map((other) => {
       const call = { Source: calls ? name : other.Name, Destination: calls ? other.Name : name, Allowed: other.Intention.Allowed, ByRequests: other.Intention.HasPermissions };
       const fails = failing.filter((c) => c.ServiceName === `${other.Name}-sidecar-proxy`).map((c) => c.Status);
       const bad = other.ChecksCritical || fails.includes('critical') ? 'critical' : other.ChecksWarning || fails.length ? 'warning' : other.InstanceCount ? 'passing' : 'none';
@@ -154,7 +163,7 @@ function topology(found, failing, name, again) {
         h('small.dim', { 'data-traffic': `${calls}:${other.Name}` }), other.Source === 'specific-intention' && !found.TransparentProxy && h('small.dim', null, 'Intention exists, but no upstream is defined'));
       const line = h(`div.line.${other.Intention.Allowed ? 'passing' : other.Intention.HasPermissions ? 'warning' : 'critical'}`, null, decision(call, again));
       return h('li', { 'data-key': other.Name }, calls ? [line, card] : [card, line]);
-    })));
+    })), list.length > NEIGHBOURS_MAX && h('p.dim', null, `${list.length - NEIGHBOURS_MAX} more are not shown.`));
   return h('div', null, found.FilteredByACLs && h('p.dim', null, 'Some services or routes are hidden because your token cannot read them.'),
     h('div.topology', null, column('Downstreams', found.Downstreams, false), h('section.column.self', null, h('h2', null, 'Service'), h('div.card', null, h('strong', null, name), h('small.dim', null, found.Protocol), h('div', { 'data-self': true }))), column('Upstreams', found.Upstreams, true)));
 }
