@@ -125,7 +125,7 @@ await until('the call passes', reached);
 await picture('allowed');
 await accessible('allowed');
 
-await page.screenshot({ path: `${PICTURES}/topology.png`, clip: { x: 0, y: 0, width: 1280, height: 316 } });
+await page.screenshot({ path: `${PICTURES}/topology.png`, clip: { x: 0, y: 0, width: 1280, height: 275 } });
 
 // Numbers of a store of metrics stand beside the calls, or why there are none.
 await sees('Metrics unavailable: GET /v1/internal/ui/metrics-proxy');
