@@ -107,7 +107,7 @@ function conditions(entry) {
   const rows = conditionsOf(entry).map((condition) => {
     const { Type, Status, Reason, Message, Resource } = condition;
     const address = addressOf({ Kind: 'api-gateway', Name: Resource?.Name, Namespace: Resource?.Namespace || entry.Namespace });
-    const subject = Resource?.Name && [h('a', { href: address }, Resource.Name), Resource.SectionName && ` / ${Resource.SectionName}`];
+    const subject = Resource?.Name && h('a', { href: address }, Resource.Name, Resource.SectionName && ` / ${Resource.SectionName}`);
     return [mark(fails(condition) ? 'critical' : 'passing', `${Type}: ${Status}`), subject, Reason, Message];
   });
   return rows.length > 0 && [h('h2', null, 'Status'), table(['Condition', 'Gateway / listener', 'Reason', 'Message'], rows, 'Status')];
