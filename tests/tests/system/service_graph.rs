@@ -66,7 +66,7 @@ fn calls_edges_and_topology_follow_routers_and_bound_routes() -> Result<()> {
     let proxy = json!({ "DestinationServiceName": "web", "Upstreams": upstreams });
     register(json!({ "Service": "web-proxy", "Kind": "connect-proxy", "Port": 1, "Proxy": proxy }));
     register(json!({ "Service": "edge", "Kind": "api-gateway", "Port": 1 }));
-    register(json!({ "Service": "cart", "Connect": { "Native": true } }));
+    register(json!({ "Service": "cart", "Port": 1, "Connect": { "Native": true } }));
     put("namespace", json!({ "Name": "team" }));
     put("config", json!({ "Kind": "proxy-defaults", "Name": "global", "Config": { "protocol": "http" } }));
     let routes =
