@@ -59,7 +59,9 @@ fn member_records(config: &RuntimeConfig) -> Result<(), StartError> {
     // All node IDs have the same size.
     let member = convert::membership(config, &uuid::Uuid::nil().to_string().into());
     let wan = config.net.serf_wan_advertise.filter(|_| config.server);
-    for (pool, address) in [(Pool::Lan, Some(config.net.serf_lan_advertise)), (Pool::Wan, wan)] {
+    for (name, pool, address) in
+        [("LAN", Pool::Lan, Some(config.net.serf_lan_advertise)), ("WAN", Pool::Wan, wan)]
+    {
         let Some(address) = address else { continue };
         let driver = convert::gossip(pool, config, &member, address, address, None, None);
         let core = gossip::CoreConfig {
@@ -80,7 +82,7 @@ fn member_records(config: &RuntimeConfig) -> Result<(), StartError> {
         if let Err(e) = gossip::Core::new(core, Duration::ZERO, rand_chacha::ChaCha8Rng::seed_from_u64(0)) {
             let why = gossip_driver::StartError::Member(e);
             return Err(StartError::Setting(format!(
-                "Failed to start {pool} Serf: {why}; shorten node_name or datacenter"
+                "Failed to start {name} Serf: {why}; shorten node_name or datacenter"
             )));
         }
     }

@@ -8,11 +8,16 @@ pub trait Local {
     /// Runs the agent with the arguments after `agent`; its exit code.
     fn agent(&self, args: Vec<String>) -> i32;
 
-    /// Applies the checks that an agent makes at startup and that need no port, file or server.
+    /// Applies the checks that an agent makes at startup and that need no port or server.
     ///
     /// # Errors
     /// The message with which the agent would exit.
     fn check_startup(&self, config: &config::RuntimeConfig) -> Result<(), String>;
+
+    /// What an agent needs of its host, and may not find on this one.
+    fn host_problems(&self, _config: &config::RuntimeConfig) -> Vec<String> {
+        Vec::new()
+    }
 
     /// Validates `auto_config.authorization.static`.
     ///

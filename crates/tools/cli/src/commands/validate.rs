@@ -3,6 +3,7 @@
 use super::{Command, Common, Context, Failure, Outcome};
 use crate::flags::{Flag, Kind};
 use config::{flags::AgentFlags, load};
+use entries::lint::{self, Problem};
 
 pub(super) static COMMAND: Command = Command {
     path: "validate",
@@ -65,7 +66,13 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     }
     session.local.check_startup(&built.config).map_err(failed)?;
     if !session.flags.bool("quiet") {
-        for warning in built.warnings.into_iter().chain(ca_warnings).chain(skipped) {
+        for warning in built
+            .warnings
+            .into_iter()
+            .chain(ca_warnings)
+            .chain(bootstrap_warnings(&built.config.config_entries))
+            .chain(skipped)
+        {
             session.io.warn(warning);
         }
         for problem in session.local.host_problems(&built.config) {
@@ -74,4 +81,16 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         session.io.say("Configuration is valid!");
     }
     Ok(())
+}
+
+/// Slips in `config_entries.bootstrap`, and entries that the servers refuse unless others are already stored.
+fn bootstrap_warnings(values: &[serde_json::Value]) -> Vec<String> {
+    let all: Vec<_> =
+        values.iter().filter_map(|value| Some(entries::read_bootstrap(value).ok()?.0.into())).collect();
+    let findings = lint::check(&all).findings.into_iter();
+    let certain =
+        findings.filter(|finding| matches!(finding.problem, Problem::Invalid | Problem::Suspicious));
+    certain
+        .map(|finding| format!("config_entries.bootstrap, without the stored entries: {finding}"))
+        .collect()
 }
