@@ -347,7 +347,7 @@ fn services_from_files() {
     );
     assert_eq!(fake.run(&["services", "deregister", &one]).out, "Deregistered service: h-1\n");
     let empty = write("empty.hcl", "");
-    assert_eq!((fake.run(&["services", "register", &empty]).code, 0), (0, 0));
+    assert_eq!(fake.run(&["services", "register", &empty]).code, 1);
     for (file, text) in [
         (write("bad.hcl", "service { nam = \"x\" }\n"), "Error: failed to parse "),
         (write("x.conf", ""), "Error: file "),

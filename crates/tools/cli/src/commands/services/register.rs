@@ -150,7 +150,9 @@ fn deregister(session: &mut Context<'_, '_>) -> Outcome {
     let all = if flags.args.is_empty() {
         vec![(String::new(), id)]
     } else {
-        let found = services_in_files(session)?.into_iter();
+        let found = services_in_files(session)
+            .map_err(|e| e.advise("Arguments are files. To name a service, use -id."))?
+            .into_iter();
         found.map(|s| (s.name.clone(), if s.id.is_empty() { s.name } else { s.id })).collect()
     };
     let client = session.client()?;
