@@ -30,6 +30,8 @@ export const KINDS = {
   'control-plane-request-limit': { Mode: 'permissive', ReadRate: 100, WriteRate: 100 },
 };
 const PARTITION_KINDS = ['proxy-defaults', 'mesh', 'exported-services', 'sameness-group'];
+/** Each datacenter has its own entries of these kinds. */
+const LOCAL_KINDS = ['exported-services', 'sameness-group'];
 /** Responses of these kinds spell out every unset field, and have no opaque map in which `null` is a value. */
 const VERBOSE_KINDS = ['api-gateway', 'http-route', 'tcp-route', 'ingress-gateway'];
 
@@ -102,8 +104,8 @@ export function fromText(text) {
 /** @param {Reference} entry */
 export const apiPath = (entry) => `config/${encode(entry.Kind)}/${encode(nameOf(entry))}`;
 
-/** Writes go to the primary datacenter, so only its indexes are valid for check-and-set. @param {Reference} entry */
-const home = ({ Kind, Namespace }) => ({ ns: Namespace || 'default', ...(Kind !== 'exported-services' && settings.PrimaryDatacenter && { dc: settings.PrimaryDatacenter }) });
+/** Most writes go to the primary datacenter, so only its indexes are valid for check-and-set. @param {Reference} entry */
+const home = ({ Kind, Namespace }) => ({ ns: Namespace || 'default', ...(!LOCAL_KINDS.includes(Kind) && settings.PrimaryDatacenter && { dc: settings.PrimaryDatacenter }) });
 
 /** @param {Reference} entry @param {Record<string, string>} [params] @returns {Promise<Entry | null>} by default, the version that a write would replace */
 export async function load(entry, params = home(entry)) {

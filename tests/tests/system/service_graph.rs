@@ -56,7 +56,7 @@ fn calls_edges_and_topology_follow_routers_and_bound_routes() -> Result<()> {
         assert_eq!(answer.status, 200, "{body}: {}", answer.body);
     };
     let register = |service: Value| {
-        put("catalog/register", json!({ "Node": "n", "Address": "127.0.0.9", "Service": service }))
+        put("catalog/register", json!({ "Node": "n", "Address": "127.0.0.9", "Service": service }));
     };
     let listen = |name: &str| {
         let listeners = json!([{ "Name": name, "Port": 80, "Protocol": "http" }]);
@@ -71,7 +71,10 @@ fn calls_edges_and_topology_follow_routers_and_bound_routes() -> Result<()> {
     put("config", json!({ "Kind": "proxy-defaults", "Name": "global", "Config": { "protocol": "http" } }));
     let routes =
         json!([{ "Match": { "HTTP": { "PathPrefix": "/pay" } }, "Destination": { "Service": "pay" } }]);
-    put("config", json!({ "Kind": "service-router", "Name": "shop", "Routes": routes }));
+    // That of `cart` does not apply to the gateway's route.
+    for name in ["shop", "cart"] {
+        put("config", json!({ "Kind": "service-router", "Name": name, "Routes": routes }));
+    }
     for (source, name, action) in [("*", "*", "deny"), ("web", "shop", "allow"), ("edge", "cart", "deny")] {
         let sources = json!([{ "Name": source, "Action": action }]);
         put("config", json!({ "Kind": "service-intentions", "Name": name, "Sources": sources }));

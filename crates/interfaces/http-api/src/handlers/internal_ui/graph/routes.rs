@@ -95,13 +95,21 @@ pub(super) struct Routes<'a> {
     datacenter: &'a str,
     /// The leaves of each service that has a router, splitter or resolver, by folded name.
     routed: BTreeMap<Str, Vec<Leaf>>,
+    /// The same without routers, whose place a gateway's route takes.
+    unrouted: BTreeMap<Str, Vec<Leaf>>,
     /// Descriptions by folded service name and kind of mark.
     marks: BTreeMap<Str, BTreeMap<&'static str, BTreeSet<String>>>,
 }
 
 impl<'a> Routes<'a> {
     pub(super) fn new(view: &'a View<'a>, datacenter: &'a str, entries: &[Arc<ConfigEntry>]) -> Self {
-        let mut out = Self { view, datacenter, routed: BTreeMap::new(), marks: BTreeMap::new() };
+        let mut out = Self {
+            view,
+            datacenter,
+            routed: BTreeMap::new(),
+            unrouted: BTreeMap::new(),
+            marks: BTreeMap::new(),
+        };
         let kinds = [EntryKind::ServiceRouter, EntryKind::ServiceSplitter, EntryKind::ServiceResolver];
         let names =
             entries.iter().filter(|entry| kinds.contains(&entry.kind())).map(|entry| fold(&entry.name));
@@ -113,7 +121,21 @@ impl<'a> Routes<'a> {
             let mut leaves = Vec::new();
             out.walk(&chain, &chain.start, &Leaf::default(), &mut leaves);
             out.mark(&leaves);
-            out.routed.insert(service, leaves);
+            out.routed.insert(service.clone(), leaves);
+
+            let catch_all = if let Some(Node::Router(routes)) = chain.nodes.get(&chain.start) {
+                routes.last()
+            } else {
+                None
+            };
+            let mut leaves = Vec::new();
+            out.walk(
+                &chain,
+                catch_all.map_or(&chain.start, |route| &route.next),
+                &Leaf::default(),
+                &mut leaves,
+            );
+            out.unrouted.insert(service, leaves);
         }
         for entry in entries.iter().filter(|entry| entry.kind() == EntryKind::ServiceDefaults) {
             let mut extensions = view.defaults(&entry.name).into_iter().flat_map(|d| &d.envoy_extensions);
@@ -198,7 +220,9 @@ impl<'a> Routes<'a> {
             return vec![Leaf::plain(&service.name, Place::external())];
         }
         let place = self.place(&service.owner(owner), "", "");
-        if place.is_local() { self.leaves(&service.name) } else { vec![Leaf::plain(&service.name, place)] }
+        let known =
+            self.unrouted.get(&fold(&service.name)).filter(|leaves| place.is_local() && !leaves.is_empty());
+        known.cloned().unwrap_or_else(|| vec![Leaf::plain(&service.name, place)])
     }
 
     /// The destinations of one rule of an `http-route`.
