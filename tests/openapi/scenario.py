@@ -95,6 +95,8 @@ def mesh(api: Api) -> None:
         api("config_list", kind=entry["Kind"])
         api("config_get", kind=entry["Kind"], name=entry["Name"])
     api("config_delete", kind="service-defaults", name="gone")
+    api("config_check")
+    assert api("config_plan", {"Entries": entries[:1], "Delete": [{"Kind": "ingress-gateway", "Name": "gate"}]})["Changes"]
     assert api("catalog_gateway_services", gateway="gate")
     wait_for("the gateway is in the catalog", lambda: api("health_ingress", service="web"))
     api("mesh_discovery_chain", service="db")

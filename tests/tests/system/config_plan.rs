@@ -304,9 +304,17 @@ fn commands_report_slips_and_keep_to_the_tokens_permissions() -> Result<()> {
             "no datacenter \"dc9\"",
         ),
         (team, "config write", vec![slip()], 0, "ConnectTimeout: this is 5 nanoseconds"),
+        (ROOT, "config check -partition nope", vec![], 1, "does not exist"),
+        (ROOT, "config plan -partition nope", vec![slip()], 1, "does not exist"),
         (ROOT, "config check", vec![], 2, "suspicious service-resolver/api"),
         (ROOT, "config plan -fail-on change", vec![slip()], 0, "1 unchanged"),
-        (ROOT, "config plan -delete service-resolver/api", vec![], 0, "Resolved problems:\n  suspicious"),
+        (
+            ROOT,
+            "config plan -delete mesh/mesh -delete service-resolver/api",
+            vec![],
+            0,
+            "Resolved problems:\n  suspicious",
+        ),
     ] {
         let (code, text) = mesh.run(token, line, &entries)?;
         ensure!(code == status && text.contains(expected), "{line} {entries:?}: {code} {text}");

@@ -43,7 +43,7 @@ operations:
       name: string | Entry name.
       cas: uint64 | Deletes only if this is the entry's `ModifyIndex`.
     responses:
-      "200": any | With `cas`, a boolean: whether it matched. Otherwise `{}`.
+      "200": any | With `cas`, a boolean that says whether it matched. Otherwise `{}`.
       "404": text/plain | The path has no name.
   GET /v1/config-check:
     id: config_check
@@ -57,7 +57,7 @@ operations:
     about: Writes nothing. See [Plan a change](../how-to/config-plan.md).
     acl: the read permission of each entry; otherwise filtered
     params:
-      changes-only: flag | Compares neither problems nor calls, and leaves those lists empty.
+      changes-only: flag | Compares neither problems nor calls, and leaves those lists empty. Reads from the primary datacenter if all entries are replicated from there.
     body: ConfigPlanRequest
     responses:
       "200": ConfigPlan | The plan.

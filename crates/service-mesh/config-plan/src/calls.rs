@@ -174,7 +174,7 @@ struct Tables {
 
 impl Tables {
     fn new(version: &Version<'_>, upstream: &Upstream) -> Self {
-        let Upstream { service, datacenter } = upstream;
+        let Upstream { service, datacenter, .. } = upstream;
         Self {
             routed: table::of_chain(version, service, datacenter, ""),
             tcp: table::of_chain(version, service, datacenter, "tcp"),

@@ -16,8 +16,8 @@ const SOURCE_NAME: [(&str, &str); 5] = [
     ("Namespace", ""),
     ("Name", ""),
 ];
-/// Plans end up in CI logs. A key set may hold symmetric keys.
-const SECRETS: [&str; 2] = ["PrivateKey", "JSONWebKeySet.Local.JWKS"];
+/// The endings of fields, headers and opaque keys whose values are hidden, because plans end up in CI logs.
+const SECRETS: [&str; 7] = ["key", "jwks", "authorization", "cookie", "token", "secret", "password"];
 /// A value whose path is longer is compared as a whole, because each of its parts would repeat the path.
 const PATH_BYTES_MAX: usize = 256;
 
@@ -44,8 +44,9 @@ pub(crate) fn fields(before: &Json, after: &Json) -> Vec<FieldChange> {
     let paths: BTreeSet<_> =
         old.keys().chain(new.keys()).filter(|path| old.get(*path) != new.get(*path)).collect();
     let change = |path: &String| {
+        let is_secret = SECRETS.iter().any(|ending| path.to_ascii_lowercase().ends_with(ending));
         let shown = |value: &&Json| {
-            if SECRETS.contains(&path.as_str()) { "(hidden)".into() } else { Json::clone(value) }
+            if is_secret { "(hidden)".into() } else { Json::clone(value) }
         };
         let [before, after] = [&old, &new].map(|leaves| leaves.get(path).map(shown).unwrap_or_default());
         FieldChange { path: path.clone(), before, after }
@@ -58,7 +59,9 @@ fn flatten<'a>(path: String, value: &'a Json, leaves: &mut BTreeMap<String, &'a 
         Json::Null => {}
         Json::String(text) if text.is_empty() => {}
         _ if path.len() > PATH_BYTES_MAX => drop(leaves.insert(path, value)),
-        Json::Object(fields) if !(fields.is_empty() && path.ends_with(']')) => {
+        Json::Object(fields)
+            if !(fields.is_empty() && (path.ends_with(']') || path.starts_with("Subsets."))) =>
+        {
             for (key, inner) in fields {
                 flatten(if path.is_empty() { key.clone() } else { format!("{path}.{key}") }, inner, leaves);
             }

@@ -7,6 +7,7 @@
 mod calls;
 mod cluster;
 mod diff;
+mod endpoints;
 mod order;
 mod problems;
 pub mod report;

@@ -1,20 +1,20 @@
 //! The findings of `config check`, completed with the catalog.
 
-use crate::cluster::{Cluster, ServiceId};
+use crate::{
+    cluster::{Cluster, ServiceId},
+    endpoints::Endpoints,
+};
 use entries::lint::{self, Finding, Referent};
-use filter::Filter;
-use std::{collections::BTreeMap, sync::Arc};
-use types::{Str, Tenancy, entry::ConfigEntry, record::CheckServiceNode};
+use std::sync::Arc;
+use types::{Str, Tenancy, entry::ConfigEntry};
 
 /// The problems that the cluster has with these entries, in order.
 pub fn problems(cluster: &Cluster, entries: &[Arc<ConfigEntry>]) -> Vec<Finding> {
     let report = lint::check_selected(entries, |entry| entry.tenancy.partition() == cluster.partition);
     let mut findings = report.findings;
-    let endpoints = endpoints(cluster, entries);
+    let endpoints = Endpoints::new(cluster, entries);
     for (target, if_empty) in report.targets {
-        let filter = Filter::<CheckServiceNode>::compile(&target.filter).ok();
-        let mut rows = endpoints.get(&ServiceId::new(&target.tenancy, &target.service)).into_iter().flatten();
-        if !rows.any(|row| filter.as_ref().map_or(target.filter.is_empty(), |filter| filter.matches(row))) {
+        if !endpoints.has(&ServiceId::new(&target.tenancy, &target.service), &target.filter) {
             findings.extend(if_empty);
         }
     }
@@ -35,21 +35,4 @@ pub fn problems(cluster: &Cluster, entries: &[Arc<ConfigEntry>]) -> Vec<Finding>
     }
     findings.sort();
     findings
-}
-
-/// The instances that calls to each service can reach, healthy or not.
-fn endpoints<'a>(
-    cluster: &'a Cluster,
-    entries: &[Arc<ConfigEntry>],
-) -> BTreeMap<ServiceId, Vec<&'a CheckServiceNode>> {
-    let linked = cluster.terminating_gateways(entries);
-    let mut endpoints = BTreeMap::<_, Vec<_>>::new();
-    for row in &cluster.instances {
-        let own = ServiceId::new(&row.service.tenancy, &row.service.service);
-        let is_linked = own.with_wildcards().iter().any(|name| linked.contains_key(name));
-        if let Some(service) = ServiceId::in_mesh(&row.service).or_else(|| is_linked.then_some(own)) {
-            endpoints.entry(service).or_default().push(row);
-        }
-    }
-    endpoints
 }

@@ -222,3 +222,42 @@ fn a_difference_names_sources_and_hides_keys() {
     assert_eq!(json!(Vec::from_iter(plan.changes.iter().map(|change| &change.fields))), expected);
     assert!(write(&stored, &stored.entries).changes.iter().all(|change| change.action == Action::None));
 }
+
+#[test]
+fn a_change_that_may_deny_requests_says_so() {
+    let route = |regex: &str, to: &str| json!({ "Match": { "HTTP": { "PathRegex": regex } }, "Destination": { "Service": to } });
+    let routes = |routes: Json| entry("service-router", "api", json!({ "Routes": routes }));
+    let (narrow, wide) = (route("/a/b.*", "api"), route("/a.*", "pay"));
+    let needs_header = json!([{ "Action": "deny", "HTTP": { "Header": [{ "Name": "x", "Present": true, "Invert": true }] } }]);
+    let removal = json!({ "Remove": ["x"] });
+    let split = json!({ "Splits": [{ "Weight": 100, "RequestHeaders": removal }] });
+    let subset = json!({ "DefaultSubset": "v2", "Subsets": { "v2": { "Filter": "Service.Meta.v == 2" } } });
+    for (stored, change, effects) in [
+        (routes(json!([narrow, wide])), routes(json!([wide, narrow])), "{Rerouted, Conditions}"),
+        (routes(json!([narrow, wide])), routes(json!([wide])), "{Rerouted, Conditions}"),
+        (
+            intention("web", "api", needs_header.clone()),
+            router(json!({}), json!({ "RequestHeaders": removal })),
+            "{Conditions}",
+        ),
+        (intention("web", "api", needs_header), entry("service-splitter", "api", split), "{Conditions}"),
+        (routes(json!([])), router(json!({}), json!({ "Service": "gone" })), "{Denied}"),
+        (routes(json!([])), entry("service-resolver", "api", subset), "{Denied}"),
+    ] {
+        let found = calls(&cluster(&[stored, intention("*", "pay", "deny".into())]), &[change]);
+        assert!(matches!(&found[..], [one] if one.starts_with(effects)), "{effects}: {found:?}");
+    }
+}
+
+#[test]
+fn instances_of_one_service_may_call_an_upstream_in_different_ways() {
+    let (mut mixed, mut tcp) = (cluster(&[]), sidecar("web", "", &["api"]));
+    let upstream = &mut Arc::make_mut(&mut tcp.service).proxy.as_mut().unwrap().upstreams[0];
+    upstream.config = Some(types::Opaque::from_json(&json!({ "protocol": "tcp" })));
+    mixed.instances.push(tcp);
+    let found = calls(
+        &mixed,
+        &[router(json!({}), json!({ "Service": "pay" })), intention("web", "api", "deny".into())],
+    );
+    assert_eq!(found, ["{Denied} web>api over TCP : api Denied", "{Rerouted} web>api : pay Allowed"]);
+}

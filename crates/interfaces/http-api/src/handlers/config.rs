@@ -151,7 +151,7 @@ fn cas(ctx: &Ctx<'_>) -> Result<Option<u64>, HttpError> {
         "" => Ok(None),
         text => text.parse().map(Some).map_err(|_e| {
             HttpError::internal(format!(
-                "strconv.ParseUint: parsing {}: invalid syntax",
+                "Invalid cas {}: expected a whole number from 0 to 2^64-1",
                 api::decode::quote(text)
             ))
         }),

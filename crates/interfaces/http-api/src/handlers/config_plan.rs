@@ -43,7 +43,7 @@ impl Permissions for Token {
 pub(crate) fn check<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
     Box::pin(async move {
         let permit = turn().await?;
-        let mut cluster = cluster::entries(ctx, &[]).await?;
+        let mut cluster = cluster::entries(ctx, &[], false).await?;
         cluster::add_catalog(ctx, &mut cluster).await?;
         compute(permit, move || {
             Ok(json!({ "Problems": config_plan::problems(&cluster, &cluster.entries), "FilteredByACLs": cluster.is_filtered }))
@@ -67,8 +67,10 @@ pub(crate) fn plan<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<Re
                 acl::needs::need(&query, false).check(caller)?;
             }
         }
-        let mut cluster = cluster::entries(ctx, &proposals).await?;
         let is_whole = !ctx.params.has("changes-only");
+        // The primary decides about such writes, and a secondary's replica may lag.
+        let from_primary = !is_whole && proposals.iter().all(|proposal| proposal.entry.kind().is_shared());
+        let mut cluster = cluster::entries(ctx, &proposals, from_primary).await?;
         if is_whole {
             cluster::add_catalog(ctx, &mut cluster).await?;
         }

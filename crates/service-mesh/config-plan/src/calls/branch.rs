@@ -2,8 +2,11 @@
 
 use super::{intentions::Verdict, table};
 use crate::report::{Access, Effect, Outcome};
-use std::collections::{BTreeMap, BTreeSet};
-use types::{Str, entry::RegexRewrite};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+};
+use types::{Str, entry::HeaderModifiers};
 
 /// An [`Outcome`], with all that it depends on.
 #[derive(PartialEq)]
@@ -12,8 +15,8 @@ pub(super) struct Branch<'a> {
     pub(super) condition: String,
     pub(super) share: i64,
     pub(super) verdict: Verdict<'a>,
-    /// Of a conditional access: the gateway's requirements, and the rewrites that precede the permissions.
-    pub(super) context: Option<(&'a Str, &'a Str, &'a Option<RegexRewrite>)>,
+    /// Of a conditional access: the gateway's requirements, and the changes of the request that precede the permissions.
+    pub(super) context: Option<(&'a Str, &'a Str, &'a [Rc<HeaderModifiers>])>,
 }
 
 impl Branch<'_> {
@@ -42,6 +45,13 @@ pub(super) fn effects(before: &[Branch<'_>], after: &[Branch<'_>]) -> BTreeSet<E
     }
     // Requests with the same condition may reach other targets. Those whose route is new or gone take the unconditional one.
     let [old, new] = [before, after].map(denied_shares);
+    // A request may meet several conditions, so a change of their routes can move it between any two of them.
+    let may_overlap =
+        [&old, &new].iter().any(|shares| shares.keys().filter(|condition| !condition.is_empty()).count() > 1);
+    let is_mixed = old.values().chain(new.values()).collect::<BTreeSet<_>>().len() > 1;
+    if may_overlap && is_mixed && effects.contains(&Effect::Rerouted) {
+        effects.insert(Effect::Conditions);
+    }
     for condition in old.keys().chain(new.keys()) {
         let [old, new] = [&old, &new]
             .map(|shares| shares.get(condition).or_else(|| shares.get("")).unwrap_or(&[table::WHOLE; 2]));

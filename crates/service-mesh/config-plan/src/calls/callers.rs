@@ -20,12 +20,15 @@ pub(super) struct Upstream {
     pub(super) service: ServiceId,
     /// Empty for the local one.
     pub(super) datacenter: Str,
+    /// For the instances that use TCP, while others of their service use routes.
+    is_tcp_variant: bool,
 }
 
 impl fmt::Display for Upstream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let place = if self.datacenter.is_empty() { "" } else { " in " };
-        write!(f, "{}{place}{}", self.service, self.datacenter)
+        let variant = if self.is_tcp_variant { " over TCP" } else { "" };
+        write!(f, "{}{place}{}{variant}", self.service, self.datacenter)
     }
 }
 
@@ -65,8 +68,10 @@ impl Callers {
         callers.add_ingress_gateways(version, &services);
 
         let is_virtual = |entry: &&Arc<ConfigEntry>| {
-            entry.kind() == EntryKind::ServiceRouter
-                || matches!(&entry.body, EntryBody::ServiceDefaults(body) if body.destination.is_some())
+            matches!(
+                entry.kind(),
+                EntryKind::ServiceRouter | EntryKind::ServiceSplitter | EntryKind::ServiceResolver
+            ) || matches!(&entry.body, EntryBody::ServiceDefaults(body) if body.destination.is_some())
         };
         services.extend(
             version
@@ -85,7 +90,18 @@ impl Callers {
     }
 
     fn of(&mut self, service: ServiceId, datacenter: &str) -> &mut BTreeMap<ServiceId, Way> {
-        self.explicit.entry(Upstream { service, datacenter: datacenter.into() }).or_default()
+        self.explicit
+            .entry(Upstream { service, datacenter: datacenter.into(), is_tcp_variant: false })
+            .or_default()
+    }
+
+    fn add(&mut self, source: &ServiceId, service: ServiceId, datacenter: &str, way: Way) {
+        let known = self.of(service.clone(), datacenter).entry(source.clone()).or_insert(way);
+        if *known != way {
+            *known = Way::Routed;
+            let variant = Upstream { service, datacenter: datacenter.into(), is_tcp_variant: true };
+            self.explicit.entry(variant).or_default().insert(source.clone(), Way::Tcp);
+        }
     }
 
     fn add_sidecar(&mut self, version: &Version<'_>, source: &ServiceId, instance: &NodeService) {
@@ -106,8 +122,7 @@ impl Callers {
                 if upstream.datacenter == version.cluster.datacenter { "" } else { &upstream.datacenter };
             let protocol = Settings::new(upstream.config.as_ref()).text("protocol").to_ascii_lowercase();
             let way = if protocol.is_empty() || is_http(&protocol) { Way::Routed } else { Way::Tcp };
-            self.of(ServiceId::new(&tenancy, &upstream.destination_name), datacenter)
-                .insert(source.clone(), way);
+            self.add(source, ServiceId::new(&tenancy, &upstream.destination_name), datacenter, way);
         }
     }
 
@@ -132,15 +147,20 @@ impl Callers {
                 let services =
                     if name.name == ANY { in_mesh.iter().filter(is_covered).collect() } else { vec![&name] };
                 for service in services {
-                    self.of(service.clone(), "")
-                        .insert(gateway.clone(), if is_http(protocol) { Way::Routed } else { Way::Tcp });
+                    self.add(
+                        gateway,
+                        service.clone(),
+                        "",
+                        if is_http(protocol) { Way::Routed } else { Way::Tcp },
+                    );
                 }
             }
         }
     }
 
     pub(super) fn way(&self, source: &ServiceId, upstream: &Upstream) -> Option<Way> {
-        let is_local = upstream.datacenter.is_empty() && upstream.service != *source;
+        let is_local =
+            upstream.datacenter.is_empty() && !upstream.is_tcp_variant && upstream.service != *source;
         self.explicit
             .get(upstream)?
             .get(source)

@@ -103,7 +103,9 @@ impl Route<'_> {
     fn http_rules(&self, rule: &HttpRule) -> Vec<(Precedence, Rule)> {
         let shares = rule.services.iter().zip(api_gateway::splitter(rule).splits);
         let ends = shares
-            .flat_map(|(service, split)| self.ends(&service.name, service.port, split.weight.0))
+            .flat_map(|(service, split)| {
+                table::behind(&split, self.ends(&service.name, service.port, split.weight.0))
+            })
             .collect();
         let template = Rule {
             guard: self.guard(rule),

@@ -129,7 +129,7 @@ impl<'a> Side<'a> {
                     verdict = Access::Conditional.into();
                 }
                 let is_open = matches!(verdict.access, Access::Conditional | Access::Unknown);
-                let context = is_open.then_some((&rule.guard, &rule.prefix_rewrite, &rule.regex_rewrite));
+                let context = is_open.then_some((&rule.guard, &rule.edits, &end.headers[..]));
                 let condition = if failover == 0 {
                     conditions.clone()
                 } else {
@@ -178,7 +178,7 @@ fn conditions(rule: &Rule, source: &ServiceId, paths: &Paths) -> Option<String> 
     match instances.is_empty() {
         true if !rule.callers.is_empty() => return None,
         false if !instances.contains(&String::new()) => {
-            open.push(format!("the caller has {}", instances.join(" or ")))
+            open.push(format!("the caller has {}", instances.join(" or ")));
         }
         _ => {}
     }
@@ -216,7 +216,7 @@ fn describe_instances(caller: &RouteCaller) -> String {
 /// The paths after the rule's rewrite, if they are known.
 fn received_paths(rule: &Rule, sent: &Paths) -> Option<Paths> {
     match rule.prefix_rewrite.as_str() {
-        _ if rule.regex_rewrite.is_some() => None,
+        _ if rule.has_regex_rewrite => None,
         "" => Some(sent.clone()),
         _ if !rule.http.path_regex.is_empty() => None,
         new => sent.rewritten(&Paths::of(&rule.http.path_exact, &rule.http.path_prefix).text, new),

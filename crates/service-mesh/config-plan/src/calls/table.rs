@@ -10,7 +10,7 @@ use service_config::{
 use std::rc::Rc;
 use types::{
     Str,
-    entry::{RegexRewrite, RouteCaller, RouteDestination, RouteHttpMatch},
+    entry::{HeaderModifiers, RouteCaller, RouteDestination, RouteHttpMatch, Split},
 };
 
 /// All requests, in hundredths of a percent.
@@ -27,7 +27,9 @@ pub(super) struct Rule {
     /// The partition of those callers.
     pub(super) partition: Str,
     pub(super) prefix_rewrite: Str,
-    pub(super) regex_rewrite: Option<RegexRewrite>,
+    pub(super) has_regex_rewrite: bool,
+    /// How it changes the path and the headers, in a form that is only compared.
+    pub(super) edits: Str,
     /// What a gateway requires of its clients, in a form that is only compared.
     pub(super) guard: Str,
     pub(super) ends: Rc<[End]>,
@@ -40,6 +42,8 @@ pub(super) struct End {
     pub(super) share: i64,
     /// Its position among the failover targets, or 0.
     pub(super) failover: usize,
+    /// The changes of headers in the splits that lead here.
+    pub(super) headers: Vec<Rc<HeaderModifiers>>,
     pub(super) receiver: Receiver,
 }
 
@@ -53,7 +57,7 @@ pub(super) enum Receiver {
 
 impl End {
     pub(super) fn new(name: impl Into<Str>, receiver: Receiver) -> Self {
-        Self { name: name.into(), share: WHOLE, failover: 0, receiver }
+        Self { name: name.into(), share: WHOLE, failover: 0, headers: Vec::new(), receiver }
     }
 
     pub(super) fn status(status: u32) -> Self {
@@ -79,14 +83,23 @@ impl Rule {
         let ends = match (&to.policy.direct_response, &to.policy.redirect) {
             (Some(response), _) => vec![End::status(response.status)],
             (None, Some(url)) => {
-                let name = format!("redirect {}{}{}", url.host, url.path, url.prefix_rewrite);
+                let slashes = if url.scheme.is_empty() { "" } else { "://" };
+                let port = if url.port == 0 { String::new() } else { format!(":{}", url.port) };
+                let name = format!(
+                    "redirect {}{slashes}{}{port}{}{}",
+                    url.scheme, url.host, url.path, url.prefix_rewrite
+                );
                 vec![End::new(name.trim_end(), Receiver::Other(Access::Allowed))]
             }
             (None, None) => ends,
         };
+        let edits =
+            (&to.prefix_rewrite, &to.policy.path_regex_rewrite, &to.policy.host_rewrite, &to.request_headers);
+        let has_edits = edits != (&Str::default(), &None, &Str::default(), &None);
         Self {
+            edits: if has_edits { format!("{edits:?}").into() } else { Str::default() },
             prefix_rewrite: to.prefix_rewrite.clone(),
-            regex_rewrite: to.policy.path_regex_rewrite.clone(),
+            has_regex_rewrite: to.policy.path_regex_rewrite.is_some(),
             ..Self::to(ends)
         }
     }
@@ -160,7 +173,12 @@ pub(super) fn of_view(
 fn ends(version: &Version<'_>, chain: &Chain, node: &str, share: i64) -> Vec<End> {
     match chain.nodes.get(node) {
         Some(Node::Splitter { splits, .. }) => (splits.iter().filter(|split| split.weight.0 > 0))
-            .flat_map(|split| ends(version, chain, &split.next, (share * split.weight.0 / WHOLE).max(1)))
+            .flat_map(|split| {
+                behind(
+                    &split.split,
+                    ends(version, chain, &split.next, (share * split.weight.0 / WHOLE).max(1)),
+                )
+            })
             .collect(),
         Some(Node::Resolver(resolver)) => {
             let targets = [&resolver.target]
@@ -176,6 +194,15 @@ fn ends(version: &Version<'_>, chain: &Chain, node: &str, share: i64) -> Vec<End
     }
 }
 
+/// Adds a split's changes of headers to its ends.
+pub(super) fn behind(split: &Split, mut ends: Vec<End>) -> Vec<End> {
+    let headers = split.request_headers.clone().map(Rc::new);
+    for end in &mut ends {
+        end.headers.extend(headers.clone());
+    }
+    ends
+}
+
 fn end(version: &Version<'_>, target: &Target) -> End {
     let service = ServiceId::new(&target.tenancy, &target.service);
     if !target.peer.is_empty() {
@@ -189,6 +216,19 @@ fn end(version: &Version<'_>, target: &Target) -> End {
         words.extend(version.gateways_to(&service).iter().map(|gateway| format!("via {gateway}")));
     } else {
         words.push(format!("in {}", target.datacenter));
+    }
+    let defaults = version.view(&service.tenancy).defaults(&service.name);
+    let destination = defaults.and_then(|defaults| defaults.destination.as_ref());
+    words.extend(destination.map(|to| format!("[{} port {}]", to.addresses.join(", "), to.port)));
+
+    let is_lambda =
+        defaults.iter().flat_map(|d| &d.envoy_extensions).any(|one| one.name == "builtin/aws/lambda");
+    let has_endpoint = match destination {
+        Some(to) => to.direct || !version.gateways_to(&service).is_empty(),
+        None => target.external || is_lambda || version.endpoints.has(&service, &target.instances.filter),
+    };
+    if !has_endpoint && target.datacenter == version.cluster.datacenter && !version.cluster.is_filtered {
+        return End::new(format!("{}, no instance", words.join(" ")), Receiver::Other(Access::Denied));
     }
     End::new(words.join(" "), receiver(version, service))
 }

@@ -1,7 +1,10 @@
 //! The entries before or after a change, indexed for lookups.
 
 use super::intentions::Intentions;
-use crate::cluster::{Cluster, Permissions, ServiceId};
+use crate::{
+    cluster::{Cluster, Permissions, ServiceId},
+    endpoints::Endpoints,
+};
 use service_config::{View, chain::EntryIndex};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,6 +17,7 @@ pub(super) struct Version<'a> {
     pub(super) entries: &'a [Arc<ConfigEntry>],
     pub(super) index: EntryIndex,
     pub(super) intentions: Intentions<'a>,
+    pub(super) endpoints: Endpoints<'a>,
     linked: BTreeMap<ServiceId, BTreeSet<ServiceId>>,
 }
 
@@ -25,7 +29,14 @@ impl<'a> Version<'a> {
     ) -> Self {
         let index = EntryIndex::new(entries);
         let intentions = Intentions::new(cluster, entries, &index, permissions);
-        Self { cluster, entries, index, intentions, linked: cluster.terminating_gateways(entries) }
+        Self {
+            cluster,
+            entries,
+            index,
+            intentions,
+            endpoints: Endpoints::new(cluster, entries),
+            linked: cluster.terminating_gateways(entries),
+        }
     }
 
     pub(super) fn view(&self, tenancy: &Tenancy) -> View<'_> {

@@ -114,9 +114,8 @@ fn first_step(field: LinkField<'_>) -> Option<Step> {
         LinkField::FailoverTarget { target: to, .. } => {
             (to.datacenter.is_empty() && to.peer.is_empty()).then_some(Step::Resolver)
         }
-        LinkField::ListenerService { .. } | LinkField::RuleService { .. } | LinkField::TcpService { .. } => {
-            Some(Step::Router)
-        }
+        LinkField::ListenerService { .. } => Some(Step::Router),
+        LinkField::RuleService { .. } | LinkField::TcpService { .. } => Some(Step::Splitter),
         LinkField::LinkedService { .. } => None,
     }
 }

@@ -107,6 +107,11 @@ fn an_accepted_slip_is_suspicious() {
         ("service-defaults", json!({ "EnvoyExtensions": lua }), "EnvoyExtensions[0].Arguments.Scirpt"),
         ("proxy-defaults", json!({ "Config": { "Protocol": "htpp", "team": "a" } }), "Config.Protocol"),
         ("proxy-defaults", json!({ "Config": { "protocl": "http", "BindPort": 1 } }), "Config.protocl"),
+        (
+            "service-router",
+            json!({ "Routes": [{ "Match": { "HTTP": { "PathPrefix": "/a/*" } } }] }),
+            "Routes[0].Match.HTTP.PathPrefix",
+        ),
         ("proxy-defaults", json!({ "Config": { "bind-port": 1 } }), "Config.bind-port"),
         (
             "proxy-defaults",

@@ -31,7 +31,9 @@ const MILLISECOND: i64 = 1_000_000;
 impl Linter<'_> {
     pub(super) fn values(&mut self, document: &Document<'_>) {
         for value in &document.values {
-            if let Some(message) = missing_unit(value).or_else(|| value.invalid_choice()) {
+            if let Some(message) =
+                missing_unit(value).or_else(|| wildcard(value)).or_else(|| value.invalid_choice())
+            {
                 self.add(Problem::Suspicious, &value.path, message);
             }
             for member in members(value.node).iter().take(KEYS_MAX) {
@@ -46,6 +48,12 @@ impl Linter<'_> {
             }
         }
     }
+}
+
+fn wildcard(value: &Value<'_>) -> Option<String> {
+    let is_literal = matches!(value.field.name, "PathPrefix" | "PathExact");
+    (is_literal && value.text().contains('*'))
+        .then(|| "* is not a wildcard here; use a PathPrefix without it, or PathRegex".to_owned())
 }
 
 fn missing_unit(value: &Value<'_>) -> Option<String> {

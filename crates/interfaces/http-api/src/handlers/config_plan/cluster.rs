@@ -23,16 +23,26 @@ use types::{
 const PARTITIONS_MAX: usize = 256;
 
 async fn read(ctx: &Ctx<'_>, cluster: &mut Cluster, query: Query) -> Result<QueryResult, HttpError> {
-    let options = QueryOptions { min_index: 0, filter: None, ..query_options(ctx, Family::Other)? };
+    let datacenter = Some(cluster.datacenter.clone().into());
+    let options =
+        QueryOptions { datacenter, min_index: 0, filter: None, ..query_options(ctx, Family::Other)? };
     let response = ask(ctx, query, &options).await?;
     cluster.is_filtered |= response.meta.filtered_by_acls;
     Ok(response.result)
 }
 
 /// The namespaces and entries of the request's partition, and of those that they or the proposals name.
-pub(super) async fn entries(ctx: &Ctx<'_>, proposals: &[Proposal]) -> Result<Cluster, HttpError> {
+pub(super) async fn entries(
+    ctx: &Ctx<'_>,
+    proposals: &[Proposal],
+    from_primary: bool,
+) -> Result<Cluster, HttpError> {
+    let primary = Some(&ctx.config.primary_datacenter).filter(|name| from_primary && !name.is_empty());
     let mut cluster = Cluster {
-        datacenter: ctx.datacenter().unwrap_or_else(|| ctx.config.datacenter.clone()),
+        datacenter: primary
+            .cloned()
+            .or_else(|| ctx.datacenter())
+            .unwrap_or_else(|| ctx.config.datacenter.clone()),
         partition: ctx.tenancy().partition().into(),
         default_allow: allowed_by_default(ctx),
         // An anonymous client must not learn whether something is hidden.
@@ -58,6 +68,9 @@ pub(super) async fn entries(ctx: &Ctx<'_>, proposals: &[Proposal]) -> Result<Clu
         let QueryResult::Namespaces(rows) = read(ctx, &mut cluster, query).await? else {
             return Err(unexpected());
         };
+        if rows.is_empty() && !cluster.is_filtered && partition == cluster.partition {
+            return Err(HttpError::bad_request(format!("partition {partition:?} does not exist")));
+        }
         cluster.namespaces.extend(rows.iter().map(|row| Tenancy::new(&row.partition, &row.name)));
 
         let query = Box::new(Query::ConfigEntries { tenancy: Tenancy::new(&partition, ""), kind: None });

@@ -28,12 +28,16 @@ pub(super) fn decode(body: &[u8], tenancy: &Tenancy) -> Result<Vec<Proposal>, Ht
     let body = Body::deserialize(body.to_value()).map_err(|error| refuse(error.to_string()))?;
     let mut proposals = Vec::new();
     for (key, values, is_deletion) in [("Entries", body.entries, false), ("Delete", body.delete, true)] {
-        for (i, value) in values.iter().flatten().enumerate() {
+        for (i, mut value) in values.into_iter().flatten().enumerate() {
             if proposals.len() == PROPOSALS_MAX {
                 return Err(refuse(format!("a plan can have at most {PROPOSALS_MAX} entries")));
             }
-            let entry = api::entry::decode_for(value, tenancy).map_err(|error| {
-                refuse(format!("{key}[{i}]: {}", explain(value).unwrap_or_else(|| error.to_string())))
+            // A deletion names the `mesh` entry, although its body has no name.
+            if is_deletion && value["Kind"] == EntryKind::Mesh.as_str() {
+                value["Name"] = Json::Null;
+            }
+            let entry = api::entry::decode_for(&value, tenancy).map_err(|error| {
+                refuse(format!("{key}[{i}]: {}", explain(&value).unwrap_or_else(|| error.to_string())))
             })?;
             proposals.push(Proposal { entry: Arc::new(entry), is_deletion });
         }

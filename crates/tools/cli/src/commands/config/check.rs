@@ -50,6 +50,10 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     let files = Files::read(session, &client.tenancy())?;
     let mut entries: Vec<_> = files.valid.iter().map(|(_, entry)| entry.clone()).collect();
     if live {
+        let has_no_namespace = names(&client, Referent::Namespace).is_ok_and(|names| names.is_empty());
+        if has_no_namespace && client.acl_hint().is_none() {
+            return Err(Failure::new("The partition does not exist. `partition list` shows those that do."));
+        }
         entries = with_stored(&client, &entries)?;
     }
     let report = lint::check(&entries);
@@ -63,6 +67,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         let scope = if live { "" } else { " Add -live to check their instances." };
         session.io.say(format!("Entries: {}. Problems: {}.{scope}", entries.len(), findings.len()));
     }
+    session.warn_if_filtered(&client);
     if findings.is_empty() { Ok(()) } else { Err(Failure::silent(2)) }
 }
 

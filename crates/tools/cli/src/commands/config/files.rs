@@ -12,13 +12,18 @@ use entries::{
 };
 use serde_json::Value;
 use std::{collections::BTreeMap, path::Path, sync::Arc};
-use syntax::{Data, Format, Node};
+use syntax::{
+    Data, Format, Node,
+    hcl::{self, OnceError, Repeated},
+};
 use types::{Tenancy, entry::ConfigEntry};
 
 /// A file that holds an entry.
 pub(super) struct File {
     pub(super) name: String,
     node: Node,
+    /// The values that the HCL parser has dropped.
+    dropped: Vec<Finding>,
     /// The content, as the API takes it.
     pub(super) value: Value,
     pub(super) entry: ConfigEntry,
@@ -82,7 +87,7 @@ impl File {
             };
             Undecodable { error, mistakes }
         })?;
-        Ok(Self { name: name.to_owned(), node, value, entry })
+        Ok(Self { name: name.to_owned(), node, dropped: dropped(name, text), value, entry })
     }
 
     /// The namespace and partition that the file names. Otherwise the flags, the token and the agent decide.
@@ -109,14 +114,12 @@ impl File {
         Err(choices.into_iter().map(|one| invalid(&self.name, Some(one.line), one.message)).collect())
     }
 
-    /// The misspelt keys that decoding has skipped.
+    /// The misspelt keys that decoding has skipped, and the values that parsing has.
     pub(super) fn ignored_keys(&self) -> Vec<Finding> {
-        let keys = Document::new(&self.node).ignored_keys().into_iter();
-        keys.map(|one| Finding {
-            problem: Problem::Suspicious,
-            ..invalid(&self.name, Some(one.line), one.message)
-        })
-        .collect()
+        let misspelt = Document::new(&self.node).ignored_keys().into_iter();
+        let all =
+            misspelt.map(|one| invalid(&self.name, Some(one.line), one.message)).chain(self.dropped.clone());
+        all.map(|finding| Finding { problem: Problem::Suspicious, ..finding }).collect()
     }
 
     /// `FILE:LINE` of a field.
@@ -125,6 +128,23 @@ impl File {
         let line = Document::new(&self.node).line_of(field).filter(|_| !field.contains("Sources["));
         place(&self.name, line)
     }
+}
+
+/// HCL accepts a key that is set twice, and a last key without a value.
+fn dropped(name: &str, text: &str) -> Vec<Finding> {
+    let mut found = Vec::new();
+    if let Err(OnceError::Repeated(Repeated { key, line, .. })) = hcl::read_once(text) {
+        found.push(invalid(
+            name,
+            Some(line),
+            format!("{key:?} is set twice; a file holds one entry, and each key once"),
+        ));
+    }
+    if hcl::read(&format!("{text}\n[]")).is_ok() {
+        let line = text.trim_end().lines().count().try_into().ok();
+        found.push(invalid(name, line, "the last key has no value; is the file cut off?".to_owned()));
+    }
+    found
 }
 
 /// A finding about a file, with the line in place of a field.
@@ -196,7 +216,7 @@ impl Files {
 fn files_of(argument: &str) -> Result<Vec<String>, Failure> {
     if argument.len() > 1 && argument.starts_with('-') && !Path::new(argument).exists() {
         let flag = argument.split('=').next().unwrap_or_default();
-        return Err(Failure::new(format!("Flags come first: move {flag} before the files")));
+        return Err(Failure::new(format!("{flag} is not a file")));
     }
     if !Path::new(argument).is_dir() {
         return Ok(vec![argument.to_owned()]);
@@ -219,6 +239,19 @@ fn files_of(argument: &str) -> Result<Vec<String>, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn what_the_decoder_drops_is_reported() {
+        for (rest, expected) in [
+            ("Kind = \"mesh\"", "a:2: \"Kind\" is set twice"),
+            ("Meta =", "a:2: the last key has no value"),
+            ("Peerng = false", "a:2: unknown key"),
+        ] {
+            let file =
+                File::parse("a", &format!("Kind = \"mesh\"\n{rest}"), &Tenancy::default()).ok().unwrap();
+            assert!(describe(&file.ignored_keys()[0]).starts_with(expected), "{rest}");
+        }
+    }
 
     #[test]
     fn a_kind_is_no_list() {

@@ -43,6 +43,8 @@ pub(in crate::commands) static PLAN: Command = Command {
     run,
 };
 
+const OLDER_AGENT: &str =
+    "This needs an agent of Praetor 0.3.0 or later. With an older one, write one file at a time.";
 const FAIL_ON: [&str; 5] = ["denied", "allowed", "rerouted", "conditions", "change"];
 
 /// A part of a server's refusal, and what to do about it.
@@ -85,6 +87,9 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     let client = session.client()?;
     let files = Files::read(session, &client.tenancy())?;
     let mut plan = request(&client, &files, &deletions, Params::new())?;
+    for missing in plan.changes.iter().filter(|one| one.action == Action::None && one.modify_index == 0) {
+        session.io.warn(format!("Warning: -delete: {} does not exist", missing.entry));
+    }
     plan.new_problems.extend(files.ignored_keys().into_iter().chain(files.invalid));
     if as_json {
         session.io.put(&api::encode::pretty(json!(plan).to_string().as_bytes()));
@@ -99,7 +104,6 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
 
 fn deletion(label: &str) -> Result<Value, Failure> {
     match label.split('/').collect::<Vec<_>>()[..] {
-        ["mesh", _] => Ok(json!({ "Kind": "mesh" })),
         [kind, name] => Ok(json!({ "Kind": kind, "Name": name })),
         [kind, namespace, name] => Ok(json!({ "Kind": kind, "Namespace": namespace, "Name": name })),
         _ => Err(Failure::new(format!("Invalid -delete {label:?}: write KIND/NAME or KIND/NAMESPACE/NAME"))),
@@ -118,12 +122,7 @@ pub(super) fn request(
         |error| {
             let is_older = matches!(error, ClientError::Status { status: 404, .. });
             let failure = Failure::request("Error planning config entries")(error);
-            Failure {
-                hint: failure.hint.or_else(|| {
-                    is_older.then(|| "This needs an agent of Praetor 0.3.0 or later.".to_owned())
-                }),
-                ..failure
-            }
+            Failure { hint: is_older.then(|| OLDER_AGENT.to_owned()).or(failure.hint), ..failure }
         },
     )
 }

@@ -1,0 +1,38 @@
+//! The instances that calls to each service can reach, healthy or not.
+
+use crate::cluster::{Cluster, ServiceId};
+use filter::Filter;
+use std::{cell::RefCell, collections::BTreeMap, sync::Arc};
+use types::{Str, entry::ConfigEntry, record::CheckServiceNode};
+
+pub(crate) struct Endpoints<'a> {
+    rows: BTreeMap<ServiceId, Vec<&'a CheckServiceNode>>,
+    /// Many routes may lead to one subset.
+    has_subset: RefCell<BTreeMap<(ServiceId, Str), bool>>,
+}
+
+impl<'a> Endpoints<'a> {
+    pub(crate) fn new(cluster: &'a Cluster, entries: &[Arc<ConfigEntry>]) -> Self {
+        let linked = cluster.terminating_gateways(entries);
+        let mut rows = BTreeMap::<_, Vec<_>>::new();
+        for row in &cluster.instances {
+            let own = ServiceId::new(&row.service.tenancy, &row.service.service);
+            let is_linked = own.with_wildcards().iter().any(|name| linked.contains_key(name));
+            if let Some(service) = ServiceId::in_mesh(&row.service).or_else(|| is_linked.then_some(own)) {
+                rows.entry(service).or_default().push(row);
+            }
+        }
+        Self { rows, has_subset: RefCell::default() }
+    }
+
+    /// Whether an instance matches the filter of a subset, which is empty for all.
+    pub(crate) fn has(&self, service: &ServiceId, filter: &Str) -> bool {
+        let Some(rows) = self.rows.get(service) else { return false };
+        let search = || {
+            Filter::<CheckServiceNode>::compile(filter)
+                .is_ok_and(|filter| rows.iter().any(|row| filter.matches(row)))
+        };
+        filter.is_empty()
+            || *self.has_subset.borrow_mut().entry((service.clone(), filter.clone())).or_insert_with(search)
+    }
+}
