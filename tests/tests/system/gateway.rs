@@ -555,7 +555,7 @@ fn mistakes_say_what_to_do() -> Result<()> {
         &with(&["-expose-servers", "-address", "127.0.0.1:1", "-wan-address", "127.0.0.1:1"]),
         &["does not federate through mesh gateways", "enable_mesh_gateway_wan_federation = true"],
     )?;
-    refused(&agent, &with(&["-drain", "soon"]), &["-drain \"soon\"", "write a duration such as 10s"])?;
+    refused(&agent, &with(&["-drain", "soon"]), &["-drain \"soon\"", "write a duration such as 200ms"])?;
     refused(&agent, &with(&["-max-tunnels", "0"]), &["-max-tunnels must be at least 1"])?;
     refused(
         &agent,
