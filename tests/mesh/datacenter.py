@@ -82,13 +82,14 @@ _holding = threading.Lock()
 def free_port() -> int:
     """A port of 127.0.0.1 that nobody but a server which names it is given.
 
-    It is kept by a socket that is bound and never listens.
+    It is kept by a socket that is bound and never listens. The socket has the wildcard address, because a proxy that listens
+    there conflicts with any socket that has the port on another loopback address.
     """
     with _holding:
         while True:
             kept = socket.socket()
             kept.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            kept.bind(("127.0.0.1", 0))
+            kept.bind(("0.0.0.0", 0))
             port: int = kept.getsockname()[1]
             with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp:
                 try:
