@@ -1,4 +1,4 @@
 # Services exported to peers. The entry is named after its partition.
 Kind = "exported-services"
 Name = "default"
-Services = [{ Name = "web" Consumers = [{ Peer = "partner" }] }]
+Services = [{ Name = "api" Consumers = [{ Peer = "partner" }] }]

@@ -324,3 +324,17 @@ fn commands_report_slips_and_keep_to_the_tokens_permissions() -> Result<()> {
     assert_eq!(mesh.send("GET", "config-check", &Value::Null)?["Problems"], of_command);
     Ok(())
 }
+
+#[test]
+fn the_example_entries_can_be_written_together() -> Result<()> {
+    let mesh = Mesh::start("deny")?;
+    std::os::unix::fs::symlink(
+        concat!(env!("CARGO_MANIFEST_DIR"), "/../configs/entries"),
+        mesh.0.dir().join("examples"),
+    )?;
+    for line in ["config check examples", "config write examples", "config plan -fail-on change examples"] {
+        let (status, text) = mesh.run(ROOT, line, &[])?;
+        ensure!(status == 0, "{line}: {text}");
+    }
+    Ok(())
+}

@@ -83,7 +83,7 @@ fn all_entries_load() {
         let value = config::free_value(&text, config::text::Format::Hcl)
             .unwrap_or_else(|e| panic!("{}: {e}", path.display()));
         let entry = entries::read(&value).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
-        assert_eq!(path.file_stem().and_then(|n| n.to_str()), Some(entry.kind().as_str()));
+        assert_eq!(path.file_prefix().and_then(|n| n.to_str()), Some(entry.kind().as_str()));
         found.push(entry.kind());
     }
     for kind in EntryKind::ALL {

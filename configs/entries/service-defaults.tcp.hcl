@@ -1,0 +1,4 @@
+# An exception from the protocol in proxy-defaults.
+Kind     = "service-defaults"
+Name     = "db"
+Protocol = "tcp"
