@@ -202,6 +202,13 @@ fn shared(world: &World) -> Result<()> {
         let seen = || world.of(agent).ok()?.get("/v1/config/service-defaults/web");
         world.told(wait_for(&format!("the entry in {agent}"), seen))?;
     }
+    let change = r#"{"Entries": [{"Kind": "service-defaults", "Name": "web"}]}"#;
+    let plan = world.of("dc3-c1")?.call("POST", "/v1/config-plan?changes-only", change);
+    let stored = server.get("/v1/config/service-defaults/web").context("no entry")?;
+    ensure!(
+        serde_json::from_str::<Value>(&plan.body)?["Changes"][0]["ModifyIndex"] == stored["ModifyIndex"],
+        "{plan:?}"
+    );
     // Whoever operates it can see the ways.
     let shown = world.of("dc2-s1")?.cli(&["operator", "federation"])?;
     for part in ["through mesh gateways", "dc1", "dc3", "local", "remote", "config-entries", "healthy"] {

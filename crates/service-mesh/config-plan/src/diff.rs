@@ -8,6 +8,7 @@ use types::entry::ConfigEntry;
 /// Keys that identify an entry, or that the servers set.
 const NOT_CONTENT: [&str; 8] =
     ["Kind", "Name", "Namespace", "Partition", "Hash", "CreateIndex", "ModifyIndex", "Status"];
+const SOURCE_LISTS: [&str; 2] = ["Sources", "DryRunSources"];
 /// Keys that identify the source of an intention, each with its prefix in a path.
 const SOURCE_NAME: [(&str, &str); 5] = [
     ("Peer", "peer:"),
@@ -51,7 +52,22 @@ pub(crate) fn fields(before: &Json, after: &Json) -> Vec<FieldChange> {
         let [before, after] = [&old, &new].map(|leaves| leaves.get(path).map(shown).unwrap_or_default());
         FieldChange { path: path.clone(), before, after }
     };
-    paths.into_iter().map(change).collect()
+    if paths.is_empty() { reordered_sources(before, after) } else { paths.into_iter().map(change).collect() }
+}
+
+/// Explains an update that changes nothing but the stored order of sources.
+fn reordered_sources(before: &Json, after: &Json) -> Vec<FieldChange> {
+    let changes = SOURCE_LISTS.map(|path| {
+        let [before, after] = [before, after]
+            .map(|entry| entry[path].as_array().into_iter().flatten().map(source_name).collect());
+        FieldChange { path: path.to_owned(), before, after }
+    });
+    changes.into_iter().filter(|change| change.before != change.after).collect()
+}
+
+fn source_name(source: &Json) -> String {
+    let part = |(key, prefix): &(&str, &str)| Some(format!("{prefix}{}", source[key].as_str()?));
+    Vec::from_iter(SOURCE_NAME.iter().filter_map(part)).join("/")
 }
 
 fn flatten<'a>(path: String, value: &'a Json, leaves: &mut BTreeMap<String, &'a Json>) {
@@ -67,10 +83,9 @@ fn flatten<'a>(path: String, value: &'a Json, leaves: &mut BTreeMap<String, &'a 
             }
         }
         // The order of sources has no meaning.
-        Json::Array(sources) if matches!(path.as_str(), "Sources" | "DryRunSources") => {
+        Json::Array(sources) if SOURCE_LISTS.contains(&path.as_str()) => {
             for source in sources {
-                let part = |(key, prefix): &(&str, &str)| Some(format!("{prefix}{}", source[key].as_str()?));
-                let name = Vec::from_iter(SOURCE_NAME.iter().filter_map(part)).join("/");
+                let name = source_name(source);
                 let is_implied = |key: &str| {
                     matches!(key, "Precedence" | "Type") || SOURCE_NAME.iter().any(|one| one.0 == key)
                 };

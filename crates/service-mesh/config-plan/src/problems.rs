@@ -33,6 +33,11 @@ pub fn problems(cluster: &Cluster, entries: &[Arc<ConfigEntry>]) -> Vec<Finding>
         };
         findings.extend(referent.missing(references, existing));
     }
+    let is_absence =
+        |one: &&mut Finding| matches!(one.problem, lint::Problem::MissingTarget | lint::Problem::EmptySubset);
+    for finding in findings.iter_mut().filter(is_absence).filter(|_| cluster.is_filtered) {
+        finding.message += " (or ACLs hide it)";
+    }
     findings.sort();
     findings
 }

@@ -261,3 +261,27 @@ fn instances_of_one_service_may_call_an_upstream_in_different_ways() {
     );
     assert_eq!(found, ["{Denied} web>api over TCP : api Denied", "{Rerouted} web>api : pay Allowed"]);
 }
+
+#[test]
+fn an_update_that_only_reorders_sources_says_so() {
+    let allows = |names: [&str; 2]| {
+        let sources = names.map(|name| json!({ "Name": name, "Action": "allow" }));
+        [entry("service-intentions", "api", json!({ "Sources": sources }))]
+    };
+    let plan = write(&cluster(&allows(["a", "b"])), &allows(["b", "a"]));
+    assert_eq!(
+        json!(plan.changes[0].fields),
+        json!([{ "Path": "Sources", "Before": ["a", "b"], "After": ["b", "a"] }])
+    );
+}
+
+#[test]
+fn a_missing_target_may_be_hidden() {
+    for is_filtered in [false, true] {
+        let plan = write(
+            &Cluster { is_filtered, ..cluster(&[]) },
+            &[router(json!({}), json!({ "Service": "gone" }))],
+        );
+        assert_eq!(plan.new_problems[0].message.contains("ACLs"), is_filtered);
+    }
+}

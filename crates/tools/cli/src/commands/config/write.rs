@@ -167,4 +167,7 @@ fn warn(session: &mut Context<'_, '_>, client: &Client, files: &Files) {
         let colon = if finding.field.is_empty() { "" } else { ": " };
         session.io.warn(format!("Warning: {place}: {}{colon}{}", finding.field, finding.message));
     }
+    if !findings.is_empty() {
+        session.warn_if_filtered(client);
+    }
 }
