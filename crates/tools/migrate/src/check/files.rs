@@ -57,7 +57,8 @@ pub fn files(mut sources: Sources, machine: &Machine<'_>) -> Vec<Finding> {
         Err(e) => errors.push(format!("connect.ca_provider: {e}")),
     }
     unsupported(&config, &mut errors);
-    errors.extend((machine.startup)(&config).err());
+    // Startup stops at its first error, which may be the one above.
+    errors.extend((machine.startup)(&config).err().filter(|error| !error.contains("CBC suites")));
     // Every server logs how it bootstraps, in Consul too.
     warnings.retain(|warning| !warning.to_lowercase().starts_with("bootstrap"));
     findings.extend(errors.iter().map(|error| located(Severity::Error, error, None)));
