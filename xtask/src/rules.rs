@@ -114,7 +114,6 @@ const SHELLS: &[(&str, &[&str])] = &[
             "config-plan",
             "consul-snapshot",
             "entries",
-            "syntax",
             "filter",
             "local",
             "rpc",

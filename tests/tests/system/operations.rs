@@ -276,5 +276,12 @@ fn validate_fails_for_what_stops_the_agent_at_startup() -> Result<()> {
         ensure!(!is_valid && output.contains(cause) && output.contains("agent.hcl, line 3"), "{output}");
     }
     ensure!(validate(&sidecar(9000))?.0);
+    let (is_valid, output) = validate(
+        r#"config_entries { bootstrap { kind = "service-splitter" name = "a" splits { weight = 100 } } }"#,
+    )?;
+    ensure!(
+        is_valid && output.contains("without the stored entries: invalid service-splitter/a"),
+        "{output}"
+    );
     Ok(())
 }

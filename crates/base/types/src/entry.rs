@@ -36,7 +36,7 @@ pub use service_links::{LinkField, ServiceLink};
 pub use service_ref::ServiceRef;
 pub use shape::{Field, Shape};
 pub use traffic::*;
-pub use value::{Decimal, DurationReader, Hundredths, Nanos, Origin, Reading, Sink, Span, Value};
+pub use value::{Decimal, DurationReader, Hundredths, Nanos, Origin, Reading, Sink, Span, Value, json_type};
 
 use crate::{
     codec::extensible,

@@ -13,13 +13,13 @@ const HOUR: u64 = 60 * MINUTE;
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum DurationError {
     /// Not a duration at all, or too long for 64 bits of nanoseconds.
-    #[error("time: invalid duration {}", crate::decode::quote(.0))]
+    #[error("invalid duration {}", crate::decode::quote(.0))]
     Invalid(String),
     /// A number without unit.
-    #[error("time: missing unit in duration {}", crate::decode::quote(.0))]
+    #[error("missing unit in duration {}", crate::decode::quote(.0))]
     MissingUnit(String),
     /// A unit that does not exist.
-    #[error("time: unknown unit {} in duration {}", crate::decode::quote(.unit), crate::decode::quote(.text))]
+    #[error("unknown unit {} in duration {}", crate::decode::quote(.unit), crate::decode::quote(.text))]
     UnknownUnit {
         /// What stood where the unit should be.
         unit: String,
@@ -231,14 +231,14 @@ mod tests {
     #[test]
     fn refusals_name_the_text() {
         for (text, why) in [
-            ("", "time: invalid duration \"\""),
-            ("10", "time: missing unit in duration \"10\""),
-            ("10x", "time: unknown unit \"x\" in duration \"10x\""),
-            ("abc", "time: invalid duration \"abc\""),
-            ("-", "time: invalid duration \"-\""),
-            (".s", "time: invalid duration \".s\""),
-            ("9223372036854775808ns", "time: invalid duration \"9223372036854775808ns\""),
-            ("999999999999h", "time: invalid duration \"999999999999h\""),
+            ("", "invalid duration \"\""),
+            ("10", "missing unit in duration \"10\""),
+            ("10x", "unknown unit \"x\" in duration \"10x\""),
+            ("abc", "invalid duration \"abc\""),
+            ("-", "invalid duration \"-\""),
+            (".s", "invalid duration \".s\""),
+            ("9223372036854775808ns", "invalid duration \"9223372036854775808ns\""),
+            ("999999999999h", "invalid duration \"999999999999h\""),
         ] {
             assert_eq!(parse_ns(text).map_err(|e| e.to_string()), Err(why.to_owned()));
         }

@@ -10,7 +10,7 @@ use serde_json::{Map, Value as Json};
 use std::borrow::Cow;
 use types::{
     Opaque, Str, Tenancy,
-    entry::{ConfigEntry, EntryBody, EntryKind, Origin, Reading, ServiceRef, Sink, Value},
+    entry::{ConfigEntry, EntryBody, EntryKind, Origin, Reading, ServiceRef, Sink, Value, json_type},
     validate::error_list,
 };
 
@@ -53,13 +53,12 @@ pub fn decode_for(value: &Json, request: &Tenancy) -> Result<ConfigEntry, EntryE
     let fields = match value {
         Json::Object(fields) => fields,
         Json::Null => return Err(EntryError::NoKind),
+        // Consul's recorded response has this word.
         Json::Array(_) => return Err(EntryError::NotAnObject("slice")),
-        Json::String(_) => return Err(EntryError::NotAnObject("string")),
-        Json::Number(_) => return Err(EntryError::NotAnObject("float64")),
-        Json::Bool(_) => return Err(EntryError::NotAnObject("bool")),
+        other => return Err(EntryError::NotAnObject(json_type(other))),
     };
     let kind = kind(fields)?;
-    let read_duration = |text: &str| duration::parse_ns(text).map_err(|e| e.to_string());
+    let read_duration = |text: &str| duration::parse_ns(text).map_err(|e| e.explain());
     let mut cx = Reading::new(&read_duration);
     let mut entry = ConfigEntry::new(kind, "");
     let mut owner = ServiceRef::default();

@@ -27,10 +27,11 @@ impl Slot<'_> {
             (Self::Flag(to), Value::Bool(flag)) => **to = *flag,
             (Self::OptionalFlag(to), Value::Bool(flag)) => **to = Some(*flag),
             (Self::Whole(to) | Self::Duration(to), Value::Number(n)) => {
-                **to = n.as_i64().ok_or_else(|| wrong(name, "int", value))?;
+                **to = n.as_i64().ok_or_else(|| wrong(name, "a whole number", value))?;
             }
             (Self::Duration(to), Value::String(text)) => {
-                **to = api::duration::parse_ns(text).map_err(|e| format!("error decoding '{name}': {e}"))?;
+                **to = api::duration::parse_ns(text)
+                    .map_err(|e| format!("error decoding '{name}': {}", e.explain()))?;
             }
             (Self::Texts(to), Value::Array(items)) => {
                 let mut texts = Vec::with_capacity(items.len());
@@ -45,36 +46,23 @@ impl Slot<'_> {
                 };
                 **to = items.iter().map(one).collect::<Result<_, String>>()?;
             }
-            (Self::Text(_) | Self::Secret(_), _) => return Err(wrong(name, "string", value)),
-            (Self::Flag(_) | Self::OptionalFlag(_), _) => return Err(wrong(name, "bool", value)),
-            (Self::Whole(_), _) => return Err(wrong(name, "int", value)),
-            (Self::Duration(_), _) => return Err(wrong(name, "time.Duration", value)),
-            (Self::Texts(_), _) => {
-                return Err(format!("'{name}': source data must be an array or slice, got {}", kind(value)));
-            }
-            (Self::Map(_), _) => return Err(format!("'{name}' expected a map, got '{}'", kind(value))),
+            (Self::Text(_) | Self::Secret(_), _) => return Err(wrong(name, "a string", value)),
+            (Self::Flag(_) | Self::OptionalFlag(_), _) => return Err(wrong(name, "true or false", value)),
+            (Self::Whole(_), _) => return Err(wrong(name, "a whole number", value)),
+            (Self::Duration(_), _) => return Err(wrong(name, "a duration such as \"30s\"", value)),
+            (Self::Texts(_), _) => return Err(wrong(name, "a list of strings", value)),
+            (Self::Map(_), _) => return Err(wrong(name, "a map", value)),
         }
         Ok(())
     }
 }
 
 fn text(name: &str, value: &Value) -> Result<String, String> {
-    value.as_str().map(str::to_owned).ok_or_else(|| wrong(name, "string", value))
+    value.as_str().map(str::to_owned).ok_or_else(|| wrong(name, "a string", value))
 }
 
 fn wrong(name: &str, wanted: &str, value: &Value) -> String {
-    format!("'{name}' expected type '{wanted}', got unconvertible type '{}'", kind(value))
-}
-
-fn kind(value: &Value) -> &'static str {
-    match value {
-        Value::Null => "nil",
-        Value::Bool(_) => "bool",
-        Value::Number(_) => "float64",
-        Value::String(_) => "string",
-        Value::Array(_) => "slice",
-        Value::Object(_) => "map",
-    }
+    format!("'{name}' expected {wanted}, got '{}'", types::entry::json_type(value))
 }
 
 /// Puts each setting where it belongs.

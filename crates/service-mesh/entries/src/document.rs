@@ -157,6 +157,18 @@ impl<'a> Document<'a> {
     }
 }
 
+/// The mistakes of a refused entry that has no file of its own.
+pub fn explain(value: &serde_json::Value) -> Vec<String> {
+    let Ok(node) = syntax::json::read(&value.to_string()) else { return Vec::new() };
+    let document = Document::new(&node);
+    document
+        .decoding_mistakes()
+        .into_iter()
+        .chain(document.invalid_choices())
+        .map(|mistake| mistake.message)
+        .collect()
+}
+
 pub(crate) fn members(node: &Node) -> &[Member] {
     if let Data::Object(members) = &node.data { members } else { &[] }
 }

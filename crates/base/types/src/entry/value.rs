@@ -122,11 +122,7 @@ impl<'a> Reading<'a> {
     }
 
     fn expected(&mut self, wanted: &str, found: &Json) {
-        let text = format!(
-            "'{}' expected type '{wanted}', got unconvertible type '{}'",
-            self.place(),
-            go_type(found)
-        );
+        let text = format!("'{}' expected {wanted}, got '{}'", self.place(), json_type(found));
         self.wrong.push(text);
     }
 
@@ -145,14 +141,15 @@ impl<'a> Reading<'a> {
     }
 }
 
-fn go_type(v: &Json) -> &'static str {
+/// The type of a value, for messages. The value itself may be a secret.
+pub fn json_type(v: &Json) -> &'static str {
     match v {
-        Json::Null => "nil",
+        Json::Null => "null",
         Json::Bool(_) => "bool",
-        Json::Number(_) => "float64",
+        Json::Number(_) => "number",
         Json::String(_) => "string",
-        Json::Array(_) => "[]interface {}",
-        Json::Object(_) => "map[string]interface {}",
+        Json::Array(_) => "list",
+        Json::Object(_) => "map",
     }
 }
 
@@ -197,7 +194,7 @@ impl Value for Str {
             Json::String(s) => *self = Self::new(s),
             Json::Bool(b) => *self = Self::new_static(if *b { "1" } else { "0" }),
             Json::Number(n) => *self = Self::from(n.to_string()),
-            other => cx.expected("string", other),
+            other => cx.expected("a string", other),
         }
     }
 }
@@ -222,20 +219,14 @@ impl Value for bool {
             Json::String(s) => match s.as_str() {
                 "1" | "t" | "T" | "true" | "TRUE" | "True" => *self = true,
                 "" | "0" | "f" | "F" | "false" | "FALSE" | "False" => *self = false,
-                s => cx.unparsable("bool", &format!("strconv.ParseBool: parsing {s:?}: invalid syntax")),
+                _ => cx.unparsable("bool", "write true or false"),
             },
-            other => cx.expected("bool", other),
+            other => cx.expected("true or false", other),
         }
     }
 }
 
 fn read_int(from: &Json, wanted: &str, cx: &mut Reading<'_>) -> Option<i128> {
-    let syntax = |s: &str| {
-        format!(
-            "strconv.Parse{}: parsing {s:?}: invalid syntax",
-            if wanted == "int" { "Int" } else { "Uint" }
-        )
-    };
     match single(from) {
         Json::Bool(b) => Some(i128::from(*b)),
         // A fraction is cut off.
@@ -249,12 +240,12 @@ fn read_int(from: &Json, wanted: &str, cx: &mut Reading<'_>) -> Option<i128> {
         Json::String(s) => {
             let parsed = s.parse::<i128>().ok();
             if parsed.is_none() {
-                cx.unparsable(wanted, &syntax(s));
+                cx.unparsable(wanted, "write a whole number, without a unit");
             }
             parsed
         }
         other => {
-            cx.expected(wanted, other);
+            cx.expected("a whole number", other);
             None
         }
     }
@@ -300,7 +291,7 @@ impl Value for u32 {
         if let Some(n) = read_int(from, "uint", cx) {
             match Self::try_from(n) {
                 Ok(n) => *self = n,
-                Err(_) => cx.unparsable("uint", &format!("{n} overflows uint")),
+                Err(_) => cx.unparsable("uint", &format!("{n} overflows uint; write 0 to {}", Self::MAX)),
             }
         }
     }
@@ -363,12 +354,12 @@ fn read_float(from: &Json, cx: &mut Reading<'_>) -> Option<f64> {
         Json::String(s) => {
             let parsed = s.parse::<f64>().ok().filter(|v| v.is_finite());
             if parsed.is_none() {
-                cx.unparsable("float", &format!("strconv.ParseFloat: parsing {s:?}: invalid syntax"));
+                cx.unparsable("float", "write a number, without a unit");
             }
             parsed
         }
         other => {
-            cx.expected("float32", other);
+            cx.expected("a number", other);
             None
         }
     }
@@ -547,10 +538,7 @@ impl<T: Value> Value for BTreeMap<Str, T> {
             Json::Array(list) if list.iter().all(Json::is_object) => {
                 list.iter().for_each(|o| self.read(o, cx));
             }
-            other => {
-                let text = format!("'{}' expected a map, got '{}'", cx.place(), go_kind(other));
-                cx.wrong.push(text);
-            }
+            other => cx.expected("a map", other),
         }
     }
 }
@@ -575,23 +563,8 @@ impl Value for Option<Opaque> {
         match single(from) {
             v @ Json::Object(_) => *self = Some(Opaque::from_json(v)),
             Json::Array(list) if list.is_empty() => {}
-            other => {
-                let text = format!("'{}' expected a map, got '{}'", cx.place(), go_kind(other));
-                cx.wrong.push(text);
-            }
+            other => cx.expected("a map", other),
         }
-    }
-}
-
-/// What kind of value this is, in the words of the messages.
-pub(super) fn go_kind(v: &Json) -> &'static str {
-    match v {
-        Json::Null => "invalid",
-        Json::Bool(_) => "bool",
-        Json::Number(_) => "float64",
-        Json::String(_) => "string",
-        Json::Array(_) => "slice",
-        Json::Object(_) => "map",
     }
 }
 
@@ -614,10 +587,7 @@ pub(super) fn read_record<T>(
             }
         }
         Json::Array(list) if list.is_empty() => {}
-        other => {
-            let text = format!("'{}' expected a map, got '{}'", cx.place(), go_kind(other));
-            cx.wrong.push(text);
-        }
+        other => cx.expected("a map", other),
     }
 }
 

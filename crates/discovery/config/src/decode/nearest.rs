@@ -15,6 +15,12 @@ pub(super) fn hint(written: &str, path: &str, fields: &[Field]) -> Option<String
     if written.eq_ignore_ascii_case("script") && schema::field(fields, "args").is_some() {
         return Some("write the program and its arguments as the list args".to_owned());
     }
+    if path.is_empty() && written.eq_ignore_ascii_case("kind") {
+        return Some(
+            "apply a config entry with `praetor config write`, and keep it out of the agent's files"
+                .to_owned(),
+        );
+    }
     // The body of an API request, used as a file.
     if path.is_empty()
         && schema::field_any_case(&schema::SERVICE[..], written).is_some()

@@ -9,8 +9,10 @@ pub(super) fn bootstrap(r: &Reader<'_>) -> Result<Vec<Json>, ConfigError> {
     let mut out = Vec::new();
     for (i, entry) in list.iter().enumerate() {
         let Value::Any(entry @ Json::Object(_)) = entry else { continue };
-        let (_, warnings) = entries::read_bootstrap(entry)
-            .map_err(|e| rule(format!("config_entries.bootstrap[{i}]: {e}")))?;
+        let (_, warnings) = entries::read_bootstrap(entry).map_err(|e| {
+            let error = r.located("config_entries.bootstrap", &format!("config_entries.bootstrap[{i}]: {e}"));
+            rule([vec![error], entries::document::explain(entry)].concat().join("\n"))
+        })?;
         for warning in warnings {
             r.warn(format!("config_entries.bootstrap[{i}]: {warning}"));
         }

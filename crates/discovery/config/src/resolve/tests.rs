@@ -150,7 +150,7 @@ fn reload_report_names_what_needs_a_restart() {
 fn values_are_collected() {
     let e = refused(&[BASE, "max_query_time = \"x\"\ncheck_update_interval = \"1d\""], &[]);
     assert!(e.starts_with("2 errors occurred:\n\t* "), "{e}");
-    assert!(e.contains("max_query_time: invalid duration: \"x\": time: "), "{e}");
+    assert!(e.contains("max_query_time: invalid duration: \"x\": "), "{e}");
     assert_eq!(refused(&[], &[]), "No private IPv4 address found");
     assert!(refused(&["a {"], &[]).starts_with("failed to parse 0.hcl: At 1:4: "));
 }

@@ -210,7 +210,7 @@ fn http(p: &mut Params) -> Result<Handler, String> {
     };
     let timeout = match inner.text("timeout")? {
         t if t.is_empty() => Duration::from_secs(10),
-        t => api::duration::parse(&t).map_err(|e| e.to_string())?,
+        t => api::duration::parse(&t).map_err(|e| format!("timeout {t:?}: {}", e.explain()))?,
     };
     Ok(Handler::Http {
         path,

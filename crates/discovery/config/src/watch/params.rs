@@ -44,7 +44,7 @@ impl Params {
     }
     /// A text or a list of texts.
     pub(super) fn texts(&mut self, key: &str) -> Result<Vec<Str>, String> {
-        let wrong = || format!("Expecting {key} to be a string or []string");
+        let wrong = || format!("Expecting {key} to be a string or a list of strings");
         match self.rest.remove(key) {
             None | Some(Json::Null) => Ok(Vec::new()),
             Some(Json::String(s)) => Ok(vec![Str::from(s)]),

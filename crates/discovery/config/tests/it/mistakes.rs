@@ -43,7 +43,9 @@ fn assert_helps(input: &str, outcome: Result<String, Box<dyn Error>>, is_error: 
     assert_eq!(outcome.is_err(), is_error, "{input}: {outcome:?}");
     let message = outcome.unwrap_or_else(|e| e.to_string());
     assert!(parts.iter().all(|part| message.contains(part)), "{input}: {message}");
-    for unwanted in ["interface {}", "float64", "consul.io", "hashicorp.com", "hunter2"] {
+    for unwanted in
+        ["interface {}", "float64", " time: ", "strconv", "[]string", "consul.io", "hashicorp.com", "hunter2"]
+    {
         assert!(!message.contains(unwanted), "{input}: {message}");
     }
 }

@@ -77,15 +77,15 @@ fn what_is_no_entry_is_refused_by_name() {
         (json!({"Kind":"mesh","Name":"x"}), "1 error occurred:\n\t* invalid config key \"Name\"\n\n"),
         (
             json!({"Kind":"service-defaults","MaxInboundConnections":"abc"}),
-            "1 error(s) decoding:\n\n* cannot parse 'MaxInboundConnections' as int: strconv.ParseInt: parsing \"abc\": invalid syntax",
+            "1 error(s) decoding:\n\n* cannot parse 'MaxInboundConnections' as int: write a whole number, without a unit",
         ),
         (
             json!({"Kind":"service-resolver","ConnectTimeout":"bogus"}),
-            "1 error(s) decoding:\n\n* error decoding 'ConnectTimeout': time: invalid duration \"bogus\"",
+            "1 error(s) decoding:\n\n* error decoding 'ConnectTimeout': invalid duration; write a duration such as 200ms, 30s, 5m or 24h",
         ),
         (
             json!({"Kind":"service-defaults","Name":{"a":1},"Expose":"x"}),
-            "2 error(s) decoding:\n\n* 'Expose' expected a map, got 'string'\n* 'Name' expected type 'string', got unconvertible type 'map[string]interface {}'",
+            "2 error(s) decoding:\n\n* 'Expose' expected a map, got 'string'\n* 'Name' expected a string, got 'map'",
         ),
     ] {
         assert_eq!(refusal(value), expected);

@@ -59,7 +59,7 @@ async fn settings_are_refused_by_name() {
         (
             "jwt",
             json!({"JWKSURL": 1, "ClaimMappings": [], "ClockSkewLeeway": "x"}),
-            "error decoding config: 3 error(s) decoding:\n\n* 'ClaimMappings' expected a map, got 'slice'\n* 'JWKSURL' expected type 'string', got unconvertible type 'float64'\n* error decoding 'ClockSkewLeeway': time: invalid duration \"x\"".into(),
+            "error decoding config: 3 error(s) decoding:\n\n* 'ClaimMappings' expected a map, got 'list'\n* 'JWKSURL' expected a string, got 'number'\n* error decoding 'ClockSkewLeeway': invalid duration; write a duration such as 200ms, 30s, 5m or 24h".into(),
         ),
         ("jwt", json!({"JWTValidationPubKeys": ["x"]}), "error parsing public key JWTValidationPubKeys[0]: data does not contain any valid public keys".into()),
         ("jwt", json!({"jwtvalidationpubkeys": [key], "JWTSupportedAlgs": ["HS256"]}), "Invalid supported algorithm: HS256".into()),

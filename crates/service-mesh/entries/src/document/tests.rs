@@ -74,7 +74,11 @@ fn a_mutated_entry_has_a_mistake_exactly_if_the_decoder_refuses_it() {
                 entry["Kind"] = kind.as_str().into();
                 let node = syntax::json::read(&entry.to_string()).unwrap();
                 let found = Document::new(&node).decoding_mistakes();
-                assert_eq!(found.is_empty(), api::entry::decode(&entry).is_ok(), "{entry}: {found:?}");
+                let error =
+                    api::entry::decode(&entry).err().map(|error| error.to_string()).unwrap_or_default();
+                assert_eq!(found.is_empty(), error.is_empty(), "{entry}: {found:?}");
+                let go_terms = ["interface {}", "float64", "slice", "strconv", " time: "];
+                assert!(!go_terms.iter().any(|term| error.contains(term)), "{error}");
             }
         }
     }

@@ -3,7 +3,7 @@
 use crate::error::HttpError;
 use api::entry::older_clients::{self, FIELDS_KEY};
 use config_plan::Proposal;
-use entries::{document::Document, lint::label};
+use entries::{document::explain, lint::label};
 use serde::Deserialize;
 use serde_json::Value as Json;
 use std::{collections::BTreeSet, sync::Arc};
@@ -37,19 +37,14 @@ pub(super) fn decode(body: &[u8], tenancy: &Tenancy) -> Result<Vec<Proposal>, Ht
                 value["Name"] = Json::Null;
             }
             let entry = api::entry::decode_for(&value, tenancy).map_err(|error| {
-                refuse(format!("{key}[{i}]: {}", explain(&value).unwrap_or_else(|| error.to_string())))
+                let mistakes = explain(&value);
+                let why = if mistakes.is_empty() { error.to_string() } else { mistakes.join("\n") };
+                refuse(format!("{key}[{i}]: {why}"))
             })?;
             proposals.push(Proposal { entry: Arc::new(entry), is_deletion });
         }
     }
     Ok(proposals)
-}
-
-fn explain(value: &Json) -> Option<String> {
-    let node = syntax::json::read(&value.to_string()).ok()?;
-    let messages =
-        Vec::from_iter(Document::new(&node).decoding_mistakes().into_iter().map(|mistake| mistake.message));
-    (!messages.is_empty()).then(|| messages.join("\n"))
 }
 
 /// Does to each entry what a write would do before it is proposed.

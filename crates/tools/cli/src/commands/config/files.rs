@@ -81,7 +81,7 @@ impl File {
         let entry = decoded.map_err(|error| {
             let mistakes = Document::new(&node).decoding_mistakes();
             let error = match error {
-                // The details name Go's types.
+                // The mistakes have the details, with their lines.
                 EntryError::Types(all) if !mistakes.is_empty() => format!("{} error(s) decoding:", all.len()),
                 other => other.to_string(),
             };
