@@ -1,15 +1,9 @@
 //! The data directory: who owns it, and which node it belongs to.
 
+use platform::{fs::Existing, socket::Socket};
 use std::{
-    fs::{File, OpenOptions},
+    fs::File,
     io,
-    os::{
-        linux::net::SocketAddrExt,
-        unix::{
-            fs::{DirBuilderExt, MetadataExt, OpenOptionsExt},
-            net::{SocketAddr, UnixDatagram},
-        },
-    },
     path::{Path, PathBuf},
 };
 use types::Str;
@@ -63,7 +57,7 @@ pub struct DataDir {
 #[derive(Debug)]
 enum Lock {
     File { _locked: File },
-    Name { _bound: UnixDatagram },
+    Name { _bound: Socket },
     None,
 }
 
@@ -77,10 +71,10 @@ impl DataDir {
             let path = path.to_owned();
             move |source| DataDirError::Io { path, source }
         };
-        std::fs::DirBuilder::new().recursive(true).mode(0o755).create(root).map_err(at(root))?;
+        platform::fs::create_data_dir(root).map_err(at(root))?;
         for dir in ["serf", "raft"] {
             let path = root.join(dir);
-            match std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&path) {
+            match platform::fs::create_dirs(&path, 0o700) {
                 // Whoever needs the directory fails later, or creates it.
                 Err(error) if disk::is_unwritable(&error) => {}
                 created => created.map_err(at(&path))?,
@@ -88,12 +82,7 @@ impl DataDir {
         }
         let path = root.join(".lock");
         let lock =
-            OpenOptions::new()
-                .create(true)
-                .truncate(false)
-                .write(true)
-                .mode(0o600)
-                .open(&path)
+            platform::fs::create(&path, Existing::Keep, 0o600)
                 // A file on a read-only disk can be locked too.
                 .or_else(|error| {
                     if disk::is_unwritable(&error) { File::open(&path).or(Err(error)) } else { Err(error) }
@@ -109,10 +98,11 @@ impl DataDir {
                     tracing::warn!(path = %path.display(), %error,
                         "file cannot be locked: an agent on another machine or in another container would not be kept off this data directory");
                 });
-                lock_by_name(&lock).map_err(|e| match e.kind() {
+                let named = platform::fs::lock_by_name(&lock).map_err(|e| match e.kind() {
                     io::ErrorKind::AddrInUse => DataDirError::InUse(root.to_owned()),
                     _ => DataDirError::Io { path: path.clone(), source: e },
-                })?
+                })?;
+                named.map_or(Lock::None, |bound| Lock::Name { _bound: bound })
             }
         };
         Ok(Self { root: root.to_owned(), _lock: lock })
@@ -211,19 +201,6 @@ pub(crate) fn read_text(path: &Path) -> io::Result<String> {
     Ok(types::text::decode(&bytes)?.into_owned())
 }
 
-/// Where the file system has no locks: an abstract socket address made of the file's identity, which the kernel gives to one process at
-/// a time and takes back at its end, however it ends.
-fn lock_by_name(file: &File) -> io::Result<Lock> {
-    let meta = file.metadata()?;
-    let name = format!("praetor-data-{:x}-{:x}", meta.dev(), meta.ino());
-    match UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(name)?) {
-        Ok(bound) => Ok(Lock::Name { _bound: bound }),
-        Err(e) if e.kind() == io::ErrorKind::AddrInUse => Err(e),
-        // Nothing is left that could guard it; that was said.
-        Err(_refused) => Ok(Lock::None),
-    }
-}
-
 /// Checks and lower-cases a node id.
 ///
 /// # Errors
@@ -240,9 +217,7 @@ pub fn node_id(text: &str) -> Result<Str, String> {
 /// An id from the host's own UUID, stable across reinstallations of the agent (`disable_host_node_id = false`).
 pub fn host_node_id() -> Option<String> {
     use sha2::Digest;
-    let text = std::fs::read_to_string("/sys/class/dmi/id/product_uuid")
-        .or_else(|_no_dmi| std::fs::read_to_string("/etc/machine-id"))
-        .ok()?;
+    let text = platform::host::hardware_id().or_else(platform::host::machine_id)?;
     let hash = sha2::Sha512::digest(text.trim().to_lowercase().as_bytes());
     let first: [u8; 16] = hash.first_chunk().copied()?;
     Some(raft::ServerId(u128::from_be_bytes(first)).to_string())
@@ -280,16 +255,5 @@ mod tests {
             std::fs::create_dir(dir.path("raft/raft")).unwrap();
             dir.refuse_consul_server().unwrap();
         }
-    }
-
-    #[test]
-    fn without_file_locks_a_name_guards_the_directory() {
-        let tmp = tempfile::tempdir().unwrap();
-        let file = File::create(tmp.path().join(".lock")).unwrap();
-        let held = lock_by_name(&file).unwrap();
-        assert!(matches!(held, Lock::Name { .. }));
-        assert_eq!(lock_by_name(&file).unwrap_err().kind(), io::ErrorKind::AddrInUse);
-        drop(held);
-        lock_by_name(&file).unwrap();
     }
 }

@@ -4,6 +4,7 @@ use crate::{base::Base, metering::PoolMeter, server::Server};
 use catalog::Usage;
 use membership::GossipPools;
 use parking_lot::Mutex;
+use platform::signal::{Signal, Signals};
 use raft::{DiskProblem, RaftStatus, Role, ServerId};
 use rpc::{Datacenters, Service};
 use std::{
@@ -17,10 +18,7 @@ use std::{
     time::Duration,
 };
 use telemetry::{Counter, Gauge, Metrics, Sample, metrics::HostMetrics};
-use tokio::{
-    signal::unix::{SignalKind, signal},
-    time::{Instant, MissedTickBehavior},
-};
+use tokio::time::{Instant, MissedTickBehavior};
 use types::member::{Member, MemberStatus};
 
 /// Least time between two counts of the catalog.
@@ -319,14 +317,14 @@ pub(crate) fn start(gauges: &Arc<Gauges>) {
 /// # Errors
 /// When the signal cannot be listened for.
 pub(crate) fn dump_on_signal(gauges: &Arc<Gauges>) -> std::io::Result<()> {
-    let mut signals = signal(SignalKind::user_defined1())?;
+    let mut signals = Signals::new(&[Signal::User1])?;
     let (gauges, shutdown) = (gauges.clone(), gauges.base.tasks.shutdown().clone());
     let tasks = gauges.base.tasks.clone();
     tasks.spawn("metrics on demand", async move {
         loop {
             tokio::select! {
                 () = shutdown.wait() => return,
-                asked = signals.recv() => if asked.is_none() { return },
+                _ = signals.next() => {}
             }
             gauges.sample();
             // Nobody may be reading any more; then there is nobody to tell.

@@ -33,7 +33,6 @@ mod pid_file;
 mod pools;
 mod ports;
 mod preflight;
-mod programs;
 mod readiness;
 mod recovery;
 mod reload;

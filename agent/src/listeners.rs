@@ -7,12 +7,12 @@ use config::{
 };
 use grpc::GrpcListener;
 use http_api::HttpListener;
+use platform::socket::unix::UnixListener;
 use runtime::{Listener, wildcard};
 use std::{
     cell::Cell,
     io,
     net::SocketAddr,
-    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -102,7 +102,7 @@ fn bind_grpc(
 /// A listener before it is known what is spoken on it.
 enum Bound {
     Tcp(tokio::net::TcpListener),
-    Unix(tokio::net::UnixListener),
+    Unix(UnixListener),
 }
 
 /// Listeners of one API; a wildcard address gets one for each address family.
@@ -137,23 +137,23 @@ fn bind_all(
     Ok(out)
 }
 
-fn bind_unix(path: &Path, config: &RuntimeConfig) -> io::Result<tokio::net::UnixListener> {
+fn bind_unix(path: &Path, config: &RuntimeConfig) -> io::Result<UnixListener> {
     // A socket file that nobody answers on is left over from a crash.
-    if std::os::unix::net::UnixStream::connect(path).is_err() {
+    if platform::socket::unix::probe(path).is_err() {
         let _ = std::fs::remove_file(path);
     }
-    let listener = tokio::net::UnixListener::bind(path)?;
+    let listener = UnixListener::bind(path)?;
     own_socket(path, &config.net.unix_sockets)?;
     Ok(listener)
 }
 
 fn own_socket(path: &Path, settings: &UnixSocketSettings) -> io::Result<()> {
     if let Some(mode) = socket_mode(settings)? {
-        std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))?;
+        platform::fs::set_mode(path, mode)?;
     }
     let (user, group) = socket_owner(settings)?;
     if user.is_some() || group.is_some() {
-        std::os::unix::fs::chown(path, user, group)?;
+        platform::fs::chown(path, user, group)?;
     }
     Ok(())
 }

@@ -5,12 +5,25 @@ use std::process::ExitCode;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// The commands that can run as a Windows service.
+const DAEMONS: [&[&str]; 5] = [
+    &["agent"],
+    &["connect", "proxy"],
+    &["connect", "envoy"],
+    &["connect", "gateway"],
+    &["snapshot", "agent"],
+];
+
 fn main() -> ExitCode {
-    let code = cli::run(
-        std::env::args_os().collect(),
-        cli::Env::from_process(),
-        &mut cli::StdIo,
-        &praetor::local_commands::Program,
-    );
+    let is_daemon =
+        DAEMONS.iter().any(|words| std::env::args_os().skip(1).take(words.len()).eq(words.iter().copied()));
+    let code = platform::service::run(is_daemon, || {
+        cli::run(
+            std::env::args_os().collect(),
+            cli::Env::from_process(),
+            &mut cli::StdIo,
+            &praetor::local_commands::Program,
+        )
+    });
     ExitCode::from(u8::try_from(code).unwrap_or(1))
 }

@@ -4,6 +4,7 @@
 //! `tests/differential/startup.py` compares both with what an agent does.
 
 pub(crate) mod definitions;
+pub(crate) mod features;
 pub(crate) mod host;
 mod sockets;
 
@@ -40,6 +41,7 @@ pub(crate) fn settings(config: &RuntimeConfig) -> Result<(), StartError> {
 
 /// The part of [`settings`] without which nothing can be logged.
 pub(crate) fn logging(config: &RuntimeConfig) -> Result<(), StartError> {
+    features::check(config, platform::Os::CURRENT)?;
     config::startup::log_level(config).map_err(StartError::Setting)?;
     match config.log.syslog_facility.parse::<telemetry::logs::Facility>() {
         Err(e) if config.log.syslog => {

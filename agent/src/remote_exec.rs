@@ -4,17 +4,17 @@
 //! below `<prefix>/<session>/<node>/`: `ack`, `out/<number>` as output comes, and `exit` with the exit code. Every key is held by
 //! that session, so all goes when it ends.
 
-use crate::{
-    base::Base,
-    programs::{Group, in_shell},
-};
+use crate::base::Base;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
+use platform::{
+    fs::Existing,
+    process::{Group, Output, SCRIPT_SUFFIX, fatal_signal, in_shell},
+};
 use rpc::{Reader as _, Service, Writer as _};
 use serde::Deserialize;
-use std::{io::Write as _, os::unix::fs::PermissionsExt as _, os::unix::process::ExitStatusExt as _};
-use std::{process::Stdio, sync::Arc, time::Duration};
-use tokio::{io::AsyncReadExt as _, net::unix::pipe, process::Command as Process, sync::Semaphore};
+use std::{io::Write as _, process::Stdio, sync::Arc, time::Duration};
+use tokio::{io::AsyncReadExt as _, process::Command as Process, sync::Semaphore};
 use types::{
     SecretToken, Str, Tenancy,
     command::{Command, CommandResponse, KvOp},
@@ -160,54 +160,52 @@ impl Answers<'_> {
 /// It could not be started.
 async fn execute(answers: &Answers<'_>, job: Job) -> Result<i32, String> {
     let (mut command, _script) = prepare(job)?;
-    let (reader, writer) = std::io::pipe().map_err(|e| e.to_string())?;
-    let also = writer.try_clone().map_err(|e| e.to_string())?;
-    command.stdin(Stdio::null()).stdout(writer).stderr(also).process_group(0).kill_on_drop(true);
-    let child = command
-        .spawn()
-        .map_err(|e| format!("cannot start {}: {e}", command.as_std().get_program().to_string_lossy()))?;
-    // It holds the writing ends of the pipe.
-    drop(command);
-    let mut group = Group(child);
-    let mut output = pipe::Receiver::from_owned_fd(reader.into()).map_err(|e| e.to_string())?;
+    let program = command.as_std().get_program().to_string_lossy().into_owned();
+    command.stdin(Stdio::null());
+    let (mut group, mut output) =
+        Group::spawn_captured(command).await.map_err(|e| format!("cannot start {program}: {e}"))?;
     store_output(answers, &mut output, &mut group).await;
     // Output that was not stored is discarded, so that the program does not block.
     let mut sink = tokio::io::sink();
     let status = tokio::select! {
-        status = group.0.wait() => status,
-        _ = tokio::io::copy(&mut output, &mut sink) => group.0.wait().await,
+        status = group.wait() => status,
+        _ = tokio::io::copy(&mut output, &mut sink) => group.wait().await,
     };
     let status = status.map_err(|e| e.to_string())?;
-    Ok(status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0)))
+    Ok(status.code().unwrap_or_else(|| 128 + fatal_signal(status).unwrap_or(0)))
 }
 
 /// The program of a job, and the file that it is read from.
 fn prepare(job: Job) -> Result<(Process, Option<tempfile::TempPath>), String> {
+    let shell = std::env::var_os("SHELL");
     match (job.script.filter(|s| !s.is_empty()), job.args.split_first()) {
         (Some(script), _) => {
             let script = STANDARD.decode(script).map_err(|e| format!("the script is no base64: {e}"))?;
             let write = || -> std::io::Result<tempfile::TempPath> {
-                let mut file = tempfile::Builder::new().prefix("rexec").tempfile()?;
+                let mut file = tempfile::Builder::new()
+                    .prefix("rexec")
+                    .suffix(SCRIPT_SUFFIX)
+                    .make(|path| platform::fs::create(path, Existing::Refuse, 0o700))?;
                 file.write_all(&script)?;
-                file.as_file().set_permissions(std::fs::Permissions::from_mode(0o700))?;
+                platform::fs::override_umask(file.as_file(), 0o700)?;
                 // Closed, as a file that is written to cannot be run.
                 Ok(file.into_temp_path())
             };
             let path = write().map_err(|e| format!("the script cannot be written: {e}"))?;
-            Ok((in_shell(path.as_os_str()), Some(path)))
+            Ok((in_shell(shell.as_deref(), path.as_os_str()), Some(path)))
         }
         (None, Some((program, args))) => {
-            let mut command = Process::new(program);
+            let mut command = platform::process::command(program);
             command.args(args);
             Ok((command, None))
         }
         (None, None) if job.command.is_empty() => Err("the job names no command".to_owned()),
-        (None, None) => Ok((in_shell(job.command.as_ref()), None)),
+        (None, None) => Ok((in_shell(shell.as_deref(), job.command.as_ref()), None)),
     }
 }
 
 /// Stores output as it comes, until it ends, the program exits or a write fails.
-async fn store_output(answers: &Answers<'_>, output: &mut pipe::Receiver, program: &mut Group) {
+async fn store_output(answers: &Answers<'_>, output: &mut Output, program: &mut Group) {
     /// The most that a program can leave in a pipe (the default of `fs.pipe-max-size`).
     const PIPE_BYTES_MAX: u64 = 1 << 20;
     let (mut part, mut number) = (Vec::with_capacity(PART_BYTES), 0);
@@ -223,7 +221,7 @@ async fn store_output(answers: &Answers<'_>, output: &mut pipe::Receiver, progra
             false
         };
         let ended = tokio::time::timeout(TOLD_AFTER, full).await.unwrap_or(false);
-        let exited = !matches!(program.0.try_wait(), Ok(None));
+        let exited = !matches!(program.try_wait(), Ok(None));
         if exited {
             // A background process may hold the pipe open. Only reading has a timeout: slow writes must not lose output.
             let _ =

@@ -60,7 +60,7 @@ impl Requests {
         if let Some(listener) = listener {
             let limits = rpc::server::PortLimits {
                 handshake_timeout: config.rpc.handshake_timeout,
-                open_files: rustix::process::getrlimit(rustix::process::Resource::Nofile).current,
+                open_files: platform::process::open_files_limit(),
             };
             let meter = metering::server_port(&base.metrics);
             let mut sinks = Sinks::default();

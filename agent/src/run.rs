@@ -10,6 +10,10 @@ use crate::{
     world::World,
 };
 use config::RuntimeConfig;
+use platform::{
+    service::report_started,
+    signal::{self, Signal},
+};
 use runtime::{RngSeed, ServiceManager, ServiceState, Shutdown, SystemClock, TokioNet};
 use std::{
     io::{self, Write},
@@ -21,7 +25,6 @@ use telemetry::{
     Audit, Level, LogConfig, Logs,
     audit::{AuditError, AuditSink},
 };
-use tokio::signal::unix::{SignalKind, signal};
 use types::API_LEVEL;
 
 /// How long a graceful leave may take.
@@ -30,6 +33,8 @@ const LEAVE_LIMIT: Duration = Duration::from_secs(15);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long it then answers the requests of servers that do not know the new leader yet.
 const FORWARDING_GRACE: Duration = Duration::from_millis(500);
+/// The usual 1,024 are too few for a server. Scripts inherit the limit, and some of them close every descriptor up to it.
+const OPEN_FILES_WANTED: u64 = 1 << 18;
 /// What the service manager shows of an agent as it should be.
 const RUNNING: &str = "running";
 
@@ -46,9 +51,8 @@ enum End {
 
 /// Runs the agent with the arguments after `agent`; answers the exit code.
 pub fn agent_command(args: Vec<String>) -> i32 {
-    // Where the kernel uses huge pages by default, an idle agent would be twice its size.
-    let _unsupported = rustix::thread::disable_transparent_huge_pages(true);
-    raise_open_files();
+    platform::process::disable_huge_pages();
+    platform::process::raise_open_files(OPEN_FILES_WANTED);
     let flags = match config::flags::parse(&args) {
         Ok(flags) => flags,
         Err(text) => {
@@ -89,17 +93,6 @@ pub fn agent_command(args: Vec<String>) -> i32 {
     // What still runs is either detached on purpose or stuck; the process ends either way.
     runtime.shutdown_timeout(Duration::from_secs(1));
     code
-}
-
-/// Raises the soft limit on open files towards the hard limit: the usual 1,024 are too few for a server with as many clients.
-fn raise_open_files() {
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    /// Scripts inherit the limit, and some of them close every descriptor up to it.
-    const WANTED: u64 = 1 << 18;
-    let limit = getrlimit(Resource::Nofile);
-    let current = limit.current.map(|soft| soft.max(WANTED.min(limit.maximum.unwrap_or(WANTED))));
-    // After a failure, the configuration is checked against the old limit.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current, ..limit });
 }
 
 /// Whoever starts the program under the name of Consul may wait for its words.
@@ -198,6 +191,7 @@ async fn run(mut config: RuntimeConfig, mut warnings: Vec<String>, logs: Logs, l
     let mut configured = None;
     if config.auto_config.enabled {
         manager.status("waiting for auto_config");
+        report_started();
         let prepared = tokio::select! {
             prepared = auto_config::prepare(&config, &loader, &world) => prepared,
             () = signals.stop_requested() => return 0,
@@ -210,6 +204,7 @@ async fn run(mut config: RuntimeConfig, mut warnings: Vec<String>, logs: Logs, l
             Err(text) => return failed(text),
         }
     }
+    warnings.extend(preflight::features::warning(&config, platform::Os::CURRENT));
     let banner = banner(&config);
     let reloader = Box::new(move || loader.load().map(|built| (built.config, built.warnings)));
     let started = Agent::start_with(config, world, shutdown.clone(), reloader, configured).await;
@@ -234,6 +229,7 @@ async fn run(mut config: RuntimeConfig, mut warnings: Vec<String>, logs: Logs, l
         tracing::warn!("{warning}");
     }
     tracing::info!("{} agent running!", own_name());
+    report_started();
     if let Some(period) = manager.watchdog() {
         let tasks = &agent.base.tasks;
         tasks.spawn("watchdog", watchdog(manager.clone(), period, tasks.shutdown().clone()));
@@ -279,25 +275,20 @@ async fn watchdog(manager: Arc<ServiceManager>, period: Duration, shutdown: Shut
 }
 
 struct Signals {
-    interrupt: tokio::signal::unix::Signal,
-    terminate: tokio::signal::unix::Signal,
-    hangup: tokio::signal::unix::Signal,
+    stop: signal::Signals,
+    hangup: signal::Signals,
 }
 
 impl Signals {
     fn new() -> io::Result<Self> {
         Ok(Self {
-            interrupt: signal(SignalKind::interrupt())?,
-            terminate: signal(SignalKind::terminate())?,
-            hangup: signal(SignalKind::hangup())?,
+            stop: signal::Signals::new(&Signal::STOP)?,
+            hangup: signal::Signals::new(&[Signal::Hangup])?,
         })
     }
 
     async fn stop_requested(&mut self) {
-        let name = tokio::select! {
-            _ = self.interrupt.recv() => "interrupt",
-            _ = self.terminate.recv() => "terminated",
-        };
+        let name = if self.stop.next().await == Signal::Interrupt { "interrupt" } else { "terminated" };
         tracing::info!("Caught: signal={name}");
     }
 }
@@ -319,15 +310,15 @@ async fn wait_for_end(
                 ready = true;
                 manager.tell(ServiceState::Ready, RUNNING);
             }
-            _ = signals.interrupt.recv() => {
-                tracing::info!("Caught: signal=interrupt");
-                return End::Signal { graceful: !process.skip_leave_on_interrupt };
-            }
-            _ = signals.terminate.recv() => {
+            signal = signals.stop.next() => {
+                if signal == Signal::Interrupt {
+                    tracing::info!("Caught: signal=interrupt");
+                    return End::Signal { graceful: !process.skip_leave_on_interrupt };
+                }
                 tracing::info!("Caught: signal=terminated");
                 return End::Signal { graceful: process.leave_on_terminate };
             }
-            _ = signals.hangup.recv() => {
+            _ = signals.hangup.next() => {
                 tracing::info!("Caught: signal=hangup, reloading configuration");
                 if ready {
                     manager.tell(ServiceState::Reloading, "reloading the configuration");
@@ -368,8 +359,7 @@ async fn finish(agent: &Arc<Agent>, end: End, signals: &mut Signals) -> i32 {
                     tracing::error!("Timeout on graceful leave. Exiting");
                     1
                 }
-                _ = signals.interrupt.recv() => 1,
-                _ = signals.terminate.recv() => 1,
+                _ = signals.stop.next() => 1,
             }
         }
     };

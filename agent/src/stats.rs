@@ -157,49 +157,33 @@ impl Agent {
 
 /// Facts about the machine, from the kernel's tables.
 pub fn host(now_unix_ms: u64) -> Result<serde_json::Value, std::io::Error> {
-    let read = |path: &str| std::fs::read_to_string(path);
-    let meminfo = read("/proc/meminfo")?;
-    let kib = |key: &str| -> u64 {
-        meminfo
-            .lines()
-            .find_map(|l| {
-                l.strip_prefix(key)?.strip_prefix(':')?.split_whitespace().next()?.parse::<u64>().ok()
-            })
-            .unwrap_or(0)
-            * 1024
-    };
-    let (total, available, free) = (kib("MemTotal"), kib("MemAvailable"), kib("MemFree"));
-    let used = total.saturating_sub(available);
+    use platform::host;
     let percent = |part: u64, whole: u64| if whole == 0 { 0.0 } else { part as f64 * 100.0 / whole as f64 };
-    let mut cpus = Vec::new();
-    let mut cpu = serde_json::Map::new();
-    for line in read("/proc/cpuinfo")?.lines().chain([""]) {
-        match line.split_once(':').map(|(k, v)| (k.trim(), v.trim())) {
-            Some(("processor", v)) => drop(cpu.insert("cpu".into(), json!(v.parse::<i64>().unwrap_or(0)))),
-            Some(("vendor_id", v)) => drop(cpu.insert("vendorId".into(), json!(v))),
-            Some(("model name", v)) => drop(cpu.insert("modelName".into(), json!(v))),
-            Some(("cpu MHz", v)) => drop(cpu.insert("mhz".into(), json!(v.parse::<f64>().unwrap_or(0.0)))),
-            Some(("cpu cores", v)) => drop(cpu.insert("cores".into(), json!(v.parse::<i64>().unwrap_or(0)))),
-            None if line.is_empty() && !cpu.is_empty() => {
-                cpus.push(serde_json::Value::Object(std::mem::take(&mut cpu)));
-            }
-            _ => {}
-        }
+    let host::Memory { total, available, free, details } = host::memory()?;
+    let used = total.saturating_sub(available);
+    let mut memory = json!({"total": total, "available": available, "used": used, "usedPercent": percent(used, total), "free": free});
+    for (name, bytes) in details {
+        memory[name] = bytes.into();
     }
-    let uptime: f64 =
-        read("/proc/uptime")?.split_whitespace().next().and_then(|s| s.parse().ok()).unwrap_or(0.0);
-    let trimmed = |path: &str| read(path).map(|s| s.trim().to_owned()).unwrap_or_default();
-    let disk = rustix::fs::statvfs("/")?;
-    let (disk_total, disk_free) = (disk.f_blocks * disk.f_frsize, disk.f_bavail * disk.f_frsize);
-    let disk_used = disk_total.saturating_sub(disk.f_bfree * disk.f_frsize);
+    let cpu = |cpu: host::Cpu| -> serde_json::Value {
+        let fields = [
+            ("cpu", json!(cpu.number)),
+            ("vendorId", json!(cpu.vendor)),
+            ("modelName", json!(cpu.model)),
+            ("mhz", json!(cpu.mhz)),
+            ("cores", json!(cpu.cores)),
+        ];
+        fields.into_iter().filter(|(_, value)| !value.is_null()).collect()
+    };
+    let uptime = host::uptime()?.as_secs();
+    let disk = platform::fs::space("/".as_ref())?;
     Ok(json!({
-        "Memory": {"total": total, "available": available, "used": used, "usedPercent": percent(used, total), "free": free,
-                   "active": kib("Active"), "inactive": kib("Inactive"), "buffers": kib("Buffers"), "cached": kib("Cached")},
-        "CPU": cpus,
-        "Host": {"hostname": trimmed("/proc/sys/kernel/hostname"), "uptime": uptime as u64, "bootTime": (now_unix_ms / 1000).saturating_sub(uptime as u64),
-                 "os": std::env::consts::OS, "platform": std::env::consts::OS, "kernelVersion": trimmed("/proc/sys/kernel/osrelease"),
-                 "kernelArch": std::env::consts::ARCH, "hostId": trimmed("/etc/machine-id")},
-        "Disk": {"path": "/", "total": disk_total, "free": disk_free, "used": disk_used, "usedPercent": percent(disk_used, disk_total)},
+        "Memory": memory,
+        "CPU": Vec::from_iter(host::cpus()?.into_iter().map(cpu)),
+        "Host": {"hostname": host::name(), "uptime": uptime, "bootTime": (now_unix_ms / 1000).saturating_sub(uptime),
+                 "os": std::env::consts::OS, "platform": std::env::consts::OS, "kernelVersion": host::kernel_version(),
+                 "kernelArch": std::env::consts::ARCH, "hostId": host::machine_id().unwrap_or_default()},
+        "Disk": {"path": "/", "total": disk.total, "free": disk.available, "used": disk.used, "usedPercent": percent(disk.used, disk.total)},
         "CollectionTime": now_unix_ms * 1_000_000,
         "Errors": null,
     }))

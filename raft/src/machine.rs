@@ -427,7 +427,7 @@ async fn in_the_background<T: Send + 'static>(
         let build = build.clone();
         let step_back_and_build = move || {
             // Of this thread alone, as Linux has it. Without it the thread is merely more of a burden.
-            if let Err(error) = rustix::process::setpriority_process(None, SNAPSHOT_NICE) {
+            if let Err(error) = platform::process::set_thread_nice(SNAPSHOT_NICE) {
                 tracing::debug!(%error, "the priority of the thread that builds snapshots stays as it is");
             }
             // Nobody waits any more when this server ends meanwhile.

@@ -29,7 +29,7 @@ pub async fn start(config: &RuntimeConfig, world: &World, tasks: &Tasks) -> Resu
     let metrics = Metrics::new(
         telemetry::MetricsConfig {
             prefix: t.metrics_prefix.to_string(),
-            hostname: (!t.disable_hostname).then(telemetry::metrics::hostname),
+            hostname: (!t.disable_hostname).then(platform::host::name),
             filter: filter(t, t.filter_default),
             prometheus_retention: t.prometheus_retention,
             table: telemetry::metrics::TABLE,

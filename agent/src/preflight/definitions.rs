@@ -4,6 +4,7 @@ use crate::{convert, error::StartError};
 use checks::FileDefinitions;
 use config::{RuntimeConfig, origin::located};
 use local::LocalError;
+use types::definition::{CheckDefinition, ServiceDefinition};
 
 /// Registers the first `count` definitions. Services come before checks.
 fn register(config: &RuntimeConfig, count: usize) -> Result<(), LocalError> {
@@ -24,8 +25,22 @@ pub(crate) fn explain(config: &RuntimeConfig, error: &LocalError) -> String {
     let index = counts.partition_point(|count| register(config, *count).as_ref() != Err(error));
     let block = config.written.blocks("services").chain(config.written.blocks("checks")).nth(index);
     let check = index.checked_sub(config.services.len()).and_then(|index| config.checks.get(index));
-    let hint = check.and_then(|check| service_hint(config, &check.service_id)).unwrap_or_default();
+    let hint = os_service_hint(config.services.get(index), check)
+        .or_else(|| service_hint(config, &check?.service_id))
+        .unwrap_or_default();
     located(format!("{error}{hint}"), block.and_then(|block| block.start()))
+}
+
+/// The registry refuses such a check in Consul's words, which give no reason.
+fn os_service_hint(service: Option<&ServiceDefinition>, check: Option<&CheckDefinition>) -> Option<String> {
+    let of_sidecar = service.iter().flat_map(|service| &service.sidecar).flat_map(|sidecar| &sidecar.checks);
+    service
+        .iter()
+        .flat_map(|service| &service.checks)
+        .chain(of_sidecar)
+        .chain(check)
+        .find(|check| !check.os_service.is_empty())?;
+    Some(format!("; {}", platform::Feature::OsServiceChecks.require().err()?))
 }
 
 /// Suggests the ID that a check's `service_id` was meant to be.

@@ -10,7 +10,6 @@ use crate::{
 };
 use config::{RuntimeConfig, settings::ListenAddr};
 use gossip_driver::Keyring;
-use rustix::fs::{Access, access};
 use std::{
     collections::BTreeSet,
     io,
@@ -23,7 +22,7 @@ use telemetry::logs::SYSLOG_SOCKETS;
 pub(crate) fn problems(config: &RuntimeConfig) -> Vec<String> {
     let stages = [input_files, output_files, stored_identity, listeners, host_names];
     let problems: BTreeSet<_> = stages.iter().flat_map(|stage| stage(config)).collect();
-    problems.into_iter().collect()
+    problems.into_iter().chain(super::features::warning(config, platform::Os::CURRENT)).collect()
 }
 
 fn input_files(config: &RuntimeConfig) -> Vec<String> {
@@ -65,9 +64,9 @@ fn output_files(config: &RuntimeConfig) -> Vec<String> {
 /// Whether `path` can be written, or created along with its missing directories.
 fn creatable(path: &Path) -> io::Result<()> {
     for ancestor in std::path::absolute(path)?.ancestors() {
-        match access(ancestor, Access::WRITE_OK) {
-            Err(rustix::io::Errno::NOENT) => {}
-            found => return Ok(found?),
+        match platform::fs::check_writable(ancestor) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => {}
+            found => return found,
         }
     }
     Ok(())

@@ -29,8 +29,10 @@ pub(super) fn check(net: &NetSettings, is_server: bool) -> Result<(), String> {
             ));
         }
         if let ListenAddr::Unix(path) = address {
-            std::os::unix::net::SocketAddr::from_pathname(path).map_err(|e| {
-                format!("addresses.{key}: {address}: {e}; a socket's path may have 107 bytes")
+            platform::socket::SockAddr::unix(path).map_err(|e| {
+                format!(
+                    "addresses.{key}: {address}: {e}; a socket's path may have 107 bytes, or 103 on macOS"
+                )
             })?;
             socket_mode(&net.unix_sockets).map_err(|e| e.to_string())?;
         }

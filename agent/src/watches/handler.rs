@@ -1,8 +1,8 @@
 //! Calling a handler: a program or a web server.
 
-use crate::programs::{Group, in_shell};
 use config::watch::Handler;
 use outbound::{Client, Request, ResponseTail, TlsOptions};
+use platform::process::{Group, in_shell};
 use std::{collections::BTreeMap, process::Stdio};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -21,11 +21,13 @@ pub(super) async fn call(client: &Client, handler: &Handler, index: &str, json: 
     match handler {
         Handler::Args(words) => {
             let (program, args) = words.split_first().ok_or("no program is given")?;
-            let mut command = Command::new(program.as_str());
+            let mut command = platform::process::command(program);
             command.args(args.iter().map(Str::as_str));
             script(command, index, json).await
         }
-        Handler::Shell(line) => script(in_shell(line.as_ref()), index, json).await,
+        Handler::Shell(line) => {
+            script(in_shell(std::env::var_os("SHELL").as_deref(), line.as_ref()), index, json).await
+        }
         Handler::Http { path, method, timeout, header, tls_skip_verify } => {
             let mut headers: BTreeMap<Str, Vec<Str>> = header.iter().cloned().collect();
             headers
@@ -54,20 +56,10 @@ pub(super) async fn call(client: &Client, handler: &Handler, index: &str, json: 
 
 async fn script(mut command: Command, index: &str, json: &str) -> Result<(), String> {
     let program = command.as_std().get_program().to_string_lossy().into_owned();
-    let (reader, writer) = std::io::pipe().map_err(|e| e.to_string())?;
-    let also = writer.try_clone().map_err(|e| e.to_string())?;
-    command
-        .env("CONSUL_INDEX", index)
-        .stdin(Stdio::piped())
-        .stdout(writer)
-        .stderr(also)
-        .process_group(0)
-        .kill_on_drop(true);
-    let child = command.spawn().map_err(|e| format!("cannot start {program}: {e}"))?;
-    // It holds the writing ends of the pipe.
-    drop(command);
-    let mut group = Group(child);
-    let input = group.0.stdin.take();
+    command.env("CONSUL_INDEX", index).stdin(Stdio::piped());
+    let (mut group, mut output) =
+        Group::spawn_captured(command).await.map_err(|e| format!("cannot start {program}: {e}"))?;
+    let input = group.stdin();
     let feed = async {
         if let Some(mut input) = input {
             // A handler that does not read its input is free to do so.
@@ -75,8 +67,6 @@ async fn script(mut command: Command, index: &str, json: &str) -> Result<(), Str
         }
     };
     let mut kept = Vec::new();
-    let mut output =
-        tokio::net::unix::pipe::Receiver::from_owned_fd(reader.into()).map_err(|e| e.to_string())?;
     let drain = async {
         let _ = (&mut output).take(OUTPUT_BYTES as u64).read_to_end(&mut kept).await;
         let _ = tokio::io::copy(&mut output, &mut tokio::io::sink()).await;
@@ -84,7 +74,7 @@ async fn script(mut command: Command, index: &str, json: &str) -> Result<(), Str
         std::future::pending::<()>().await;
     };
     let status = tokio::select! {
-        (status, ()) = async { tokio::join!(group.0.wait(), feed) } => status,
+        (status, ()) = async { tokio::join!(group.wait(), feed) } => status,
         () = drain => return Ok(()),
     };
     let output = String::from_utf8_lossy(&kept).trim().to_owned();

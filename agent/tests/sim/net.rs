@@ -313,7 +313,7 @@ impl Card {
 
     fn descriptor(&self) -> io::Result<()> {
         let lacks = self.net.state.lock().hosts.get(&self.ip).is_some_and(|host| host.lacks_descriptors);
-        if lacks { Err(rustix::io::Errno::MFILE.into()) } else { Ok(()) }
+        if lacks { Err(platform::process::out_of_descriptors()) } else { Ok(()) }
     }
 }
 

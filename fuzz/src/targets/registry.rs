@@ -19,6 +19,7 @@ fn registry() -> Registry {
     Registry::new(Settings {
         node: NodeIdentity { name, address, datacenter: "dc1".into(), ..NodeIdentity::default() },
         scripts: ScriptPermission::Files,
+        has_os_services: true,
         output_max_size: 4096,
         update_interval: Duration::ZERO,
         discard_output: false,

@@ -4,7 +4,7 @@ use disk::{Transaction, Waiter};
 use gossip::Keyring;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use std::{fs, io, net::SocketAddr, os::unix::fs::PermissionsExt as _, path::Path};
+use std::{fs, io, net::SocketAddr, path::Path};
 use types::Str;
 
 const FORMAT: u32 = 1;
@@ -85,7 +85,7 @@ pub(crate) fn load_keyring(path: &Path) -> Result<Option<Keyring>, String> {
 
 pub(crate) fn save_keyring(path: &Path, ring: &Keyring, waiter: &Waiter) -> io::Result<()> {
     if let Some(dir) = path.parent().filter(|dir| dir.exists()) {
-        fs::set_permissions(dir, fs::Permissions::from_mode(0o700))?;
+        platform::fs::set_mode(dir, 0o700)?;
     }
     replace(path, ring.to_json().as_bytes().to_vec(), 0o600, waiter)
 }
@@ -112,6 +112,7 @@ fn replace(path: &Path, content: Vec<u8>, mode: u32, waiter: &Waiter) -> io::Res
 mod tests {
     use super::*;
     use gossip::Key;
+    use std::os::unix::fs::PermissionsExt as _;
 
     #[test]
     fn files_come_back_and_bad_ones_do_no_harm() {

@@ -143,6 +143,10 @@ impl SharedPort {
                     }
                 }
                 Ok(_) => {}
+                // A pause would let any sender delay the probes.
+                Err(error) if platform::socket::is_truncated(&error) => {
+                    self.count(|c| c.dropped_malformed += 1);
+                }
                 Err(error) => {
                     tracing::debug!(%error, "receiving failed");
                     tokio::time::sleep(PAUSE).await;

@@ -173,7 +173,11 @@ impl Disk {
         Ok(())
     }
     fn descriptor(&self) -> io::Result<()> {
-        if self.conditions.lacks_descriptors { Err(rustix::io::Errno::MFILE.into()) } else { self.alive() }
+        if self.conditions.lacks_descriptors {
+            Err(platform::process::out_of_descriptors())
+        } else {
+            self.alive()
+        }
     }
     fn used(&self) -> u64 {
         self.names.values().map(|content| content.lock().len().next_multiple_of(BLOCK)).sum()

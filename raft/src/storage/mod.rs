@@ -127,8 +127,7 @@ pub(crate) fn is_out_of_space(error: &io::Error) -> bool {
 
 /// Whether `error` is a lack of resources, which may end by itself and leaves what is on disk intact.
 pub(crate) fn is_shortage(error: &io::Error) -> bool {
-    use rustix::io::Errno;
     is_out_of_space(error)
         || matches!(error.kind(), io::ErrorKind::ReadOnlyFilesystem | io::ErrorKind::OutOfMemory)
-        || matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
+        || platform::process::is_out_of_descriptors(error)
 }

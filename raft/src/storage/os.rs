@@ -1,14 +1,8 @@
 //! The real file system.
 
 use super::{File, Files, Space};
-use rustix::io::Errno;
-use std::{
-    fs, io,
-    os::unix::fs::{FileExt, OpenOptionsExt},
-    path::Path,
-    sync::Arc,
-    time::Duration,
-};
+use platform::fs::{Existing, FileExt};
+use std::{fs, io, path::Path, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// The real file system.
@@ -28,11 +22,7 @@ const STEP_SYNC_MAX: Duration = Duration::from_millis(200);
 fn zero(file: &fs::File, len: u64, mut step: u64) -> io::Result<()> {
     // Reserving first makes a full disk fail at once. Whatever else the system says against it (a file system or a
     // container without this call) changes nothing: the zeros that follow take the room, and tell what is wrong.
-    if let Err(e @ (Errno::NOSPC | Errno::DQUOT | Errno::FBIG | Errno::IO)) =
-        rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, len)
-    {
-        return Err(e.into());
-    }
+    platform::fs::allocate(file, len)?;
     // They also turn reserved extents into written ones, without which every later sync would have to journal that change.
     let zeros = vec![0; ZEROS];
     let mut at = 0;
@@ -81,29 +71,24 @@ impl File for fs::File {
     }
     fn evict(&self) {
         // Only a hint: without it the kernel evicts the pages when it needs them.
-        #[cfg(target_os = "linux")]
-        let _ = rustix::fs::fadvise(self, 0, None, rustix::fs::Advice::DontNeed);
+        platform::fs::evict(self);
     }
     fn reserve(&self, len: u64) -> io::Result<()> {
-        match rustix::fs::fallocate(self, rustix::fs::FallocateFlags::empty(), 0, len) {
-            Ok(()) => self.sync_all(),
-            Err(_) => self.preallocate(len),
+        match platform::fs::allocate(self, len) {
+            Ok(true) => self.sync_all(),
+            _ => self.preallocate(len),
         }
     }
 }
 
 impl Files for OsFiles {
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        use std::os::unix::fs::DirBuilderExt;
         if dir.is_dir() {
             return Ok(());
         }
         let parent = dir.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
         self.create_dir(parent)?;
-        match fs::DirBuilder::new().mode(0o700).create(dir) {
-            Err(e) if e.kind() == io::ErrorKind::AlreadyExists && dir.is_dir() => return Ok(()),
-            made => made?,
-        }
+        platform::fs::create_dirs(dir, 0o700)?;
         // Syncing a file does not promise that the name of a new directory above it stays: without this, a power failure
         // soon after the first start may take all that was acknowledged.
         self.sync_dir(parent)
@@ -121,25 +106,23 @@ impl Files for OsFiles {
         Ok(Arc::new(fs::OpenOptions::new().read(true).write(true).open(path)?))
     }
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>> {
-        let mut options = fs::OpenOptions::new();
-        Ok(Arc::new(options.read(true).write(true).create(true).truncate(true).mode(0o600).open(path)?))
+        Ok(Arc::new(platform::fs::create(path, Existing::Truncate, 0o600)?))
     }
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::rename(from, to)
+        platform::fs::rename(from, to)
     }
     fn remove(&self, path: &Path) -> io::Result<()> {
         fs::remove_file(path)
     }
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        runtime::sync_dir(dir)
+        platform::fs::sync_dir(dir)
     }
     fn is_missing(&self, path: &Path) -> bool {
         path.try_exists().is_ok_and(|exists| !exists)
     }
     fn space(&self, dir: &Path) -> Option<Space> {
         // Some network and FUSE file systems report no blocks at all.
-        let stats = rustix::fs::statvfs(dir).ok().filter(|stats| stats.f_blocks > 0)?;
-        let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
-        Some(Space { free: bytes(stats.f_bavail), total: bytes(stats.f_blocks) })
+        let space = platform::fs::space(dir).ok().filter(|space| space.total > 0)?;
+        Some(Space { free: space.available, total: space.total })
     }
 }

@@ -1,10 +1,10 @@
 //! Replaces and removes files, all or none. It blocks.
 
 use crate::Waiter;
+use platform::fs::Existing;
 use std::{
-    fs::{self, DirBuilder, OpenOptions},
+    fs,
     io::{self, Write as _},
-    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
 };
 use zeroize::Zeroizing;
@@ -87,13 +87,13 @@ impl Transaction {
     fn stage(&self, path: &Path, content: &Content) -> io::Result<()> {
         let Some(content) = content else { return Ok(()) };
         let temporary = temporary(path);
-        let create = || OpenOptions::new().write(true).create_new(true).mode(self.mode).open(&temporary);
+        let create = || platform::fs::create(&temporary, Existing::Refuse, self.mode);
         let mut file = create().or_else(|error| {
             match (error.kind(), path.parent()) {
                 // A leftover may have other permissions, which opening it would keep.
                 (io::ErrorKind::AlreadyExists, _) => fs::remove_file(&temporary)?,
                 (io::ErrorKind::NotFound, Some(dir)) => {
-                    DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+                    platform::fs::create_dirs(dir, 0o700)?;
                 }
                 _ => return Err(error),
             }
@@ -104,13 +104,13 @@ impl Transaction {
     }
 
     fn sync_directory(&self, path: &Path) -> io::Result<()> {
-        path.parent().filter(|_| self.is_durable).map_or(Ok(()), runtime::sync_dir)
+        path.parent().filter(|_| self.is_durable).map_or(Ok(()), platform::fs::sync_dir)
     }
 }
 
 fn install(path: &Path, content: &Content) -> io::Result<()> {
     match content {
-        Some(_) => fs::rename(temporary(path), path),
+        Some(_) => platform::fs::rename(temporary(path), path),
         None => missing_is_none(fs::remove_file(path)).map(drop),
     }
 }

@@ -1,7 +1,8 @@
 //! Detection of TCP peers that vanished without closing their connections.
 
+use platform::socket::{AsSocket, limit_retransmission, liveness::set_keepalive};
 use socket2::{SockRef, TcpKeepalive};
-use std::{io, os::fd::AsFd, time::Duration};
+use std::{io, time::Duration};
 
 /// Idle time before the first keepalive probe.
 const IDLE: Duration = Duration::from_secs(15);
@@ -15,20 +16,16 @@ const PROBES: u32 = 3;
 /// Has the kernel close a connection whose peer is gone. The connections that a listener accepts inherit this from it.
 ///
 /// It also closes a connection whose peer leaves its receive buffer full for as long, so it does not suit tunnels.
-pub fn detect_dead_peer(socket: &impl AsFd) {
-    if let Err(error) = configure(&SockRef::from(socket)) {
+pub fn detect_dead_peer(socket: &impl AsSocket) {
+    if let Err(error) = configure(socket) {
         tracing::debug!(%error, "cannot enable TCP keepalive");
     }
 }
 
-fn configure(socket: &SockRef<'_>) -> io::Result<()> {
-    socket.set_tcp_keepalive(
-        &TcpKeepalive::new().with_time(IDLE).with_interval(INTERVAL).with_retries(PROBES),
-    )?;
+fn configure(socket: &impl AsSocket) -> io::Result<()> {
+    set_keepalive(socket, &TcpKeepalive::new().with_time(IDLE).with_interval(INTERVAL), Some(PROBES))?;
     // Keepalive probes are not sent while data is unacknowledged.
-    #[cfg(target_os = "linux")]
-    socket.set_tcp_user_timeout(Some(DEAD_PEER_TIMEOUT))?;
-    Ok(())
+    limit_retransmission(&SockRef::from(socket), DEAD_PEER_TIMEOUT)
 }
 
 #[cfg(all(test, target_os = "linux"))]

@@ -1,5 +1,5 @@
 //! Clock, seeded randomness, network and tasks: everything a shell would otherwise take from the outside world. With them what more
-//! than one shell needs of the system around it: the service manager, names on disk.
+//! than one shell needs of the system around it: the service manager.
 //!
 //! Refuses to know any domain type. Monotonic time is tokio's (`tokio::time::Instant`), so that tests can pause it;
 //! wall time comes from [`WallClock`]; sockets of the server port and of gossip come from [`Net`]; tasks are spawned
@@ -11,7 +11,6 @@ mod log_throttle;
 mod net;
 mod rng;
 mod service_manager;
-mod sync_dir;
 mod tasks;
 pub mod wildcard;
 
@@ -21,7 +20,6 @@ pub use log_throttle::LogThrottle;
 pub use net::{Datagram, Listener, Net, Stream, TokioNet};
 pub use rng::RngSeed;
 pub use service_manager::{ServiceManager, ServiceState};
-pub use sync_dir::sync_dir;
 pub use tasks::{Shutdown, Tasks, beside};
 
 /// A boxed future, the return type of object-safe asynchronous traits.

@@ -1,15 +1,12 @@
 //! What a service manager is told: the notification protocol of systemd (`sd_notify`), which others speak, too.
 
+use platform::{
+    service::monotonic_usec,
+    socket::{SockAddr, Socket, unix},
+};
 use std::{
     ffi::{OsStr, OsString},
     io,
-    os::{
-        linux::net::SocketAddrExt as _,
-        unix::{
-            ffi::OsStrExt as _,
-            net::{SocketAddr, UnixDatagram},
-        },
-    },
     time::Duration,
 };
 
@@ -30,7 +27,7 @@ pub enum ServiceState {
 /// The service manager that started this process. Without one, telling it does nothing.
 #[derive(Debug, Default)]
 pub struct ServiceManager {
-    socket: Option<(UnixDatagram, SocketAddr)>,
+    socket: Option<(Socket, SockAddr)>,
     watchdog: Option<Duration>,
 }
 
@@ -43,7 +40,7 @@ impl ServiceManager {
         let Some(name) = variable("NOTIFY_SOCKET").filter(|name| !name.is_empty()) else {
             return Ok(Self::default());
         };
-        let socket = UnixDatagram::unbound()?;
+        let socket = unix::datagram()?;
         socket.set_write_timeout(Some(SEND_LIMIT))?;
         let number = |name| variable(name)?.to_str()?.parse::<u64>().ok();
         let own = number("WATCHDOG_PID").is_none_or(|meant| meant == u64::from(pid));
@@ -60,7 +57,7 @@ impl ServiceManager {
     pub fn tell(&self, state: ServiceState, status: &str) {
         // rustix's clock crashes under valgrind, so it is read only when needed.
         if self.socket.is_some() {
-            self.send(&message(Some(state), status, monotonic_usec()));
+            self.send(&message(Some(state), status, monotonic_usec().unwrap_or(0)));
         }
     }
 
@@ -76,17 +73,17 @@ impl ServiceManager {
 
     fn send(&self, message: &str) {
         let Some((socket, to)) = &self.socket else { return };
-        if let Err(error) = socket.send_to_addr(message.as_bytes(), to) {
+        if let Err(error) = socket.send_to(message.as_bytes(), to) {
             tracing::warn!(%error, message, "the service manager cannot be told");
         }
     }
 }
 
 /// A path, or `@name` in the abstract namespace.
-fn address(name: &OsStr) -> io::Result<SocketAddr> {
-    match name.as_bytes() {
-        [b'/', ..] => SocketAddr::from_pathname(name),
-        [b'@', name @ ..] => SocketAddr::from_abstract_name(name),
+fn address(name: &OsStr) -> io::Result<SockAddr> {
+    match name.as_encoded_bytes() {
+        [b'/', ..] => SockAddr::unix(name),
+        [b'@', name @ ..] => SockAddr::unix(format!("\0{}", String::from_utf8_lossy(name))),
         _ => Err(io::Error::new(
             io::ErrorKind::InvalidInput,
             format!("NOTIFY_SOCKET is neither a path nor @name: {}", name.display()),
@@ -106,14 +103,13 @@ fn message(state: Option<ServiceState>, status: &str, monotonic_usec: u64) -> St
     format!("{state}STATUS={}", status.replace(['\n', '\r'], " "))
 }
 
-fn monotonic_usec() -> u64 {
-    let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
-    u64::try_from(now.tv_sec * 1_000_000 + now.tv_nsec / 1000).unwrap_or(0)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::os::{
+        linux::net::SocketAddrExt as _,
+        unix::net::{SocketAddr, UnixDatagram},
+    };
 
     fn told(name: OsString, socket: &UnixDatagram) -> String {
         let manager = ServiceManager::of(7, |v| (v == "NOTIFY_SOCKET").then(|| name.clone())).unwrap();
@@ -160,6 +156,6 @@ mod tests {
         );
         assert_eq!(message(Some(ServiceState::Stopping), "x", 42), "STOPPING=1\nSTATUS=x");
         assert_eq!(message(None, "x", 42), "STATUS=x");
-        assert!(monotonic_usec() > 0);
+        assert!(monotonic_usec() > Some(0));
     }
 }

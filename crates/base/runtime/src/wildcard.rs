@@ -81,7 +81,7 @@ fn socket(addr: SocketAddr, kind: Type, protocol: Protocol) -> io::Result<Socket
 /// What the system says.
 pub fn tcp(addr: SocketAddr) -> io::Result<std::net::TcpListener> {
     let socket = socket(addr, Type::STREAM, Protocol::TCP)?;
-    socket.set_reuse_address(true)?;
+    platform::socket::prepare_listener(&socket)?;
     socket.bind(&addr.into())?;
     socket.listen(BACKLOG)?;
     Ok(socket.into())
@@ -93,9 +93,7 @@ pub fn tcp(addr: SocketAddr) -> io::Result<std::net::TcpListener> {
 /// What the system says.
 pub fn udp(addr: SocketAddr, shared: bool) -> io::Result<std::net::UdpSocket> {
     let socket = socket(addr, Type::DGRAM, Protocol::UDP)?;
-    if shared {
-        socket.set_reuse_port(true)?;
-    }
+    platform::socket::prepare_datagram(&socket, shared)?;
     socket.bind(&addr.into())?;
     Ok(socket.into())
 }

@@ -1,9 +1,9 @@
 //! A file of lines with rotation by size and age.
 
+use platform::fs::Existing;
 use std::{
-    fs::{self, File, OpenOptions},
+    fs::{self, File},
     io::{self, ErrorKind, Write},
-    os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -72,7 +72,10 @@ impl RotatedFile {
             };
             if written > 0 {
                 // Half a line would spoil the next one.
-                let _ = self.file.metadata().and_then(|m| self.file.set_len(m.len() - written as u64));
+                let _ = self
+                    .file
+                    .metadata()
+                    .and_then(|m| platform::fs::truncate(&self.file, m.len() - written as u64));
             }
             return Err(failed);
         }
@@ -116,10 +119,9 @@ impl RotatedFile {
         old.sort();
         let surplus = old.len().saturating_sub(keep);
         old.truncate(surplus);
-        for (_, path) in old {
-            fs::remove_file(path)?;
-        }
-        Ok(())
+        // On Windows, a viewer may hold one of them open. The others must still go.
+        let errors = Vec::from_iter(old.into_iter().filter_map(|(_, path)| fs::remove_file(path).err()));
+        errors.into_iter().next().map_or(Ok(()), Err)
     }
 
     /// Old files with their time stamps.
@@ -165,7 +167,7 @@ fn open(path: &Path, mode: u32) -> io::Result<File> {
     if let Some(dir) = path.parent() {
         fs::create_dir_all(dir)?;
     }
-    OpenOptions::new().append(true).create(true).mode(mode).open(path)
+    platform::fs::create(path, Existing::Append, mode)
 }
 
 #[cfg(test)]

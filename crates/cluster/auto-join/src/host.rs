@@ -28,7 +28,7 @@ pub struct Host {
 impl Host {
     /// Those of this process.
     pub fn new(clock: Arc<dyn WallClock>) -> Self {
-        let variables = |name: &str| std::env::var(name).ok();
+        let variables = platform::process::variable;
         let web = HttpFetch::new(&outbound::Environment::read(variables));
         Self {
             variables: Arc::new(variables),

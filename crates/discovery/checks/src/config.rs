@@ -63,6 +63,7 @@ impl LocalConfig {
         Settings {
             node: self.node.clone(),
             scripts: self.scripts,
+            has_os_services: platform::Feature::OsServiceChecks.require().is_ok(),
             output_max_size: self.check_output_max_size,
             update_interval: self.check_update_interval,
             discard_output: self.discard_check_output,

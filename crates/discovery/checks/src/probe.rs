@@ -4,9 +4,13 @@ mod docker;
 mod grpc;
 mod h2ping;
 mod http;
+mod os_service;
+mod outcome;
 mod script;
 mod tcp;
 mod udp;
+
+pub(crate) use outcome::Outcome;
 
 use crate::{Environment, LocalConfig};
 use arc_swap::ArcSwap;
@@ -14,34 +18,12 @@ use local::ProbeKind;
 use outbound::{Client, TlsOptions, dial::Dialer};
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::Semaphore, time::timeout};
-use types::{
-    definition::CheckDefinition,
-    record::status::{CRITICAL, PASSING, WARNING},
-};
+use types::definition::CheckDefinition;
 
 /// Most probes at one time; others wait for their turn.
 const RUNNING_MAX: usize = 256;
 const TIMEOUT: Duration = Duration::from_secs(10);
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// What a probe found.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Outcome {
-    pub(crate) status: &'static str,
-    pub(crate) output: String,
-}
-
-impl Outcome {
-    fn passing(output: impl Into<String>) -> Self {
-        Self { status: PASSING, output: output.into() }
-    }
-    fn warning(output: impl Into<String>) -> Self {
-        Self { status: WARNING, output: output.into() }
-    }
-    fn critical(output: impl Into<String>) -> Self {
-        Self { status: CRITICAL, output: output.into() }
-    }
-}
 
 /// What probes share.
 struct Shared {
@@ -87,16 +69,19 @@ impl Prober {
                 ProbeKind::Udp => udp::probe(c, network).await,
                 ProbeKind::Script => return script::probe(c, patience(SCRIPT_TIMEOUT), limit).await,
                 ProbeKind::Docker => return shared.docker.probe(c, limit).await,
-                ProbeKind::Ttl | ProbeKind::Alias | ProbeKind::OsService => {
-                    Outcome::critical("not implemented")
-                }
+                ProbeKind::OsService => os_service::probe(&c.os_service).await,
+                ProbeKind::Ttl | ProbeKind::Alias => Outcome::critical("not implemented"),
             }
         };
         match kind {
             // They know their deadline themselves.
             ProbeKind::Http | ProbeKind::Script | ProbeKind::Udp => found.await,
             _ => {
-                let wait = if kind == ProbeKind::Docker { patience(SCRIPT_TIMEOUT) } else { network };
+                let wait = if matches!(kind, ProbeKind::Docker | ProbeKind::OsService) {
+                    patience(SCRIPT_TIMEOUT)
+                } else {
+                    network
+                };
                 timeout(wait, found).await.unwrap_or_else(|_elapsed| timed_out(kind, c, wait))
             }
         }

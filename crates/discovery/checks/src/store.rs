@@ -4,10 +4,10 @@ use disk::Transaction;
 use local::{
     Key, PersistedCheck, PersistedCheckState, PersistedPorts, PersistedService, Registry, file_name,
 };
+use platform::fs::Existing;
 use std::{
     collections::BTreeSet,
     io,
-    os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
 };
 use tokio::fs;
@@ -62,7 +62,8 @@ impl Store {
     pub(crate) async fn open(root: PathBuf) -> io::Result<Self> {
         let store = Self { root };
         for folder in [Folder::Services, Folder::Checks, Folder::States] {
-            match fs::DirBuilder::new().recursive(true).mode(0o700).create(store.folder(folder)).await {
+            let path = store.folder(folder);
+            match runtime::beside(true, move || platform::fs::create_dirs(&path, 0o700)).await {
                 Err(error) if !disk::is_unwritable(&error) => return Err(error),
                 _ => {}
             }
@@ -100,9 +101,8 @@ impl Store {
 
     /// Leaves an empty file in place of a report, which needs no room and is read as critical. It blocks.
     pub(crate) fn invalidate(&self, file: &File) -> io::Result<()> {
-        let mut options = std::fs::OpenOptions::new();
-        options.write(true).create(true).truncate(true).mode(MODE).open(self.path(file))?.sync_all()?;
-        runtime::sync_dir(&self.folder(Folder::States))
+        platform::fs::create(self.path(file), Existing::Truncate, MODE)?.sync_all()?;
+        platform::fs::sync_dir(&self.folder(Folder::States))
     }
 
     /// The saved sidecar ports; none if the file is missing or damaged.

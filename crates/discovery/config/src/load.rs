@@ -1,13 +1,10 @@
 //! The machine outside: files, host name, interfaces. Everything else in this crate takes what this module reads.
 
-mod interfaces;
-
-pub use interfaces::interfaces;
-
 use crate::{
     flags::AgentFlags,
     merge::Value,
     resolve::{Built, ConfigError, Disk, Env, PathKind, SourceText, Sources},
+    sockaddr::IfAddr,
     text::Format,
 };
 use std::{fs, io, path::Path};
@@ -222,13 +219,30 @@ impl Disk for RealDisk {
 
 /// What this machine says of itself; the environment variable comes from the caller.
 pub fn env(intro_token: Option<String>) -> Env<'static> {
-    let open_files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-    Env { host_name: host_name(), interfaces: interfaces(), intro_token, open_files, disk: &RealDisk }
+    let open_files = platform::process::open_files_limit();
+    Env {
+        host_name: platform::host::name(),
+        interfaces: interfaces(),
+        intro_token,
+        open_files,
+        disk: &RealDisk,
+    }
 }
 
-/// Host name.
-pub fn host_name() -> String {
-    rustix::system::uname().nodename().to_string_lossy().into_owned()
+/// The addresses of this host; none if they cannot be read.
+pub fn interfaces() -> Vec<IfAddr> {
+    let convert = |found: platform::host::Address| IfAddr {
+        name: found.interface,
+        ip: found.ip,
+        bits: found.prefix_length,
+        up: found.is_up,
+        broadcast: found.is_broadcast,
+        loopback: found.is_loopback,
+        point_to_point: found.is_point_to_point,
+        multicast: found.is_multicast,
+        default_route: found.has_default_route,
+    };
+    platform::host::addresses().into_iter().map(convert).collect()
 }
 
 #[cfg(test)]

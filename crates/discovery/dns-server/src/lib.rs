@@ -6,7 +6,6 @@
 //! question that must wait for another server, a host name or a recursor goes to `resolve.rs`.
 
 mod agent_cache;
-mod batch;
 mod cache;
 mod counters;
 mod hot;

@@ -1,13 +1,14 @@
 //! The server's face: what starts it and what it needs.
 
-use crate::{agent_cache::AgentCache, batch, counters::DnsCounters, hot::Hot, sockets::Sockets, tcp, udp};
+use crate::{agent_cache::AgentCache, counters::DnsCounters, hot::Hot, sockets::Sockets, tcp, udp};
 use arc_swap::ArcSwap;
 use dns::{Compressor, DnsConfig, Zone};
 use parking_lot::Mutex;
+use platform::socket::batch;
 use rand::RngCore;
 use rpc::limits::{Call, ClientLimits, Source};
 use runtime::{Net, RngSeed, Tasks, WallClock};
-use std::{io, net::SocketAddr, os::fd::AsFd, sync::Arc, time::Duration};
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{sync::Semaphore, time::Instant};
 use types::{Denial, RequestError, SecretToken, entry::RequestArea};
 
@@ -151,7 +152,7 @@ impl DnsServer {
         for socket in sockets.udp {
             let local = socket.local_addr()?;
             if local.ip().is_unspecified()
-                && let Err(error) = batch::want_packet_info(socket.as_fd(), local.is_ipv6())
+                && let Err(error) = batch::want_packet_info(&socket, local.is_ipv6())
             {
                 tracing::warn!(%error, %local, "DNS answers may leave from another address than was asked");
             }

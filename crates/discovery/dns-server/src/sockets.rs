@@ -39,6 +39,7 @@ fn place(addr: SocketAddr, loops: usize) -> io::Result<(TcpListener, Vec<UdpSock
     let addr = tcp.local_addr()?;
     // Sharing hides a foreign owner of the UDP port; binding once without it does not.
     drop(wildcard::udp(addr, false)?);
-    let udp = (0..loops.max(1)).map(|_| wildcard::udp(addr, true)).collect::<io::Result<_>>()?;
+    let loops = if platform::socket::BALANCES_UDP { loops.max(1) } else { 1 };
+    let udp = (0..loops).map(|_| wildcard::udp(addr, true)).collect::<io::Result<_>>()?;
     Ok((tcp, udp, addr))
 }

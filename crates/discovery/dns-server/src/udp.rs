@@ -1,20 +1,19 @@
 //! One UDP socket's loop: takes what has arrived, answers what can be answered at once, hands on the rest.
 
 use crate::{
-    batch::{self, BATCH, Batch, Peer},
     hot::{Done, Hot},
     resolve,
     server::{Shared, exceeds},
 };
 use dns::Transport;
+use platform::socket::batch::{self, BATCH, Batch, Peer};
 use rpc::limits::Source;
 use std::{
     io,
-    os::fd::AsFd,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
-use tokio::{io::Interest, net::UdpSocket};
+use tokio::net::UdpSocket;
 
 /// Batches between two turns of other tasks.
 const BATCHES_PER_TURN: usize = 8;
@@ -26,7 +25,7 @@ pub(crate) async fn run(socket: Arc<UdpSocket>, mut hot: Hot, shared: Arc<Shared
     let shutdown = shared.tasks.shutdown().clone();
     let stop = shutdown.wait();
     tokio::pin!(stop);
-    let mut batch = Batch::new();
+    let mut batch = Batch::default();
     let mut outs: Vec<Vec<u8>> = (0..BATCH).map(|_| Vec::with_capacity(1024)).collect();
     let mut errors = 0;
     loop {
@@ -40,7 +39,7 @@ pub(crate) async fn run(socket: Arc<UdpSocket>, mut hot: Hot, shared: Arc<Shared
             },
         }
         for _ in 0..BATCHES_PER_TURN {
-            let n = match socket.try_io(Interest::READABLE, || batch.receive(socket.as_fd())) {
+            let n = match batch.receive(&socket) {
                 Ok(n) => n,
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => break,
                 // An earlier answer could not be delivered; the socket goes on.
@@ -84,7 +83,7 @@ pub(crate) async fn run(socket: Arc<UdpSocket>, mut hot: Hot, shared: Arc<Shared
 
 async fn send_all(socket: &UdpSocket, mut answers: &[(Peer, &[u8])]) {
     while !answers.is_empty() {
-        let sent = socket.async_io(Interest::WRITABLE, || batch::send(socket.as_fd(), answers)).await;
+        let sent = batch::send(socket, answers).await;
         // An error concerns the first answer (its client is gone, or it is too long): go on with the next.
         let n = sent.unwrap_or(1).max(1);
         answers = answers.get(n..).unwrap_or_default();

@@ -149,7 +149,7 @@ impl Registry {
                 (ScriptPermission::Files, Source::Api) => refuse(SCRIPTS_DENIED_REMOTE),
                 _ => Ok(()),
             },
-            Some(ProbeKind::OsService) => refuse("not implemented"),
+            Some(ProbeKind::OsService) if !self.settings.has_os_services => refuse("not implemented"),
             _ => Ok(()),
         }
     }

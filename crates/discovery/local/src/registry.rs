@@ -62,6 +62,8 @@ pub struct Settings {
     pub node: NodeIdentity,
     /// Which definitions may run scripts.
     pub scripts: ScriptPermission,
+    /// Whether the host can run `os_service` checks.
+    pub has_os_services: bool,
     /// Upper bound of every check's output, bytes.
     pub output_max_size: usize,
     /// How long a changed output alone is held back; zero = not at all.

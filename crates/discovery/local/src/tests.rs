@@ -22,6 +22,7 @@ pub(crate) fn registry() -> Registry {
             ..NodeIdentity::default()
         },
         scripts: ScriptPermission::All,
+        has_os_services: false,
         output_max_size: 4096,
         update_interval: Duration::from_secs(300),
         discard_output: false,

@@ -12,6 +12,7 @@ use http::{Method, Request};
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Body, Incoming};
 use hyper_util::rt::TokioIo;
+use platform::signal::{Signal, Signals};
 use serde::de::DeserializeOwned;
 use std::{
     collections::BTreeMap,
@@ -275,12 +276,10 @@ impl Client {
         query: Params,
         mut each: impl FnMut(&[u8]),
     ) -> Result<bool, ClientError> {
-        use tokio::signal::unix::{SignalKind, signal};
         let (method, ask) = (Method::GET, self.ask(path, &query));
         self.runtime.block_on(async {
-            let listen = |kind| signal(kind).map_err(|e| self.network(&method, &ask, e.to_string(), None));
-            let (mut interrupt, mut terminate) =
-                (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
+            let mut signals =
+                Signals::new(&Signal::STOP).map_err(|e| self.network(&method, &ask, e.to_string(), None))?;
             let (_, response) = self.send(&method, ask.clone(), Full::new(Bytes::new())).await?;
             let status = response.status().as_u16();
             let mut body = response.into_body();
@@ -294,8 +293,7 @@ impl Client {
             loop {
                 // Whatever branch loses is asked again or the stream is given up: nothing is lost that matters.
                 let frame = tokio::select! {
-                    _ = interrupt.recv() => return Ok(true),
-                    _ = terminate.recv() => return Ok(true),
+                    _ = signals.next() => return Ok(true),
                     frame = body.frame() => frame,
                 };
                 match frame {

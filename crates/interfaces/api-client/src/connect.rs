@@ -2,6 +2,7 @@
 
 use crate::text::os_words;
 use crate::{address::Target, redirect::Place, settings::Settings, setup_error::SetupError, tls};
+use platform::socket::unix::UnixStream;
 use rustls_pki_types::ServerName;
 use std::{
     io,
@@ -10,7 +11,7 @@ use std::{
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::{TcpStream, UnixStream},
+    net::TcpStream,
 };
 use tokio_rustls::TlsConnector;
 

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
+use platform::fs::FileExt;
 use std::{
     fs::File,
     io,
-    os::unix::fs::FileExt,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},

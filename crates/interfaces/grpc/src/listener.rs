@@ -23,7 +23,7 @@ pub enum GrpcListener {
     /// TCP, on the real network or any other [`runtime::Net`].
     Tcp(Box<dyn runtime::Listener>),
     /// A Unix socket; the caller owns the file.
-    Unix(tokio::net::UnixListener),
+    Unix(platform::socket::unix::UnixListener),
     /// TLS over another listener.
     Secure(Box<Self>, Arc<Tls>),
 }

@@ -14,7 +14,7 @@ pub enum HttpListener {
     /// TCP.
     Tcp(tokio::net::TcpListener),
     /// A unix socket; the caller owns the file.
-    Unix(tokio::net::UnixListener),
+    Unix(platform::socket::unix::UnixListener),
     /// Anything else, as a simulated network.
     Other(Box<dyn runtime::Listener>),
     /// HTTPS over another.

@@ -34,7 +34,8 @@ fn kind(name: &Path) -> (&'static str, bool) {
 }
 
 async fn file(path: PathBuf) -> Option<(PathBuf, Vec<u8>)> {
-    // A directory cannot be read as a file.
+    // On Windows, every directory has devices such as CON, whose reads never end.
+    tokio::fs::metadata(&path).await.ok().filter(std::fs::Metadata::is_file)?;
     let bytes = tokio::fs::read(&path).await.ok()?;
     Some((path, bytes))
 }

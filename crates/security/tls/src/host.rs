@@ -6,6 +6,7 @@
 //! - Reading files saved with a byte-order mark or as UTF-16, whose certificates the crate skips.
 
 use crate::load;
+use platform::Os;
 use rustls::RootCertStore;
 use rustls_native_certs::load_certs_from_paths;
 use rustls_pki_types::{CertificateDer, pem::PemObject as _};
@@ -35,8 +36,10 @@ const COUNT_MAX: usize = 4096;
 #[derive(Clone, Debug)]
 pub struct HostAuthorities(Arc<Locations>);
 
-#[derive(Debug)]
+#[derive(Default, Debug)]
 struct Locations {
+    /// The certificate store of Windows, or the keychain of macOS.
+    uses_store: bool,
     files: Vec<PathBuf>,
     directories: Vec<PathBuf>,
     read: OnceLock<Arc<RootCertStore>>,
@@ -50,14 +53,17 @@ impl Default for HostAuthorities {
 }
 
 impl HostAuthorities {
-    /// `file` and the colon-separated `directories` are the values of `SSL_CERT_FILE` and `SSL_CERT_DIR`.
+    /// `file` and `directories` are the values of `SSL_CERT_FILE` and `SSL_CERT_DIR`.
     pub fn at(file: Option<&str>, directories: Option<&str>) -> Self {
         let given = |text: Option<&str>| text.filter(|t| !t.is_empty()).map(str::to_owned);
-        let defaults = |all: &[&str]| all.iter().map(PathBuf::from).collect();
+        // On Windows, any user could create these paths.
+        let has_store = Os::CURRENT != Os::Linux;
+        let defaults = |all: &[&str]| all.iter().filter(|_| !has_store).map(PathBuf::from).collect();
         Self(Arc::new(Locations {
+            uses_store: has_store && given(file).is_none() && given(directories).is_none(),
             files: given(file).map_or_else(|| defaults(&FILES), |f| vec![f.into()]),
             directories: given(directories)
-                .map_or_else(|| defaults(&DIRECTORIES), |d| d.split(':').map(PathBuf::from).collect()),
+                .map_or_else(|| defaults(&DIRECTORIES), |d| std::env::split_paths(&d).collect()),
             read: OnceLock::new(),
         }))
     }
@@ -68,18 +74,18 @@ impl HostAuthorities {
         store.add_parsable_certificates(certificates(pem.as_bytes()).into_iter().map(CertificateDer::from));
         let read = OnceLock::from(Arc::new(store));
         let is_empty = read.get().is_none_or(|store| store.is_empty());
-        (!is_empty).then(|| Self(Arc::new(Locations { files: Vec::new(), directories: Vec::new(), read })))
+        (!is_empty).then(|| Self(Arc::new(Locations { read, ..Locations::default() })))
     }
 
     /// A copy that reads the files again. Inline CAs are kept.
     #[must_use]
     pub fn again(&self) -> Self {
-        let Locations { files, directories, .. } = &*self.0;
-        if files.is_empty() {
+        let Locations { uses_store, files, directories, .. } = &*self.0;
+        if !uses_store && files.is_empty() && directories.is_empty() {
             return self.clone();
         }
         let (files, directories) = (files.clone(), directories.clone());
-        Self(Arc::new(Locations { files, directories, read: OnceLock::new() }))
+        Self(Arc::new(Locations { uses_store: *uses_store, files, directories, read: OnceLock::new() }))
     }
 
     /// The CAs, if already loaded.
@@ -104,6 +110,9 @@ impl Locations {
         let bundle = self.files.iter().find(|file| File::open(file).is_ok());
         // Unreadable files and directories are skipped.
         let mut loaded = load_certs_from_paths(bundle.map(PathBuf::as_path), None).certs;
+        if self.uses_store {
+            loaded.extend(rustls_native_certs::load_native_certs().certs);
+        }
         for directory in &self.directories {
             loaded.extend(load_certs_from_paths(None, Some(directory)).certs);
         }

@@ -11,7 +11,6 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use runtime::WallClock;
 use std::{
-    os::unix::fs::MetadataExt as _,
     path::PathBuf,
     sync::{Arc, OnceLock},
 };
@@ -27,7 +26,7 @@ pub struct Tls {
 
 /// What can be seen of files from outside.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub struct Fingerprint(Vec<(PathBuf, Option<[i64; 4]>)>);
+pub struct Fingerprint(Vec<(PathBuf, Option<[u64; 4]>)>);
 
 impl Tls {
     /// Reads the files that `settings` name.
@@ -127,10 +126,7 @@ impl Tls {
         files.sort();
         files.dedup();
         let look = |path: PathBuf| {
-            let seen = std::fs::metadata(&path).ok();
-            let seen = seen.map(|m| {
-                [m.mtime(), m.mtime_nsec(), i64::try_from(m.size()).unwrap_or(-1), m.ino().cast_signed()]
-            });
+            let seen = std::fs::metadata(&path).ok().map(|file| platform::fs::version(&file));
             (path, seen)
         };
         Fingerprint(files.into_iter().map(look).collect())

@@ -98,7 +98,7 @@ pub fn gateway(limits: Limits) -> (Gateway, SocketAddr) {
 }
 
 pub fn limits() -> Limits {
-    crate::limits(proxy_process::raise_open_files())
+    crate::limits(platform::process::raise_open_files(u64::MAX))
 }
 
 pub fn place(addr: SocketAddr) -> Place {

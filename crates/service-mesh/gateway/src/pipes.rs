@@ -3,10 +3,9 @@
 //! A tunnel holds one only while bytes are on their way in that direction, so idle tunnels cost none.
 
 use parking_lot::Mutex;
-use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice};
+use platform::socket::{AsSocket, splice::Pipe};
 use std::{
     io,
-    os::fd::{AsFd, OwnedFd},
     sync::atomic::{AtomicUsize, Ordering::Relaxed},
 };
 
@@ -22,13 +21,6 @@ pub struct Pipes {
     /// Pipes there are, kept ones among them.
     made: AtomicUsize,
     max: usize,
-}
-
-/// Both ends.
-#[derive(Debug)]
-pub(crate) struct Pipe {
-    read: OwnedFd,
-    write: OwnedFd,
 }
 
 /// A pipe in use. Put back when it is empty, closed otherwise.
@@ -57,10 +49,7 @@ impl Pipes {
         }
         // From here on its drop counts it back.
         let mut lent = Lent { pipe: None, pipes: self, filled: 0 };
-        let (read, write) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK).ok()?;
-        // The kernel may allow this user no more than the default; that is slower and else the same.
-        let _ = fcntl_setpipe_size(&write, PIPE_BYTES);
-        lent.pipe = Some(Pipe { read, write });
+        lent.pipe = Some(Pipe::new(PIPE_BYTES).ok()?);
         Some(lent)
     }
 
@@ -72,18 +61,16 @@ impl Pipes {
 
 impl Lent<'_> {
     /// Moves what `from` has into the pipe, which must be empty. 0 = `from` ended.
-    pub(crate) fn fill(&mut self, from: impl AsFd) -> io::Result<usize> {
+    pub(crate) fn fill(&mut self, from: impl AsSocket) -> io::Result<usize> {
         let Some(pipe) = &self.pipe else { return Err(io::ErrorKind::NotConnected.into()) };
-        let flags = SpliceFlags::MOVE | SpliceFlags::NONBLOCK;
-        self.filled = splice(from, None, &pipe.write, None, PIPE_BYTES, flags)?;
+        self.filled = pipe.fill(from, PIPE_BYTES)?;
         Ok(self.filled)
     }
 
     /// Moves what is in the pipe to `to`, or some of it.
-    pub(crate) fn empty(&mut self, to: impl AsFd) -> io::Result<usize> {
+    pub(crate) fn empty(&mut self, to: impl AsSocket) -> io::Result<usize> {
         let Some(pipe) = &self.pipe else { return Err(io::ErrorKind::NotConnected.into()) };
-        let flags = SpliceFlags::MOVE | SpliceFlags::NONBLOCK;
-        let moved = splice(&pipe.read, None, to, None, self.filled, flags)?;
+        let moved = pipe.drain(to, self.filled)?;
         self.filled = self.filled.saturating_sub(moved);
         Ok(moved)
     }

@@ -1,11 +1,7 @@
 //! Carries bytes both ways between two sockets, ends of one direction among them.
 
 use crate::pipes::{Lent, Pipes};
-use rustix::{
-    buffer::spare_capacity,
-    net::{Shutdown, shutdown},
-};
-use std::{io, pin::pin};
+use std::{io, net::Shutdown, pin::pin};
 use tokio::{io::Interest, net::TcpStream};
 
 /// Size of the buffer where bytes are copied.
@@ -105,7 +101,7 @@ async fn one_way(from: &TcpStream, to: &TcpStream, bytes: &Count<'_>, pipes: &Pi
 fn read_little(from: &TcpStream, buffer: &mut Vec<u8>) -> io::Result<usize> {
     let mut got = 0;
     let whole = from.try_io(Interest::READABLE, || {
-        got = rustix::io::read(from, spare_capacity(buffer))?;
+        got = platform::socket::read_spare(from, buffer)?;
         if (1..LITTLE_BYTES).contains(&got) { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
     });
     match whole {
@@ -211,9 +207,10 @@ async fn write_all(to: &TcpStream, mut data: &[u8]) -> io::Result<()> {
 /// Tells the other side that no more bytes come this way. A side that is gone already needs no telling.
 fn end(to: &TcpStream) -> io::Result<()> {
     // The data is complete, so a later abort must not discard it.
-    socket2::SockRef::from(to).set_linger(None)?;
-    match shutdown(to, Shutdown::Write) {
-        Ok(()) | Err(rustix::io::Errno::NOTCONN) => Ok(()),
-        Err(e) => Err(e.into()),
+    let socket = socket2::SockRef::from(to);
+    socket.set_linger(None)?;
+    match socket.shutdown(Shutdown::Write) {
+        Err(e) if e.kind() == io::ErrorKind::NotConnected => Ok(()),
+        ended => ended,
     }
 }

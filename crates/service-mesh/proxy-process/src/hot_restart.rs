@@ -5,28 +5,23 @@
 //! Different releases speak this protocol with each other.
 
 use parking_lot::Mutex;
+use platform::socket::unix::{
+    self, UnixListener, UnixStream,
+    handover::{self, require_same_user},
+};
 use proxy::{HostNetwork, Network};
 use runtime::wildcard;
-use rustix::net::{
-    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
-    SendFlags, recvmsg, sendmsg,
-};
-use socket2::{SockAddr, SockRef};
+use socket2::{SockAddr, SockRef, Socket};
 use std::{
     fs,
-    io::{self, ErrorKind, IoSlice, IoSliceMut},
-    mem::MaybeUninit,
+    io::{self, ErrorKind},
     net::SocketAddr,
-    os::{
-        fd::{AsFd as _, OwnedFd},
-        unix::fs::{FileTypeExt as _, PermissionsExt as _},
-    },
     path::Path,
     time::Duration,
 };
 use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _, Interest},
-    net::{TcpSocket, UnixListener, UnixStream},
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpSocket,
     time::{sleep, timeout},
 };
 
@@ -41,7 +36,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 /// The host's network, with the inherited and reserved sockets that no listener has taken yet.
 #[derive(Default)]
-pub(crate) struct Inherited(Mutex<Vec<(SockAddr, OwnedFd)>>);
+pub(crate) struct Inherited(Mutex<Vec<(SockAddr, Socket)>>);
 
 impl Inherited {
     /// Binds an address for a later listener, unless the predecessor has passed its socket.
@@ -53,7 +48,7 @@ impl Inherited {
         Ok(())
     }
 
-    pub(crate) fn duplicate(&self) -> io::Result<Vec<OwnedFd>> {
+    pub(crate) fn duplicate(&self) -> io::Result<Vec<Socket>> {
         self.0.lock().iter().map(|(_, socket)| socket.try_clone()).collect()
     }
 
@@ -67,7 +62,7 @@ impl Network for Inherited {
         HostNetwork.socket(address)
     }
 
-    fn inherit(&self, address: &SockAddr) -> Option<OwnedFd> {
+    fn inherit(&self, address: &SockAddr) -> Option<Socket> {
         let mut sockets = self.0.lock();
         let at = sockets.iter().position(|(own, _)| own == address)?;
         Some(sockets.swap_remove(at).1)
@@ -86,6 +81,7 @@ pub(crate) struct HotRestart {
 impl HotRestart {
     /// Takes the sockets of the process that listens at `path`, if there is one.
     pub(crate) async fn start(path: &Path, name: String, inherited: &Inherited) -> io::Result<Self> {
+        platform::Feature::HotRestart.require()?;
         let mut predecessor = match UnixStream::connect(path).await {
             Ok(stream) => stream,
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused) => {
@@ -96,9 +92,9 @@ impl HotRestart {
         let received = timeout(TIMEOUT, request(&mut predecessor, &name)).await;
         let mut sockets = received
             .map_err(|_elapsed| io::Error::other("no answer; another restart may be in progress"))??;
-        let listener = UnixListener::from_std(sockets.pop().ok_or(ErrorKind::InvalidData)?.into())?;
+        let listener = unix::listener(sockets.pop().ok_or(ErrorKind::InvalidData)?)?;
         for socket in sockets {
-            let address = SockRef::from(&socket).local_addr()?;
+            let address = socket.local_addr()?;
             inherited.0.lock().push((address, socket));
         }
         Ok(Self { name, listener, predecessor: Some(predecessor), successor: None })
@@ -123,7 +119,7 @@ impl HotRestart {
     }
 
     /// Offers the sockets to one process at a time, and returns when one has taken over.
-    pub(crate) async fn replaced(&mut self, sockets: impl Fn() -> io::Result<Vec<OwnedFd>>) {
+    pub(crate) async fn replaced(&mut self, sockets: impl Fn() -> io::Result<Vec<Socket>>) {
         while let Err(error) = self.hand_over(&sockets).await {
             self.successor = None;
             tracing::warn!("a hot restart has failed, and this process keeps serving: {error}");
@@ -132,7 +128,7 @@ impl HotRestart {
         tracing::info!("a new process has taken over the listeners");
     }
 
-    async fn hand_over(&mut self, sockets: impl Fn() -> io::Result<Vec<OwnedFd>>) -> io::Result<()> {
+    async fn hand_over(&mut self, sockets: impl Fn() -> io::Result<Vec<Socket>>) -> io::Result<()> {
         let (mut successor, _) = self.listener.accept().await?;
         timeout(TIMEOUT, self.offer(&mut successor, sockets()?)).await??;
         match self.successor.insert(successor).read_u8().await {
@@ -141,7 +137,7 @@ impl HotRestart {
         }
     }
 
-    async fn offer(&self, successor: &mut UnixStream, sockets: Vec<OwnedFd>) -> io::Result<()> {
+    async fn offer(&self, successor: &mut UnixStream, sockets: Vec<Socket>) -> io::Result<()> {
         require_same_user(successor)?;
         let mut name = vec![0; successor.read_u16().await?.into()];
         successor.read_exact(&mut name).await?;
@@ -149,15 +145,8 @@ impl HotRestart {
             successor.write_u8(OTHER_PROXY).await?;
             return Err(io::Error::other("the new process runs another proxy"));
         }
-        for socket in sockets.iter().map(OwnedFd::as_fd).chain([self.listener.as_fd()]) {
-            let send = || {
-                let sockets = [socket];
-                let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-                let mut control = SendAncillaryBuffer::new(&mut space);
-                control.push(SendAncillaryMessage::ScmRights(&sockets));
-                Ok(sendmsg(&*successor, &[IoSlice::new(&[SOCKET])], &mut control, SendFlags::NOSIGNAL)?)
-            };
-            successor.async_io(Interest::WRITABLE, send).await?;
+        for socket in sockets.iter().chain([&*SockRef::from(&self.listener)]) {
+            handover::send(successor, SOCKET, socket).await?;
         }
         successor.write_u8(END).await
     }
@@ -165,47 +154,27 @@ impl HotRestart {
 
 fn bind(path: &Path) -> io::Result<UnixListener> {
     match fs::symlink_metadata(path) {
-        Ok(file) if file.file_type().is_socket() => fs::remove_file(path)?,
+        Ok(file) if platform::fs::is_socket(&file) => fs::remove_file(path)?,
         Ok(_) => return Err(io::Error::other("it exists, and is not a socket")),
         Err(_) => {}
     }
     let listener = UnixListener::bind(path)?;
-    fs::set_permissions(path, fs::Permissions::from_mode(0o600))?;
+    platform::fs::set_mode(path, 0o600)?;
     Ok(listener)
 }
 
-/// A process with the listeners can read the application's traffic.
-fn require_same_user(stream: &UnixStream) -> io::Result<()> {
-    match stream.peer_cred()?.uid() {
-        user if user == rustix::process::geteuid().as_raw() => Ok(()),
-        user => Err(io::Error::other(format!("the other process runs as another user, {user}"))),
-    }
-}
-
 /// Returns the predecessor's sockets. The last is the one for hot restarts.
-async fn request(predecessor: &mut UnixStream, name: &str) -> io::Result<Vec<OwnedFd>> {
+async fn request(predecessor: &mut UnixStream, name: &str) -> io::Result<Vec<Socket>> {
     require_same_user(predecessor)?;
     predecessor.write_u16(name.len().try_into().map_err(io::Error::other)?).await?;
     predecessor.write_all(name.as_bytes()).await?;
     let mut sockets = Vec::new();
     loop {
-        match predecessor.async_io(Interest::READABLE, || receive(predecessor)).await? {
+        match handover::receive(predecessor).await? {
             (SOCKET, Some(socket)) => sockets.push(socket),
             (END, _) => return Ok(sockets),
             (OTHER_PROXY, _) => return Err(io::Error::other("it belongs to another proxy")),
             _ => return Err(io::Error::other("the transfer of the listeners is incomplete")),
         }
     }
-}
-
-fn receive(stream: &UnixStream) -> io::Result<(u8, Option<OwnedFd>)> {
-    let mut byte = [0];
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-    let mut control = RecvAncillaryBuffer::new(&mut space);
-    recvmsg(stream, &mut [IoSliceMut::new(&mut byte)], &mut control, RecvFlags::CMSG_CLOEXEC)?;
-    let socket = control.drain().find_map(|message| match message {
-        RecvAncillaryMessage::ScmRights(mut sockets) => sockets.next(),
-        _ => None,
-    });
-    Ok((byte[0], socket))
 }

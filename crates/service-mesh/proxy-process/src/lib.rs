@@ -23,7 +23,7 @@ pub use bootstrap::{Bootstrap, BootstrapError, Tags, XdsSource};
 pub use error::RunError;
 pub use options::{AdminAddress, Environment, HttpSource, Options, ProxyIdentity, Startup};
 pub use plans::Plans;
-pub use process::{Process, Threads, raise_open_files};
+pub use process::{Process, Threads};
 pub use run::run;
 pub use source::{
     agent::Agent,

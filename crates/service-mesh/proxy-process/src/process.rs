@@ -7,16 +7,14 @@ use crate::{
     plans::Plans,
     workers::Workers,
 };
+use platform::signal::{Signal, Signals};
 use proxy::{Context, Drain, Proxy};
 use runtime::{RngSeed, Shutdown, SystemClock, Tasks};
-use std::{
-    convert::Infallible, future::pending, io, net::SocketAddr, os::fd::AsFd as _, sync::Arc, time::Duration,
-};
+use std::{convert::Infallible, future::pending, io, net::SocketAddr, sync::Arc, time::Duration};
 use telemetry::logs::Logs;
 use tokio::{
     net::TcpListener,
     runtime::Builder,
-    signal::unix::{Signal, SignalKind, signal},
     time::{sleep, timeout},
 };
 
@@ -37,11 +35,10 @@ impl Threads {
     /// # Errors
     /// The log or a thread cannot be started.
     pub fn run<T>(options: Options, main: impl AsyncFnOnce(&Self, Options) -> T) -> Result<T, RunError> {
-        // Where the kernel uses huge pages by default, the first byte of each would cost 2 MiB.
-        let _unsupported = rustix::thread::disable_transparent_huge_pages(true);
+        platform::process::disable_huge_pages();
         let logs = telemetry::logs::init(&options.log, Arc::new(SystemClock))?;
         options.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-        raise_open_files();
+        platform::process::raise_open_files(u64::MAX);
         let control = Builder::new_current_thread().enable_all().build()?;
         let threads =
             Self { tasks: Tasks::new(Shutdown::new()), workers: Workers::start(options.concurrency)?, logs };
@@ -51,33 +48,6 @@ impl Threads {
         control.shutdown_background();
         threads.logs.flush();
         Ok(outcome)
-    }
-}
-
-/// Raises the soft limit of open files to the hard one. Returns the resulting limit, if there is one.
-pub fn raise_open_files() -> Option<u64> {
-    use rustix::process::{Resource, getrlimit, setrlimit};
-    let mut limit = getrlimit(Resource::Nofile);
-    let before = limit.current;
-    limit.current = limit.maximum;
-    if setrlimit(Resource::Nofile, limit).is_ok() { limit.current } else { before }
-}
-
-struct Signals([Signal; 2]);
-
-impl Signals {
-    fn new() -> io::Result<Self> {
-        // Log rotation sends these, and each write opens the access log anew. The handlers outlive their streams.
-        drop((signal(SignalKind::user_defined1())?, signal(SignalKind::hangup())?));
-        Ok(Self([signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?]))
-    }
-
-    async fn next(&mut self) {
-        let [terminate, interrupt] = &mut self.0;
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
-        }
     }
 }
 
@@ -95,7 +65,9 @@ impl Process {
     /// # Errors
     /// The admin address or the hot restart socket is unusable.
     pub async fn start(threads: &Threads, mut options: Options, id: &str) -> Result<Self, RunError> {
-        let signals = Signals::new()?;
+        // Log rotation sends these, and each write opens the access log anew.
+        drop(Signals::new(&[Signal::User1, Signal::Hangup])?);
+        let signals = Signals::new(&Signal::STOP)?;
         let inherited = Arc::new(Inherited::default());
         let mut restart = None;
         if let Some(path) = &options.hot_restart_socket {
@@ -109,7 +81,7 @@ impl Process {
             clock: Arc::new(SystemClock),
             seed: RngSeed::from_os(),
             network: inherited.clone(),
-            hostname: rustix::system::uname().nodename().to_string_lossy().as_ref().into(),
+            hostname: platform::host::name().into(),
             environment: options.environment.clone(),
             limits: options.limits,
             observer: options.observer.clone(),
@@ -160,8 +132,9 @@ impl Process {
         let admin = sockets.admin.clone();
         let failed = sockets.tasks.shutdown().clone();
         let mut follow = Box::pin(follow);
+        platform::service::report_started();
         let outcome = tokio::select! {
-            () = signals.next() => Ok(()),
+            _ = signals.next() => Ok(()),
             () = admin.quit.wait() => Ok(()),
             () = sockets.hold() => Ok(()),
             () = failed.wait() => Err(RunError::Failed),
@@ -195,7 +168,7 @@ impl Process {
         };
         tokio::select! {
             () = exit => {}
-            () = signals.next() => {}
+            _ = signals.next() => {}
         }
         let _lost = timeout(FLUSH_TIMEOUT, admin.plans.proxy.flush()).await;
         outcome
@@ -230,7 +203,7 @@ impl Sockets {
             let mut sockets = plans.proxy.listening_sockets()?;
             sockets.extend(self.inherited.duplicate()?);
             for listener in &self.admin_listeners {
-                sockets.push(listener.as_fd().try_clone_to_owned()?);
+                sockets.push(socket2::SockRef::from(listener).try_clone()?);
             }
             Ok(sockets)
         };

@@ -73,7 +73,7 @@ pub(crate) struct Common {
     pub(crate) heads: Arc<Budget>,
     pub(crate) bodies: Arc<Budget>,
     pub(crate) pipes: gateway::Pipes,
-    pub(crate) liveness: Arc<gateway::Liveness>,
+    pub(crate) liveness: Arc<platform::socket::liveness::Liveness>,
     start: Instant,
     ids: AtomicU64,
     rng: Mutex<StdRng>,

@@ -5,13 +5,13 @@ use crate::{
     stream::Io,
 };
 use parking_lot::Mutex;
+use platform::socket::Socket;
 use proxy_plan::{Address, Str};
 use runtime::Shutdown;
 use std::{
     collections::BTreeMap,
     fmt, io,
     net::{Ipv4Addr, SocketAddr},
-    os::fd::{AsFd as _, OwnedFd},
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -69,10 +69,10 @@ impl Sockets {
         *self.unbound.borrow()
     }
 
-    pub(crate) fn duplicate(&self) -> io::Result<Vec<OwnedFd>> {
+    pub(crate) fn duplicate(&self) -> io::Result<Vec<Socket>> {
         let open = self.open.lock();
         let sockets = open.values().flat_map(|open| &open.sockets).filter_map(Weak::upgrade);
-        sockets.map(|bound| bound.as_fd().try_clone_to_owned()).collect()
+        sockets.map(|bound| bound.duplicate()).collect()
     }
 
     /// Closes the sockets that no listener needs, and binds the missing ones.
@@ -113,6 +113,9 @@ impl Sockets {
 }
 
 fn open(shared: &Arc<Shared>, listener: &Listener) -> io::Result<Open> {
+    if listener.plan.original_destination {
+        platform::Feature::TransparentProxy.require()?;
+    }
     let _workers = shared.common.context.workers.enter();
     let context = &shared.common.context;
     let address = listener.plan.address.clone();

@@ -4,21 +4,21 @@ use crate::{
     common::{Common, Context},
     stream::Io,
 };
-use gateway::{Liveness, enable_keepalive};
+use platform::socket::{
+    AsSocket,
+    liveness::{Liveness, SYSTEM_KEEPALIVE, enable_keepalive, set_keepalive},
+    unix::{self, UnixListener, UnixStream},
+};
 use proxy_plan::{Address, Keepalive};
 use runtime::BoxFuture;
-use socket2::{SockAddr, SockRef, TcpKeepalive};
+use socket2::{SockAddr, SockRef, Socket};
 use std::{
     io,
     net::{IpAddr, SocketAddr, ToSocketAddrs as _},
-    os::{
-        fd::{AsFd, BorrowedFd, OwnedFd},
-        unix::fs::{FileTypeExt as _, PermissionsExt as _},
-    },
     sync::Arc,
     time::Duration,
 };
-use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream, lookup_host};
+use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 
 /// Connections that wait in the kernel for a listener.
 const BACKLOG: u32 = 4096;
@@ -37,7 +37,7 @@ pub trait Network: Send + Sync + 'static {
     }
 
     /// Takes the non-blocking socket on which a predecessor listens at `address`.
-    fn inherit(&self, _address: &SockAddr) -> Option<OwnedFd> {
+    fn inherit(&self, _address: &SockAddr) -> Option<Socket> {
         None
     }
 }
@@ -71,7 +71,7 @@ impl Bound {
                     return TcpListener::from_std(inherited.into()).map(Self::Tcp);
                 }
                 let socket = network.socket(at)?;
-                socket.set_reuseaddr(true)?;
+                platform::socket::prepare_listener(&SockRef::from(&socket))?;
                 // Accepted sockets inherit these.
                 enable_keepalive(&socket)?;
                 configure(&socket, context)?;
@@ -84,17 +84,17 @@ impl Bound {
             Address::Unix(path, mode) => {
                 let path = path.as_str();
                 if let Some(inherited) = network.inherit(&SockAddr::unix(path)?) {
-                    return UnixListener::from_std(inherited.into()).map(Self::Unix);
+                    return unix::listener(inherited).map(Self::Unix);
                 }
-                let is_abandoned = std::fs::metadata(path).is_ok_and(|file| file.file_type().is_socket())
-                    && std::os::unix::net::UnixStream::connect(path)
+                let is_abandoned = std::fs::metadata(path).is_ok_and(|file| platform::fs::is_socket(&file))
+                    && unix::probe(path.as_ref())
                         .is_err_and(|e| e.kind() == io::ErrorKind::ConnectionRefused);
                 if is_abandoned {
                     std::fs::remove_file(path)?;
                 }
                 let listener = UnixListener::bind(path)?;
                 if let Some(mode) = mode {
-                    std::fs::set_permissions(path, std::fs::Permissions::from_mode(*mode))?;
+                    platform::fs::set_mode(path, *mode)?;
                 }
                 Ok(Self::Unix(listener))
             }
@@ -120,22 +120,19 @@ impl Bound {
         let stream = TcpStream::from_std(socket.into()).ok()?;
         Some((Io::Tcp(liveness.monitor(stream)), from.as_socket().map(canonical)))
     }
-}
 
-impl AsFd for Bound {
-    fn as_fd(&self) -> BorrowedFd<'_> {
+    pub(crate) fn duplicate(&self) -> io::Result<Socket> {
         match self {
-            Self::Tcp(listener) => listener.as_fd(),
-            Self::Unix(listener) => listener.as_fd(),
+            Self::Tcp(listener) => SockRef::from(listener).try_clone(),
+            Self::Unix(listener) => SockRef::from(listener).try_clone(),
         }
     }
 }
 
-fn configure(socket: &impl AsFd, context: &Context) -> io::Result<()> {
+fn configure(socket: &impl AsSocket, context: &Context) -> io::Result<()> {
     let socket = SockRef::from(socket);
     if let Some(bytes) = context.limits.unsent_bytes {
-        // Some sandboxes lack it, which only costs memory.
-        let _unsupported = socket.set_tcp_notsent_lowat(bytes);
+        platform::socket::limit_unsent(&socket, bytes);
     }
     socket.set_tcp_nodelay(true)
 }
@@ -149,9 +146,8 @@ fn canonical(address: SocketAddr) -> SocketAddr {
 pub(crate) fn destination(io: &Io, original: bool) -> Option<SocketAddr> {
     let Io::Tcp(stream) = io else { return None };
     let (local, socket) = (canonical(stream.local_addr().ok()?), SockRef::from(&**stream));
-    let before =
-        original.then(|| if local.is_ipv4() { socket.original_dst_v4() } else { socket.original_dst_v6() });
-    Some(before.and_then(|found| found.ok()?.as_socket()).map_or(local, canonical))
+    let before = original.then(|| platform::socket::original_destination(&socket, local.is_ipv4()));
+    Some(before.flatten().map_or(local, canonical))
 }
 
 /// Connects to the first address of a host that accepts.
@@ -170,11 +166,10 @@ pub(crate) async fn connect(
         configure(&socket, &common.context)?;
         if let Some(Keepalive { time_seconds, interval_seconds, probes }) = keepalive {
             let seconds = |n: u32| Duration::from_secs(n.into());
-            let mut settings = TcpKeepalive::new();
+            let mut settings = SYSTEM_KEEPALIVE;
             settings = time_seconds.map_or(settings.clone(), |n| settings.with_time(seconds(n)));
             settings = interval_seconds.map_or(settings.clone(), |n| settings.with_interval(seconds(n)));
-            settings = probes.map_or(settings.clone(), |n| settings.with_retries(n));
-            SockRef::from(&socket).set_tcp_keepalive(&settings)?;
+            set_keepalive(&socket, &settings, probes)?;
         } else {
             enable_keepalive(&socket)?;
         }

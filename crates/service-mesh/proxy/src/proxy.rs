@@ -12,8 +12,9 @@ use crate::{
     upstream::HostStatus,
 };
 use parking_lot::Mutex;
+use platform::socket::Socket;
 use proxy_plan::{Address, Resource, Str, Update};
-use std::{io, os::fd::OwnedFd, sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 use tokio::sync::watch;
 
 /// How often idle connections are closed, files are read again and failed binds are retried.
@@ -166,7 +167,7 @@ impl Proxy {
     ///
     /// # Errors
     /// The process has no descriptors left.
-    pub fn listening_sockets(&self) -> io::Result<Vec<OwnedFd>> {
+    pub fn listening_sockets(&self) -> io::Result<Vec<Socket>> {
         self.sockets.duplicate()
     }
 

@@ -2,7 +2,11 @@
 
 use crate::{relay::Endpoint, upstream::Slot};
 use bytes::{Buf as _, Bytes, BytesMut};
-use gateway::{MonitoredStream, SendQueue, follows_orderly_close};
+use gateway::follows_orderly_close;
+use platform::socket::{
+    liveness::{MonitoredStream, SendQueue},
+    unix::UnixStream,
+};
 use std::{
     io::{self, IoSlice},
     net::SocketAddr,
@@ -12,7 +16,6 @@ use std::{
 };
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf},
-    net::UnixStream,
     time::timeout,
 };
 use tokio_rustls::TlsStream;
@@ -80,7 +83,7 @@ impl Socket {
 
     pub(crate) fn send_queue(&self) -> Option<SendQueue> {
         let Io::Tcp(stream) = &self.io else { return None };
-        Some(stream.send_queue())
+        stream.send_queue()
     }
 
     fn received(&self, bytes: usize) -> io::Result<()> {

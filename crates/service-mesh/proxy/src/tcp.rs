@@ -248,7 +248,7 @@ pub(crate) async fn forward(
         let carried =
             Box::pin(gateway::carry(from, to, &sent, &received, &shared.common.pipes, || traffic.stalled()));
         let end = traffic.supervise(carried, idle).await?;
-        if end == End::Idle && traffic.queued() == 0 {
+        if end == End::Idle && traffic.is_delivered() {
             near.reset_on_close(false);
             far.reset_on_close(false);
         }
@@ -259,7 +259,7 @@ pub(crate) async fn forward(
     let end = traffic
         .supervise(pin!(relay(&mut client, &mut upstream, counts, || traffic.stalled())), idle)
         .await?;
-    if end == End::Idle && traffic.queued() == 0 && client.is_flushed() && upstream.is_flushed() {
+    if end == End::Idle && traffic.is_delivered() && client.is_flushed() && upstream.is_flushed() {
         client.close_now();
         upstream.close_now();
     }

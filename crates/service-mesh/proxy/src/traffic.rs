@@ -6,7 +6,7 @@ use crate::{
     stats::Counter,
     stream::Stream,
 };
-use gateway::SendQueue;
+use platform::{Os, socket::liveness::SendQueue};
 use std::{
     future::pending,
     io,
@@ -65,7 +65,12 @@ impl Traffic {
         }
     }
 
-    pub(crate) fn queued(&self) -> u64 {
+    /// Whether the kernel is known to have delivered everything. Only Linux tells.
+    pub(crate) fn is_delivered(&self) -> bool {
+        Os::CURRENT == Os::Linux && self.queued() == 0
+    }
+
+    fn queued(&self) -> u64 {
         self.queues.iter().flatten().map(SendQueue::bytes).sum()
     }
 

@@ -5,12 +5,12 @@ use api_client::text::os_error;
 use archive::{ArchiveError, Limits, Meta};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream::BoxStream};
+use platform::fs::FileExt;
 use ring::digest::{Context, Digest, SHA256};
 use runtime::beside;
 use std::{
     fs::File,
     io::{self, BufReader, Seek},
-    os::unix::fs::FileExt,
     path::Path,
     sync::Arc,
     time::Duration,

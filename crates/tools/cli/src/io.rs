@@ -1,10 +1,10 @@
 //! What a command sees of its process: environment and standard streams.
 
+use platform::service::{Severity, log_event};
 use std::{
     collections::BTreeMap,
     ffi::OsString,
     io::{self, BufRead, Read, Write},
-    os::unix::ffi::OsStringExt as _,
 };
 
 /// Environment variables, read once, and the one argument that may be more than text.
@@ -25,8 +25,7 @@ impl std::fmt::Debug for Env {
 impl Env {
     /// The process's own.
     pub fn from_process() -> Self {
-        let text = |s: OsString| s.to_string_lossy().into_owned();
-        std::env::vars_os().map(|(k, v)| (text(k), text(v))).collect()
+        platform::process::variables().into_iter().collect()
     }
 
     /// The command line as text. Only what `kv put` stores may be any bytes; elsewhere they would arrive changed.
@@ -41,7 +40,7 @@ impl Env {
                 Err(raw) if i == 0 => raw.to_string_lossy().into_owned(),
                 Err(raw) if data == Some(i) => {
                     let text = raw.to_string_lossy().into_owned();
-                    self.data = Some(raw.into_vec());
+                    self.data = Some(raw.into_encoded_bytes());
                     text
                 }
                 Err(_raw) => return Err(format!("Argument {i} of the command line is not UTF-8 text")),
@@ -109,6 +108,7 @@ impl Streams for StdIo {
         out.write_all(bytes).and_then(|()| out.flush())
     }
     fn write_stderr(&mut self, bytes: &[u8]) -> io::Result<()> {
+        log_event(Severity::Error, &String::from_utf8_lossy(bytes));
         io::stderr().lock().write_all(bytes)
     }
 }

@@ -23,7 +23,7 @@ pub struct FileConfig {
 impl FileConfig {
     /// The file that is written.
     pub fn file(&self) -> PathBuf {
-        let ends_in_slash = self.path.as_os_str().as_encoded_bytes().ends_with(b"/");
+        let ends_in_slash = self.path.to_string_lossy().ends_with(std::path::is_separator);
         let named = if ends_in_slash || self.path.is_dir() {
             self.path.join("consul.log")
         } else {

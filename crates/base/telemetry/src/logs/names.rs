@@ -17,6 +17,7 @@ const NAMES: &[(&str, &str)] = &[
     ("checks", "agent.checks"),
     ("outbound", "agent.checks"),
     ("rpc", "agent.rpc"),
+    ("platform", "agent"),
     ("tls", "agent.tlsutil"),
     ("raft", "agent.server.raft"),
     ("catalog", "agent.server.fsm"),

@@ -1,7 +1,8 @@
 //! The local syslog socket.
 
 use super::{Level, LogError, print_error};
-use std::{io, os::unix::net::UnixDatagram, str::FromStr, thread, time::Duration};
+use platform::socket::{SockAddr, Socket, unix};
+use std::{io, str::FromStr, thread, time::Duration};
 use thiserror::Error;
 
 /// Where the syslog daemon may listen.
@@ -53,7 +54,7 @@ impl FromStr for Facility {
 /// A connection to the local daemon.
 #[derive(Debug)]
 pub(super) struct Syslog {
-    socket: UnixDatagram,
+    socket: Socket,
     facility: Facility,
 }
 
@@ -96,12 +97,12 @@ fn packet(facility: Facility, level: Level, message: &str) -> String {
     format!("<{priority}>consul[{}]: {} {message}", std::process::id(), level.bracketed())
 }
 
-fn open() -> io::Result<UnixDatagram> {
-    let socket = UnixDatagram::unbound()?;
+fn open() -> io::Result<Socket> {
+    let socket = unix::datagram()?;
     socket.set_nonblocking(true)?;
     let mut last = io::Error::from(io::ErrorKind::NotFound);
     for path in SOCKETS {
-        match socket.connect(path) {
+        match socket.connect(&SockAddr::unix(path)?) {
             Ok(()) => return Ok(socket),
             Err(e) => last = e,
         }

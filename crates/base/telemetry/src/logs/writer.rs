@@ -2,6 +2,7 @@
 
 use super::{Level, LogConfig, LogError, journal, syslog::Syslog};
 use crate::rotated::RotatedFile;
+use platform::service::{Severity, is_journal, log_event};
 use runtime::WallClock;
 use std::{
     io::{self, Write},
@@ -46,7 +47,7 @@ impl Writer {
         let reopen = Arc::new(AtomicBool::new(false));
         let sinks = Sinks {
             stdout: config.stdout,
-            journal: journal::is_connected(io::stdout()),
+            journal: is_journal(io::stdout()),
             file,
             syslog,
             clock,
@@ -128,6 +129,13 @@ impl Sinks {
 
     /// There is nobody to tell about a failing log output, so errors end here.
     fn write(&mut self, batch: &[(Level, Arc<str>)]) {
+        for (level, line) in batch {
+            match level {
+                Level::Error => log_event(Severity::Error, line),
+                Level::Warn => log_event(Severity::Warning, line),
+                _ => {}
+            }
+        }
         if self.stdout {
             let text: String = match self.journal {
                 true => batch.iter().map(|(level, line)| journal::prefixed(*level, line)).collect(),

@@ -24,7 +24,7 @@ pub(crate) use emit::{Event, Figure};
 pub use filter::{BadRule, PrefixFilter};
 pub use handle::{Counter, Gauge, Sample, Timer};
 pub use host::HostMetrics;
-pub use process::{PROCESS, hostname};
+pub use process::PROCESS;
 pub use prometheus::CONTENT_TYPE as PROMETHEUS_CONTENT_TYPE;
 pub use registry::{Metrics, MetricsConfig};
 pub use table::{Described, Kind, On, TABLE};

@@ -47,7 +47,7 @@ impl Default for MetricsConfig {
     fn default() -> Self {
         Self {
             prefix: "consul".to_owned(),
-            hostname: Some(super::hostname()),
+            hostname: Some(platform::host::name()),
             filter: PrefixFilter::parse::<&str>("consul", &[], true).0,
             prometheus_retention: Duration::ZERO,
             max_series: 8192,

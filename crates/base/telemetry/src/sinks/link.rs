@@ -1,13 +1,14 @@
 //! The way to a sink.
 
 use super::Target;
+use platform::socket::unix::UnixDatagram;
 use runtime::{Datagram, Net, Stream};
 use std::{
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     time::Duration,
 };
-use tokio::{io::AsyncWriteExt as _, net::UnixDatagram, time::timeout};
+use tokio::{io::AsyncWriteExt as _, time::timeout};
 
 /// An open way.
 pub(super) enum Link {

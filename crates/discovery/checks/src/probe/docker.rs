@@ -1,6 +1,6 @@
 //! A program inside a container, through the engine's HTTP API.
 
-use super::Outcome;
+use super::outcome::Outcome;
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Full, Limited};
@@ -10,16 +10,21 @@ use outbound::{
     Tail, dial,
     wire::{Stream, io_text, read, send},
 };
+use platform::{
+    Os,
+    socket::{connect_named_pipe, unix::UnixStream},
+};
 use std::path::PathBuf;
-use tokio::net::UnixStream;
 use types::definition::CheckDefinition;
 
 const SOCKET: &str = "/var/run/docker.sock";
+const PIPE: &str = "//./pipe/docker_engine";
 /// Largest answer that is not the output of a program, bytes.
 const ANSWER_MAX: usize = 4 << 20;
 
 enum Address {
     Unix(PathBuf),
+    Pipe(String),
     Tcp(String),
     Unsupported(String),
 }
@@ -28,12 +33,14 @@ enum Address {
 pub(super) struct Engine(Address);
 
 impl Engine {
-    /// `host` is what `DOCKER_HOST` says: `unix://<path>` or `tcp://<host:port>`.
+    /// `host` is what `DOCKER_HOST` says: `unix://<path>`, `npipe://<name>` or `tcp://<host:port>`.
     pub(super) fn new(host: Option<&str>) -> Self {
         Self(match host {
+            None | Some("") if Os::CURRENT == Os::Windows => Address::Pipe(PIPE.into()),
             None | Some("") => Address::Unix(SOCKET.into()),
             Some(h) => match h.split_once("://") {
                 Some(("unix", path)) => Address::Unix(path.into()),
+                Some(("npipe", name)) => Address::Pipe(name.into()),
                 Some(("tcp" | "http", target)) => Address::Tcp(target.trim_end_matches('/').to_owned()),
                 _ => Address::Unsupported(h.to_owned()),
             },
@@ -80,6 +87,10 @@ impl Engine {
 
     async fn connect(&self) -> Result<Stream, String> {
         match &self.0 {
+            Address::Pipe(name) => match connect_named_pipe(name).await {
+                Ok(stream) => Ok(Box::pin(stream)),
+                Err(e) => Err(format!("cannot reach the docker engine at npipe://{name}: {e}")),
+            },
             Address::Unix(path) => {
                 let stream = UnixStream::connect(path).await.map_err(|e| {
                     format!("cannot reach the docker engine at unix://{}: {}", path.display(), io_text(&e))

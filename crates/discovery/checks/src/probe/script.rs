@@ -1,8 +1,9 @@
 //! A program: exit code 0 is passing, 1 a warning.
 
-use super::Outcome;
+use super::outcome::Outcome;
 use local::{go_duration, tail_output};
 use outbound::Tail;
+use platform::process::{Group, Output as Pipe};
 use std::{
     io,
     process::{ExitStatus, Stdio},
@@ -10,8 +11,6 @@ use std::{
 };
 use tokio::{
     io::AsyncReadExt as _,
-    net::unix::pipe,
-    process::{Child, Command},
     time::{sleep, timeout},
 };
 use types::definition::CheckDefinition;
@@ -20,14 +19,14 @@ use types::definition::CheckDefinition;
 const LEFTOVER_WAIT: Duration = Duration::from_secs(1);
 
 pub(super) async fn probe(c: &CheckDefinition, patience: Duration, limit: usize) -> Outcome {
-    let (mut group, mut output) = match start(c) {
+    let (mut group, mut output) = match start(c).await {
         Ok(started) => started,
         Err(e) => return Outcome::critical(e.to_string()),
     };
     let mut tail = Output(Tail::new(limit));
     let finished = async {
         let status = tokio::select! {
-            status = group.child.wait() => status,
+            status = group.wait() => status,
             Err(e) = tail.read(&mut output) => Err(e),
         };
         // What is still in the pipe; a program that went to the background does not hold up the check.
@@ -57,49 +56,16 @@ fn judge(status: ExitStatus, output: String) -> Outcome {
     }
 }
 
-/// A program in a process group of its own, which is killed as a whole when this is dropped before the program ended.
-struct Group {
-    child: Child,
-    id: Option<rustix::process::Pid>,
-}
-
-impl Group {
-    fn kill(&mut self) {
-        // A child that was waited for has no id any more, and its number may belong to somebody else by now.
-        if self.child.id().is_some()
-            && let Some(id) = self.id.take()
-        {
-            // It may just have ended by itself.
-            let _ = rustix::process::kill_process_group(id, rustix::process::Signal::KILL);
-        }
-    }
-}
-
-impl Drop for Group {
-    fn drop(&mut self) {
-        self.kill();
-    }
-}
-
-fn start(c: &CheckDefinition) -> io::Result<(Group, pipe::Receiver)> {
+async fn start(c: &CheckDefinition) -> io::Result<(Group, Pipe)> {
     let (program, args) = c
         .script_args
         .split_first()
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "no program is given"))?;
-    // One pipe for both, so that the order of what was written is kept.
-    let (reader, writer) = io::pipe()?;
-    let child = Command::new(program.as_str())
-        .args(args.iter().map(|a| a.as_str()))
-        .stdin(Stdio::null())
-        .stdout(writer.try_clone()?)
-        .stderr(writer)
-        .process_group(0)
-        .kill_on_drop(true)
-        .spawn()
-        .map_err(|e| io::Error::new(e.kind(), format!("failed to invoke {program:?}: {e}")))?;
-    let id = child.id().and_then(|id| rustix::process::Pid::from_raw(id.cast_signed()));
-    let output = pipe::Receiver::from_owned_fd(reader.into())?;
-    Ok((Group { child, id }, output))
+    let mut command = platform::process::command(program);
+    command.args(args.iter().map(|a| a.as_str())).stdin(Stdio::null());
+    Group::spawn_captured(command)
+        .await
+        .map_err(|e| io::Error::new(e.kind(), format!("failed to invoke {program:?}: {e}")))
 }
 
 /// The last bytes of what a program writes.
@@ -107,12 +73,12 @@ struct Output(Tail);
 
 impl Output {
     /// Reads until the end, and then never answers: the end of the output is not the end of the program.
-    async fn read(&mut self, from: &mut pipe::Receiver) -> io::Result<()> {
+    async fn read(&mut self, from: &mut Pipe) -> io::Result<()> {
         self.read_to_end(from).await?;
         std::future::pending().await
     }
 
-    async fn read_to_end(&mut self, from: &mut pipe::Receiver) -> io::Result<()> {
+    async fn read_to_end(&mut self, from: &mut Pipe) -> io::Result<()> {
         let mut buffer = [0; 4096];
         loop {
             let n = from.read(&mut buffer).await?;

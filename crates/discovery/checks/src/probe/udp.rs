@@ -1,6 +1,6 @@
 //! A datagram that nobody refuses.
 
-use super::Outcome;
+use super::outcome::Outcome;
 use outbound::{dial, wire::io_text};
 use std::{net::SocketAddr, time::Duration};
 use tokio::{
@@ -44,8 +44,8 @@ async fn ask(address: SocketAddr, patience: Duration) -> Result<(), String> {
     socket.send(MESSAGE).await.map_err(|e| text("write", &e))?;
     let mut buffer = [0; 64];
     match timeout(patience, socket.recv(&mut buffer)).await {
-        Ok(Err(e)) => Err(text("read", &e)),
+        Ok(Err(e)) if !platform::socket::is_truncated(&e) => Err(text("read", &e)),
         // An answer, or none: UDP owes us nothing.
-        Ok(Ok(_)) | Err(_) => Ok(()),
+        _ => Ok(()),
     }
 }

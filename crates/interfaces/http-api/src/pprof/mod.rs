@@ -43,6 +43,9 @@ pub(crate) async fn answer(path: &str, query: &str, stop: &Shutdown) -> Reply {
             let words: Vec<_> = std::env::args_os().map(|a| a.to_string_lossy().into_owned()).collect();
             Reply::new(StatusCode::OK, Content::Text, words.join("\0"))
         }
+        "profile" | "trace" if let Err(why) = platform::Feature::Profiles.require() => {
+            Reply::new(StatusCode::NOT_IMPLEMENTED, Content::Text, why.to_string())
+        }
         "profile" => match seconds(PROFILE_SECONDS) {
             Ok(seconds) => {
                 let before = measure::cpu();

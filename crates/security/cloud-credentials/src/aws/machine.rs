@@ -35,7 +35,7 @@ impl<'a> Machine<'a> {
     /// The environment and files of this process.
     pub fn of_process(fetch: &'a dyn Fetch, near: &'a dyn Fetch, unix_ms: u64) -> Self {
         Self {
-            variable: &|name| std::env::var(name).ok(),
+            variable: &platform::process::variable,
             file: &|path| Some(types::text::decode(&std::fs::read(path).ok()?).ok()?.into_owned()),
             process: &|line| Box::pin(credential_process(line.to_owned())),
             fetch,
@@ -175,8 +175,8 @@ impl<'a> Machine<'a> {
 
 /// Runs the `credential_process` of a profile. It may prompt the user on stdin and stderr.
 async fn credential_process(line: String) -> io::Result<String> {
-    let mut command = tokio::process::Command::new("/bin/sh");
-    let child = command.args(["-c", &line]).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
+    let mut command = platform::process::in_shell(None, line.as_ref());
+    let child = command.stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
     let output = child.wait_with_output().await?;
     if !output.status.success() {
         return Err(io::Error::other(output.status.to_string()));

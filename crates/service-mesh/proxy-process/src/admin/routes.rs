@@ -141,11 +141,10 @@ fn stats(admin: &Admin, query: Query<'_>, format: Format) -> Reply {
     }
 }
 
-/// The resident heap and stacks, in bytes.
+/// The resident heap and stacks in bytes, or else all resident memory.
 fn anonymous_memory() -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
-    Some(line.split_whitespace().next()?.parse::<u64>().ok()? * 1024)
+    let usage = platform::host::usage();
+    usage.anonymous.or(usage.resident)
 }
 
 fn level_name(admin: &Admin) -> &'static str {

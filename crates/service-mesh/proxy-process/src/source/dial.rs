@@ -1,5 +1,6 @@
 //! Connects to the xDS server.
 
+use platform::socket::unix::UnixStream;
 use proxy_plan::Address;
 use rustls::{
     ClientConfig, Error, RootCertStore,
@@ -14,7 +15,7 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject as _
 use std::{io, net::Ipv4Addr, sync::Arc};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::{TcpStream, UnixStream},
+    net::TcpStream,
 };
 use tokio_rustls::TlsConnector;
 

@@ -15,7 +15,6 @@ use crate::{
 use parking_lot::Mutex;
 use proxy_core::{balance, eject::Streaks};
 use proxy_plan::{Address, Str, Trust, defaults, sni};
-use rustix::io::Errno;
 use rustls_pki_types::ServerName;
 use std::{io, net::Ipv4Addr, sync::Arc};
 use tokio_rustls::TlsConnector;
@@ -99,7 +98,7 @@ impl Host {
         let why = match opened {
             Ok(Ok(stream)) => return Ok(stream),
             // That is no reason to eject the endpoint.
-            Ok(Err(error)) if matches!(Errno::from_io_error(&error), Some(Errno::MFILE | Errno::NFILE)) => {
+            Ok(Err(error)) if platform::process::is_out_of_descriptors(&error) => {
                 cluster.stats.connection_overflows.increment();
                 cluster.log_connect_failure(common, &error);
                 return Err(Failure::Overflow);

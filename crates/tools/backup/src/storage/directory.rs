@@ -8,11 +8,11 @@ use crate::{
 use api_client::text::os_error;
 use bytes::BytesMut;
 use futures_util::{StreamExt, stream};
-use runtime::{beside, sync_dir};
+use platform::fs::{Existing, sync_dir};
+use runtime::beside;
 use std::{
-    fs::{self, DirBuilder, Metadata},
+    fs::{self, Metadata},
     io::{self, ErrorKind},
-    os::unix::fs::DirBuilderExt,
     path::Path,
     time::UNIX_EPOCH,
 };
@@ -60,10 +60,12 @@ pub(super) async fn list(directory: &Path) -> Result<Vec<Stored>, String> {
 /// Creates a file with mode 0600 that is deleted when dropped, and deletes those that a killed process left.
 fn begin(directory: &Path) -> io::Result<NamedTempFile> {
     if !directory.exists() {
-        DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+        platform::fs::create_dirs(directory, 0o700)?;
         directory.parent().map(sync_dir).transpose()?;
     }
-    let partial = tempfile::Builder::new().prefix(PARTIAL).tempfile_in(directory)?;
+    let partial = tempfile::Builder::new()
+        .prefix(PARTIAL)
+        .make_in(directory, |path| platform::fs::create(path, Existing::Refuse, 0o600))?;
     let now = partial.as_file().metadata()?.modified()?;
     for (path, metadata) in files(directory, |name| name.starts_with(PARTIAL).then(|| directory.join(name)))?
     {

@@ -2,10 +2,7 @@
 
 use super::{Command, Common, Context, Failure, Outcome};
 use crate::text::os_words;
-use std::{
-    os::unix::{fs::PermissionsExt, process::CommandExt},
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 const PROGRAM: &str = "praetor-k8s";
 
@@ -36,7 +33,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     };
     // `praetor-k8s` does not take long flags with one dash.
     let args = args.iter().map(|arg| if arg == "-help" { "--help" } else { arg });
-    let error = std::process::Command::new(&program).args(args).exec();
+    let error = platform::process::exec(std::process::Command::new(&program).args(args));
     Err(Failure::new(format!("Failed to run {}: {}", program.display(), os_words(&error))))
 }
 
@@ -46,13 +43,14 @@ fn find(own: Option<&Path>, path: &str) -> Option<PathBuf> {
     let directories = beside.into_iter().chain(std::env::split_paths(path)).filter(|dir| dir.is_absolute());
     directories
         .map(|dir| dir.join(PROGRAM))
-        .find(|file| file.metadata().is_ok_and(|m| m.is_file() && m.permissions().mode() & 0o111 != 0))
+        .find(|file| file.metadata().is_ok_and(|m| platform::fs::is_executable(&m)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use std::fs::{self, Permissions};
+    use std::os::unix::fs::PermissionsExt as _;
 
     #[test]
     fn the_neighbour_is_preferred_to_the_path() {

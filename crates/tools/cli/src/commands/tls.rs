@@ -6,9 +6,10 @@ use crate::{
     text::os_error,
 };
 use connect_ca::{AgentCa, AgentCert, Issued, KeyPair, Role, agent_ca, agent_cert};
+use platform::fs::Existing;
 use rand::TryRngCore;
 use runtime::{SystemClock, WallClock};
-use std::{fs, io::Write, os::unix::fs::PermissionsExt, path::Path};
+use std::{fs, io::Write, path::Path};
 
 /// Stands for the domain in the names of the authority's files.
 const DOMAIN: &str = "#DOMAIN#";
@@ -174,10 +175,9 @@ fn save(session: &mut Context<'_, '_>, made: &Issued, cert_file: &str, key_file:
 
 /// A new file: one that appeared meanwhile is not overwritten, and nobody else can read a key for a moment.
 pub(super) fn write(path: impl AsRef<Path>, text: &str, mode: u32) -> std::io::Result<()> {
-    use std::os::unix::fs::OpenOptionsExt;
-    let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(KEY_MODE).open(path)?;
+    let mut file = platform::fs::create(path, Existing::Refuse, mode)?;
     file.write_all(text.as_bytes())?;
-    file.set_permissions(fs::Permissions::from_mode(mode))
+    platform::fs::override_umask(&file, mode)
 }
 
 pub(super) fn key() -> Result<KeyPair, Failure> {

@@ -153,7 +153,7 @@ async fn handle(
     let input = format!("{json}\n");
     let more = [("CONSUL_INDEX", index)];
     let mut child =
-        Running::start(&session.flags.args, shell, session.env, &more, Stdin::Bytes(input.as_bytes()))
+        Running::start(&session.flags.args, shell, session.env, &more, Stdin::Bytes(input.as_bytes()), false)
             .await
             .map_err(Failure::new)?;
     let mut go_on = true;

@@ -3,12 +3,12 @@
 //! It is not kept in the destination, because whoever can write it decides what a copy overwrites and deletes.
 
 use crate::object::{Digest, Id};
+use platform::fs::Existing;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
-    fs::{self, DirBuilder, File, OpenOptions, TryLockError},
+    fs::{self, File, TryLockError},
     io::{self, Read as _, Write as _},
-    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
 };
 
@@ -103,15 +103,9 @@ fn set(entries: &mut Entries, id: Id, entry: Option<Entry>) {
     };
 }
 
-fn private() -> OpenOptions {
-    let mut options = OpenOptions::new();
-    options.read(true).write(true).create(true).mode(0o600);
-    options
-}
-
 fn take_lock(dir: &Path, path: &Path) -> io::Result<(File, String)> {
-    DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-    let mut file = private().open(path)?;
+    platform::fs::create_dirs(dir, 0o700)?;
+    let mut file = platform::fs::create(path, Existing::Keep, 0o600)?;
     file.try_lock().map_err(|e| match e {
         TryLockError::WouldBlock => io::Error::other("another copy between these two clusters is running"),
         TryLockError::Error(e) => e,
@@ -152,11 +146,11 @@ fn lines<'a>(entries: impl Iterator<Item = (&'a Id, Option<&'a Entry>)>) -> io::
 /// Replaces the file atomically, and returns it positioned at its end.
 fn rewrite(path: &Path, entries: &Entries) -> io::Result<File> {
     let temporary = path.with_extension("tmp");
-    let mut file = private().truncate(true).open(&temporary)?;
+    let mut file = platform::fs::create(&temporary, Existing::Truncate, 0o600)?;
     file.write_all(&lines(entries.iter().map(|(id, entry)| (id, Some(entry))))?)?;
     file.sync_data()?;
-    fs::rename(&temporary, path)?;
-    File::open(path.parent().unwrap_or(path))?.sync_all()?;
+    platform::fs::rename(&temporary, path)?;
+    platform::fs::sync_dir(path.parent().unwrap_or(path))?;
     Ok(file)
 }
 

@@ -7,7 +7,7 @@ use crate::{
     io::Io,
 };
 use gateway_process::{Console, Options, Plan, Registration, bindable};
-use proxy_process::{AdminAddress, Arguments, raise_open_files};
+use proxy_process::{AdminAddress, Arguments};
 use std::time::Duration;
 use telemetry::Level;
 
@@ -170,7 +170,7 @@ fn options(session: &Context<'_, '_>, mesh: bool) -> Result<Options, String> {
 
 fn proxy_options(session: &Context<'_, '_>) -> Result<proxy_process::Options, String> {
     let flags = &session.flags;
-    let mut limits = gateway_process::limits(raise_open_files());
+    let mut limits = gateway_process::limits(platform::process::raise_open_files(u64::MAX));
     if let Some(max) = flags.number::<u64>("max-tunnels") {
         limits.connections = tunnels("max-tunnels", max, limits.connections)?;
     }

@@ -68,6 +68,7 @@ fn network(text: &str) -> Result<Network, Failure> {
 
 fn run(session: &mut Context<'_, '_>) -> Outcome {
     session.at_most(0)?;
+    platform::Feature::TransparentProxy.require().map_err(|e| Failure::new(e.to_string()))?;
     let flags = &session.flags;
     if flags.text("proxy-uid").is_empty() {
         return Err(Failure::new("-proxy-uid is required"));

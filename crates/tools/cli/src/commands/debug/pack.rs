@@ -3,11 +3,11 @@
 use crate::text::{json_with_tabs, os_error, os_words};
 use archive::tar::TarWriter;
 use flate2::{Compression, write::GzEncoder};
+use platform::fs::{Existing, create, create_dirs};
 use runtime::{SystemClock, WallClock};
 use std::{
-    fs::{self, DirBuilder, File, OpenOptions},
+    fs::{self, File},
     io::{self, Read, Write},
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
     path::{Path, PathBuf},
 };
 
@@ -37,29 +37,29 @@ pub(super) struct Directory {
 
 impl Directory {
     pub(super) fn create(root: &Path) -> Result<Self, String> {
-        let made = DirBuilder::new().recursive(true).mode(0o700).create(root);
+        let made = create_dirs(root, 0o700);
         made.map_err(|e| os_error(&format!("mkdir {}", root.display()), &e))?;
         Ok(Self { root: root.to_owned() })
     }
 
-    fn open(&self, name: &str, options: &mut OpenOptions) -> Result<File, String> {
+    fn open(&self, name: &str, existing: Existing) -> Result<File, String> {
         let path = self.root.join(name);
-        let mut open = || {
+        let open = || {
             if let Some(parent) = path.parent() {
-                DirBuilder::new().recursive(true).mode(0o700).create(parent)?;
+                create_dirs(parent, 0o700)?;
             }
-            options.create(true).mode(0o600).open(&path)
+            create(&path, existing, 0o600)
         };
         open().map_err(|e| os_error(&format!("open {}", path.display()), &e))
     }
 
     pub(super) fn write(&self, name: &str, bytes: &[u8]) -> Result<(), String> {
-        let mut file = self.open(name, OpenOptions::new().write(true).truncate(true))?;
+        let mut file = self.open(name, Existing::Truncate)?;
         file.write_all(bytes).map_err(|e| os_error(&format!("write {name}"), &e))
     }
 
     pub(super) fn append(&self, name: &str, bytes: &[u8]) -> Result<(), String> {
-        let mut file = self.open(name, OpenOptions::new().append(true))?;
+        let mut file = self.open(name, Existing::Append)?;
         file.write_all(bytes).map_err(|e| os_error(&format!("write {name}"), &e))
     }
 
@@ -78,13 +78,16 @@ impl Directory {
     pub(super) fn pack(&self, archive: &str) -> Result<(), String> {
         let base = self.root.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
         let pack = || {
-            let out = File::options().create_new(true).write(true).mode(0o600).open(archive)?;
+            let out = create(archive, Existing::Refuse, 0o600)?;
             let mut tar = TarWriter::new(GzEncoder::new(out, Compression::default()), now_seconds());
             for path in files(&self.root)? {
                 let below = path.strip_prefix(&self.root).map_err(io::Error::other)?;
                 let mut file = File::open(&path)?;
                 let mut left = file.metadata()?.len();
-                tar.begin(&format!("{base}/{}", below.display()), left)?;
+                tar.begin(
+                    &format!("{base}/{}", below.display()).replace(std::path::MAIN_SEPARATOR, "/"),
+                    left,
+                )?;
                 let mut buffer = vec![0; 64 << 10];
                 while left > 0 {
                     let n = file.read(&mut buffer)?;

@@ -5,11 +5,11 @@ mod apply;
 use super::{Command, Common, Context, Failure, Outcome};
 use crate::flags::{Flag, Kind};
 use mesh_import::{Format, INPUT_BYTES_MAX, InputError, InputFile, Level, Note, Options, OutputFile, Source};
+use platform::fs::Existing;
 use std::{
     collections::BTreeSet,
     fs::{self, File},
     io::{self, Read, Write},
-    os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
 };
 
@@ -199,12 +199,7 @@ fn write_files(directory: &Path, files: &[OutputFile]) -> io::Result<Vec<Note>> 
             fs::remove_file(&path)?;
         }
         let mode = if file.is_secret { 0o600 } else { 0o666 };
-        File::options()
-            .write(true)
-            .create_new(true)
-            .mode(mode)
-            .open(&path)?
-            .write_all(file.text.as_bytes())?;
+        platform::fs::create(&path, Existing::Refuse, mode)?.write_all(file.text.as_bytes())?;
     }
     let is_ours = |name: &String| {
         matches!(name.as_bytes(), [b'0'..=b'9', b'0'..=b'9', b'-', ..]) && name.split('.').count() == 4

@@ -17,14 +17,13 @@ pub(super) async fn hold(
     };
     let stdin = if wanted.stdin { Stdin::Ours } else { Stdin::Null };
     let held = [("CONSUL_LOCK_HELD", "true")];
-    let mut child = match Running::start(&wanted.child, wanted.shell, session.env, &held, stdin).await {
+    let mut child = match Running::start(&wanted.child, wanted.shell, session.env, &held, stdin, true).await {
         Ok(child) => child,
         Err(e) => {
             session.io.warn(e);
             return false;
         }
     };
-    let watchdog = child.watchdog();
     let (ended, why) = tokio::select! {
         ended = child.wait() => (Some(ended), "Child terminated, releasing lock"),
         () = lost(kv, claim, wanted.retries) => (None, "Lock lost, killing child"),
@@ -40,9 +39,6 @@ pub(super) async fn hold(
             ended
         }
     };
-    if let Some(watchdog) = watchdog {
-        watchdog.disarm().await;
-    }
     if let Err(e) = &ended {
         session.io.warn(format!("Error running handler: {e}"));
     }

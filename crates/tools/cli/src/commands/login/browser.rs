@@ -12,7 +12,6 @@ use std::{
     collections::BTreeMap,
     io::{self, BufRead, BufReader, Read, Write},
     net::{TcpListener, TcpStream},
-    process::{Command, Stdio},
     sync::mpsc::{Receiver, SyncSender, sync_channel},
     thread,
     time::Duration,
@@ -92,9 +91,7 @@ fn open(url: &str) {
     if !url.starts_with("https://") && !url.starts_with("http://") {
         return;
     }
-    let program = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
-    let mut command = Command::new(program);
-    let _ = command.arg(url).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
+    let _ = platform::process::open_browser(url);
 }
 
 /// Each connection has a thread of its own: one on which nothing comes must not hold up the one that counts.

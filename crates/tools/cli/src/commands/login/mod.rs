@@ -9,12 +9,12 @@ use crate::{
     text::{os_error, text_file},
 };
 use api_client::blocking::Params;
+use platform::fs::Existing;
 use serde::Deserialize;
 use serde_json::json;
 use std::{
     fs::File,
     io::{self, Write},
-    os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
 };
 
@@ -78,14 +78,14 @@ struct Sink {
 impl Sink {
     fn open(path: &Path) -> io::Result<Self> {
         let unfinished = PathBuf::from(format!("{}.{:016x}", path.display(), rand::random::<u64>()));
-        let file = File::options().create_new(true).write(true).mode(0o600).open(&unfinished)?;
+        let file = platform::fs::create(&unfinished, Existing::Refuse, 0o600)?;
         Ok(Self { path: path.to_owned(), unfinished, file })
     }
 
     fn write(&mut self, secret: &str) -> io::Result<()> {
         self.file.write_all(secret.as_bytes())?;
         self.file.sync_all()?;
-        std::fs::rename(&self.unfinished, &self.path)
+        platform::fs::rename(&self.unfinished, &self.path)
     }
 }
 

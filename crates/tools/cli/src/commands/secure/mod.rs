@@ -160,7 +160,7 @@ fn keep(dir: &Path, plan: &Plan) -> Outcome {
     let text = serde_json::to_string_pretty(plan).map_err(|e| Failure::new(e.to_string()))?;
     let _ = fs::remove_file(&new);
     tls::write(&new, &text, KEY_MODE).map_err(failed("open", &new))?;
-    fs::rename(&new, &path).map_err(failed("rename to", &path))
+    platform::fs::rename(&new, &path).map_err(failed("rename to", &path))
 }
 
 fn new_plan(session: &Context<'_, '_>) -> Result<Plan, Failure> {
@@ -239,8 +239,7 @@ fn new_secret() -> Result<SecretToken, Failure> {
 }
 
 fn make_dir(dir: &Path) -> Outcome {
-    use std::os::unix::fs::DirBuilderExt as _;
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(failed("mkdir", dir))
+    platform::fs::create_dirs(dir, 0o700).map_err(failed("mkdir", dir))
 }
 
 /// Writes a file that is not there yet. Answers whether it was written.

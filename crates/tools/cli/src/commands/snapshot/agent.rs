@@ -84,6 +84,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     config.warnings.iter().for_each(|warning| tracing::warn!(target: "backup", "{warning}"));
     let outcome = runtime.block_on(async {
         let (tasks, signals) = (Tasks::new(Shutdown::new()), Signals::new()?);
+        platform::service::report_started();
         let mut agent = Agent { config: &config, backups: &backups, env: &env, tasks, signals };
         if config.interval.is_zero() { agent.once().await } else { agent.serve().await }
     });

@@ -9,6 +9,7 @@ use crate::{
     text::{os_error, os_words, text_file},
 };
 use archive::{Limits, Meta};
+use platform::fs::Existing;
 use serde::Serialize;
 use std::{
     collections::BTreeMap,
@@ -72,13 +73,12 @@ fn open(path: &Path) -> Result<(Meta, File), Failure> {
 
 /// A file in the directory of temporary files that goes when it is closed.
 fn scratch(beside: &Path) -> io::Result<File> {
-    use std::os::unix::fs::OpenOptionsExt;
     let name = format!("praetor-{}-{:016x}.state", std::process::id(), rand::random::<u64>());
     let dirs = [std::env::temp_dir(), beside.parent().map(Path::to_owned).unwrap_or_default()];
     let mut last = None;
     for dir in dirs {
         let path = dir.join(&name);
-        match File::options().create_new(true).read(true).write(true).mode(0o600).open(&path) {
+        match platform::fs::create(&path, Existing::Refuse, 0o600) {
             Ok(file) => {
                 std::fs::remove_file(&path)?;
                 return Ok(file);

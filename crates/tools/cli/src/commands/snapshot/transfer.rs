@@ -8,11 +8,11 @@ use crate::{
 use api_client::blocking::Params;
 use archive::{Limits, Meta};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use platform::fs::Existing;
 use serde::Deserialize;
 use std::{
     fs::File,
     io::{self, BufReader, Write},
-    os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
 };
 
@@ -116,8 +116,7 @@ fn save(session: &mut Context<'_, '_>) -> Outcome {
         file = named(&file, &wanted, &agent).map_err(Failure::new)?;
     }
     let unverified = PathBuf::from(format!("{}.unverified", file.display()));
-    let open =
-        File::options().create(true).truncate(true).write(true).read(true).mode(0o600).open(&unverified);
+    let open = platform::fs::create(&unverified, Existing::Truncate, 0o600);
     let mut out = open.map_err(|e| {
         Failure::new(format!(
             "Error creating snapshot file: {}",
@@ -143,7 +142,7 @@ fn save(session: &mut Context<'_, '_>) -> Outcome {
         out.sync_all().map_err(broken)?;
         let meta =
             verify(&unverified).map_err(|e| Failure::new(format!("Error verifying snapshot file: {e}")))?;
-        std::fs::rename(&unverified, &file).map_err(|e| {
+        platform::fs::rename(&unverified, &file).map_err(|e| {
             Failure::new(format!("Error renaming {}: {}", unverified.display(), os_words(&e)))
         })?;
         Ok(meta)

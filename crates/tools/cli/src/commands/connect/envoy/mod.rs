@@ -14,10 +14,7 @@ use mesh::bootstrap::{Bootstrap, Prometheus, XdsAddress, tag_version};
 use serde::Deserialize;
 use serde_json::{Map, Value as Json};
 use service_config::settings::{Settings, overlay};
-use std::{
-    net::{SocketAddr, ToSocketAddrs as _},
-    os::unix::process::CommandExt as _,
-};
+use std::net::{SocketAddr, ToSocketAddrs as _};
 use types::record::AccessLogs;
 
 const KINDS: [(&str, &str); 4] = [
@@ -458,7 +455,7 @@ pub(super) fn document(
             own => own,
         },
         admin,
-        admin_log: if old_log.is_empty() { "/dev/null" } else { &old_log },
+        admin_log: if old_log.is_empty() { platform::fs::NULL_DEVICE } else { &old_log },
         logs: logs.into_record(),
         ca_pem,
         xds,
@@ -603,6 +600,7 @@ fn has_envoy(session: &Context<'_, '_>) -> bool {
 
 /// Puts Envoy in the place of this process.
 fn become_envoy(session: &Context<'_, '_>, document: &str) -> Outcome {
+    platform::Feature::Envoy.require().map_err(|e| Failure::new(e.to_string()))?;
     let binary = binary(session);
     if !has_envoy(session) {
         return Err(Failure::new(format!(
@@ -625,6 +623,6 @@ fn become_envoy(session: &Context<'_, '_>, document: &str) -> Outcome {
             command.args([option, default]);
         }
     }
-    let error = command.args(given).exec();
+    let error = platform::process::exec(command.args(given));
     Err(Failure::new(format!("Failed to exec envoy {binary:?}: {error}")))
 }

@@ -22,8 +22,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 pub(super) fn offer(document: &str) -> io::Result<PathBuf> {
     let name = format!("envoy-{:016x}-bootstrap.json", rand::random::<u64>());
     let path = std::env::temp_dir().join(name);
-    let mode = rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR;
-    rustix::fs::mknodat(rustix::fs::CWD, &path, rustix::fs::FileType::Fifo, mode, 0)?;
+    platform::fs::create_fifo(&path)?;
     let started = start(&path, "begin", document.as_bytes()).and_then(|mut child| child.wait());
     match started {
         Ok(status) if status.success() => Ok(path),

@@ -1,26 +1,20 @@
 //! Many datagrams per system call (`recvmmsg`, `sendmmsg`), which neither tokio nor our socket crates offer.
 //!
-//! The only module of this crate with `unsafe`. The argument for it: every pointer handed to the kernel is taken from a
+//! The argument for `unsafe`: every pointer handed to the kernel is taken from a
 //! slice that lives until the call returns, with that slice's own length; the structures are plain data for which all
 //! zeroes is a valid value; and the lengths that come back are clamped to the buffers before anything is read.
 #![expect(unsafe_code, reason = "recvmmsg, sendmmsg and one setsockopt, argued for above")]
 
-use std::{
-    io, mem,
-    os::fd::{AsRawFd, BorrowedFd},
-    ptr,
-};
+use super::{BATCH, PACKET_BYTES_MAX};
+use std::{io, mem, os::fd::AsRawFd, ptr};
+use tokio::{io::Interest, net::UdpSocket};
 
-/// Datagrams per call.
-pub(crate) const BATCH: usize = 32;
-/// Largest question that is read; longer ones are damaged anyway.
-const PACKET_BYTES_MAX: usize = 4096;
 /// Room for one packet-info control message; words, for its alignment.
 const CONTROL_WORDS: usize = 8;
 
 /// Where a datagram came from, and at which of our addresses it arrived.
 #[derive(Clone, Copy)]
-pub(crate) struct Peer {
+pub struct Peer {
     addr: libc::sockaddr_storage,
     addr_len: libc::socklen_t,
     control: [u64; CONTROL_WORDS],
@@ -61,31 +55,39 @@ impl Peer {
 }
 
 /// Buffers for one call.
-pub(crate) struct Batch {
+pub struct Batch {
     packets: Box<[[u8; PACKET_BYTES_MAX]]>,
     lens: [usize; BATCH],
     peers: Box<[Peer]>,
 }
 
-impl Batch {
-    pub fn new() -> Self {
+impl Default for Batch {
+    fn default() -> Self {
         Self {
             packets: vec![[0; PACKET_BYTES_MAX]; BATCH].into_boxed_slice(),
             lens: [0; BATCH],
             peers: vec![Peer::empty(); BATCH].into_boxed_slice(),
         }
     }
+}
 
+impl Batch {
+    /// The bytes of a datagram.
     pub fn packet(&self, i: usize) -> &[u8] {
         &self.packets[i][..self.lens[i]]
     }
 
+    /// The sender of a datagram.
     pub fn peer(&self, i: usize) -> Peer {
         self.peers[i]
     }
 
     /// Receives what is there, without waiting. Answers the number of datagrams.
-    pub fn receive(&mut self, socket: BorrowedFd<'_>) -> io::Result<usize> {
+    pub fn receive(&mut self, socket: &UdpSocket) -> io::Result<usize> {
+        socket.try_io(Interest::READABLE, || self.receive_now(socket))
+    }
+
+    fn receive_now(&mut self, socket: &UdpSocket) -> io::Result<usize> {
         // SAFETY: iovec and mmsghdr are plain data, all zeroes is a valid value.
         let (mut iovs, mut headers): ([libc::iovec; BATCH], [libc::mmsghdr; BATCH]) =
             unsafe { (mem::zeroed(), mem::zeroed()) };
@@ -139,8 +141,12 @@ impl Batch {
     }
 }
 
-/// Sends as many as the socket takes without waiting, in order. Answers their number; an error means none.
-pub(crate) fn send(socket: BorrowedFd<'_>, answers: &[(Peer, &[u8])]) -> io::Result<usize> {
+/// Sends as many as the socket takes, in order. Answers their number; an error means none.
+pub async fn send(socket: &UdpSocket, answers: &[(Peer, &[u8])]) -> io::Result<usize> {
+    socket.async_io(Interest::WRITABLE, || send_now(socket, answers)).await
+}
+
+fn send_now(socket: &UdpSocket, answers: &[(Peer, &[u8])]) -> io::Result<usize> {
     let n = answers.len().min(BATCH);
     // SAFETY: iovec and mmsghdr are plain data, all zeroes is a valid value.
     let (mut iovs, mut headers): ([libc::iovec; BATCH], [libc::mmsghdr; BATCH]) =
@@ -191,7 +197,7 @@ fn is_refused(error: &io::Error) -> bool {
 }
 
 /// Asks the kernel to tell at which local address each datagram arrived.
-pub(crate) fn want_packet_info(socket: BorrowedFd<'_>, v6: bool) -> io::Result<()> {
+pub fn want_packet_info(socket: &std::net::UdpSocket, v6: bool) -> io::Result<()> {
     let (level, name) =
         if v6 { (libc::IPPROTO_IPV6, libc::IPV6_RECVPKTINFO) } else { (libc::IPPROTO_IP, libc::IP_PKTINFO) };
     let on: libc::c_int = 1;

@@ -1,52 +1,10 @@
-//! Addresses of this host, and which interface leads outside.
+//! The routing tables of Linux.
 
-use crate::sockaddr::IfAddr;
-use nix::{net::if_::InterfaceFlags, sys::socket::SockaddrStorage};
-use std::{fs, net::IpAddr};
+use std::fs;
 
-/// Addresses of this host; none if they cannot be read.
-pub fn interfaces() -> Vec<IfAddr> {
-    let default_route = default_route_interface();
-    let Ok(list) = nix::ifaddrs::getifaddrs() else { return Vec::new() };
-    list.filter_map(|i| {
-        let ip = ip_of(i.address.as_ref()?)?;
-        let ones = match i.netmask.as_ref().and_then(ip_of) {
-            Some(IpAddr::V4(m)) => u32::from(m).count_ones(),
-            Some(IpAddr::V6(m)) => u128::from(m).count_ones(),
-            None => {
-                if ip.is_ipv4() {
-                    32
-                } else {
-                    128
-                }
-            }
-        };
-        Some(IfAddr {
-            ip,
-            bits: u8::try_from(ones).unwrap_or(128),
-            up: i.flags.contains(InterfaceFlags::IFF_UP),
-            broadcast: i.flags.contains(InterfaceFlags::IFF_BROADCAST),
-            loopback: i.flags.contains(InterfaceFlags::IFF_LOOPBACK),
-            point_to_point: i.flags.contains(InterfaceFlags::IFF_POINTOPOINT),
-            multicast: i.flags.contains(InterfaceFlags::IFF_MULTICAST),
-            default_route: default_route.as_ref() == Some(&i.interface_name),
-            name: i.interface_name,
-        })
-    })
-    .collect()
-}
-
-fn ip_of(a: &SockaddrStorage) -> Option<IpAddr> {
-    match (a.as_sockaddr_in(), a.as_sockaddr_in6()) {
-        (Some(v4), _) => Some(v4.ip().into()),
-        (_, Some(v6)) => Some(v6.ip().into()),
-        _ => None,
-    }
-}
-
-/// The interface that packets for the outside leave by (Linux). Where several have a default route, that is the one with the
+/// The interface that packets for the outside leave by. Where several have a default route, that is the one with the
 /// lowest metric; IPv6 counts where IPv4 has none.
-fn default_route_interface() -> Option<String> {
+pub(super) fn default_route_interface() -> Option<String> {
     let read = |path| fs::read_to_string(path).unwrap_or_default();
     v4_default(&read("/proc/net/route")).or_else(|| v6_default(&read("/proc/net/ipv6_route")))
 }

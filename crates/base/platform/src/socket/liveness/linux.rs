@@ -1,4 +1,4 @@
-//! Ends the TCP connections of peers that have vanished.
+//! Finds vanished peers by the kernel's counters.
 //!
 //! Keepalive covers only an idle connection: with unacknowledged data, the kernel retransmits for 15 minutes. `TCP_USER_TIMEOUT` would
 //! shorten that, but it also ends the connection of a live peer that has paused reading. So [`Liveness::run`] reads the kernel's
@@ -6,13 +6,13 @@
 #![expect(unsafe_code, reason = "our socket crates offer neither TCP_INFO nor SIOCOUTQ")]
 
 use parking_lot::Mutex;
-use socket2::{SockRef, TcpKeepalive};
+use socket2::SockRef;
 use std::{
     collections::BTreeSet,
     io,
     net::SocketAddr,
     ops::{Deref, RangeBounds},
-    os::fd::{AsFd, AsRawFd as _, BorrowedFd, RawFd},
+    os::fd::{AsRawFd as _, BorrowedFd, RawFd},
     sync::Arc,
     time::Duration,
 };
@@ -21,11 +21,6 @@ use tokio::net::{
     tcp::{ReadHalf, WriteHalf},
 };
 
-/// Gives up after 50 s of silence, and survives an outage of less than 30 s.
-const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
-    .with_time(Duration::from_secs(15))
-    .with_interval(Duration::from_secs(5))
-    .with_retries(7);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3);
 /// Unanswered probes of a closed window that count as silence. A live peer is probed only every two minutes.
 const WINDOW_PROBES: u8 = 3;
@@ -35,14 +30,6 @@ const OVERDUE_RETRANSMISSIONS: u8 = 2;
 const ANSWER_MS: u32 = 2000;
 /// `tcpi_state` after a reset or a complete close.
 const CLOSED: u8 = 7;
-
-/// Sets the default keepalive of proxied connections. Those that a listener accepts inherit it.
-///
-/// # Errors
-/// The system refuses it.
-pub fn enable_keepalive(socket: &impl AsFd) -> io::Result<()> {
-    SockRef::from(socket).set_tcp_keepalive(&KEEPALIVE)
-}
 
 /// The descriptors of all [`MonitoredStream`]s.
 #[derive(Default, Debug)]
@@ -148,8 +135,8 @@ impl MonitoredStream {
     }
 
     /// A handle that can be used while the stream is borrowed. It is meaningless once the stream is dropped.
-    pub fn send_queue(&self) -> SendQueue {
-        SendQueue { descriptor: self.as_raw_fd(), liveness: self.liveness.clone() }
+    pub fn send_queue(&self) -> Option<SendQueue> {
+        Some(SendQueue { descriptor: self.as_raw_fd(), liveness: self.liveness.clone() })
     }
 }
 

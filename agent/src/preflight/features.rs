@@ -1,0 +1,101 @@
+//! Settings that an operating system lacks.
+
+use super::{refused, sockets};
+use crate::error::StartError;
+use config::{
+    RuntimeConfig,
+    merge::{Settings, Value},
+    origin::located,
+    settings::ListenAddr,
+};
+use platform::{Feature, Os};
+
+pub(super) fn check(config: &RuntimeConfig, os: Os) -> Result<(), StartError> {
+    let require = |key: &str, feature: Feature| {
+        feature.require_on(os).map_err(|e| refused(config, key, format!("{key}: {e}")))
+    };
+    if config.log.syslog {
+        require("enable_syslog", Feature::Syslog)?;
+    }
+    if config.telemetry.dogstatsd_addr.starts_with("unix://") {
+        require("telemetry.dogstatsd_addr", Feature::UnixSockets)?;
+    }
+    for (key, address) in sockets::all(&config.net, config.server) {
+        if let ListenAddr::Unix(_) = address {
+            require(&format!("addresses.{key}"), Feature::UnixSockets)?;
+        }
+    }
+    definitions(&config.written, os)
+}
+
+/// Checks a block, and the services and upstreams in it. The registry refuses `os_service`.
+fn definitions(block: &Settings, os: Os) -> Result<(), StartError> {
+    for (key, only, feature) in [
+        ("proxy.mode", Some("transparent"), Feature::TransparentProxy),
+        ("proxy.local_service_socket_path", None, Feature::UnixSockets),
+        ("local_bind_socket_path", None, Feature::UnixSockets),
+    ] {
+        if matches!(block.get(key), Some(Value::Text(text)) if only.map_or(!text.is_empty(), |only| text == only))
+        {
+            feature
+                .require_on(os)
+                .map_err(|e| StartError::Setting(located(format!("{key}: {e}"), block.origin(key))))?;
+        }
+    }
+    let inner = ["services", "connect.sidecar_service", "proxy.upstreams"];
+    inner.iter().flat_map(|path| block.blocks(path)).try_for_each(|block| definitions(block, os))
+}
+
+/// For a server that stores data on a system where that is untested.
+pub(crate) fn warning(config: &RuntimeConfig, os: Os) -> Option<String> {
+    (config.server && !config.dev_mode && os != Os::Linux).then(|| {
+        format!("servers on {os} are not for production, because their durability is untested; run servers on Linux")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use Os::{Linux, MacOs, Windows};
+    use config::{Sources, resolve::SourceText, text::Format};
+
+    fn build(line: &str) -> RuntimeConfig {
+        let text =
+            format!("data_dir = 'd' bind_addr = '127.0.0.1' node_name = 'n'\n{line}").replace('\'', "\"");
+        let files = vec![SourceText { name: "a.hcl".into(), text, format: Format::Hcl }];
+        config::build(&Sources { files, ..Sources::default() }, &config::load::env(None)).unwrap().config
+    }
+
+    #[test]
+    fn a_setting_is_refused_with_its_line_where_it_cannot_work() {
+        let proxy = |text: &str| {
+            format!("service {{ name = 'a' connect {{ sidecar_service {{ proxy {{ {text} }} }} }} }}")
+        };
+        for (line, lacking) in [
+            ("enable_syslog = true", &[Windows][..]),
+            ("addresses { http = 'unix://a' }", &[Windows]),
+            ("telemetry { dogstatsd_addr = 'unix://a' }", &[Windows]),
+            (&proxy("mode = 'direct'"), &[]),
+            (&proxy("mode = 'transparent'"), &[MacOs, Windows]),
+            (&proxy("local_service_socket_path = 'a'"), &[Windows]),
+            (&proxy("upstreams { destination_name = 'b' local_bind_socket_path = 'a' }"), &[Windows]),
+        ] {
+            for os in [Linux, MacOs, Windows] {
+                let error = check(&build(line), os).err().map(|e| e.to_string());
+                assert_eq!(error.is_some(), lacking.contains(&os), "{line} on {os}");
+                assert!(
+                    error
+                        .is_none_or(|text| text.contains(&format!("on {os}; ")) && text.ends_with("line 2)")),
+                    "{line}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn only_a_server_outside_linux_gets_a_warning() {
+        let [server, client] = ["server = true", ""].map(build);
+        assert!(warning(&server, MacOs).is_some());
+        assert_eq!(warning(&server, Linux).or(warning(&client, Windows)), None);
+    }
+}

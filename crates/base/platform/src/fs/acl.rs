@@ -1,0 +1,212 @@
+//! The Windows ACL of private files. It is set at creation, because a handle that another user opened earlier would keep its access.
+#![expect(unsafe_code, reason = "the standard library takes no security descriptor")]
+
+use std::{
+    ffi::c_void,
+    fs::File,
+    io,
+    os::windows::io::{AsRawHandle as _, FromRawHandle as _, OwnedHandle},
+    path::Path,
+    ptr::{null, null_mut},
+};
+use widestring::{U16CStr, U16CString};
+use windows_sys::Win32::{
+    Foundation::{GENERIC_READ, GENERIC_WRITE, INVALID_HANDLE_VALUE, LocalFree},
+    Security::{
+        Authorization::{
+            ConvertSidToStringSidW, ConvertStringSecurityDescriptorToSecurityDescriptorW,
+            GetNamedSecurityInfoW, SDDL_REVISION_1, SE_FILE_OBJECT, SetNamedSecurityInfoW,
+        },
+        DACL_SECURITY_INFORMATION, GetSecurityDescriptorControl, GetSecurityDescriptorDacl,
+        GetTokenInformation, PROTECTED_DACL_SECURITY_INFORMATION, SE_DACL_PROTECTED, SECURITY_ATTRIBUTES,
+        TOKEN_QUERY, TOKEN_USER, TokenUser,
+    },
+    Storage::FileSystem::{
+        CREATE_NEW, CreateDirectoryW, CreateFileW, FILE_FLAG_OPEN_REPARSE_POINT, FILE_SHARE_DELETE,
+        FILE_SHARE_READ, FILE_SHARE_WRITE,
+    },
+    System::Threading::{GetCurrentProcess, OpenProcessToken},
+};
+
+pub(super) const SHARE_ALL: u32 = FILE_SHARE_READ | FILE_SHARE_WRITE | FILE_SHARE_DELETE;
+/// A longer path needs the prefix `\\?\`.
+const SHORT_PATH_MAX: usize = 247;
+
+pub(super) fn check(succeeded: i32) -> io::Result<()> {
+    if succeeded == 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+}
+
+fn check_code(code: u32) -> io::Result<()> {
+    if code == 0 { Ok(()) } else { Err(io::Error::from_raw_os_error(code.cast_signed())) }
+}
+
+pub(super) fn wide(path: &Path) -> io::Result<U16CString> {
+    let mut path = std::path::absolute(path)?;
+    if path.as_os_str().len() > SHORT_PATH_MAX
+        && let Some(text) = path.to_str().filter(|text| !text.starts_with(r"\\?\"))
+    {
+        path = text
+            .strip_prefix(r"\\")
+            .map_or_else(|| format!(r"\\?\{text}"), |share| format!(r"\\?\UNC\{share}"))
+            .into();
+    }
+    U16CString::from_os_str(path).map_err(io::Error::other)
+}
+
+/// Memory that Windows has allocated for a result.
+struct Allocated(*mut c_void);
+
+impl Drop for Allocated {
+    fn drop(&mut self) {
+        // SAFETY: it is null or from `LocalAlloc`, and has no other owner.
+        unsafe { LocalFree(self.0) };
+    }
+}
+
+/// The security identifier of this process's user, as text.
+fn own_user() -> io::Result<String> {
+    let mut token = null_mut();
+    // SAFETY: on success, the call writes a handle that nothing else owns.
+    let token = unsafe {
+        check(OpenProcessToken(GetCurrentProcess(), TOKEN_QUERY, &raw mut token))?;
+        OwnedHandle::from_raw_handle(token)
+    };
+    // The identifier, of at most 68 bytes, follows the first element.
+    let mut user = [TOKEN_USER::default(); 8];
+    let mut size = size_of_val(&user) as u32;
+    let mut text = Allocated(null_mut());
+    // SAFETY: the buffer has that size, and outlives the use of the identifier in it. The text ends with a zero.
+    unsafe {
+        check(GetTokenInformation(
+            token.as_raw_handle(),
+            TokenUser,
+            user.as_mut_ptr().cast(),
+            size,
+            &raw mut size,
+        ))?;
+        check(ConvertSidToStringSidW(user[0].User.Sid, (&raw mut text.0).cast()))?;
+        Ok(U16CStr::from_ptr_str(text.0.cast()).to_string_lossy())
+    }
+}
+
+/// A security descriptor that inherits nothing, and gives full control to this user, the system and the administrators.
+fn private() -> io::Result<Allocated> {
+    let sddl = U16CString::from_str_truncate(format!(
+        "D:P(A;OICI;FA;;;SY)(A;OICI;FA;;;BA)(A;OICI;FA;;;{})",
+        own_user()?
+    ));
+    let mut descriptor = Allocated(null_mut());
+    // SAFETY: the text ends with a zero, and the size is optional.
+    check(unsafe {
+        ConvertStringSecurityDescriptorToSecurityDescriptorW(
+            sddl.as_ptr(),
+            SDDL_REVISION_1,
+            &raw mut descriptor.0,
+            null_mut(),
+        )
+    })?;
+    Ok(descriptor)
+}
+
+fn attributes(descriptor: &Allocated) -> SECURITY_ATTRIBUTES {
+    SECURITY_ATTRIBUTES {
+        nLength: size_of::<SECURITY_ATTRIBUTES>() as u32,
+        lpSecurityDescriptor: descriptor.0,
+        bInheritHandle: 0,
+    }
+}
+
+/// Creates a new private file, without following a link.
+pub(super) fn create_file(path: &Path) -> io::Result<File> {
+    let (path, descriptor) = (wide(path)?, private()?);
+    let access = GENERIC_READ | GENERIC_WRITE;
+    // SAFETY: the path and the descriptor outlive the call, and nothing else owns the handle.
+    unsafe {
+        let handle = CreateFileW(
+            path.as_ptr(),
+            access,
+            SHARE_ALL,
+            &attributes(&descriptor),
+            CREATE_NEW,
+            FILE_FLAG_OPEN_REPARSE_POINT,
+            null_mut(),
+        );
+        check((handle != INVALID_HANDLE_VALUE).into())?;
+        Ok(File::from_raw_handle(handle))
+    }
+}
+
+pub(super) fn create_dir(path: &Path) -> io::Result<()> {
+    let (path, descriptor) = (wide(path)?, private()?);
+    // SAFETY: both outlive the call.
+    check(unsafe { CreateDirectoryW(path.as_ptr(), &attributes(&descriptor)) })
+}
+
+/// The security descriptor of a file, with its ACL.
+fn descriptor_of(path: &U16CStr) -> io::Result<Allocated> {
+    let mut found = Allocated(null_mut());
+    // SAFETY: the path ends with a zero, and the pointers to the parts of the descriptor are optional.
+    check_code(unsafe {
+        GetNamedSecurityInfoW(
+            path.as_ptr(),
+            SE_FILE_OBJECT,
+            DACL_SECURITY_INFORMATION,
+            null_mut(),
+            null_mut(),
+            null_mut(),
+            null_mut(),
+            &raw mut found.0,
+        )
+    })?;
+    Ok(found)
+}
+
+/// Makes a file or directory private. One that inherits nothing stays as it is, because somebody has chosen its ACL.
+pub(super) fn protect(path: &Path) -> io::Result<()> {
+    let path = wide(path)?;
+    let (old, new) = (descriptor_of(&path)?, private()?);
+    let mut control = 0;
+    // SAFETY: the descriptor is valid.
+    check(unsafe { GetSecurityDescriptorControl(old.0, &raw mut control, &mut 0) })?;
+    if control & SE_DACL_PROTECTED != 0 {
+        return Ok(());
+    }
+    let parts = DACL_SECURITY_INFORMATION | PROTECTED_DACL_SECURITY_INFORMATION;
+    let mut acl = null_mut();
+    // SAFETY: the ACL points into `new`, which outlives both calls.
+    unsafe {
+        check(GetSecurityDescriptorDacl(new.0, &mut 0, &raw mut acl, &mut 0))?;
+        check_code(SetNamedSecurityInfoW(
+            path.as_ptr(),
+            SE_FILE_OBJECT,
+            parts,
+            null_mut(),
+            null_mut(),
+            acl,
+            null(),
+        ))
+    }
+}
+
+/// Whether the ACL names nobody but this user, the system and the administrators.
+#[cfg(test)]
+pub(super) fn is_private(path: &Path) -> bool {
+    use windows_sys::Win32::Security::Authorization::ConvertSecurityDescriptorToStringSecurityDescriptorW as to_text;
+    let descriptor = descriptor_of(&wide(path).unwrap()).unwrap();
+    let mut text = Allocated(null_mut());
+    // SAFETY: the descriptor is valid, and the text ends with a zero.
+    let sddl = unsafe {
+        check(to_text(
+            descriptor.0,
+            SDDL_REVISION_1,
+            DACL_SECURITY_INFORMATION,
+            (&raw mut text.0).cast(),
+            null_mut(),
+        ))
+        .unwrap();
+        U16CStr::from_ptr_str(text.0.cast()).to_string_lossy()
+    };
+    println!("{}: {sddl}", path.display());
+    let mut accounts = sddl.split_terminator(')').filter_map(|entry| entry.rsplit(';').next());
+    accounts.all(|account| ["SY", "BA", "LA", &own_user().unwrap()].contains(&account))
+}

@@ -1,0 +1,199 @@
+//! Files on Windows.
+
+use super::{Existing, Space, acl};
+use std::{
+    fs::{self, File, Metadata},
+    io::{self, ErrorKind},
+    os::windows::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _},
+    os::windows::io::{AsRawHandle as _, HandleOrInvalid, OwnedHandle},
+    path::Path,
+    time::Duration,
+};
+use windows_sys::Win32::{
+    Foundation::{
+        ERROR_ACCESS_DENIED, ERROR_INVALID_FUNCTION, ERROR_INVALID_PARAMETER, ERROR_NOT_SUPPORTED,
+        ERROR_SHARING_VIOLATION, GENERIC_WRITE,
+    },
+    Storage::FileSystem::{FILE_FLAG_BACKUP_SEMANTICS, GetDiskFreeSpaceExW, ReOpenFile},
+};
+
+fn is_private(mode: u32) -> bool {
+    mode & 0o077 == 0
+}
+
+fn is_one_of(error: &io::Error, codes: &[u32]) -> bool {
+    error.raw_os_error().is_some_and(|code| codes.contains(&code.cast_unsigned()))
+}
+
+/// Opens a file, which has `mode` from the start if it is new.
+pub fn create(path: impl AsRef<Path>, existing: Existing, mode: u32) -> io::Result<File> {
+    let path = path.as_ref();
+    if path.file_name().is_some_and(|name| name.as_encoded_bytes().contains(&b':')) {
+        // It would name a hidden stream of another file.
+        return Err(io::Error::new(ErrorKind::InvalidFilename, "a file name cannot have a colon on Windows"));
+    }
+    if !is_private(mode) {
+        return existing.options().create(true).create_new(existing == Existing::Refuse).open(path);
+    }
+    match acl::create_file(path) {
+        Err(error) if error.kind() == ErrorKind::AlreadyExists && existing != Existing::Refuse => {
+            existing.options().open(path)
+        }
+        Ok(_) if existing == Existing::Append => existing.options().open(path),
+        created => created,
+    }
+}
+
+/// Shortens a file, even one that is open for appending, whose handle lacks that right.
+#[expect(unsafe_code, reason = "one call of the Windows API")]
+pub fn truncate(file: &File, len: u64) -> io::Result<()> {
+    // SAFETY: the old handle is open, and nothing else owns the new one.
+    let writable = unsafe {
+        HandleOrInvalid::from_raw_handle(ReOpenFile(file.as_raw_handle(), GENERIC_WRITE, acl::SHARE_ALL, 0))
+    };
+    File::from(OwnedHandle::try_from(writable).map_err(|_invalid| io::Error::last_os_error())?).set_len(len)
+}
+
+/// Creates the missing directories of a path. Only the last one gets the mode.
+pub fn create_dirs(path: &Path, mode: u32) -> io::Result<()> {
+    if !is_private(mode) || path.as_os_str().is_empty() {
+        return fs::create_dir_all(path);
+    }
+    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    acl::create_dir(path).or_else(|error| if path.is_dir() { Ok(()) } else { Err(error) })
+}
+
+/// Creates a private directory, or protects an existing one: by default, every user can add files below `C:\` and `ProgramData`.
+pub fn create_data_dir(path: &Path) -> io::Result<()> {
+    if !path.is_dir() {
+        return create_dirs(path, 0o700);
+    }
+    acl::protect(path).map_err(|error| {
+        let remedy = "give the agent's account full control, or disable inheritance on the directory";
+        io::Error::new(error.kind(), format!("cannot restrict access: {error}; {remedy}"))
+    })
+}
+
+/// Restricts access if the mode is private, and the file does not have an ACL of its own yet.
+pub fn set_mode(path: impl AsRef<Path>, mode: u32) -> io::Result<()> {
+    if is_private(mode) { acl::protect(path.as_ref()) } else { Ok(()) }
+}
+
+/// Does nothing, because Windows has no umask.
+pub fn override_umask(_file: &File, _mode: u32) -> io::Result<()> {
+    Ok(())
+}
+
+/// Fails, because Windows has no numeric owners.
+pub fn chown(_path: &Path, _user: Option<u32>, _group: Option<u32>) -> io::Result<()> {
+    Err(ErrorKind::Unsupported.into())
+}
+
+/// Fails, because Windows has no pipes in directories.
+pub fn create_fifo(_path: &Path) -> io::Result<()> {
+    Err(ErrorKind::Unsupported.into())
+}
+
+/// Replaces `to`. It tries for a second, because virus scanners keep new files open for a moment.
+pub fn rename(from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<()> {
+    for attempt in 0..10 {
+        match fs::rename(&from, &to) {
+            Err(error) if is_one_of(&error, &[ERROR_ACCESS_DENIED, ERROR_SHARING_VIOLATION]) => {
+                std::thread::sleep(Duration::from_millis(1 << attempt));
+            }
+            renamed => return renamed,
+        }
+    }
+    fs::rename(from, to)
+}
+
+fn open_file_or_dir(path: &Path) -> io::Result<File> {
+    File::options().write(true).custom_flags(FILE_FLAG_BACKUP_SEMANTICS).open(path)
+}
+
+/// Fails unless the file or directory exists and this user may write to it.
+pub fn check_writable(path: &Path) -> io::Result<()> {
+    open_file_or_dir(path).map(drop)
+}
+
+/// Makes the names in a directory durable, if the file system and the directory's ACL allow that.
+pub fn sync_dir(dir: &Path) -> io::Result<()> {
+    match open_file_or_dir(dir).and_then(|opened| opened.sync_all()) {
+        Err(error)
+            if is_one_of(
+                &error,
+                &[ERROR_ACCESS_DENIED, ERROR_INVALID_FUNCTION, ERROR_INVALID_PARAMETER, ERROR_NOT_SUPPORTED],
+            ) =>
+        {
+            Ok(())
+        }
+        synced => synced,
+    }
+}
+
+/// Whether it may be a program.
+pub fn is_executable(file: &Metadata) -> bool {
+    file.is_file()
+}
+
+/// Whether it is a Unix socket that this program could use.
+pub fn is_socket(_file: &Metadata) -> bool {
+    false
+}
+
+/// Numbers that change when a file is written or replaced.
+pub fn version(file: &Metadata) -> [u64; 4] {
+    [file.last_write_time(), file.creation_time(), file.file_size(), file.file_attributes().into()]
+}
+
+/// The size of the file system that holds the directory `path`.
+#[expect(unsafe_code, reason = "one call of the Windows API")]
+pub fn space(path: &Path) -> io::Result<Space> {
+    let path = acl::wide(path)?;
+    let (mut available, mut total, mut free) = (0, 0, 0);
+    // SAFETY: the path ends with a zero, and each other pointer is to a `u64`.
+    acl::check(unsafe {
+        GetDiskFreeSpaceExW(path.as_ptr(), &raw mut available, &raw mut total, &raw mut free)
+    })?;
+    Ok(Space { total, used: total.saturating_sub(free), available, inodes: None })
+}
+
+/// Reads and writes at an offset. Unlike on Unix, that moves the file's cursor.
+pub trait FileExt {
+    /// Reads once.
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
+    /// Fills the buffer.
+    fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
+    /// Writes all bytes.
+    fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
+}
+
+impl FileExt for File {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.seek_read(buffer, offset)
+    }
+
+    fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        repeat(buffer.len(), ErrorKind::UnexpectedEof, |done| {
+            self.seek_read(&mut buffer[done..], offset + done as u64)
+        })
+    }
+
+    fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        repeat(bytes.len(), ErrorKind::WriteZero, |done| {
+            self.seek_write(&bytes[done..], offset + done as u64)
+        })
+    }
+}
+
+fn repeat(
+    len: usize,
+    if_stuck: ErrorKind,
+    mut step: impl FnMut(usize) -> io::Result<usize>,
+) -> io::Result<()> {
+    let mut done = 0;
+    while done < len {
+        done += Some(step(done)?).filter(|bytes| *bytes > 0).ok_or(if_stuck)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,186 @@
+//! Process groups and resource limits.
+
+pub use tokio::net::unix::pipe::Receiver as Output;
+
+use super::Options;
+use crate::{Os, signal::Signal};
+use rustix::process::{self as sys, Pid, Resource, Rlimit, WaitOptions};
+use std::{
+    ffi::OsStr,
+    io,
+    os::unix::process::{CommandExt as _, ExitStatusExt as _},
+    process::{ExitStatus, Stdio},
+    time::Duration,
+};
+use tokio::process::{Child, ChildStdin, Command};
+
+/// The ending that the name of a script needs.
+pub const SCRIPT_SUFFIX: &str = "";
+
+pub(super) const OUT_OF_DESCRIPTORS: [i32; 2] = [libc::EMFILE, libc::ENFILE];
+
+/// Interval at which a terminated process group is checked for remaining members.
+const GROUP_POLL: Duration = Duration::from_millis(20);
+
+/// Runs a line with `shell`, or else with `/bin/sh`.
+pub fn in_shell(shell: Option<&OsStr>, line: &OsStr) -> Command {
+    let mut command = Command::new(shell.unwrap_or("/bin/sh".as_ref()));
+    command.arg("-c").arg(line);
+    command
+}
+
+/// Replaces this process with a program. Returns only if that fails.
+pub fn exec(command: &mut std::process::Command) -> io::Error {
+    command.exec()
+}
+
+/// The number of the signal that has ended a program.
+pub fn fatal_signal(status: ExitStatus) -> Option<i32> {
+    status.signal()
+}
+
+/// The soft limit on open files, if there is one.
+pub fn open_files_limit() -> Option<u64> {
+    sys::getrlimit(Resource::Nofile).current
+}
+
+/// Raises that limit towards `wanted`, and returns the result.
+pub fn raise_open_files(wanted: u64) -> Option<u64> {
+    /// `OPEN_MAX`. macOS may refuse more, although it reports no hard limit.
+    const MACOS_FALLBACK: u64 = 10_240;
+    let limit = sys::getrlimit(Resource::Nofile);
+    let raise = |to: u64| {
+        let current = limit.current.map(|soft| soft.max(to.min(limit.maximum.unwrap_or(to))));
+        sys::setrlimit(Resource::Nofile, Rlimit { current, ..limit })
+    };
+    if raise(wanted).is_err() && Os::CURRENT == Os::MacOs {
+        let _unchanged = raise(MACOS_FALLBACK);
+    }
+    open_files_limit()
+}
+
+pub(super) async fn pipe() -> io::Result<(Output, io::PipeWriter)> {
+    let (reader, writer) = io::pipe()?;
+    Ok((Output::from_owned_fd(reader.into())?, writer))
+}
+
+/// A program and what it starts. If this is dropped before the program has exited, all are killed.
+#[derive(Debug)]
+pub struct Group {
+    child: Child,
+    /// `None` if the program is in our process group.
+    group: Option<Pid>,
+    _watchdog: Option<Watchdog>,
+}
+
+fn pid_of(child: &Child) -> Option<Pid> {
+    Pid::from_raw(child.id()?.cast_signed())
+}
+
+impl Group {
+    /// Starts the program.
+    pub fn spawn(mut command: Command, options: Options) -> io::Result<Self> {
+        let has_own_group = !options.reads_terminal || std::fs::File::open("/dev/tty").is_err();
+        if has_own_group {
+            command.process_group(0);
+        }
+        let child = command.kill_on_drop(true).spawn()?;
+        let pid = pid_of(&child);
+        let watchdog = pid.filter(|_| options.is_guarded).and_then(|pid| Watchdog::start(pid, has_own_group));
+        Ok(Self { child, group: pid.filter(|_| has_own_group), _watchdog: watchdog })
+    }
+
+    /// The program's process ID, until it has been waited for.
+    pub fn id(&self) -> Option<u32> {
+        self.child.id()
+    }
+
+    /// Takes the program's stdin, if that is a pipe.
+    pub fn stdin(&mut self) -> Option<ChildStdin> {
+        self.child.stdin.take()
+    }
+
+    /// Waits for the program, but not for what it has started. Cancel safe.
+    pub async fn wait(&mut self) -> io::Result<ExitStatus> {
+        self.child.wait().await
+    }
+
+    /// The program's status, if it has exited.
+    pub fn try_wait(&mut self) -> io::Result<Option<ExitStatus>> {
+        self.child.try_wait()
+    }
+
+    /// Asks the group to exit.
+    pub fn stop(&mut self, signal: Signal) {
+        self.send(signal.raw());
+    }
+
+    /// Kills the group, unless the program has been waited for.
+    pub fn kill(&mut self) {
+        self.send(sys::Signal::KILL);
+    }
+
+    fn send(&self, signal: sys::Signal) {
+        // After a wait, the number may belong to another process.
+        let Some(pid) = pid_of(&self.child) else { return };
+        let _exited = if self.group.is_some() {
+            sys::kill_process_group(pid, signal)
+        } else {
+            sys::kill_process(pid, signal)
+        };
+    }
+
+    /// Sends SIGTERM, and SIGKILL after `grace`. It waits for the whole group, because a shell exits before the programs that it started.
+    pub async fn terminate(&mut self, grace: Duration) {
+        // Adopts orphans, whose zombies would otherwise stay in the group. If that fails, the wait is merely longer.
+        #[cfg(target_os = "linux")]
+        let _ = sys::set_child_subreaper(Some(sys::getpid()));
+        self.stop(Signal::Terminate);
+        if tokio::time::timeout(grace, self.wait_for_all()).await.is_err() {
+            self.kill();
+            if let Some(group) = self.group {
+                let _exited = sys::kill_process_group(group, sys::Signal::KILL);
+            }
+        }
+    }
+
+    async fn wait_for_all(&mut self) {
+        // The exit status stays available.
+        let _ = self.wait().await;
+        let Some(group) = self.group else { return };
+        while sys::test_kill_process_group(group).is_ok() {
+            if !matches!(sys::waitpgid(group, WaitOptions::NOHANG), Ok(Some(_))) {
+                tokio::time::sleep(GROUP_POLL).await;
+            }
+        }
+    }
+}
+
+/// Kills a program if this process dies without a chance to do so, as on SIGKILL. It waits for the end of a pipe from this process;
+/// unlike a parent-death signal, that reaches the whole process group.
+#[derive(Debug)]
+struct Watchdog(std::process::Child);
+
+impl Watchdog {
+    /// `None` on a system without a shell.
+    fn start(pid: Pid, is_group: bool) -> Option<Self> {
+        let target = if is_group { -pid.as_raw_nonzero() } else { pid.as_raw_nonzero() };
+        let mut command =
+            in_shell(None, format!("read -r line; kill -s KILL -- {target}").as_ref()).into_std();
+        command
+            .process_group(0)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .ok()
+            .map(Self)
+    }
+}
+
+impl Drop for Watchdog {
+    /// Stops it before its pipe closes.
+    fn drop(&mut self) {
+        let _stopped = self.0.kill().and_then(|()| self.0.wait());
+    }
+}

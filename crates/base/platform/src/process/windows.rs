@@ -1,0 +1,123 @@
+//! Job objects and `cmd.exe`.
+
+pub use tokio::net::windows::named_pipe::NamedPipeServer as Output;
+
+use super::Options;
+use crate::signal::Signal;
+use process_wrap::tokio::{ChildWrapper, CommandWrap, CreationFlags, JobObject, KillOnDrop};
+use std::{ffi::OsStr, fs::File, io, path::Path, process::ExitStatus, time::Duration};
+use tokio::{
+    net::windows::named_pipe::ServerOptions,
+    process::{ChildStdin, Command},
+};
+use windows_sys::Win32::{
+    Foundation::ERROR_TOO_MANY_OPEN_FILES, Networking::WinSock::WSAEMFILE,
+    System::Threading::CREATE_NEW_PROCESS_GROUP,
+};
+
+/// The ending that the name of a script needs.
+pub const SCRIPT_SUFFIX: &str = ".cmd";
+
+pub(super) const OUT_OF_DESCRIPTORS: [i32; 2] = [WSAEMFILE, ERROR_TOO_MANY_OPEN_FILES.cast_signed()];
+
+/// Runs a line with `shell`, or else with `cmd`.
+pub fn in_shell(shell: Option<&OsStr>, line: &OsStr) -> Command {
+    let shell = shell.unwrap_or("cmd".as_ref());
+    let mut command = Command::new(shell);
+    if Path::new(shell).file_stem().is_some_and(|name| name.eq_ignore_ascii_case("cmd")) {
+        // It removes the outer quotes, and does not understand the escapes of other programs. `/D` skips AutoRun commands.
+        command.args(["/D", "/C"]).raw_arg(["\"".as_ref(), line, "\"".as_ref()].join(OsStr::new("")));
+    } else {
+        // PowerShell and Bash.
+        command.arg("-c").arg(line);
+    }
+    command
+}
+
+/// Fails, because a process cannot be replaced.
+pub fn exec(_command: &mut std::process::Command) -> io::Error {
+    io::ErrorKind::Unsupported.into()
+}
+
+/// Programs do not end by signals.
+pub fn fatal_signal(_status: ExitStatus) -> Option<i32> {
+    None
+}
+
+/// There is no such limit.
+pub fn open_files_limit() -> Option<u64> {
+    None
+}
+
+/// There is no limit to raise.
+pub fn raise_open_files(_wanted: u64) -> Option<u64> {
+    None
+}
+
+/// An anonymous pipe would occupy a thread for as long as any process keeps it open.
+pub(super) async fn pipe() -> io::Result<(Output, File)> {
+    let name = format!(r"\\.\pipe\praetor-{:032x}", rand::random::<u128>());
+    let reader = ServerOptions::new()
+        .first_pipe_instance(true)
+        .max_instances(1)
+        .access_outbound(false)
+        .create(&name)?;
+    let writer = File::options().write(true).open(name)?;
+    reader.connect().await?;
+    Ok((reader, writer))
+}
+
+/// A program and what it starts. If this is dropped before the program has exited, all are killed.
+#[derive(Debug)]
+pub struct Group(Box<dyn ChildWrapper>);
+
+impl Group {
+    /// Starts the program. It does not get our console's Ctrl+C.
+    pub fn spawn(command: Command, options: Options) -> io::Result<Self> {
+        let mut command = CommandWrap::from(command);
+        if options.is_guarded {
+            // Windows then ends the job when its handle closes.
+            command.wrap(KillOnDrop);
+        }
+        command.wrap(CreationFlags(CREATE_NEW_PROCESS_GROUP)).wrap(JobObject).spawn().map(Self)
+    }
+
+    /// The program's process ID, until it has been waited for.
+    pub fn id(&self) -> Option<u32> {
+        self.0.id()
+    }
+
+    /// Takes the program's stdin, if that is a pipe.
+    pub fn stdin(&mut self) -> Option<ChildStdin> {
+        self.0.stdin().take()
+    }
+
+    /// Waits for the program, but not for what it has started. Cancel safe.
+    pub async fn wait(&mut self) -> io::Result<ExitStatus> {
+        self.0.inner_mut().wait().await
+    }
+
+    /// The program's status, if it has exited.
+    pub fn try_wait(&mut self) -> io::Result<Option<ExitStatus>> {
+        self.0.inner_mut().try_wait()
+    }
+
+    /// Kills the group, because Windows has no general request to exit.
+    pub fn stop(&mut self, _signal: Signal) {
+        self.kill();
+    }
+
+    /// Kills the group, unless the program has been waited for.
+    pub fn kill(&mut self) {
+        if self.id().is_some() {
+            let _exited = self.0.start_kill();
+        }
+    }
+
+    /// Kills the group at once, and waits for up to `grace` until it is empty.
+    pub async fn terminate(&mut self, grace: Duration) {
+        self.kill();
+        // The exit status stays available.
+        let _ = tokio::time::timeout(grace, self.0.wait()).await;
+    }
+}

@@ -1,0 +1,102 @@
+//! Socket options and calls that not every system has.
+
+pub mod batch;
+pub mod liveness;
+pub mod splice;
+pub mod unix;
+#[cfg(windows)]
+mod winsock;
+
+pub use socket2::{SockAddr, Socket};
+#[cfg(unix)]
+pub use std::os::fd::AsFd as AsSocket;
+#[cfg(windows)]
+pub use std::os::windows::io::AsSocket;
+
+use std::{io, net::SocketAddr, time::Duration};
+use tokio::io::{AsyncRead, AsyncWrite};
+
+/// Whether the system spreads datagrams over the sockets that share a port.
+pub const BALANCES_UDP: bool = cfg!(target_os = "linux");
+
+/// Before a TCP socket is bound: closed connections do not block the port, and no other program can take it while this one listens.
+pub fn prepare_listener(socket: &Socket) -> io::Result<()> {
+    cfg_select! {
+        unix => { socket.set_reuse_address(true) }
+        windows => { winsock::set_exclusive(socket) }
+    }
+}
+
+/// Before a UDP socket is bound. Other sockets may have its port if they are `shared` too, and the system [balances](BALANCES_UDP) them.
+pub fn prepare_datagram(socket: &Socket, shared: bool) -> io::Result<()> {
+    if shared && BALANCES_UDP {
+        #[cfg(unix)]
+        socket.set_reuse_port(true)?;
+    }
+    #[cfg(windows)]
+    winsock::set_exclusive(socket).and_then(|()| winsock::ignore_unreachable(socket))?;
+    Ok(())
+}
+
+/// Whether a receive failed because the datagram is larger than the buffer. Only Windows reports that; Unix truncates.
+pub fn is_truncated(error: &io::Error) -> bool {
+    cfg!(windows) && error.raw_os_error() == Some(rustix::io::Errno::MSGSIZE.raw_os_error())
+}
+
+/// Reads once into the spare capacity of a buffer.
+pub fn read_spare(socket: &impl AsSocket, buffer: &mut Vec<u8>) -> io::Result<usize> {
+    Ok(rustix::io::read(socket, rustix::buffer::spare_capacity(buffer))?)
+}
+
+/// Limits how long sent data may stay unacknowledged. Linux would wait for 15 minutes; the others keep their defaults.
+pub fn limit_retransmission(socket: &Socket, limit: Duration) -> io::Result<()> {
+    cfg_select! {
+        target_os = "linux" => { socket.set_tcp_user_timeout(Some(limit)) }
+        _ => {
+            let _ = (socket, limit);
+            Ok(())
+        }
+    }
+}
+
+/// Limits the unsent bytes that the kernel holds, where it can. Without that, a slow reader only costs more memory.
+pub fn limit_unsent(socket: &Socket, bytes: u32) {
+    let _ = cfg_select! {
+        target_os = "linux" => { socket.set_tcp_notsent_lowat(bytes) }
+        _ => { (socket, bytes) }
+    };
+}
+
+/// The address that a client dialed before the firewall redirected it.
+pub fn original_destination(socket: &Socket, is_ipv4: bool) -> Option<SocketAddr> {
+    cfg_select! {
+        target_os = "linux" => {
+            let found = if is_ipv4 { socket.original_dst_v4() } else { socket.original_dst_v6() };
+            found.ok()?.as_socket()
+        }
+        _ => {
+            let _ = (socket, is_ipv4);
+            None
+        }
+    }
+}
+
+/// Connects to a named pipe of Windows. It waits for as long as the pipe is busy.
+pub async fn connect_named_pipe(name: &str) -> io::Result<impl AsyncRead + AsyncWrite + Send + use<>> {
+    cfg_select! {
+        unix => {
+            let _ = name;
+            Err::<unix::UnixStream, _>(crate::Feature::NamedPipes.missing())
+        }
+        windows => {
+            use windows_sys::Win32::Foundation::ERROR_PIPE_BUSY;
+            loop {
+                match tokio::net::windows::named_pipe::ClientOptions::new().open(name.replace('/', "\\")) {
+                    Err(error) if error.raw_os_error() == Some(ERROR_PIPE_BUSY.cast_signed()) => {}
+                    opened => return opened,
+                }
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        }
+    }
+}

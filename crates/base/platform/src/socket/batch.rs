@@ -1,0 +1,16 @@
+//! Receives and answers many datagrams at a time.
+
+#[cfg(target_os = "linux")]
+mod linux;
+#[cfg(any(test, not(target_os = "linux")))]
+mod portable;
+
+#[cfg(target_os = "linux")]
+pub use linux::*;
+#[cfg(not(target_os = "linux"))]
+pub use portable::*;
+
+/// Datagrams per call.
+pub const BATCH: usize = 32;
+/// A longer datagram is truncated, or dropped on Windows.
+const PACKET_BYTES_MAX: usize = 4096;

@@ -1,0 +1,99 @@
+//! One system call for each datagram.
+
+use super::{BATCH, PACKET_BYTES_MAX};
+use crate::socket::is_truncated;
+use std::{
+    io,
+    net::{IpAddr, SocketAddr},
+};
+use tokio::net::UdpSocket;
+
+/// The sender of a datagram.
+#[derive(Clone, Copy)]
+pub struct Peer(SocketAddr);
+
+impl Peer {
+    /// Its address.
+    pub fn ip(&self) -> IpAddr {
+        self.0.ip()
+    }
+}
+
+/// The datagrams of one call.
+#[derive(Default)]
+pub struct Batch(Vec<(Peer, Vec<u8>)>);
+
+impl Batch {
+    /// The bytes of a datagram.
+    pub fn packet(&self, i: usize) -> &[u8] {
+        &self.0[i].1
+    }
+
+    /// The sender of a datagram.
+    pub fn peer(&self, i: usize) -> Peer {
+        self.0[i].0
+    }
+
+    /// Receives what has arrived, without waiting. Returns the number of datagrams.
+    pub fn receive(&mut self, socket: &UdpSocket) -> io::Result<usize> {
+        self.0.clear();
+        let mut buffer = [0; PACKET_BYTES_MAX];
+        for _ in 0..BATCH {
+            match socket.try_recv_from(&mut buffer) {
+                Ok((len, from)) => self.0.push((Peer(from), buffer[..len].to_vec())),
+                Err(error) if is_truncated(&error) => {}
+                Err(error) if self.0.is_empty() => return Err(error),
+                Err(_) => break,
+            }
+        }
+        Ok(self.0.len())
+    }
+}
+
+/// Sends the first answer. Returns how many were sent.
+pub async fn send(socket: &UdpSocket, answers: &[(Peer, &[u8])]) -> io::Result<usize> {
+    let Some((peer, bytes)) = answers.first() else { return Ok(0) };
+    socket.send_to(bytes, peer.0).await.map(|_| 1)
+}
+
+/// Fails: the routing table chooses the address of an answer.
+pub fn want_packet_info(_socket: &std::net::UdpSocket, _v6: bool) -> io::Result<()> {
+    Err(io::Error::new(
+        io::ErrorKind::Unsupported,
+        "on this platform, list each address instead of a wildcard",
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_oversized_datagram_does_not_cost_the_others_their_answers() {
+        let server = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let client = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        assert!(want_packet_info(&client, false).is_err());
+        client.connect(server.local_addr().unwrap()).unwrap();
+        client.send(&[0; PACKET_BYTES_MAX + 1]).unwrap();
+        let sent = Vec::from_iter(0..BATCH as u8 + 3);
+        for number in &sent {
+            client.send(&[*number]).unwrap();
+        }
+        let (mut batch, mut echoed) = (Batch::default(), Vec::new());
+        while echoed.len() < sent.len() {
+            server.readable().await.unwrap();
+            let count = batch
+                .receive(&server)
+                .inspect_err(|error| assert_eq!(error.kind(), io::ErrorKind::WouldBlock))
+                .unwrap_or(0);
+            for i in (0..count).filter(|i| batch.packet(*i).len() == 1) {
+                assert!(batch.peer(i).ip().is_loopback());
+                send(&server, &[(batch.peer(i), batch.packet(i))]).await.unwrap();
+                let mut answer = [0];
+                client.recv(&mut answer).unwrap();
+                echoed.extend(answer);
+            }
+        }
+        assert_eq!(echoed, sent);
+    }
+}

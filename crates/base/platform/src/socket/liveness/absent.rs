@@ -1,0 +1,56 @@
+//! Without Linux's counters, keepalive and the system's limit on retransmissions end the connections of vanished peers.
+
+use std::{collections::BTreeSet, net::SocketAddr, ops::Deref, sync::Arc};
+use tokio::net::{
+    TcpStream,
+    tcp::{ReadHalf, WriteHalf},
+};
+
+/// Has no state.
+#[derive(Default, Debug)]
+pub struct Liveness(());
+
+impl Liveness {
+    /// Wraps a connection.
+    pub fn monitor(self: &Arc<Self>, stream: TcpStream) -> MonitoredStream {
+        MonitoredStream(stream)
+    }
+
+    /// Never returns, and reports no peer.
+    pub async fn run(self: Arc<Self>, _overdue: impl Fn(&BTreeSet<SocketAddr>)) {
+        std::future::pending::<()>().await;
+    }
+}
+
+/// A connection.
+pub struct MonitoredStream(TcpStream);
+
+impl MonitoredStream {
+    /// For reading and writing.
+    pub fn split(&mut self) -> (ReadHalf<'_>, WriteHalf<'_>) {
+        self.0.split()
+    }
+
+    /// The queue cannot be read.
+    pub fn send_queue(&self) -> Option<SendQueue> {
+        None
+    }
+}
+
+impl Deref for MonitoredStream {
+    type Target = TcpStream;
+
+    fn deref(&self) -> &TcpStream {
+        &self.0
+    }
+}
+
+/// No value exists.
+pub struct SendQueue(std::convert::Infallible);
+
+impl SendQueue {
+    /// The bytes that a reset would discard.
+    pub fn bytes(&self) -> u64 {
+        match self.0 {}
+    }
+}

@@ -1,0 +1,51 @@
+//! Moves bytes between sockets without copying them. Only Linux can.
+
+use super::AsSocket;
+use std::io::{self, PipeReader, PipeWriter};
+
+/// Holds the bytes between two sockets. No call blocks.
+#[derive(Debug)]
+pub struct Pipe {
+    reader: PipeReader,
+    writer: PipeWriter,
+}
+
+impl Pipe {
+    /// A pipe for up to `bytes`.
+    pub fn new(bytes: usize) -> io::Result<Self> {
+        cfg_select! {
+            target_os = "linux" => {
+                use rustix::pipe::{PipeFlags, fcntl_setpipe_size, pipe_with};
+                let (reader, writer) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK)?;
+                // The kernel may allow this user no more than the default, which is only slower.
+                let _ = fcntl_setpipe_size(&writer, bytes);
+                Ok(Self { reader: reader.into(), writer: writer.into() })
+            }
+            _ => {
+                let _ = bytes;
+                Err(io::ErrorKind::Unsupported.into())
+            }
+        }
+    }
+
+    /// Moves up to `bytes` into the pipe. Returns 0 at the end of the stream.
+    pub fn fill(&self, from: impl AsSocket, bytes: usize) -> io::Result<usize> {
+        splice(from, &self.writer, bytes)
+    }
+
+    /// Moves up to `bytes` out of the pipe.
+    pub fn drain(&self, to: impl AsSocket, bytes: usize) -> io::Result<usize> {
+        splice(&self.reader, to, bytes)
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn splice(from: impl AsSocket, to: impl AsSocket, bytes: usize) -> io::Result<usize> {
+    use rustix::pipe::SpliceFlags;
+    Ok(rustix::pipe::splice(from, None, to, None, bytes, SpliceFlags::MOVE | SpliceFlags::NONBLOCK)?)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn splice<A, B>(_from: A, _to: B, _bytes: usize) -> io::Result<usize> {
+    Err(io::ErrorKind::Unsupported.into())
+}

@@ -1,0 +1,70 @@
+//! Passes sockets to another process, for a hot restart.
+#![cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux has hot restarts"))]
+
+use super::UnixStream;
+use socket2::Socket;
+use std::io;
+#[cfg(target_os = "linux")]
+use {
+    rustix::net::{
+        RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
+        SendFlags, recvmsg, sendmsg,
+    },
+    std::{
+        io::{IoSlice, IoSliceMut},
+        mem::MaybeUninit,
+        os::fd::AsFd as _,
+    },
+    tokio::io::Interest,
+};
+
+/// Fails unless the peer runs as this user. A process with the listeners can read the application's traffic.
+pub fn require_same_user(stream: &UnixStream) -> io::Result<()> {
+    cfg_select! {
+        target_os = "linux" => {
+            match stream.peer_cred()?.uid() {
+                user if user == rustix::process::geteuid().as_raw() => Ok(()),
+                user => Err(io::Error::other(format!("the other process runs as another user, {user}"))),
+            }
+        }
+        _ => { Err(crate::Feature::HotRestart.missing()) }
+    }
+}
+
+/// Sends one byte with a socket.
+pub async fn send(stream: &UnixStream, byte: u8, socket: &Socket) -> io::Result<()> {
+    cfg_select! {
+        target_os = "linux" => {
+            let attempt = || {
+                let sockets = [socket.as_fd()];
+                let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+                let mut control = SendAncillaryBuffer::new(&mut space);
+                control.push(SendAncillaryMessage::ScmRights(&sockets));
+                Ok(sendmsg(stream, &[IoSlice::new(&[byte])], &mut control, SendFlags::NOSIGNAL)?)
+            };
+            stream.async_io(Interest::WRITABLE, attempt).await.map(drop)
+        }
+        _ => { Err(crate::Feature::HotRestart.missing()) }
+    }
+}
+
+/// Receives one byte, and its socket if it has one. At the end of the stream the byte is 0.
+pub async fn receive(stream: &UnixStream) -> io::Result<(u8, Option<Socket>)> {
+    cfg_select! {
+        target_os = "linux" => {
+            let attempt = || {
+                let mut byte = [0];
+                let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+                let mut control = RecvAncillaryBuffer::new(&mut space);
+                recvmsg(stream, &mut [IoSliceMut::new(&mut byte)], &mut control, RecvFlags::CMSG_CLOEXEC)?;
+                let socket = control.drain().find_map(|message| match message {
+                    RecvAncillaryMessage::ScmRights(mut sockets) => sockets.next(),
+                    _ => None,
+                });
+                Ok((byte[0], socket.map(Socket::from)))
+            };
+            stream.async_io(Interest::READABLE, attempt).await
+        }
+        _ => { Err(crate::Feature::HotRestart.missing()) }
+    }
+}
