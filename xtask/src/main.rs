@@ -1,10 +1,12 @@
 //! Repository chores: `cargo xtask check` verifies what the compiler cannot, `cargo xtask package` makes what users install,
-//! `cargo xtask image` builds the container image, `cargo xtask proto` regenerates the gRPC code.
+//! `cargo xtask image` builds the container image, `cargo xtask dist` makes a whole release,
+//! `cargo xtask proto` regenerates the gRPC code.
 #![allow(clippy::print_stdout, reason = "a command-line tool")]
 
 mod cycles;
 mod limits;
 mod package;
+mod portability;
 mod proto;
 mod release;
 mod rules;
@@ -26,11 +28,15 @@ fn main() -> Result<()> {
             cycles::enforce(&crates)?;
             string_errors::check(root, &crates)
         }
+        Some("build") => package::dist::build(root, &package::dist::Options::parse(args)?),
+        Some("dist") => package::dist::dist(root, &package::dist::Options::parse(args)?),
         Some("cycles") => cycles::list(root),
         Some("image") => package::image::image(root, package::image::Options::parse(args)?),
         Some("limits") => limits::update(root),
         Some("package") => package::package(root, package::Options::parse(args)?),
         Some("proto") => proto::update(root),
-        other => bail!("unknown task {other:?}; there are: check, cycles, image, limits, package, proto"),
+        other => bail!(
+            "unknown task {other:?}; there are: build, check, cycles, dist, image, limits, package, proto"
+        ),
     }
 }

@@ -3,28 +3,35 @@
 //! Needs GNU tar, gzip, readelf (binutils) and dpkg-deb (dpkg) besides what the program itself needs. The same program and the same
 //! commit give the same bytes: owners are root, names are sorted, and times are those of the commit (or `SOURCE_DATE_EPOCH`).
 
+mod archive;
 mod build;
 mod debian;
+pub(crate) mod dist;
 pub(crate) mod image;
 mod notices;
 mod program;
+mod rpm;
+mod sbom;
 mod share;
-mod tarball;
+mod target;
 
 use anyhow::{Context, Result, bail, ensure};
-use program::{Glibc, Program};
+use program::Program;
 use std::{
     fs,
     os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
     process::Command,
 };
+use target::Target;
 
 const HELP: &str = "usage: cargo xtask package [--profile NAME] [--program FILE] [--out DIR]
   --profile  how the programs are built; release (the default) takes many minutes
   --program  a prebuilt praetor; praetor-k8s is taken from the same directory
   --out      where the packages go; target/package by default
 DEBFULLNAME and DEBEMAIL name the maintainer of the Debian package; the default is the author of the commit.";
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The binaries of the packages and of the image.
 const BINARIES: [&str; 2] = ["praetor", K8S];
@@ -60,19 +67,17 @@ impl Options {
     }
 }
 
-/// What both packages are made of.
+/// What the packages of one target are made of.
 struct Parts<'a> {
     /// Workspace.
     root: &'a Path,
-    /// Of the packages.
-    version: String,
-    /// Name and address for the Debian package.
-    maintainer: String,
-    program: Program,
-    /// `praetor-k8s`, unless a prebuilt `praetor` came without it.
-    k8s: Option<Program>,
+    target: Target,
+    /// Name and address.
+    maintainer: &'a str,
+    /// The binaries by their installed names. The first is `praetor`.
+    programs: Vec<(&'static str, PathBuf)>,
     /// A build that runs on this host, to generate man pages and completion scripts.
-    generator: PathBuf,
+    generator: &'a Path,
     /// Licences of the libraries within.
     notices: String,
     /// Seconds since 1970 that every file carries.
@@ -80,63 +85,53 @@ struct Parts<'a> {
 }
 
 impl Parts<'_> {
-    /// The binaries by their installed names.
-    fn programs(&self) -> impl Iterator<Item = (&'static str, &Program)> {
-        BINARIES.into_iter().zip(std::iter::once(&self.program).chain(&self.k8s))
+    /// What the binaries of a Linux target need together.
+    fn needs(&self) -> Result<Program> {
+        let mut all = Program { target: self.target, glibc: None, libgcc: false };
+        for (_, path) in &self.programs {
+            let one = Program::read(path)?;
+            ensure!(one.target == self.target, "{} is not for {}", path.display(), self.target.triple());
+            all.glibc = all.glibc.max(one.glibc);
+            all.libgcc |= one.libgcc;
+        }
+        Ok(all)
     }
-
-    /// The oldest glibc that runs all of them.
-    fn glibc(&self) -> Glibc {
-        self.programs().map(|(_, program)| program.glibc).fold(self.program.glibc, Ord::max)
-    }
-}
-
-/// The `praetor-k8s` in the directory of `praetor`.
-#[expect(clippy::print_stderr, reason = "standard output lists the packages")]
-fn k8s_beside(praetor: &Program) -> Result<Option<Program>> {
-    let path = praetor.path.with_file_name(K8S);
-    if !path.exists() {
-        eprintln!(
-            "warning: there is no {}, so `praetor k8s` will not work from these packages",
-            path.display()
-        );
-        return Ok(None);
-    }
-    let k8s = Program::read(&path)?;
-    ensure!(k8s.machine == praetor.machine, "{} is for another architecture than praetor", path.display());
-    Ok(Some(k8s))
 }
 
 /// Makes both packages.
 ///
 /// # Errors
 /// A tool is missing or fails, or the program is none that can be packaged.
+#[expect(clippy::print_stderr, reason = "standard output lists the packages")]
 pub(crate) fn package(root: &Path, options: Options) -> Result<()> {
-    let maintainer = debian::maintainer(root)?;
+    let maintainer = &debian::maintainer(root)?;
     let program = match options.program {
         Some(path) => path,
         None => build::binaries(root, &options.profile, &BINARIES)?.join("praetor"),
     };
-    let program = Program::read(&program)?;
-    let k8s = k8s_beside(&program)?;
-    let included = if k8s.is_some() { &BINARIES[..] } else { &BINARIES[..1] };
-    let native = program.machine.name() == std::env::consts::ARCH;
-    let generator = if native { std::path::absolute(&program.path)? } else { build::build(root, "dev")? };
-    let parts = Parts {
-        root,
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        maintainer,
-        program,
-        k8s,
-        generator,
-        notices: notices::collect(root, included)?,
-        time: commit_time(root)?,
-    };
+    let target = Program::read(&program)?.target;
+    let generator =
+        &if target.runs_here() { std::path::absolute(&program)? } else { build::build(root, "dev")? };
+    let k8s = program.with_file_name(K8S);
+    let mut programs = vec![("praetor", program)];
+    if k8s.exists() {
+        programs.push((K8S, k8s));
+    } else {
+        eprintln!(
+            "warning: there is no {}, so `praetor k8s` will not work from these packages",
+            k8s.display()
+        );
+    }
+    let notices = notices::collect(root, target, &BINARIES[..programs.len()])?;
+    let parts = Parts { root, target, maintainer, programs, generator, notices, time: commit_time(root)? };
+    let needs = parts.needs()?;
     let out = options.out.unwrap_or_else(|| root.join("target/package"));
     fs::create_dir_all(&out)?;
-    println!("{}", tarball::make(&parts, &out)?.display());
+    println!("{}", archive::make(&parts, &out)?.display());
     println!("{}", debian::make(&parts, &out)?.display());
-    println!("They need glibc {} or newer.", parts.glibc());
+    if let Some(glibc) = needs.glibc {
+        println!("They need glibc {glibc} or newer.");
+    }
     Ok(())
 }
 
@@ -156,6 +151,16 @@ fn output(command: &mut Command) -> Result<String> {
     let out = command.output().with_context(|| format!("{name} cannot be run; is it installed?"))?;
     ensure!(out.status.success(), "{name}: {}", String::from_utf8_lossy(&out.stderr).trim());
     Ok(String::from_utf8(out.stdout)?)
+}
+
+/// The sorted names in a directory.
+fn entries(directory: &Path) -> Result<Vec<String>> {
+    let mut names = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        names.push(entry?.file_name().to_string_lossy().into_owned());
+    }
+    names.sort();
+    Ok(names)
 }
 
 /// A directory that becomes a package: an empty one, whatever was there.

@@ -28,7 +28,7 @@ const PURE: &[(&str, &[&str])] = &[
     ("local", &["types", "api", "filter"]),
     ("entries", &["service-config", "envoy", "pattern", "types", "api", "filter", "syntax"]),
     ("config-plan", &["types", "api", "catalog", "entries", "filter", "mesh", "service-config"]),
-    ("config", &["pattern", "types", "api", "entries", "syntax"]),
+    ("config", &["pattern", "types", "api", "entries", "syntax", "platform"]),
     ("syntax", &[]),
     ("acl", &["types", "api", "syntax", "catalog"]),
     ("archive", &[]),
@@ -41,8 +41,9 @@ const PURE: &[(&str, &[&str])] = &[
     ("consul-snapshot", &["types", "acl", "api", "catalog", "connect-ca", "entries"]),
 ];
 
-/// Shells, and what of ours each may name.
+/// Shells, and what of ours each may name besides `platform`.
 const SHELLS: &[(&str, &[&str])] = &[
+    ("platform", &[]),
     ("runtime", &[]),
     ("disk", &["runtime"]),
     ("http-heads", &[]),
@@ -287,7 +288,7 @@ fn direction(deps: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
                 continue;
             };
             for d in has {
-                if deps.contains_key(d) && !allowed.contains(&d.as_str()) {
+                if deps.contains_key(d) && !allowed.contains(&d.as_str()) && (pure || d != "platform") {
                     problems.push(format!("{name} must not depend on {d}"));
                 }
                 if pure && ["tokio", "hyper", "socket2", "runtime", "telemetry"].contains(&d.as_str()) {
@@ -338,6 +339,7 @@ fn tidy(root: &Path) -> Result<Vec<String>> {
             if file.starts_with("catalog/src/store") && names_the_store(&text) {
                 problems.push(format!("{shown}: a table knows neither the store nor other tables"));
             }
+            problems.extend(crate::portability::problems(&file, &text));
             if text.lines().count() > 1000 {
                 problems.push(format!("{shown}: more than 1000 lines"));
             }

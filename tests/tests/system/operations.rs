@@ -270,6 +270,7 @@ fn validate_fails_for_what_stops_the_agent_at_startup() -> Result<()> {
     for (text, cause) in [
         (r#"acl { default_policy = "block" }"#, "default ACL policy"),
         (r#"service { name = "a\nb" }"#, "Failed to register service"),
+        (r#"check { name = "c" os_service = "a" interval = "1s" }"#, "not supported on Linux"),
         (&sidecar(21000), "21000"),
     ] {
         let (is_valid, output) = validate(text)?;

@@ -1,5 +1,9 @@
 //! The program, built so that nothing in it tells where.
 
+use super::{
+    output,
+    target::{GLIBC, System, Target},
+};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use std::{
@@ -19,15 +23,35 @@ pub(super) fn build(root: &Path, profile: &str) -> Result<PathBuf> {
 
 /// Builds the binaries of the packages with these names and returns their directory.
 pub(super) fn binaries(root: &Path, profile: &str, names: &[&str]) -> Result<PathBuf> {
-    build_with(Command::new(cargo()), root, profile, names)
+    build_with(Command::new(cargo()), root, profile, names, None)
 }
 
-fn build_with(mut cargo: Command, root: &Path, profile: &str, names: &[&str]) -> Result<PathBuf> {
+/// The same for all binaries of a target. Zig provides the C libraries of Linux, and MinGW those of Windows.
+pub(super) fn for_target(root: &Path, profile: &str, target: Target) -> Result<PathBuf> {
+    build_with(Command::new(cargo()), root, profile, target.binaries(), Some(target))
+        .with_context(|| format!("{}; docs/how-to/install.md lists the tools", target.triple()))
+}
+
+fn build_with(
+    mut cargo: Command,
+    root: &Path,
+    profile: &str,
+    names: &[&str],
+    target: Option<Target>,
+) -> Result<PathBuf> {
     // The variable overrides every other source of flags, so the user's settings do not change the package.
     let mut flags = TESTED_FLAGS.map(str::to_owned).to_vec();
     flags.extend(prefixes(root)?.iter().map(|p| format!("--remap-path-prefix={p}=")));
+    cargo.arg(if target.is_some_and(Target::is_linux) { "zigbuild" } else { "build" });
+    if let Some(target) = target {
+        let suffix = if target.system == System::Glibc { format!(".{GLIBC}") } else { String::new() };
+        cargo.arg(format!("--target={}{suffix}", target.triple()));
+        flags.extend(
+            (target.system == System::Windows).then(|| "-Clink-arg=-Wl,--no-insert-timestamp".to_owned()),
+        );
+    }
     let out = cargo
-        .args(["build", "--locked", "--message-format=json-render-diagnostics", "--profile", profile])
+        .args(["--locked", "--message-format=json-render-diagnostics", "--profile", profile])
         .args(names.iter().flat_map(|name| ["--package", name, "--bin", name]))
         .env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"))
         .current_dir(root)
@@ -46,6 +70,8 @@ pub(super) fn cargo() -> OsString {
 
 /// What paths of source files begin with on this machine: panics name them.
 fn prefixes(root: &Path) -> Result<Vec<String>> {
+    // On a new machine, this creates the directories.
+    output(Command::new(cargo()).args(["fetch", "--locked"]).current_dir(root))?;
     let home = std::env::var_os("CARGO_HOME")
         .map(PathBuf::from)
         .or_else(|| Some(std::env::home_dir()?.join(".cargo")))
@@ -64,7 +90,6 @@ fn prefixes(root: &Path) -> Result<Vec<String>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::package::output;
 
     #[test]
     fn packages_are_built_with_the_tested_flags() {
@@ -96,7 +121,7 @@ mod tests {
         }
         let mut cargo = Command::new(cargo());
         cargo.env("CARGO_TARGET_DIR", root.join("out")).env("RUSTC_WORKSPACE_WRAPPER", "");
-        let built = build_with(cargo, &root, "release", &["one"])?;
+        let built = build_with(cargo, &root, "release", &["one"], None)?;
         assert_eq!(output(&mut Command::new(built.join("one")))?, "true false included.rs");
         Ok(())
     }

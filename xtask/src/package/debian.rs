@@ -1,6 +1,6 @@
 //! The Debian package.
 
-use super::{Parts, Tree, output, share};
+use super::{Parts, Tree, VERSION, output, share};
 use anyhow::{Context, Result, ensure};
 use std::{
     fs,
@@ -9,26 +9,12 @@ use std::{
 };
 
 pub(super) fn make(parts: &Parts<'_>, out: &Path) -> Result<PathBuf> {
-    let name = format!("praetor_{}_{}", parts.version, parts.program.machine.debian());
+    let name = format!("praetor_{VERSION}_{}", parts.target.debian_architecture());
     let tree = Tree::new(out.join(&name))?;
     let packaging = parts.root.join("packaging");
-    for (name, program) in parts.programs() {
-        tree.copy(&format!("usr/bin/{name}"), 0o755, &program.path)?;
-    }
-    for unit in ["praetor.service", "praetor-snapshot.service"] {
-        tree.copy(&format!("usr/lib/systemd/system/{unit}"), 0o644, &packaging.join(unit))?;
-    }
-    tree.copy("etc/praetor.d/praetor.hcl", 0o640, &packaging.join("praetor.hcl"))?;
-    // Configurations hold keys and tokens.
-    fs::set_permissions(tree.0.join("etc/praetor.d"), std::os::unix::fs::PermissionsExt::from_mode(0o750))?;
-    for file in ["README.md", "CHANGELOG.md"] {
-        tree.copy(&format!("usr/share/doc/praetor/{file}"), 0o644, &parts.root.join(file))?;
-    }
-    tree.write("usr/share/doc/praetor/copyright", 0o644, copyright(parts)?)?;
-    share::install(&parts.generator, &tree, "usr/share", "vendor-completions")?;
-    share::monitoring(parts.root, &tree, "usr/share")?;
+    install(parts, &tree, "vendor-completions")?;
     let size = du(&tree.0)?;
-    tree.write("DEBIAN/control", 0o644, control(parts, size))?;
+    tree.write("DEBIAN/control", 0o644, control(parts, size)?)?;
     tree.write("DEBIAN/conffiles", 0o644, "/etc/praetor.d/praetor.hcl\n")?;
     for script in ["postinst", "prerm", "postrm"] {
         tree.copy(&format!("DEBIAN/{script}"), 0o755, &packaging.join("debian").join(script))?;
@@ -45,6 +31,27 @@ pub(super) fn make(parts: &Parts<'_>, out: &Path) -> Result<PathBuf> {
     )?;
     fs::remove_dir_all(&tree.0)?;
     Ok(file)
+}
+
+/// The files of this package and of the RPM.
+pub(super) fn install(parts: &Parts<'_>, tree: &Tree, zsh_dir: &str) -> Result<()> {
+    let packaging = parts.root.join("packaging");
+    for (name, path) in &parts.programs {
+        tree.copy(&format!("usr/bin/{name}"), 0o755, path)?;
+    }
+    for unit in ["praetor.service", "praetor-snapshot.service"] {
+        tree.copy(&format!("usr/lib/systemd/system/{unit}"), 0o644, &packaging.join(unit))?;
+    }
+    tree.copy("etc/praetor.d/praetor.hcl", 0o640, &packaging.join("praetor.hcl"))?;
+    // Configurations hold keys and tokens.
+    fs::set_permissions(tree.0.join("etc/praetor.d"), std::os::unix::fs::PermissionsExt::from_mode(0o750))?;
+    for file in ["README.md", "CHANGELOG.md"] {
+        tree.copy(&format!("usr/share/doc/praetor/{file}"), 0o644, &parts.root.join(file))?;
+    }
+    tree.write("usr/share/doc/praetor/copyright", 0o644, copyright(parts)?)?;
+    share::install(parts.generator, tree, "usr/share", zsh_dir)?;
+    share::monitoring(parts.root, tree, "usr/share")?;
+    Ok(())
 }
 
 /// The `Maintainer` field: `DEBFULLNAME` and `DEBEMAIL`, by default the author of the commit.
@@ -76,17 +83,19 @@ fn mailbox(
     Ok(format!("{name} <{address}>"))
 }
 
-fn control(parts: &Parts<'_>, size_kib: u64) -> String {
-    let libgcc = if parts.programs().any(|(_, program)| program.libgcc) { ", libgcc-s1" } else { "" };
-    format!(
+fn control(parts: &Parts<'_>, size_kib: u64) -> Result<String> {
+    let needs = parts.needs()?;
+    let libc = needs.glibc.map(|version| format!("libc6 (>= {version}), ")).unwrap_or_default();
+    let libgcc = if needs.libgcc { "libgcc-s1, " } else { "" };
+    Ok(format!(
         "Package: praetor
-Version: {}
+Version: {VERSION}
 Architecture: {}
 Maintainer: {}
 Section: net
 Priority: optional
 Installed-Size: {size_kib}
-Depends: libc6 (>= {}){libgcc}, passwd
+Depends: {libc}{libgcc}passwd
 Description: service discovery and mesh agent that speaks Consul's interfaces
  One program for servers and clients of a datacenter: a catalog of services
  with health checks, a key-value store, DNS, and the certificates and gateways
@@ -95,11 +104,9 @@ Description: service discovery and mesh agent that speaks Consul's interfaces
  The agent is not started before it is configured, and can be installed beside
  Consul. Where Consul is not installed, the command consul is this program.
 ",
-        parts.version,
-        parts.program.machine.debian(),
+        parts.target.debian_architecture(),
         parts.maintainer,
-        parts.glibc(),
-    )
+    ))
 }
 
 fn copyright(parts: &Parts<'_>) -> Result<String> {

@@ -1,17 +1,18 @@
 //! `cargo xtask image`: a container image archive, built without Docker.
 //!
-//! The archive has the format of `docker save`. The system files, Envoy and each of our binaries are separate layers whose files
+//! The system files, Envoy and each of our binaries are separate layers whose files
 //! all have the same time, so a layer's digest changes only with its content and a runtime imports only what is new.
 
+mod archive;
+mod download;
 mod host;
 
-use super::{BINARIES, Tree, build, commit_time, notices, output, program::Program};
+use super::{BINARIES, Tree, VERSION, build, commit_time, notices, program::Program, target::Target};
 use anyhow::{Context, Result, bail, ensure};
-use serde_json::{Value, json};
+use archive::Archive;
 use std::{
     fs,
     path::{Path, PathBuf},
-    process::Command,
 };
 
 const HELP: &str = "usage: cargo xtask image [--envoy FILE] [--binaries DIR] [--tag NAME:TAG] [--out DIR]
@@ -83,7 +84,7 @@ fn is_reference(reference: &str) -> bool {
 /// A binary, or a tool that the image contains, is missing.
 pub(crate) fn image(root: &Path, options: Options) -> Result<()> {
     // These checks come first because the build takes many minutes.
-    let tools = host::Tools::find()?;
+    let tools = host::Tools::find("/".as_ref(), std::env::consts::ARCH)?;
     if let Some(envoy) = &options.envoy {
         check_envoy(envoy)?;
     }
@@ -92,24 +93,61 @@ pub(crate) fn image(root: &Path, options: Options) -> Result<()> {
         Some(dir) => dir,
         None => build::binaries(root, "release", &BINARIES)?,
     };
-    let mut programs = BINARIES.map(|name| dir.join(name)).to_vec();
-    let machine = Program::read(&programs[0])?.machine;
+    let target = Program::read(&dir.join(BINARIES[0]))?.target;
     ensure!(
-        machine.name() == std::env::consts::ARCH && Program::read(&programs[1])?.machine == machine,
+        target.runs_here() && Program::read(&dir.join(BINARIES[1]))?.target == target,
         "the image takes its libraries from this host, so the binaries must be built for {}",
         std::env::consts::ARCH
     );
-    programs.extend(options.envoy.clone());
 
     let out = options.out.unwrap_or_else(|| root.join("target/package"));
     fs::create_dir_all(&out)?;
     let scratch = tempfile::Builder::new().prefix(".image-").tempdir_in(&out)?;
     let mut archive = Archive::new(scratch.path())?;
+    add_layers(&mut archive, root, &tools, (target, &dir), options.envoy.as_deref())?;
+    archive.end_image(target.debian_architecture(), created)?;
+    let file = out.join("praetor-image.tar");
+    fs::rename(archive.finish(&options.tag)?, &file)?;
+    println!("{}", file.display());
+    Ok(())
+}
+
+/// Writes one image for several targets, each with the directory of its binaries. Their tools are downloaded from Debian.
+pub(super) fn for_targets(root: &Path, targets: &[(Target, PathBuf)], out: &Path) -> Result<()> {
+    let scratch = tempfile::tempdir_in(out)?;
+    let mut archive = Archive::new(scratch.path())?;
+    for (target, dir) in targets {
+        let downloads = tempfile::tempdir()?;
+        let system = download::unpack(downloads.path(), target.debian_architecture(), &host::packages())?;
+        add_layers(
+            &mut archive,
+            root,
+            &host::Tools::find(&system, target.architecture)?,
+            (*target, dir),
+            None,
+        )?;
+        archive.end_image(target.debian_architecture(), commit_time(root)?)?;
+    }
+    Ok(fs::rename(
+        archive.finish(&format!("praetor:{VERSION}"))?,
+        out.join(format!("praetor-{VERSION}-image.tar")),
+    )?)
+}
+
+fn add_layers(
+    archive: &mut Archive<'_>,
+    root: &Path,
+    tools: &host::Tools,
+    (target, dir): (Target, &Path),
+    envoy: Option<&Path>,
+) -> Result<()> {
+    let mut programs = BINARIES.map(|name| dir.join(name)).to_vec();
+    programs.extend(envoy.map(Path::to_owned));
     archive.layer("system files", |tree| {
         system_files(root, tree)?;
         tools.install(tree, &programs)
     })?;
-    if let Some(envoy) = &options.envoy {
+    if let Some(envoy) = envoy {
         archive.layer("envoy", |tree| {
             tree.copy("usr/share/doc/envoy/LICENSE", 0o644, &root.join("LICENSE-APACHE"))?;
             tree.copy("usr/bin/envoy", 0o755, envoy)
@@ -121,13 +159,14 @@ pub(crate) fn image(root: &Path, options: Options) -> Result<()> {
             for file in ["LICENSE-MIT", "LICENSE-APACHE"] {
                 tree.copy(&format!("{doc}/{file}"), 0o644, &root.join(file))?;
             }
-            tree.write(&format!("{doc}/THIRD-PARTY-LICENSES"), 0o644, notices::collect(root, &[name])?)?;
+            tree.write(
+                &format!("{doc}/THIRD-PARTY-LICENSES"),
+                0o644,
+                notices::collect(root, target, &[name])?,
+            )?;
             tree.copy(&format!("usr/bin/{name}"), 0o755, &dir.join(name))
         })?;
     }
-    let file = out.join("praetor-image.tar");
-    fs::rename(archive.finish(&options.tag, machine.debian(), created)?, &file)?;
-    println!("{}", file.display());
     Ok(())
 }
 
@@ -160,110 +199,6 @@ fn system_files(root: &Path, tree: &Tree) -> Result<()> {
     tree.copy("usr/local/bin/docker-entrypoint.sh", 0o755, &root.join("packaging/image/docker-entrypoint.sh"))
 }
 
-/// An image archive under construction.
-struct Archive<'a> {
-    scratch: &'a Path,
-    files: Tree,
-    /// The description and digest of each layer, lowest first.
-    layers: Vec<(&'static str, String)>,
-}
-
-impl<'a> Archive<'a> {
-    fn new(scratch: &'a Path) -> Result<Self> {
-        Ok(Self { scratch, files: Tree::new(scratch.join("archive"))?, layers: Vec::new() })
-    }
-
-    /// Adds a layer with the files that `fill` writes. `/consul` belongs to the image's user, everything else to root.
-    fn layer(&mut self, description: &'static str, fill: impl FnOnce(&Tree) -> Result<()>) -> Result<()> {
-        let tree = Tree::new(self.scratch.join("layer"))?;
-        fill(&tree)?;
-        let file = self.scratch.join("layer.tar");
-        let (owned, rest): (Vec<_>, Vec<_>) = entries(&tree)?.into_iter().partition(|name| name == "consul");
-        tar("--create", &file, &tree, &rest, (0, 0))?;
-        if !owned.is_empty() {
-            tar("--append", &file, &tree, &owned, USER)?;
-        }
-        let digest = self.store(&file, "tar")?;
-        self.layers.push((description, digest));
-        Ok(())
-    }
-
-    /// Moves a file into the archive under its SHA-256 digest, which it returns.
-    fn store(&self, file: &Path, extension: &str) -> Result<String> {
-        let sum = output(Command::new("sha256sum").stdin(fs::File::open(file)?))?;
-        let digest = sum.get(..64).context("sha256sum printed no digest")?;
-        fs::set_permissions(file, std::os::unix::fs::PermissionsExt::from_mode(0o644))?;
-        fs::rename(file, self.files.0.join(format!("{digest}.{extension}")))?;
-        Ok(digest.to_owned())
-    }
-
-    fn finish(self, tag: &str, architecture: &str, created: u64) -> Result<PathBuf> {
-        let created = output(Command::new("date").args(["-u", &format!("--date=@{created}"), "+%FT%TZ"]))?;
-        let file = self.scratch.join("config.json");
-        fs::write(&file, configuration(&self.layers, architecture, created.trim()).to_string())?;
-        let config = self.store(&file, "json")?;
-        let layers: Vec<_> = self.layers.iter().map(|(_, digest)| format!("{digest}.tar")).collect();
-        let manifest = json!([{ "Config": format!("{config}.json"), "RepoTags": [tag], "Layers": layers }]);
-        self.files.write("manifest.json", 0o644, manifest.to_string())?;
-        let file = self.scratch.join("image.tar");
-        tar("--create", &file, &self.files, &entries(&self.files)?, (0, 0))?;
-        Ok(file)
-    }
-}
-
-fn configuration(layers: &[(&str, String)], architecture: &str, created: &str) -> Value {
-    let digests: Vec<_> = layers.iter().map(|(_, digest)| format!("sha256:{digest}")).collect();
-    let history: Vec<_> =
-        layers.iter().map(|(what, _)| json!({ "created": created, "created_by": what })).collect();
-    json!({
-        "architecture": architecture,
-        "os": "linux",
-        "created": created,
-        "config": {
-            // Numeric, so that the kubelet can verify runAsNonRoot.
-            "User": format!("{}:{}", USER.0, USER.1),
-            "Env": ["PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"],
-            "Entrypoint": ["docker-entrypoint.sh"],
-            "Cmd": ["agent", "-dev", "-client", "0.0.0.0"],
-            "ExposedPorts": {
-                "8300/tcp": {}, "8301/tcp": {}, "8301/udp": {}, "8302/tcp": {}, "8302/udp": {},
-                "8500/tcp": {}, "8600/tcp": {}, "8600/udp": {},
-            },
-            "Labels": {
-                "org.opencontainers.image.title": "Praetor",
-                "org.opencontainers.image.version": env!("CARGO_PKG_VERSION"),
-            },
-        },
-        "rootfs": { "type": "layers", "diff_ids": digests },
-        "history": history,
-    })
-}
-
-/// The sorted names at the top of a tree.
-fn entries(tree: &Tree) -> Result<Vec<String>> {
-    let mut names = Vec::new();
-    for entry in fs::read_dir(&tree.0)? {
-        names.push(entry?.file_name().to_string_lossy().into_owned());
-    }
-    names.sort();
-    Ok(names)
-}
-
-fn tar(action: &str, file: &Path, tree: &Tree, names: &[String], (user, group): (u32, u32)) -> Result<()> {
-    output(
-        Command::new("tar")
-            .args([action, "--sort=name", "--format=gnu", "--mtime=@0", "--numeric-owner"])
-            .args([format!("--owner={user}"), format!("--group={group}")])
-            .arg("--file")
-            .arg(file)
-            .arg("-C")
-            .arg(&tree.0)
-            .args(names)
-            .env("LC_ALL", "C"),
-    )?;
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -280,29 +215,5 @@ mod tests {
         }
         assert!(parse(&["--push"]).unwrap_err().to_string().starts_with("unknown argument --push\n"));
         assert!(parse(&["--envoy"]).unwrap_err().to_string().starts_with("--envoy needs a value\n"));
-    }
-
-    #[test]
-    fn the_same_files_give_the_same_archive_whatever_their_order_and_time() {
-        let build = |names: [&str; 2], modified: u64| {
-            let scratch = tempfile::tempdir().unwrap();
-            let mut archive = Archive::new(scratch.path()).unwrap();
-            let fill = |tree: &Tree| {
-                for name in names {
-                    tree.write(name, 0o644, name)?;
-                    let time = std::time::UNIX_EPOCH + std::time::Duration::from_secs(modified);
-                    fs::File::open(tree.0.join(name))?.set_modified(time)?;
-                }
-                Ok(())
-            };
-            archive.layer("test", fill).unwrap();
-            let layer = archive.files.0.join(format!("{}.tar", archive.layers[0].1));
-            let listing = output(Command::new("tar").arg("-tvf").arg(layer)).unwrap();
-            (fs::read(archive.finish("a:1", "amd64", 7).unwrap()).unwrap(), listing)
-        };
-        let (first, listing) = build(["etc/a", "consul/b"], 1000);
-        assert!(first == build(["consul/b", "etc/a"], 2000).0);
-        let owner = |name| listing.lines().find(|l| l.ends_with(name)).unwrap().split(' ').nth(1);
-        assert_eq!((owner("etc/a"), owner("consul/b")), (Some("0/0"), Some("100/1000")));
     }
 }

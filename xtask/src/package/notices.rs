@@ -1,6 +1,6 @@
 //! Names and licences of the libraries that are within the program, as those licences ask for.
 
-use super::{build::cargo, output};
+use super::{build::cargo, output, target::Target};
 use anyhow::{Context, Result};
 use serde_json::Value;
 use std::{
@@ -17,52 +17,38 @@ struct Library {
 }
 
 /// One text for all libraries of the programs; each licence once, after the libraries that it belongs to.
-pub(super) fn collect(root: &Path, programs: &[&str]) -> Result<String> {
-    let metadata = output(
-        Command::new(cargo())
-            .args(["metadata", "--format-version=1", "--locked", "--filter-platform"])
-            .arg(format!("{}-unknown-linux-gnu", std::env::consts::ARCH))
-            .current_dir(root),
-    )?;
-    let metadata: Value = serde_json::from_str(&metadata)?;
-    let mut within = BTreeSet::new();
-    for program in programs {
-        within.extend(closure(&metadata, program)?);
-    }
-    let mut libraries = Vec::new();
-    for package in metadata["packages"].as_array().context("packages")? {
-        // What has no source is ours.
-        if !package["source"].is_null() && package["id"].as_str().is_some_and(|id| within.contains(id)) {
-            libraries.push(library(package)?);
-        }
-    }
-    let mut text = render(libraries);
+pub(super) fn collect(root: &Path, target: Target, programs: &[&str]) -> Result<String> {
+    let mut text = render(crates(root, target, programs)?.iter().map(library).collect::<Result<_>>()?);
     if programs.contains(&"praetor") {
-        text += &fs::read_to_string(root.join("ui/vendor/LICENSES.txt")).context("licences of the web UI")?;
+        text += &of_web_ui(root)?;
     }
     Ok(text)
 }
 
-/// Ids of everything that `name` is built from, without tools that only build or test it.
-fn closure<'a>(metadata: &'a Value, name: &str) -> Result<BTreeSet<&'a str>> {
-    let nodes = metadata["resolve"]["nodes"].as_array().context("nodes")?;
-    let nodes: BTreeMap<&str, &Value> = nodes.iter().filter_map(|n| Some((n["id"].as_str()?, n))).collect();
-    let packages = metadata["packages"].as_array().context("packages")?;
-    let start = packages.iter().find(|p| p["name"] == name).and_then(|p| p["id"].as_str());
-    let (mut found, mut todo) = (BTreeSet::new(), vec![start.with_context(|| format!("no package {name}"))?]);
-    while let Some(id) = todo.pop() {
-        if !found.insert(id) {
-            continue;
-        }
-        let deps = nodes.get(id).and_then(|n| n["deps"].as_array());
-        for dep in deps.into_iter().flatten() {
-            let normal = |k: &Value| k["kind"].is_null();
-            if dep["dep_kinds"].as_array().is_some_and(|kinds| kinds.iter().any(normal)) {
-                todo.extend(dep["pkg"].as_str());
-            }
-        }
-    }
-    Ok(found)
+pub(super) fn of_web_ui(root: &Path) -> Result<String> {
+    fs::read_to_string(root.join("ui/vendor/LICENSES.txt")).context("licences of the web UI")
+}
+
+/// Cargo's metadata of the third-party crates within the programs.
+pub(super) fn crates(root: &Path, target: Target, programs: &[&str]) -> Result<Vec<Value>> {
+    let run =
+        |line: String| output(Command::new(cargo()).args(line.split(' ')).arg("--locked").current_dir(root));
+    let triple = target.triple();
+    // The graph of `cargo metadata` also has what the features of tests add.
+    let tree = run(format!(
+        "tree --color=never --edges=normal --prefix=none --target={triple} -p {}",
+        programs.join(" -p ")
+    ))?;
+    let within: BTreeSet<Vec<&str>> = tree.lines().map(|line| line.split(' ').take(2).collect()).collect();
+    let metadata: Value =
+        serde_json::from_str(&run(format!("metadata --format-version=1 --filter-platform={triple}"))?)?;
+    let is_within = |package: &&Value| {
+        let field = |name: &str| package[name].as_str().unwrap_or_default();
+        // What has no source is ours.
+        !field("source").is_empty()
+            && within.contains(&[field("name"), &format!("v{}", field("version"))][..])
+    };
+    Ok(metadata["packages"].as_array().context("packages")?.iter().filter(is_within).cloned().collect())
 }
 
 fn library(package: &Value) -> Result<Library> {
@@ -105,21 +91,6 @@ fn render(mut libraries: Vec<Library>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
-
-    #[test]
-    fn what_only_builds_the_program_is_not_within_it() {
-        let dep = |pkg: &str, kind: Value| json!({"pkg": pkg, "dep_kinds": [{"kind": kind}]});
-        let metadata = json!({
-            "packages": [{"name": "agent", "id": "a"}, {"name": "b", "id": "b"}],
-            "resolve": {"nodes": [
-                {"id": "a", "deps": [dep("b", Value::Null), dep("cc", json!("build"))]},
-                {"id": "b", "deps": [dep("a", Value::Null), dep("c", Value::Null), dep("t", json!("dev"))]},
-            ]}
-        });
-        assert_eq!(closure(&metadata, "agent").unwrap(), ["a", "b", "c"].into());
-        assert!(closure(&metadata, "none").is_err());
-    }
 
     #[test]
     fn a_text_that_many_share_stands_once() {

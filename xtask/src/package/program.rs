@@ -1,56 +1,36 @@
 //! What a program needs of the system that it runs on, read from the program itself.
 
-use super::output;
-use anyhow::{Context, Result, bail, ensure};
-use std::{
-    fmt,
-    path::{Path, PathBuf},
-    process::Command,
+use super::{
+    output,
+    target::{System, Target},
 };
+use anyhow::{Context, Result, bail, ensure};
+use std::{fmt, path::Path, process::Command};
 
 /// Libraries that every Linux with glibc has.
-const EVERYWHERE: [&str; 5] =
-    ["libc.so.6", "libm.so.6", "libgcc_s.so.1", "ld-linux-x86-64.so.2", "ld-linux-aarch64.so.1"];
+const EVERYWHERE: [&str; 7] = [
+    "libc.so.6",
+    "libm.so.6",
+    "libdl.so.2",
+    "libpthread.so.0",
+    "libgcc_s.so.1",
+    "ld-linux-x86-64.so.2",
+    "ld-linux-aarch64.so.1",
+];
 
 /// A program to be packaged.
 #[derive(Debug)]
 pub(super) struct Program {
-    pub(super) path: PathBuf,
-    pub(super) machine: Machine,
-    /// The oldest glibc that has all it calls.
-    pub(super) glibc: Glibc,
+    pub(super) target: Target,
+    /// The oldest glibc that has all it calls; `None` if it is static.
+    pub(super) glibc: Option<Glibc>,
     /// Whether it needs the compiler's library.
     pub(super) libgcc: bool,
 }
 
-/// Kinds of machine that there are packages for.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Machine {
-    X86_64,
-    Aarch64,
-}
-
-impl Machine {
-    /// As `uname -m` says.
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Self::X86_64 => "x86_64",
-            Self::Aarch64 => "aarch64",
-        }
-    }
-
-    /// As Debian says.
-    pub(super) fn debian(self) -> &'static str {
-        match self {
-            Self::X86_64 => "amd64",
-            Self::Aarch64 => "arm64",
-        }
-    }
-}
-
 /// A version of glibc.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct Glibc(u32, u32);
+pub(super) struct Glibc(pub(super) u32, pub(super) u32);
 
 impl fmt::Display for Glibc {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -67,35 +47,41 @@ impl Program {
                 .arg(path)
                 .env("LC_ALL", "C"),
         )?;
-        Self::from_facts(path, &facts).with_context(|| format!("{} cannot be packaged", path.display()))
+        Self::from_facts(&facts).with_context(|| format!("{} cannot be packaged", path.display()))
     }
 
     /// From the words of `readelf`.
-    fn from_facts(path: &Path, facts: &str) -> Result<Self> {
+    fn from_facts(facts: &str) -> Result<Self> {
         let machine = facts.lines().find_map(|l| l.trim().strip_prefix("Machine:")).map(str::trim);
-        let machine = match machine {
-            Some("Advanced Micro Devices X86-64") => Machine::X86_64,
-            Some("AArch64") => Machine::Aarch64,
+        let architecture = match machine {
+            Some("Advanced Micro Devices X86-64") => "x86_64",
+            Some("AArch64") => "aarch64",
             other => bail!("it is for another kind of machine: {}", other.unwrap_or("none")),
         };
-        let needed = |line: &str| {
-            Some(line.split_once("(NEEDED)")?.1.split_once('[')?.1.split_once(']')?.0.to_owned())
-        };
-        let libraries: Vec<String> = facts.lines().filter_map(needed).collect();
-        if let Some(foreign) = libraries.iter().find(|l| !EVERYWHERE.contains(&l.as_str())) {
+        let libraries: Vec<_> = needed(facts).collect();
+        if let Some(foreign) = libraries.iter().find(|l| !EVERYWHERE.contains(l)) {
             bail!("it needs the library {foreign}, which not every system has");
         }
         let versions = facts.split("Name: GLIBC_").skip(1).filter_map(|text| {
             let mut numbers = text.split_whitespace().next()?.split('.').map(str::parse::<u32>);
             Some(Glibc(numbers.next()?.ok()?, numbers.next()?.ok()?))
         });
+        let glibc = versions.max();
+        ensure!(glibc.is_some() || libraries.is_empty(), "it does not say which glibc it needs");
+        let system = if glibc.is_some() { System::Glibc } else { System::Musl };
         Ok(Self {
-            path: path.to_owned(),
-            machine,
-            glibc: versions.max().context("it does not say which glibc it needs")?,
-            libgcc: libraries.iter().any(|l| l == "libgcc_s.so.1"),
+            target: Target { system, architecture },
+            glibc,
+            libgcc: libraries.contains(&"libgcc_s.so.1"),
         })
     }
+}
+
+/// The libraries in the output of `readelf --dynamic`.
+pub(super) fn needed(facts: &str) -> impl Iterator<Item = &str> {
+    facts
+        .lines()
+        .filter_map(|line| Some(line.split_once("(NEEDED)")?.1.split_once('[')?.1.split_once(']')?.0))
 }
 
 #[cfg(test)]
@@ -113,12 +99,16 @@ mod tests {
 
     #[test]
     fn the_newest_version_counts_and_foreign_libraries_are_refused() {
-        let read = |facts: &str| Program::from_facts(Path::new("x"), facts);
+        let read = Program::from_facts;
         let program = read(FACTS).unwrap();
-        assert_eq!((program.glibc, program.machine, program.libgcc), (Glibc(2, 34), Machine::X86_64, true));
+        assert_eq!(
+            (program.glibc, program.target.architecture, program.libgcc),
+            (Some(Glibc(2, 34)), "x86_64", true)
+        );
         let error = read(&FACTS.replace("libgcc_s.so.1", "libssl.so.3")).unwrap_err().to_string();
         assert_eq!(error, "it needs the library libssl.so.3, which not every system has");
         assert!(read(&FACTS.replace("Advanced Micro Devices X86-64", "RISC-V")).is_err());
         assert!(read(&FACTS.replace("GLIBC", "MUSL")).is_err());
+        assert_eq!(read("Machine: AArch64").unwrap().target.triple(), "aarch64-unknown-linux-musl");
     }
 }

@@ -1,6 +1,6 @@
-//! The files that the image takes from a Debian or Ubuntu build host: tools, shared libraries, CA certificates and their copyright files.
+//! The files that the image takes from a Debian or Ubuntu system: tools, shared libraries, CA certificates and their copyright files.
 
-use crate::package::{Tree, output};
+use crate::package::{Tree, entries, output, program::needed};
 use anyhow::{Context, Result, ensure};
 use std::{
     collections::BTreeSet,
@@ -35,40 +35,96 @@ const EXTENSIONS: [&str; 10] =
 /// The public CAs. The host's own bundle is not used, because it includes private CAs.
 const CA_DIRECTORY: &str = "/usr/share/ca-certificates/mozilla";
 
-/// The tools of the build host.
+/// The packages that a system needs for the image.
+pub(super) fn packages() -> Vec<&'static str> {
+    PROGRAMS.iter().map(|(package, _)| *package).chain(["base-files", "ca-certificates"]).collect()
+}
+
+/// The directory in which a system is installed. All other paths here are as that system sees them.
+struct Root(PathBuf);
+
+impl Root {
+    /// Where a file is on this host. A link to an absolute path, such as the loader's, stays within the system.
+    fn find(&self, file: impl AsRef<Path>) -> PathBuf {
+        let within = |file: &Path| self.0.join(file.strip_prefix("/").unwrap_or(file));
+        let path = within(file.as_ref());
+        path.read_link().ok().filter(|target| target.is_absolute()).map_or(path, |target| within(&target))
+    }
+
+    /// Searches directories with and without `/usr`.
+    fn locate(&self, directories: &[&str], name: &str) -> Option<PathBuf> {
+        let mut candidates = ["/usr", "/"]
+            .iter()
+            .flat_map(|prefix| directories.iter().map(move |dir| Path::new(prefix).join(dir).join(name)));
+        candidates.find(|file| self.find(file).is_file())
+    }
+
+    fn query(&self) -> Command {
+        let mut command = Command::new("dpkg-query");
+        command.arg("--admindir").arg(self.find("/var/lib/dpkg")).env("LC_ALL", "C");
+        command
+    }
+}
+
+/// The tools of a system.
 pub(super) struct Tools {
-    programs: Vec<PathBuf>,
-    extensions: Vec<PathBuf>,
+    root: Root,
+    library_directory: String,
+    /// Programs and extensions of iptables.
+    files: Vec<PathBuf>,
 }
 
 impl Tools {
     /// Finds every tool, or names all packages that are missing.
-    pub(super) fn find() -> Result<Self> {
+    pub(super) fn find(root: &Path, architecture: &str) -> Result<Self> {
+        let root = Root(root.to_owned());
         ensure!(
-            locate("dpkg-query").is_some(),
+            root.find("/var/lib/dpkg/status").exists(),
             "the image takes its tools and libraries from the build host, which must run Debian or Ubuntu"
         );
-        let (programs, mut missing) = locate_all(PROGRAMS);
-        if !Path::new(CA_DIRECTORY).is_dir() {
+        let (mut files, mut missing) = locate_all(&root, PROGRAMS);
+        if !root.find(CA_DIRECTORY).is_dir() {
             missing.insert("ca-certificates");
         }
         let missing = Vec::from_iter(missing).join(" ");
         ensure!(missing.is_empty(), "the image needs files of this host: apt-get install {missing}");
-        let files = output(Command::new("dpkg-query").args(["--listfiles", "iptables"]))?;
-        let extensions = files.lines().filter(|file| is_extension(file)).map(PathBuf::from).collect();
-        Ok(Self { programs, extensions })
+        let listed = output(root.query().args(["--listfiles", "iptables"]))?;
+        files.extend(listed.lines().filter(|file| is_extension(file)).map(PathBuf::from));
+        Ok(Self { root, library_directory: format!("lib/{architecture}-linux-gnu"), files })
     }
 
-    /// Copies the tools into the tree, together with the libraries that they and `others` load.
+    /// The loader and the libraries in the output of `readelf`. `ldd` would work only for the host's architecture.
+    fn libraries(&self, facts: &str) -> Result<Vec<PathBuf>> {
+        let loader = facts
+            .split_once("program interpreter: ")
+            .and_then(|(_, rest)| Some(Ok(rest.split_once(']')?.0.into())));
+        let locate = |name| {
+            self.root
+                .locate(&[&self.library_directory], name)
+                .with_context(|| format!("the library {name} is not installed"))
+        };
+        needed(facts).map(locate).chain(loader).collect()
+    }
+
+    /// Copies the tools into the tree, together with the libraries that they and the host's files `others` load.
     pub(super) fn install(&self, tree: &Tree, others: &[PathBuf]) -> Result<()> {
-        let mut files: BTreeSet<PathBuf> = self.programs.iter().chain(&self.extensions).cloned().collect();
-        for program in self.programs.iter().chain(&self.extensions).chain(others) {
-            let listing = output(Command::new("ldd").arg(program).env_remove("LD_LIBRARY_PATH"))
-                .with_context(|| format!("cannot list the libraries of {}", program.display()))?;
-            files.extend(libraries(&listing).with_context(|| program.display().to_string())?);
+        let mut files = BTreeSet::from_iter(self.files.clone());
+        let mut pending =
+            Vec::from_iter(files.iter().map(|file| self.root.find(file)).chain(others.iter().cloned()));
+        while let Some(program) = pending.pop() {
+            let facts = output(
+                Command::new("readelf").args(["--dynamic", "--segments"]).arg(&program).env("LC_ALL", "C"),
+            )?;
+            let libraries = self.libraries(&facts).with_context(|| program.display().to_string())?;
+            pending.extend(
+                libraries
+                    .into_iter()
+                    .filter(|file| files.insert(file.clone()))
+                    .map(|file| self.root.find(file)),
+            );
         }
         for file in &files {
-            tree.copy(&under_usr(file), 0o755, file)?;
+            tree.copy(&under_usr(file), 0o755, &self.root.find(file))?;
         }
         tree.link("usr/bin/sh", "dash")?;
         for family in ["iptables", "ip6tables"] {
@@ -79,25 +135,18 @@ impl Tools {
                 }
             }
         }
-        tree.write("etc/ssl/certs/ca-certificates.crt", 0o644, ca_bundle()?)?;
+        tree.write("etc/ssl/certs/ca-certificates.crt", 0o644, ca_bundle(&self.root)?)?;
         files.insert(CA_DIRECTORY.into());
-        describe_packages(tree, &files)
+        describe_packages(&self.root, tree, &files)
     }
 }
 
-fn locate(name: &str) -> Option<PathBuf> {
-    ["/usr/bin", "/usr/sbin", "/bin", "/sbin"]
-        .iter()
-        .map(|dir| Path::new(dir).join(name))
-        .find(|p| p.is_file())
-}
-
 /// The programs that were found, and the packages of those that were not.
-fn locate_all<'a>(wanted: &[(&'a str, &str)]) -> (Vec<PathBuf>, BTreeSet<&'a str>) {
+fn locate_all<'a>(root: &Root, wanted: &[(&'a str, &str)]) -> (Vec<PathBuf>, BTreeSet<&'a str>) {
     let (mut found, mut missing) = (Vec::new(), BTreeSet::new());
     for (package, names) in wanted {
         for name in names.split_whitespace() {
-            match locate(name) {
+            match root.locate(&["bin", "sbin"], name) {
                 Some(path) => found.push(path),
                 None => _ = missing.insert(*package),
             }
@@ -113,37 +162,26 @@ fn is_extension(path: &str) -> bool {
     })
 }
 
-/// The files in the output of `ldd`.
-fn libraries(listing: &str) -> Result<Vec<PathBuf>> {
-    let missing = listing.lines().find_map(|line| line.trim().strip_suffix(" => not found"));
-    ensure!(missing.is_none(), "the library {} is not installed", missing.unwrap_or_default());
-    Ok(listing.split_whitespace().filter(|word| word.starts_with('/')).map(PathBuf::from).collect())
-}
-
 /// The path of a host file in the image, where `/bin` and `/lib` are links into `/usr`.
 fn under_usr(file: &Path) -> String {
     let file = file.to_string_lossy();
     format!("usr{}", file.strip_prefix("/usr").unwrap_or(&file))
 }
 
-fn ca_bundle() -> Result<String> {
+fn ca_bundle(root: &Root) -> Result<String> {
     let files: BTreeSet<PathBuf> =
-        fs::read_dir(CA_DIRECTORY)?.map(|entry| Ok(entry?.path())).collect::<Result<_>>()?;
+        fs::read_dir(root.find(CA_DIRECTORY))?.map(|entry| Ok(entry?.path())).collect::<Result<_>>()?;
     files.iter().map(|file| Ok(fs::read_to_string(file)?.trim_end().to_owned() + "\n")).collect()
 }
 
 /// Adds the copyright file of each package that owns one of `files`, and its version where vulnerability scanners look for it.
-fn describe_packages(tree: &Tree, files: &BTreeSet<PathBuf>) -> Result<()> {
+fn describe_packages(root: &Root, tree: &Tree, files: &BTreeSet<PathBuf>) -> Result<()> {
     // dpkg knows a file by only one of its two names, with or without /usr, and fails for the other.
     let names = |file: &PathBuf| {
         let path = format!("/{}", under_usr(file));
         [path["/usr".len()..].to_owned(), path]
     };
-    let found = Command::new("dpkg-query")
-        .arg("--search")
-        .args(files.iter().flat_map(names))
-        .env("LC_ALL", "C")
-        .output()?;
+    let found = root.query().arg("--search").args(files.iter().flat_map(names)).output()?;
     let found = String::from_utf8(found.stdout)?;
     let owners: Vec<_> = found
         .lines()
@@ -161,17 +199,17 @@ fn describe_packages(tree: &Tree, files: &BTreeSet<PathBuf>) -> Result<()> {
         let name = package.split_once(':').map_or(package, |(name, _architecture)| name);
         let format = "--showformat=Package: ${Package}\nStatus: ${Status}\nArchitecture: ${Architecture}\n\
                       Source: ${source:Package} (${source:Version})\nVersion: ${Version}\n";
-        let status = output(Command::new("dpkg-query").args(["--show", format, package]))?;
+        let status = output(root.query().args(["--show", format, package]))?;
         tree.write(&format!("var/lib/dpkg/status.d/{name}"), 0o644, status)?;
         let copyright = format!("usr/share/doc/{name}/copyright");
-        tree.copy(&copyright, 0o644, &Path::new("/").join(&copyright))?;
+        tree.copy(&copyright, 0o644, &root.find(&copyright))?;
     }
     // The copyright files refer to these texts.
-    for entry in fs::read_dir("/usr/share/common-licenses")? {
-        let path = entry?.path();
-        tree.copy(&under_usr(&path), 0o644, &path)?;
+    for name in entries(&root.find("usr/share/common-licenses"))? {
+        let path = format!("usr/share/common-licenses/{name}");
+        tree.copy(&path, 0o644, &root.find(&path))?;
     }
-    tree.copy("etc/os-release", 0o644, Path::new("/etc/os-release"))
+    tree.copy("etc/os-release", 0o644, &root.find("/etc/os-release"))
 }
 
 #[cfg(test)]
@@ -180,18 +218,27 @@ mod tests {
 
     #[test]
     fn a_missing_program_is_reported_by_its_package() {
-        let (found, missing) = locate_all(&[("coreutils", "cat"), ("absent", "no-such-program nor-this")]);
+        let (found, missing) =
+            locate_all(&Root("/".into()), &[("coreutils", "cat"), ("absent", "no-such-program nor-this")]);
         assert!(matches!(&found[..], [cat] if cat.ends_with("cat")));
         assert_eq!(missing, ["absent"].into());
     }
 
     #[test]
     fn libraries_include_the_loader_and_must_exist() {
-        let listing =
-            "\tlinux-vdso.so.1 (0x1)\n\tlibc.so.6 => /lib/libc.so.6 (0x2)\n\t/lib64/ld.so.2 (0x3)\n";
-        let files: Vec<_> = libraries(listing).unwrap().iter().map(|file| under_usr(file)).collect();
-        assert_eq!(files, ["usr/lib/libc.so.6", "usr/lib64/ld.so.2"]);
-        let error = libraries("\tlibz.so.1 => not found\n").unwrap_err();
+        let root = tempfile::tempdir().unwrap();
+        let tree = Tree(root.path().into());
+        tree.write("lib/arch/real.so", 0o755, "").unwrap();
+        tree.link("lib/arch/libc.so.6", "/lib/arch/real.so").unwrap();
+        let tools = Tools { root: Root(tree.0), library_directory: "lib/arch".into(), files: Vec::new() };
+        let found = tools
+            .libraries("[Requesting program interpreter: /lib64/ld.so.2]\n(NEEDED) [libc.so.6]")
+            .unwrap();
+        assert_eq!(
+            Vec::from_iter(found.iter().map(|file| under_usr(file))),
+            ["usr/lib/arch/libc.so.6", "usr/lib64/ld.so.2"]
+        );
+        let error = tools.libraries("(NEEDED) [libz.so.1]").unwrap_err();
         assert_eq!(error.to_string(), "the library libz.so.1 is not installed");
     }
 
