@@ -207,6 +207,8 @@ mod tests {
         let found = Engine::new(Some("unix:///nowhere/docker.sock")).probe(&c, 100).await;
         assert!(found.output.starts_with("cannot reach the docker engine at unix:///nowhere"), "{found:?}");
         let found = Engine::new(Some("npipe://x")).probe(&c, 100).await;
-        assert_eq!(found.output, "unsupported docker host \"npipe://x\"");
+        assert!(found.output.contains("npipe://x: a named pipe is not supported on Linux"), "{found:?}");
+        let found = Engine::new(Some("ssh://x")).probe(&c, 100).await;
+        assert_eq!(found.output, "unsupported docker host \"ssh://x\"");
     }
 }
