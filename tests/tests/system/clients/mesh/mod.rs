@@ -312,7 +312,17 @@ impl Mesh {
         look: impl Fn() -> T,
         holds: impl Fn(&T) -> bool,
     ) -> Result<T> {
-        let end = now() + CHANGE;
+        self.within(CHANGE, what, look, holds)
+    }
+
+    fn within<T: std::fmt::Debug>(
+        &self,
+        timeout: Duration,
+        what: &str,
+        look: impl Fn() -> T,
+        holds: impl Fn(&T) -> bool,
+    ) -> Result<T> {
+        let end = now() + timeout;
         loop {
             let seen = look();
             if holds(&seen) {

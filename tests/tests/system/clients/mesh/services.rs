@@ -214,7 +214,9 @@ fn connections_outlive_agents_and_certificates() -> Result<()> {
             !now.is_empty() && before.last() != now.last() && !now.contains(&before[before.len() - 1])
         })
     };
-    mesh.until("new certificates", certificates, all_new)?;
+    // An agent starts each renewal at a random time within this window.
+    let window = Duration::from_secs(30);
+    mesh.within(window + CHANGE, "new certificates", certificates, all_new)?;
     let draining = || {
         let all = mesh.admins.iter().map(|admin| get(*admin, "/stats?filter=draining", "x").1);
         all.filter(|text| text.lines().any(|l| l.contains("draining: ") && !l.ends_with(": 0"))).count()
