@@ -6,7 +6,7 @@ use crate::{
     figure::{Figure, less, more},
     http, load,
     options::Options,
-    targets::{cpu_of, registration},
+    targets::{registration, timed},
 };
 use anyhow::{Result, ensure};
 use serde_json::json;
@@ -126,10 +126,11 @@ pub fn share(program: &Path, o: &Options, read: Read) -> Result<Vec<Figure>> {
         }),
     };
     let (with_acls, length) = (&agents[1..], Duration::from_secs(o.seconds) / TURNS);
-    let (mut rates, mut operations, before) = ([0.0; 2], [0; 2], cpu_of(with_acls)?);
+    let (mut rates, mut operations, mut cpu) = ([0.0; 2], [0; 2], Duration::ZERO);
     for _ in 0..TURNS {
         for (i, agent) in agents.iter().enumerate() {
-            let measured = load(agent, length)?;
+            let (measured, used) = timed(with_acls, || load(agent, length))?;
+            cpu += used;
             rates[i] += measured.rate / f64::from(TURNS);
             operations[i] += measured.count;
         }
@@ -137,7 +138,7 @@ pub fn share(program: &Path, o: &Options, read: Read) -> Result<Vec<Figure>> {
     let mut out = vec![
         more("per s", rates[1]),
         more("% of the rate without", rates[1] / rates[0] * 100.0),
-        less("CPU us per op", (cpu_of(with_acls)? - before).as_micros() as f64 / operations[1] as f64),
+        less("CPU us per op", cpu.as_micros() as f64 / operations[1] as f64),
     ];
     out.extend(counts::per_operation(with_acls, |length| Ok(load(&agents[1], length)?.count))?);
     Ok(out)

@@ -1,17 +1,22 @@
 //! DNS load over UDP: eight sockets, 25 questions outstanding on each.
 
-use crate::load::{Measured, measured};
+use crate::{
+    load::{Measured, measured},
+    turns::Clock,
+};
 use anyhow::{Result, bail};
 use std::{
     io::ErrorKind,
     net::{SocketAddr, UdpSocket},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 const SOCKETS: usize = 8;
 const OUTSTANDING: usize = 25;
 /// A question without an answer for so long counts as lost and is asked again.
 const PATIENCE: Duration = Duration::from_millis(500);
+/// The same at the end of a turn, where the server would be idle meanwhile.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(2);
 
 fn question(id: u16, name: &str, qtype: u16) -> Vec<u8> {
     let mut out = Vec::with_capacity(64);
@@ -50,19 +55,36 @@ pub fn run(to: SocketAddr, name: &str, qtype: u16, rcode: u8, length: Duration) 
         s.set_nonblocking(true)?;
         sockets.push(s);
     }
-    let begin = Instant::now();
-    let mut sent = vec![begin; SOCKETS * OUTSTANDING];
     let packets: Vec<Vec<u8>> = (0..SOCKETS * OUTSTANDING).map(|i| question(i as u16, name, qtype)).collect();
-    for (i, p) in packets.iter().enumerate() {
-        sockets[i / OUTSTANDING].send(p)?;
-    }
+    let send = |id: usize, now| sockets[id / OUTSTANDING].send(&packets[id]).map(|_| Some(now));
+    // When each outstanding question was sent.
+    let mut sent: Vec<Option<Duration>> = vec![None; packets.len()];
     let mut latencies = Vec::with_capacity(1 << 21);
     let mut bytes = 0;
     let mut buf = [0; 4096];
-    let mut next_check = begin + PATIENCE;
-    while begin.elapsed() < length {
+    let (mut clock, mut next_check, mut last_answer) = (Clock::start(), Duration::ZERO, Duration::ZERO);
+    while clock.elapsed() < length {
+        let (now, is_draining) = (clock.elapsed(), clock.is_turn_over());
+        if is_draining && (sent.iter().all(Option::is_none) || now - last_answer > DRAIN_TIMEOUT) {
+            clock.pass();
+            // Late answers would add to the outstanding questions.
+            for s in &sockets {
+                while s.recv(&mut buf).is_ok() {}
+            }
+            sent.fill(None);
+            next_check = now;
+            continue;
+        }
+        if now >= next_check {
+            next_check = now + PATIENCE;
+            for (id, at) in sent.iter_mut().enumerate() {
+                if at.is_none_or(|at| now - at > PATIENCE) {
+                    *at = send(id, now)?;
+                }
+            }
+        }
         for s in &sockets {
-            // A bounded turn for each socket, so that none starves.
+            // A bounded batch for each socket, so that none starves.
             for _ in 0..OUTSTANDING {
                 let n = match s.recv(&mut buf) {
                     Ok(n) => n,
@@ -73,23 +95,13 @@ pub fn run(to: SocketAddr, name: &str, qtype: u16, rcode: u8, length: Duration) 
                 if n < 12 || id >= packets.len() || buf[3] & 0x0f != rcode {
                     bail!("unexpected answer to {name}: {:?}", &buf[..n.min(12)]);
                 }
-                let now = Instant::now();
-                latencies.push(u32::try_from((now - sent[id]).as_micros()).unwrap_or(u32::MAX));
+                let (Some(at), now) = (sent[id], clock.elapsed()) else { continue };
+                latencies.push(u32::try_from((now - at).as_micros()).unwrap_or(u32::MAX));
                 bytes += n as u64;
-                sent[id] = now;
-                s.send(&packets[id])?;
-            }
-        }
-        let now = Instant::now();
-        if now > next_check {
-            next_check = now + PATIENCE;
-            for (i, at) in sent.iter_mut().enumerate() {
-                if now - *at > PATIENCE {
-                    *at = now;
-                    sockets[i / OUTSTANDING].send(&packets[i])?;
-                }
+                last_answer = now;
+                sent[id] = if is_draining { None } else { send(id, now)? };
             }
         }
     }
-    Ok(measured(latencies, bytes, begin.elapsed()))
+    Ok(measured(latencies, bytes, clock.elapsed()))
 }

@@ -6,7 +6,7 @@
 
 use crate::{
     cluster::{Agent, Plan},
-    cpu, http,
+    cpu, figure, http,
     load::measured,
 };
 use anyhow::{Context, Result, bail, ensure};
@@ -52,7 +52,7 @@ impl Options {
             match flag.as_str() {
                 "--ours" => out.ours = value()?.into(),
                 "--envoy" => out.envoy = Some(value()?.into()),
-                "--seconds" => out.length = Duration::from_secs(value()?.parse()?),
+                "--seconds" => out.length = Duration::try_from_secs_f64(value()?.parse()?)?,
                 "--rounds" => out.rounds = value()?.parse()?,
                 _ => {
                     bail!("unknown flag {flag}; after gateway there are --ours, --envoy, --seconds, --rounds")
@@ -345,9 +345,7 @@ pub(crate) fn figures(
 }
 
 fn median(runs: &[[f64; 8]], i: usize) -> f64 {
-    let mut all: Vec<f64> = runs.iter().map(|r| r[i]).collect();
-    all.sort_by(f64::total_cmp);
-    all.get(all.len() / 2).copied().unwrap_or(f64::NAN)
+    figure::median(runs.iter().map(|r| r[i]))
 }
 
 /// Runs the benchmark with the arguments after `gateway`.
@@ -385,17 +383,18 @@ pub fn run(args: impl Iterator<Item = String>) -> Result<()> {
             theirs.push(figures(other, &hello, &backend, options.length)?);
         }
     }
-    show(&mine, &theirs, &built_in, other.as_ref())
+    show("Envoy", &mine, &theirs, &built_in, other.as_ref())
 }
 
 /// Prints the table.
 pub(crate) fn show(
+    other_name: &str,
     mine: &[[f64; 8]],
     theirs: &[[f64; 8]],
     built_in: &UnderTest,
     other: Option<&UnderTest>,
 ) -> Result<()> {
-    println!("| figure | built-in | Envoy | ratio |\n|---|---|---|---|");
+    println!("| figure | built-in | {other_name} | ratio |\n|---|---|---|---|");
     for (i, (name, more_is_better)) in FIGURES.iter().enumerate() {
         let (a, b) = (median(mine, i), median(theirs, i));
         // A ratio above one is always better for us.

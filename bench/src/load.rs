@@ -1,6 +1,9 @@
 //! A closed-loop load: every connection has one request in flight; one thread, one epoll.
 
-use crate::http::{Parsed, parse};
+use crate::{
+    http::{Parsed, parse},
+    turns::Clock,
+};
 use anyhow::{Context, Result, bail};
 use rustix::event::epoll;
 use std::{
@@ -126,18 +129,22 @@ fn drive(
         epoll::add(&poll, &stream, epoll::EventData::new_u64(i as u64), epoll::EventFlags::IN)?;
         conns.push(Conn { stream, buf: Vec::with_capacity(16 << 10), sent: Instant::now() });
     }
-    let begin = Instant::now();
-    let end = begin + shape.length;
+    let mut clock = Clock::start();
     let mut free: Vec<usize> = (0..shape.connections).rev().collect();
     let mut latencies = Vec::with_capacity(1 << 20);
     let mut per_second: Vec<u64> = vec![];
     let (mut bytes, mut done, mut number, mut failed) = (0_u64, 0_u64, 0_u64, 0_u64);
     let mut events = Vec::with_capacity(shape.connections.max(64));
     let mut chunk = vec![0; 256 << 10];
-    while Instant::now() < end && done < shape.total && go_on() {
+    while clock.elapsed() < shape.length && done < shape.total && go_on() {
+        let is_draining = clock.is_turn_over();
+        if is_draining && done == number {
+            clock.pass();
+            continue;
+        }
         let allowed =
-            if shape.rate > 0.0 { (begin.elapsed().as_secs_f64() * shape.rate) as u64 } else { u64::MAX };
-        while number < allowed.min(shape.total) {
+            if shape.rate > 0.0 { (clock.elapsed().as_secs_f64() * shape.rate) as u64 } else { u64::MAX };
+        while !is_draining && number < allowed.min(shape.total) {
             let Some(i) = free.pop() else { break };
             send(&mut conns[i], &next(number))?;
             number += 1;
@@ -166,7 +173,7 @@ fn drive(
                     failed += u64::from(status != 200);
                     let now = Instant::now();
                     latencies.push(u32::try_from((now - c.sent).as_micros()).unwrap_or(u32::MAX));
-                    let second = (now - begin).as_secs() as usize;
+                    let second = clock.at(now).as_secs() as usize;
                     per_second.resize(per_second.len().max(second + 1), 0);
                     per_second[second] += 1;
                     done += 1;
@@ -179,7 +186,7 @@ fn drive(
     }
     // The last second is not whole.
     per_second.pop();
-    Ok(Measured { per_second, failed, ..measured(latencies, bytes, begin.elapsed()) })
+    Ok(Measured { per_second, failed, ..measured(latencies, bytes, clock.elapsed()) })
 }
 
 fn send(c: &mut Conn, request: &[u8]) -> Result<()> {

@@ -1,7 +1,7 @@
 //! The benchmark command: `cargo run --release -p bench -- [--ours PATH] [--consul PATH] [--etcd PATH] [--only T3,T9] [--seconds N]
 //! [--rounds N] [--baseline PATH] [--callgrind]`,
 //! and for the built-in mesh gateway and sidecar `cargo run --release -p bench -- gateway|proxy [--ours PATH] [--envoy PATH] [--seconds N]`.
-//! `proxy` also takes `[--haproxy PATH] [--rounds N] [--only ROW,…]`.
+//! `proxy` also takes `[--haproxy PATH] [--baseline PATH] [--rounds N] [--only ROW,…]`.
 //! `-- growth [--ours PATH] [--only tags,rules] [--rounds N]` compares the cost of N and 10 N items.
 //! `-- fleet [--ours PATH] [--clients N] [--wave N] [--logs DIR]` runs a datacenter of real agents through faults.
 //! `-- nodes [--ours PATH] [--nodes N,…] [--seconds N]` loads one server with the requests of thousands of client agents.
@@ -35,6 +35,7 @@ mod proxy;
 mod report;
 mod scale;
 mod targets;
+mod turns;
 mod wake;
 mod watchers;
 

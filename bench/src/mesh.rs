@@ -3,9 +3,10 @@
 use crate::{
     cluster::{Agent, Plan},
     cpu,
-    figure::{Figure, less},
+    figure::{Figure, less, median},
     http,
     options::Options,
+    targets::timed,
     watchers::settle_below,
 };
 use ::http::Request;
@@ -37,16 +38,16 @@ const LISTENERS: &str = "type.googleapis.com/envoy.config.listener.v3.Listener";
 const ROUTES: &str = "type.googleapis.com/envoy.config.route.v3.RouteConfiguration";
 const SECRETS: &str = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret";
 
-/// The service that all proxies call, and the address of an instance that comes later.
+/// The service that all proxies call, and the successive addresses of an instance that comes later.
 const UPSTREAM: &str = "db";
-const NEWCOMER: &str = "10.99.99.99";
+const NEWCOMERS: [&str; 5] = ["10.99.99.1", "10.99.99.2", "10.99.99.3", "10.99.99.4", "10.99.99.5"];
 
 /// What all proxies have heard so far.
 #[derive(Default)]
 struct Heard {
     /// Proxies with endpoints and listeners.
     ready: AtomicUsize,
-    /// Proxies that know the instance which came later.
+    /// Addresses of [`NEWCOMERS`] that were received, summed over the proxies.
     newcomers: AtomicUsize,
     /// Messages with listeners.
     listeners: AtomicUsize,
@@ -93,7 +94,7 @@ struct Known {
     clusters: BTreeSet<String>,
     endpoints: bool,
     listeners: bool,
-    newcomer: bool,
+    newcomers: usize,
 }
 
 impl Known {
@@ -130,7 +131,8 @@ impl Known {
             }
             ENDPOINTS => {
                 self.endpoints = true;
-                if has(NEWCOMER) && !std::mem::replace(&mut self.newcomer, true) {
+                if NEWCOMERS.get(self.newcomers).is_some_and(|address| has(address)) {
+                    self.newcomers += 1;
                     heard.newcomers.fetch_add(1, Relaxed);
                 }
             }
@@ -291,11 +293,14 @@ fn measure(program: &Path, n: usize, connecting_max: usize, connect: &Value) -> 
     let connected = cpu::rss_mib(agent.pid())?;
     let per_proxy = |since: f64| (connected - since) * 1024.0 / n as f64;
 
-    let busy = cpu::cpu_time(agent.pid())?;
-    instance("second", NEWCOMER)?;
-    let news = until("proxies that know a new instance", &heard.newcomers, n, &mut proxies)?;
-    settle_below(&agent, REST)?;
-    let spread = cpu::cpu_time(agent.pid())? - busy;
+    let mut pushes = Vec::new();
+    for (count, address) in (1..).zip(NEWCOMERS) {
+        pushes.push(timed(std::slice::from_ref(&agent), || {
+            instance("second", address)?;
+            let took = until("received addresses", &heard.newcomers, count * n, &mut proxies)?;
+            settle_below(&agent, REST).map(|()| took)
+        })?);
+    }
 
     // Rules of one service concern its own proxy alone.
     let (busy, listeners) = (cpu::cpu_time(agent.pid())?, heard.listeners.load(Relaxed));
@@ -310,8 +315,8 @@ fn measure(program: &Path, n: usize, connecting_max: usize, connect: &Value) -> 
         less("CPU ms to configure all", ms(start)),
         less("RSS KiB per proxy", per_proxy(before)),
         less("RSS KiB per proxy with its registration", per_proxy(empty)),
-        less("ms from a registration to the last proxy", news),
-        less("CPU ms of the registration", ms(spread)),
+        less("ms from a registration to the last proxy", median(pushes.iter().map(|(took, _)| *took))),
+        less("CPU ms of the registration", median(pushes.iter().map(|(_, cpu)| ms(*cpu)))),
         less("ms from rules for one proxy to it", one),
         less("CPU ms of the rules", ms(single)),
     ])

@@ -15,6 +15,7 @@ use crate::{
 };
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
+use sidecars::Program;
 use std::{
     path::{Path, PathBuf},
     process::{Command, Stdio},
@@ -72,25 +73,30 @@ fn pair(program: &Path, agent: &Agent, backend: &Backend, name: &str, envoy: Opt
 
 /// Runs the benchmark with the arguments after `proxy`.
 pub fn run(mut args: impl Iterator<Item = String>) -> Result<()> {
-    let (mut haproxy, mut only) = (None, String::new());
+    let (mut baseline, mut haproxy, mut only) = (None, None, String::new());
     let mut common = vec!["--rounds".to_owned(), "5".to_owned()];
     while let Some(flag) = args.next() {
         let value = args.next().with_context(|| format!("{flag} needs a value"))?;
         match flag.as_str() {
+            "--baseline" => baseline = Some(PathBuf::from(value)),
             "--haproxy" => haproxy = Some(PathBuf::from(value)),
             "--only" => only = value,
             _ => common.extend([flag, value]),
         }
     }
-    let options = Options::read(common.into_iter()).context("proxy also takes --haproxy and --only")?;
+    let options =
+        Options::read(common.into_iter()).context("proxy also takes --baseline, --haproxy and --only")?;
+    ensure!(baseline.is_none() || options.envoy.is_none(), "compare with either --baseline or --envoy");
     let is_selected = |row: &str| only.split(',').any(|prefix| row.starts_with(prefix));
     let rows = Vec::from_iter(requests::ROWS.into_iter().filter(|row| is_selected(row.name)));
     ensure!(is_selected("tcp") || is_selected("memory") || !rows.is_empty(), "no row begins with {only}");
     if is_selected("tcp") {
-        tcp(&options)?;
+        tcp(&options, baseline.as_deref())?;
     }
     if is_selected("memory") || !rows.is_empty() {
-        requests::run(&options, haproxy, &rows, is_selected("memory"))?;
+        let other = baseline.map(Program::Baseline).or(options.envoy.clone().map(Program::Envoy));
+        let programs = [Some(Program::BuiltIn), other, haproxy.map(Program::HaProxy)];
+        requests::run(&options, programs.into_iter().flatten().collect(), &rows, is_selected("memory"))?;
     }
     Ok(())
 }
@@ -103,13 +109,13 @@ fn start_agent(options: &Options) -> Result<Agent> {
 }
 
 /// CPU and memory are those of the calling sidecar.
-fn tcp(options: &Options) -> Result<()> {
+fn tcp(options: &Options, baseline: Option<&Path>) -> Result<()> {
     let agent = start_agent(options)?;
     let backend = Backend::start(0)?;
     let built_in = pair(&options.ours, &agent, &backend, "built-in", None)?;
-    let other =
-        options.envoy.as_deref().map(|envoy| pair(&options.ours, &agent, &backend, "envoy", Some(envoy)));
-    let other = other.transpose()?;
+    let envoy = options.envoy.as_deref();
+    let other = baseline.or(envoy.map(|_| &*options.ours));
+    let other = other.map(|praetor| pair(praetor, &agent, &backend, "other", envoy)).transpose()?;
     let (mut mine, mut theirs) = (Vec::new(), Vec::new());
     for _ in 0..options.rounds {
         mine.push(figures(&built_in.caller, b"", &backend, options.length)?);
@@ -117,5 +123,6 @@ fn tcp(options: &Options) -> Result<()> {
             theirs.push(figures(&other.caller, b"", &backend, options.length)?);
         }
     }
-    show(&mine, &theirs, &built_in.caller, other.as_ref().map(|pair| &pair.caller))
+    let name = if baseline.is_some() { "baseline" } else { "Envoy" };
+    show(name, &mine, &theirs, &built_in.caller, other.as_ref().map(|pair| &pair.caller))
 }

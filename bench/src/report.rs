@@ -3,9 +3,10 @@
 use crate::{
     counts::{INSTRUCTIONS, Wrapper},
     etcd,
-    figure::Figure,
+    figure::{Figure, spread},
     options::Options,
     targets::Target,
+    turns,
 };
 use anyhow::Result;
 use rand::{SeedableRng, rngs::SmallRng, seq::SliceRandom};
@@ -17,22 +18,20 @@ pub const HEAD: &str = "| target | what | figure | ours | Consul | ratio | etcd 
 
 #[derive(Clone, Copy)]
 enum Program {
-    Ours,
-    Baseline,
+    /// Ours, with the baseline if there is one.
+    Praetor,
     Consul,
     Etcd,
 }
 
-/// The figures of each round of one program.
+/// The figures of each round of one program. A failed round has none.
 #[derive(Default)]
 struct Rounds(Vec<Vec<Figure>>);
 
 impl Rounds {
     fn record(&mut self, target: &Target, program: &Path, result: Result<Vec<Figure>>) {
-        match result {
-            Ok(figures) => self.0.push(figures),
-            Err(e) => eprintln!("{} with {}: {e:#}", target.id, program.display()),
-        }
+        let result = result.inspect_err(|e| eprintln!("{} with {}: {e:#}", target.id, program.display()));
+        self.0.push(result.unwrap_or_default());
     }
 
     /// Measures a Praetor binary. Targets tell Praetor from Consul by `Options::ours`.
@@ -54,18 +53,32 @@ impl Rounds {
 
     /// The median of a figure, and its cell: `–` if the program has no such figure, `n/a` if it could not be taken.
     fn summary(&self, name: &str) -> (f64, String) {
-        let named = || self.0.iter().flatten().filter(|figure| figure.name == name);
-        let mut values: Vec<f64> = named().map(|figure| figure.value).filter(|v| v.is_finite()).collect();
-        values.sort_by(f64::total_cmp);
-        match values[..] {
-            [] => (f64::NAN, if named().next().is_some() { "n/a" } else { "–" }.into()),
-            [only] => (only, show(only)),
-            [least, .., most] => {
-                let median = values[(values.len() - 1) / 2].midpoint(values[values.len() / 2]);
+        match spread(self.values(name).flatten()) {
+            None => (f64::NAN, if self.values(name).flatten().next().is_some() { "n/a" } else { "–" }.into()),
+            Some([least, median, most]) if least < most => {
                 (median, format!("{} ({} to {})", show(median), show(least), show(most)))
             }
+            Some([only, ..]) => (only, show(only)),
         }
     }
+
+    /// The value of a figure in each round.
+    fn values(&self, name: &str) -> impl Iterator<Item = Option<f64>> {
+        self.0.iter().map(move |round| Some(round.iter().find(|figure| figure.name == name)?.value))
+    }
+
+    /// The cell with the median and range of the ratios within each round.
+    fn paired_ratio(&self, other: &Self, figure: &Figure) -> String {
+        let pairs = self.values(figure.name).zip(other.values(figure.name));
+        spread(pairs.filter_map(|(own, other)| ratio(figure, own?, other?)))
+            .map_or("–".into(), |[least, median, most]| format!("{median:.2}x ({least:.2} to {most:.2})"))
+    }
+}
+
+/// A ratio above one is always better for us.
+fn ratio(figure: &Figure, own: f64, other: f64) -> Option<f64> {
+    let ratio = if figure.more_is_better { own / other } else { other / own };
+    (ratio.is_normal() && ratio > 0.0).then_some(ratio)
 }
 
 fn show(x: f64) -> String {
@@ -79,9 +92,9 @@ fn show(x: f64) -> String {
 /// Measures one target and prints its lines.
 pub fn run(target: &Target, options: &Options) -> Result<()> {
     let [mut ours, mut consul, mut etcd, mut baseline]: [Rounds; 4] = Default::default();
-    let mut order = [Program::Ours, Program::Baseline, Program::Consul, Program::Etcd];
+    let mut order = [Program::Praetor, Program::Consul, Program::Etcd];
     let mut rng = SmallRng::seed_from_u64(1);
-    for _ in 0..options.rounds {
+    for round in 0..options.rounds {
         // In a fixed order, one program would always start while the disk is busy with the data of the same other one.
         order.shuffle(&mut rng);
         for next in order {
@@ -91,8 +104,12 @@ pub fn run(target: &Target, options: &Options) -> Result<()> {
                 &options.consul,
                 options.etcd.as_ref().zip(etcd::scenario(target.id)),
             ) {
-                (Program::Ours, ..) => ours.praetor(target, &options.ours, options),
-                (Program::Baseline, Some(program), ..) => baseline.praetor(target, program, options),
+                (Program::Praetor, None, ..) => ours.praetor(target, &options.ours, options),
+                (Program::Praetor, Some(program), ..) => {
+                    let mut builds = [(&mut ours, &options.ours), (&mut baseline, program)];
+                    builds.rotate_left(round % 2);
+                    turns::alternate(builds, |(rounds, program)| rounds.praetor(target, program, options));
+                }
                 (Program::Consul, _, Some(program), _) => {
                     consul.record(target, program, (target.run)(program, options));
                 }
@@ -109,23 +126,21 @@ pub fn run(target: &Target, options: &Options) -> Result<()> {
             baseline.count_instructions(target, program, options)?;
         }
     }
-    let Some(first) = ours.0.first() else {
+    let Some(first) = ours.0.iter().find(|round| !round.is_empty()) else {
         println!("| {} | {} | failed |{} {} |", target.id, target.what, " – |".repeat(7), target.first);
         return Ok(());
     };
     for figure in first {
         let (own, cell) = ours.summary(figure.name);
-        let others = [&consul, &etcd, &baseline].map(|rounds| {
+        let [consul, etcd] = [&consul, &etcd].map(|rounds| {
             let (other, cell) = rounds.summary(figure.name);
-            // A ratio above one is always better for us.
-            let ratio = if figure.more_is_better { own / other } else { other / own };
-            if ratio.is_normal() && ratio > 0.0 {
-                format!("{cell} | {ratio:.2}x")
-            } else {
-                format!("{cell} | –")
-            }
+            format!(
+                "{cell} | {}",
+                ratio(figure, own, other).map_or("–".into(), |ratio| format!("{ratio:.2}x"))
+            )
         });
-        let others = others.join(" | ");
+        let others =
+            [consul, etcd, baseline.summary(figure.name).1, ours.paired_ratio(&baseline, figure)].join(" | ");
         println!(
             "| {} | {} | {} | {cell} | {others} | {} |",
             target.id, target.what, figure.name, target.first
@@ -144,5 +159,16 @@ mod tests {
         let rounds = [40.0, f64::NAN, 10.0, 90.0, 20.0].map(|a| vec![less("a", a), less("b", f64::NAN)]);
         let rounds = Rounds(rounds.into());
         assert_eq!(["a", "b", "c"].map(|name| rounds.summary(name).1), ["30.0 (10.0 to 90.0)", "n/a", "–"]);
+    }
+
+    #[test]
+    fn the_baseline_is_compared_within_the_rounds_that_both_completed() {
+        let rounds = |values: [Option<f64>; 4]| {
+            Rounds(values.map(|value| Vec::from_iter(value.map(|value| less("a", value)))).into())
+        };
+        let ours = rounds([Some(10.0), None, Some(40.0), Some(20.0)]);
+        let baseline = rounds([Some(11.0), Some(90.0), Some(42.0), Some(18.0)]);
+        assert_eq!(ours.paired_ratio(&baseline, &less("a", 0.0)), "1.05x (0.90 to 1.10)");
+        assert_eq!(ours.paired_ratio(&Rounds::default(), &less("a", 0.0)), "–");
     }
 }

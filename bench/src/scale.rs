@@ -7,7 +7,7 @@ use crate::{
     http,
     load::{self, Measured, Shape},
     options::Options,
-    targets::{cpu_of, figures, leader, measure},
+    targets::{cpu_of, figures, leader, measure, timed},
     watchers::Watchers,
 };
 use anyhow::{Result, ensure};
@@ -99,9 +99,8 @@ pub fn txn(program: &Path, o: &Options, n: u32, verb: &str) -> Result<Vec<Figure
     load::run(agents[at].http, 64, LONG, 10_000, |i| {
         http::request("PUT", &format!("/v1/kv/bench/{i}"), &[b'v'; 36])
     })?;
-    let before = cpu_of(&agents)?;
-    let m = load::run(agents[at].http, 16, Duration::from_secs(o.seconds), u64::MAX, body)?;
-    let cpu = cpu_of(&agents)? - before;
+    let (m, cpu) =
+        timed(&agents, || load::run(agents[at].http, 16, Duration::from_secs(o.seconds), u64::MAX, body))?;
     let operations = OPERATIONS as f64;
     let mut out = vec![
         more("operations per s", m.rate * operations),

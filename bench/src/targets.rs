@@ -9,7 +9,7 @@ use crate::{
     load::{self, Measured},
     mesh,
     options::Options,
-    peering, scale, wake,
+    peering, scale, turns, wake,
 };
 use anyhow::{Result, ensure};
 use rand::{Rng, SeedableRng, rngs::SmallRng};
@@ -346,11 +346,18 @@ pub fn measure(
     o: &Options,
     mut load: impl FnMut(Duration) -> Result<Measured>,
 ) -> Result<(Measured, Vec<Figure>)> {
-    let before = cpu_of(agents)?;
-    let m = load(Duration::from_secs(o.seconds))?;
-    let mut out = figures(&m, cpu_of(agents)? - before);
+    let (m, cpu) = timed(agents, || load(Duration::from_secs(o.seconds)))?;
+    let mut out = figures(&m, cpu);
     out.extend(counts::per_operation(agents, |length| Ok(load(length)?.count))?);
     Ok((m, out))
+}
+
+/// Runs `load` in [`turns`] with the other build, if any. Returns its result and the CPU time of the agents.
+pub fn timed<T>(agents: &[Agent], load: impl FnOnce() -> Result<T>) -> Result<(T, Duration)> {
+    turns::timed(|| {
+        let before = cpu_of(agents)?;
+        Ok((load()?, cpu_of(agents)? - before))
+    })
 }
 
 /// Processor time of all agents together.
@@ -410,14 +417,14 @@ pub fn registration(i: u64, service: &str) -> Vec<u8> {
 fn register(program: &Path, o: &Options, n: u32) -> Result<Vec<Figure>> {
     let agents = servers(program, n, 1)?;
     let at = leader(&agents)?;
-    let before = cpu_of(&agents)?;
     let mut node = 0;
     let mut next = |_| {
         node += 1;
         registration(node, &format!("svc-{}", node % 200))
     };
-    let m = load::run(agents[at].http, 64, Duration::from_secs(o.seconds), 20_000, &mut next)?;
-    let mut out = figures(&m, cpu_of(&agents)? - before);
+    let (m, cpu) =
+        timed(&agents, || load::run(agents[at].http, 64, Duration::from_secs(o.seconds), 20_000, &mut next))?;
+    let mut out = figures(&m, cpu);
     out.push(less(
         "RSS KiB per registration",
         cpu::rss_mib(agents[at].pid())? * 1024.0 / m.count.max(1) as f64,
@@ -487,6 +494,8 @@ fn idle(program: &Path, _o: &Options) -> Result<Vec<Figure>> {
     Ok(vec![
         less("server MiB", cpu::rss_mib(server.pid())?),
         less("client MiB", cpu::rss_mib(client.pid())?),
+        less("anonymous server MiB", cpu::private_mib(server.pid())?),
+        less("anonymous client MiB", cpu::private_mib(client.pid())?),
         less("binary MiB", size),
     ])
 }

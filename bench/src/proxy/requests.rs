@@ -7,11 +7,12 @@ use super::{
 };
 use crate::{
     cpu,
+    figure::median,
     gateway::{Options, wait},
 };
 use anyhow::{Context, Result};
 use serde_json::Value;
-use std::{net::SocketAddr, path::PathBuf, time::Duration};
+use std::{net::SocketAddr, time::Duration};
 use tokio::{runtime::Runtime, task::JoinSet};
 
 const fn row(name: &'static str, protocol: Protocol, bytes: usize, connections: usize) -> Row {
@@ -41,15 +42,19 @@ struct Figure(Vec<Vec<f64>>);
 
 impl Figure {
     fn median(&self, program: usize) -> f64 {
-        let mut values = self.0[program].clone();
-        values.sort_by(f64::total_cmp);
-        values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
+        median(self.0[program].iter().copied())
+    }
+
+    /// The first program relative to the second: the median of the ratios within each round.
+    fn ratio(&self) -> f64 {
+        let pairs = self.0[0].iter().zip(self.0.get(1).into_iter().flatten());
+        median(pairs.map(|(first, second)| first / second))
     }
 }
 
 struct Bench<'a> {
     options: &'a Options,
-    /// The built-in proxy, then Envoy if there is one.
+    /// The built-in proxy, then the program to compare it with, then any others.
     programs: Vec<Program>,
     mesh: Mesh,
     runtime: Runtime,
@@ -57,20 +62,19 @@ struct Bench<'a> {
 }
 
 /// Prints the table of these rows.
-pub(super) fn run(options: &Options, haproxy: Option<PathBuf>, rows: &[Row], memory: bool) -> Result<()> {
-    let programs =
-        [Some(Program::BuiltIn), options.envoy.clone().map(Program::Envoy), haproxy.map(Program::HaProxy)];
+pub(super) fn run(options: &Options, programs: Vec<Program>, rows: &[Row], memory: bool) -> Result<()> {
     let mut bench = Bench {
         options,
-        programs: programs.into_iter().flatten().collect(),
+        programs,
         mesh: Mesh::new(start_agent(options)?, &options.ours)?,
         runtime: tokio::runtime::Builder::new_current_thread().enable_all().build()?,
         backends: JoinSet::new(),
     };
     let names = Vec::from_iter(bench.programs.iter().map(Program::name));
     println!(
-        "\n| row | figure | {} | built-in / Envoy |\n|{}",
+        "\n| row | figure | {} | built-in / {} |\n|{}",
         names.join(" | "),
+        names.get(1).unwrap_or(&"none"),
         "---|".repeat(names.len() + 3)
     );
     for &row in rows {
@@ -92,8 +96,7 @@ impl Bench<'_> {
             if value.is_finite() { format!("{value:.digits$}") } else { String::new() }
         };
         let cells = Vec::from_iter((0..self.programs.len()).map(|program| cell(figure.median(program), 1)));
-        let ratio = if self.options.envoy.is_some() { figure.median(0) / figure.median(1) } else { f64::NAN };
-        println!("| {} | {name} | {} | {} |", row.name, cells.join(" | "), cell(ratio, 2));
+        println!("| {} | {name} | {} | {} |", row.name, cells.join(" | "), cell(figure.ratio(), 2));
     }
 
     fn backend(&mut self, protocol: Protocol) -> Result<SocketAddr> {
@@ -119,9 +122,9 @@ impl Bench<'_> {
     /// Requests per second, microseconds of CPU per request, and errors.
     fn saturate(&self, pair: &Pair, row: Row, length: Duration) -> Result<(f64, f64, usize)> {
         let clients = self.runtime.block_on(load::connect(pair.entrance, row)).with_context(|| pair.log())?;
-        let (before, began) = (pair.cpu_time()?, std::time::Instant::now());
+        let ([caller, callee], began) = (pair.stopwatches()?, std::time::Instant::now());
         let outcome = self.runtime.block_on(load::run(pair.entrance, row, clients, length, None))?;
-        let (used, count) = (pair.cpu_time()?.saturating_sub(before), outcome.latencies.len() as f64);
+        let (used, count) = (caller.elapsed()? + callee.elapsed()?, outcome.latencies.len() as f64);
         Ok((count / began.elapsed().as_secs_f64(), used.as_secs_f64() * 1e6 / count, outcome.errors))
     }
 

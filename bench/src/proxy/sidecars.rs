@@ -14,13 +14,14 @@ use std::{
     net::SocketAddr,
     path::{Path, PathBuf},
     process::{Command, Stdio},
-    time::Duration,
 };
 use tempfile::TempDir;
 
 /// A proxy under test.
 pub(super) enum Program {
     BuiltIn,
+    /// The built-in proxy of another build.
+    Baseline(PathBuf),
     Envoy(PathBuf),
     HaProxy(PathBuf),
 }
@@ -29,6 +30,7 @@ impl Program {
     pub(super) fn name(&self) -> &'static str {
         match self {
             Self::BuiltIn => "built-in",
+            Self::Baseline(_) => "baseline",
             Self::Envoy(_) => "Envoy",
             Self::HaProxy(_) => "HAProxy",
         }
@@ -49,9 +51,8 @@ impl Pair {
         self.caller.0.id()
     }
 
-    /// Of both.
-    pub(super) fn cpu_time(&self) -> Result<Duration> {
-        Ok(cpu::cpu_time(self.caller())? + cpu::cpu_time(self.callee.0.id())?)
+    pub(super) fn stopwatches(&self) -> Result<[cpu::Stopwatch; 2]> {
+        Ok([cpu::Stopwatch::start(self.caller())?, cpu::Stopwatch::start(self.callee.0.id())?])
     }
 
     pub(super) fn log(&self) -> String {
@@ -134,7 +135,8 @@ impl Mesh {
     }
 
     fn sidecar(&self, program: &Program, service: &str, dir: &Path) -> Result<Process> {
-        let (admin, mut command) = (free()?, cpu::pinned(0, &self.praetor));
+        let praetor = if let Program::Baseline(other) = program { other } else { &self.praetor };
+        let (admin, mut command) = (free()?, cpu::pinned(0, praetor));
         command.args(["connect", "envoy", "-sidecar-for", service, "-admin-bind", &admin.to_string()]);
         if let Program::Envoy(envoy) = program {
             command.arg("-envoy-binary").arg(envoy);
