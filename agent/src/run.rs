@@ -373,7 +373,7 @@ fn banner(config: &RuntimeConfig) -> String {
     let client: Vec<_> = config.net.client.iter().map(ToString::to_string).collect();
     let rows = [
         ("Version", format!("{API_LEVEL} (Praetor {})", env!("CARGO_PKG_VERSION"))),
-        ("Build Date", crate::stats::BUILD_DATE.to_owned()),
+        ("Build Date", cli::BUILD_DATE.to_owned()),
         ("Node ID", "@NODE_ID@".to_owned()),
         ("Node name", format!("'{}'", config.node.name)),
         (

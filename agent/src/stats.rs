@@ -8,11 +8,6 @@ use types::{API_LEVEL, Str};
 
 /// Revision that version answers show: our own version, since the API level has its own field.
 pub const REVISION: &str = concat!("praetor-", env!("CARGO_PKG_VERSION"));
-/// Build date that version answers show: the commit's time in a package, and otherwise Consul's placeholder.
-pub const BUILD_DATE: &str = match option_env!("PRAETOR_BUILD_DATE") {
-    Some(date) => date,
-    None => "1970-01-01T00:00:01Z",
-};
 
 type Group = BTreeMap<Str, Str>;
 

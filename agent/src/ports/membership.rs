@@ -39,7 +39,7 @@ impl MembershipPort for Agent {
                 revision: Str::new_static(stats::REVISION),
                 server: config.server,
                 version: Str::new_static(API_LEVEL),
-                build_date: Str::new_static(stats::BUILD_DATE),
+                build_date: Str::new_static(cli::BUILD_DATE),
             },
             debug_config,
             coord: self.gossip.members.pool().coordinate().map_or(serde_json::Value::Null, |c| {
@@ -58,7 +58,7 @@ impl MembershipPort for Agent {
     fn version(&self) -> VersionInfo {
         VersionInfo {
             sha: Str::new_static(stats::REVISION),
-            build_date: Str::new_static(stats::BUILD_DATE),
+            build_date: Str::new_static(cli::BUILD_DATE),
             human_version: Str::new_static(API_LEVEL),
         }
     }

@@ -42,7 +42,7 @@ mod tenancies;
 mod tls;
 mod troubleshoot;
 mod validate;
-mod version;
+pub(crate) mod version;
 mod watch;
 
 pub(crate) use connect::built_in::as_envoy;

@@ -21,7 +21,12 @@ pub(super) static COMMAND: Command = Command {
 
 /// Set when a release is built.
 const REVISION: Option<&str> = option_env!("PRAETOR_REVISION");
-const BUILD_DATE: Option<&str> = option_env!("PRAETOR_BUILD_DATE");
+const COMMIT_DATE: Option<&str> = option_env!("PRAETOR_BUILD_DATE");
+/// The commit's time in a package, and otherwise Consul's placeholder.
+pub const BUILD_DATE: &str = match COMMIT_DATE {
+    Some(date) => date,
+    None => "1970-01-01T00:00:01Z",
+};
 const PROTOCOL: (u8, u8, u8) = (2, 2, 3);
 
 fn run(session: &mut Context<'_, '_>) -> Outcome {
@@ -37,7 +42,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
             if let Some(revision) = REVISION {
                 session.io.say(format!("Revision {revision}"));
             }
-            if let Some(date) = BUILD_DATE {
+            if let Some(date) = COMMIT_DATE {
                 session.io.say(format!("Build Date {date}"));
             }
             let (default, min, max) = PROTOCOL;
@@ -48,10 +53,10 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         }
         "json" => {
             let (default, min, max) = PROTOCOL;
-            let (revision, date) = (REVISION.unwrap_or(""), BUILD_DATE.unwrap_or("1970-01-01T00:00:01Z"));
+            let revision = REVISION.unwrap_or("");
             // Programs compare this text with three blanks; its order matters to some.
             session.io.say(format!(
-                "{{\n   \"Version\": \"{API_LEVEL}\",\n   \"Revision\": \"{revision}\",\n   \"Prerelease\": \"\",\n   \"BuildDate\": \"{date}\",\n   \"RPC\": {{\n      \"Default\": {default},\n      \"Min\": {min},\n      \"Max\": {max}\n   }}\n}}"
+                "{{\n   \"Version\": \"{API_LEVEL}\",\n   \"Revision\": \"{revision}\",\n   \"Prerelease\": \"\",\n   \"BuildDate\": \"{BUILD_DATE}\",\n   \"RPC\": {{\n      \"Default\": {default},\n      \"Min\": {min},\n      \"Max\": {max}\n   }}\n}}"
             ));
             Ok(())
         }
