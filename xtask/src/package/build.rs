@@ -110,6 +110,7 @@ fn revision(root: &Path) -> Result<Vec<(&'static str, String)>> {
     let git = |line: &str| {
         output(Command::new("git").args(line.split(' ')).env("TZ", "UTC").current_dir(root))
             .map(|text| text.trim().to_owned())
+            .context("cannot read the commit for `praetor version`")
     };
     Ok(vec![
         ("PRAETOR_REVISION", git("describe --always --exclude=* --abbrev=8 --dirty=+CHANGES")?),
@@ -128,6 +129,16 @@ mod tests {
             let setting = format!("rustflags = {flags:?}");
             assert!(include_str!("../../../.cargo/config.toml").lines().any(|line| line == setting));
         }
+    }
+
+    #[test]
+    fn an_archive_has_no_revision_but_an_unreadable_checkout_is_an_error() -> Result<()> {
+        let root = tempfile::tempdir()?;
+        assert_eq!(revision(root.path())?, []);
+        fs::write(root.path().join(".git"), "gitdir: moved")?;
+        let error = format!("{:#}", revision(root.path()).unwrap_err());
+        assert!(error.starts_with("cannot read the commit") && error.contains("moved"), "{error}");
+        Ok(())
     }
 
     /// Generates code, and asks the C compiler for the date.
