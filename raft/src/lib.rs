@@ -14,6 +14,7 @@
 mod admin;
 mod admission;
 mod agreement;
+mod batching;
 mod caller;
 mod candidacy;
 mod cluster;

@@ -4,6 +4,7 @@
 //! that arrive while a batch is being committed would wait for its sync and round trip anyway, so they form the next batch.
 
 use crate::{
+    batching::{self, Previous},
     shared::Shared,
     type_config::{C, Data, LogId, index},
 };
@@ -22,14 +23,6 @@ pub type Queued = (Data, ProgressResponder<C, ClientWriteResult<C>>);
 const BATCH_MAX: usize = 1024;
 /// How long an uncommitted batch holds back the next one.
 const COMMIT_WAIT: Duration = Duration::from_millis(5);
-/// Turns that other tasks get between two batches. Applying, responding and reading the next requests take one each.
-const GATHER_TURNS: usize = 4;
-/// No further turn begins after this time, so that a runtime that is busy with reads does not hold back writes.
-const GATHER_WAIT: Duration = Duration::from_millis(1);
-/// Added to that time for each proposal of the last batch: about one response and the client's next request.
-const GATHER_WAIT_EACH: Duration = Duration::from_micros(40);
-/// Limits the sum, because requests that trickle in would delay the batch for as long as it allows.
-const GATHER_WAIT_MAX: Duration = Duration::from_millis(10);
 
 /// Submits proposals in the order of their arrival until consensus ends.
 pub(crate) async fn run(shared: Arc<Shared>, queue: mpsc::Receiver<Queued>) {
@@ -52,13 +45,7 @@ async fn submit(shared: &Shared, mut queue: mpsc::Receiver<Queued>) {
             if overlaps {
                 let _ = timeout_at(until, commits.wait_until(is_committed)).await;
             }
-            // A single writer has nobody to wait for.
-            if overlaps || size > 1 {
-                let returning = if overlaps { size } else { size.saturating_sub(batch.len()) };
-                gather(&queue, returning).await;
-                let room = BATCH_MAX - batch.len();
-                batch.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(room));
-            }
+            batching::fill(&mut batch, BATCH_MAX, &mut queue, Previous { size, overlaps }).await;
         }
         size = batch.len();
         // Only a hint for batching: after a change of leader, other entries or none may reach this index.
@@ -68,43 +55,6 @@ async fn submit(shared: &Shared, mut queue: mpsc::Receiver<Queued>) {
             if unconstrained(shared.raft.client_write_ff(data, Some(responder))).await.is_err() {
                 return;
             }
-        }
-    }
-}
-
-/// Lets up to `returning` clients of the last batch join the next one, for as long as requests keep arriving. On an idle runtime it
-/// returns within microseconds.
-async fn gather<T>(queue: &mpsc::Receiver<T>, returning: usize) {
-    let deadline = Instant::now() + (GATHER_WAIT + GATHER_WAIT_EACH * returning as u32).min(GATHER_WAIT_MAX);
-    let (mut queued, mut idle_turns) = (queue.len(), 0);
-    let expected = (queued + returning).min(BATCH_MAX);
-    while queued < expected && idle_turns < GATHER_TURNS && Instant::now() < deadline {
-        tokio::task::yield_now().await;
-        let before = std::mem::replace(&mut queued, queue.len());
-        idle_turns = if queued > before { 0 } else { idle_turns + 1 };
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn requests_that_trickle_in_delay_a_batch_for_a_bounded_time() {
-        const STEP: Duration = Duration::from_micros(100);
-        for (returning, expected) in [(5, STEP * 5), (50, STEP * 30), (1000, GATHER_WAIT_MAX)] {
-            let ((sender, queue), begun) = (mpsc::channel(BATCH_MAX), Instant::now());
-            let trickle = async {
-                while sender.try_send(()).is_ok() {
-                    tokio::time::advance(STEP).await;
-                }
-            };
-            tokio::select! {
-                biased;
-                () = gather(&queue, returning) => {}
-                () = trickle => {}
-            }
-            assert_eq!(begun.elapsed(), expected, "{returning} returning");
         }
     }
 }

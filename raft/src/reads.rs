@@ -1,6 +1,7 @@
 //! Linearizable read points: many callers share one confirmation of leadership.
 
 use crate::{
+    batching::{self, Previous},
     shared::Shared,
     wire::{Request, Response},
 };
@@ -91,7 +92,7 @@ impl Shared {
 /// Serves rounds one after the other; whoever comes during a round waits for the next, since this one's confirmation may
 /// be older than the question.
 pub(crate) async fn run(shared: Arc<Shared>, mut waiting: mpsc::Receiver<Waiter>) {
-    let mut waiters = Vec::new();
+    let (mut waiters, mut previous) = (Vec::new(), Previous::default());
     loop {
         let n = tokio::select! {
             biased;
@@ -101,6 +102,7 @@ pub(crate) async fn run(shared: Arc<Shared>, mut waiting: mpsc::Receiver<Waiter>
         if n == 0 {
             return;
         }
+        batching::fill(&mut waiters, ROUND_MAX, &mut waiting, previous).await;
         let mut result = tokio::select! {
             biased;
             result = shared.round() => result,
@@ -113,6 +115,7 @@ pub(crate) async fn run(shared: Arc<Shared>, mut waiting: mpsc::Receiver<Waiter>
                 Err(_) => result = Err(RequestError::NoLeader),
             }
         }
+        previous = Previous { size: waiters.len(), overlaps: !waiting.is_empty() };
         for waiter in waiters.drain(..) {
             // A caller that has gone needs no answer.
             let _ = waiter.send(result.clone());

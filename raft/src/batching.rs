@@ -1,0 +1,100 @@
+//! Lets the clients of one batch of writes or reads join the next.
+//!
+//! Busy clients would otherwise split into two groups that alternate, and need twice as many rounds.
+
+use std::time::Duration;
+use tokio::{sync::mpsc, time::Instant};
+
+/// Turns that other tasks get between two batches. Applying, responding and reading the next requests take one each.
+const GATHER_TURNS: usize = 4;
+/// No further turn begins after this time, so that a runtime that is busy with other work does not hold back the batch.
+const GATHER_WAIT: Duration = Duration::from_millis(1);
+/// Added to that time for each request of the last batch: about one response and the client's next request.
+const GATHER_WAIT_EACH: Duration = Duration::from_micros(40);
+/// Limits the sum, because requests that trickle in would delay the batch for as long as it allows.
+const GATHER_WAIT_MAX: Duration = Duration::from_millis(10);
+
+/// The batch that ended last.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Previous {
+    pub size: usize,
+    /// Whether the new batch began before its end, and so has none of its clients yet.
+    pub overlaps: bool,
+}
+
+/// Extends a batch that has its first requests, to at most `max`. A single client never waits.
+pub(crate) async fn fill<T>(
+    batch: &mut Vec<T>,
+    max: usize,
+    queue: &mut mpsc::Receiver<T>,
+    previous: Previous,
+) {
+    let returning = if previous.overlaps { previous.size } else { previous.size.saturating_sub(batch.len()) };
+    let room = max - batch.len();
+    if returning > 0 {
+        gather(queue, returning.min(room.saturating_sub(queue.len()))).await;
+    }
+    batch.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(room));
+}
+
+/// Lets up to `returning` clients of the last batch join the next one, for as long as requests keep arriving. On an idle runtime it
+/// returns within microseconds.
+async fn gather<T>(queue: &mpsc::Receiver<T>, returning: usize) {
+    let deadline = Instant::now() + (GATHER_WAIT + GATHER_WAIT_EACH * returning as u32).min(GATHER_WAIT_MAX);
+    let (mut queued, mut idle_turns) = (queue.len(), 0);
+    let expected = queued + returning;
+    while queued < expected && idle_turns < GATHER_TURNS && Instant::now() < deadline {
+        tokio::task::yield_now().await;
+        let before = std::mem::replace(&mut queued, queue.len());
+        idle_turns = if queued > before { 0 } else { idle_turns + 1 };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The size of a batch of one request, while another arrives in each turn.
+    async fn filled(size: usize, overlaps: bool) -> usize {
+        let ((sender, mut queue), mut batch) = (mpsc::channel(100), vec![()]);
+        let arrivals = async {
+            while sender.try_send(()).is_ok() {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = fill(&mut batch, 10, &mut queue, Previous { size, overlaps }) => {}
+            () = arrivals => {}
+        }
+        batch.len()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_batch_waits_only_for_the_clients_that_it_lacks() {
+        for (size, overlaps, expected) in
+            [(1, false, 1), (1, true, 2), (5, false, 5), (5, true, 6), (50, true, 10)]
+        {
+            assert_eq!(filled(size, overlaps).await, expected, "after {size}, overlapping: {overlaps}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_that_trickle_in_delay_a_batch_for_a_bounded_time() {
+        const STEP: Duration = Duration::from_micros(100);
+        for (returning, expected) in [(5, STEP * 5), (50, STEP * 30), (1000, GATHER_WAIT_MAX)] {
+            let ((sender, queue), begun) = (mpsc::channel(1000), Instant::now());
+            let trickle = async {
+                while sender.try_send(()).is_ok() {
+                    tokio::time::advance(STEP).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                () = gather(&queue, returning) => {}
+                () = trickle => {}
+            }
+            assert_eq!(begun.elapsed(), expected, "{returning} returning");
+        }
+    }
+}
