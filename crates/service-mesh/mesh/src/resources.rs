@@ -98,7 +98,7 @@ pub struct Resources {
 
 /// Changes with the content.
 pub(crate) fn digest(bytes: &[u8]) -> Str {
-    Sha256::digest(bytes)[..16].iter().map(|b| format!("{b:02x}")).collect::<String>().into()
+    Str::new(&format!("{:x}", Sha256::digest(bytes))[..32])
 }
 
 fn cannot_listen(host: &str, port: i64) -> String {
