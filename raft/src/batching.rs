@@ -22,7 +22,7 @@ pub(crate) struct Previous {
     pub overlaps: bool,
 }
 
-/// Extends a batch that has its first requests, to at most `max`. A single client never waits.
+/// Extends a batch that has its first requests, to at most `max`. It waits only if clients of the previous batch are missing.
 pub(crate) async fn fill<T>(
     batch: &mut Vec<T>,
     max: usize,

@@ -11,13 +11,18 @@ use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
-use tokio::sync::{mpsc, oneshot};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::Instant,
+};
 use types::RequestError;
 
 /// A caller that waits for a read point.
 pub type Waiter = oneshot::Sender<Result<u64, RequestError>>;
 /// Callers taken into one round.
 const ROUND_MAX: usize = 4096;
+/// After this long without a read, the next round does not wait for the clients of the last one.
+const RETURN_TIMEOUT: Duration = Duration::from_millis(10);
 
 impl Shared {
     /// The read point of a server that needs nobody's confirmation: the leader that is the only voter.
@@ -89,36 +94,87 @@ impl Shared {
     }
 }
 
-/// Serves rounds one after the other; whoever comes during a round waits for the next, since this one's confirmation may
-/// be older than the question.
-pub(crate) async fn run(shared: Arc<Shared>, mut waiting: mpsc::Receiver<Waiter>) {
-    let (mut waiters, mut previous) = (Vec::new(), Previous::default());
-    loop {
-        let n = tokio::select! {
-            biased;
-            n = waiting.recv_many(&mut waiters, ROUND_MAX) => n,
-            () = shared.stop.wait() => 0,
-        };
-        if n == 0 {
-            return;
+/// Serves read points until consensus ends.
+pub(crate) async fn run(shared: Arc<Shared>, waiting: mpsc::Receiver<Waiter>) {
+    let applied_read_point = || async {
+        let index = shared.round().await?;
+        match tokio::time::timeout(shared.read_limit, shared.wait_applied(index)).await {
+            Ok(true) => Ok(index),
+            Ok(false) => Err(RequestError::ShuttingDown),
+            Err(_) => Err(RequestError::NoLeader),
         }
-        batching::fill(&mut waiters, ROUND_MAX, &mut waiting, previous).await;
-        let mut result = tokio::select! {
-            biased;
-            result = shared.round() => result,
-            () = shared.stop.wait() => Err(RequestError::ShuttingDown),
-        };
-        if let Ok(index) = result {
-            match tokio::time::timeout(shared.read_limit, shared.wait_applied(index)).await {
-                Ok(true) => {}
-                Ok(false) => result = Err(RequestError::ShuttingDown),
-                Err(_) => result = Err(RequestError::NoLeader),
-            }
+    };
+    tokio::select! {
+        biased;
+        () = serve(waiting, applied_read_point) => {}
+        () = shared.stop.wait() => {}
+    }
+}
+
+/// Runs one round at a time. A read that arrives during a round waits for the next, since this one's confirmation may be older than it.
+async fn serve<F>(mut waiting: mpsc::Receiver<Waiter>, round: impl Fn() -> F)
+where
+    F: Future<Output = Result<u64, RequestError>>,
+{
+    let (mut waiters, mut previous, mut ended) = (Vec::new(), Previous::default(), Instant::now());
+    while waiting.recv_many(&mut waiters, ROUND_MAX).await > 0 {
+        if ended.elapsed() < RETURN_TIMEOUT {
+            batching::fill(&mut waiters, ROUND_MAX, &mut waiting, previous).await;
         }
-        previous = Previous { size: waiters.len(), overlaps: !waiting.is_empty() };
+        let result = round().await;
+        (previous, ended) = (Previous { size: waiters.len(), overlaps: !waiting.is_empty() }, Instant::now());
         for waiter in waiters.drain(..) {
             // A caller that has gone needs no answer.
             let _ = waiter.send(result.clone());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::Cell;
+    use tokio::{task::yield_now, time::sleep};
+
+    const ROUND_TRIP: Duration = Duration::from_millis(200);
+
+    /// Sends a burst of three reads, and after `pause` three more in consecutive turns. Returns the round that served each of those.
+    async fn rounds_after(pause: Duration) -> Vec<u64> {
+        let ((queue, waiting), count) = (mpsc::channel::<Waiter>(8), Cell::new(0));
+        let round = || async {
+            sleep(ROUND_TRIP).await;
+            Ok(count.replace(count.get() + 1))
+        };
+        let read = move || {
+            let (waiter, response) = oneshot::channel();
+            queue.try_send(waiter).unwrap();
+            response
+        };
+        let clients = async move {
+            for response in [read(), read(), read()] {
+                assert_eq!(response.await.unwrap().unwrap(), 0);
+            }
+            sleep(pause).await;
+            let (mut responses, mut rounds) = (Vec::new(), Vec::new());
+            for _ in 0..3 {
+                responses.push(read());
+                yield_now().await;
+            }
+            for response in responses {
+                rounds.push(response.await.unwrap().unwrap());
+            }
+            rounds
+        };
+        tokio::join!(biased; clients, serve(waiting, round)).0
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn returning_clients_share_the_next_round() {
+        assert_eq!(rounds_after(RETURN_TIMEOUT / 2).await, [1, 1, 1]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_read_after_a_pause_starts_a_round_that_later_reads_do_not_join() {
+        assert_eq!(rounds_after(RETURN_TIMEOUT).await, [1, 2, 2]);
     }
 }
