@@ -8,6 +8,7 @@ use crate::{
     cluster::{Agent, Plan},
     cpu, figure, http,
     load::measured,
+    options::positive,
 };
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
@@ -52,8 +53,11 @@ impl Options {
             match flag.as_str() {
                 "--ours" => out.ours = value()?.into(),
                 "--envoy" => out.envoy = Some(value()?.into()),
-                "--seconds" => out.length = Duration::try_from_secs_f64(value()?.parse()?)?,
-                "--rounds" => out.rounds = value()?.parse()?,
+                "--seconds" => {
+                    out.length =
+                        Duration::try_from_secs_f64(positive(&flag, &value()?)?).context("--seconds")?;
+                }
+                "--rounds" => out.rounds = positive(&flag, &value()?)?,
                 _ => {
                     bail!("unknown flag {flag}; after gateway there are --ours, --envoy, --seconds, --rounds")
                 }

@@ -41,7 +41,7 @@ fn options(mut args: impl Iterator<Item = String>) -> Result<Options> {
         match flag.as_str() {
             "--ours" => out.ours = value.into(),
             "--nodes" => out.sizes = value.split(',').map(str::parse).collect::<Result<_, _>>()?,
-            "--seconds" => out.steady = Duration::from_secs(value.parse()?),
+            "--seconds" => out.steady = Duration::from_secs(value.parse().context("--seconds")?),
             _ => bail!("unknown flag {flag}; there are --ours, --nodes and --seconds"),
         }
     }

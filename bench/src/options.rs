@@ -1,7 +1,7 @@
 //! The command line of the agent benchmarks.
 
-use anyhow::{Context, Result, bail};
-use std::path::PathBuf;
+use anyhow::{Context, Result, bail, ensure};
+use std::{error::Error, path::PathBuf, str::FromStr};
 
 /// What was asked for on the command line.
 #[derive(Clone)]
@@ -22,6 +22,16 @@ pub struct Options {
     pub seconds: u64,
     /// How often each program is measured.
     pub rounds: usize,
+}
+
+/// Parses the value of a numeric flag.
+pub fn positive<T>(flag: &str, value: &str) -> Result<T>
+where
+    T: FromStr<Err: Error + Send + Sync + 'static> + Default + PartialOrd,
+{
+    let number: T = value.parse().with_context(|| format!("invalid value {value:?} for {flag}"))?;
+    ensure!(number > T::default(), "{flag} must be positive");
+    Ok(number)
 }
 
 /// Reads the flags.
@@ -47,8 +57,8 @@ pub fn options(mut args: impl Iterator<Item = String>) -> Result<Options> {
             "--consul" => out.consul = Some(value()?.into()),
             "--etcd" => out.etcd = Some(value()?.into()),
             "--only" => out.only = value()?.split(',').map(str::to_uppercase).collect(),
-            "--seconds" => out.seconds = value()?.parse()?,
-            "--rounds" => out.rounds = value()?.parse()?,
+            "--seconds" => out.seconds = positive(&flag, &value()?)?,
+            "--rounds" => out.rounds = positive(&flag, &value()?)?,
             _ => bail!(
                 "unknown flag {flag}; there are gateway, proxy, growth, fleet and nodes as the first argument, and there are --ours, --baseline, --callgrind, --consul, --etcd, --only, --seconds, --rounds"
             ),
@@ -58,4 +68,18 @@ pub fn options(mut args: impl Iterator<Item = String>) -> Result<Options> {
         bail!("{} does not exist: build it first with cargo build --release -p praetor", out.ours.display());
     }
     Ok(out)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::positive;
+
+    #[test]
+    fn an_invalid_number_names_its_flag() {
+        assert_eq!(positive::<usize>("--rounds", "3").unwrap(), 3);
+        for value in ["", "2s", "0", "-1", "NaN"] {
+            let error = positive::<f64>("--seconds", value).unwrap_err().to_string();
+            assert!(error.contains("--seconds"), "{error}");
+        }
+    }
 }

@@ -72,9 +72,9 @@ pub(super) fn run(options: &Options, programs: Vec<Program>, rows: &[Row], memor
     };
     let names = Vec::from_iter(bench.programs.iter().map(Program::name));
     println!(
-        "\n| row | figure | {} | built-in / {} |\n|{}",
+        "\n| row | figure | {} | {} |\n|{}",
         names.join(" | "),
-        names.get(1).unwrap_or(&"none"),
+        names.get(1).map(|other| format!("built-in / {other}")).unwrap_or_default(),
         "---|".repeat(names.len() + 3)
     );
     for &row in rows {
