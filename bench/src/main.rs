@@ -32,6 +32,7 @@ mod noisy;
 mod options;
 mod peering;
 mod proxy;
+mod reads;
 mod report;
 mod scale;
 mod targets;

@@ -7,7 +7,7 @@ use crate::{
     http,
     load::{self, Measured, Shape},
     options::Options,
-    targets::{cpu_of, figures, leader, measure, timed},
+    targets::{cpu_of, figures, leader, timed},
     watchers::Watchers,
 };
 use anyhow::{Result, ensure};
@@ -28,19 +28,6 @@ fn alone(program: &Path, extra: serde_json::Value) -> Result<Agent> {
     let agent = Agent::spawn(program, &Plan { extra, ..Plan::default() })?;
     agent.ready(Duration::from_secs(60))?;
     Ok(agent)
-}
-
-/// T2: linearizable reads of three servers, from the leader.
-pub fn consistent(program: &Path, o: &Options, query: &'static str) -> Result<Vec<Figure>> {
-    let agents = servers(program, 3, 1)?;
-    let at = leader(&agents)?;
-    load::run(agents[at].http, 64, LONG, 10_000, |i| {
-        http::request("PUT", &format!("/v1/kv/bench/{i}"), &[b'v'; 36])
-    })?;
-    let mut rng = SmallRng::seed_from_u64(1);
-    let mut get =
-        |_| http::request("GET", &format!("/v1/kv/bench/{}{query}", rng.random_range(0..9_900)), b"");
-    Ok(measure(&agents, o, |length| load::run(agents[at].http, 64, length, u64::MAX, &mut get))?.1)
 }
 
 /// Writes beside watchers of other keys: what do those who wait for something else cost?

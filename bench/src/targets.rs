@@ -9,7 +9,7 @@ use crate::{
     load::{self, Measured},
     mesh,
     options::Options,
-    peering, scale, turns, wake,
+    peering, reads, scale, turns, wake,
 };
 use anyhow::{Result, ensure};
 use rand::{Rng, SeedableRng, rngs::SmallRng};
@@ -61,19 +61,37 @@ pub const ALL: &[Target] = &[
         id: "T2 default",
         what: "KV GET, 64 connections, 3 servers",
         first: "–",
-        run: |p, o| scale::consistent(p, o, ""),
+        run: |p, o| reads::saturated(p, o, "", 64),
     },
     Target {
         id: "T2 consistent",
         what: "KV GET, 64 connections, 3 servers",
         first: "4x",
-        run: |p, o| scale::consistent(p, o, "?consistent"),
+        run: |p, o| reads::saturated(p, o, "?consistent", 64),
     },
     Target {
         id: "T2 stale",
         what: "KV GET, 64 connections, 3 servers",
         first: "–",
-        run: |p, o| scale::consistent(p, o, "?stale"),
+        run: |p, o| reads::saturated(p, o, "?stale", 64),
+    },
+    Target {
+        id: "T2 640",
+        what: "consistent KV GET, 640 connections, 3 servers",
+        first: "–",
+        run: |p, o| reads::saturated(p, o, "?consistent", 640),
+    },
+    Target {
+        id: "T2 paced",
+        what: "consistent KV GET at 5,000 per s, 3 servers",
+        first: "–",
+        run: |p, o| reads::paced(p, o, 0.0),
+    },
+    Target {
+        id: "T2 mixed",
+        what: "80 % consistent KV GET and 20 % PUT at 5,000 per s, 3 servers",
+        first: "–",
+        run: |p, o| reads::paced(p, o, 0.2),
     },
     Target {
         id: "T3 1",
