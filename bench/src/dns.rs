@@ -15,8 +15,6 @@ const SOCKETS: usize = 8;
 const OUTSTANDING: usize = 25;
 /// A question without an answer for so long counts as lost and is asked again.
 const PATIENCE: Duration = Duration::from_millis(500);
-/// The same at the end of a turn, where the server would be idle meanwhile.
-const DRAIN_TIMEOUT: Duration = Duration::from_millis(2);
 
 fn question(id: u16, name: &str, qtype: u16) -> Vec<u8> {
     let mut out = Vec::with_capacity(64);
@@ -62,20 +60,23 @@ pub fn run(to: SocketAddr, name: &str, qtype: u16, rcode: u8, length: Duration) 
     let mut latencies = Vec::with_capacity(1 << 21);
     let mut bytes = 0;
     let mut buf = [0; 4096];
-    let (mut clock, mut next_check, mut last_answer) = (Clock::start(), Duration::ZERO, Duration::ZERO);
-    while clock.elapsed() < length {
+    let (mut clock, mut next_check, mut busy_until) = (Clock::start(), Duration::ZERO, Duration::ZERO);
+    while busy_until < length {
         let (now, is_draining) = (clock.elapsed(), clock.is_turn_over());
-        if is_draining && (sent.iter().all(Option::is_none) || now - last_answer > DRAIN_TIMEOUT) {
-            clock.pass();
+        if !is_draining {
+            busy_until = now;
+        } else if sent.iter().flatten().all(|at| now - *at > PATIENCE) {
+            // The server was idle while this waited for lost questions.
+            clock.pass_at(busy_until);
             // Late answers would add to the outstanding questions.
             for s in &sockets {
                 while s.recv(&mut buf).is_ok() {}
             }
             sent.fill(None);
-            next_check = now;
+            next_check = busy_until;
             continue;
         }
-        if now >= next_check {
+        if !is_draining && now >= next_check {
             next_check = now + PATIENCE;
             for (id, at) in sent.iter_mut().enumerate() {
                 if at.is_none_or(|at| now - at > PATIENCE) {
@@ -98,7 +99,7 @@ pub fn run(to: SocketAddr, name: &str, qtype: u16, rcode: u8, length: Duration) 
                 let (Some(at), now) = (sent[id], clock.elapsed()) else { continue };
                 latencies.push(u32::try_from((now - at).as_micros()).unwrap_or(u32::MAX));
                 bytes += n as u64;
-                last_answer = now;
+                busy_until = now;
                 sent[id] = if is_draining { None } else { send(id, now)? };
             }
         }

@@ -7,6 +7,7 @@ use crate::{
     http,
     options::Options,
     targets::timed,
+    turns,
     watchers::settle_below,
 };
 use ::http::Request;
@@ -235,12 +236,8 @@ pub fn many_streams(program: &Path, options: &Options) -> Result<Vec<Figure>> {
     if program != options.ours {
         return Ok(Vec::new());
     }
-    measure(
-        program,
-        10_000,
-        CONNECTING_MAX,
-        &json!({ "enabled": true, "ca_config": { "csr_max_per_second": 0 } }),
-    )
+    let connect = json!({ "enabled": true, "ca_config": { "csr_max_per_second": 0 } });
+    turns::exclusive(|| measure(program, 10_000, CONNECTING_MAX, &connect))
 }
 
 /// `n` proxies of as many services, all of which call the same one.

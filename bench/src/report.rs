@@ -108,7 +108,16 @@ pub fn run(target: &Target, options: &Options) -> Result<()> {
                 (Program::Praetor, Some(program), ..) => {
                     let mut builds = [(&mut ours, &options.ours), (&mut baseline, program)];
                     builds.rotate_left(round % 2);
-                    turns::alternate(builds, |(rounds, program)| rounds.praetor(target, program, options));
+                    // Interleaving lowers the rates, which would distort the ratios to programs that run alone.
+                    if options.consul.is_some() || options.etcd.is_some() {
+                        for (rounds, program) in builds {
+                            rounds.praetor(target, program, options);
+                        }
+                    } else {
+                        turns::alternate(builds, |(rounds, program)| {
+                            rounds.praetor(target, program, options);
+                        });
+                    }
                 }
                 (Program::Consul, _, Some(program), _) => {
                     consul.record(target, program, (target.run)(program, options));

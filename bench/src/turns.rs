@@ -54,6 +54,14 @@ pub fn timed<T>(work: impl FnOnce() -> T) -> T {
     result
 }
 
+/// Runs `work` while the other scenario stays paused, for loads that do not fit the machine twice.
+pub fn exclusive<T>(work: impl FnOnce() -> T) -> T {
+    let partner = PARTNER.take();
+    let result = work();
+    PARTNER.set(partner);
+    result
+}
+
 /// The time of one load, without the turns of the other scenario.
 pub struct Clock {
     earlier_turns: Duration,
@@ -83,7 +91,12 @@ impl Clock {
 
     /// Waits for the next turn.
     pub fn pass(&mut self) {
-        self.earlier_turns = self.elapsed();
+        self.pass_at(self.elapsed());
+    }
+
+    /// The same, but discards the time after `elapsed`.
+    pub fn pass_at(&mut self, elapsed: Duration) {
+        self.earlier_turns = elapsed;
         pass();
         self.turn_began = Instant::now();
     }
@@ -120,6 +133,19 @@ mod tests {
     #[test]
     fn a_scenario_continues_after_the_other_has_ended() {
         assert_eq!([order(0, 0), order(0, 2), order(2, 0), order(1, 5)], ["AB", "ABbb", "ABaa", "ABabbbbb"]);
+    }
+
+    #[test]
+    fn exclusive_scenarios_do_not_overlap() {
+        let order = Mutex::new(String::new());
+        let note = |name| order.lock().unwrap().push(name);
+        alternate(['a', 'b'], |name| {
+            exclusive(|| {
+                note(name.to_ascii_uppercase());
+                timed(|| note(name));
+            });
+        });
+        assert_eq!(*order.lock().unwrap(), "AaBb");
     }
 
     #[test]
