@@ -13,7 +13,7 @@ use rand::{Rng, SeedableRng, rngs::SmallRng};
 use std::{net::SocketAddr, path::Path, time::Duration};
 
 const KEYS: u64 = 10_000;
-/// Requests per second of a [`paced`] load, which leaves the servers' core partly idle.
+/// Requests per second of a [`paced`] load, which is far below the servers' maximum.
 const RATE: f64 = 5_000.0;
 
 fn put(key: u64) -> Vec<u8> {
@@ -39,7 +39,7 @@ pub fn saturated(program: &Path, options: &Options, query: &str, connections: us
     Ok(measure(&agents, options, |length| load::run(to, connections, length, u64::MAX, &mut next))?.1)
 }
 
-/// Requests arrive at a fixed rate, so a batch that waits for returning clients only adds latency.
+/// Requests arrive at a fixed rate, independent of the responses. This shows the latency of batching.
 pub fn paced(program: &Path, options: &Options, write_share: f64) -> Result<Vec<Figure>> {
     let ((agents, to), mut rng) = (datacenter(program)?, SmallRng::seed_from_u64(1));
     let mut next = |_| {
