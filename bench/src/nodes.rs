@@ -5,7 +5,7 @@
 mod client;
 mod server;
 
-use crate::cpu;
+use crate::{cpu, options::positive};
 use anyhow::{Context, Result, bail, ensure};
 use client::{Client, INSTANCES, Progress, Subject};
 use runtime::{Shutdown, Tasks};
@@ -40,8 +40,10 @@ fn options(mut args: impl Iterator<Item = String>) -> Result<Options> {
         let value = args.next().with_context(|| format!("{flag} needs a value"))?;
         match flag.as_str() {
             "--ours" => out.ours = value.into(),
-            "--nodes" => out.sizes = value.split(',').map(str::parse).collect::<Result<_, _>>()?,
-            "--seconds" => out.steady = Duration::from_secs(value.parse().context("--seconds")?),
+            "--nodes" => {
+                out.sizes = value.split(',').map(|size| positive(&flag, size)).collect::<Result<_>>()?;
+            }
+            "--seconds" => out.steady = Duration::from_secs(positive(&flag, &value)?),
             _ => bail!("unknown flag {flag}; there are --ours, --nodes and --seconds"),
         }
     }
