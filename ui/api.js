@@ -5,6 +5,8 @@
  * Addresses are relative to this file, so that the page works behind a proxy under any path.
  */
 
+import { Replica } from './replica.js';
+
 /** The place that the page is served at. */
 export const root = new URL('../../', import.meta.url);
 
@@ -282,7 +284,7 @@ export const passes = (error) => error instanceof Failure && (error.status < 400
 
 /**
  * Reads, and again whenever the answer changes. Waiting reads are compressed, which event streams are not, and a list of all services is long.
- * What fails meanwhile stands in `condition`.
+ * What fails meanwhile stands in `condition`. For a path below `changes/`, only the changes are read, and `tell` gets the whole listing.
  * @param {string} path
  * @param {Record<string, string | undefined>} params
  * @param {(value: any, filtered: boolean) => void} tell `filtered` says that the token may not see all that there is
@@ -297,6 +299,7 @@ export async function live(path, params, tell, fail, signal) {
   changed();
   signal.addEventListener('abort', leave, { once: true });
   let [index, last] = ['', ''];
+  const replica = path.startsWith('changes/') ? new Replica() : null;
   // Two may wait, which leaves connections to other windows; what else is followed is read now and then.
   const waits = () => index && [...followed].indexOf(own) < 2;
   while (!signal.aborted) {
@@ -304,13 +307,16 @@ export async function live(path, params, tell, fail, signal) {
     const now = AbortSignal.any([signal, turn.signal]);
     try {
       const waiting = waits() ? { index, wait: params.wait ?? '60s' } : {};
-      const answer = await ask(path, { params: { ...params, ...waiting }, signal: now });
+      const since = replica && index ? { index, wait: '1ms', epoch: replica.epoch, relist: '' } : {};
+      const answer = await ask(path, { params: { ...params, ...since, ...waiting }, signal: now });
       const next = answer.headers.get('X-Consul-Index') || '';
       const filtered = answer.headers.has('X-Consul-Results-Filtered-By-ACLs');
       const text = await content(path, answer, now);
       if (signal.aborted) return;
+      const rows = replica?.apply(parsed(path, text), filtered);
+      if (replica && rows) tell(rows, replica.filtered);
       // An index also rises for what is not in the answer.
-      if (last !== `${filtered}${text}`) tell(parsed(path, text), filtered);
+      if (!replica && last !== `${filtered}${text}`) tell(parsed(path, text), filtered);
       last = `${filtered}${text}`;
       [own.error, own.since] = [null, Date.now()];
       changed();

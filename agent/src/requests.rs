@@ -45,6 +45,7 @@ impl Requests {
             readiness: readiness.clone(),
             initial_management: !config.acl.tokens.initial_management.is_empty(),
             access_meter: Some(metering::access(&base.metrics)),
+            changes_meter: Some(rpc::ChangesMeter::new(&base.metrics)),
             clock: clock.clone(),
         });
         let Connections { pool, servers, datacenters, tunnels, .. } = connections;

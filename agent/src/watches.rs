@@ -82,7 +82,7 @@ async fn step(api: &Loopback, progress: &mut Progress) -> Result<Step, String> {
     let text = String::from_utf8_lossy(&answer.body);
     let body = match answer.status {
         200 => Some(text.as_ref()),
-        404 if request.may_be_missing => None,
+        status if request.absent.contains(&status) => None,
         status => return Err(format!("Unexpected response code: {status} ({})", text.trim())),
     };
     progress.answered(answer.index, answer.hash.as_deref(), body)

@@ -50,10 +50,14 @@ pub use directory::topics::{topics_of, wake_topics};
 pub use draft::Draft;
 pub use export_resources::writes_exports;
 pub use query::{
-    all_namespaces::spans_namespaces, lists_service_names, run_query, run_services_filtered, sort_near,
+    all_namespaces::spans_namespaces, difference::InstanceChanges, lists_service_names, run_query,
+    run_services_filtered, sort_near,
 };
 pub use revised::{RevisedFailures, Revision};
 pub use scope::Scope;
-pub use store::{Store, kv::cut_keys};
+pub use store::{
+    Store,
+    kv::{KeyChanges, cut_key, cut_keys},
+};
 pub use topic::{AclTopic, CheckState, TableTopic, Topic};
 pub use usage::Usage;

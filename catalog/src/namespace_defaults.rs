@@ -1,6 +1,6 @@
 //! Links the default policies and roles of a namespace to the ACL table.
 
-use crate::store::Store;
+use crate::{store::Store, topic::AclTopic};
 use std::{collections::BTreeSet, sync::Arc};
 use types::{
     Str, Tenancy,
@@ -39,6 +39,24 @@ impl Store {
             return own;
         }
         self.acl.resolve(Arc::new(defaults.added_to(&own.token)))
+    }
+
+    /// An index after which nothing in [`Self::resolve_token`] has changed.
+    pub fn permissions_index(&self, token: &Arc<AclToken>) -> u64 {
+        let (partition, name) = (token.tenancy.partition(), token.tenancy.namespace());
+        let Resolved { token: linking, roles, policies } = self.resolve_token(token.clone());
+        let mut policy_links =
+            linking.grants.policies.iter().chain(roles.iter().flat_map(|role| &role.grants.policies));
+        let has_deleted_target = policy_links.any(|link| self.acl.policy(&link.id).is_none())
+            || roles.len() < linking.roles.len()
+            || !self.stored_defaults(partition, name).dangling.is_empty();
+        // A deleted policy or role leaves only the index of its table.
+        let tables = has_deleted_target
+            .then(|| self.acl.index(&AclTopic::Policies).max(self.acl.index(&AclTopic::Roles)));
+        let namespace = self.tenancies.namespace(partition, name).map(|row| row.index);
+        let rows =
+            policies.iter().map(|row| row.index).chain(roles.iter().map(|row| row.index)).chain(namespace);
+        rows.map(|index| index.modify).chain(tables).fold(token.index.modify, u64::max)
     }
 
     /// Whether storing `row` would add, remove or replace a default. A malformed field counts as a change.

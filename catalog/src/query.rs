@@ -1,6 +1,7 @@
 //! Reads, and those among them that more than one table answers.
 
 pub(crate) mod all_namespaces;
+pub(crate) mod difference;
 pub(crate) mod execute;
 pub(crate) mod gateways;
 mod near;

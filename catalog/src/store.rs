@@ -35,7 +35,7 @@ use sessions::SessionTable;
 use staging::Staging;
 use tenancies::TenancyTable;
 use types::{
-    PeerName, Tenancy,
+    PeerName, Str, Tenancy,
     ca::{CaConfig, CaProviderState, CaRoot},
 };
 use vips::Vips;
@@ -136,8 +136,13 @@ impl Store {
     }
 
     /// The last applied index as rows and results report it, including the restore offset.
-    pub(crate) fn row_index(&self) -> u64 {
+    pub fn row_index(&self) -> u64 {
         self.index + self.lineage.offset
+    }
+
+    /// The trust domain of the mesh; empty until the CA is initialized.
+    pub fn trust_domain(&self) -> Str {
+        self.authority.trust_domain()
     }
 
     /// Private signing state of the CA.

@@ -38,7 +38,7 @@ def services(api: Api) -> None:
     api("catalog_register", {"Node": "far", "Address": "192.0.2.1", "Service": {"Service": "db"}, "Check": probe})
     api("catalog_deregister", {"Node": "gone"})
     wait_for("the sidecar is in the catalog", lambda: api("catalog_connect", service="web"))
-    for name in ("catalog_service", "health_service", "health_connect", "health_checks"):
+    for name in ("catalog_service", "health_service", "health_connect", "health_checks", "changes_service", "changes_connect"):
         assert api(name, service="web")
     for name in ("catalog_node", "catalog_node_services", "health_node"):
         assert api(name, node=NODE)
@@ -52,6 +52,8 @@ def keys(api: Api) -> None:
     assert api("kv_put", b"value", key="key", query={"acquire": session})
     assert api("kv_get", key="key")
     api("kv_delete", key="gone")
+    for name in ("changes_kv", "changes_keys"):
+        assert api(name, prefix="key")["Changed"]
     reads = [
         {"KV": {"Verb": "get", "Key": "key"}},
         {"Node": {"Verb": "get", "Node": {"Node": "far"}}},

@@ -2,7 +2,7 @@
 /** Keys and values: a tree, a search below any folder, and an editor that overwrites nobody's change. */
 
 import { encode, encodeKey, go, link } from '../address.js';
-import { Failure, ask, may, read } from '../api.js';
+import { Failure, ask, live, may, read } from '../api.js';
 import { confirmed, copy, dialog, download, facts, field, guarded, h, input, overtaken, quantity, replace, saved, time, trouble } from '../dom.js';
 import { editor } from '../editor.js';
 import { list } from '../list.js';
@@ -85,13 +85,11 @@ async function unlessChanged(key, index, ops) {
   }
 }
 
-/** The path to ask for what is below a folder; where none can name it, that of more. @param {string} folder */
-const around = (folder) => `kv/${encodeKey(ODD.test(folder) ? folder.slice(0, folder.search(ODD)) : folder)}`;
+/** The encoded prefix to list for a folder: a shorter one if no path can name it. @param {string} folder */
+const around = (folder) => encodeKey(ODD.test(folder) ? folder.slice(0, folder.search(ODD)) : folder);
 
-/** The keys below a folder. @param {string} folder @param {boolean} deep else those of its folders stand for them @param {AbortSignal} [signal] @returns {Promise<string[]>} */
-async function names(folder, deep, signal) {
-  /** @type {string[]} */
-  const all = await found(read(around(folder), { keys: '', separator: deep || ODD.test(folder) ? undefined : '/' }, signal), []);
+/** The names below a folder. @param {string[]} all the listing of `around` @param {string} folder @param {boolean} deep else subfolders stand for their keys */
+function names(all, folder, deep) {
   const own = all.filter((key) => key.startsWith(folder));
   return deep ? own : [...new Set(own.map((key) => key.slice(0, key.indexOf('/', folder.length) + 1) || key))];
 }
@@ -178,15 +176,13 @@ async function tree(folder, { signal, again }) {
     orders: { kind: (a, b) => Number(isFolder(b)) - Number(isFolder(a)) || (a < b ? -1 : 1), name: (a, b) => (a < b ? -1 : 1) },
     empty: 'No keys found, or you lack permission to list them.',
   });
-  try {
-    keys.show(await names(folder, deep, signal));
-  } catch (error) {
-    if (!(error instanceof Failure)) throw error;
+  const separator = deep || ODD.test(folder) ? undefined : '/';
+  live(`changes/keys/${around(folder)}`, { separator }, (all) => keys.show(names(all, folder, deep)), (error) => {
     replace(note, trouble(error), error.status === 403 && !error.expired && h('p', null, 'Listing this folder requires ', h('code', null, `key_prefix "${folder}" { policy = "list" }`), '. You can still open a key or folder by entering its name in the search box at the top.'));
-  }
+  }, signal);
   const can = await may('key', 'write', folder);
   const remove = guarded(note, async () => {
-    const all = await names(folder, true);
+    const all = names(await found(read(`kv/${around(folder)}`, { keys: '' }), []), folder, true);
     // The command takes a / off the front, and would delete more.
     const command = ODD.test(folder) ? '' : ` CLI equivalent: consul kv delete -recurse ${quoted(folder)}`;
     const count = counted(all.length);
@@ -198,7 +194,7 @@ async function tree(folder, { signal, again }) {
   });
   /** The form of `consul kv export`. */
   const save = guarded(note, async () => {
-    const answer = await found(ask(around(folder), { params: { recurse: '' } }), null);
+    const answer = await found(ask(`kv/${around(folder)}`, { params: { recurse: '' } }), null);
     const all = /** @type {Entry[]} */ (answer ? parsed(await answer.text()) : []).filter((e) => e.Key.startsWith(folder));
     if (!all.length) throw new Error('No readable keys to export.');
     download(`${folder.replace(/\W+/g, '-') || 'keys'}.json`, written(all.map((e) => ({ key: e.Key, flags: e.Flags, value: e.Value || '' })), 2));

@@ -295,8 +295,8 @@ export async function show({ rest, signal }) {
       const tags = [...new Set(rows.flatMap((r) => r.Service.Tags || []))].sort();
       renew(body, tab === 'tags' ? h('p.tags', null, tags.length ? tags.map((t) => h('span.tag', null, t)) : 'No tags.') : [gone, gone && !rows.length ? null : instances(gone ? rows : wanted, name)]);
     };
-    live(`health/service/${encode(name)}`, { peer }, (rows) => ((found = rows), draw()), fail, signal);
-    live(`health/connect/${encode(name)}`, { peer }, (rows) => ((proxies = rows), draw()), fail, signal);
+    live(`changes/service/${encode(name)}`, { peer }, (rows) => ((found = rows), draw()), fail, signal);
+    live(`changes/connect/${encode(name)}`, { peer }, (rows) => ((proxies = rows), draw()), fail, signal);
   } else if (tab === 'topology') {
     const note = h('div');
     /** @type {(() => void) | undefined} */
@@ -316,7 +316,7 @@ export async function show({ rest, signal }) {
     const again = setInterval(() => !document.hidden && known() && !elsewhere() && look?.(), LOOK);
     signal.addEventListener('abort', () => clearInterval(again));
   } else if (tab === 'proxies') {
-    live(`health/connect/${encode(name)}`, {}, async (/** @type {Instance[]} */ rows) => {
+    live(`changes/connect/${encode(name)}`, {}, async (/** @type {Instance[]} */ rows) => {
       const known = await read('agent/connect/proxies', { dc: undefined }, signal).catch(() => []);
       renew(body, proxies(rows, known));
     }, fail, signal);

@@ -32,7 +32,7 @@ const PURE: &[(&str, &[&str])] = &[
     ("syntax", &[]),
     ("acl", &["types", "api", "syntax", "catalog"]),
     ("archive", &[]),
-    ("watch", &["config"]),
+    ("watch", &["config", "types"]),
     ("poll", &[]),
     ("k8s-core", &["types", "api", "connect-ca", "entries", "mesh", "proxy-plan", "service-config"]),
     ("mesh-import", &["types", "api", "entries", "k8s-core", "mesh", "pattern", "service-config", "syntax"]),

@@ -68,6 +68,9 @@ impl Reader for MeteredRpc {
         let answer = self.service.query(query, options);
         Box::pin(async move { self.answered(answer.await) })
     }
+    fn forwards(&self, options: &QueryOptions) -> bool {
+        self.service.forwards(options)
+    }
     fn query_now(
         &self,
         query: &Query,

@@ -1,5 +1,8 @@
 //! The applications: they send commands of many kinds through every agent, and check the responses.
 
+#[path = "load/changes.rs"]
+mod changes;
+
 use crate::{
     check::{Done, Event, Mark, REGISTER},
     host::PRIMARY,
@@ -89,6 +92,7 @@ pub struct Application {
     leaf: Option<(String, i64)>,
     has_rotated: bool,
     last_large: Instant,
+    replicas: [changes::Replica; 2],
 }
 
 impl Application {
@@ -107,6 +111,7 @@ impl Application {
             leaf: None,
             has_rotated: false,
             last_large,
+            replicas: changes::replicas(number),
         }
     }
 
@@ -121,7 +126,7 @@ impl Application {
             let Some(agent) = world.agent(at % all.len()) else { continue };
             self.sequence += 1;
             let is_large_due = world.shape.has(Kind::SlowLinks) && self.last_large.elapsed().as_secs() >= 4;
-            match self.rng.random_range(0..23) {
+            match self.rng.random_range(0..25) {
                 _ if self.number == 0 && is_large_due => self.write_large(&agent).await,
                 0..=4 => self.write(&agent).await,
                 5..=9 => self.read(&agent).await,
@@ -134,7 +139,8 @@ impl Application {
                 16 if world.shape.has_acls => self.change_acls(&agent).await,
                 17 if world.shape.has_acls => self.read_deleted_token(&agent).await,
                 18 if world.shape.has_certificates => self.use_certificates(&agent).await,
-                20.. => self.read_stale(&agent).await,
+                20..=22 => self.read_stale(&agent).await,
+                23 | 24 => self.follow_changes(&agent).await,
                 _ => self.release_lock(&agent).await,
             }
         }

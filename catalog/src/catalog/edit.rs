@@ -5,7 +5,11 @@ use crate::{
     scope::Scope,
     store::{
         coordinates::CoordinateTable,
-        nodes::{Catalog, Instance, InstanceKey, NodeRow, NodeTable, RowKey, row_scope, stands_for},
+        nodes::{
+            Catalog, Instance, InstanceKey, NodeRow, NodeTable, RowKey,
+            journal::{Change, GroupId},
+            row_scope, stands_for,
+        },
         vips::{Reason, Vips},
     },
     topic::{CheckState, TableTopic, Topic},
@@ -13,6 +17,7 @@ use crate::{
 use std::sync::Arc;
 use types::{
     Str,
+    query::ServiceLookup,
     record::{HealthCheck, NodeService, status},
 };
 
@@ -101,14 +106,45 @@ impl Edit<'_> {
         }
     }
 
+    /// Records what the groups of `service` hold at `key`, before that changes.
+    fn journal(&mut self, scope: &Scope, key: &InstanceKey, service: &NodeService) {
+        let Catalog { services, journal, .. } = &mut *self.catalog;
+        let names = [
+            (ServiceLookup::Plain, Some(service.service.folded())),
+            (ServiceLookup::Connect, stands_for(service)),
+        ];
+        for (lookup, name) in names {
+            let Some(name) = name else { continue };
+            let (group, previous) = services.get(scope).map_or((None, 0), |table| table.group(lookup, &name));
+            let before = group.and_then(|group| group.instances.get(key));
+            // A second reference would make each check of a registration copy the list of all the others.
+            if before.is_none_or(|instance| instance.journaled != self.index) {
+                let group = GroupId { name, lookup, scope: scope.clone() };
+                journal.record(Change {
+                    index: self.index,
+                    group,
+                    previous,
+                    key: key.clone(),
+                    before: before.cloned(),
+                });
+            }
+        }
+    }
+
     /// Puts an instance where readers find it and takes the one it replaces away, in this order, so that a name whose only
     /// instance changes neither disappears nor loses its virtual address.
     pub fn replace_instance(
         &mut self,
         scope: &Scope,
         old: Option<(&InstanceKey, &NodeService)>,
-        new: Option<(&InstanceKey, Arc<Instance>)>,
+        new: Option<(&InstanceKey, Instance)>,
     ) {
+        let new = new.map(|(key, instance)| (key, Arc::new(Instance { journaled: self.index, ..instance })));
+        for (key, service) in
+            old.into_iter().chain(new.as_ref().map(|(key, instance)| (*key, &*instance.service)))
+        {
+            self.journal(scope, key, service);
+        }
         let (index, changes) = (self.index, &mut *self.changes);
         let table = self.catalog.services.get_mut(scope);
         let vips = &mut *self.vips;
@@ -186,6 +222,7 @@ impl Edit<'_> {
         service: &NodeService,
         f: impl FnOnce(&mut Instance),
     ) {
+        self.journal(scope, key, service);
         let (index, changes) = (self.index, &mut *self.changes);
         let table = self.catalog.services.get_mut(scope);
         let name = service.service.folded();
@@ -198,7 +235,9 @@ impl Edit<'_> {
         if let Some((group, _)) = &mut mesh {
             group.instances.remove(key);
         }
-        f(Arc::make_mut(slot));
+        let instance = Arc::make_mut(slot);
+        instance.journaled = index;
+        f(instance);
         group.index = index;
         changes.touch(Topic::Service(scope.clone(), name));
         if let Some((group, target)) = mesh {

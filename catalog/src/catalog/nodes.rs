@@ -184,7 +184,7 @@ impl Edit<'_> {
             let old_key = InstanceKey { node: from.clone(), id: k.id.clone() };
             let new_key = InstanceKey { node: key.clone(), id: k.id.clone() };
             let Some(old) = self.instance(&scope, service, &old_key) else { continue };
-            let new = Arc::new(Instance::new(node.clone(), service.clone(), old.checks.clone()));
+            let new = Instance::new(node.clone(), service.clone(), old.checks.clone());
             self.replace_instance(&scope, Some((&old_key, service)), Some((&new_key, new)));
         }
         for (k, check) in &row.checks {

@@ -74,7 +74,7 @@ impl Edit<'_> {
         self.replace_instance(
             &scope,
             old.map(|o| (&instance_key, &**o)),
-            Some((&instance_key, Arc::new(Instance::new(below, service, checks)))),
+            Some((&instance_key, Instance::new(below, service, checks))),
         );
         // Checks show the name and tags of their service.
         for check in own {

@@ -57,6 +57,7 @@ impl Store {
             Command::ReapTombstones { up_to } => {
                 let up_to = up_to.saturating_add(self.lineage.offset);
                 self.kv.each_mut(|table| table.reap(up_to));
+                self.catalog.journal.reap(up_to);
                 CommandResponse::Ok
             }
             Command::ConfigEntrySet { entry, cas } => {

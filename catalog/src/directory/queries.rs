@@ -69,6 +69,8 @@ impl Store {
                 self.entries.read_intentions(tenancy, *about, names)
             }
             Query::Chain { tenancy, service } => self.chain_parts(tenancy, service),
+            // A delta depends on the caller, so `acl::changes` makes it.
+            Query::Changes(query) => query::run_query(self, &query.listing, node_meta),
             Query::Merged(query) => self.merged(query, node_meta),
             Query::AllNamespaces { partition, query } => {
                 all_namespaces::answer(self, partition, query, |query| self.answer(query, node_meta))

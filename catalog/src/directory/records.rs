@@ -5,7 +5,7 @@ use crate::{
     snapshot::{Parts, Record, SnapshotError},
     store::{
         Lineage, Store,
-        nodes::Rebuild,
+        nodes::{Rebuild, journal::Journal},
         staging::Staging,
         vips::{self, Vip},
     },
@@ -163,6 +163,7 @@ impl Store {
                 rebuild.finish_node(catalog);
                 self.vips.rebuilt().map_err(SnapshotError::Damaged)?;
                 self.restore_gateway_links();
+                self.catalog.journal = Journal::starting_at(self.row_index());
             }
         }
         Ok(())

@@ -218,6 +218,7 @@ pub fn topics_of(query: &Query, narrowed: bool) -> SmallVec<[Topic; 2]> {
             topics.extend(CHAIN_KINDS.map(Topic::EveryConfigKind));
             topics
         }
+        Query::Changes(query) => topics_of(&query.listing, narrowed),
         Query::Merged(query) => {
             let mut topics = topics_of(query, narrowed);
             if merge_tenancy(query).is_some() {

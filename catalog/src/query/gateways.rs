@@ -72,7 +72,17 @@ pub(crate) fn standing_gateways(store: &Store, scope: &Scope, service: &str) -> 
     let is_outside = wanted != SERVER_SERVICE
         && (defaults.is_some_and(|entry| is_destination(entry))
             || group.is_some_and(|g| g.instances.values().any(|i| is_plain(&i.service))));
-    let names = [Some(wanted), is_outside.then_some(Str::new_static(ANY))];
+    linking_gateways(store, scope, wanted, is_outside)
+}
+
+/// The terminating gateways whose entries link a folded name or, with `by_wildcard`, all services of its namespace.
+pub(super) fn linking_gateways(
+    store: &Store,
+    scope: &Scope,
+    name: Str,
+    by_wildcard: bool,
+) -> Vec<(Scope, Str)> {
+    let names = [Some(name), by_wildcard.then_some(Str::new_static(ANY))];
     let mut out = Vec::new();
     for (owner, table) in store.entries.iter().filter(|(owner, _)| owner.peer == scope.peer) {
         let linking = |name| table.gateways_linking(&owner.tenancy, &scope.tenancy, name);

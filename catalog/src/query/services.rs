@@ -31,15 +31,9 @@ pub(crate) struct Asked<'a> {
 }
 
 impl Asked<'_> {
-    fn group<'s>(&self, store: &'s Store) -> (Option<&'s Arc<Group>>, u64) {
+    pub fn group<'s>(&self, store: &'s Store) -> (Option<&'s Arc<Group>>, u64) {
         let Some(table) = store.catalog.services.get(self.scope) else { return (None, 0) };
-        let name = fold(self.service);
-        match self.lookup {
-            ServiceLookup::Plain => (table.groups.get(&name), table.group_index(&name)),
-            ServiceLookup::Connect => (table.connect.get(&name), table.connect_index(&name)),
-            // More than one group: see `health`.
-            ServiceLookup::Ingress => (None, 0),
-        }
+        table.group(self.lookup, &fold(self.service))
     }
     /// Instances of the terminating gateways that stand for the service in the mesh, and the index of their last change.
     fn gateways<'s>(&self, store: &'s Store) -> (Vec<&'s Arc<Group>>, u64) {
@@ -49,7 +43,7 @@ impl Asked<'_> {
         let found = groups(store, &standing_gateways(store, self.scope, self.service)).collect();
         (found, gateways_index(store, self.scope, &fold(self.service)))
     }
-    fn wants(&self, instance: &Instance) -> bool {
+    pub fn wants(&self, instance: &Instance) -> bool {
         has_meta(&instance.node, self.node_meta)
             && (self.lookup == ServiceLookup::Connect || has_tags(&instance.service, self.tags))
     }
@@ -133,22 +127,14 @@ pub(crate) fn instances(
         .filter(|g| !wants_gateways || g.labels.has_gateway())
         .flat_map(|g| g.instances.values())
         .filter(|i| kind.is_none_or(|kind| i.service.kind == *kind) && has_meta(&i.node, node_meta))
-        .map(|i| CheckServiceNode {
-            node: i.node.clone(),
-            service: i.service.clone(),
-            checks: i.checks.clone(),
-        })
+        .map(|i| health_row(i))
         .collect()
 }
 
 fn health_rows(group: &Group, asked: &Asked<'_>, passing_only: bool) -> Vec<CheckServiceNode> {
     let mut rows = Vec::with_capacity(group.instances.len());
     for i in group.instances.values().filter(|i| (i.passing || !passing_only) && asked.wants(i)) {
-        rows.push(CheckServiceNode {
-            node: i.node.clone(),
-            service: i.service.clone(),
-            checks: i.checks.clone(),
-        });
+        rows.push(health_row(i));
     }
     rows
 }
@@ -161,7 +147,11 @@ pub(crate) fn rows(store: &Store, asked: &Asked<'_>) -> (QueryResult, u64) {
     (QueryResult::ServiceNodes(rows), index.max(changed))
 }
 
-fn row(i: &Instance) -> ServiceNode {
+pub(super) fn health_row(i: &Instance) -> CheckServiceNode {
+    CheckServiceNode { node: i.node.clone(), service: i.service.clone(), checks: i.checks.clone() }
+}
+
+pub(super) fn row(i: &Instance) -> ServiceNode {
     ServiceNode { node: i.node.clone(), service: i.service.clone() }
 }
 

@@ -2,6 +2,8 @@
 
 mod prefixes;
 
+pub use prefixes::{KeyChanges, cut_key};
+
 use crate::{
     changes::{ApplyCtx, ChangeSet},
     scope::Scope,
@@ -143,7 +145,7 @@ pub fn cut_keys<'a>(
 ) -> Vec<Str> {
     let mut out = Vec::<Str>::new();
     for entry in entries {
-        let cut = prefixes::cut(&entry.key, prefix, separator);
+        let cut = cut_key(&entry.key, prefix, separator);
         if out.last().is_none_or(|last| last != cut) {
             out.push(if cut.len() == entry.key.len() { entry.key.clone() } else { Str::new(cut) });
         }

@@ -5,6 +5,7 @@
 
 mod address;
 mod group;
+pub(crate) mod journal;
 mod labels;
 pub(crate) mod read;
 mod rebuild;
@@ -19,10 +20,12 @@ use crate::{
 };
 use address::Addresses;
 use imbl::OrdMap;
+use journal::Journal;
 use std::{collections::VecDeque, ops::Bound, sync::Arc};
 use types::{
     PeerName, Str, Tenancy,
     names::fold,
+    query::ServiceLookup,
     record::{HealthCheck, Node, NodeService, status},
 };
 
@@ -35,6 +38,7 @@ pub(crate) struct Catalog {
     pub services: Scoped<ServiceTable>,
     /// Last change of any node or service row.
     pub rows_index: u64,
+    pub journal: Journal,
 }
 
 /// Nodes of one partition and peer.
@@ -151,6 +155,15 @@ impl ServiceTable {
                 self.failing.remove(&key);
             }
         }
+    }
+    /// The instances that a lookup finds without gateways, and the index of their last change.
+    pub fn group(&self, lookup: ServiceLookup, folded: &str) -> (Option<&Arc<Group>>, u64) {
+        let (group, extinct) = match lookup {
+            ServiceLookup::Plain => (self.groups.get(folded), self.extinct),
+            ServiceLookup::Connect => (self.connect.get(folded), self.connect_extinct),
+            ServiceLookup::Ingress => (None, 0),
+        };
+        (group, group.map_or(extinct, |group| group.index))
     }
     pub fn group_index(&self, folded: &str) -> u64 {
         self.groups.get(folded).map_or(self.extinct, |g| g.index)

@@ -1,6 +1,7 @@
 //! What the state machine does and promises, a part in each module. They are one program: each would compile the code of the store anew.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::print_stderr, reason = "a failing test panics")]
 
+mod changes;
 mod coordinates;
 mod entries;
 mod export_resources;

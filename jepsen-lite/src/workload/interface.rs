@@ -63,6 +63,18 @@ pub struct Broken {
 /// A promise about the calls of one key.
 pub(super) type Rule = fn(&[Call<Op>]) -> Option<Finding>;
 
+/// Checks each key by the given rules.
+pub(super) fn check_rules(calls: &[Call<Op>], rules: &[Rule]) -> Checked {
+    let mut out = Checked::default();
+    for (key, calls) in by_key(calls) {
+        let of = calls.len();
+        for Finding { what, calls } in rules.iter().filter_map(|rule| rule(&calls)) {
+            out.broken.push(Broken { key: key.clone(), what, calls, of });
+        }
+    }
+    out
+}
+
 /// Checks each key for linearizability, and by further rules.
 pub(super) fn check_keys<M: Model<Op = Op>>(
     calls: &[Call<Op>],
@@ -70,12 +82,9 @@ pub(super) fn check_keys<M: Model<Op = Op>>(
     linear: impl Fn(&Op) -> bool,
     rules: &[Rule],
 ) -> Checked {
-    let mut out = Checked::default();
+    let mut out = check_rules(calls, rules);
     for (key, calls) in by_key(calls) {
         let of = calls.len();
-        for Finding { what, calls } in rules.iter().filter_map(|rule| rule(&calls)) {
-            out.broken.push(Broken { key: key.clone(), what, calls, of });
-        }
         let calls: Vec<_> = calls.into_iter().filter(|c| linear(&c.op)).collect();
         match check(model, &calls) {
             Verdict::Linearizable => {}

@@ -1,5 +1,6 @@
 //! Clients: what they do, what they keep of it, and what it is checked for.
 
+mod changes;
 mod counter;
 mod interface;
 mod kv;
@@ -19,7 +20,7 @@ use anyhow::{Result, bail};
 use interface::{Rule, check_keys};
 
 /// All workloads.
-pub const ALL: [&dyn Workload; 9] = [
+pub const ALL: [&dyn Workload; 10] = [
     &kv::Kv,
     &set::Set,
     &lock::LOCK,
@@ -27,6 +28,7 @@ pub const ALL: [&dyn Workload; 9] = [
     &counter::Counter,
     &register::Registration,
     &watch::Watch,
+    &changes::Changes,
     &token::Tokens,
     &replication::Replication,
 ];

@@ -1,8 +1,8 @@
 //! Watches: entries under a prefix come and go, and clients follow them by blocking queries.
 
-use super::{Broken, Checked, Worker, Workload};
+use super::{Checked, Worker, Workload, interface::check_rules};
 use crate::{
-    history::{Call, Outcome, by_key},
+    history::{Call, Outcome},
     ops::Op,
     rules,
 };
@@ -94,16 +94,7 @@ impl Workload for Watch {
     }
 
     fn check(&self, calls: &[Call<Op>]) -> Checked {
-        let mut out = Checked::default();
-        for (key, calls) in by_key(calls) {
-            let of = calls.len();
-            let all = [rules::values_begun, rules::indexes_grow, rules::contents];
-            for found in all.into_iter().filter_map(|rule| rule(&calls)) {
-                let (key, what) = (key.clone(), found.what);
-                out.broken.push(Broken { key, what, calls: found.calls, of });
-            }
-        }
-        out
+        check_rules(calls, &[rules::values_begun, rules::indexes_grow, rules::contents])
     }
 }
 

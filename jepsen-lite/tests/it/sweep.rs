@@ -16,9 +16,10 @@ use jepsen_lite::{
 use std::{thread, time::Duration};
 
 /// Each nemesis meets the workload that says most about it. The rows run side by side, since they mostly wait.
-const PAIRS: [[(&str, Nemesis); 2]; 2] = [
+const PAIRS: [[(&str, Nemesis); 2]; 3] = [
     [("kv", Nemesis::Partition), ("set", Nemesis::Kill)],
     [("lock", Nemesis::Pause), ("token", Nemesis::Partition)],
+    [("changes", Nemesis::Kill), ("changes", Nemesis::Partition)],
 ];
 
 fn setting(name: &str) -> Option<u64> {
@@ -36,8 +37,11 @@ fn promises_hold_under_attack() -> Result<()> {
     let plan = Plan::new(Duration::from_secs(seconds), seed);
     let one = |name: &str, nemesis: Nemesis| {
         let workload = *workload::of(name)?.first().context("no workload")?;
-        let setup =
-            Setup { spaces: here.net.is_none(), seed, ..Setup::new(binary.clone(), dir.path().join(name)) };
+        let setup = Setup {
+            spaces: here.net.is_none(),
+            seed,
+            ..Setup::new(binary.clone(), dir.path().join(format!("{name}-{}", nemesis.name())))
+        };
         attack(&setup, workload, &nemesis.into(), &plan, &here, false, &|| false)
     };
     println!("{}", report::HEAD);

@@ -1,34 +1,20 @@
 //! ACLs from the first start on: readiness, restores, `auto_encrypt` and a new secondary datacenter.
 
+use crate::secured::{MANAGEMENT, ask, configure, put};
 use anyhow::{Context, Result, ensure};
 use harness::{
     cluster::{Cluster, Node, wait_for},
     process::{binary, call, clean_command},
 };
-use serde_json::{Value, json};
+use serde_json::json;
 
-const MANAGEMENT: &str = "e0000000-0000-4000-8000-00000000000e";
 const OTHER: &str = "e0000000-0000-4000-8000-00000000000f";
-
-fn configure(node: &mut Node, hcl: &str) {
-    node.args.extend(["-hcl".into(), hcl.into()]);
-}
 
 fn enable_acls(node: &mut Node, slot: &str, token: &str) {
     configure(
         node,
         &format!("acl {{ enabled = true default_policy = \"deny\" tokens {{ {slot} = {token:?} }} }}"),
     );
-}
-
-fn ask(node: &Node, method: &str, path: &str, body: &str, token: &str) -> Result<Value> {
-    let answer = call(node.http(), method, path, body, token);
-    ensure!(answer.status == 200, "{method} {path} on {}: {answer:?}", node.name);
-    Ok(serde_json::from_str(&answer.body).unwrap_or(Value::Null))
-}
-
-fn put(node: &Node, path: &str, body: &Value) -> Result<Value> {
-    ask(node, "PUT", path, &body.to_string(), MANAGEMENT)
 }
 
 fn wait_for_leader(node: &Node) -> Result<()> {

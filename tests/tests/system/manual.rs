@@ -88,6 +88,11 @@ fn leader_election() -> Result<()> {
 }
 
 #[test]
+fn change_queries() -> Result<()> {
+    follow("reference/change-queries.md")
+}
+
+#[test]
 fn federation() -> Result<()> {
     follow("how-to/federation.md")
 }

@@ -2,17 +2,29 @@
 //!
 //! The index of a prefix is the newest one among its entries and tombstones. Keys chosen by their hash divide the key space into blocks,
 //! and each block records its newest index. A read scans only the two partial blocks at the ends of the prefix.
+//! A change query also scans the blocks that are newer than its index.
 
 use super::{FixedHash, KvTable};
 use imbl::OrdMap;
-use std::{hash::BuildHasher as _, ops::Bound};
-use types::Str;
+use std::{hash::BuildHasher as _, ops::Bound, sync::Arc};
+use types::{Str, record::KvEntry};
 
 /// Average number of keys in a block.
 const BLOCK_KEYS: u64 = 256;
 
+/// The keys under a prefix that changed after an index, each list in the order of keys.
+#[derive(Default, PartialEq, Eq, Debug)]
+pub struct KeyChanges {
+    /// Entries that were created or modified.
+    pub written: Vec<Arc<KvEntry>>,
+    /// Keys that were deleted and do not exist now.
+    pub deleted: Vec<Str>,
+    /// The index of the last of these changes; 0 if there is none.
+    pub modified: u64,
+}
+
 /// A key up to and including the first separator after the prefix.
-pub(super) fn cut<'a>(key: &'a str, prefix: &str, separator: &str) -> &'a str {
+pub fn cut_key<'a>(key: &'a str, prefix: &str, separator: &str) -> &'a str {
     match key[prefix.len()..].find(separator) {
         Some(at) if !separator.is_empty() => &key[..prefix.len() + at + separator.len()],
         _ => key,
@@ -51,7 +63,7 @@ impl KvTable {
         let mut out = Vec::<Str>::new();
         let mut rest = starting_at(&self.entries, prefix);
         while let Some((key, _)) = rest.next().filter(|(key, _)| key.starts_with(prefix)) {
-            let cut = cut(key, prefix, separator);
+            let cut = cut_key(key, prefix, separator);
             if out.last().is_none_or(|last| last != cut) {
                 out.push(if cut.len() == key.len() { key.clone() } else { Str::new(cut) });
                 continue;
@@ -65,13 +77,50 @@ impl KvTable {
         out
     }
 
-    /// Newest index from a key to the end of its block or of the prefix.
-    fn scan_block(&self, from: &str, prefix: &str) -> Option<u64> {
+    /// What changed under a prefix after `since`. `None` if a later tombstone was reaped.
+    pub fn changes(&self, prefix: &str, since: u64) -> Option<KeyChanges> {
+        let mut changes = KeyChanges::default();
+        if since < self.reaped {
+            return None;
+        }
+        if since >= self.index {
+            return Some(changes);
+        }
+        let blocks = starting_at(&self.blocks, prefix).take_while(|(first, _)| first.starts_with(prefix));
+        let newer = blocks
+            .filter(|(first, newest)| **newest > since && *first != prefix)
+            .map(|(first, _)| first.as_str());
+        for from in std::iter::once(prefix).chain(newer) {
+            let (written, deleted) = self.block(from, prefix);
+            for entry in written.filter(|entry| entry.index.modify > since) {
+                changes.modified = changes.modified.max(entry.index.modify);
+                changes.written.push(entry.clone());
+            }
+            for (key, index) in deleted.filter(|(_, index)| **index > since) {
+                changes.modified = changes.modified.max(*index);
+                changes.deleted.push(key.clone());
+            }
+        }
+        Some(changes)
+    }
+
+    /// The entries and the tombstones from a key to the end of its block or of the prefix.
+    fn block<'a>(
+        &'a self,
+        from: &str,
+        prefix: &'a str,
+    ) -> (impl Iterator<Item = &'a Arc<KvEntry>>, impl Iterator<Item = (&'a Str, &'a u64)>) {
         let end = starting_at(&self.blocks, from).map(|(key, _)| key).find(|key| *key != from);
-        let inside = |key: &Str| key.starts_with(prefix) && end.is_none_or(|end| key < end);
-        let written = starting_at(&self.entries, from).take_while(|(key, _)| inside(key));
-        let deleted = starting_at(&self.tombstones, from).take_while(|(key, _)| inside(key));
-        written.map(|(_, entry)| entry.index.modify).chain(deleted.map(|(_, index)| *index)).max()
+        let inside = move |key: &Str| key.starts_with(prefix) && end.is_none_or(|end| key < end);
+        let written = starting_at(&self.entries, from).take_while(move |(key, _)| inside(key));
+        let deleted = starting_at(&self.tombstones, from).take_while(move |(key, _)| inside(key));
+        (written.map(|(_, entry)| entry), deleted)
+    }
+
+    /// Newest index in [`Self::block`].
+    fn scan_block(&self, from: &str, prefix: &str) -> Option<u64> {
+        let (written, deleted) = self.block(from, prefix);
+        written.map(|entry| entry.index.modify).chain(deleted.map(|(_, index)| *index)).max()
     }
 
     /// Records an entry or tombstone that was just stored.
@@ -134,6 +183,16 @@ mod tests {
                 let deleted = table.tombstones.iter().filter(|(key, _)| key.starts_with(prefix));
                 let newest = table.list(prefix).map(|e| e.index.modify).chain(deleted.map(|(_, i)| *i)).max();
                 assert_eq!(table.prefix_index(prefix), newest.map_or(table.index, |i| i.max(table.reaped)));
+                for since in [index - 400, index - 3, index] {
+                    let deleted =
+                        table.tombstones.iter().filter(|(key, at)| key.starts_with(prefix) && **at > since);
+                    let expected = KeyChanges {
+                        written: table.list(prefix).filter(|e| e.index.modify > since).cloned().collect(),
+                        deleted: deleted.map(|(key, _)| key.clone()).collect(),
+                        modified: newest.filter(|newest| *newest > since).unwrap_or(0),
+                    };
+                    assert_eq!(table.changes(prefix, since), Some(expected));
+                }
                 for separator in ["/", "/1", ""] {
                     assert_eq!(
                         table.keys(prefix, separator),

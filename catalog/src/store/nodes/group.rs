@@ -17,7 +17,7 @@ pub(crate) struct InstanceKey {
 }
 
 /// An instance with its node and all checks that concern it.
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Instance {
     pub node: Arc<Node>,
     pub service: Arc<NodeService>,
@@ -25,12 +25,21 @@ pub(crate) struct Instance {
     pub checks: Vec<Arc<HealthCheck>>,
     /// Whether every check passes.
     pub passing: bool,
+    /// The last log entry for which the journal has this instance; 0 if unknown.
+    pub journaled: u64,
+}
+
+impl PartialEq for Instance {
+    fn eq(&self, other: &Self) -> bool {
+        let Self { node, service, checks, passing, journaled: _ } = self;
+        (node, service, checks, passing) == (&other.node, &other.service, &other.checks, &other.passing)
+    }
 }
 
 impl Instance {
     pub fn new(node: Arc<Node>, service: Arc<NodeService>, checks: Vec<Arc<HealthCheck>>) -> Self {
         let passing = checks.iter().all(|c| c.status.as_str() == status::PASSING);
-        Self { node, service, checks, passing }
+        Self { node, service, checks, passing, journaled: 0 }
     }
 
     /// Inserts a check, replaces it (same namespace and id) or, with `None`, removes it.

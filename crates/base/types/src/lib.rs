@@ -8,6 +8,7 @@
 
 pub mod acl;
 pub mod ca;
+pub mod changes;
 pub mod codec;
 pub mod command;
 pub mod coordinate;

@@ -3,6 +3,7 @@
 use crate::{
     acl::{AclAnswer, AclQuery},
     ca::CaRoots,
+    changes::{Changes, ChangesQuery},
     command::AutopilotConfig,
     coordinate::CoordinateRow,
     entry::{ConfigEntry, EntryKind, ServiceRef},
@@ -362,6 +363,8 @@ pub enum Query {
         /// The partition.
         partition: Str,
     },
+    /// What changed in a listing after an index. Needs format 5.
+    Changes(Box<ChangesQuery>),
 }
 
 /// A service lookup in a sameness group.
@@ -428,6 +431,7 @@ impl Query {
             Self::MeshGateways => Some(Self::FederationStates),
             Self::ExportResources { partition } => Some(Self::exported_services(partition)),
             Self::Merged(query) => Some(Self::clone(query)),
+            Self::Changes(query) => Some(query.listing.clone()),
             // Older servers have no imported rows and expand no group.
             Self::PeerInstances { tenancy, peer: None } => Some(Self::Instances { tenancy: tenancy.clone() }),
             Self::GroupHealth(lookup) => Some(lookup.at(lookup.tenancy.clone(), PeerName::default())),
@@ -637,6 +641,7 @@ pub enum QueryResult {
         replicated: Vec<(Str, Str)>,
     },
     ExportResources(StoredExports),
+    Changes(Box<Changes>),
 }
 
 /// A check that does not pass.

@@ -9,6 +9,7 @@ use tokio::{sync::watch, time::Instant};
 use types::{
     RequestError, Str,
     acl::AclQuery,
+    changes::Rows,
     error::text::RIGHTS_CHANGED,
     query::{Query, QueryOptions, QueryResult},
 };
@@ -141,7 +142,13 @@ impl Progress {
                 self.min_index = self.min_index.max(index);
             }
             self.was_absent = absent;
-            if index > self.min_index || hub.restores() != self.restores {
+            // The index of a change query is that of the whole state.
+            let has_changed = if let QueryResult::Changes(changes) = result {
+                !changes.is_unchanged()
+            } else {
+                index > self.min_index
+            };
+            if has_changed || hub.restores() != self.restores {
                 return Ok(found);
             }
             let mut topics =
@@ -154,7 +161,8 @@ impl Progress {
                 topics.extend(wake_topics(&store, &reads::own_token(&caller), false));
             }
             *subscription = Some(hub.subscribe(&topics).ok_or(RequestError::Overloaded)?);
-            if version(&hub.load(), &topics) == version(&store, &topics)
+            let newest = hub.load();
+            if (Arc::ptr_eq(&newest, &store) || version(&newest, &topics) == version(&store, &topics))
                 && hub.invalidations() == invalidations
             {
                 return Ok(found);
@@ -197,6 +205,13 @@ fn run_unsorted(
     caller: &Caller,
 ) -> Result<(QueryResult, u64, bool), RequestError> {
     let filter_error = |e: filter::FilterError| RequestError::Filter(Str::from(e.to_string()));
+    if let Query::Changes(query) = query {
+        let filter = |rows: &mut QueryResult| match &options.filter {
+            Some(expression) => filter::apply_to(rows, expression).map_err(filter_error),
+            None => Ok(()),
+        };
+        return acl::changes::run(store, query, &options.node_meta, caller, &filter);
+    }
     match options.filter.as_deref() {
         None => reads::run(store, query, &options.node_meta, caller),
         Some(expression) => match query {
@@ -237,6 +252,7 @@ fn is_empty(result: &QueryResult) -> bool {
         QueryResult::KvKeys(rows) => rows.is_empty(),
         QueryResult::ConfigEntries(rows) => rows.is_empty(),
         QueryResult::Sessions(rows) => rows.is_empty(),
+        QueryResult::Changes(changes) => matches!(&changes.rows, Rows::Full { rows, .. } if is_empty(rows)),
         QueryResult::Kv(_)
         | QueryResult::CaRoots(_)
         | QueryResult::Autopilot(..)
@@ -276,6 +292,7 @@ fn is_absent(result: &QueryResult) -> bool {
         QueryResult::ConfigEntries(rows) => rows.is_empty(),
         QueryResult::Sessions(rows) => rows.is_empty(),
         QueryResult::Nodes(_)
+        | QueryResult::Changes(_)
         | QueryResult::Services(_)
         | QueryResult::ServiceNodes(_)
         | QueryResult::NodeServices(_)

@@ -1,6 +1,6 @@
 //! Follows an answer: asks, waits for a newer one, and asks again, through restarts, restored states and failures.
 
-use crate::ports;
+use crate::{ports, replica::Replica};
 use poll::{Pace, Poller};
 use tokio::time::Instant;
 use types::{
@@ -8,13 +8,14 @@ use types::{
     query::{Query, QueryOptions, QueryResponse},
 };
 
-/// One answer that is kept current. It asks when [`Follower::next`] is called and holds nothing between two calls but the question,
-/// so one task may have thousands of them, or each a task of its own.
+/// One answer that is kept current. It asks when [`Follower::next`] is called and holds nothing between two calls but the question
+/// and its [`Replica`], so one task may have thousands of them, or each a task of its own.
 #[derive(Debug)]
 pub struct Follower {
     query: Query,
     options: QueryOptions,
     poller: Poller,
+    replica: Replica,
     /// When the next question may be asked.
     due: Option<Instant>,
 }
@@ -32,7 +33,7 @@ impl Follower {
     /// At the start. Index and wait of the `options` do not count; the `seed` spreads pauses among many.
     pub fn new(query: Query, mut options: QueryOptions, pace: Pace, seed: u64) -> Self {
         options.max_wait = Some(pace.wait);
-        Self { query, options, poller: Poller::new(pace, seed), due: None }
+        Self { query, options, poller: Poller::new(pace, seed), replica: Replica::default(), due: None }
     }
 
     /// Goes on after an answer that is known already.
@@ -51,7 +52,7 @@ impl Follower {
         }
         let asked = Instant::now();
         let options = QueryOptions { min_index: self.poller.after(), ..self.options.clone() };
-        let answer = port.query(self.query.clone(), options).await;
+        let answer = self.replica.query(port, &self.query, options).await;
         let now = Instant::now();
         let (told, pause) = match answer {
             Ok(response) => {

@@ -121,6 +121,11 @@ pub trait Reader: Send + Sync + 'static {
         options: QueryOptions,
     ) -> BoxFuture<'_, Result<QueryResponse, RequestError>>;
 
+    /// Whether the rows of a read with these options cross the network.
+    fn forwards(&self, _options: &QueryOptions) -> bool {
+        false
+    }
+
     /// [`Self::query`] without copies of the query or the rows, if the local state answers it; `None` means "use [`Self::query`]".
     fn query_shared<'a>(
         &'a self,

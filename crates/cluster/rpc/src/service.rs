@@ -32,6 +32,7 @@ mod world;
 
 use crate::{
     access::{Access, AccessMeter},
+    changes_meter::ChangesMeter,
     consensus::Consensus,
     datacenters::Datacenters,
     envelope::{Body, Envelope},
@@ -75,6 +76,8 @@ pub struct ServerSide {
     pub initial_management: bool,
     /// Metrics of token resolution.
     pub access_meter: Option<AccessMeter>,
+    /// Metrics of change queries.
+    pub changes_meter: Option<ChangesMeter>,
     /// Wall time, for token expiry and the names of archives.
     pub clock: Arc<dyn WallClock>,
 }

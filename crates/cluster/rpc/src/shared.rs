@@ -30,7 +30,7 @@ struct Question<'a> {
     node_meta: Cow<'a, [(Str, Str)]>,
     near: Cow<'a, Str>,
     rights: u64,
-    /// The caller's token, for ACL queries: some are about that token, whatever its permissions are.
+    /// The caller's token, for ACL and change queries: they can depend on that token, whatever its permissions are.
     accessor: Option<Str>,
 }
 
@@ -66,7 +66,7 @@ impl SharedRuns {
             node_meta: Cow::Borrowed(&options.node_meta),
             near: Cow::Borrowed(&options.near),
             rights: caller.rights.id(),
-            accessor: matches!(query, Query::Acl(_)).then(|| caller.accessor.clone()),
+            accessor: matches!(query, Query::Acl(_) | Query::Changes(_)).then(|| caller.accessor.clone()),
         };
         let cell = {
             let mut all = self.0.lock();

@@ -8,6 +8,7 @@
 
 mod json;
 mod progress;
+mod replica;
 mod request;
 mod result;
 

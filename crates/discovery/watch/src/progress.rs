@@ -1,6 +1,6 @@
 //! How far a watch is.
 
-use crate::{Request, request, result};
+use crate::{Request, replica::Replica, request, request::changes_path, result};
 use config::watch::{Plan, Target};
 use std::time::Duration;
 
@@ -28,6 +28,10 @@ pub struct Progress {
     position: Position,
     last: Option<String>,
     failures: u32,
+    /// The last result, while change queries update it.
+    replica: Option<Replica>,
+    /// The path of those queries. `None` once the agent, or a proxy in front of it, has refused one.
+    changes_path: Option<String>,
 }
 
 /// What an answer means.
@@ -47,7 +51,8 @@ pub enum Step {
 impl Progress {
     /// At the start.
     pub fn new(plan: Plan) -> Self {
-        Self { plan, position: Position::Start, last: None, failures: 0 }
+        let changes_path = changes_path(&plan.target);
+        Self { plan, position: Position::Start, last: None, failures: 0, replica: None, changes_path }
     }
 
     /// What is watched.
@@ -57,16 +62,28 @@ impl Progress {
 
     /// What to ask next.
     pub fn request(&self) -> Request {
-        request(&self.plan, &self.position)
+        let (Some(replica), Some(path)) = (&self.replica, &self.changes_path) else {
+            return request(&self.plan, &self.position);
+        };
+        let mut query = request(&self.plan, &Position::Index(replica.since)).query;
+        query.extend([("epoch", replica.epoch.clone()), ("relist", String::new())]);
+        Request { path: path.clone(), query, absent: &[403, 404] }
     }
 
-    /// Takes an answer: `index` of its header (0 if none), its hash, and the body, or `None` if there is nothing (404).
+    /// Takes an answer: `index` of its header (0 if none), its hash, and the body, or `None` for a status in [`Request::absent`].
     ///
     /// # Errors
     /// The body is not what the API promises; counts as a failure, see [`Progress::failed`].
     pub fn answered(&mut self, index: u64, hash: Option<&str>, body: Option<&str>) -> Result<Step, String> {
+        if let Some(replica) = self.replica.take() {
+            return self.apply_changes(replica, body).map_err(result::wrong);
+        }
         let seen = if let Position::Index(seen) = self.position { seen } else { 0 };
         let json = result::of(&self.plan.target, body, seen)?;
+        if self.changes_path.is_some() && index > 0 {
+            // A listing of another shape is followed as a whole.
+            self.replica = Replica::new(&self.plan.target, &json, index).ok();
+        }
         self.failures = 0;
         let position = match (&self.plan.target, hash) {
             (Target::AgentService(_), Some(hash)) => Position::Hash(hash.to_owned()),
@@ -95,8 +112,29 @@ impl Progress {
         Ok(Step::Fire { index: shown, json })
     }
 
+    fn apply_changes(&mut self, mut replica: Replica, body: Option<&str>) -> serde_json::Result<Step> {
+        let Some(body) = body else {
+            self.changes_path = None;
+            return Ok(Step::Quiet);
+        };
+        let modified = replica.apply(&self.plan.target, body)?;
+        self.failures = 0;
+        let replica = self.replica.insert(replica);
+        let Some(index) = modified else { return Ok(Step::Quiet) };
+        self.position = Position::Index(index);
+        let json = replica.listing();
+        if self.last.as_ref() == Some(&json) {
+            return Ok(Step::Quiet);
+        }
+        self.last = Some(json.clone());
+        Ok(Step::Fire { index: index.to_string(), json })
+    }
+
     /// Counts a failure; how long to wait before asking again.
     pub fn failed(&mut self) -> Duration {
+        // The cluster may have been recovered, or the agent upgraded.
+        self.replica = None;
+        self.changes_path = changes_path(&self.plan.target);
         self.failures = self.failures.saturating_add(1);
         RETRY.saturating_mul(self.failures.saturating_mul(self.failures)).min(RETRY_MAX)
     }
@@ -130,6 +168,45 @@ mod tests {
         assert_eq!(w.request().query, []);
         assert!(!fires(w.answered(3, None, Some("{}"))));
         assert_eq!(w.request().query, [("index", "3".to_owned())]);
+    }
+
+    #[test]
+    fn a_handler_gets_the_whole_listing_from_changes() {
+        let row =
+            |node: &str, port: u16| json!({"Node": {"Node": node}, "Service": {"ID": "web", "Port": port}});
+        let mut w = watch(json!({"type": "service", "service": "web"}));
+        assert!(fires(w.answered(
+            5,
+            None,
+            Some(&json!([row("a", 1), row("c", 1), row("D", 1)]).to_string())
+        )));
+        assert_eq!(w.request().path, "/v1/changes/service/web");
+        let mut apply = |modified: u64,
+                         full: bool,
+                         changed: serde_json::Value,
+                         deleted: serde_json::Value| {
+            let body = json!({"Index": 9, "Epoch": "e", "ModifyIndex": modified, "Full": full, "Changed": changed, "Deleted": deleted});
+            w.answered(9, None, Some(&body.to_string())).unwrap()
+        };
+        let fired = |rows: serde_json::Value| Step::Fire { index: "7".into(), json: rows.to_string() };
+        assert_eq!(apply(0, false, json!([]), json!([])), Step::Quiet);
+        assert_eq!(
+            apply(7, false, json!([row("B", 1), row("c", 2)]), json!([{"Node": "D", "ServiceID": "web"}])),
+            fired(json!([row("a", 1), row("B", 1), row("c", 2)]))
+        );
+        assert_eq!(apply(7, true, json!([row("c", 2)]), json!([])), fired(json!([row("c", 2)])));
+        assert_eq!(w.request().query[..2], [("index", "9".to_owned()), ("epoch", "e".to_owned())]);
+    }
+
+    #[test]
+    fn an_agent_without_change_queries_is_asked_for_the_listing() {
+        let mut w = watch(json!({"type": "keyprefix", "prefix": "app/"}));
+        assert!(fires(w.answered(5, None, None)));
+        assert_eq!(w.request().path, "/v1/changes/kv/app/");
+        for index in [0, 6] {
+            assert!(!fires(w.answered(index, None, None)));
+            assert_eq!(w.request().path, "/v1/kv/app/");
+        }
     }
 
     #[test]

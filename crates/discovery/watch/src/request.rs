@@ -10,8 +10,8 @@ pub struct Request {
     pub path: String,
     /// Parameters, not encoded.
     pub query: Vec<(&'static str, String)>,
-    /// Whether 404 is an answer: there is nothing.
-    pub may_be_missing: bool,
+    /// The statuses that are an answer without a body: there is nothing, or the route is unavailable.
+    pub absent: &'static [u16],
 }
 
 /// What `plan` asks after `position`: at first at once, later when something changed.
@@ -58,7 +58,16 @@ pub fn request(plan: &Plan, position: &Position) -> Request {
         Position::Hash(hash) => query.push(("hash", hash.clone())),
     }
     let may_be_missing = matches!(plan.target, Target::Key(_) | Target::KeyPrefix(_));
-    Request { path, query, may_be_missing }
+    Request { path, query, absent: if may_be_missing { &[404] } else { &[] } }
+}
+
+/// The path of the change query for a target, if it has one.
+pub(crate) fn changes_path(target: &Target) -> Option<String> {
+    match target {
+        Target::KeyPrefix(prefix) => Some(format!("/v1/changes/kv/{prefix}")),
+        Target::Service { service, .. } => Some(format!("/v1/changes/service/{service}")),
+        _ => None,
+    }
 }
 
 #[cfg(test)]

@@ -7,8 +7,8 @@ use serde_json::value::RawValue;
 /// A key, in the order and with the members that handlers know; the API leaves some out.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Pair {
-    key: String,
+pub(crate) struct Pair {
+    pub(crate) key: String,
     create_index: u64,
     modify_index: u64,
     lock_index: u64,
@@ -33,7 +33,6 @@ pub(crate) fn of(target: &Target, body: Option<&str>, seen: u64) -> Result<Strin
     let Some(body) = body else {
         return Ok(if matches!(target, Target::Key(_)) { "null" } else { "[]" }.to_owned());
     };
-    let wrong = |e: serde_json::Error| format!("cannot decode the agent's answer: {e}");
     match target {
         Target::Key(_) => {
             let found: Option<Vec<Pair>> = serde_json::from_str(body).map_err(wrong)?;
@@ -63,6 +62,10 @@ pub(crate) fn of(target: &Target, body: Option<&str>, seen: u64) -> Result<Strin
             Ok(crate::compact(raw.get()))
         }
     }
+}
+
+pub(crate) fn wrong(error: impl std::fmt::Display) -> String {
+    format!("cannot decode the agent's answer: {error}")
 }
 
 /// The index of an event list that ends with event `id`: both halves of the UUID, one over the other.

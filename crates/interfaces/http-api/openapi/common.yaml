@@ -1,4 +1,4 @@
-areas: [catalog, health, kv, sessions, txn, services, checks, agent, queries, events, coordinates, config, mesh, intentions, acl, auth, tenancy, peering, operator]
+areas: [catalog, health, kv, changes, sessions, txn, services, checks, agent, queries, events, coordinates, config, mesh, intentions, acl, auth, tenancy, peering, operator]
 
 about: >-
   The HTTP API of a Praetor agent, which is compatible with Consul's. The manual's reference/http-api.md describes tokens, errors,
@@ -20,6 +20,8 @@ parameters:
   hash: string | Waits until the result's hash differs from this one, from `X-Consul-ContentHash`.
   wait: duration | Longest time to wait for a change.
   watch: (sse) | Streams each change as a server-sent event.
+  epoch: string | The `Epoch` of the previous response to a change query. If it no longer applies, the client has to list again.
+  relist: flag | Makes a change query return all rows, with `Full`, where it would answer 410.
   stale: flag | Lets any server answer from its own state, which may be out of date.
   max_stale: duration | Like `stale`, unless the server has not heard from the leader for longer than this.
   consistent: flag | Demands a linearizable read. Excludes `stale` and `cached`.

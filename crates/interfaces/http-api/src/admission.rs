@@ -5,7 +5,7 @@ use crate::{
     context::Ctx,
     error::HttpError,
     reply::Reply,
-    route::{Handler, Route},
+    route::{Handler, Route, origin},
 };
 use acl::{Level, Permission, Resource};
 use http::Method;
@@ -40,7 +40,9 @@ const AREAS: [(&str, RequestArea); 17] = [
 /// Counts a request against the limits of its address and token.
 pub(crate) fn count(ctx: &Ctx<'_>, route: &Route, now: Instant) -> Result<(), RequestError> {
     let Some(limits) = ctx.agent().client_limits().filter(|limits| limits.is_active()) else { return Ok(()) };
-    let area = AREAS.iter().find(|(prefix, _)| route.pattern.starts_with(prefix));
+    let origin = origin(route.pattern);
+    let pattern = origin.as_deref().unwrap_or(route.pattern);
+    let area = AREAS.iter().find(|(prefix, _)| pattern.starts_with(prefix));
     let call = Call {
         source: ctx.peer.map_or(Source::Local, Source::Connection),
         area: area.map_or(RequestArea::Internal, |(_, area)| *area),

@@ -144,7 +144,7 @@ async fn keep_current(entry: Weak<Entry>, mut follower: Follower, query: Arc<dyn
         };
         let Some(e) = entry.upgrade().filter(|e| e.used.lock().elapsed() <= UNUSED_MAX) else { return };
         match told {
-            Ok(Update { changed: false, .. }) => {}
+            // Also at the same index, because the token's permissions may have changed.
             Ok(Update { response, .. }) => {
                 e.current.send_replace(Filled { response: Arc::new(response), lost: None });
             }

@@ -15,7 +15,7 @@ use crate::{
     read::{Form, Meta, Read},
     reply::{Content, Reply, ReplyBody},
     respond::{ApiReply, Outcome, Wants, accepts_gzip, plain_response},
-    route::{BodyLimit, Handler, Needs, Owner, Place, ReadFn, Route, Router, Target, clean},
+    route::{BodyLimit, Handler, Needs, Owner, Place, ReadFn, Route, Router, Target, clean, origin},
     shared::Shared,
 };
 use acl::{Level, Permission, Resource};
@@ -283,7 +283,7 @@ async fn respond(
     (wants, begun): (Wants, Instant),
     stop: &Shutdown,
 ) -> Handled {
-    if ctx.config.block_endpoints.iter().any(|prefix| path.starts_with(prefix.as_str())) {
+    if is_blocked(ctx.config, path) {
         return HttpError::new(StatusCode::FORBIDDEN, "Endpoint is blocked by agent configuration").into();
     }
     if *ctx.method == Method::OPTIONS {
@@ -457,6 +457,13 @@ async fn stoppable(
         done = work => done,
         () = stop.wait() => Err(RequestError::ShuttingDown.into()),
     }
+}
+
+fn is_blocked(config: &HttpConfig, path: &str) -> bool {
+    let is_listed =
+        |path: &str| config.block_endpoints.iter().any(|prefix| path.starts_with(prefix.as_str()));
+    !config.block_endpoints.is_empty()
+        && (is_listed(path) || origin(path).is_some_and(|origin| is_listed(&origin)))
 }
 
 fn may_write(ctx: &Ctx<'_>) -> bool {

@@ -12,6 +12,7 @@ mod agent_services;
 mod auth_methods;
 mod catalog;
 mod chain;
+mod changes;
 mod common;
 mod config;
 mod config_plan;
@@ -203,6 +204,11 @@ pub(crate) const TABLE: &[Route] = routes! {
     SERVERS   "/v1/catalog/node/" => Get THERE Read(catalog::node, catalog::show, Meta::ConsistencyAlways);
     LISTING   "/v1/catalog/node-services/" => Get THERE Read(catalog::node_services, catalog::show, Meta::ConsistencyAlways);
     SERVERS   "/v1/catalog/gateway-services/" => Get THERE Read(catalog::gateway_services, catalog::show, Meta::ConsistencyAlways);
+
+    SERVERS   "/v1/changes/kv/" => Get THERE Read(changes::entries, changes::show, Meta::Index);
+    SERVERS   "/v1/changes/keys/" => Get THERE Read(changes::keys, changes::show, Meta::Index);
+    SERVERS   "/v1/changes/service/" => Get THERE Read(changes::service, changes::show, Meta::Consistency);
+    SERVERS   "/v1/changes/connect/" => Get THERE Read(changes::connect, changes::show, Meta::Consistency);
 
     ENTRIES   "/v1/config" => Put THERE wait(config::put);
     ENTRIES   "/v1/config/" => Get THERE Read(config::get, config::show, Meta::Index), Delete THERE wait(config::delete);

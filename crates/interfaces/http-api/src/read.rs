@@ -131,7 +131,8 @@ impl Read {
                 self.shape,
                 Shape::CoordinateNode { tells: false } | Shape::OneOrSilence | Shape::OneWithTenancy
             );
-        if reply.meta.is_none() && !silent {
+        // A client that has to list again must not get an index to continue from.
+        if reply.meta.is_none() && !silent && reply.status != StatusCode::GONE {
             reply.meta = self.headers(response.meta);
         }
         reply

@@ -254,5 +254,18 @@ pub(crate) fn clean(path: &str) -> Option<String> {
     Some(s)
 }
 
+/// Routes that serve the data of another one, and share its `block_endpoints` entries and rate limits.
+const DERIVED: &[(&str, &str)] = &[
+    ("/v1/changes/kv/", "/v1/kv/"),
+    ("/v1/changes/keys/", "/v1/kv/"),
+    ("/v1/changes/service/", "/v1/health/service/"),
+    ("/v1/changes/connect/", "/v1/health/connect/"),
+];
+
+/// The path that has the same data as `path`, if that belongs to a derived route.
+pub(crate) fn origin(path: &str) -> Option<String> {
+    DERIVED.iter().find_map(|(derived, origin)| Some(format!("{origin}{}", path.strip_prefix(derived)?)))
+}
+
 #[cfg(test)]
 mod tests;

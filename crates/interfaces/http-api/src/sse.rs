@@ -23,7 +23,12 @@ use http::StatusCode;
 use rpc::{Pace, Poller};
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::mpsc, time::Instant};
-use types::{SecretToken, Str, Tenancy, event::UserEvent, query::Query};
+use types::{
+    SecretToken, Str, Tenancy,
+    changes::ChangesQuery,
+    event::UserEvent,
+    query::{Query, QueryResult},
+};
 
 /// Longest silence.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
@@ -48,6 +53,14 @@ pub(crate) fn stream(ctx: &Ctx<'_>, mut plan: Read) -> Result<Reply, HttpError> 
     if let Some(id) = ctx.header("last-event-id") {
         let index = id.trim().parse();
         plan.options.min_index = index.map_err(|_e| HttpError::bad_request("Invalid Last-Event-ID"))?;
+    }
+    if let Query::Changes(query) = &plan.query {
+        let query =
+            ChangesQuery { since: plan.options.min_index, relist: true, ..ChangesQuery::clone(query) };
+        return Ok(open(
+            ctx,
+            |server, events| async move { follow_changes(&server, plan, query, &events).await },
+        ));
     }
     Ok(open(ctx, |server, events| async move { follow(&server, plan, &events).await }))
 }
@@ -134,13 +147,63 @@ fn fired(event: &UserEvent) -> Bytes {
     out.into()
 }
 
-async fn follow(server: &Arc<Shared>, mut plan: Read, events: &mpsc::Sender<Bytes>) {
+/// Limits the wait of a read to the keep-alive interval, and returns its pacing.
+fn paced(plan: &mut Read) -> Poller {
     let wait = plan.options.max_wait.map_or(KEEP_ALIVE, |w| w.min(KEEP_ALIVE));
     plan.options.max_wait = Some(wait);
-    let mut told = plan.options.min_index;
     let pace = Pace { wait, pause: RETRY.0, pause_max: RETRY.1, gap: Duration::ZERO };
-    let seed = ahash::RandomState::new().hash_one(told);
-    let mut poller = Poller::new(pace, seed).resume(told);
+    let seed = ahash::RandomState::new().hash_one(plan.options.min_index);
+    Poller::new(pace, seed).resume(plan.options.min_index)
+}
+
+/// Streams a change query. After an error it sends all rows again, because the servers may have been recovered in between.
+async fn follow_changes(
+    server: &Shared,
+    mut plan: Read,
+    mut query: ChangesQuery,
+    events: &mpsc::Sender<Bytes>,
+) {
+    let mut poller = paced(&mut plan);
+    loop {
+        query.since = poller.after();
+        plan.options.min_index = query.since;
+        plan.query = Query::Changes(Box::new(query.clone()));
+        let asked = Instant::now();
+        let (event, pause) = match server.query.query(plan.query.clone(), plan.options.clone()).await {
+            Ok(response) => {
+                let index = response.meta.index;
+                let changes =
+                    if let QueryResult::Changes(changes) = &response.result { Some(changes) } else { None };
+                query.epoch = changes.map(|changes| changes.epoch);
+                let event = if changes.is_some_and(|changes| changes.is_unchanged()) {
+                    // An ID without data is no event, but a client resumes from it.
+                    format!("id: {index}\n\n").into()
+                } else if let Reply { status: StatusCode::OK, body: ReplyBody::Bytes(body), .. } =
+                    plan.show(&response)
+                {
+                    change_event(index, StatusCode::OK, &body)
+                } else {
+                    return;
+                };
+                (event, Some(poller.answered(index, asked.elapsed()).pause))
+            }
+            Err(error) => {
+                let error = HttpError::from(error);
+                let pause = (error.status != StatusCode::FORBIDDEN).then(|| poller.failed());
+                (error_event(error.status, error.text.as_bytes()), pause)
+            }
+        };
+        match (events.send(event).await, pause) {
+            (Ok(()), Some(Duration::ZERO)) => {}
+            (Ok(()), Some(pause)) => tokio::time::sleep(pause).await,
+            _ => return,
+        }
+    }
+}
+
+async fn follow(server: &Arc<Shared>, mut plan: Read, events: &mpsc::Sender<Bytes>) {
+    let mut told = plan.options.min_index;
+    let mut poller = paced(&mut plan);
     loop {
         plan.options.min_index = poller.after();
         let asked = Instant::now();

@@ -58,6 +58,7 @@ const FILES: &[(&str, &[u8])] = files![
     "pages/service.js",
     "pages/services.js",
     "provider.js",
+    "replica.js",
     "style.css",
     "vendor/codemirror.js",
 ];

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 use types::{
     Str,
+    changes::Rows,
     query::QueryResult,
     record::{Node, NodeService, ServiceAddress},
 };
@@ -12,7 +13,17 @@ const SERVICE_TAGS: [&str; 3] = ["wan", "wan_ipv4", "wan_ipv6"];
 
 /// The same rows with their WAN addresses, where they have some.
 pub(crate) fn translate(mut result: QueryResult) -> QueryResult {
-    match &mut result {
+    translate_rows(&mut result);
+    result
+}
+
+fn translate_rows(result: &mut QueryResult) {
+    match result {
+        QueryResult::Changes(changes) => {
+            if let Rows::Full { rows, .. } | Rows::Delta { changed: rows, .. } = &mut changes.rows {
+                translate_rows(rows);
+            }
+        }
         QueryResult::Nodes(nodes) => nodes.iter_mut().for_each(node),
         QueryResult::ServiceNodes(rows) => {
             for row in rows {
@@ -32,7 +43,6 @@ pub(crate) fn translate(mut result: QueryResult) -> QueryResult {
         }
         _ => {}
     }
-    result
 }
 
 fn node(row: &mut Arc<Node>) {

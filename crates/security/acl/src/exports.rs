@@ -52,6 +52,7 @@ fn reads_elsewhere(query: &Query, home: &str) -> bool {
         // These fail over to other partitions.
         Query::GroupHealth(_) | Query::Execute(_) => true,
         Query::Merged(query) | Query::AllNamespaces { query, .. } => reads_elsewhere(query, home),
+        Query::Changes(query) => reads_elsewhere(&query.listing, home),
         _ => false,
     }
 }

@@ -7,6 +7,7 @@
 //! - [`explain`]: why a decision came out as it did.
 //! - [`needs`]: what each question and command needs; [`reads`]: answers for a caller; [`objects`]: what tokens, policies and roles
 //!   have to be.
+//! - [`changes`]: the part of a change query that a caller may see.
 //! - [`exports`]: what a token may read in the partitions that export to its own.
 //!
 //! Pure: no clock, no network. It decides on what it is given; who holds tokens and when to look again is for `rpc`.
@@ -14,6 +15,7 @@
 
 mod authorizer;
 mod caller;
+pub mod changes;
 pub mod explain;
 pub mod exports;
 pub mod needs;

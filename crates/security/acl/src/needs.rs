@@ -116,6 +116,8 @@ pub fn need(query: &Query, lists_keys: bool) -> Need {
         }
         // Around other queries, a wrapper would bypass their filtering.
         Query::Merged(_) | Query::AllNamespaces { .. } => Need::Server,
+        // Clients reach it only through `crate::changes`, which authorizes the listing.
+        Query::Changes(_) => Need::Server,
         Query::Coordinates { tenancy, node: Some(node), .. } => {
             Need::Named(Permission::named(Node, Read, &tenancy.node_scope(), node))
         }
@@ -333,6 +335,7 @@ pub(crate) fn keep(
             let sees = instance_filter(caller, exports, query);
             retain(&mut found.nodes, |r| sees(&r.node, &r.service))
         }
+        QueryResult::Changes(_) => return Err(denied()),
         QueryResult::Acl(answer) => {
             let Query::Acl(query) = query else { return Err(denied()) };
             scope::keep(store, caller, query, answer)?

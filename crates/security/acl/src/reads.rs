@@ -72,12 +72,7 @@ pub fn run(
     {
         return run(store, &Query::Acl(AclQuery::Replica { tokens: true }), node_meta, caller);
     }
-    let exports = Exports::for_read(store, caller, query);
-    // With exports the rows decide: a watch must see a service become empty when its export ends.
-    let needed = need(query, caller.rights.lists_keys());
-    if exports.is_none() || needed == Need::Server || matches!(query, Query::GroupHealth(_)) {
-        needed.check(caller)?;
-    }
+    let exports = authorize(store, caller, query)?;
     match query {
         _ if lists_service_names(query) => Ok(services(store, query, node_meta, caller, &mut |_| true)),
         // The error of a failed check names the key's index or session.
@@ -111,8 +106,23 @@ pub fn run(
     }
 }
 
+/// Refuses a query as a whole, or returns the exports by which its rows are filtered.
+pub(crate) fn authorize<'a>(
+    store: &'a Store,
+    caller: &'a Caller,
+    query: &Query,
+) -> Result<Option<Exports<'a>>, RequestError> {
+    let exports = Exports::for_read(store, caller, query);
+    // With exports the rows decide: a watch must see a service become empty when its export ends.
+    let needed = need(query, caller.rights.lists_keys());
+    if exports.is_none() || needed == Need::Server || matches!(query, Query::GroupHealth(_)) {
+        needed.check(caller)?;
+    }
+    Ok(exports)
+}
+
 /// The index of a result, which also advances with the exports that it depends on.
-fn with_exports(store: &Store, caller: &Caller, query: &Query, index: u64) -> u64 {
+pub(crate) fn with_exports(store: &Store, caller: &Caller, query: &Query, index: u64) -> u64 {
     exports::topics(caller, query).iter().map(|topic| store.topic_index(topic)).fold(index, u64::max)
 }
 

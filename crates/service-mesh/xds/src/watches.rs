@@ -3,7 +3,7 @@
 use crate::{Agent, watch_tasks::WatchTasks};
 use mesh::{Answer, Input};
 use parking_lot::Mutex;
-use rpc::{Pace, Poller, Reader};
+use rpc::{Pace, Poller, Reader, Replica};
 use runtime::Tasks;
 use std::{
     collections::{HashMap, HashSet},
@@ -235,6 +235,7 @@ impl Watch {
         // proxies updated while there is no leader.
         let mut consistent_until = Some(Instant::now() + CONSISTENT_READ_TIMEOUT);
         let (mut poller, mut is_failing) = (self.set.poller(), false);
+        let mut replica = Replica::default();
         loop {
             let asked = Instant::now();
             let options = QueryOptions {
@@ -246,7 +247,7 @@ impl Watch {
                 filter: Some(filter.clone()).filter(|f| !f.is_empty()),
                 ..QueryOptions::default()
             };
-            let pause = match self.set.query.query(query.clone(), options).await {
+            let pause = match replica.query(&*self.set.query, query, options).await {
                 Ok(response) => {
                     (is_failing, consistent_until) = (false, None);
                     // Also at the same index, because the token's permissions may have changed.

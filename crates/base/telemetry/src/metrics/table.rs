@@ -225,6 +225,7 @@ pub const TABLE: &[Described] = &[
     counter("rpc.cross-dc", "requests", NONE, Servers, "Requests forwarded by this server to other datacenters."),
     gauge("rpc.queries_blocking", "queries", NONE, Servers, "Blocking queries currently waiting on this server."),
     counter("rpc.query", "requests", NONE, Servers, "Read requests received by this server from other agents or its own HTTP API."),
+    counter("rpc.query_changes", "queries", &["result"], Servers, "Change queries that this server answered: delta, initial, or the reason why the client had to list again."),
     counter("rpc.raft_handoff", "connections", NONE, Servers, "Raft connections accepted from other servers."),
     counter("rpc.rate_limit.client_exceeded", "requests", &["limit_type", "op", "mode"], Servers, "Requests above a rate of a control-plane-request-limit entry."),
     counter("rpc.rate_limit.exceeded", "requests", NONE, Servers, "Requests that this server rejected because of limits.request_limits."),

@@ -44,6 +44,7 @@ fn of_query(query: &Query) -> Option<RequestArea> {
             // Whatever it wraps, it is counted.
             of_query(query).unwrap_or(RequestArea::Internal)
         }
+        Query::Changes(query) => of_query(&query.listing).unwrap_or(RequestArea::Internal),
         Query::Autopilot | Query::Usage | Query::Overview { .. } => return None,
         Query::Nodes { .. }
         | Query::Services { .. }

@@ -108,6 +108,8 @@ impl Service {
             check()?;
             return self.ask_primary(query, &token).await;
         }
+        // No local index dates the permissions of such a token.
+        let query = if let Query::Changes(query) = query { query.listing } else { query };
         let response = tokio::select! {
             biased;
             response = self.read_with_retry(server, query, options) => response?,

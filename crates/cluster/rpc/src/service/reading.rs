@@ -13,8 +13,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 use types::{
     RequestError,
-    query::{Consistency, Query, QueryMeta, QueryOptions, QueryResponse},
+    query::{Consistency, Query, QueryMeta, QueryOptions, QueryResponse, QueryResult},
 };
+
+/// How long a stale change query waits for this server to reach an index that another one reported.
+const LAG_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl ports::Reader for Service {
     fn query(
@@ -32,6 +35,10 @@ impl ports::Reader for Service {
         } else {
             self.route_read(query, options)
         }
+    }
+
+    fn forwards(&self, options: &QueryOptions) -> bool {
+        self.server.is_none() || !self.is_own(options.datacenter.as_deref())
     }
 
     fn query_shared<'a>(
@@ -198,6 +205,9 @@ impl Service {
         if consistency != Consistency::Stale && !server.is_current() {
             Box::pin(self.catch_up(server, hold)).await?;
         }
+        if let (Consistency::Stale, Query::Changes(query)) = (consistency, query) {
+            Box::pin(await_index(server, query.since)).await;
+        }
         // A query that waits needs no leader of its own: whoever leads, this server applies only what is committed.
         let confirm = move || -> BoxFuture<'_, Result<(), RequestError>> {
             Box::pin(async move {
@@ -232,7 +242,20 @@ impl Service {
     }
 }
 
+/// Waits until results of this server report at least `index`. After a timeout, the query reports the gap.
+async fn await_index(server: &ServerSide, index: u64) {
+    let entry = {
+        let store = server.hub.load();
+        store.index().saturating_add(index.saturating_sub(store.row_index()))
+    };
+    let _ = tokio::time::timeout(LAG_TIMEOUT, server.hub.wait_applied(entry)).await;
+}
+
+/// Describes a response of this server, and counts it.
 fn meta(server: &ServerSide, found: &Found, consistency: Consistency) -> QueryMeta {
+    if let (QueryResult::Changes(changes), Some(meter)) = (&found.result, &server.changes_meter) {
+        meter.count(&changes.rows);
+    }
     let consensus = &server.consensus;
     let last_contact =
         if consistency == Consistency::Stale { consensus.last_contact() } else { Duration::ZERO };

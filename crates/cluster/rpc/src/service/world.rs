@@ -389,6 +389,7 @@ impl World {
             readiness: Arc::default(),
             initial_management: false,
             access_meter: None,
+            changes_meter: None,
             clock,
         };
         side.readiness.set_initialized(u64::MAX);

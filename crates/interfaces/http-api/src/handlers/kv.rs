@@ -24,12 +24,14 @@ const TTL_MIN_MS: u64 = 1_000;
 const TTL_MAX_MS: u64 = 87_600 * 3_600 * 1_000;
 const NO_KEY: &str = "Missing key name";
 
+/// The options of a read of keys, which has neither filters nor nodes.
+pub(super) fn options(ctx: &Ctx<'_>) -> Result<QueryOptions, HttpError> {
+    let options = query_options(ctx, Family::Other)?;
+    Ok(QueryOptions { filter: None, node_meta: Vec::new(), near: Str::default(), ..options })
+}
+
 pub(crate) fn get(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
-    let mut options = query_options(ctx, Family::Other)?;
-    // Keys know neither filters nor nodes.
-    options.filter = None;
-    options.node_meta = Vec::new();
-    options.near = Str::default();
+    let options = options(ctx)?;
     let tenancy = ctx.tenancy();
     let p = &ctx.params;
     // One change may wake thousands of watchers, which then share the encoded response.

@@ -3,6 +3,7 @@
 
 mod acl_objects;
 mod catalog_writes;
+mod changes;
 mod decisions;
 mod explanations;
 mod permissions;

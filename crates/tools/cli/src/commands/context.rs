@@ -117,6 +117,15 @@ impl Context<'_, '_> {
         }
     }
 
+    /// Whether `-format` is `json` rather than `pretty`.
+    pub(crate) fn wants_json(&self) -> Result<bool, Failure> {
+        match self.flags.text("format") {
+            "" | "pretty" => Ok(false),
+            "json" => Ok(true),
+            other => Err(Failure::unknown_format(other)),
+        }
+    }
+
     /// The value of `-filter`, which may be `@file` or `-`.
     pub(crate) fn filter(&mut self) -> Result<String, Failure> {
         let text = self.flags.text("filter").to_owned();

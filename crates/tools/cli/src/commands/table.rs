@@ -130,6 +130,7 @@ pub(crate) static ALL: &[Entry] = &[
     C(&kv::delete::COMMAND),
     C(&kv::export::COMMAND),
     C(&kv::import::COMMAND),
+    C(&kv::changes::COMMAND),
     C(&leave::COMMAND),
     C(&maint::COMMAND),
     C(&man::COMMAND),

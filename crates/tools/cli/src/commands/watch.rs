@@ -136,7 +136,7 @@ async fn step(link: &Client, watch: &mut Progress) -> Result<Step, String> {
     let request = watch.request();
     let answer = ask(link, Method::GET, &request.path, &request.query).await.map_err(|e| e.to_string())?;
     let (index, hash) = (answer.index, answer.hash.clone());
-    let missing = request.may_be_missing && answer.status == 404;
+    let missing = request.absent.contains(&answer.status);
     let body = if missing { None } else { Some(answer.ok().map_err(|e| e.to_string())?) };
     let text = body.as_deref().map(std::str::from_utf8).transpose().map_err(|e| e.to_string())?;
     watch.answered(index, hash.as_deref(), text)

@@ -1,6 +1,6 @@
 //! Finds the keys that changed since the last read, without reading the others.
 //!
-//! Neither product lists changes, but a listing of any prefix has the index of the last write or deletion under it. The search
+//! Praetor answers a change query. Otherwise, a listing of any prefix has the index of the last write or deletion under it. The search
 //! descends, one character at a time, into the prefixes whose index has moved, and reads those that are small.
 
 use super::{Reader, Watch, names_params};
@@ -9,6 +9,7 @@ use crate::{
     carry::Profile,
     cluster::is_filtered,
     object::{Id, Kind, Listing, Scope},
+    shape::{self, KvRow},
 };
 use api_client::{Answer, Path};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -69,17 +70,15 @@ impl KnownKeys {
         }
         let mut ids = BTreeMap::new();
         for ((scope, prefix), since) in &mut self.prefixes {
-            let top = names(cluster, scope, prefix).await?;
-            // An index goes back after a restore.
-            if top.index == 0 || top.index < *since {
-                return Ok(None);
+            let known = self.keys.entry(scope.clone()).or_default();
+            let mut delta = None;
+            if profile.praetor {
+                delta = reader.query_changes(scope, prefix, *since).await?;
             }
-            reader.watch_prefix(scope, prefix, &top);
-            let (index, known) = (top.index, self.keys.entry(scope.clone()).or_default());
-            let Some((found, gone)) = search(cluster, scope, known, *since, (prefix.clone(), top)).await?
-            else {
-                return Ok(None);
-            };
+            if delta.is_none() {
+                delta = reader.search_changes(scope, prefix, known, *since).await?;
+            }
+            let Some(Delta { found, gone, index }) = delta else { return Ok(None) };
             for (id, object) in found.objects {
                 let before = known.insert(id.name.clone(), object.index);
                 if before != Some(object.index) {
@@ -87,14 +86,72 @@ impl KnownKeys {
                     reader.listing.objects.insert(id, object);
                 }
             }
-            for key in gone {
-                known.remove(&key);
+            for key in gone.into_iter().filter(|key| known.remove(key).is_some()) {
                 ids.insert(Id::new(Kind::Kv, scope, &key), true);
             }
             *since = index;
         }
         let Reader { listing, watches, .. } = reader;
         Ok((!listing.filtered && ids.len() <= CHANGES_MAX).then_some(Changes { ids, listing, watches }))
+    }
+}
+
+/// The changes under one prefix.
+struct Delta {
+    /// At least the keys that were written.
+    found: Listing,
+    /// At least the known keys that were deleted.
+    gone: Vec<String>,
+    /// Where the next read continues.
+    index: u64,
+}
+
+#[derive(serde::Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct KvChanges {
+    changed: Vec<KvRow>,
+    deleted: Vec<String>,
+}
+
+impl Reader<'_> {
+    /// `None` if the agent lacks change queries, or cannot answer this one.
+    async fn query_changes(
+        &mut self,
+        scope: &Scope,
+        prefix: &str,
+        since: u64,
+    ) -> Result<Option<Delta>, Error> {
+        let path = Path::of("/v1/changes/kv/", prefix);
+        let params = [scope.params(), vec![("index", since.to_string()), ("wait", "1ms".into())]].concat();
+        let answer = self.cluster.get(path.clone(), params).await?;
+        if answer.status != 200 || since == 0 {
+            return Ok(None);
+        }
+        let KvChanges { changed, deleted } = self.cluster.decode("/v1/changes/kv", &answer)?;
+        self.watch(path, scope.params(), &answer);
+        let mut found = Listing::default();
+        for row in changed {
+            found.add(shape::key(scope, row));
+        }
+        Ok(Some(Delta { found, gone: deleted, index: answer.index }))
+    }
+
+    async fn search_changes(
+        &mut self,
+        scope: &Scope,
+        prefix: &str,
+        known: &Indexes,
+        since: u64,
+    ) -> Result<Option<Delta>, Error> {
+        let top = names(self.cluster, scope, prefix).await?;
+        let index = top.index;
+        // An index goes back after a restore.
+        if index == 0 || index < since {
+            return Ok(None);
+        }
+        self.watch_prefix(scope, prefix, &top);
+        let found = search(self.cluster, scope, known, since, (prefix.to_owned(), top)).await?;
+        Ok(found.map(|(found, gone)| Delta { found, gone, index }))
     }
 }
 

@@ -25,8 +25,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     let flags = &session.flags;
     let (cas, recurse) = (flags.bool("cas"), flags.bool("recurse"));
     let index = flags.number::<u64>("modify-index").unwrap_or(0);
-    let key = flags.args.first().cloned().unwrap_or_default();
-    let key = key.strip_prefix('/').unwrap_or(&key).to_owned();
+    let key = super::key_argument(session);
     if key.is_empty() && !recurse {
         return Err(Failure::new("Error! Missing KEY argument"));
     }

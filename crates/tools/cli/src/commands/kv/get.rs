@@ -28,7 +28,7 @@ pub(crate) static COMMAND: Command = Command {
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Pair {
-    key: String,
+    pub(super) key: String,
     create_index: u64,
     modify_index: u64,
     lock_index: u64,
@@ -50,7 +50,7 @@ impl Pair {
         Entry { key, flags, value: value.unwrap_or_default(), namespace, partition }
     }
 
-    fn bytes(&self, base64: bool) -> Vec<u8> {
+    pub(super) fn bytes(&self, base64: bool) -> Vec<u8> {
         let encoded = self.value.as_deref().unwrap_or_default();
         if base64 { encoded.as_bytes().to_vec() } else { STANDARD.decode(encoded).unwrap_or_default() }
     }
@@ -61,8 +61,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     let flags = &session.flags;
     let (keys, recurse) = (flags.bool("keys"), flags.bool("recurse"));
     let (detailed, base64) = (flags.bool("detailed"), flags.bool("base64"));
-    let key = flags.args.first().cloned().unwrap_or_default();
-    let key = key.strip_prefix('/').unwrap_or(&key).to_owned();
+    let key = super::key_argument(session);
     if key.is_empty() && !keys && !recurse {
         return Err(Failure::new("Error! Missing KEY argument"));
     }

@@ -65,7 +65,7 @@ async function silence(t) {
     fails = false;
     await t.sees('live');
   });
-  await t.goto('kv');
+  await t.goto('kv/create');
   await t.sees('Create key');
   for (const [answer, wanted] of [['gone', 'Agent unreachable for'], [{ status: 500, body: 'No cluster leader' }, '500 No cluster leader']]) {
     fails = true;

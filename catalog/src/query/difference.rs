@@ -1,0 +1,135 @@
+//! What changed in a listing after an index, before ACLs and filter expressions apply.
+
+use super::{
+    gateways::linking_gateways,
+    lowest_index,
+    services::{Asked, health_row, row},
+};
+use crate::{
+    directory::topics::topics_of,
+    scope::Scope,
+    store::{
+        Store,
+        kv::KeyChanges,
+        nodes::{Instance, journal::GroupId},
+    },
+};
+use std::{collections::BTreeMap, sync::Arc};
+use types::{
+    Str, Tenancy,
+    changes::Gap,
+    entry::EntryKind,
+    query::{Query, QueryResult, ServiceLookup},
+    record::KvEntry,
+};
+
+/// The part of a service's listing that changed.
+#[derive(Debug)]
+pub struct InstanceChanges {
+    /// As it was at the given index.
+    pub before: QueryResult,
+    /// As it is now.
+    pub after: QueryResult,
+    /// The index of the listing if that has advanced, otherwise 0.
+    pub modified: u64,
+}
+
+impl Store {
+    /// Checks that this state continues the one at `index`.
+    ///
+    /// # Errors
+    /// Why it does not.
+    pub fn continues(&self, index: u64) -> Result<(), Gap> {
+        if index > self.row_index().max(1) {
+            Err(Gap::Ahead)
+        } else if index < self.lineage.floor {
+            Err(Gap::Restored)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// The keys under a prefix that were written or deleted after `since`.
+    ///
+    /// # Errors
+    /// Why they are unknown.
+    pub fn key_changes(&self, tenancy: &Tenancy, prefix: &str, since: u64) -> Result<KeyChanges, Gap> {
+        self.continues(since)?;
+        self.kv.read(tenancy, |table| table.changes(prefix, since)).ok_or(Gap::Compacted)
+    }
+
+    /// The entries under a prefix, in order.
+    pub fn keys_under<'a>(
+        &'a self,
+        tenancy: &Tenancy,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = &'a Arc<KvEntry>> + use<'a> {
+        self.kv_table(tenancy).into_iter().flat_map(|table| table.list(prefix))
+    }
+
+    /// The rows of a [`Query::ServiceHealth`] or [`Query::ServiceNodes`] that changed after `since`.
+    ///
+    /// # Errors
+    /// Why they are unknown.
+    pub fn instance_changes(
+        &self,
+        listing: &Query,
+        node_meta: &[(Str, Str)],
+        since: u64,
+    ) -> Result<InstanceChanges, Gap> {
+        self.continues(since)?;
+        let (Query::ServiceHealth { tenancy, peer, service, lookup, tags, .. }
+        | Query::ServiceNodes { tenancy, peer, service, lookup, tags }) = listing
+        else {
+            return Err(Gap::Untracked);
+        };
+        // A dropped table of imported rows takes the indexes of its groups with it.
+        if since < lowest_index(self, listing) {
+            return Err(Gap::Compacted);
+        }
+        let id = GroupId { name: service.folded(), lookup: *lookup, scope: Scope::new(tenancy, peer) };
+        let modified = Some(self.newest(&topics_of(listing, false))).filter(|index| *index > since);
+        if modified.is_some() && self.involves_gateways(&id, since) {
+            return Err(Gap::Untracked);
+        }
+        let asked = Asked { scope: &id.scope, service, lookup: *lookup, tags, node_meta };
+        let (group, index) = asked.group(self);
+        let changed = match index > since {
+            true => self.catalog.journal.changed_after(&id, since).ok_or(Gap::Compacted)?,
+            false => BTreeMap::new(),
+        };
+        Ok(InstanceChanges {
+            before: listed(listing, &asked, changed.values().copied().flatten()),
+            after: listed(listing, &asked, changed.keys().filter_map(|key| group?.instances.get(*key))),
+            modified: modified.unwrap_or(0),
+        })
+    }
+
+    /// Whether the lookup may have found instances of gateways at any time since an index.
+    fn involves_gateways(&self, group: &GroupId, since: u64) -> bool {
+        match group.lookup {
+            ServiceLookup::Plain => false,
+            ServiceLookup::Ingress => true,
+            ServiceLookup::Connect => {
+                self.entries.kind_index(EntryKind::TerminatingGateway) > since
+                    || !linking_gateways(self, &group.scope, group.name.clone(), true).is_empty()
+            }
+        }
+    }
+}
+
+/// The result that `listing` would have if these were all instances.
+fn listed<'a>(
+    listing: &Query,
+    asked: &Asked<'_>,
+    instances: impl Iterator<Item = &'a Arc<Instance>>,
+) -> QueryResult {
+    let wanted = instances.map(Arc::as_ref).filter(|instance| asked.wants(instance));
+    if let Query::ServiceHealth { passing_only, .. } = listing {
+        QueryResult::ServiceHealth(
+            wanted.filter(|instance| instance.passing || !passing_only).map(health_row).collect(),
+        )
+    } else {
+        QueryResult::ServiceNodes(wanted.map(row).collect())
+    }
+}

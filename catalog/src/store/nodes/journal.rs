@@ -1,0 +1,119 @@
+//! The earlier versions of recently changed instances, for change queries.
+//!
+//! The journal is not replicated state. Snapshots omit it, so it begins where this server loaded one.
+
+use super::{Instance, InstanceKey};
+use crate::scope::Scope;
+use imbl::Vector;
+use std::{collections::BTreeMap, sync::Arc};
+use types::{Str, query::ServiceLookup};
+
+/// Estimated memory that the journal may keep alive.
+const BYTES_MAX: usize = 16 << 20;
+/// The estimate for a change, apart from its text. It also bounds the length of the journal, and so the time to scan it.
+const CHANGE_BYTES: usize = 2048;
+const CHECK_BYTES: usize = 256;
+
+/// Identifies the instances that one lookup finds.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct GroupId {
+    /// Folded.
+    pub name: Str,
+    pub lookup: ServiceLookup,
+    pub scope: Scope,
+}
+
+/// An instance was added to a group, modified or removed.
+#[derive(Debug)]
+pub(crate) struct Change {
+    pub index: u64,
+    pub group: GroupId,
+    /// The group did not change between this index and `index`.
+    pub previous: u64,
+    pub key: InstanceKey,
+    pub before: Option<Arc<Instance>>,
+}
+
+impl Change {
+    fn bytes(&self) -> usize {
+        let Some(instance) = &self.before else { return CHANGE_BYTES };
+        let checks = instance.checks.iter().map(|check| CHECK_BYTES + check.output.len() + check.notes.len());
+        let tags = instance.service.tags.iter().flatten().map(|tag| size_of::<Str>() + tag.len());
+        let meta = instance.service.meta.iter().flatten().map(|(key, value)| key.len() + value.len());
+        CHANGE_BYTES + checks.chain(tags).chain(meta).sum::<usize>()
+    }
+}
+
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Journal {
+    /// Oldest first.
+    changes: Vector<Arc<Change>>,
+    bytes: usize,
+    /// Every change after this index is listed.
+    start: u64,
+}
+
+// Servers that loaded different snapshots have the same state.
+impl PartialEq for Journal {
+    fn eq(&self, _other: &Self) -> bool {
+        true
+    }
+}
+
+impl Journal {
+    pub fn starting_at(start: u64) -> Self {
+        Self { start, ..Self::default() }
+    }
+
+    pub fn record(&mut self, change: Change) {
+        // A replacement names its groups twice: for the old instance and for the new one.
+        let is_same = |last: &Arc<Change>| {
+            (last.index, &last.key, &last.group) == (change.index, &change.key, &change.group)
+        };
+        if self.changes.iter().rev().take(2).any(is_same) {
+            return;
+        }
+        self.bytes += change.bytes();
+        self.changes.push_back(Arc::new(change));
+        while self.bytes > BYTES_MAX {
+            self.pop_oldest();
+        }
+    }
+
+    /// Forgets the changes up to an index.
+    pub fn reap(&mut self, up_to: u64) {
+        while self.changes.front().is_some_and(|change| change.index <= up_to) {
+            self.pop_oldest();
+        }
+    }
+
+    fn pop_oldest(&mut self) {
+        if let Some(oldest) = self.changes.pop_front() {
+            self.bytes -= oldest.bytes();
+            self.start = oldest.index;
+        }
+    }
+
+    /// The instances of a group that changed after `since`, as they were then. `None` if the journal does not reach that far.
+    pub fn changed_after(
+        &self,
+        group: &GroupId,
+        since: u64,
+    ) -> Option<BTreeMap<&InstanceKey, Option<&Arc<Instance>>>> {
+        let mut found = BTreeMap::new();
+        // The group is as it was at `since` until this index. So busy services that fill the journal do not affect a quiet one.
+        let mut quiet_until = since;
+        for change in self.changes.iter().rev() {
+            if change.index <= quiet_until {
+                break;
+            }
+            if change.group == *group {
+                found.insert(&change.key, change.before.as_ref());
+                if change.previous <= since {
+                    quiet_until = change.index - 1;
+                }
+            }
+        }
+        (self.start <= quiet_until).then_some(found)
+    }
+}

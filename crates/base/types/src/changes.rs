@@ -1,0 +1,237 @@
+//! Change queries: the rows of a listing that were written or removed after an index.
+
+use crate::{
+    Str,
+    names::fold,
+    query::{Query, QueryResult, ServiceLookup},
+    record::{CheckServiceNode, KvEntry, ServiceNode},
+};
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeSet, sync::Arc};
+
+/// Asks for the changes of a listing. The index of the response is the `since` of the next query.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct ChangesQuery {
+    /// A query for which [`Query::has_changes`] holds.
+    #[serde(deserialize_with = "crate::codec::nested")]
+    pub listing: Query,
+    /// The index up to which the client has the listing. 0 asks for all rows.
+    pub since: u64,
+    /// [`Changes::epoch`] of the client's rows, if it knows that.
+    pub epoch: Option<u64>,
+    /// Return all rows instead of [`Rows::ListAgain`].
+    pub relist: bool,
+}
+
+impl ChangesQuery {
+    /// The first query of a client that accepts all rows whenever the changes are unknown.
+    pub fn new(listing: Query) -> Self {
+        Self { listing, since: 0, epoch: None, relist: true }
+    }
+
+    /// Interprets a response. Servers before format 5 answer with the listing itself; see [`Query::older`].
+    pub fn interpret(&self, result: QueryResult, index: u64) -> Changes {
+        if let QueryResult::Changes(changes) = result {
+            return *changes;
+        }
+        let rows = match (self.since > 0).then_some(Gap::Untracked) {
+            Some(gap) if !self.relist => Rows::ListAgain(gap),
+            gap => Rows::Full { rows: result, gap },
+        };
+        Changes { epoch: 0, modified: index, rows }
+    }
+}
+
+impl Query {
+    /// Whether this is a listing that [`Query::Changes`] supports.
+    pub fn has_changes(&self) -> bool {
+        matches!(
+            self,
+            Self::KvList { .. }
+                | Self::KvKeys { .. }
+                | Self::ServiceHealth { lookup: ServiceLookup::Plain | ServiceLookup::Connect, .. }
+                | Self::ServiceNodes { lookup: ServiceLookup::Plain | ServiceLookup::Connect, .. }
+        )
+    }
+}
+
+/// The result of a [`ChangesQuery`].
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Changes {
+    /// A hash of what an index cannot date: the cluster, the token and the default ACL policy.
+    pub epoch: u64,
+    /// The index that the listing itself would report. In a delta, 0 unless that is after [`ChangesQuery::since`].
+    pub modified: u64,
+    /// The rows.
+    pub rows: Rows,
+}
+
+impl Changes {
+    /// Whether a blocking query keeps waiting.
+    pub fn is_unchanged(&self) -> bool {
+        self.modified == 0 && matches!(self.rows, Rows::Delta { .. })
+    }
+}
+
+/// What a client does to its replica of the listing.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub enum Rows {
+    /// Replace it.
+    Full {
+        /// The listing.
+        #[serde(deserialize_with = "crate::codec::nested")]
+        rows: QueryResult,
+        /// Why this is not a delta. `None` if all rows were asked for.
+        gap: Option<Gap>,
+    },
+    /// Update it. No row is in both lists.
+    Delta {
+        /// Rows to insert or replace, in the form of the listing.
+        #[serde(deserialize_with = "crate::codec::nested")]
+        changed: QueryResult,
+        /// Rows to remove. The client may lack some of them.
+        deleted: Vec<RowId>,
+    },
+    /// Discard it, and ask for all rows.
+    ListAgain(Gap),
+}
+
+/// Why the changes after an index are unknown.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, thiserror::Error)]
+pub enum Gap {
+    /// Tombstones were reaped, or the journal of instances begins later.
+    #[error("the changes after this index are no longer kept")]
+    Compacted,
+    /// The state was replaced.
+    #[error("a snapshot was restored after this index")]
+    Restored,
+    /// The client may lack rows that it can now read, or have some that it cannot.
+    #[error("the token's permissions changed after this index")]
+    Permissions,
+    /// See [`Changes::epoch`].
+    #[error("the epoch belongs to another cluster, token or default ACL policy")]
+    Epoch,
+    /// The index is from another cluster, or this server lags.
+    #[error("the server has not reached this index")]
+    Ahead,
+    /// The listing involves a terminating gateway, or the server is of an earlier release.
+    #[error("the server does not track the changes of this listing")]
+    Untracked,
+}
+
+impl Gap {
+    /// Every reason, in the order of declaration.
+    pub const ALL: [Self; 6] =
+        [Self::Compacted, Self::Restored, Self::Permissions, Self::Epoch, Self::Ahead, Self::Untracked];
+
+    /// Its name in responses and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Compacted => "compacted",
+            Self::Restored => "restored",
+            Self::Permissions => "permissions",
+            Self::Epoch => "epoch",
+            Self::Ahead => "ahead",
+            Self::Untracked => "untracked",
+        }
+    }
+}
+
+/// Identifies a row within its listing, in the row's own spelling.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub enum RowId {
+    /// A key, or a folder in a listing with a separator.
+    Key(Str),
+    /// A service instance.
+    Instance {
+        /// The name of its node.
+        node: Str,
+        /// Its service ID.
+        id: Str,
+    },
+}
+
+impl RowId {
+    /// The form by which listings are sorted.
+    #[must_use]
+    pub fn sort_key(self) -> Self {
+        match self {
+            Self::Key(_) => self,
+            Self::Instance { node, id } => Self::Instance { node: fold(&node), id: fold(&id) },
+        }
+    }
+}
+
+trait Row {
+    fn id(&self) -> RowId;
+}
+
+impl Row for Str {
+    fn id(&self) -> RowId {
+        RowId::Key(self.clone())
+    }
+}
+
+impl Row for Arc<KvEntry> {
+    fn id(&self) -> RowId {
+        self.key.id()
+    }
+}
+
+impl Row for ServiceNode {
+    fn id(&self) -> RowId {
+        RowId::Instance { node: self.node.name.0.clone(), id: self.service.id.0.clone() }
+    }
+}
+
+impl Row for CheckServiceNode {
+    fn id(&self) -> RowId {
+        RowId::Instance { node: self.node.name.0.clone(), id: self.service.id.0.clone() }
+    }
+}
+
+/// A delta has another type of rows than its listing.
+#[derive(Debug, thiserror::Error)]
+#[error("the changes do not fit the listing")]
+pub struct MismatchedRows;
+
+impl QueryResult {
+    /// The IDs of its rows, if it answers a query for which [`Query::has_changes`] holds.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "other results have no changes")]
+    pub fn row_ids(&self) -> Box<dyn ExactSizeIterator<Item = RowId> + '_> {
+        match self {
+            Self::KvList(rows) => Box::new(rows.iter().map(Row::id)),
+            Self::KvKeys(rows) => Box::new(rows.iter().map(Row::id)),
+            Self::ServiceNodes(rows) => Box::new(rows.iter().map(Row::id)),
+            Self::ServiceHealth(rows) => Box::new(rows.iter().map(Row::id)),
+            _ => Box::new(std::iter::empty()),
+        }
+    }
+
+    /// Applies a [`Rows::Delta`] to a listing.
+    ///
+    /// # Errors
+    /// The listing is unchanged.
+    pub fn apply_delta(&mut self, changed: Self, deleted: Vec<RowId>) -> Result<(), MismatchedRows> {
+        match (self, changed) {
+            (Self::KvList(rows), Self::KvList(changed)) => merge(rows, changed, deleted),
+            (Self::KvKeys(rows), Self::KvKeys(changed)) => merge(rows, changed, deleted),
+            (Self::ServiceNodes(rows), Self::ServiceNodes(changed)) => merge(rows, changed, deleted),
+            (Self::ServiceHealth(rows), Self::ServiceHealth(changed)) => merge(rows, changed, deleted),
+            _ => return Err(MismatchedRows),
+        }
+        Ok(())
+    }
+}
+
+fn merge<R: Row>(rows: &mut Vec<R>, changed: Vec<R>, deleted: Vec<RowId>) {
+    let replaced: BTreeSet<RowId> = changed.iter().map(Row::id).chain(deleted).collect();
+    // A listing with terminating gateways has another order, and only empty deltas.
+    if replaced.is_empty() {
+        return;
+    }
+    rows.retain(|row| !replaced.contains(&row.id()));
+    rows.extend(changed);
+    // The stable sort merges the two sorted runs in linear time.
+    rows.sort_by_key(|row| row.id().sort_key());
+}

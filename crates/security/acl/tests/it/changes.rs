@@ -1,0 +1,171 @@
+//! A replica built from change queries equals the listing of the same token.
+
+use crate::support::*;
+use acl::{Caller, Defaults, Level, Resource, changes, reads, resolve};
+use catalog::Store;
+use proptest::{collection::vec, prelude::*, sample::select};
+use serde_json::json;
+use std::sync::Arc;
+use types::{
+    PeerName, SecretToken, Tenancy,
+    acl::{AclCommand, AclGrants, AclPolicy, AclRole, AclToken, TokenPurpose, TokenWrite},
+    changes::{ChangesQuery, RowId, Rows},
+    command::{Command, Deregister, KvOp},
+    query::{Query, QueryResult, ServiceLookup},
+};
+
+const RULES: [&str; 4] = [
+    "key a/* read, key a/b/2 deny, node n1 read, service * read",
+    "key a/b* read, node * read, service web read",
+    "key * read, key a/b/* deny, node N1 read, service web-proxy read",
+    "key a/b/2 read, node n2 deny",
+];
+
+/// The token links the first directly, the second through a role, and the third through its namespace.
+const POLICIES: [&str; 3] = ["direct", "of-role", "default"];
+
+fn policy(id: &str, rules: &str, create: bool) -> Command {
+    let policy = AclPolicy { id: id.into(), name: id.into(), rules: hcl(rules).into(), ..Default::default() };
+    acl(AclCommand::PolicySet { policy: Box::new(policy), create })
+}
+
+fn grants(policy: Option<&str>) -> AclGrants {
+    AclGrants { policies: policy.into_iter().map(link).collect(), ..AclGrants::default() }
+}
+
+fn role(policy: Option<&str>, create: bool) -> Command {
+    let role =
+        AclRole { id: "role".into(), name: "role".into(), grants: grants(policy), ..Default::default() };
+    acl(AclCommand::RoleSet { role: Box::new(role), create })
+}
+
+fn token(policy: Option<&str>, purpose: TokenPurpose) -> Command {
+    let (accessor, secret) = ("me".into(), SecretToken::new("secret"));
+    let token = AclToken {
+        accessor,
+        secret,
+        grants: grants(policy),
+        roles: vec![link("role")],
+        ..Default::default()
+    };
+    acl(AclCommand::TokenSet(Box::new(TokenWrite { token, purpose, ttl_ns: 0 })))
+}
+
+fn defaults(policy: Option<&str>) -> Command {
+    let links = Vec::from_iter(policy.map(|id| json!({ "ID": id })));
+    namespace(json!({ "Name": "default", "ACLs": { "PolicyDefaults": links } }))
+}
+
+fn a_write() -> impl Strategy<Value = Command> {
+    let kv = |op| Command::Kv { tenancy: Tenancy::default(), op };
+    let key = || select(&["a/", "a/1", "a/b", "a/b/1", "a/b/2", "a/bc", "c"][..]);
+    let node = || select(&["n1", "N1", "n2"][..]);
+    let services = [json!({ "Service": "web" }), json!({ "Service": "db", "ID": "web" }), proxy_of("web")];
+    prop_oneof![
+        3 => (key(), 0..3u64).prop_map(move |(key, flags)| kv(KvOp::Set { key: key.into(), value: "v".into(), flags })),
+        2 => key().prop_map(move |key| kv(KvOp::Delete { key: key.into() })),
+        3 => (node(), select(services.to_vec()), select(&["passing", "critical"][..])).prop_map(|(node, service, status)| {
+            register(json!({ "Node": node, "Service": service, "Check": { "Name": "c", "CheckID": "c", "Status": status } }))
+        }),
+        1 => node().prop_map(|node| Command::Deregister(Deregister { node: node.into(), ..Default::default() })),
+    ]
+}
+
+fn a_permission_change() -> impl Strategy<Value = Command> {
+    let linked = || prop::option::of(select(&POLICIES[..]));
+    prop_oneof![
+        (select(&POLICIES[..]), select(&RULES[..])).prop_map(|(id, rules)| policy(id, rules, false)),
+        select(&POLICIES[..]).prop_map(|id| acl(AclCommand::PolicyDelete { id: id.into() })),
+        Just(acl(AclCommand::RoleDelete { id: "role".into() })),
+        linked().prop_map(|policy| role(policy, false)),
+        linked().prop_map(|policy| token(policy, TokenPurpose::Update)),
+        linked().prop_map(defaults),
+    ]
+}
+
+fn listings() -> Vec<Query> {
+    let (tenancy, peer) = (Tenancy::default, PeerName::default);
+    let keys = |separator: &str| Query::KvKeys {
+        tenancy: tenancy(),
+        prefix: "a/".into(),
+        separator: separator.into(),
+    };
+    let (plain, connect) = (ServiceLookup::Plain, ServiceLookup::Connect);
+    vec![
+        Query::KvList { tenancy: tenancy(), prefix: "a/".into() },
+        keys("/"),
+        keys(""),
+        Query::ServiceHealth {
+            tenancy: tenancy(),
+            peer: peer(),
+            service: "web".into(),
+            lookup: plain,
+            tags: vec![],
+            passing_only: true,
+        },
+        Query::ServiceNodes {
+            tenancy: tenancy(),
+            peer: peer(),
+            service: "web".into(),
+            lookup: connect,
+            tags: vec![],
+        },
+    ]
+}
+
+fn stored_caller(store: &Store) -> Caller {
+    let resolved = store.resolve_token(store.acl_token("me").unwrap());
+    let rights = resolve::authorizer(&resolved, "dc1", Defaults::default(), |_, problem| panic!("{problem}"));
+    Caller::of(&resolved.token, Arc::new(rights))
+}
+
+proptest! {
+    #[test]
+    fn a_replica_equals_the_listing_and_no_hidden_name_is_reported(
+        rules in prop::array::uniform3(select(&RULES[..])),
+        steps in vec((vec(a_write(), 0..5), prop::option::weighted(0.25, a_permission_change())), 1..12),
+    ) {
+        let policies = POLICIES.into_iter().zip(rules).map(|(id, rules)| policy(id, rules, true));
+        let links = [role(Some("of-role"), true), token(Some("direct"), TokenPurpose::Create), defaults(Some("default"))];
+        let mut store = store(policies.chain(links));
+        let mut replicas: Vec<_> = listings().into_iter().map(|listing| (ChangesQuery::new(listing), QueryResult::Kv(None))).collect();
+        for (writes, permission_change) in steps {
+            for command in writes.iter().chain(&permission_change) {
+                store.simulate(command);
+            }
+            let caller = stored_caller(&store);
+            for (query, replica) in &mut replicas {
+                let (result, index, _) = changes::run(&store, query, &[], &caller, &|_| Ok(())).unwrap();
+                match query.interpret(result, index).rows {
+                    Rows::Full { rows, .. } => {
+                        prop_assert!(query.since == 0 || permission_change.is_some());
+                        *replica = rows;
+                    }
+                    Rows::Delta { changed, deleted } => {
+                        for id in &deleted {
+                            let readable = matches!(id, RowId::Key(key) if key == "a/b/" || caller.may(Resource::Key, Level::Read, &at(""), key));
+                            prop_assert!(readable || replica.row_ids().any(|known| known == *id), "{:?}", id);
+                        }
+                        replica.apply_delta(changed, deleted).unwrap();
+                    }
+                    Rows::ListAgain(gap) => prop_assert!(false, "{}", gap),
+                }
+                query.since = index;
+                prop_assert_eq!(&*replica, &reads::run(&store, &query.listing, &[], &caller).unwrap().0);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_change_query_needs_what_its_listing_needs() {
+    let store = store([]);
+    let is_answered = |listing: &Query, caller: &Caller| {
+        let query = ChangesQuery { since: 1, relist: false, ..ChangesQuery::new(listing.clone()) };
+        changes::run(&store, &query, &[], caller, &|_| Ok(())).is_ok()
+    };
+    let lister = |rules| caller_with("", rules, Defaults { lists_keys: true, ..Defaults::default() });
+    assert!(is_answered(&listings()[0], &lister("key a/* list")));
+    assert!(!is_answered(&listings()[0], &lister("key a/* read")));
+    assert!(!is_answered(&Query::CaConfig, &Caller::trusted("server")));
+}
