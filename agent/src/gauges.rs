@@ -242,6 +242,7 @@ impl ServerGauges {
         ] {
             names.iter().for_each(|name| self.metrics.gauge(name, &labels).set(value as f64));
         }
+        self.metrics.gauge("state.kv_history_bytes", &labels).set(usage.history_bytes as f64);
         for (names, kinds) in [
             (["state.connect_instances", "consul.state.connect_instances"], &usage.connect),
             (["state.config_entries", "consul.state.config_entries"], &usage.entries),

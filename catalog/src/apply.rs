@@ -27,7 +27,14 @@ impl Store {
     pub fn apply(&mut self, ctx: &ApplyCtx, command: &Command, changes: &mut ChangeSet) -> CommandResponse {
         let ctx = &self.begin_entry(ctx, changes);
         let before = changes.topics().len();
+        let first_key = changes.kv_keys().len();
+        let (command, stamp) = if let Command::Stamped { stamp, command } = command {
+            (&**command, Some(stamp))
+        } else {
+            (command, None)
+        };
         let answer = self.run_all(ctx, command, changes);
+        self.record_history(ctx, stamp, changes, first_key);
         self.tell_those_behind_gateways(before, changes);
         answer
     }

@@ -1,7 +1,8 @@
 //! What goes into applying a command besides it, and what it touched.
 
 use crate::topic::Topic;
-use types::{Str, Tenancy};
+use std::sync::Arc;
+use types::{Str, Tenancy, record::KvEntry};
 
 /// How many of the last topics are compared before one is listed again.
 const RECENT: usize = 12;
@@ -21,6 +22,8 @@ pub struct ChangeSet {
     index: u64,
     topics: Vec<Topic>,
     kv_keys: Vec<(Tenancy, Str)>,
+    /// What each of `kv_keys` held before.
+    kv_replaced: Vec<Option<Arc<KvEntry>>>,
     /// The whole state was replaced: everyone must look again, and versions of before are gone.
     pub everything: bool,
 }
@@ -68,6 +71,7 @@ impl ChangeSet {
         self.index = 0;
         self.topics.clear();
         self.kv_keys.clear();
+        self.kv_replaced.clear();
         self.everything = false;
     }
 
@@ -77,6 +81,7 @@ impl ChangeSet {
             self.touch(topic);
         }
         self.kv_keys.extend(other.kv_keys);
+        self.kv_replaced.extend(other.kv_replaced);
     }
     pub(crate) fn applied(&mut self, index: u64) {
         self.index = index;
@@ -88,7 +93,15 @@ impl ChangeSet {
             self.topics.push(topic);
         }
     }
-    pub(crate) fn touch_key(&mut self, tenancy: &Tenancy, key: &Str) {
+    pub(crate) fn touch_key(&mut self, tenancy: &Tenancy, key: &Str, before: Option<Arc<KvEntry>>) {
         self.kv_keys.push((tenancy.clone(), key.clone()));
+        self.kv_replaced.push(before);
+    }
+    /// [`Self::kv_keys`] from a position on, each with what it held before.
+    pub(crate) fn replaced_entries(
+        &self,
+        first: usize,
+    ) -> impl Iterator<Item = (&(Tenancy, Str), &Option<Arc<KvEntry>>)> {
+        self.kv_keys[first..].iter().zip(&self.kv_replaced[first..])
     }
 }

@@ -48,7 +48,7 @@ impl Store {
     /// The text that clients see.
     pub(crate) fn owners_exist(&self, command: &Command) -> Result<(), Str> {
         match command {
-            Command::Revised(command) => self.owners_exist(command),
+            Command::Revised(command) | Command::Stamped { command, .. } => self.owners_exist(command),
             Command::Register(request) => {
                 let service = request.service.iter().map(|s| &s.tenancy);
                 let given = service.chain(request.checks.iter().map(|c| &c.tenancy));
@@ -111,6 +111,7 @@ impl Store {
             | Command::PreparedQueryDelete { .. }
             | Command::PartitionWithoutGossipSet(_)
             | Command::Peering(_)
+            | Command::KvHistory(_)
             | Command::ReplicateTenancies(_)
             | Command::EnableGatewayVips
             | Command::PreparedQueryRe2Set { .. } => Ok(()),
@@ -173,6 +174,7 @@ impl Store {
             ("nodes", nodes.sum()),
             ("services", services.sum()),
             ("keys", keys.sum()),
+            ("prefixes with a history", self.histories.0.keys().filter(|(t, _)| owner(t)).count()),
             ("sessions", sessions.sum()),
             ("configuration entries", entries.sum()),
             ("peerings", peerings.count()),

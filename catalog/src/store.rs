@@ -10,6 +10,7 @@ pub(crate) mod coordinates;
 pub(crate) mod entries;
 pub(crate) mod export_resources;
 pub(crate) mod federation;
+pub(crate) mod history;
 pub(crate) mod kv;
 pub(crate) mod nodes;
 pub(crate) mod peerings;
@@ -19,7 +20,7 @@ pub(crate) mod staging;
 pub(crate) mod tenancies;
 pub(crate) mod vips;
 
-use crate::scope::Scoped;
+use crate::{prefix_map::PrefixMap, scope::Scoped};
 use acl::AclTable;
 use authority::Authority;
 use autopilot::Autopilot;
@@ -27,12 +28,14 @@ use coordinates::CoordinateTable;
 use entries::EntryTable;
 use export_resources::ExportTable;
 use federation::FederationTable;
+use history::History;
 use kv::KvTable;
 use nodes::Catalog;
 use peerings::PeeringTable;
 use prepared::QueryTable;
 use sessions::SessionTable;
 use staging::Staging;
+use std::sync::Arc;
 use tenancies::TenancyTable;
 use types::{
     PeerName, Str, Tenancy,
@@ -46,6 +49,7 @@ pub struct Store {
     index: u64,
     pub(crate) catalog: Catalog,
     pub(crate) kv: Scoped<KvTable>,
+    pub(crate) histories: PrefixMap<Arc<History>>,
     pub(crate) entries: Scoped<EntryTable>,
     pub(crate) export_resources: ExportTable,
     pub(crate) acl: AclTable,
@@ -77,6 +81,7 @@ const _: () = {
             index,
             catalog,
             kv,
+            histories,
             entries,
             export_resources,
             acl,
@@ -97,6 +102,7 @@ const _: () = {
             index,
             catalog,
             kv,
+            histories,
             entries,
             export_resources,
             acl,

@@ -26,6 +26,8 @@ pub struct Usage {
     pub connect: BTreeMap<&'static str, usize>,
     /// Keys.
     pub keys: usize,
+    /// Size of the KV history, as its limits count it.
+    pub history_bytes: u64,
     /// Configuration entries by kind; kinds without any are there, too.
     pub entries: BTreeMap<&'static str, usize>,
     /// Kind, tenancy and name of the configuration entries that were replicated in a restricted form.
@@ -64,6 +66,8 @@ impl Store {
         let newest = (self.catalog.rows_index, self.lineage.offset);
         let mut new = if newest == old.counted { old.clone() } else { self.count_instances() };
         new.keys = self.kv.iter().map(|(_, table)| table.len()).sum();
+        new.history_bytes =
+            self.histories.0.iter().map(|(prefix, history)| history.summary(prefix).bytes).sum();
         new.entries = EntryKind::ALL
             .iter()
             .map(|kind| (kind.as_str(), self.entries.iter().map(|(_, t)| t.list(Some(*kind)).count()).sum()))

@@ -54,6 +54,15 @@ def keys(api: Api) -> None:
     api("kv_delete", key="gone")
     for name in ("changes_kv", "changes_keys"):
         assert api(name, prefix="key")["Changed"]
+    api("history_enable", {"MaxAge": "1h"}, prefix="versioned")
+    for value in (b"old", b"new"):
+        api("kv_put", value, key="versioned")
+    first = str(api("history_versions", key="versioned")[-1]["Index"])
+    for name, parameter in (("history_entry", "at"), ("history_diff", "from"), ("history_revert", "to")):
+        api(name, key="versioned", query={parameter: first})
+    assert api("history_purge", key="versioned")["Purged"] == 2
+    assert api("history_prefixes")
+    api("history_disable", prefix="versioned")
     reads = [
         {"KV": {"Verb": "get", "Key": "key"}},
         {"Node": {"Verb": "get", "Node": {"Node": "far"}}},

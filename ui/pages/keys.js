@@ -6,6 +6,7 @@ import { Failure, ask, live, may, read } from '../api.js';
 import { confirmed, copy, dialog, download, facts, field, guarded, h, input, overtaken, quantity, replace, saved, time, trouble } from '../dom.js';
 import { editor } from '../editor.js';
 import { list } from '../list.js';
+import { showHistory } from './key-history.js';
 
 /** @typedef {{ Key: string, Value: string | null, Flags: string, ModifyIndex: number, LockIndex: number, Session?: string, ExpirationTime?: string }} Entry */
 
@@ -299,7 +300,8 @@ async function edit(key, { signal, again }) {
   const can = await may('key', 'write', key);
   const folder = key.slice(0, key.lastIndexOf('/') + 1);
   const there = await get(key, signal);
-  if (!there && can) return create(key, signal, `Key ${key} does not exist yet.`);
+  const versions = !ODD.test(key) && h('button', { type: 'button', click: () => showHistory(key, can, again) }, 'History');
+  if (!there && can) return create(key, signal, h('p.dim', null, `Key ${key} does not exist yet. `, versions));
   if (!there) throw new Error(`Key ${key} does not exist, or you lack permission to read it.`);
   let entry = there;
   const value = bytes(entry.Value);
@@ -354,11 +356,11 @@ async function edit(key, { signal, again }) {
     title: key,
     node: h('form', { submit: (/** @type {SubmitEvent} */ event) => event.preventDefault() }, crumbs(key), h('h1', null, key.slice(folder.length) || key, copy(key, 'Copy key')), !can && h('p.dim', null, `Read-only. Editing requires key "${key}" = "write".`), about,
       !code ? [h('p', null, `Binary value, ${quantity(value.length, 'bytes')}. Hex preview:`), h('pre', { tabindex: '0', 'aria-label': 'Hex preview' }, dump(value)), can && field('Replace with a file', file)] : code.node, can && field('TTL', life, LIVES), note,
-      h('div.actions', null, can && code && h('button.main', { type: 'button', click: guarded(note, () => save(new TextEncoder().encode(withEnds(code.area.value, text(bytes(entry.Value)) ?? '')))) }, 'Save'), fetched, can && [move, remove])),
+      h('div.actions', null, can && code && h('button.main', { type: 'button', click: guarded(note, () => save(new TextEncoder().encode(withEnds(code.area.value, text(bytes(entry.Value)) ?? '')))) }, 'Save'), fetched, versions, can && [move, remove])),
   };
 }
 
-/** @param {string} start of its name @param {AbortSignal} signal @param {string} [why] one is to be created */
+/** @param {string} start of its name @param {AbortSignal} signal @param {HTMLElement} [why] one is to be created */
 async function create(start, signal, why) {
   const life = lifetime();
   const key = input('key', start, { required: true });
@@ -376,7 +378,7 @@ async function create(start, signal, why) {
       replace(note, trouble(error));
     }
   }
-  return { title: 'Create key', node: h('div', null, crumbs(start), h('h1', null, 'Create key'), why && h('p.dim', null, why), h('form', { submit }, field('Key', key, 'End the name with / to create a folder.'), h('strong', null, 'Value'), code.node, field('TTL', life, LIVES), note, h('div.actions', null, h('button.main', { type: 'submit' }, 'Create')))) };
+  return { title: 'Create key', node: h('div', null, crumbs(start), h('h1', null, 'Create key'), why, h('form', { submit }, field('Key', key, 'End the name with / to create a folder.'), h('strong', null, 'Value'), code.node, field('TTL', life, LIVES), note, h('div.actions', null, h('button.main', { type: 'submit' }, 'Create')))) };
 }
 
 /** @param {import('../main.js').Context} context */

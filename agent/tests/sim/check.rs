@@ -30,7 +30,7 @@ marks! {
     LeaderChanged LeaderOnSlowDisk HungLeaderReplaced NeededSnapshot UnknownOutcome RefusedForDisk StartRefused
     StartedWithoutLog Recovered LeftOutServerExited NewServers Restored KeyExpired SessionsExpired LockDelayed
     TokenDeletedInSecondary CaRotated LeafVerified StaleRead LostFileReplaced DamagedSnapshotReplaced
-    DeltaVerified ListedAgain
+    DeltaVerified ListedAgain VersionVerified VersionForgotten
 }
 pub type Marks = BTreeMap<Mark, u64>;
 

@@ -2,6 +2,8 @@
 
 #[path = "load/changes.rs"]
 mod changes;
+#[path = "load/history.rs"]
+mod history;
 
 use crate::{
     check::{Done, Event, Mark, REGISTER},
@@ -26,7 +28,7 @@ use types::{
     definition::ServiceDefinition,
     entry::EntryKind,
     query::{Consistency, Query, QueryOptions, QueryResult},
-    record::Session,
+    record::{KvEntry, Session},
     txn::{KvVerb, TxnOp},
 };
 
@@ -93,6 +95,8 @@ pub struct Application {
     has_rotated: bool,
     last_large: Instant,
     replicas: [changes::Replica; 2],
+    /// The versions of the register that it has read.
+    versions: Vec<Arc<KvEntry>>,
 }
 
 impl Application {
@@ -112,6 +116,7 @@ impl Application {
             has_rotated: false,
             last_large,
             replicas: changes::replicas(number),
+            versions: Vec::new(),
         }
     }
 
@@ -126,7 +131,7 @@ impl Application {
             let Some(agent) = world.agent(at % all.len()) else { continue };
             self.sequence += 1;
             let is_large_due = world.shape.has(Kind::SlowLinks) && self.last_large.elapsed().as_secs() >= 4;
-            match self.rng.random_range(0..25) {
+            match self.rng.random_range(0..26) {
                 _ if self.number == 0 && is_large_due => self.write_large(&agent).await,
                 0..=4 => self.write(&agent).await,
                 5..=9 => self.read(&agent).await,
@@ -141,6 +146,7 @@ impl Application {
                 18 if world.shape.has_certificates => self.use_certificates(&agent).await,
                 20..=22 => self.read_stale(&agent).await,
                 23 | 24 => self.follow_changes(&agent).await,
+                25 => self.use_history(&agent).await,
                 _ => self.release_lock(&agent).await,
             }
         }
@@ -230,6 +236,7 @@ impl Application {
         if let QueryResult::Kv(Some(entry)) = answer.result {
             let value = String::from_utf8_lossy(&entry.value).into_owned();
             self.record(start, Done::Read { index: entry.index.modify, value });
+            self.versions.push(entry);
         }
     }
 

@@ -5,6 +5,7 @@ use crate::{
     snapshot::{Parts, Record, SnapshotError},
     store::{
         Lineage, Store,
+        history::History,
         nodes::{Rebuild, journal::Journal},
         staging::Staging,
         vips::{self, Vip},
@@ -23,6 +24,7 @@ impl Store {
         }
         self.catalog.save(parts);
         self.kv.iter().for_each(|(scope, table)| table.save(&scope, parts));
+        self.histories.0.iter().for_each(|(prefix, history)| history.save(prefix.clone(), parts));
         self.sessions.iter().for_each(|(scope, table)| table.save(&scope, parts));
         self.entries.iter().for_each(|(scope, table)| table.save(&scope, parts));
         self.export_resources.save(parts);
@@ -92,7 +94,15 @@ impl Store {
             Record::KvTable { tenancy, index, reaped } => {
                 self.kv.get_mut(&Scope::local(&tenancy)).set_indexes(index, reaped);
             }
-            Record::Kv(entry) => self.kv.get_mut(&Scope::local(&entry.tenancy)).insert(entry),
+            Record::Kv(entry) => drop(self.kv.get_mut(&Scope::local(&entry.tenancy)).insert(entry)),
+            Record::HistoryPrefix { tenancy, prefix, retention, horizon } => {
+                self.histories.0.insert((tenancy, prefix), Arc::new(History::new(retention, horizon)));
+            }
+            Record::KvUndo { tenancy, undo } => {
+                self.history_of(&tenancy, &undo.key)
+                    .ok_or(SnapshotError::Damaged("a version of a key has no prefix"))?
+                    .insert(undo);
+            }
             Record::Tombstone { tenancy, key, index } => {
                 self.kv.get_mut(&Scope::local(&tenancy)).bury(key, index);
             }

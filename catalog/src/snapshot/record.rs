@@ -4,6 +4,7 @@ use crate::{
     scope::Scope,
     store::{
         autopilot::Autopilot,
+        history::Undo,
         peerings::{PeeringIndexes, PeeringRow},
     },
 };
@@ -17,6 +18,7 @@ use types::{
     coordinate::CoordinateRow,
     entry::{ConfigEntry, EntryKind},
     export_resource::ExportResource,
+    kv_history::Retention,
     prepared::PreparedQuery,
     record::{FederationState, HealthCheck, KvEntry, Namespace, Node, NodeService, Partition, Session},
 };
@@ -49,6 +51,8 @@ impl Record {
             Self::BindingRule(_) => "ACLBindingRule",
             Self::Peering(_) => "Peering",
             Self::ExportResources { .. } => "ExportResources",
+            Self::HistoryPrefix { .. } => "KVSHistoryPrefix",
+            Self::KvUndo { .. } => "KVSVersion",
             // Indexes of tables and names, and what frames the rest.
             Self::Start { .. }
             | Self::NodeTable { .. }
@@ -241,6 +245,18 @@ pub(crate) enum Record {
     ExportResources {
         partition: Str,
         rows: Vec<Arc<ExportResource>>,
+    },
+    /// This and the following need format 5.
+    HistoryPrefix {
+        tenancy: Tenancy,
+        prefix: Str,
+        retention: Retention,
+        horizon: u64,
+    },
+    /// Its prefix came before.
+    KvUndo {
+        tenancy: Tenancy,
+        undo: Arc<Undo>,
     },
 }
 

@@ -60,6 +60,7 @@ pub(super) fn released_format(record: &Record) -> u8 {
         | Record::Peering(_)
         | Record::ReplicatedTenancy(..) => 3,
         Record::ExportResources { .. } => 4,
+        Record::HistoryPrefix { .. } | Record::KvUndo { .. } => 5,
         Record::Start { .. }
         | Record::NodeTable { .. }
         | Record::ServiceTable { .. }
@@ -129,6 +130,7 @@ fn name(record: &Record) -> Option<String> {
         Record::PartitionWithoutGossip(partition) | Record::ExportResources { partition, .. } => {
             partition.to_string()
         }
+        Record::HistoryPrefix { tenancy, prefix, .. } => within(tenancy, prefix),
         Record::AclToken(row) => within(&row.tenancy, &row.accessor),
         Record::AclPolicy(row) => within(&row.tenancy, &row.name),
         Record::AclRole(row) => within(&row.tenancy, &row.name),

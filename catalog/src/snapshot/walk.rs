@@ -42,6 +42,8 @@ impl Seen<'_> {
             | Record::Connect { .. }
             | Record::KvTable { .. }
             | Record::Kv(_)
+            | Record::HistoryPrefix { .. }
+            | Record::KvUndo { .. }
             | Record::Tombstone { .. }
             | Record::Autopilot(_)
             | Record::End { .. }

@@ -362,9 +362,9 @@ impl KvTable {
         }
         let tenancy = entry.tenancy.clone();
         let key = entry.key.clone();
-        self.insert(Arc::new(entry));
+        let before = self.insert(Arc::new(entry));
         self.index = index;
-        changes.touch_key(&tenancy, &key);
+        changes.touch_key(&tenancy, &key, before);
     }
 
     /// Removes a key.
@@ -377,7 +377,7 @@ impl KvTable {
         self.entries.remove(key.as_str());
         self.bury(key.clone(), index);
         self.index = index;
-        changes.touch_key(tenancy, key);
+        changes.touch_key(tenancy, key, Some(found.0));
     }
 
     /// Removes a key whose time ended at `at`, if that is still when it ends.
@@ -421,15 +421,16 @@ impl KvTable {
         }
     }
 
-    /// Puts a row where it is found; nothing else moves.
-    pub fn insert(&mut self, entry: Arc<KvEntry>) {
+    /// Puts a row where it is found, and returns the one that it replaces; nothing else moves.
+    pub fn insert(&mut self, entry: Arc<KvEntry>) -> Option<Arc<KvEntry>> {
         if let Some(holder) = &entry.session {
             self.held.insert((holder.clone(), entry.key.clone()));
         }
         // Inserting under an equal key replaces the key too: the entry that is found is the new one.
         self.by_key.insert(ByKey(entry.clone()), ());
-        self.entries.insert(entry.key.clone(), entry.clone());
+        let replaced = self.entries.insert(entry.key.clone(), entry.clone());
         self.record_in_block(&entry.key, entry.index.modify);
+        replaced
     }
     /// Puts a tombstone in.
     pub fn bury(&mut self, key: Str, index: u64) {

@@ -15,7 +15,7 @@ pub(super) fn adds_data(command: &Command, state: &Store) -> bool {
     let is_about_access = |entry: &ConfigEntry| entry.kind() == EntryKind::ServiceIntentions;
     match command {
         Command::Batch(commands) => commands.iter().any(|command| adds_data(command, state)),
-        Command::Revised(command) => adds_data(command, state),
+        Command::Revised(command) | Command::Stamped { command, .. } => adds_data(command, state),
         Command::Register(register) => !is_update(register, state),
         Command::Kv { op, .. } => !matches!(
             op,
@@ -66,6 +66,7 @@ pub(super) fn adds_data(command: &Command, state: &Store) -> bool {
         | Command::ReplicateTenancies(_)
         | Command::SessionDestroy { .. }
         | Command::ExpireKeys { .. }
+        | Command::KvHistory(_)
         | Command::RestoreCommit { .. }
         | Command::RestoreAbort
         | Command::PartitionDelete { .. }

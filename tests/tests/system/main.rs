@@ -34,6 +34,7 @@ mod ids;
 mod interrupted_restore;
 mod ipv6;
 mod kubernetes;
+mod kv_history;
 mod limits;
 mod logins;
 mod manual;

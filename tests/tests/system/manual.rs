@@ -93,6 +93,11 @@ fn change_queries() -> Result<()> {
 }
 
 #[test]
+fn kv_history() -> Result<()> {
+    follow("how-to/kv-history.md")
+}
+
+#[test]
 fn federation() -> Result<()> {
     follow("how-to/federation.md")
 }

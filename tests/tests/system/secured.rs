@@ -82,6 +82,7 @@ pub fn refused(
 
 pub struct Token {
     pub secret: String,
+    pub accessor: String,
     /// The ID of its policy.
     pub policy: String,
 }
@@ -90,7 +91,11 @@ pub struct Token {
 pub fn token(node: &Node, name: &str, rules: &str) -> Result<Token> {
     let policy = put(node, "/v1/acl/policy", &json!({ "Name": name, "Rules": rules }))?;
     let token = put(node, "/v1/acl/token", &json!({ "Policies": [{ "Name": name }] }))?;
-    Ok(Token { secret: text(&token["SecretID"]), policy: text(&policy["ID"]) })
+    Ok(Token {
+        secret: text(&token["SecretID"]),
+        accessor: text(&token["AccessorID"]),
+        policy: text(&policy["ID"]),
+    })
 }
 
 pub fn text(value: &Value) -> String {

@@ -88,7 +88,7 @@ pub fn a_deregister() -> impl Strategy<Value = Command> {
     })
 }
 
-fn a_kv() -> impl Strategy<Value = Command> {
+pub fn a_kv() -> impl Strategy<Value = Command> {
     let op = (one_of(&KEYS), 0..3u8, 0..20u64, 0..6u8).prop_map(|(key, value, index, kind)| {
         let (key, value) = (Str::new(key), bytes::Bytes::from(vec![value]));
         match kind {
@@ -112,7 +112,7 @@ fn a_kv() -> impl Strategy<Value = Command> {
     (prop_oneof![3 => op, 2 => lock], tenancy()).prop_map(|(op, tenancy)| Command::Kv { tenancy, op })
 }
 
-fn a_session() -> impl Strategy<Value = Command> {
+pub fn a_session() -> impl Strategy<Value = Command> {
     let checks = vec(one_of(&CHECKS), 0..2);
     let rest = (any::<bool>(), any::<bool>(), 0..20u64);
     (one_of(&SESSIONS), one_of(&NODES), checks, rest, tenancy()).prop_map(
@@ -132,7 +132,7 @@ fn a_session() -> impl Strategy<Value = Command> {
     )
 }
 
-fn an_end() -> impl Strategy<Value = Command> {
+pub fn an_end() -> impl Strategy<Value = Command> {
     let over = vec((tenancy(), one_of(&KEYS), 0..40u64), 1..3).prop_map(|keys| Command::ExpireKeys {
         keys: keys.into_iter().map(|(t, k, at)| (t, Str::new(k), at)).collect(),
     });
@@ -155,7 +155,7 @@ fn a_tenancy() -> impl Strategy<Value = Command> {
     })
 }
 
-fn a_txn() -> impl Strategy<Value = Command> {
+pub fn a_txn() -> impl Strategy<Value = Command> {
     let kv = (one_of(&KEYS), one_of(&SESSIONS), 0..20u64, 0..13u8, tenancy()).prop_map(
         |(key, session, index, verb, tenancy)| {
             const VERBS: [&str; 13] = [
@@ -413,7 +413,7 @@ pub fn universe() -> Store {
 
 /// Commands that the functions above make, and those that are right only after others: what replaces the state, and entries, which
 /// keep their own rules before they are written.
-const NOT_OTHERS: [&str; 30] = [
+const NOT_OTHERS: [&str; 31] = [
     "Noop",
     "Register",
     "Deregister",
@@ -444,6 +444,7 @@ const NOT_OTHERS: [&str; 30] = [
     "EntryChange",
     "RestoreChunk",
     "Revised",
+    "Stamped",
 ];
 
 /// Any command that has no function of its own here.

@@ -4,6 +4,7 @@
 //! Variants are only ever appended: the binary codec numbers them by position.
 
 mod facts;
+mod key_writes;
 
 pub use facts::{Facts, Writer};
 
@@ -15,6 +16,7 @@ use crate::{
     entry::{ConfigEntry, EntryKey, EntryKind},
     export_resource::{ExportCommand, ExportOutcome},
     format::{FIRST, REVISED, of_snapshot},
+    kv_history::{self, HistoryCommand, Stamp},
     names::{CheckId, DatacenterName, NodeName, PeerName, ServiceId, ServiceName, Str, Tenancy},
     peering::{self, PeeringCommand},
     prepared::PreparedQuery,
@@ -408,6 +410,16 @@ pub enum Command {
     /// - A splitter has the protocol of its targets, a service with an external SNI may redirect to another service, and a TCP
     ///   ingress listener does not prevent its service from changing protocol.
     Revised(#[serde(deserialize_with = "crate::codec::nested")] Box<Self>),
+    /// Changes the KV history.
+    KvHistory(Box<HistoryCommand>),
+    /// A whole log entry that may change keys with a history.
+    Stamped {
+        /// What the history records with each of them.
+        stamp: Stamp,
+        /// The write.
+        #[serde(deserialize_with = "crate::codec::nested")]
+        command: Box<Self>,
+    },
 }
 
 /// The difference between the partitions and namespaces of the primary datacenter and the local ones.
@@ -452,9 +464,13 @@ impl Command {
         Self::RestoreCommit { id, chunks: 0 }
     }
 
-    /// The command inside [`Self::Revised`], or this one.
+    /// The command inside [`Self::Revised`] and [`Self::Stamped`], or this one.
     pub fn unwrapped(&self) -> &Self {
-        if let Self::Revised(command) = self { command } else { self }
+        if let Self::Revised(command) | Self::Stamped { command, .. } = self {
+            command.unwrapped()
+        } else {
+            self
+        }
     }
 
     /// Whether it writes a terminating gateway's entry, so that the leader proposes [`Self::EnableGatewayVips`] first.
@@ -521,6 +537,11 @@ impl Command {
             Self::PartitionWithoutGossipSet(_) => local(2),
             Self::Export(_) => local(4),
             Self::Revised(command) => own(command.facts().format.max(REVISED)),
+            Self::Stamped { command, .. } => own(command.facts().format.max(kv_history::FORMAT)),
+            Self::KvHistory(command) if matches!(**command, HistoryCommand::Expire { .. }) => {
+                own(kv_history::FORMAT)
+            }
+            Self::KvHistory(_) => local(kv_history::FORMAT),
             Self::EnableGatewayVips | Self::ReplicateTenancies(_) => own(3),
             Self::Peering(_) => own(peering::FORMAT),
             Self::Acl(command) => Facts { writer: command.writer(), global: command.is_global(), format: 2 },

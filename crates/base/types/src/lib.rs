@@ -19,6 +19,7 @@ pub mod event;
 pub mod export_resource;
 pub mod format;
 pub mod hash;
+pub mod kv_history;
 pub mod legacy;
 pub mod login;
 pub mod member;

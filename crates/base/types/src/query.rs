@@ -8,6 +8,7 @@ use crate::{
     coordinate::CoordinateRow,
     entry::{ConfigEntry, EntryKind, ServiceRef},
     export_resource::StoredExports,
+    kv_history::{HistoryQuery, HistoryRows},
     names::{DatacenterName, NodeName, PeerName, SecretToken, ServiceName, Str, Tenancy},
     peering::{PeeringQuery, PeeringRows},
     prepared::{Execute, Executed, PreparedQuery},
@@ -365,6 +366,8 @@ pub enum Query {
     },
     /// What changed in a listing after an index. Needs format 5.
     Changes(Box<ChangesQuery>),
+    /// Earlier versions of keys. Needs format 5, and has no fallback.
+    KvHistory(HistoryQuery),
 }
 
 /// A service lookup in a sameness group.
@@ -642,6 +645,7 @@ pub enum QueryResult {
     },
     ExportResources(StoredExports),
     Changes(Box<Changes>),
+    KvHistory(HistoryRows),
 }
 
 /// A check that does not pass.

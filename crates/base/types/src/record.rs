@@ -17,7 +17,7 @@ pub use check::{
 };
 pub use fields::{Locality, Map, RaftIndex};
 pub use instance::{CheckServiceNode, FederationState, ServiceNode};
-pub use kv::KvEntry;
+pub use kv::{KeyRange, KvEntry};
 pub use node::Node;
 pub use ports::{Ports, ServicePort};
 pub use service::{

@@ -4,6 +4,7 @@
 
 mod autopilot;
 mod establish;
+pub(crate) mod history;
 mod reconcile;
 pub(crate) mod tokens;
 pub(crate) mod tombstones;

@@ -4,6 +4,7 @@ use crate::{
     config::LeaderConfig,
     duties::{
         Duties, Halt,
+        history::HISTORY_INTERVAL,
         tokens::TOKENS_INTERVAL,
         tombstones::{IndexAges, TOMBSTONE_SAMPLES},
     },
@@ -167,6 +168,7 @@ impl<R: RngCore> Duties<'_, R> {
         let mut pilot = tick(self.config.autopilot_interval);
         let mut tombstones = tick(self.config.tombstone_ttl / TOMBSTONE_SAMPLES);
         let mut tokens = tick(TOKENS_INTERVAL);
+        let mut history = tick(HISTORY_INTERVAL);
         let mut open = true;
         loop {
             // The branch futures only wait, so they are safe to cancel; the chosen handler runs to completion.
@@ -178,6 +180,7 @@ impl<R: RngCore> Duties<'_, R> {
                 _ = pilot.tick() => self.autopilot().await,
                 _ = full.tick() => self.full_pass().await,
                 _ = tombstones.tick() => self.reap_tombstones().await,
+                _ = history.tick() => self.expire_history().await,
                 _ = tokens.tick(), if self.config.access => self.reap_tokens().await,
             };
             match outcome {

@@ -25,7 +25,7 @@ pub use catalog::{CatalogDeregister, deregister, register};
 pub use check::{TtlUpdate, check_definition, ttl_update};
 pub use network::{CoordinateUpdate, coordinate_update};
 pub use oidc::{oidc_return, oidc_start};
-pub use operator::{autopilot_config, keyring_key, token_body};
+pub use operator::{autopilot_config, history_retention, keyring_key, token_body};
 pub use peering::{PeeringBody, peering_establish, peering_token};
 pub use prepared::{PreparedQueryBody, prepared_query};
 pub use service::service_definition;

@@ -27,6 +27,7 @@ mod health;
 mod intentions;
 mod internal_ui;
 mod kv;
+mod kv_history;
 mod multicluster;
 mod openapi;
 mod operator;
@@ -261,6 +262,12 @@ pub(crate) const TABLE: &[Route] = routes! {
         Get THERE Read(kv::get, kv::show, Meta::Index),
         Put THERE Handler::Wait(kv::put, BodyLimit::Kv),
         Delete THERE wait(kv::delete);
+    SERVERS   "/v1/kv-history/prefixes" => Get THERE wait(kv_history::prefixes);
+    SERVERS   "/v1/kv-history/prefix/" => Put THERE wait(kv_history::enable), Delete THERE wait(kv_history::disable);
+    SERVERS   "/v1/kv-history/versions/" => Get THERE wait(kv_history::versions), Delete THERE wait(kv_history::purge);
+    SERVERS   "/v1/kv-history/entry/" => Get THERE wait(kv_history::entry);
+    SERVERS   "/v1/kv-history/diff/" => Get THERE wait(kv_history::diff);
+    SERVERS   "/v1/kv-history/revert/" => Put THERE wait(kv_history::revert);
 
     OWNERS    "/v1/namespaces" => Get THERE Read(tenancy::namespaces, tenancy::show_rows, Meta::Index);
     OWNERS    "/v1/namespace" => Put THERE wait(tenancy::set_namespace);

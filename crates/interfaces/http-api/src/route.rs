@@ -260,6 +260,11 @@ const DERIVED: &[(&str, &str)] = &[
     ("/v1/changes/keys/", "/v1/kv/"),
     ("/v1/changes/service/", "/v1/health/service/"),
     ("/v1/changes/connect/", "/v1/health/connect/"),
+    ("/v1/kv-history/prefix/", "/v1/kv/"),
+    ("/v1/kv-history/versions/", "/v1/kv/"),
+    ("/v1/kv-history/entry/", "/v1/kv/"),
+    ("/v1/kv-history/diff/", "/v1/kv/"),
+    ("/v1/kv-history/revert/", "/v1/kv/"),
 ];
 
 /// The path that has the same data as `path`, if that belongs to a derived route.

@@ -49,6 +49,7 @@ const FILES: &[(&str, &[u8])] = files![
     "pages/events.js",
     "pages/gateway.js",
     "pages/intentions.js",
+    "pages/key-history.js",
     "pages/keys.js",
     "pages/mesh.js",
     "pages/nodes.js",

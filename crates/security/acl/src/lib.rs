@@ -18,6 +18,7 @@ mod caller;
 pub mod changes;
 pub mod explain;
 pub mod exports;
+mod kv_prefixes;
 pub mod needs;
 pub mod objects;
 mod permission;

@@ -6,6 +6,7 @@
 use crate::{
     caller::{Caller, denied},
     exports::{Exports, reduce_for_chain},
+    kv_prefixes,
     permission::{Level, Permission, Resource},
     reads::{
         entry_permission, hide_intentions, hide_tokens, retain, sees_check, sees_entry, sees_instance,
@@ -118,6 +119,9 @@ pub fn need(query: &Query, lists_keys: bool) -> Need {
         Query::Merged(_) | Query::AllNamespaces { .. } => Need::Server,
         // Clients reach it only through `crate::changes`, which authorizes the listing.
         Query::Changes(_) => Need::Server,
+        Query::KvHistory(query) => {
+            kv_prefixes::current_read(query).map_or(Need::Rows, |read| need(&read, lists_keys))
+        }
         Query::Coordinates { tenancy, node: Some(node), .. } => {
             Need::Named(Permission::named(Node, Read, &tenancy.node_scope(), node))
         }
@@ -335,6 +339,7 @@ pub(crate) fn keep(
             let sees = instance_filter(caller, exports, query);
             retain(&mut found.nodes, |r| sees(&r.node, &r.service))
         }
+        QueryResult::KvHistory(rows) => kv_prefixes::keep_history(caller, query, rows),
         QueryResult::Changes(_) => return Err(denied()),
         QueryResult::Acl(answer) => {
             let Query::Acl(query) = query else { return Err(denied()) };
@@ -424,6 +429,7 @@ pub fn check(store: &Store, caller: &Caller, command: &Command) -> Result<(), Re
         Command::Register(request) => register(store, caller, request)?,
         Command::Deregister(request) => deregister(store, caller, request)?,
         Command::Kv { tenancy, op } => kv(caller, tenancy, op)?,
+        Command::KvHistory(command) => kv_prefixes::change_history(caller, command)?,
         Command::AutopilotSet { .. } => operator()?,
         Command::Batch(commands) => batch(store, caller, commands)?,
         Command::ConfigEntrySet { entry, .. } => set_entry(store, caller, entry)?,
@@ -487,6 +493,7 @@ pub fn check(store: &Store, caller: &Caller, command: &Command) -> Result<(), Re
         | Command::CaSerial
         | Command::EnableGatewayVips
         | Command::Revised(_)
+        | Command::Stamped { .. }
         | Command::Peering(_)
         | Command::ReplicateTenancies(_)
         | Command::ReapTombstones { .. }

@@ -131,12 +131,12 @@ pub(crate) fn kv(caller: &Caller, tenancy: &Tenancy, op: &KvOp) -> Checked {
         | KvOp::Lock { key, .. }
         | KvOp::Unlock { key, .. } => key,
         KvOp::WithTtl { write, .. } => return kv(caller, tenancy, write),
-        KvOp::DeleteTree { prefix } => return delete_tree(caller, tenancy, prefix),
+        KvOp::DeleteTree { prefix } => return write_tree(caller, tenancy, prefix),
     };
     caller.require(&Permission::named(Resource::Key, Level::Write, tenancy, key))
 }
 
-fn delete_tree(caller: &Caller, tenancy: &Tenancy, prefix: &str) -> Checked {
+pub(crate) fn write_tree(caller: &Caller, tenancy: &Tenancy, prefix: &str) -> Checked {
     if caller.rights.allows_prefix(Resource::Key, Level::Write, tenancy, prefix) {
         return Ok(());
     }
@@ -272,7 +272,7 @@ fn operation(store: &Store, caller: &Caller, op: &TxnOp) -> Checked {
             | KvVerb::DeleteCas => {
                 caller.require(&Permission::named(Resource::Key, Level::Write, tenancy, key))
             }
-            KvVerb::DeleteTree => delete_tree(caller, tenancy, key),
+            KvVerb::DeleteTree => write_tree(caller, tenancy, key),
             KvVerb::CheckIndex | KvVerb::CheckSession | KvVerb::CheckNotExists => {
                 caller.require(&Permission::named(Resource::Key, Level::Read, tenancy, key))
             }

@@ -254,6 +254,7 @@ pub const TABLE: &[Described] = &[
     gauge("state.config_entries_restricted", "entries", &["datacenter"], Servers, "Configuration entries that were replicated in a restricted form while this datacenter ran an older release."),
     gauge("state.connect_instances", "instances", DC_KIND, Servers, "Mesh service instances, by kind."),
     gauge("state.kv_entries", "keys", DC, Servers, "Keys in the KV store."),
+    gauge("state.kv_history_bytes", "bytes", DC, Servers, "Size of the KV history of all prefixes, as MaxBytes counts it."),
     gauge("state.nodes", "nodes", DC, Servers, "Nodes in the catalog."),
     gauge("state.service_instances", "instances", DC, Servers, "Service instances in the catalog."),
     gauge("state.services", "services", DC, Servers, "Distinct service names in the catalog."),

@@ -23,3 +23,21 @@ pub struct KvEntry {
     /// Raft indexes.
     pub index: RaftIndex,
 }
+
+/// One key, or all with a prefix.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct KeyRange {
+    /// Partition and namespace.
+    pub tenancy: Tenancy,
+    /// The key or prefix.
+    pub key: Str,
+    /// Whether it is a prefix.
+    pub recurse: bool,
+}
+
+impl KeyRange {
+    /// Whether a key of its namespace is in the range.
+    pub fn contains(&self, key: &str) -> bool {
+        if self.recurse { key.starts_with(self.key.as_str()) } else { key == self.key }
+    }
+}

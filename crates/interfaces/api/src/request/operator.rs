@@ -1,7 +1,7 @@
 //! Bodies of operator and token endpoints.
 
 use crate::decode::{DecodeError, Json, duration_value, fields, first_value, ignore};
-use types::{SecretToken, command::AutopilotConfig};
+use types::{SecretToken, command::AutopilotConfig, kv_history::Retention};
 
 /// Autopilot's settings; what is left out takes its default.
 ///
@@ -31,6 +31,24 @@ pub fn autopilot_config(body: &[u8]) -> Result<AutopilotConfig, DecodeError> {
     c.min_quorum = u32::try_from(quorum)
         .map_err(|_e| DecodeError::Type { found: format!("number {quorum}"), wanted: "uint" })?;
     Ok(c)
+}
+
+/// The retention of a KV history. What the body leaves out stays as in `retention`.
+///
+/// # Errors
+/// What is wrong with the body.
+pub fn history_retention(body: &[u8], mut retention: Retention) -> Result<Retention, DecodeError> {
+    if body.trim_ascii().is_empty() {
+        return Ok(retention);
+    }
+    let mut age = std::time::Duration::from_millis(retention.age_ms);
+    fields(&first_value(body)?, "KVHistoryRetention", |k, v| match k {
+        "maxversions" => v.set_u64(&mut retention.versions),
+        "maxbytes" => v.set_u64(&mut retention.bytes),
+        "maxage" => v.set_duration(&mut age),
+        _ => Ok(false),
+    })?;
+    Ok(Retention { age_ms: u64::try_from(age.as_millis()).unwrap_or(u64::MAX), ..retention })
 }
 
 /// `{"Key":"…"}` of the keyring endpoints.

@@ -22,7 +22,7 @@ use types::{
 /// Bounds of a key's time to live, milliseconds.
 const TTL_MIN_MS: u64 = 1_000;
 const TTL_MAX_MS: u64 = 87_600 * 3_600 * 1_000;
-const NO_KEY: &str = "Missing key name";
+pub(super) const NO_KEY: &str = "Missing key name";
 
 /// The options of a read of keys, which has neither filters nor nodes.
 pub(super) fn options(ctx: &Ctx<'_>) -> Result<QueryOptions, HttpError> {
@@ -97,7 +97,7 @@ pub(crate) fn delete<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result
     })
 }
 
-async fn write(ctx: &Ctx<'_>, op: KvOp) -> Result<Reply, HttpError> {
+pub(super) async fn write(ctx: &Ctx<'_>, op: KvOp) -> Result<Reply, HttpError> {
     let command = Command::Kv { tenancy: ctx.tenancy(), op };
     let (_index, answer) =
         ctx.server.submit.submit(ctx.datacenter().as_deref(), &ctx.token(), command).await.map_err(|e| {
@@ -141,15 +141,42 @@ fn number(ctx: &Ctx<'_>, name: &str) -> Result<u64, HttpError> {
     })
 }
 
+/// A user's bytes, which no browser may interpret.
+pub(super) fn raw(value: Bytes) -> Reply {
+    Reply::new(StatusCode::OK, Content::Other("text/plain"), value)
+        .with("x-content-type-options", "nosniff")
+        .with("content-security-policy", "sandbox")
+}
+
+/// Reads about prefixes, without blocking. Servers before 0.3.0 cannot decode such a query.
+pub(super) async fn read_once(
+    ctx: &Ctx<'_>,
+    query: Query,
+) -> Result<(QueryResponse, QueryOptions), HttpError> {
+    let options = QueryOptions { min_index: 0, ..options(ctx)? };
+    match ctx.server.query.query(query, options.clone()).await {
+        Ok(response) => Ok((response, options)),
+        Err(RequestError::Malformed(_)) => {
+            Err(HttpError::internal("This request needs servers of version 0.3.0 or later"))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Changes the settings of a prefix.
+pub(super) async fn configure(ctx: &Ctx<'_>, command: Command) -> Result<CommandResponse, HttpError> {
+    match ctx.server.submit.submit(ctx.datacenter().as_deref(), &ctx.token(), command).await {
+        Ok((_, response)) => Ok(response),
+        Err(RequestError::Refused(text)) => Err(HttpError::bad_request(text.to_string())),
+        Err(error) => Err(error.into()),
+    }
+}
+
 pub(crate) fn show(read: &Read, response: &QueryResponse) -> Reply {
     let mut out = Vec::new();
     match &response.result {
         QueryResult::Kv(None) => return missing(),
-        QueryResult::Kv(Some(entry)) if read.shape == Shape::KvRaw => {
-            return Reply::new(StatusCode::OK, Content::Other("text/plain"), entry.value.clone())
-                .with("x-content-type-options", "nosniff")
-                .with("content-security-policy", "sandbox");
-        }
+        QueryResult::Kv(Some(entry)) if read.shape == Shape::KvRaw => return raw(entry.value.clone()),
         QueryResult::Kv(Some(entry)) => {
             out.reserve(entry.value.len() * 4 / 3 + entry.key.len() + 128);
             api::encode::kv_entries(&mut out, [&**entry]);

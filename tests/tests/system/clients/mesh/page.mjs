@@ -177,6 +177,18 @@ await button('Overwrite');
 await sees('Saved');
 assert.equal(await (await fetch(new URL('v1/kv/app/config/log?raw', OPEN))).text(), 'level = "mine"');
 
+// A deleted key comes back from its history.
+await put('kv-history/prefix/app/', '');
+await fetch(new URL('v1/kv/app/config/log', OPEN), { method: 'DELETE' });
+await goto('kv/app/config/log/edit');
+await button('History');
+await button('Compare');
+await sees('+level = "mine"');
+await picture('history');
+await button('Revert to this version');
+await sees('Move or copy');
+assert.equal(await (await fetch(new URL('v1/kv/app/config/log?raw', OPEN))).text(), 'level = "mine"');
+
 // By the keyboard alone.
 await goto('services');
 await sees('7 services');

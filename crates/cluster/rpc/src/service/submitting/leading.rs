@@ -28,7 +28,7 @@ impl Service {
             Err(Refused::Error(error)) => return Err(error),
             Err(Refused::Answer(response)) => return Ok((server.hub.applied(), response)),
         };
-        let prepared = prepare::for_log(self, server, command, deadline).await?;
+        let prepared = prepare::for_log(self, server, command, caller.as_ref(), deadline).await?;
         let (index, response) = propose(server, prepared).await?;
         let response = complete(caller.as_ref(), response)?;
         if restore::is_commit(&write.command) {

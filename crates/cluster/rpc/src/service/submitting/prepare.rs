@@ -11,14 +11,17 @@
 //! | [`for_log`] | Batches an `exported-services` entry with the conversion of its resources | Both must apply at one index |
 //! | [`for_log`] | Uses the format 2 form of a config entry write | Format 1 ignores tenancies |
 //! | [`for_log`] | Wraps a command in [`Command::Revised`] | Old logs must replay by the original rules |
+//! | [`for_log`] | Wraps a write of keys with a history in [`Command::Stamped`] | The history records its time and token |
 //! | [`for_log`] | Enables virtual IPs before a terminating gateway is written | Old logs must replay without them |
 
 use crate::service::{ServerSide, Service, export_resources};
+use acl::Caller;
 use catalog::{RevisedFailures, Revision};
 use tokio::time::Instant;
 use types::{
     RequestError, SecretToken, Str,
     command::{Command, CommandResponse},
+    kv_history::Stamp,
 };
 
 /// The format of [`Command::renewed`].
@@ -75,9 +78,14 @@ pub(super) async fn for_log(
     service: &Service,
     server: &ServerSide,
     command: Command,
+    caller: Option<&Caller>,
     deadline: Instant,
 ) -> Result<Prepared, RequestError> {
     let is_understood = |format| server.consensus.refusal(format).is_none();
+    if matches!(command, Command::KvHistory(_)) {
+        // A new leader may not have applied the prefix yet.
+        Box::pin(service.reach_read_point(server, deadline)).await?;
+    }
     let command = {
         let store = server.hub.load();
         store.admit(&command).map_err(RequestError::Refused)?;
@@ -103,6 +111,15 @@ pub(super) async fn for_log(
     let Revision { command: revised, failures } = server.hub.load().revise(&command);
     if let Some(revised) = revised.filter(|revised| is_understood(revised.format())) {
         command = revised;
+    }
+
+    if server.hub.load().records_writer_of(&command) && is_understood(types::kv_history::FORMAT) {
+        let token = caller.filter(|caller| !caller.rights.allows_everything());
+        let stamp = Stamp {
+            time_ms: server.clock.unix_ms(),
+            accessor: token.map(|caller| caller.accessor.clone()).unwrap_or_default(),
+        };
+        command = Command::Stamped { stamp, command: Box::new(command) };
     }
 
     // A write that is refused for its format must not change anything.

@@ -16,7 +16,7 @@ pub(crate) static COMMAND: Command = Command {
             Without -index, it prints all keys. It fails if the servers no longer know the changes.",
     flags: &[
         Flag::new("base64", Kind::Bool, "Show values as base64."),
-        Flag::new("format", Kind::Text, "Output format: pretty or json. Default: pretty."),
+        super::FORMAT,
         Flag::new("index", Kind::Uint, "The index that the previous call printed."),
         Flag::new("wait", Kind::Bool, "Wait until something has changed."),
     ],

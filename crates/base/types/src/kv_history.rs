@@ -1,0 +1,169 @@
+//! KV history: earlier versions of the keys under chosen prefixes.
+
+use crate::{
+    Str, Tenancy,
+    record::{KeyRange, KvEntry},
+};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// The format of everything in this module.
+pub const FORMAT: u8 = 5;
+
+const VERSIONS_MAX: u64 = 10_000;
+const BYTES_MAX: u64 = 1 << 30;
+const BYTES_MIN: u64 = 1 << 10;
+const AGE_MS_MIN: u64 = 1000;
+const AGE_MS_MAX: u64 = 87_600 * 3_600_000;
+
+/// How much history a prefix keeps. The oldest versions go first.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Retention {
+    /// Earlier versions of each key.
+    pub versions: u64,
+    /// Time since a version was replaced.
+    pub age_ms: u64,
+    /// Size of all earlier versions under the prefix.
+    pub bytes: u64,
+}
+
+impl Default for Retention {
+    fn default() -> Self {
+        Self { versions: 10, age_ms: 30 * 24 * 3_600_000, bytes: 16 << 20 }
+    }
+}
+
+/// The field of a [`Retention`] that is out of range.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe them")]
+pub enum RetentionError {
+    #[error("MaxVersions must be between 1 and {VERSIONS_MAX}")]
+    Versions,
+    #[error("MaxAge must be between 1s and 87600h")]
+    Age,
+    #[error("MaxBytes must be between {BYTES_MIN} and {BYTES_MAX}")]
+    Bytes,
+}
+
+impl Retention {
+    /// Checks the ranges.
+    ///
+    /// # Errors
+    /// The first field that is out of range.
+    pub fn validate(&self) -> Result<(), RetentionError> {
+        if !(1..=VERSIONS_MAX).contains(&self.versions) {
+            Err(RetentionError::Versions)
+        } else if !(AGE_MS_MIN..=AGE_MS_MAX).contains(&self.age_ms) {
+            Err(RetentionError::Age)
+        } else if !(BYTES_MIN..=BYTES_MAX).contains(&self.bytes) {
+            Err(RetentionError::Bytes)
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// When a version was written, and by whom.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Stamp {
+    /// Unix milliseconds; 0 if unknown.
+    pub time_ms: u64,
+    /// The accessor ID of the token. Empty without ACLs, and for what the servers did themselves.
+    pub accessor: Str,
+}
+
+/// Changes the history.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub enum HistoryCommand {
+    /// Starts to keep the history of a prefix, or changes its retention.
+    Enable {
+        /// Partition and namespace.
+        tenancy: Tenancy,
+        /// It must not overlap another one.
+        prefix: Str,
+        /// The bounds.
+        retention: Retention,
+    },
+    /// Discards the history of a prefix.
+    Disable {
+        /// Partition and namespace.
+        tenancy: Tenancy,
+        /// The prefix.
+        prefix: Str,
+    },
+    /// Removes earlier versions. Answers their `Number`.
+    Purge {
+        /// Whose versions.
+        keys: KeyRange,
+        /// The highest index to remove.
+        through: u64,
+    },
+    /// Removes the versions that are too old.
+    Expire {
+        /// The leader's wall time.
+        now_ms: u64,
+    },
+}
+
+/// Reads the history. These queries never block.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub enum HistoryQuery {
+    /// The prefixes of one namespace, or with `None` of all.
+    Prefixes(Option<Tenancy>),
+    /// The versions of one key, or of those under a prefix that have changed.
+    Versions(KeyRange),
+    /// A key as it was at an index.
+    Entry {
+        /// Partition and namespace.
+        tenancy: Tenancy,
+        /// The key.
+        key: Str,
+        /// The index.
+        at: u64,
+    },
+}
+
+/// The result of a [`HistoryQuery`].
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub enum HistoryRows {
+    /// By namespace and prefix.
+    Prefixes(Vec<HistoryPrefix>),
+    /// By key, the newest first.
+    Versions(Vec<Version>),
+    /// `None` if the key did not exist.
+    Entry(Option<Arc<KvEntry>>),
+    /// No history is kept for these keys.
+    Disabled,
+    /// The history does not reach back to that index.
+    Forgotten,
+}
+
+/// A prefix with a history.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct HistoryPrefix {
+    /// Partition and namespace.
+    pub tenancy: Tenancy,
+    /// The prefix.
+    pub prefix: Str,
+    /// Its bounds.
+    pub retention: Retention,
+    /// The writes that it has a record of.
+    pub changes: u64,
+    /// What counts against [`Retention::bytes`].
+    pub bytes: u64,
+    /// When the oldest record expires, in Unix milliseconds.
+    pub next_expiry_ms: Option<u64>,
+}
+
+/// One version of a key, without its value.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Version {
+    /// The key.
+    pub key: Str,
+    /// The index of the write.
+    pub index: u64,
+    /// Its time and writer.
+    pub stamp: Stamp,
+    /// The length of the value; `None` for a deletion.
+    pub size: Option<u64>,
+}

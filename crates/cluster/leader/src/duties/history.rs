@@ -1,0 +1,26 @@
+//! Expiry of the KV history.
+
+use super::{Duties, Halt};
+use std::time::Duration;
+use types::{
+    command::Command,
+    kv_history::{HistoryCommand, HistoryQuery, HistoryRows},
+    query::{Query, QueryResult},
+};
+
+/// How long a version may outlive its maximum age.
+pub(crate) const HISTORY_INTERVAL: Duration = Duration::from_secs(5);
+
+impl<R> Duties<'_, R> {
+    /// Writes nothing unless a version is too old.
+    pub(crate) async fn expire_history(&mut self) -> Result<(), Halt> {
+        let now_ms = self.clock.unix_ms();
+        if let QueryResult::KvHistory(HistoryRows::Prefixes(prefixes)) =
+            self.read(Query::KvHistory(HistoryQuery::Prefixes(None))).await?
+            && prefixes.iter().filter_map(|prefix| prefix.next_expiry_ms).any(|at| at <= now_ms)
+        {
+            self.write(Command::KvHistory(Box::new(HistoryCommand::Expire { now_ms }))).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,75 @@
+//! The KV history of a namespace, through a client agent of a datacenter with ACLs and TLS.
+
+use crate::secured::{self, MANAGEMENT, ask, column, get, put, refused, run};
+use anyhow::{Result, ensure};
+use harness::cluster::wait_for;
+use serde_json::json;
+
+const RULES: &str =
+    r#"namespace "team" { key_prefix "app/" { policy = "write" } key "app/secret" { policy = "deny" } }"#;
+const PREFIX: &str = "/v1/kv-history/prefix/app/?ns=team";
+const VERSIONS: &str = "/v1/kv-history/versions/app/k?ns=team";
+
+#[test]
+fn versions_name_their_writer_survive_a_restart_and_expire() -> Result<()> {
+    let mut cluster = secured::start(1, |_| {})?;
+    let client = &cluster.nodes[1];
+    let writer = secured::token(client, "writer", RULES)?;
+    let operator = secured::token(client, "operator", &format!("operator = \"write\" {RULES}"))?;
+    refused(client, ("GET", VERSIONS, ""), MANAGEMENT, 400, "No history is kept")?;
+    refused(client, ("PUT", PREFIX, ""), &writer.secret, 403, "operator:write")?;
+    refused(client, ("PUT", PREFIX, ""), &operator.secret, 403, "key:write")?;
+    refused(client, ("PUT", PREFIX, r#"{"MaxVersions": 0}"#), MANAGEMENT, 400, "MaxVersions")?;
+    refused(client, ("PUT", PREFIX, r#"{"Versions": 1}"#), MANAGEMENT, 400, "Versions")?;
+    run(client, MANAGEMENT, &["kv", "history", "enable", "-namespace=team", "-max-versions=50", "app/"])?;
+    refused(client, ("DELETE", "/v1/namespace/team", ""), MANAGEMENT, 500, "history")?;
+
+    put(client, "/v1/kv/app/secret?ns=team", &json!(1))?;
+    ask(client, "PUT", "/v1/kv/app/k?ns=team&flags=7", "one", &writer.secret)?;
+    let txn = json!([{ "KV": { "Verb": "delete", "Key": "app/k", "Namespace": "team" } }]);
+    ask(client, "PUT", "/v1/txn", &txn.to_string(), &operator.secret)?;
+    secured::restart_server(&mut cluster)?;
+    let client = &cluster.nodes[1];
+    let versions = ask(client, "GET", "/v1/kv-history/versions/?recurse&ns=team", "", &writer.secret)?;
+    ensure!(column(&versions, "/AccessorID") == json!([operator.accessor, writer.accessor]), "{versions}");
+    ensure!(column(&versions, "/Deleted") == json!([true, false]) && versions[0]["Time"].is_string());
+
+    let first = &versions[1]["Index"];
+    for route in ["versions", "entry", "diff"] {
+        let path = format!("/v1/kv-history/{route}/app/secret?ns=team&at={first}&from={first}");
+        refused(client, ("GET", &path, ""), &writer.secret, 403, "key:read")?;
+    }
+    let revert = |cas| {
+        ask(
+            client,
+            "PUT",
+            &format!("/v1/kv-history/revert/app/k?ns=team&to={first}&cas={cas}"),
+            "",
+            &writer.secret,
+        )
+    };
+    ensure!(revert(1)? == false && revert(0)? == true);
+    ensure!(get(client, "/v1/kv/app/k?ns=team")?[0]["Flags"] == 7);
+
+    let entry = |at: &str, status, text| {
+        refused(
+            client,
+            ("GET", &format!("/v1/kv-history/entry/app/k?ns=team&at={at}"), ""),
+            MANAGEMENT,
+            status,
+            text,
+        )
+    };
+    entry("", 400, "Invalid at")?;
+    entry("99999", 400, "after the current one")?;
+    refused(client, ("DELETE", VERSIONS, ""), &writer.secret, 403, "operator:write")?;
+    ensure!(
+        ask(client, "DELETE", &format!("{VERSIONS}&through={first}"), "", &operator.secret)?["Purged"] == 1
+    );
+    entry(&first.to_string(), 410, "does not reach back")?;
+
+    put(client, PREFIX, &json!({ "MaxAge": "1s" }))?;
+    let expired = || get(client, "/v1/kv-history/prefixes?ns=team").ok().filter(|rows| rows[0]["Bytes"] == 0);
+    ensure!(wait_for("the expiry", expired)?.0[0]["MaxVersions"] == 50);
+    Ok(())
+}
